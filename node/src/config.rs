@@ -113,7 +113,7 @@ pub enum InvalidConfig {
     /// `listen` is not a loopback address, connections are not encrypted, and `insecure` is not set.
     #[error(
         "listen = {0} is reachable from other machines and traffic is not encrypted; give the node \
-         credentials (cairn security init), listen on 127.0.0.1, or allow it with --insecure (insecure = \
+         credentials with cairn security init, listen on 127.0.0.1, or allow it with --insecure (insecure = \
          true)"
     )]
     NotLoopback(SocketAddr),

@@ -193,7 +193,7 @@ impl CreateArguments {
         let outcome = self.copying.cluster().with_client("backup create", create).await;
         let Some(mut backup) = outcome.map_err(|failure| add_next_step(failure, &directory, &scope))? else {
             let path = self.directory.display();
-            notify(format_args!("backup create {path}: nothing matches {scope}; no backup was made (cairn ls)"));
+            notify(format_args!("backup create {path}: nothing matches {scope}; no backup was made (see cairn ls)"));
             return Ok(ExitStatus::NotFound);
         };
         if let Some(keep) = self.keep {

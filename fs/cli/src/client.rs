@@ -117,7 +117,7 @@ impl EvictArguments {
             Err(_) => clients.retain(|line| line.host == self.client),
         }
         if clients.is_empty() {
-            return Err(Failure::NotFound("no client has this session or host (cairn client list)".to_owned()));
+            return Err(Failure::NotFound("no client has this session or host (see cairn client list)".to_owned()));
         }
         for line in clients.iter().filter(|line| line.version.is_none()) {
             console::warning(format_args!(

@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use crate::config_file::{self, ClientConfigFile, ConfigFileError};
 use crate::invocation::Invocation;
 use crate::mount_description::MountDescription;
-use crate::output::{ExitStatus, Failure, console};
+use crate::output::{ExitStatus, Failure, console, exact_duration};
 
 /// Heading that separates the shared options from a command's own.
 const HELP_HEADING: &str = "Connection options";
@@ -198,7 +198,7 @@ impl ClusterArguments {
     pub(crate) async fn connect_with(mut options: ClientOptions, purpose: &str) -> Result<Client, Failure> {
         options.unanswered_limit = NO_RESPONSE_TIMEOUT;
         let masters = options.masters.join(", ");
-        let [deadline, limit] = [options.deadline, NO_RESPONSE_TIMEOUT].map(humantime::Duration::from);
+        let [deadline, limit] = [options.deadline, NO_RESPONSE_TIMEOUT].map(exact_duration);
         let mut connecting = pin!(Client::connect(options));
         if let Ok(connected) = timeout(WAIT_NOTICE_DELAY, &mut connecting).await {
             return Ok(connected?);

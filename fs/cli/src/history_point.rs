@@ -101,7 +101,7 @@ pub(crate) async fn inexactness(view: &KeyView, scope: Scope<'_>) -> Result<Opti
 /// Prints the result of [`inexactness`] as a warning.
 pub(crate) async fn warn_if_inexact(view: &KeyView, scope: Scope<'_>) -> Result<(), Failure> {
     if let Some(why) = inexactness(view, scope).await? {
-        console::warning(format_args!("{why}; such a key is older here, or missing (cairn versions)"));
+        console::warning(format_args!("{why}; such a key is older here, or missing (see cairn versions)"));
     }
     Ok(())
 }
@@ -123,7 +123,7 @@ pub(crate) async fn check_version(client: &Client, key: &Key, point: Option<&Poi
         let why = format!("{VERSION_PREFIX}{index} was refused and never current; read it with cairn get --at");
         return Err(Failure::NotFound(why));
     }
-    Err(Failure::NotFound(format!("the history of this key has no {VERSION_PREFIX}{index} (cairn versions)")))
+    Err(Failure::NotFound(format!("the history of this key has no {VERSION_PREFIX}{index} (see cairn versions)")))
 }
 
 /// Parses a point. A time without a zone is local.

@@ -11,8 +11,8 @@ mod quoting;
 pub(crate) use exit_status::ExitStatus;
 pub(crate) use failure::Failure;
 pub(crate) use format::{
-    duration, id_text, locality, master_state, node_state, number, plain_table, plural, precise_time, size,
-    sort_by_name,
+    duration, exact_duration, id_text, locality, master_state, node_state, number, plain_table, plural, precise_time,
+    setting_value, size, sort_by_name,
 };
 pub(crate) use journal::LeveledStderr;
 pub(crate) use progress::Progress;

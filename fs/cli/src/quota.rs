@@ -104,7 +104,7 @@ impl QuotaArguments {
                     return Ok(ExitStatus::Done);
                 }
                 prefix.warn_if_misspelled();
-                Err(Failure::NotFound("no quota has this prefix (cairn quota list)".to_owned()))
+                Err(Failure::NotFound("no quota has this prefix (see cairn quota list)".to_owned()))
             }),
         }
     }

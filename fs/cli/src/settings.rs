@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use crate::config_file::dev_section::OverwritePolicy;
 use crate::connection::ClusterArguments;
-use crate::output::{ExitStatus, Failure, console, duration, plain_table};
+use crate::output::{ExitStatus, Failure, console, duration, plain_table, setting_value};
 
 /// Arguments of `cairn settings`, which shows or changes cluster-wide settings.
 #[derive(Debug, Args)]
@@ -181,7 +181,7 @@ impl ShowArguments {
             for (name, text) in
                 setting_texts(&ClusterSettings { log_deletions, history_ms, public_access, ..*settings })
             {
-                table.add_row([name, &text]);
+                table.add_row([name, &setting_value(&text)]);
             }
             table.trim_fmt()
         };

@@ -325,7 +325,7 @@ pub enum InvalidConfig {
     /// The listen address is not a loopback address, and neither TLS nor `insecure` is enabled.
     #[error(
         "listen = {listen:?} is reachable from other machines, and without credentials anyone who reaches the \
-         port can read and delete all data. Create credentials (cairn security init), listen on 127.0.0.1, or \
+         port can read and delete all data. Create credentials with cairn security init, listen on 127.0.0.1, or \
          set insecure = true (--insecure) on a trusted network"
     )]
     NotLoopback {

@@ -1,8 +1,10 @@
 use std::fmt::Write;
 
 use schemars::JsonSchema;
+use serde_json::Value;
 
 use super::schema::{Setting, SettingKind, settings_of};
+use crate::output::setting_value;
 
 /// Maximum width of a comment line, in columns.
 const COMMENT_WIDTH: usize = 100;
@@ -29,6 +31,7 @@ pub(crate) fn reference<C: JsonSchema>(daemon: &str) -> String {
 
 fn line(setting: &Setting, name: &str, daemon: &str) -> String {
     let value = match (&setting.default, &setting.kind) {
+        (Some(Value::String(default)), _) => Value::from(setting_value(default)).to_string(),
         (Some(default), _) => default.to_string(),
         (None, SettingKind::Text) => "\"...\"".to_owned(),
         (None, SettingKind::Choice(choices)) => format!("{:?}", choices.first().map_or("", String::as_str)),
@@ -73,6 +76,7 @@ mod tests {
     #[test]
     fn reference_defaults_are_valid_configuration() {
         let node = with_defaults(&reference::<cairn_node::Config>("node"));
+        assert!(node.contains(r#"scrub_period = "30d""#), "{node}");
         let head = "name = 'n'\ndir = '/n'\nlisten = '127.0.0.1:1'\nmasters = ['127.0.0.1:2']\n";
         let config: cairn_node::Config =
             toml::from_str(&format!("{head}{node}")).unwrap_or_else(|error| panic!("{error}\n{node}"));

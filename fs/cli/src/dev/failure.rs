@@ -99,8 +99,8 @@ impl From<DevFailure> for Failure {
             | DevFailure::MountedElsewhere(_)
             | DevFailure::MountedWithOtherView(_)
             | DevFailure::GatewayRunning => (ExitStatus::Failed, Some("stop it with: cairn dev stop --dir DIR")),
-            DevFailure::NotRunning(_) => (ExitStatus::Failed, Some("cairn dev status")),
-            DevFailure::StartTimeout { .. } => (ExitStatus::NotReady, Some("cairn dev status")),
+            DevFailure::NotRunning(_) => (ExitStatus::Failed, Some("see cairn dev status")),
+            DevFailure::StartTimeout { .. } => (ExitStatus::NotReady, Some("see cairn dev status")),
             _ => (ExitStatus::Failed, None),
         };
         Self::Command { message: error.to_string(), status, next_step }

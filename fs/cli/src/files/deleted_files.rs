@@ -40,7 +40,7 @@ pub(crate) async fn nothing_deleted(client: &Client) -> Failure {
     match client.cluster_settings().await {
         Ok(settings) if settings.history_ms() == 0 => HistoryError::Off.into(),
         Ok(_) => Failure::NotFound(
-            r"no deleted file matches; write \ before each * ? [ { in a name (cairn ls --deleted)".to_owned(),
+            r"no deleted file matches; write \ before each * ? [ { in a name (see cairn ls --deleted)".to_owned(),
         ),
         Err(error) => error.into(),
     }

@@ -1,12 +1,12 @@
 //! Messages about a directory argument that may not mean what the user expects.
 
-use cairn_client::Client;
-use cairn_proto::records::DELIMITER;
+use cairn_client::{Client, ClientError, KeyView};
+use cairn_proto::records::{DELIMITER, prefix_pattern};
 use futures_util::{StreamExt, TryStreamExt};
 
 use super::key_streams::{contents_pattern, directory_prefix, entries, keys_in_history};
 use crate::mount_description::key_of_path;
-use crate::output::{console, quote};
+use crate::output::{Failure, console, quote};
 
 /// The keys that a command would affect with `-r`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,6 +24,17 @@ pub(crate) fn warn_if_other_path(name: &str) -> bool {
     let (path, key) = (quote(path), quote(&key));
     console::warning(format_args!("this acts on {subject}, but the path {path} is the key {key}"));
     true
+}
+
+/// Returns `result`, but suggests `-r` if the key that it did not find is a directory in `view`.
+pub(super) async fn suggest_recursive<T>(view: &KeyView, name: &str, result: Result<T, Failure>) -> Result<T, Failure> {
+    // The access key may lack the right to list, and the original error is true in any case.
+    if matches!(&result, Err(Failure::Client(ClientError::KeyNotFound { key })) if key == name)
+        && view.list(&prefix_pattern(&directory_prefix(name)), None, 1).await.is_ok_and(|page| !page.keys.is_empty())
+    {
+        return Err(Failure::NotFound(format!("key {name:?} not found, but a directory has that name; add -r")));
+    }
+    result
 }
 
 /// Prints that the contents of the directory `name` were not affected, if it has any. A name without the final `/`

@@ -10,6 +10,7 @@ use cairn_client::Client;
 use cairn_proto::records::Key;
 use clap::Args;
 
+use super::directory_note::suggest_recursive;
 use crate::connection::CopyArguments;
 use crate::history_point::AtArguments;
 use crate::output::{ExitStatus, Failure, Progress, console};
@@ -71,7 +72,8 @@ fn target_path(key: &Key, given: Option<PathBuf>) -> Result<PathBuf, Failure> {
 }
 
 async fn fetch(client: &Client, at: &AtArguments, key: &Key, path: &Path) -> Result<(), Failure> {
-    let blob = at.find(&at.view(client).await?, key).await?;
+    let view = at.view(client).await?;
+    let blob = suggest_recursive(&view, key.as_str(), at.find(&view, key).await).await?;
     let mut progress = Progress::new(key.as_str(), Some(blob.blob().size_bytes));
     let target = GetTarget::create(path, &blob.entry().attributes)?;
     download(client, blob, target, &mut progress).await

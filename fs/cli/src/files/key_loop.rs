@@ -1,4 +1,4 @@
-//! The loop of the commands that work on many keys: it limits the concurrency, prints failures and decides when to stop.
+//! The loop of the commands that work on many keys. It limits concurrency, prints failures and decides when to stop.
 
 use std::fmt::Display;
 use std::pin::pin;
@@ -28,7 +28,7 @@ impl KeyLoop {
         Self { also_stops_at, ..self }
     }
 
-    /// Runs `work` on the keys concurrently, and passes each result to `count`, which returns the key's failure, if any.
+    /// Runs `work` on the keys concurrently, and passes each result to `count`, which fails if the key did.
     /// A failure that stops the loop cancels the keys in flight.
     pub(crate) async fn run<K: Display, T, R>(
         &mut self,

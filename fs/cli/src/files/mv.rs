@@ -2,6 +2,7 @@ use cairn_client::{Client, DirectoryChange};
 use cairn_proto::records::Key;
 use clap::Args;
 
+use super::directory_note::suggest_recursive;
 use super::key_streams::directory_prefix;
 use crate::connection::ClusterArguments;
 use crate::output::{ExitStatus, Failure, console};
@@ -38,7 +39,10 @@ impl MvArguments {
             return self.rename_directory().await;
         }
         let (old, new) = (Key::try_from(self.old)?, Key::try_from(self.new)?);
-        let rename = async |client: &Client| client.rename(&old, &new, self.no_replace).await;
+        let rename = async |client: &Client| {
+            let renamed = client.rename(&old, &new, self.no_replace).await.map_err(Failure::from);
+            suggest_recursive(&client.view(), old.as_str(), renamed).await
+        };
         self.cluster.with_client("mv", rename).await?;
         Ok(ExitStatus::Done)
     }

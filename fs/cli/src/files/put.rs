@@ -94,6 +94,7 @@ fn key(file: &Path, given: Option<&str>) -> Result<Key, Failure> {
     let text = match given {
         Some(given) => given,
         None if file == Path::new("-") => return Err(Failure::NoKeyForStandardInput),
+        None if file.file_name().is_none() && file.is_dir() => return Err(Failure::usage(source::IS_A_DIRECTORY)),
         None => {
             let name = file.file_name().and_then(|name| name.to_str());
             name.ok_or_else(|| Failure::NoFileName(file.to_owned()))?

@@ -98,7 +98,7 @@ impl RevertArguments {
 
     async fn revert(&self, client: &Client, key: &Key) -> Result<RevertReport, Failure> {
         let view = client.view_at(&self.at).await?;
-        let absent = || Failure::NotFound("the key did not exist at that point (cairn versions)".to_owned());
+        let absent = || Failure::NotFound("the key did not exist at that point (see cairn versions)".to_owned());
         let wanted = view.entry(key).await?;
         check_version(client, key, Some(&self.at)).await?;
         // A version number names one version, whose existence is checked above.

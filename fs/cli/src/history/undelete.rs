@@ -150,7 +150,7 @@ impl UndeleteArguments {
         }
         if self.at.is_some() {
             return Ok(Failure::NotFound(
-                "no matching key existed at that point and is missing now (cairn changes)".to_owned(),
+                "no matching key existed at that point and is missing now (see cairn changes)".to_owned(),
             ));
         }
         Ok(nothing_deleted(client).await)

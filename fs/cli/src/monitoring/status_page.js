@@ -93,12 +93,12 @@ function verdict(view) {
   const counting = cluster.counting || [];
   if (!counting.includes("redundancy")) parts.push(bar, el("ul", {class: "key"}, ...kinds.map(entry)));
   for (const domain of cluster.failure_domains) {
-    const one = `one of the ${domain.domains} ${domain.level} domains`;
+    const one = `one ${domain.level} out of ${domain.domains}`;
     if (domain.endangered_blobs > 0) parts.push(el("p", {}, `Losing ${one} would make up to ${plural(domain.endangered_blobs, "file")} unreadable.`));
   }
   if (cluster.host_limitation) parts.push(el("p", {}, `${cluster.host_limitation}.`));
   if (counting.length > 0) parts.push(el("p", {class: "soft"}, `Still counting: ${counting.join(", ").replace("_", " ")}.`));
-  else if (cluster.counts_age_s) parts.push(el("p", {class: "soft"}, `Some counts are ${cluster.counts_age_s} s old and may be out of date.`));
+  else if (cluster.counts_age_s) parts.push(el("p", {class: "soft"}, `Some counts are ${time(cluster.counts_age_s)} old and may be out of date.`));
   return parts;
 }
 
@@ -222,7 +222,9 @@ function space({cluster}) {
   const stored = cluster.counting.includes("totals")
     ? "Still counting the files" : `${size(cluster.stored_bytes)} in ${plural(cluster.keys, "file")}`;
   const staleness = el("span", {class: "warn"}, is_counting ? " · still counting" : age);
-  return [heading("Space", `${used}${size(cluster.free_bytes)} free`, staleness),
+  const lacks_nodes = cluster.older_state || cluster.health.problems.some(({kind}) => kind === "too_few_nodes");
+  const free = lacks_nodes ? "free space unknown until more nodes are writable" : `${size(cluster.free_bytes)} free`;
+  return [heading("Space", `${used}${free}`, staleness),
     ...(is_known ? accounts(cluster.space) : []),
     el("p", {}, `${stored}. ${plural(cluster.open_transactions, "file")} being written, `
       + `${plural(cluster.sessions, "client session")}.`),

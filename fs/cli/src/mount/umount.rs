@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use super::control::{UmountOutcome, force_umount, request_umount};
 use super::failure::MountFailure;
 use super::mount_point::{is_mounted, mount_point};
-use crate::output::{ExitStatus, Failure, console, plural, quote};
+use crate::output::{ExitStatus, Failure, console, duration, plural, quote};
 
 /// Delay before the command reports that it is still waiting.
 const WAIT_NOTICE_DELAY: Duration = Duration::from_secs(5);
@@ -57,7 +57,7 @@ impl UmountArguments {
             return Ok(ExitStatus::Done);
         }
         if let Some(limit) = outcome.users_limit_s {
-            let limit = humantime::format_duration(Duration::from_secs(limit));
+            let limit = duration(limit);
             console::message(format_args!(
                 "unmounted {}, but applications still have files open; each file is stored when it is closed, \
                  or with its current contents after {limit}",

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::selector::{NodeSelector, SelectedNode};
 use crate::connection::QueryArguments;
-use crate::output::{ExitStatus, Failure, node_state};
+use crate::output::{ExitStatus, Failure, exact_duration, node_state};
 
 /// Arguments of `cairn node maintenance`.
 #[derive(Debug, Args)]
@@ -33,7 +33,7 @@ impl MaintenanceArguments {
             async |client: &Client| set_intent(client, &self.node, NodeState::Maintenance, self.duration).await;
         let node = self.query.cluster.with_client("node maintenance", change).await?;
         let words = || {
-            let (name, duration) = (&node.name, humantime::format_duration(self.duration));
+            let (name, duration) = (&node.name, exact_duration(self.duration));
             format!("{name} is in maintenance for {duration}; to end it early, run cairn node undrain {name}")
         };
         self.query.print(&node, words)

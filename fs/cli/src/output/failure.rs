@@ -97,8 +97,8 @@ impl From<HistoryError> for Failure {
     fn from(error: HistoryError) -> Self {
         Self::NotFound(match error {
             HistoryError::Client(error) => return Self::Client(error),
-            HistoryError::NoSnapshot(_) => format!("{error} (cairn snapshot list)"),
-            HistoryError::Off => format!("{error} (cairn settings set --history 1d)"),
+            HistoryError::NoSnapshot(_) => format!("{error} (list the snapshots with cairn snapshot list)"),
+            HistoryError::Off => format!("{error} (turn it on with cairn settings set --history 1d)"),
             HistoryError::TooEarly { oldest_ms } => format!("{error}; it begins at {}", precise_time(oldest_ms)),
             _ => error.to_string(),
         })
@@ -160,13 +160,13 @@ impl Failure {
             Self::NoMasters(_) => Some("pass --masters HOST:PORT, or start a cluster with: cairn dev"),
             Self::NoFileName(_) => Some("name the destination: cairn put FILE KEY, or cairn get KEY FILE"),
             Self::NoKeyForStandardInput => Some("specify the key: cairn put FILE KEY"),
-            Self::NotReady(_) | Self::Client(ClientError::TooFewNodes { .. }) => Some("cairn status"),
+            Self::NotReady(_) | Self::Client(ClientError::TooFewNodes { .. }) => Some("see cairn status"),
             Self::Client(ClientError::Unreachable { .. }) => {
                 Some("start the masters, or a local cluster with: cairn dev")
             }
             Self::Authority(AuthorityError::File(_)) => Some("--authority FILE selects the cluster's authority.pem"),
             Self::Command { next_step, .. } => *next_step,
-            Self::Client(ClientError::KeyNotFound { .. }) => Some("cairn ls"),
+            Self::Client(ClientError::KeyNotFound { .. }) => Some("list the keys with cairn ls"),
             _ => None,
         }
     }

@@ -3,10 +3,13 @@
 use std::time::Duration;
 
 use bytesize::ByteSize;
+use cairn_proto::values;
 use cairn_proto::wire::{Label, MasterState, NodeState};
 use chrono::{DateTime, SecondsFormat, Utc};
 use comfy_table::presets::NOTHING;
 use comfy_table::{Cell, CellAlignment, Table};
+
+const DAY_S: u64 = 86_400;
 
 /// Sorts items by name in natural order, so that `node-2` comes before `node-10`.
 pub(crate) fn sort_by_name<T>(lines: impl Iterator<Item = T>, name: impl Fn(&T) -> &str) -> Vec<T> {
@@ -52,9 +55,25 @@ pub(crate) fn size(bytes: u64) -> String {
     ByteSize::b(bytes).display().iec().to_string()
 }
 
-/// Formats a duration, as in `1m 30s`.
+/// Formats a duration as options accept it, as in `1m 30s` or `90d`. A month is no whole number of days, so days are
+/// the largest unit.
+pub(crate) fn exact_duration(time: Duration) -> String {
+    let rest = humantime::format_duration(Duration::new(time.as_secs() % DAY_S, time.subsec_nanos()));
+    match time.as_secs() / DAY_S {
+        0 => rest.to_string(),
+        days if rest.get_ref().is_zero() => format!("{days}d"),
+        days => format!("{days}d {rest}"),
+    }
+}
+
+/// Formats whole seconds with [`exact_duration`].
 pub(crate) fn duration(seconds: u64) -> String {
-    humantime::format_duration(Duration::from_secs(seconds)).to_string()
+    exact_duration(Duration::from_secs(seconds))
+}
+
+/// Formats the value of a setting. Daemons write long durations in months and years, and JSON keeps that form.
+pub(crate) fn setting_value(text: &str) -> String {
+    values::duration(text).ok().filter(|time| time.as_secs() >= DAY_S).map_or_else(|| text.to_owned(), exact_duration)
 }
 
 /// Formats milliseconds since 1970 as RFC 3339 in UTC, which `--at` accepts.
@@ -92,7 +111,16 @@ pub(crate) fn number(value: impl ToString) -> Cell {
 
 #[cfg(test)]
 mod tests {
-    use super::plural;
+    use super::{duration, plural, setting_value};
+
+    #[test]
+    fn days_are_the_largest_unit() {
+        assert_eq!([0, 90, 86_400, 90_000, 400 * 86_400].map(duration), ["0s", "1m 30s", "1d", "1d 1h", "400d"]);
+        assert_eq!(["2months 29days 2h 52m 48s", "1day 5ms"].map(setting_value), ["90d", "1d 5ms"]);
+        for other in ["0", "off", "4+2", "64MiB", "10m"] {
+            assert_eq!(setting_value(other), other);
+        }
+    }
 
     #[test]
     fn noun_is_singular_only_for_a_count_of_one() {

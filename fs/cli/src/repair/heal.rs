@@ -137,6 +137,8 @@ impl HealStatus {
             let progress = match &self.blocked {
                 Some(why) => format!("repair blocked: {why}"),
                 None if figures.unreadable == figures.pending => "cannot be repaired".to_owned(),
+                None if figures.rate_bytes_per_s == 0 && self.items.is_empty() => "no repair is running now".to_owned(),
+                None if figures.rate_bytes_per_s == 0 => format!("repairing   time left {eta}"),
                 None if figures.rate_chunks_per_s > 1 => {
                     format!("repairing at {rate}/s, {} chunks/s   time left {eta}", figures.rate_chunks_per_s)
                 }
@@ -207,7 +209,7 @@ fn start_text(figures: &StartHealingResponse) -> String {
     } else {
         format!("Missing   {}, {}", plural(figures.pending, "segment"), ByteSize::b(figures.pending_bytes))
     };
-    format!("{found}; now comparing the nodes' chunks with the metadata\nProgress  cairn heal status")
+    format!("{found}; now comparing the nodes' chunks with the metadata\nFollow the progress with cairn heal status")
 }
 
 #[cfg(test)]
@@ -287,6 +289,9 @@ mod tests {
             ..GetHealStatusResponse::default()
         };
         assert!(HealStatus::from((waiting, None)).text().contains("time left unknown"));
+        let mut starting = status();
+        starting.figures.rate_bytes_per_s = 0;
+        assert!(starting.text().contains("repairing   time left"), "{}", starting.text());
         let lost = GetHealStatusResponse { pending: 2, unreadable: 2, ..GetHealStatusResponse::default() };
         let lost = HealStatus::from((lost, None)).text();
         assert!(lost.contains("cannot be repaired\nLost      2 segments"), "{lost}");

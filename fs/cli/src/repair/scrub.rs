@@ -104,7 +104,10 @@ impl ScrubStatus {
 
 impl ScrubLine {
     fn rate(&self) -> String {
-        format!("{}/s", ByteSize::b(self.scrub.rate_bytes_per_s))
+        match self.scrub.rate_bytes_per_s {
+            0 => "-".to_owned(),
+            rate => format!("{}/s", ByteSize::b(rate)),
+        }
     }
 
     fn last_full_pass(&self) -> String {

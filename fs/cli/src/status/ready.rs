@@ -9,7 +9,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 use super::health::{Health, Level, Requirement};
 use super::report::settled_status;
 use crate::connection::QueryArguments;
-use crate::output::{ExitStatus, Failure, console};
+use crate::output::{ExitStatus, Failure, console, exact_duration};
 
 /// Timeout for one status request.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -31,8 +31,8 @@ pub(crate) struct ReadyArguments {
 
     /// Maximum time to wait
     #[arg(long, value_name = "TIME", default_value = "30s", requires = "wait")]
-    #[arg(value_parser = |text: &str| cairn_proto::values::duration(text).map(humantime::Duration::from))]
-    timeout: humantime::Duration,
+    #[arg(value_parser = cairn_proto::values::duration)]
+    timeout: Duration,
 
     #[command(flatten)]
     query: QueryArguments,
@@ -88,10 +88,11 @@ impl ReadyArguments {
 
     /// Polls until the requirement is met. Returns the last result at the timeout.
     async fn wait_ready(&self) -> Result<Health, Failure> {
-        let deadline = Instant::now() + *self.timeout;
+        let deadline = Instant::now() + self.timeout;
         let mut ticks = interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut last = Err(Failure::NotReady(format!("no response from the masters within {}", self.timeout)));
+        let mut last =
+            Err(Failure::NotReady(format!("no response from the masters within {}", exact_duration(self.timeout))));
         loop {
             let poll = async {
                 ticks.tick().await;

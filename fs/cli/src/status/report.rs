@@ -17,7 +17,7 @@ use super::warnings::{host_limitation, recovery_warnings, shortage, warnings};
 use crate::connection::QueryArguments;
 use crate::invocation::Invocation;
 use crate::output::{
-    console, duration, id_text, locality, master_state, number, plain_table, plural, size, sort_by_name,
+    console, duration, id_text, locality, master_state, number, plain_table, plural, setting_value, size, sort_by_name,
 };
 
 /// Maximum time to wait for the masters to finish checking the nodes, which is brief in a small cluster.
@@ -182,7 +182,7 @@ pub(crate) fn older_state_text(older: &OlderState) -> String {
     format!(
         "The metadata is outdated: {why}.\n\
          Files can be read, but writes and deletions on the nodes are suspended.\n\
-         Either start the masters with their latest data, or recover the newer files (cairn orphans list,\n\
+         Either start the masters with their latest data, or recover the newer files (run cairn orphans list and\n\
          cairn orphans adopt --all) and permanently delete the rest: cairn master accept-older-state --yes"
     )
 }
@@ -245,10 +245,9 @@ impl ClusterStatus {
         } else {
             format!("{}, {} stored", plural(self.keys, "key"), size(self.stored_bytes))
         };
-        let limit = self.free_space_limited_by.as_ref().map(|domains| format!(", limited by {domains}"));
         let summary = [
             format!("Cluster {}   layout {layout}   {}", self.cluster, self.health.level().name()),
-            format!("{stored}, {} free{}", size(self.free_bytes), limit.unwrap_or_default()),
+            format!("{stored}, {}", self.free_space_text()),
         ];
         let age = if self.counting.is_empty() {
             self.counts_age_s.map(|age| format!("Some counts are {} old and may be out of date", duration(age)))
@@ -278,17 +277,27 @@ impl ClusterStatus {
         older.chain(summary).chain(lines).chain(after).collect::<Vec<_>>().join("\n")
     }
 
+    /// Describes the free space. The master counts none while the layout lacks nodes, even if the others are empty.
+    fn free_space_text(&self) -> String {
+        if self.health.has(ProblemKind::TooFewNodes) || self.older_state.is_some() {
+            return "free space unknown until more nodes are writable".to_owned();
+        }
+        let limit = self.free_space_limited_by.as_ref().map(|domains| format!(", limited by {domains}"));
+        format!("{} free{}", size(self.free_bytes), limit.unwrap_or_default())
+    }
+
     /// Returns one line per locality level at which the loss of a failure domain would lose files.
     fn domain_lines(&self) -> impl Iterator<Item = String> {
         self.failure_domains.iter().filter(|line| line.endangered_blobs > 0).map(|line| {
-            let blobs = plural(line.endangered_blobs, "blob");
-            format!("Losing one of {} {} domains would lose up to {blobs}", line.domains, line.label)
+            let files = plural(line.endangered_blobs, "file");
+            format!("Losing one {} out of {} would make up to {files} unreadable", line.label, line.domains)
         })
     }
 
     /// Returns one line per value in the elected master's configuration file that a cluster setting overrides.
     fn setting_mismatch_lines(&self) -> impl Iterator<Item = String> {
         self.setting_contradictions.iter().map(|SettingContradiction { name, configured, cluster }| {
+            let (configured, cluster) = (setting_value(configured), setting_value(cluster));
             format!(
                 "The elected master's configuration sets {name} = {configured}, but the cluster uses {cluster}; \
              see cairn settings"
@@ -414,6 +423,14 @@ mod tests {
     }
 
     #[test]
+    fn missing_nodes_are_not_shown_as_lack_of_space() {
+        let mut status = GetStatusResponse { older_state: None, ..response() };
+        status.nodes[0].set_intended_state(NodeState::Draining);
+        let text = ClusterStatus::from(status).text();
+        assert!(text.contains("stored, free space unknown until") && text.contains("dead (draining)"), "{text}");
+    }
+
+    #[test]
     fn json_fields_are_stable() {
         let json = serde_json::to_string(&ClusterStatus::from(response())).unwrap();
         let (fields, health) = json.split_once(r#","health":"#).unwrap();
@@ -450,13 +467,10 @@ mod tests {
         let text = ClusterStatus::from(response()).text();
         assert!(text.starts_with("The metadata is outdated: node-1 has seen"), "{text}");
         assert!(
-            text.contains("Losing one of 3 dc domains would lose up to 2 blobs") && text.contains("Lost   a b"),
+            text.contains("Losing one dc out of 3 would make up to 2 files unreadable") && text.contains("Lost   a b"),
             "{text}"
         );
         assert!(text.contains("configuration sets layout = 4+1, but the cluster uses 4+2"), "{text}");
-        assert!(
-            text.contains("dead (active)") && text.contains("lost: 1   2 spare: 4   1 spare: 3   0 spare: 0"),
-            "{text}"
-        );
+        assert!(text.contains(" dead  ") && text.contains("lost: 1   2 spare: 4   1 spare: 3   0 spare: 0"), "{text}");
     }
 }

@@ -36,7 +36,11 @@ impl NodeSummary {
     /// Returns the state, with a drain or maintenance that it would hide, as in `dead (draining)`.
     pub(crate) fn state_text(&self) -> String {
         let Self { state, intended, .. } = *self;
-        if state == intended || state == "drained" { state.to_owned() } else { format!("{state} ({intended})") }
+        if state == intended || state == "drained" || intended == "active" {
+            state.to_owned()
+        } else {
+            format!("{state} ({intended})")
+        }
     }
 }
 
@@ -103,7 +107,7 @@ impl HistoryLine {
         let snapshots =
             (self.snapshots > 0).then(|| format!("{} holding {}", plural(self.snapshots, "snapshot"), size(pinned)));
         let lost = (self.lost_versions > 0)
-            .then(|| format!("{} unreadable (cairn fsck)", plural(self.lost_versions, "version")));
+            .then(|| format!("{} unreadable (see cairn fsck)", plural(self.lost_versions, "version")));
         [Some(reach), cut, grace, held, snapshots, lost].into_iter().flatten().collect::<Vec<_>>().join("; ")
     }
 }

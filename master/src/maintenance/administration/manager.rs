@@ -111,7 +111,7 @@ impl NodeAdministration {
         let leaving = self.member(id)?.place();
         if self.nodes.commands().guard().is_older() {
             let why = "cannot move chunks while the metadata is outdated; finish the recovery first \
-             (cairn status)";
+             (see cairn status)";
             return Err(Refusal::NodeRefused { why: why.to_owned() }.into());
         }
         let writable = self.nodes.candidates().0;

@@ -58,8 +58,8 @@ pub(crate) enum RemovalBlocker {
     /// The node is dead, and removing it would discard its chunks.
     #[error(
         "{name} is dead and still holds data (chunks: {chunks}, affected blobs: {blobs}, blobs that would be \
-         permanently lost: {lost_blobs}); wait for the repair (cairn heal status), start the repair now \
-         (cairn node drain {name} --yes), or discard the chunks with --force"
+         permanently lost: {lost_blobs}); wait for the repair (see cairn heal status), start the repair now \
+         with cairn node drain {name} --yes, or discard the chunks with --force"
     )]
     DeadWithChunks {
         /// The node's name.
@@ -74,7 +74,7 @@ pub(crate) enum RemovalBlocker {
     /// The node is dead, and a locked snapshot may need its chunks.
     #[error(
         "a snapshot is locked, and {name} holds chunks that the running nodes cannot rebuild (blobs: {blobs}); start \
-         it or the other stopped nodes, or leave it registered until those files are purged (cairn fsck)"
+         it or the other stopped nodes, or leave it registered until those files are purged (see cairn fsck)"
     )]
     Locked {
         /// The node's name.
@@ -85,7 +85,7 @@ pub(crate) enum RemovalBlocker {
     /// The node is dead and may hold chunks that the restored metadata does not list.
     #[error(
         "the metadata was restored, and {name} may hold chunks of files that are missing from the metadata; \
-         start the node and adopt the files (cairn orphans list), or use --force if its disks are lost or it \
+         start the node and adopt the files (see cairn orphans list), or use --force if its disks are lost or it \
          was drained after the backup"
     )]
     Unreviewed {

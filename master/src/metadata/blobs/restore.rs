@@ -80,7 +80,7 @@ pub(super) fn plan_restore(
     let missing = || damaged(&keys::key(key), &format!("a version points at blob {}, which is missing", old.blob));
     let source = state.blob(old.blob)?.ok_or_else(|| Failure::State(missing().into()))?.record;
     if is_lost(&source)? {
-        let why = "the data of that version is lost; choose another one (cairn versions), or restore a backup";
+        let why = "the data of that version is lost; choose another one (see cairn versions), or restore a backup";
         return Err(Refusal::NodeRefused { why: why.to_owned() }.into());
     }
     let commit = CommitRequest {

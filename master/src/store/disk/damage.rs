@@ -15,7 +15,7 @@ const MARKER_FILE: &str = "damaged";
 
 /// The next step for damage that a master cannot repair.
 pub(crate) const IF_DAMAGE_LASTS: &str = "check cairn status. If another master is elected, move this one's directory \
-    aside and replace it (cairn master remove, cairn master add; cairn server does both itself). Otherwise copy any \
+    aside and replace it with cairn master remove and cairn master add, as cairn server does. Otherwise copy any \
     readable files out, move the directory aside, and run cairn master restore with the latest backup";
 
 /// Returns true if an error message of RocksDB reports a corrupt or unreadable block. A failed write or sync is neither.

@@ -124,12 +124,18 @@ for root in ['src', 'copy', 'past', 'moved']:
 
 const FAILED_UPLOADS: &str = r"
 write('in/good', b'good')
+write('wide/f', os.urandom(100_000))
 write(b'in/not-\xff-text')
 write('in/' + '/'.join(['n' * 250] * 5))
 errors = cairn('put', '-r', 'in', 'partly', code=1)
 assert all(part in errors for part in ['UTF-8', 'maximum is 1024', '2 paths failed']), errors
 assert cairn('cat', 'partly/good') == 'good'
 cairn('put', '-r', 'in/good', code=1)
+for line, code in [('put in', 1), ('put .', 2), ('get partly', 3), ('mv partly other', 3), ('rm partly', 3)]:
+    assert 'add -r' in cairn(*line.split(), code=code), line
+assert 'list the keys with cairn ls' in cairn('get', 'part', code=3)
+errors = cairn('put', '-r', 'wide', '--layout', '20+2', code=5)
+assert 'stopped at wide' in errors and 'too few nodes' in errors, errors
 ";
 
 const ODD_KEYS: &str = r"

@@ -53,11 +53,11 @@ fn shortened_period_can_be_corrected_unless_it_was_confirmed() {
     let cluster = DevCluster::start(ClusterOptions::small());
     let contents = delete_a_file(&cluster);
     let slip = cluster.run(&["settings", "set", "--history", "1s"]).expect_success();
-    assert!(slip.stderr.contains("in 1day, this permanently drops"), "{slip}");
+    assert!(slip.stderr.contains("in 1d, this permanently drops"), "{slip}");
     cluster.dev_kill("master-1").expect_success();
     cluster.restart_daemons(&["master-1"]);
     assert_version_stays(&cluster);
-    assert!(cluster.run(&["status"]).text().contains("the former 1day applies for another"));
+    assert!(cluster.run(&["status"]).text().contains("the former 1d applies for another"));
     cluster.run(&["settings", "set", "--history", "90d"]).expect_success();
     assert_eq!(history(&cluster)["grace_left_ms"], 0);
     assert_file_returns(&cluster, &contents);

@@ -15,6 +15,9 @@ use crate::output::Failure;
 /// Maximum number of bytes per file read.
 const READ_LIMIT_BYTES: usize = 1 << 20;
 
+/// The cause and next step for a directory without `-r`.
+pub(super) const IS_A_DIRECTORY: &str = "it is a directory; add -r to upload it with its contents";
+
 /// The input of `cairn put`: a file or standard input.
 pub(crate) struct PutSource {
     input: Input,
@@ -37,7 +40,7 @@ impl PutSource {
         file.set_max_buf_size(READ_LIMIT_BYTES);
         let metadata = file.metadata().await.map_err(Failure::file("stat", path))?;
         if metadata.is_dir() {
-            return Err(Failure::file("read", path)(std::io::ErrorKind::IsADirectory.into()));
+            return Err(Failure::file("read", path)(std::io::Error::other(IS_A_DIRECTORY)));
         }
         let seekable = metadata.is_file();
         Ok(Self {

@@ -7,11 +7,10 @@ use cairn_proto::records::check_lock_period;
 use cairn_proto::values;
 use cairn_proto::wire::LockSnapshotRequest;
 
-use crate::output::{Failure, console, precise_time};
+use crate::output::{Failure, console, exact_duration, precise_time};
 
 /// The consequence of a lock, for previews.
 pub(super) const CONSEQUENCE: &str = "not even an administrator can delete a locked snapshot or free its space";
-const DAY_MS: u64 = 86_400_000;
 
 /// Parses a duration into milliseconds.
 pub(super) fn parse_ms(text: &str) -> Result<u64, String> {
@@ -29,13 +28,8 @@ pub(super) fn parse_period(text: &str) -> Result<u64, String> {
     Ok(period_ms)
 }
 
-/// Formats a period. Whole days stay days, because a month is no whole number of them.
 pub(super) fn period_text(period_ms: u64) -> String {
-    if period_ms.is_multiple_of(DAY_MS) {
-        format!("{}d", period_ms / DAY_MS)
-    } else {
-        humantime::format_duration(Duration::from_millis(period_ms)).to_string()
-    }
+    exact_duration(Duration::from_millis(period_ms))
 }
 
 /// Sends `request` if it `is_confirmed`. Returns false if the snapshot to lock is missing, or the one to create exists.

@@ -94,9 +94,9 @@ fn describe(rule: &SnapshotSchedule) -> String {
 /// Removes the schedule `name`.
 pub(super) async fn unschedule(client: &Client, name: &str) -> Result<ExitStatus, Failure> {
     if !client.set_snapshot_schedule(name, None).await? {
-        return Err(Failure::NotFound("schedule not found (cairn snapshot schedules)".to_owned()));
+        return Err(Failure::NotFound("schedule not found (see cairn snapshot schedules)".to_owned()));
     }
-    console::message("Removed the schedule; its snapshots stay until you delete them (cairn snapshot list)");
+    console::message("Removed the schedule; its snapshots stay until you delete them (see cairn snapshot list)");
     Ok(ExitStatus::Done)
 }
 

@@ -157,8 +157,8 @@ impl AdoptionReport {
             console::message(format_args!(
                 "cairn: orphans adopt: found no object for {} of multipart uploads. Their uploads were unfinished, or \
                  were completed by an older gateway or while the nodes were full or too few; those objects are missing or \
-                 have their earlier contents. Upload them again, or join their parts in order (cairn ls '.s3/*'; those \
-                 under .s3/parts/ expire). Then free the space: cairn rm -r .s3/recovered/",
+                 have their earlier contents. Upload them again, or join their parts in order (see cairn ls '.s3/*'; \
+                 those under .s3/parts/ expire). Then free the space: cairn rm -r .s3/recovered/",
                 plural(parts as u64, "part")
             ));
         }

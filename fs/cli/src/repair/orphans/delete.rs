@@ -139,7 +139,7 @@ impl OrphanReview {
         if !new_nodes.is_empty() && !orphans.is_empty() {
             return Some(format!(
                 "the previous listing of orphans did not include {}. Check the list, recover the files that \
-                 you need (cairn orphans adopt --all), and repeat this command",
+                 you need (run cairn orphans adopt --all), and repeat this command",
                 new_nodes.join(", ")
             ));
         }
@@ -149,7 +149,7 @@ impl OrphanReview {
         if let Some(names) = self.listing.unreachable_node_names() {
             return Some(format!(
                 "no response from {names}. Start these nodes, remove those that are lost or were removed after the backup \
-                 (cairn node remove NODE --force), or continue without them with --force"
+                 (run cairn node remove NODE --force), or continue without them with --force"
             ));
         }
         let incomplete = orphans.iter().filter(|orphan| orphan.key.is_some() && !orphan.readable).count();

@@ -30,7 +30,7 @@ pub(super) fn problems(status: &GetStatusResponse) -> Vec<Problem> {
         Problem::new(ProblemKind::JobFailing, message)
     }));
     found.extend(status.snapshots.as_ref().and_then(|snapshots| {
-        let (count, subject) = (snapshots.missed.len() as u64, "missed snapshots (cairn snapshot schedules)");
+        let (count, subject) = (snapshots.missed.len() as u64, "missed snapshots (see cairn snapshot schedules)");
         problem_with_count(ProblemKind::SnapshotMissed, count, subject, snapshots.missed.first()?)
     }));
     if let Some(counting) = status.counting.filter(|counting| counting.redundancy) {
@@ -247,7 +247,7 @@ fn daemon_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> 
             ProblemKind::MastersDown,
             masters.map(|master| master.name.as_str()),
             "unreachable masters",
-            "start or replace them before quorum is lost (cairn master remove, cairn master add)",
+            "start them before quorum is lost, or replace them with cairn master remove and cairn master add",
         ),
     ]
     .into_iter()

@@ -374,7 +374,7 @@ impl BlobStore for ClientStore {
         let stored = self.client.get_value(&key).await?.unwrap_or_default();
         UserAttributes::decode(&stored).map_err(|_| ClientError::Refused {
             what: "read the directory's extended attributes",
-            why: format!("the value of {:?} is damaged; replace it with an empty one (cairn kv put)", key.as_str()),
+            why: format!("the value of {:?} is damaged; empty it with cairn kv put", key.as_str()),
         })
     }
 

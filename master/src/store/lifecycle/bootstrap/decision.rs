@@ -30,7 +30,7 @@ pub(super) fn decide(own: &Introduction, responses: &[PeerResponse]) -> Bootstra
             MemberStanding::OtherDisk => {
                 return BootstrapDecision::Refuse(format!(
                     "{who} has another disk registered as master {id}, so this directory is new or was wiped. \
-                     Remove master {id} and add this instance under an unused id (cairn master remove {id}; \
+                     Remove master {id} and add this instance under an unused id (run cairn master remove {id}, then \
                      cairn master add)"
                 ));
             }
