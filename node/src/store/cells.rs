@@ -6,12 +6,11 @@ use cairn_codec::{CellId, Frame, FrameHeader};
 use cairn_proto::ids::SegmentId;
 use rocksdb::DBPinnableSlice;
 
-use super::chunk_record::ChunkRecord;
-use super::database::Database;
+use super::database::{Database, settings};
 use super::error::StoreError;
-use super::key::Position;
-use super::placement::{BulkLocation, Lookup, Placement};
-use super::settings;
+use super::format::chunk_record::ChunkRecord;
+use super::format::key::Position;
+use super::format::placement::{BulkLocation, Lookup, Placement};
 
 /// Maximum number of cells in one lookup.
 const BATCH_CELLS: usize = 16;

@@ -1,3 +1,15 @@
+//! The RocksDB instance: its settings, its column families, and the thread that writes its log.
+
+mod bulk_families;
+pub(super) mod change;
+pub(super) mod damage;
+mod derived;
+pub(super) mod generations;
+mod opening;
+mod placeholders;
+pub(super) mod settings;
+pub(super) mod writer;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,19 +23,18 @@ use parking_lot::{Mutex, MutexGuard};
 use rocksdb::properties::{CUR_SIZE_ALL_MEM_TABLES, LIVE_SST_FILES_SIZE};
 use rocksdb::{BoundColumnFamily, ColumnFamilyDescriptor, Direction, IteratorMode, Options, PrefixRange, WriteBatch};
 
-use super::bulk_families::{self, BulkFamilies};
-use super::catalog::Catalog;
-use super::chunk_record::ChunkRecord;
-use super::damage::table_number;
 use super::error::StoreError;
-use super::families::{LoggedFamily, RecordFamily};
-use super::generations::{self, Generations, LoggedTable};
-use super::key::chunks;
-use super::opening::{OpenedDatabase, PACKS_MARKER, existing_only, open_with_recovery};
-use super::placeholders;
-use super::reserve::{Reserve, device_space};
-use super::settings::{self, Compression, MemoryShares, Rocks, Settings};
-use super::totals::Totals;
+use super::format::chunk_record::ChunkRecord;
+use super::format::families::{LoggedFamily, RecordFamily};
+use super::format::key::chunks;
+use super::format::totals::Totals;
+use super::space::reserve::{Reserve, device_space};
+use super::tables::catalog::Catalog;
+use bulk_families::BulkFamilies;
+use damage::table_number;
+use generations::{Generations, LoggedTable};
+use opening::{OpenedDatabase, PACKS_MARKER, existing_only, open_with_recovery};
+use settings::{Compression, MemoryShares, Rocks, Settings};
 
 /// Marker file in the database directory that holds the name of the record family being restored.
 const RESTORE_MARKER: &str = "records.renewed";
@@ -552,7 +563,7 @@ mod tests {
     use cairn_proto::ids::SegmentId;
 
     use super::Database;
-    use crate::store::settings::{Compression, MemoryShares};
+    use crate::store::database::settings::{Compression, MemoryShares};
 
     #[test]
     fn bulk_families_survive_reopen() {

@@ -4,18 +4,18 @@ use cairn_proto::ids::{SegmentId, SessionId, TransactionId};
 use fail::fail_point;
 use rocksdb::{Direction, IteratorMode, ReadOptions};
 
-use super::change::Change;
-use super::chunk_record::ChunkRecord;
 use super::database::Database;
+use super::database::change::Change;
+use super::database::writer::Durability;
 use super::error::StoreError;
-use super::families::LoggedFamily;
-use super::key::{chunks, end_of_cells, first_cell};
-use super::open_segment::task_failure;
-use super::open_segments::DeletionFence;
-use super::placement::Placement;
-use super::rebuild_transaction::is_rebuilt_after;
-use super::reclaim::drop_tables;
-use super::writer::Durability;
+use super::format::chunk_record::ChunkRecord;
+use super::format::families::LoggedFamily;
+use super::format::key::{chunks, end_of_cells, first_cell};
+use super::format::placement::Placement;
+use super::format::rebuild_transaction::is_rebuilt_after;
+use super::space::reclaim::drop_tables;
+use super::writing::open_segment::task_failure;
+use super::writing::open_segments::DeletionFence;
 use super::{OpenSegment, Store, Target};
 
 /// Maximum number of logged cells that are deleted key by key. Range deletions are avoided for small segments, because

@@ -1,6 +1,6 @@
 use cairn_proto::ids::SegmentId;
 
-use super::key::Position;
+use super::format::key::Position;
 
 /// An error from a store operation.
 #[derive(Debug, Clone, thiserror::Error)]

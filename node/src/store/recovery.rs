@@ -6,16 +6,16 @@ use cairn_proto::ids::SegmentId;
 use prost::Message;
 use rocksdb::{IteratorMode, LiveFile, PrefixRange, Range, WriteBatch};
 
-use super::change::Change;
-use super::chunk_record::ChunkRecord;
-use super::database::{Database, read_failure};
+use super::database::change::Change;
+use super::database::{Database, read_failure, settings};
 use super::error::StoreError;
-use super::families::LoggedFamily;
-use super::key::{chunks, end_of_cells, first_cell, segment_of};
-use super::reclaim::{UnreclaimedSpace, drop_empty, drop_tables};
-use super::suspension::SuspendedChunk;
-use super::totals::Totals;
-use super::{pack, settings};
+use super::format::chunk_record::ChunkRecord;
+use super::format::families::LoggedFamily;
+use super::format::key::{chunks, end_of_cells, first_cell, segment_of};
+use super::format::totals::Totals;
+use super::space::reclaim::{UnreclaimedSpace, drop_empty, drop_tables};
+use super::tables::pack;
+use super::writing::suspension::SuspendedChunk;
 
 /// Maximum number of segments deleted in one write batch during recovery.
 const BATCH_SEGMENTS: usize = 1_024;

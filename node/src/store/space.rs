@@ -1,3 +1,10 @@
+//! The device's space: its usage and limit, the shares of writers and background work, and its reclamation.
+
+mod grants;
+pub(super) mod reclaim;
+pub(super) mod reservation;
+pub(super) mod reserve;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -5,8 +12,8 @@ use parking_lot::Mutex;
 
 use super::database::Database;
 use super::error::StoreError;
-use super::reservation::{Reservation, Reservations};
-use super::reserve::{Reserve, device_space};
+use reservation::{Reservation, Reservations};
+use reserve::{Reserve, device_space};
 
 /// Maximum age of the cached disk statistics.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(250);

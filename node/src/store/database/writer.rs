@@ -1,0 +1,209 @@
+use std::sync::Arc;
+use std::thread::JoinHandle;
+
+use rocksdb::{ErrorKind, WriteBatch, WriteOptions};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+
+use super::change::Change;
+use super::damage::is_damage;
+use super::derived::Derived;
+use super::{Database, settings};
+use crate::fatal::FatalSignal;
+use crate::store::error::StoreError;
+use crate::store::format::families::RecordFamily;
+
+/// Maximum number of requests in the writer's queue.
+const QUEUE_REQUESTS: usize = 1024;
+
+/// Batch size at which no more requests are added. This bounds the latency of one sync.
+const BATCH_BYTES: usize = 4 << 20;
+
+/// The durability that a write requires before it returns.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Durability {
+    /// The write and all earlier logged writes are durable on return.
+    Synced,
+    /// The write is readable on return, and becomes durable with the next synced write.
+    Buffered,
+}
+
+/// The sync mode of the write-ahead log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum WalSyncMode {
+    /// Writes that require durability are synced.
+    #[default]
+    Synced,
+    /// The log is never synced. This mode exists only to prove that the power failure tests detect data loss; it cannot
+    /// be configured.
+    Unsynced,
+}
+
+/// The thread that writes to the write-ahead log. It combines queued requests into one batch with one sync (group
+/// commit).
+pub(crate) struct Writer {
+    queue: Option<mpsc::Sender<Request>>,
+    capacity: Arc<Semaphore>,
+    capacity_bytes: usize,
+    thread: Option<JoinHandle<()>>,
+}
+
+struct Request {
+    changes: Vec<Change>,
+    durability: Durability,
+    /// A record family to restore after the changes are written.
+    restore: Option<RecordFamily>,
+    done: oneshot::Sender<Result<(), StoreError>>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Writer {
+    pub(crate) fn start(
+        database: Arc<Database>,
+        queue_bytes: usize,
+        syncing: WalSyncMode,
+        fatal: FatalSignal,
+    ) -> Result<Self, StoreError> {
+        let (queue, requests) = mpsc::channel(QUEUE_REQUESTS);
+        let thread = std::thread::Builder::new()
+            .name("store-writer".to_owned())
+            .spawn(move || write_batches(&database, requests, syncing, &fatal))
+            .map_err(|error| StoreError::WriteFailed { why: format!("cannot start the writer thread: {error}") })?;
+        let capacity_bytes = queue_bytes.min(Semaphore::MAX_PERMITS).min(u32::MAX as usize);
+        Ok(Self {
+            queue: Some(queue),
+            capacity: Arc::new(Semaphore::new(capacity_bytes)),
+            capacity_bytes,
+            thread: Some(thread),
+        })
+    }
+
+    /// Applies `changes` atomically. Waits while the queue is full.
+    pub(crate) async fn write(&self, changes: Vec<Change>, durability: Durability) -> Result<(), StoreError> {
+        self.submit(changes, durability, None).await
+    }
+
+    /// Recreates a record family from its mirror. Other writes are blocked meanwhile.
+    pub(crate) async fn restore_records(&self, copy: RecordFamily) -> Result<(), StoreError> {
+        self.submit(Vec::new(), Durability::Synced, Some(copy)).await
+    }
+
+    async fn submit(
+        &self,
+        changes: Vec<Change>,
+        durability: Durability,
+        restore: Option<RecordFamily>,
+    ) -> Result<(), StoreError> {
+        let stopped = || StoreError::WriteFailed { why: "the writer thread has stopped".to_owned() };
+        let size = changes.iter().map(Change::size_bytes).sum::<usize>().clamp(1, self.capacity_bytes);
+        let permits = u32::try_from(size).expect("the size is clamped to the queue capacity, which fits in a u32");
+        let capacity = Arc::clone(&self.capacity).acquire_many_owned(permits).await.map_err(|_| stopped())?;
+        let (done, answer) = oneshot::channel();
+        let request = Request { changes, durability, restore, done, _permit: capacity };
+        self.queue.as_ref().ok_or_else(stopped)?.send(request).await.map_err(|_| stopped())?;
+        answer.await.map_err(|_| stopped())?
+    }
+}
+
+impl Drop for Writer {
+    /// Waits until the thread has written all queued requests and released the database.
+    fn drop(&mut self) {
+        self.queue = None;
+        if let Some(thread) = self.thread.take()
+            && thread.join().is_err()
+        {
+            tracing::error!("the store's writer thread panicked");
+        }
+    }
+}
+
+fn write_batches(
+    database: &Arc<Database>,
+    mut requests: mpsc::Receiver<Request>,
+    syncing: WalSyncMode,
+    fatal: &FatalSignal,
+) {
+    while let Some(first) = requests.blocking_recv() {
+        let gathered = collect_batch(first, &mut requests);
+        let outcome = match fatal.cause() {
+            Some(why) => Err(StoreError::WriteFailed { why }),
+            None => write(database, &gathered, syncing, fatal),
+        };
+        for request in gathered {
+            let restored = request.restore.filter(|_| outcome.is_ok()).map(|copy| database.restore_records(copy));
+            let outcome = restored.unwrap_or_else(|| outcome.clone());
+            // The caller may have stopped waiting; the write is applied regardless.
+            let _ = request.done.send(outcome);
+        }
+    }
+}
+
+fn collect_batch(first: Request, requests: &mut mpsc::Receiver<Request>) -> Vec<Request> {
+    let size = |request: &Request| request.changes.iter().map(Change::size_bytes).sum::<usize>();
+    let mut bytes = size(&first);
+    let mut gathered = vec![first];
+    while bytes < BATCH_BYTES
+        && let Ok(request) = requests.try_recv()
+    {
+        bytes += size(&request);
+        gathered.push(request);
+    }
+    gathered
+}
+
+fn write(
+    database: &Database,
+    requests: &[Request],
+    syncing: WalSyncMode,
+    fatal: &FatalSignal,
+) -> Result<(), StoreError> {
+    let bytes = requests.iter().flat_map(|request| &request.changes).map(|change| change.size_bytes() + 16).sum();
+    let mut batch = WriteBatch::with_capacity_bytes(bytes);
+    for change in requests.iter().flat_map(|request| &request.changes) {
+        change.add_to(&mut batch, database);
+    }
+    let derived = Derived::add_to(&mut batch, database, requests.iter().flat_map(|request| &request.changes))?;
+    let synced = requests.iter().any(|request| request.durability == Durability::Synced);
+    let synced = synced && syncing == WalSyncMode::Synced;
+    let options = if synced { settings::durable() } else { WriteOptions::default() };
+    let written = database.rocks().write_opt(batch, &options).map(|()| derived.apply(database));
+    written.map_err(|error| refused_write(database, &error, fatal))
+}
+
+fn refused_write(database: &Database, error: &rocksdb::Error, fatal: &FatalSignal) -> StoreError {
+    if is_damage(error) { handle_damaged_table(database, error, fatal) } else { write_failure(error, fatal) }
+}
+
+/// Fails if RocksDB refuses all writes because a flush or a compaction has failed.
+pub(crate) fn require_writable(database: &Database, fatal: &FatalSignal) -> Result<(), StoreError> {
+    database.rocks().write(WriteBatch::new()).map_err(|error| refused_write(database, &error, fatal))
+}
+
+/// Handles a compaction that found a damaged block, after which RocksDB refuses all writes. Fails the store and marks
+/// the database, so that the damaged table is not compacted when the store is opened again.
+fn handle_damaged_table(database: &Database, error: &rocksdb::Error, fatal: &FatalSignal) -> StoreError {
+    let why = error.to_string();
+    if let Err(error) = database.mark_damaged(&why) {
+        tracing::error!(%error, "cannot write the damage marker; the next start will hit the damaged table again");
+    }
+    fatal.raise(format!("a database table is damaged: {why}"));
+    StoreError::WriteFailed { why }
+}
+
+/// Converts the error of an ingestion, a flush or a deletion of tables. Damage was found either by the operation, which
+/// then fails alone, or by a compaction, after which RocksDB refuses all writes.
+pub(crate) fn database_failure(database: &Database, error: &rocksdb::Error, fatal: &FatalSignal) -> StoreError {
+    if !is_damage(error) {
+        return write_failure(error, fatal);
+    }
+    require_writable(database, fatal).err().unwrap_or_else(|| StoreError::WriteFailed { why: error.to_string() })
+}
+
+/// Converts a RocksDB write error. An I/O error fails the store, unless it is a full disk, from which RocksDB recovers
+/// by itself.
+pub(crate) fn write_failure(error: &rocksdb::Error, fatal: &FatalSignal) -> StoreError {
+    let why = error.to_string();
+    if error.kind() == ErrorKind::IOError && !why.contains("No space left") {
+        fatal.raise(format!("a disk write failed and may have lost data: {why}"));
+    }
+    StoreError::WriteFailed { why }
+}

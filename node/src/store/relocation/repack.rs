@@ -1,0 +1,211 @@
+//! Copying of chunks into a new pack. A *merge* does that to reduce the number of tables, and a *rewrite* to free the
+//! space of deleted members. The pack is ingested first, then the records change, and then the sources are dropped.
+//!
+//! RocksDB's compactions are not used, because one damaged block would make the database refuse all writes.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
+
+use cairn_proto::ids::{SegmentId, TransactionId};
+use fail::fail_point;
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
+
+use crate::store::database::change::Change;
+use crate::store::database::writer::Durability;
+use crate::store::error::StoreError;
+use crate::store::format::families::LoggedFamily;
+use crate::store::format::key::chunks;
+use crate::store::format::placement::{BulkLocation, Placement};
+use crate::store::integrity::verification::ChunkVerifier;
+use crate::store::space::reclaim::{drop_empty, drop_if_unused, drop_tables, flush_families};
+use crate::store::tables::catalog::{Pin, Source};
+use crate::store::tables::pack::PackWriter;
+use crate::store::writing::open_segment::task_failure;
+use crate::store::{Store, VerifyResult};
+
+/// Maximum number of records changed in one batch.
+const BATCH_RECORDS: usize = 256;
+
+/// The requests to the task that calls [`Store::repack`].
+#[derive(Default)]
+pub(crate) struct RepackRequests {
+    allows_packs: AtomicBool,
+    lacks_space: AtomicBool,
+    has_warned: AtomicBool,
+    changed: Notify,
+}
+
+/// A chunk whose bulk cells were copied.
+struct CopiedChunk {
+    segment: SegmentId,
+    /// The writer and placement in the record. The copy is discarded if they change.
+    before: (TransactionId, Placement),
+    after: Option<BulkLocation>,
+}
+
+impl Store {
+    /// Permanently allows tables that hold several chunks, from the next call of [`Self::repack`] on. Release `48d3273`
+    /// then refuses the store. Does not block.
+    pub fn allow_packs(&self) {
+        if !self.repack.allows_packs.swap(true, Ordering::Relaxed) {
+            self.repack.changed.notify_one();
+        }
+    }
+
+    /// Runs one merge of small tables, or one rewrite of tables with deleted chunks. Returns false if none is due or
+    /// `pause` interrupted it. Once packs are allowed, one blocking thread of a Tokio runtime must call this regularly.
+    ///
+    /// `pause` is called as in [`Self::verify`]. A damaged chunk stays in place, and is passed to `on_damage` with its
+    /// index and the cause.
+    pub fn repack(
+        &self,
+        pause: &dyn Fn(u64) -> bool,
+        on_damage: &mut dyn FnMut(SegmentId, u8, &str),
+    ) -> Result<bool, StoreError> {
+        let (database, runtime) = (&self.context.database, Handle::current());
+        if !database.has_packs() && !self.enable_packs_if_allowed()? {
+            return Ok(false);
+        }
+        runtime.block_on(self.drop_empty_packs())?;
+        let (sources, is_merge) = self.select_sources()?;
+        if sources.is_empty() {
+            return Ok(false);
+        }
+        runtime.block_on(self.await_queued_records())?;
+        let (pin, mut segments) = (Pin::default(), BTreeSet::new());
+        for source in &sources {
+            database.catalog().pin(source.id, &pin);
+            segments.extend(if source.is_pack { database.members(source.id)? } else { vec![source.id] });
+        }
+        let mut pack = PackWriter::begin(database, &self.context.staging, &self.context.fatal)?;
+        let Some(copied) = self.copy_chunks(segments, &mut pack, pause, on_damage)? else { return Ok(false) };
+        let _ingested = (!copied.is_empty()).then(|| pack.ingest(is_merge)).transpose()?;
+        for group in copied.chunks(BATCH_RECORDS) {
+            self.switch_records(group, &runtime)?;
+        }
+        for source in sources.iter().filter(|source| source.is_pack) {
+            drop_if_unused(database, source)?;
+            if copied.is_empty() {
+                database.catalog().set_aside(source.id);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Waits until [`Self::repack`] has urgent work.
+    pub(crate) async fn repack_requested(&self) {
+        self.repack.changed.notified().await;
+    }
+
+    /// Frees the space of deleted cells now, even at a high cost. Does not block.
+    pub(crate) fn expedite_reclaim(&self) {
+        self.reclaimer.expedite();
+        self.repack.lacks_space.store(true, Ordering::Relaxed);
+        self.repack.changed.notify_one();
+    }
+
+    /// Drops the packs whose members are all gone.
+    pub(crate) async fn drop_empty_packs(&self) -> Result<(), StoreError> {
+        let empty = self.context.database.catalog().empty_packs();
+        if empty.is_empty() {
+            return Ok(());
+        }
+        self.await_queued_records().await?;
+        let task = self.context.spawn_table_task(move |context| drop_empty(&context.database, &empty));
+        task.await.map_err(|error| task_failure(&error))?
+    }
+
+    fn enable_packs_if_allowed(&self) -> Result<bool, StoreError> {
+        let (database, is_allowed) = (&self.context.database, self.repack.allows_packs.load(Ordering::Relaxed));
+        let is_crowded = database.bulk_tables() > self.context.sizes.budget;
+        if is_allowed && self.space.copy_bytes()? > 0 {
+            database.enable_packs()?;
+            tracing::info!(dir = %database.dir().display(), "packs are enabled");
+        } else if !is_allowed && is_crowded && !self.repack.has_warned.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                "the tables of a device exceed their share of `memory`, and are not merged while the cluster can be \
+                 downgraded; upgrade all masters, or increase `memory`"
+            );
+        }
+        Ok(database.has_packs())
+    }
+
+    /// Waits until the packs that were unpinned can gain no member. A cancelled seal releases its pin while its record
+    /// may still be queued.
+    async fn await_queued_records(&self) -> Result<(), StoreError> {
+        self.writer.write(Vec::new(), Durability::Buffered).await
+    }
+
+    /// Returns the sources of the next pack, and true if it is a merge.
+    fn select_sources(&self) -> Result<(Vec<Source>, bool), StoreError> {
+        let (database, sizes) = (&self.context.database, &self.context.sizes);
+        let (pack_bytes, free_bytes) = (sizes.pack_bytes(database.bulk_bytes()), self.space.copy_bytes()?);
+        let is_urgent = self.repack.lacks_space.swap(false, Ordering::Relaxed);
+        let sparse = database.catalog().select_rewrite(pack_bytes, free_bytes, is_urgent, Instant::now());
+        if !sparse.is_empty() || database.bulk_tables() <= sizes.budget {
+            return Ok((sparse, false));
+        }
+        // A merge frees nothing, so it must not take the last space from writers.
+        let usage = self.usage()?;
+        if usage.used_bytes + 2 * pack_bytes > usage.limit_bytes {
+            return Ok((Vec::new(), true));
+        }
+        Ok((database.catalog().select_merge(pack_bytes, usize::try_from(sizes.budget).unwrap_or(usize::MAX)), true))
+    }
+
+    /// Verifies chunks and adds their bulk cells to `pack`. Returns the intact chunks, or `None` if interrupted.
+    fn copy_chunks(
+        &self,
+        segments: BTreeSet<SegmentId>,
+        pack: &mut PackWriter<'_>,
+        pause: &dyn Fn(u64) -> bool,
+        on_damage: &mut dyn FnMut(SegmentId, u8, &str),
+    ) -> Result<Option<Vec<CopiedChunk>>, StoreError> {
+        let (database, mut copied) = (&self.context.database, Vec::new());
+        for segment in segments {
+            let Some(record) = self.record(segment)? else { continue };
+            let Some(bulk) = record.placement.bulk else { continue };
+            let result =
+                ChunkVerifier::verify(database, segment, &record, pause, &mut |key, frame| pack.put(key, frame))?;
+            let after = pack.end_member(bulk.first);
+            match result {
+                VerifyResult::Intact(_) if pause(0) => {
+                    copied.push(CopiedChunk { segment, before: (record.transaction, record.placement), after });
+                }
+                VerifyResult::Damaged { chunk_index, why, .. } => {
+                    let _changing = self.record_lock.blocking_lock();
+                    if self.record(segment)? == Some(record) {
+                        database.catalog().set_aside(bulk.packed.map_or(segment, |member| member.pack));
+                        on_damage(segment, chunk_index, &why);
+                    }
+                }
+                _ => return Ok(None),
+            }
+        }
+        Ok(Some(copied))
+    }
+
+    /// Points the unchanged records to the copies, and drops the chunks' own tables.
+    fn switch_records(&self, copied: &[CopiedChunk], runtime: &Handle) -> Result<(), StoreError> {
+        let (database, family) = (&self.context.database, LoggedFamily::Chunks);
+        let changing = self.record_lock.blocking_lock();
+        let (mut changes, mut tables) = (Vec::new(), Vec::new());
+        for &CopiedChunk { segment, before, after } in copied {
+            let unchanged = self.record(segment)?.filter(|record| (record.transaction, record.placement) == before);
+            let Some(mut record) = unchanged else { continue };
+            tables.extend(record.placement.own_family().map(|family| (family, segment)));
+            record.placement.bulk = after;
+            changes.push(Change::Put { family, key: chunks::record(segment), value: record.encode() });
+            self.damaged_tables.lock().remove(&segment);
+        }
+        let _fence = self.segments.fence(tables.iter().map(|(_, segment)| *segment).collect());
+        runtime.block_on(self.write(changes, Durability::Synced))?;
+        drop(changing);
+        // Otherwise one flipped bit in the log could restore records that point to the dropped tables.
+        flush_families(database, &database.families_to_write(family), &self.context.fatal)?;
+        fail_point!("chunks-repacked", |_| Err(StoreError::WriteFailed { why: "failpoint".to_owned() }));
+        tables.into_iter().try_for_each(|(family, segment)| drop_tables(database, family, segment))
+    }
+}

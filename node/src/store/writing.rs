@@ -1,0 +1,7 @@
+//! Open segments, from their first cell to their seal.
+
+pub(super) mod held_cells;
+pub(super) mod open_segment;
+pub(super) mod open_segments;
+pub(super) mod packer;
+pub(super) mod suspension;
