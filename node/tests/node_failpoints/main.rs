@@ -9,6 +9,9 @@
 #[allow(dead_code, reason = "the `node` test binary uses the other fixtures")]
 mod fixtures;
 
+use std::os::unix::fs::FileExt;
+use std::sync::{Arc, Barrier};
+
 use bytes::Bytes;
 use cairn_node::store::{RecordFamily, Store, StoreError};
 use cairn_node::{DeviceConfig, DeviceError, DeviceOptions, FatalSignal, IdentityError, NodeDirectory};
@@ -98,7 +101,7 @@ async fn crash_while_sealing_chunk_without_logged_cells_discards_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn crash_during_merge_keeps_one_copy_of_each_chunk() {
-    for (failpoint, tables) in [("staging-finished", 3), ("staging-ingested", 3), ("chunks-repacked", 2)] {
+    for (failpoint, tables) in [("staging-finished", 3), ("staging-ingested", 3), ("records-flushed", 2)] {
         let dir = tempfile::tempdir().unwrap();
         let _scenario = FailScenario::setup();
         let store = open_with_packs(dir.path(), 2);
@@ -168,6 +171,42 @@ async fn interrupted_generation_move_resumes() {
         drop(store);
         chunk.assert_reads(&chunk.sealed(&open(dir.path())).unwrap());
     }
+}
+
+/// The repair would otherwise drop the new table, which has the keys of the damaged one.
+#[tokio::test(flavor = "multi_thread")]
+async fn deleted_chunk_is_not_written_again_until_its_repair_has_dropped_its_table() {
+    let dir = tempfile::tempdir().unwrap();
+    let _scenario = FailScenario::setup();
+    let (store, mut chunk) = (Arc::new(open_with_packs(dir.path(), 2)), Chunk::new(1));
+    chunk.put_rows(&store, 0, 0, 16, CELL).await;
+    chunk.seal(&store).await.unwrap();
+    let files = std::fs::read_dir(dir.path().join("db")).unwrap().map(|file| file.unwrap().path());
+    let (length, table) = files.filter_map(|path| Some((path.metadata().ok()?.len(), path))).max().unwrap();
+    std::fs::File::options().write(true).open(table).unwrap().write_all_at(&[0; 8], length - 8).unwrap();
+    assert_eq!(store.check_tables().unwrap().segments.len(), 1);
+    let (segment, frames) = (chunk.target.segment, chunk.cells.values().cloned().collect::<Vec<_>>());
+    let mut repair = store.begin_repair(segment, 1, &chunk.tally()).unwrap().unwrap();
+    store.write_repaired_cells(&mut repair, frames.clone()).await.unwrap();
+
+    let barrier = Arc::new(Barrier::new(2));
+    let (paused, repairing) = (barrier.clone(), store.clone());
+    let pause = move || {
+        paused.wait();
+        paused.wait();
+    };
+    fail::cfg_callback("records-flushed", pause).unwrap();
+    let finish = tokio::spawn(async move { repairing.finish_repair(repair).await });
+    barrier.wait();
+    store.delete(&[segment], u64::MAX).await.unwrap();
+    store.readmit(segment);
+    let early = chunk.put(&store, frames.clone()).await;
+    barrier.wait();
+    finish.await.unwrap().unwrap();
+    assert!(matches!(early, Err(StoreError::Broken { .. })), "{early:?}");
+    chunk.put(&store, frames).await.unwrap();
+    chunk.seal(&store).await.unwrap();
+    chunk.assert_reads(&chunk.sealed(&store).unwrap());
 }
 
 #[tokio::test]

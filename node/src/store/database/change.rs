@@ -1,8 +1,11 @@
 use bytes::Bytes;
+use cairn_proto::ids::SegmentId;
 use rocksdb::WriteBatch;
 
 use super::Database;
+use crate::store::format::chunk_record::ChunkRecord;
 use crate::store::format::families::LoggedFamily;
+use crate::store::format::key::chunks;
 
 /// One operation in a write batch.
 #[derive(Debug, Clone)]
@@ -25,6 +28,11 @@ pub(crate) enum Change {
 }
 
 impl Change {
+    /// Returns the change that stores the record of a sealed chunk.
+    pub(crate) fn chunk_record(segment: SegmentId, record: &ChunkRecord) -> Self {
+        Self::Put { family: LoggedFamily::Chunks, key: chunks::record(segment), value: record.encode() }
+    }
+
     /// Returns the memory that the change occupies while it is queued.
     pub(crate) fn size_bytes(&self) -> usize {
         match self {

@@ -37,19 +37,26 @@ impl Position {
     }
 }
 
+/// The rows of a chunk from `first` to `last`, inclusive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct RowSpan {
+    pub(crate) first: Position,
+    pub(crate) last: Position,
+}
+
+impl RowSpan {
+    pub(crate) const ALL: Self =
+        Self { first: Position { stripe: 0, row: 0 }, last: Position { stripe: u32::MAX, row: u32::MAX } };
+}
+
 /// Returns the lowest possible cell key of `segment`.
 pub(crate) fn first_cell(segment: SegmentId) -> CellKey {
     Position { stripe: 0, row: 0 }.key(segment)
 }
 
-/// Returns the highest possible cell key of `segment`.
-pub(crate) fn last_cell(segment: SegmentId) -> CellKey {
-    Position { stripe: u32::MAX, row: u32::MAX }.key(segment)
-}
-
 /// Returns the exclusive upper bound of the cell keys of `segment`.
 pub(crate) fn end_of_cells(segment: SegmentId) -> Vec<u8> {
-    let mut end = last_cell(segment).to_vec();
+    let mut end = RowSpan::ALL.last.key(segment).to_vec();
     end.push(0);
     end
 }
@@ -149,7 +156,7 @@ pub(crate) mod chunks {
 mod tests {
     use cairn_proto::ids::{SegmentId, SessionId};
 
-    use super::{Position, chunks, end_of_cells, first_cell, last_cell, position_of, segment_of};
+    use super::{Position, RowSpan, chunks, end_of_cells, first_cell, position_of, segment_of};
 
     #[test]
     fn keys_sort_as_segment_then_stripe_then_row() {
@@ -160,11 +167,11 @@ mod tests {
             at(0, 255).key(earlier),
             at(0, 256).key(earlier),
             at(1, 0).key(earlier),
-            last_cell(earlier),
+            RowSpan::ALL.last.key(earlier),
             first_cell(later),
         ];
         assert!(keys.is_sorted());
-        assert!(end_of_cells(earlier).as_slice() > last_cell(earlier).as_slice());
+        assert!(end_of_cells(earlier).as_slice() > RowSpan::ALL.last.key(earlier).as_slice());
         assert!(end_of_cells(earlier).as_slice() < first_cell(later).as_slice());
         assert_eq!((segment_of(&keys[2]), position_of(&keys[2])), (Some(earlier), Some(at(0, 256))));
         assert_eq!(position_of(&keys[2][..23]), None);

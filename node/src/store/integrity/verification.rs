@@ -13,7 +13,7 @@ use crate::store::database::{Database, FamilyGroup, generations, read_failure, s
 use crate::store::error::StoreError;
 use crate::store::format::chunk_record::{ChunkRecord, KeptCells};
 use crate::store::format::families::RecordFamily;
-use crate::store::format::key::{CellKey, Position, end_of_cells, first_cell, position_of, segment_of};
+use crate::store::format::key::{CellKey, Position, RowSpan, end_of_cells, first_cell, position_of, segment_of};
 use crate::store::format::placement::BulkLocation;
 use crate::store::space::reclaim::flush;
 use crate::store::tables::pack;
@@ -34,20 +34,7 @@ const MAX_BULK_GROUPS: u32 = 16;
 const MIN_GROUP_FAMILIES: u32 = 2;
 
 /// The bulk tables that cannot be opened, by segment.
-pub(crate) type DamagedTables = HashMap<SegmentId, Vec<DamagedTable>>;
-
-/// A bulk table that cannot be opened, identified by its first and last row.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct DamagedTable {
-    pub(crate) first: Position,
-    pub(crate) last: Position,
-}
-
-impl DamagedTable {
-    /// A pack, which has all bulk rows of its members.
-    pub(crate) const PACK: Self =
-        Self { first: Position { stripe: 0, row: 0 }, last: Position { stripe: u32::MAX, row: u32::MAX } };
-}
+pub(crate) type DamagedTables = HashMap<SegmentId, Vec<RowSpan>>;
 
 /// A callback that receives the key and the frame of each bulk cell that is not shadowed, in ascending order.
 type BulkSink<'a> = &'a mut dyn FnMut(&CellKey, &[u8]) -> Result<(), StoreError>;
@@ -230,8 +217,8 @@ impl Store {
             let rows = position_of(start).zip(position_of(end));
             let Some((id, (first, last))) = segment_of(start).zip(rows) else { return Ok(()) };
             let (segments, damaged) = match pack::summary(end) {
-                Some(_) => (self.context.database.members(id)?, DamagedTable::PACK),
-                None => (vec![id], DamagedTable { first, last }),
+                Some(_) => (self.context.database.members(id)?, RowSpan::ALL),
+                None => (vec![id], RowSpan { first, last }),
             };
             let mut damaged_tables = self.damaged_tables.lock();
             for segment in segments {

@@ -8,18 +8,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use cairn_proto::ids::{SegmentId, TransactionId};
-use fail::fail_point;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
+use super::ObsoleteRows;
 use crate::store::database::change::Change;
 use crate::store::database::writer::Durability;
 use crate::store::error::StoreError;
-use crate::store::format::families::LoggedFamily;
-use crate::store::format::key::chunks;
+use crate::store::format::key::RowSpan;
 use crate::store::format::placement::{BulkLocation, Placement};
 use crate::store::integrity::verification::ChunkVerifier;
-use crate::store::space::reclaim::{drop_empty, drop_if_unused, drop_tables, flush_families};
+use crate::store::space::reclaim::{drop_empty, drop_if_unused};
 use crate::store::tables::catalog::{Pin, Source};
 use crate::store::tables::pack::PackWriter;
 use crate::store::writing::open_segment::task_failure;
@@ -83,7 +82,7 @@ impl Store {
         let Some(copied) = self.copy_chunks(segments, &mut pack, pause, on_damage)? else { return Ok(false) };
         let _ingested = (!copied.is_empty()).then(|| pack.ingest(is_merge)).transpose()?;
         for group in copied.chunks(BATCH_RECORDS) {
-            self.switch_records(group, &runtime)?;
+            runtime.block_on(self.switch_to_copies(group))?;
         }
         for source in sources.iter().filter(|source| source.is_pack) {
             drop_if_unused(database, source)?;
@@ -188,24 +187,19 @@ impl Store {
     }
 
     /// Points the unchanged records to the copies, and drops the chunks' own tables.
-    fn switch_records(&self, copied: &[CopiedChunk], runtime: &Handle) -> Result<(), StoreError> {
-        let (database, family) = (&self.context.database, LoggedFamily::Chunks);
-        let changing = self.record_lock.blocking_lock();
-        let (mut changes, mut tables) = (Vec::new(), Vec::new());
+    async fn switch_to_copies(&self, copied: &[CopiedChunk]) -> Result<(), StoreError> {
+        let changing = self.record_lock.lock().await;
+        let (mut changes, mut obsolete) = (Vec::new(), Vec::new());
         for &CopiedChunk { segment, before, after } in copied {
             let unchanged = self.record(segment)?.filter(|record| (record.transaction, record.placement) == before);
             let Some(mut record) = unchanged else { continue };
-            tables.extend(record.placement.own_family().map(|family| (family, segment)));
+            obsolete.extend(record.placement.bulk.map(|bulk| ObsoleteRows { segment, bulk, rows: RowSpan::ALL }));
             record.placement.bulk = after;
-            changes.push(Change::Put { family, key: chunks::record(segment), value: record.encode() });
+            changes.push(Change::chunk_record(segment, &record));
             self.damaged_tables.lock().remove(&segment);
         }
-        let _fence = self.segments.fence(tables.iter().map(|(_, segment)| *segment).collect());
-        runtime.block_on(self.write(changes, Durability::Synced))?;
+        let tables = self.switch_records(changes, obsolete, Durability::Synced).await?;
         drop(changing);
-        // Otherwise one flipped bit in the log could restore records that point to the dropped tables.
-        flush_families(database, &database.families_to_write(family), &self.context.fatal)?;
-        fail_point!("chunks-repacked", |_| Err(StoreError::WriteFailed { why: "failpoint".to_owned() }));
-        tables.into_iter().try_for_each(|(family, segment)| drop_tables(database, family, segment))
+        self.drop_obsolete(tables).await
     }
 }

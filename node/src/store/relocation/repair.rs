@@ -11,6 +11,7 @@ use cairn_codec::Frame;
 use cairn_proto::ids::SegmentId;
 use fail::fail_point;
 
+use super::ObsoleteRows;
 use crate::store::cells::Cells;
 use crate::store::database::change::Change;
 use crate::store::database::damage::is_damage;
@@ -19,10 +20,9 @@ use crate::store::database::{read_failure, settings};
 use crate::store::error::StoreError;
 use crate::store::format::chunk_record::ChunkRecord;
 use crate::store::format::families::LoggedFamily;
-use crate::store::format::key::{Position, chunks, end_of_cells, first_cell, position_of};
+use crate::store::format::key::{Position, RowSpan, end_of_cells, first_cell, position_of};
 use crate::store::format::placement::{Lookup, Placement};
-use crate::store::integrity::verification::DamagedTable;
-use crate::store::space::reclaim::{drop_table, flush};
+use crate::store::space::reclaim::flush;
 use crate::store::{Store, Tally};
 
 /// Number of cell bytes moved in one batch.
@@ -46,8 +46,8 @@ pub struct Inspector {
     placement: Placement,
     /// Whether the chunk's logged cells are in a retired generation.
     moves_logged: bool,
-    /// The chunk's tables that can no longer be opened.
-    damaged_tables: Vec<DamagedTable>,
+    /// The rows of the chunk's tables that can no longer be opened. A pack has all rows.
+    damaged_tables: Vec<RowSpan>,
 }
 
 impl Inspector {
@@ -107,6 +107,14 @@ impl ChunkRepair {
     fn without_damaged_tables(mut self) -> Self {
         self.inspector.damaged_tables.clear();
         self
+    }
+
+    /// Returns the change that points the record to the repaired cells, or `None` if the repair has changed nothing.
+    fn record_change(&self) -> Option<Change> {
+        let leaves_pack = self.inspector.damaged_tables.contains(&RowSpan::ALL);
+        let placement = Placement { bulk: self.after.bulk.filter(|_| !leaves_pack), ..self.after };
+        (self.has_written || self.inspector.moves_logged || leaves_pack)
+            .then(|| Change::chunk_record(self.segment, &ChunkRecord { placement, ..self.before.clone() }))
     }
 
     /// Counts a rewritten cell in the new placement, unless it was already logged in the same generation.
@@ -193,32 +201,23 @@ impl Store {
     }
 
     async fn finish_repair_as(&self, repair: ChunkRepair, durability: Durability) -> Result<Tally, StoreError> {
-        let (segment, tally) = (repair.segment, repair.before.tally);
-        {
-            let _sealed = self.record_lock.lock().await;
-            self.require_current(&repair)?;
-            if self.record(segment)?.as_ref() != Some(&repair.before) {
-                return self.abandon_repair(&repair).await;
-            }
-            let leaves_pack = repair.inspector.damaged_tables.contains(&DamagedTable::PACK);
-            if repair.has_written || repair.inspector.moves_logged || leaves_pack {
-                fail_point!("cells-mended", |_| Err(StoreError::WriteFailed { why: "failpoint".to_owned() }));
-                let placement = Placement { bulk: repair.after.bulk.filter(|_| !leaves_pack), ..repair.after };
-                let record = ChunkRecord { placement, ..repair.before.clone() };
-                let (family, key) = (LoggedFamily::Chunks, chunks::record(segment));
-                self.write(vec![Change::Put { family, key, value: record.encode() }], durability).await?;
-                fail_point!("chunk-mended", |_| Err(StoreError::WriteFailed { why: "failpoint".to_owned() }));
-            }
+        let (segment, damaged) = (repair.segment, &repair.inspector.damaged_tables);
+        let changing = self.record_lock.lock().await;
+        self.require_current(&repair)?;
+        if self.record(segment)?.as_ref() != Some(&repair.before) {
+            return self.abandon_repair(&repair).await;
         }
-        if let Some(bulk) = repair.before.placement.bulk {
-            for table in &repair.inspector.damaged_tables {
-                drop_table(&self.context.database, bulk.family, table.first.key(segment), table.last.key(segment))?;
-            }
-        }
-        if !repair.inspector.damaged_tables.is_empty() {
+        let bulk = repair.before.placement.bulk;
+        let obsolete = damaged.iter().filter_map(|&rows| Some(ObsoleteRows { segment, bulk: bulk?, rows })).collect();
+        fail_point!("cells-mended", |_| Err(StoreError::WriteFailed { why: "failpoint".to_owned() }));
+        let tables = self.switch_records(Vec::from_iter(repair.record_change()), obsolete, durability).await?;
+        fail_point!("chunk-mended", |_| Err(StoreError::WriteFailed { why: "failpoint".to_owned() }));
+        drop(changing);
+        self.drop_obsolete(tables).await?;
+        if !damaged.is_empty() {
             self.damaged_tables.lock().remove(&segment);
         }
-        Ok(tally)
+        Ok(repair.before.tally)
     }
 
     /// Abandons a repair whose chunk was deleted or changed concurrently. Always returns an error.

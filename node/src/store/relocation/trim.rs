@@ -9,15 +9,15 @@ use cairn_proto::ids::SegmentId;
 use cairn_proto::records::Trim;
 use fail::fail_point;
 
+use super::ObsoleteRows;
 use crate::store::cells::Cells;
 use crate::store::database::change::Change;
 use crate::store::database::writer::Durability;
 use crate::store::error::StoreError;
 use crate::store::format::chunk_record::{ChunkRecord, KeptCells};
 use crate::store::format::families::LoggedFamily;
-use crate::store::format::key::{Position, chunks, first_cell};
+use crate::store::format::key::{Position, RowSpan};
 use crate::store::format::placement::Lookup;
-use crate::store::space::reclaim::{drop_table, drop_tables};
 use crate::store::{Store, Tally, Target, mismatch};
 
 /// Limits of one batch, during which no other chunk of the store can be deleted.
@@ -56,7 +56,8 @@ impl Store {
             Some(own) if !own.trim.rows.includes(&kept.trim.rows) => Err(StoreError::Stale { segment }),
             _ => {
                 let trim = kept.trim.clone();
-                self.write_record(segment, &ChunkRecord { kept: Some(kept), ..record }, Vec::new()).await?;
+                let change = Change::chunk_record(segment, &ChunkRecord { kept: Some(kept), ..record });
+                self.write(vec![change], Durability::Synced).await?;
                 Ok(trim)
             }
         }
@@ -76,22 +77,24 @@ impl Store {
         if record.placement.generation != database.current_generation() {
             return Err(StoreError::Broken { segment, why: "its logged cells must be moved first".to_owned() });
         }
-        let changes = self.plan_trim_batch(segment, &mut record, layout, rows, &mut progress)?;
+        let mut changes = self.plan_trim_batch(segment, &mut record, layout, rows, &mut progress)?;
         self.space.admit_trim(changes.iter().map(|change| change.size_bytes() as u64).sum())?;
-        self.write_record(segment, &record, changes).await?;
-        fail_point!("cells-trimmed");
+        changes.push(Change::chunk_record(segment, &record));
+        let mut moved = RowSpan::ALL;
         if progress.next_row < rows {
-            if let Some(bulk) = record.placement.bulk {
-                let last = Position::of_row(&layout, progress.next_row - 1);
-                drop_table(database, bulk.family, first_cell(segment), last.key(segment))?;
-            }
+            moved.last = Position::of_row(&layout, progress.next_row - 1);
+        }
+        let obsolete = record.placement.bulk.map(|bulk| ObsoleteRows { segment, bulk, rows: moved });
+        let tables = self.switch_records(changes, Vec::from_iter(obsolete), Durability::Synced).await?;
+        fail_point!("cells-trimmed");
+        self.drop_obsolete(tables).await?;
+        if progress.next_row < rows {
             return Ok(progress);
         }
-        // The record names the family until its tables are gone, so that a crash cannot leak them.
-        if let Some(bulk) = record.placement.bulk.take() {
-            drop_tables(database, bulk.family, segment)?;
+        // The record names its tables until now, so that a failure cannot leak them, and a pack outlasts the flush.
+        if record.placement.bulk.take().is_some() {
             self.damaged_tables.lock().remove(&segment);
-            self.write_record(segment, &record, Vec::new()).await?;
+            self.write(vec![Change::chunk_record(segment, &record)], Durability::Synced).await?;
         }
         self.reclaimer.dropped(segment, progress.deleted_bytes);
         Ok(progress)
@@ -159,19 +162,5 @@ impl Store {
         }
         progress.begin_write();
         self.write_sealed(&segment, &mut progress, Vec::new(), commit, Some((whole, kept))).await
-    }
-
-    async fn write_record(
-        &self,
-        segment: SegmentId,
-        record: &ChunkRecord,
-        mut changes: Vec<Change>,
-    ) -> Result<(), StoreError> {
-        changes.push(Change::Put {
-            family: LoggedFamily::Chunks,
-            key: chunks::record(segment),
-            value: record.encode(),
-        });
-        self.write(changes, Durability::Synced).await
     }
 }

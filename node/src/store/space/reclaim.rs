@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 use cairn_proto::ids::SegmentId;
 use parking_lot::Mutex;
 use rocksdb::properties::BACKGROUND_ERRORS;
-use rocksdb::{BoundColumnFamily, FlushOptions, Range};
+use rocksdb::{FlushOptions, Range};
 
 use crate::fatal::FatalSignal;
 use crate::store::database::writer::{database_failure, require_writable};
 use crate::store::database::{Database, read_failure};
 use crate::store::error::StoreError;
-use crate::store::format::key::{CellKey, end_of_cells, first_cell, last_cell};
+use crate::store::format::key::{RowSpan, end_of_cells, first_cell};
 use crate::store::tables::catalog::Source;
 
 /// Amount of deleted logged data that triggers a flush and compaction.
@@ -212,15 +212,7 @@ fn reclaim(database: &Database, dead: &DeadSpace, fatal: &FatalSignal) -> Result
 
 /// Flushes the write buffers of all logged families, which lets RocksDB delete the old log files.
 pub(crate) fn flush(database: &Database, fatal: &FatalSignal) -> Result<(), StoreError> {
-    flush_families(database, &database.logged_families(), fatal)
-}
-
-/// Flushes the write buffers of `families`, and waits until their tables are durable.
-pub(crate) fn flush_families(
-    database: &Database,
-    families: &[Arc<BoundColumnFamily<'_>>],
-    fatal: &FatalSignal,
-) -> Result<(), StoreError> {
+    let families = database.logged_families();
     let mut options = FlushOptions::default();
     options.set_wait(true);
     let handles: Vec<_> = families.iter().collect();
@@ -247,13 +239,18 @@ pub(crate) fn drop_if_unused(database: &Database, pack: &Source) -> Result<(), S
 
 /// Deletes the own tables of `segment` from a bulk family. No other data is affected.
 pub(crate) fn drop_tables(database: &Database, family: u32, segment: SegmentId) -> Result<(), StoreError> {
-    drop_table(database, family, first_cell(segment), last_cell(segment))
+    drop_table(database, family, segment, RowSpan::ALL)
 }
 
-/// Deletes the tables within the keys `first` to `last` from a bulk family.
-pub(crate) fn drop_table(database: &Database, family: u32, first: CellKey, last: CellKey) -> Result<(), StoreError> {
+/// Deletes the tables within `rows` of `segment` from a bulk family.
+pub(crate) fn drop_table(
+    database: &Database,
+    family: u32,
+    segment: SegmentId,
+    rows: RowSpan,
+) -> Result<(), StoreError> {
     let Some(handle) = database.bulk(family) else { return Ok(()) };
-    let deleted = database.rocks().delete_file_in_range_cf(&handle, first, last);
+    let deleted = database.rocks().delete_file_in_range_cf(&handle, rows.first.key(segment), rows.last.key(segment));
     database.recount_bulk(family);
     deleted.map_err(|error| read_failure(&error))
 }

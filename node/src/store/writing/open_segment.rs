@@ -340,10 +340,8 @@ impl OpenSegment {
     pub(crate) fn seal_changes(&self, progress: &SegmentProgress, record: &ChunkRecord) -> Vec<Change> {
         let family = LoggedFamily::Chunks;
         let of_session = chunks::of_session(self.transaction.session, self.id);
-        let mut changes = vec![
-            Change::Put { family, key: chunks::record(self.id), value: record.encode() },
-            Change::Put { family, key: of_session, value: Bytes::new() },
-        ];
+        let mut changes =
+            vec![Change::chunk_record(self.id, record), Change::Put { family, key: of_session, value: Bytes::new() }];
         if progress.marker_written {
             changes.push(Change::Delete { family, key: chunks::open(self.id) });
         }

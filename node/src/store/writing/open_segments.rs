@@ -32,7 +32,7 @@ struct OpenSegmentTable {
     /// No segment is in both `open` and `closed`.
     closed: HashMap<SegmentId, Arc<OpenSegment>>,
     dropped: RecentIds<SegmentId>,
-    /// The segments of each `DeletionFence`. There is one fence, plus one per cancelled deletion that is still running.
+    /// The segments of each `DeletionFence`. Each running deletion or relocation has one.
     fenced: Vec<Weak<HashSet<SegmentId>>>,
 }
 
