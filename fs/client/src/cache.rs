@@ -8,6 +8,7 @@ mod listing_cache;
 mod own_changes;
 mod own_trees;
 mod shard;
+mod weighted_lru;
 
 pub use cell_cache::CellCache;
 pub(crate) use cell_slot::{CellSlot, SlotFiller, SlotTable};
@@ -16,3 +17,5 @@ pub(crate) use key_cache::KeyCache;
 pub(crate) use own_changes::OwnChanges;
 pub(crate) use own_trees::{OwnTrees, TreeRequest};
 pub use shard::{Admission, CellKey};
+#[doc(hidden)]
+pub use weighted_lru::WeightedLru;

@@ -6,12 +6,13 @@ use cairn_proto::records::{Key, KeyChange, StampedEntry, UploadKey, parent_marke
 use lru::LruCache;
 use parking_lot::Mutex;
 
+use super::WeightedLru;
 use super::listing_cache::ListingCache;
 
 /// Memory limit of the cache, enough for about 30,000 keys.
-const KNOWN_LIMIT_BYTES: usize = 8 << 20;
+const KNOWN_LIMIT_BYTES: u64 = 8 << 20;
 /// Memory used by an entry in addition to the key's text.
-const ENTRY_BYTES: usize = 256;
+const ENTRY_BYTES: u64 = 256;
 /// Maximum number of uncached keys whose last change is remembered, so that older responses are not cached.
 const CHANGED_LIMIT: usize = 1024;
 
@@ -27,8 +28,7 @@ pub(crate) struct KeyCache {
 struct CacheState {
     /// The prefixes of the connected watches. Only keys under them are cached.
     watched: Vec<String>,
-    known: LruCache<Key, CachedKey>,
-    known_bytes: usize,
+    known: WeightedLru<Key, CachedKey>,
     changed: LruCache<Key, LastChange>,
     /// Responses up to this log index are not cached, because later changes may have been evicted.
     evicted_index: u64,
@@ -56,8 +56,7 @@ impl KeyCache {
         Self {
             state: Mutex::new(CacheState {
                 watched: Vec::new(),
-                known: LruCache::unbounded(),
-                known_bytes: 0,
+                known: WeightedLru::default(),
                 changed: LruCache::unbounded(),
                 evicted_index: 0,
                 highest_index: 0,
@@ -91,7 +90,7 @@ impl KeyCache {
     pub(crate) fn insert_listed(&self, index: u64, listed: &[(Key, StampedEntry)]) {
         let mut state = self.state.lock();
         for (key, stamped) in listed {
-            if state.known_bytes + size(key) > KNOWN_LIMIT_BYTES {
+            if state.known.bytes() + size(key) > KNOWN_LIMIT_BYTES {
                 return;
             }
             if state.may_cache(key, index, stamped.entry.blob) {
@@ -118,7 +117,6 @@ impl KeyCache {
         let affected = state.known.iter().filter(|(key, known)| known.index <= stale_through && is_affected(key));
         for key in affected.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             state.known.pop(&key);
-            state.known_bytes -= size(&key);
         }
     }
 
@@ -190,15 +188,8 @@ impl CacheState {
     fn keep(&mut self, key: &Key, known: CachedKey) {
         self.highest_index = self.highest_index.max(known.index);
         self.changed.pop(key);
-        if self.known.put(key.clone(), known).is_none() {
-            self.known_bytes += size(key);
-        }
-        while self.known_bytes > KNOWN_LIMIT_BYTES
-            && let Some((oldest, known)) = self.known.pop_lru()
-        {
-            self.known_bytes -= size(&oldest);
-            self.evicted_index = self.evicted_index.max(known.index);
-        }
+        self.known.put(key.clone(), known, size(key));
+        self.known.shrink_to(KNOWN_LIMIT_BYTES, |oldest| self.evicted_index = self.evicted_index.max(oldest.index));
     }
 
     fn change(&mut self, key: &Key, change: LastChange) {
@@ -206,9 +197,7 @@ impl CacheState {
         if self.known.peek(key).is_some_and(|known| known.index > change.index) {
             return;
         }
-        if self.known.pop(key).is_some() {
-            self.known_bytes -= size(key);
-        }
+        self.known.pop(key);
         if self.changed.peek(key).is_none_or(|last| last.index <= change.index) {
             self.changed.put(key.clone(), change);
         }
@@ -231,13 +220,12 @@ impl CacheState {
     /// Drops all entries: changes may have been missed.
     fn forget(&mut self) {
         self.listings.outdate_all();
-        self.known.clear();
-        self.known_bytes = 0;
+        self.known = WeightedLru::default();
         self.changed.clear();
         self.evicted_index = self.evicted_index.max(self.highest_index);
     }
 }
 
-fn size(key: &Key) -> usize {
-    ENTRY_BYTES + key.as_str().len()
+fn size(key: &Key) -> u64 {
+    ENTRY_BYTES + key.as_str().len() as u64
 }

@@ -1,6 +1,7 @@
 use bytes::Bytes;
 use cairn_proto::ids::SegmentId;
-use lru::LruCache;
+
+use super::WeightedLru;
 
 /// Memory used by an entry in addition to its payload: map slot, list node and reference count.
 pub(super) const ENTRY_OVERHEAD_BYTES: usize = 128;
@@ -29,53 +30,36 @@ pub enum Admission {
 /// One independently locked part of the cache.
 #[derive(Debug)]
 pub(super) struct Shard {
-    entries: LruCache<CellKey, Entry>,
-    used_bytes: usize,
+    entries: WeightedLru<CellKey, Bytes>,
     limit_bytes: usize,
-}
-
-#[derive(Debug)]
-struct Entry {
-    payload: Bytes,
-    weight: usize,
 }
 
 impl Shard {
     pub(super) fn new(limit_bytes: usize) -> Self {
-        Self { entries: LruCache::unbounded(), used_bytes: 0, limit_bytes }
+        Self { entries: WeightedLru::default(), limit_bytes }
     }
 
     pub(super) fn get(&mut self, key: &CellKey) -> Option<Bytes> {
-        self.entries.get(key).map(|entry| entry.payload.clone())
+        self.entries.promote(key).cloned()
     }
 
     /// Returns whether a payload of `length` bytes fits without an eviction.
     pub(super) fn has_space(&self, length: usize) -> bool {
-        self.used_bytes + length + ENTRY_OVERHEAD_BYTES <= self.limit_bytes
+        self.used_bytes() + length + ENTRY_OVERHEAD_BYTES <= self.limit_bytes
     }
 
     /// Inserts a payload that pins `bytes` of memory. Returns the evicted payloads for the caller to drop.
     pub(super) fn insert(&mut self, key: CellKey, payload: Bytes, bytes: usize, admission: Admission) -> Vec<Bytes> {
-        let weight = bytes + ENTRY_OVERHEAD_BYTES;
-        let mut victims = Vec::new();
-        if let Some((_, replaced)) = self.entries.push(key, Entry { payload, weight }) {
-            self.used_bytes -= replaced.weight;
-            victims.push(replaced.payload);
-        }
-        self.used_bytes += weight;
+        let mut victims = Vec::from_iter(self.entries.put(key, payload, (bytes + ENTRY_OVERHEAD_BYTES) as u64));
         if admission == Admission::Streaming {
             self.entries.demote(&key);
         }
-        while self.used_bytes > self.limit_bytes {
-            let Some((_, victim)) = self.entries.pop_lru() else { break };
-            self.used_bytes -= victim.weight;
-            victims.push(victim.payload);
-        }
+        self.entries.shrink_to(self.limit_bytes as u64, |victim| victims.push(victim));
         victims
     }
 
     pub(super) fn used_bytes(&self) -> usize {
-        self.used_bytes
+        usize::try_from(self.entries.bytes()).unwrap_or(usize::MAX)
     }
 }
 

@@ -5,12 +5,12 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 
-use lru::LruCache;
 use tokio::time::Instant;
 
 use super::cell_address::{CellAddress, FileId};
 use super::directory::Directory;
 use super::metrics::METRICS;
+use crate::cache::WeightedLru;
 
 /// Maximum number of files. Each takes about 100 bytes of memory.
 const FILES_LIMIT: usize = 7_000_000;
@@ -27,15 +27,12 @@ const TOUCH_INTERVAL_S: u64 = 60;
 /// The files of a locked directory, in order of use.
 pub(super) struct Index {
     directory: Arc<Directory>,
-    files: LruCache<FileId, Entry>,
-    /// Sum of the entries' bytes.
-    data_bytes: u64,
+    files: WeightedLru<FileId, Entry>,
     limit_bytes: u64,
     loaded: Instant,
 }
 
 struct Entry {
-    bytes: u64,
     /// Seconds after [`Index::loaded`] from which a read updates the modification time.
     next_touch_s: u64,
 }
@@ -46,8 +43,7 @@ impl Index {
         let mut found = Vec::new();
         directory.scan(|id, file| found.push((file.mtime(), file.mtime_nsec(), id, allocated_bytes(file, 0))))?;
         found.sort_unstable();
-        let files = LruCache::unbounded();
-        let mut index = Self { directory, files, data_bytes: 0, limit_bytes, loaded: Instant::now() };
+        let mut index = Self { directory, files: WeightedLru::default(), limit_bytes, loaded: Instant::now() };
         for (_, _, id, bytes) in found {
             index.set_size(id, bytes);
         }
@@ -55,12 +51,12 @@ impl Index {
     }
 
     pub(super) fn used_bytes(&self) -> u64 {
-        self.data_bytes + self.files.len() as u64 * FILE_OVERHEAD_BYTES
+        self.files.bytes() + self.files.len() as u64 * FILE_OVERHEAD_BYTES
     }
 
     pub(super) fn mark_used(&mut self, id: FileId) -> io::Result<()> {
         let now_s = self.loaded.elapsed().as_secs();
-        let Some(entry) = self.files.get_mut(&id).filter(|entry| entry.next_touch_s <= now_s) else { return Ok(()) };
+        let Some(entry) = self.files.promote(&id).filter(|entry| entry.next_touch_s <= now_s) else { return Ok(()) };
         entry.next_touch_s = now_s + TOUCH_INTERVAL_S;
         self.directory.touch(id)
     }
@@ -71,7 +67,7 @@ impl Index {
         self.files.promote(&cell.file);
         // A record may begin and end within a block.
         self.free_space(length + 2 * BLOCK_BYTES + FILE_OVERHEAD_BYTES)?;
-        let expected = self.files.peek(&cell.file).map_or(0, |entry| entry.bytes) + length;
+        let expected = self.files.bytes_of(&cell.file) + length;
         match self.directory.write(cell, payload) {
             Ok(file) => {
                 self.set_size(cell.file, allocated_bytes(&file, expected));
@@ -102,7 +98,7 @@ impl Index {
     }
 
     fn evict(&mut self) -> io::Result<()> {
-        let oldest = self.files.peek_lru().map(|(id, _)| *id);
+        let oldest = self.files.iter().next().map(|(id, _)| *id);
         self.remove(oldest.ok_or_else(|| io::Error::other("its disk is nearly full, or its size is below one cell"))?)
     }
 
@@ -110,13 +106,12 @@ impl Index {
         // A file that cannot be removed keeps its space, but must not block the next eviction.
         self.files.promote(&id);
         self.directory.remove(id)?;
-        self.data_bytes -= self.files.pop(&id).map_or(0, |entry| entry.bytes);
+        self.files.pop(&id);
         Ok(())
     }
 
     fn set_size(&mut self, id: FileId, bytes: u64) {
-        self.data_bytes += bytes;
-        self.data_bytes -= self.files.put(id, Entry { bytes, next_touch_s: 0 }).map_or(0, |entry| entry.bytes);
+        self.files.put(id, Entry { next_touch_s: 0 }, bytes);
     }
 }
 

@@ -112,7 +112,7 @@ fn invalidated_key_needs_a_newer_answer() {
 #[test]
 fn cache_is_bounded_and_eviction_admits_no_stale_answer() {
     let (known, first) = (watched_cache(), entry());
-    let fitting = (KNOWN_LIMIT_BYTES / (ENTRY_BYTES + 8)) as u64;
+    let fitting = KNOWN_LIMIT_BYTES / (ENTRY_BYTES + 8);
     for number in 0..=fitting {
         known.insert(&key(&format!("{number:08}")), 11 + number, first);
     }
@@ -137,7 +137,7 @@ fn listing_does_not_evict_cached_keys() {
     let names = KNOWN_LIMIT_BYTES / (ENTRY_BYTES + 5);
     let listed: Vec<_> = (0..=names).map(|number| (key(&format!("{number:05}")), entry())).collect();
     known.insert_listed(12, &listed);
-    let [first, last] = [&listed[0], &listed[names]];
+    let [first, last] = [&listed[0], listed.last().unwrap()];
     assert_eq!((known.get(&first.0), known.get(&last.0)), (Some(first.1), None));
     assert_eq!(known.get(&key("used")), Some(used));
 }

@@ -1,46 +1,37 @@
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
+use cairn_client::cache::WeightedLru;
 use cairn_proto::records::Key;
-use lru::LruCache;
 
 /// Memory limit of the names, enough for all that the key cache can hold.
-const NAMES_LIMIT_BYTES: usize = 4 << 20;
+const NAMES_LIMIT_BYTES: u64 = 4 << 20;
 /// Memory used by a name in addition to its text.
-const NAME_BYTES: usize = 96;
+const NAME_BYTES: u64 = 96;
 /// The number of groups into which paths are hashed. A change outdates its whole group.
 const GROUPS: usize = 256;
 
 /// The names that no directory had at a stamp `T`, and that the kernel is expected to look up.
 pub(super) struct PlainNames<T> {
-    names: LruCache<Key, T>,
-    bytes: usize,
+    names: WeightedLru<Key, T>,
     /// For each group, the latest stamp at which one of its directories may have appeared.
     outdated_at: [T; GROUPS],
 }
 
 impl<T: Copy + Default> Default for PlainNames<T> {
     fn default() -> Self {
-        Self { names: LruCache::unbounded(), bytes: 0, outdated_at: [T::default(); GROUPS] }
+        Self { names: WeightedLru::default(), outdated_at: [T::default(); GROUPS] }
     }
 }
 
 impl<T: Copy + Ord> PlainNames<T> {
     pub(super) fn add(&mut self, file: &Key, stamp: T) {
-        if self.names.put(file.clone(), stamp).is_none() {
-            self.bytes += size(file);
-        }
-        while self.bytes > NAMES_LIMIT_BYTES
-            && let Some((oldest, _)) = self.names.pop_lru()
-        {
-            self.bytes -= size(&oldest);
-        }
+        self.names.put(file.clone(), stamp, NAME_BYTES + file.as_str().len() as u64);
+        self.names.shrink_to(NAMES_LIMIT_BYTES, drop);
     }
 
     /// Removes `file`. Returns true if it was there and is not outdated.
     pub(super) fn take(&mut self, file: &Key) -> bool {
-        let Some(stamp) = self.names.pop(file) else { return false };
-        self.bytes -= size(file);
-        stamp >= self.outdated_at[group(file.as_str())]
+        self.names.pop(file).is_some_and(|stamp| stamp >= self.outdated_at[group(file.as_str())])
     }
 
     /// Records that a directory may have appeared at `path`.
@@ -51,10 +42,6 @@ impl<T: Copy + Ord> PlainNames<T> {
     pub(super) fn outdate_all(&mut self, now: T) {
         self.outdated_at.fill(now);
     }
-}
-
-fn size(file: &Key) -> usize {
-    NAME_BYTES + file.as_str().len()
 }
 
 fn group(name: &str) -> usize {
