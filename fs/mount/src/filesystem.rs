@@ -34,8 +34,8 @@ pub use posix::{AttributeChange, FileAttributes, FsError, Inode, OpenMode, run_f
 pub(crate) use posix::{is_being_killed, process_field, process_of, read_process_file};
 #[cfg(test)]
 pub(crate) use store::Transfer;
-pub(crate) use store::Transfers;
 pub use store::{
     BlobStore, Capacity, ClientBlob, ClientStore, ClusterAccess, DeferredNames, DirectoryAttributes, NameStore,
     OpenBlob, OpenSegment, Placement, SharedLocks, StoreActivity, StoreWatch,
 };
+pub(crate) use store::{Store, Transfers};

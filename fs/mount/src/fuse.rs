@@ -49,6 +49,7 @@ mod tree_copies;
 
 use std::fs::File;
 use std::io;
+use std::marker::PhantomData;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::Arc;
@@ -61,7 +62,7 @@ use tokio::select;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::filesystem::{BlobStore, ClientStore, DeferredNames, Drained, FileSystem, LostFile};
+use crate::filesystem::{ClientStore, DeferredNames, Drained, FileSystem, LostFile, Store};
 use adapter::Adapter;
 use deadline::Deadline;
 use first_connection::FirstConnection;
@@ -96,7 +97,13 @@ const UNMOUNT_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 /// A mounted directory. Dropping it without calling [`Mount::unmount`] also unmounts it, but loses uncommitted data.
 pub struct Mount<S: MountSource> {
-    files: Arc<FileSystem<DeferredNames<S::Store>>>,
+    attached: Attached,
+    source_type: PhantomData<fn() -> S>,
+}
+
+/// The state of a [`Mount`], which does not depend on the type of its store.
+struct Attached {
+    files: Arc<FileSystem>,
     point: MountPoint,
     session: BackgroundSession,
     device: OwnedFd,
@@ -111,17 +118,18 @@ pub struct Mount<S: MountSource> {
 /// A mount that has been removed from the directory tree. Files that are already open keep working until this value is
 /// dropped.
 pub struct Detached<S: MountSource> {
-    files: Arc<FileSystem<DeferredNames<S::Store>>>,
+    files: Arc<FileSystem>,
     is_in_use: bool,
     ended: watch::Receiver<bool>,
     _session: BackgroundSession,
     /// The watch task, which keeps running for the files that are still open.
     _following: AbortOnDropHandle<()>,
     _polling: PollingPermit,
+    source_type: PhantomData<fn() -> S>,
 }
 
 impl Mount<ClientStore> {
-    /// Works like [`Mount::with_features`]. The box makes the compiler generate the file system's code in this crate
+    /// Works like [`Mount::with_features`]. The box makes the compiler generate the store's code in this crate
     /// and with its optimization level, so a change to the caller does not compile it again.
     #[doc(hidden)]
     pub fn of_cluster(
@@ -172,9 +180,107 @@ impl<S: MountSource> Mount<S> {
         path: &Path,
         connection: FirstConnection,
     ) -> Result<Self, MountError> {
-        let store = store.into_store();
+        let store = Arc::new(DeferredNames::new(store.into_store()));
+        let attached = Attached::start(store, options, features, path, connection).await?;
+        Ok(Self { attached, source_type: PhantomData })
+    }
+
+    /// Returns false until the mount has reached the cluster for the first time.
+    #[doc(hidden)]
+    pub fn is_connected(&self) -> bool {
+        self.attached.connection.is_established()
+    }
+
+    /// Returns true if the kernel has ended the mount while it was in use, as `umount -f` does.
+    #[doc(hidden)]
+    pub fn was_aborted(&self) -> bool {
+        mount_end::has_ended(&self.attached.device)
+            && (self.attached.waiting_commits.any() || self.is_there().unwrap_or(false))
+    }
+
+    /// Returns a handle that can end this mount by force, also after [`Mount::detach`].
+    #[doc(hidden)]
+    pub fn terminator(&self) -> Terminator {
+        Terminator { files: self.attached.files.clone(), abort_switch: self.abort_switch().ok() }
+    }
+
+    /// Returns the canonical path of the mount point.
+    pub fn path(&self) -> &Path {
+        self.attached.point.path()
+    }
+
+    /// Returns true if this mount is still attached at its path. Another process may have detached it.
+    pub fn is_there(&self) -> io::Result<bool> {
+        self.attached.point.is_there()
+    }
+
+    /// Returns a future that completes when the kernel ends the mount, for example after an external `umount`.
+    pub fn ended(&self) -> impl Future<Output = ()> + Send + 'static {
+        wait_for_end(self.attached.ended.clone())
+    }
+
+    /// Returns the files whose last writes could not be committed when they were closed.
+    pub fn lost_files(&self) -> Vec<LostFile> {
+        self.attached.files.lost_files()
+    }
+
+    /// Unmounts the directory, commits the files that are still being written, and reports the result.
+    ///
+    /// A directory that is in use is detached, so it disappears immediately. Programs then have ten seconds to close
+    /// their files, which stop working when this process exits.
+    pub async fn unmount(self) -> Result<Drained, MountError> {
+        let detached = self.detach().await?;
+        if tokio::time::timeout(UNMOUNT_GRACE_PERIOD, detached.unused()).await.is_err() {
+            tracing::warn!("timed out waiting for programs to close their files in the detached directory");
+        }
+        Ok(detached.drain().await)
+    }
+
+    /// Opens the connection's `abort` file in `/sys/fs/fuse/connections`. Writing to it makes the kernel end the
+    /// connection and fail all pending requests.
+    pub fn abort_switch(&self) -> io::Result<File> {
+        self.attached.point.abort_switch()
+    }
+
+    /// Removes the mount from the directory tree immediately, even if programs are using it.
+    pub async fn detach(self) -> Result<Detached<S>, MountError> {
+        let Attached { files, point, session, device, ended, following, polling, .. } = self.attached;
+        let taking = tokio::task::spawn_blocking(move || point.unmount());
+        taking.await.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))?;
+        let is_in_use = !mount_end::has_ended(&device);
+        Ok(Detached {
+            files,
+            is_in_use,
+            ended,
+            _session: session,
+            _following: following,
+            _polling: polling,
+            source_type: PhantomData,
+        })
+    }
+}
+
+impl Attached {
+    /// The box makes the compiler generate the file system's code in this crate, and not in each caller's.
+    fn start(
+        store: Arc<dyn Store>,
+        options: MountOptions,
+        features: MountFeatures,
+        path: &Path,
+        connection: FirstConnection,
+    ) -> BoxFuture<'_, Result<Self, MountError>> {
+        Box::pin(Self::new(store, options, features, path, connection))
+    }
+
+    async fn new(
+        store: Arc<dyn Store>,
+        options: MountOptions,
+        features: MountFeatures,
+        path: &Path,
+        connection: FirstConnection,
+    ) -> Result<Self, MountError> {
         let deadline = Deadline::new(options.deadline, store.activity()).with_write_timeout(features.write_timeout);
-        let files = Arc::new(FileSystem::with_features(DeferredNames::new(store), options.files.clone(), features));
+        let files = Arc::new(FileSystem::of_store(store, options.files.clone(), features));
         let store_error = |source| MountError::Store { path: path.to_path_buf(), source };
         if connection.is_established() {
             first_connection::connect(&files).await.map_err(store_error)?;
@@ -223,71 +329,6 @@ impl<S: MountSource> Mount<S> {
         }
         Ok(Self { files, point, session, device, connection, waiting_commits, ended, following, polling })
     }
-
-    /// Returns false until the mount has reached the cluster for the first time.
-    #[doc(hidden)]
-    pub fn is_connected(&self) -> bool {
-        self.connection.is_established()
-    }
-
-    /// Returns true if the kernel has ended the mount while it was in use, as `umount -f` does.
-    #[doc(hidden)]
-    pub fn was_aborted(&self) -> bool {
-        mount_end::has_ended(&self.device) && (self.waiting_commits.any() || self.is_there().unwrap_or(false))
-    }
-
-    /// Returns a handle that can end this mount by force, also after [`Mount::detach`].
-    #[doc(hidden)]
-    pub fn terminator(&self) -> Terminator<S> {
-        Terminator { files: self.files.clone(), abort_switch: self.abort_switch().ok() }
-    }
-
-    /// Returns the canonical path of the mount point.
-    pub fn path(&self) -> &Path {
-        self.point.path()
-    }
-
-    /// Returns true if this mount is still attached at its path. Another process may have detached it.
-    pub fn is_there(&self) -> io::Result<bool> {
-        self.point.is_there()
-    }
-
-    /// Returns a future that completes when the kernel ends the mount, for example after an external `umount`.
-    pub fn ended(&self) -> impl Future<Output = ()> + Send + 'static {
-        wait_for_end(self.ended.clone())
-    }
-
-    /// Returns the files whose last writes could not be committed when they were closed.
-    pub fn lost_files(&self) -> Vec<LostFile> {
-        self.files.lost_files()
-    }
-
-    /// Unmounts the directory, commits the files that are still being written, and reports the result.
-    ///
-    /// A directory that is in use is detached, so it disappears immediately. Programs then have ten seconds to close
-    /// their files, which stop working when this process exits.
-    pub async fn unmount(self) -> Result<Drained, MountError> {
-        let detached = self.detach().await?;
-        if tokio::time::timeout(UNMOUNT_GRACE_PERIOD, detached.unused()).await.is_err() {
-            tracing::warn!("timed out waiting for programs to close their files in the detached directory");
-        }
-        Ok(detached.drain().await)
-    }
-
-    /// Opens the connection's `abort` file in `/sys/fs/fuse/connections`. Writing to it makes the kernel end the
-    /// connection and fail all pending requests.
-    pub fn abort_switch(&self) -> io::Result<File> {
-        self.point.abort_switch()
-    }
-
-    /// Removes the mount from the directory tree immediately, even if programs are using it.
-    pub async fn detach(self) -> Result<Detached<S>, MountError> {
-        let Self { files, point, session, device, ended, following, polling, .. } = self;
-        let taking = tokio::task::spawn_blocking(move || point.unmount());
-        taking.await.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))?;
-        let is_in_use = !mount_end::has_ended(&device);
-        Ok(Detached { files, is_in_use, ended, _session: session, _following: following, _polling: polling })
-    }
 }
 
 impl<S: MountSource> Detached<S> {
@@ -324,15 +365,12 @@ impl<S: MountSource> Detached<S> {
     /// Lists the files and attribute changes that are lost so far. First waits for the commits of closed files,
     /// and for deferred changes.
     pub async fn losses(&self) -> Vec<LostFile> {
-        self.files.wait_for_released_files().await;
-        self.files.losses().await
+        mount_end::losses(&self.files).await
     }
 
     /// Commits every file that is still being written, in its current state, and reports the result.
     pub async fn drain(self) -> Drained {
-        self.files.collect_mapped_pages().await;
-        self.files.wait_for_links().await;
-        self.files.drain().await
+        mount_end::drain(&self.files).await
     }
 }
 
@@ -344,7 +382,7 @@ async fn wait_for_end(mut ended: watch::Receiver<bool>) {
 }
 
 /// Starts the FUSE session, and returns after the INIT handshake with the kernel.
-fn start<S: BlobStore>(adapter: Adapter<S>, device: OwnedFd) -> io::Result<BackgroundSession> {
+fn start(adapter: Adapter, device: OwnedFd) -> io::Result<BackgroundSession> {
     let mut config = Config::default();
     config.n_threads = Some(REQUEST_THREADS);
     // A user who mounts through `fusermount3` may be unable to open the device. The threads then share one descriptor.

@@ -1,6 +1,8 @@
 //! The names and signatures that earlier releases used.
 
 use std::ffi::OsStr;
+use std::marker::PhantomData;
+use std::sync::Arc;
 
 use cairn_proto::records::FileKind;
 
@@ -66,6 +68,28 @@ impl<S: BlobStore> FileSystem<S> {
     /// Opens the root directory.
     pub fn open_directory(&self) -> OpenedDirectory {
         self.open_directory_at(Inode::ROOT)
+    }
+
+    /// Returns the next entries from `position` on, in key order, or none at the end of the directory.
+    /// `with_attributes` is true for a READDIRPLUS request.
+    pub async fn read_directory(
+        &self,
+        handle: u64,
+        position: u64,
+        with_attributes: bool,
+    ) -> Result<Vec<Arc<DirectoryEntry<S>>>, FsError> {
+        let entries = self.read_entries(handle, position, with_attributes).await?;
+        let typed = entries.iter().map(|entry| DirectoryEntry {
+            next_position: entry.next_position,
+            name: entry.name.clone(),
+            file: entry.file,
+            object: entry.object.clone(),
+            parent: entry.parent.clone(),
+            stamp: entry.stamp,
+            directory_stamp: entry.directory_stamp,
+            store_type: PhantomData,
+        });
+        Ok(typed.map(Arc::new).collect())
     }
 
     /// Works like [`FileSystem::create_in`], in the root directory.

@@ -23,7 +23,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use crate::filesystem::posix::{FsError, Inode};
-use crate::filesystem::store::{BlobStore, Lease, LockService, LockTarget};
+use crate::filesystem::store::{Lease, LockService, LockTarget, Store};
 use crate::filesystem::writing::SessionTable;
 use lock_table::LockTable;
 use watch_progress::WatchProgress;
@@ -55,11 +55,11 @@ pub(crate) struct Held {
 }
 
 /// The lock state of a mount.
-pub(crate) struct Locks<S: BlobStore> {
+pub(crate) struct Locks {
     /// `None` if locks apply only within the mount.
     service: Option<Arc<dyn LockService>>,
-    store: Arc<S>,
-    sessions: Arc<SessionTable<S>>,
+    store: Arc<dyn Store>,
+    sessions: Arc<SessionTable>,
     /// Locks that the masters hold change only during their file's [`FileTurn`].
     pub(crate) table: Mutex<LockTable>,
     /// Notified when a lock in the table is released or weakened, or a pinned reader leaves. Requests wait for both.
@@ -75,8 +75,8 @@ pub(crate) struct Locks<S: BlobStore> {
 }
 
 /// Exclusive access to the locks of one file. Nobody waits for another holder during a turn.
-pub(crate) struct FileTurn<S: BlobStore> {
-    locks: Arc<Locks<S>>,
+pub(crate) struct FileTurn {
+    locks: Arc<Locks>,
     id: Inode,
     guard: Option<OwnedMutexGuard<Held>>,
 }
@@ -85,8 +85,12 @@ pub(crate) struct FileTurn<S: BlobStore> {
 #[derive(Debug)]
 pub(crate) struct PendingRelease(Option<JoinHandle<Result<(), FsError>>>);
 
-impl<S: BlobStore> Locks<S> {
-    pub(crate) fn new(service: Option<Arc<dyn LockService>>, store: Arc<S>, sessions: Arc<SessionTable<S>>) -> Self {
+impl Locks {
+    pub(crate) fn new(
+        service: Option<Arc<dyn LockService>>,
+        store: Arc<dyn Store>,
+        sessions: Arc<SessionTable>,
+    ) -> Self {
         Self {
             service,
             store,
@@ -147,7 +151,7 @@ impl<S: BlobStore> Locks<S> {
     }
 
     /// Waits for earlier requests on a file, in order of arrival.
-    pub(crate) async fn turn(self: &Arc<Self>, id: Inode) -> FileTurn<S> {
+    pub(crate) async fn turn(self: &Arc<Self>, id: Inode) -> FileTurn {
         // Created first, so that a cancelled wait also removes an unused entry.
         let mut turn = FileTurn { locks: Arc::clone(self), id, guard: None };
         let held = Arc::clone(self.held.lock().entry(id).or_default());
@@ -228,7 +232,7 @@ impl Held {
     }
 }
 
-impl<S: BlobStore> FileTurn<S> {
+impl FileTurn {
     /// Starts to release the ranges that no program holds any more. The turn ends when the masters have responded.
     pub(crate) fn release_surplus(self) -> PendingRelease {
         if !self.locks.are_shared() {
@@ -269,7 +273,7 @@ impl<S: BlobStore> FileTurn<S> {
     }
 }
 
-impl<S: BlobStore> Deref for FileTurn<S> {
+impl Deref for FileTurn {
     type Target = Held;
 
     fn deref(&self) -> &Held {
@@ -277,13 +281,13 @@ impl<S: BlobStore> Deref for FileTurn<S> {
     }
 }
 
-impl<S: BlobStore> DerefMut for FileTurn<S> {
+impl DerefMut for FileTurn {
     fn deref_mut(&mut self) -> &mut Held {
         self.guard.as_mut().expect("a turn is returned only with its guard")
     }
 }
 
-impl<S: BlobStore> Drop for FileTurn<S> {
+impl Drop for FileTurn {
     fn drop(&mut self) {
         self.guard = None;
         let mut files = self.locks.held.lock();

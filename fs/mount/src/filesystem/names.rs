@@ -19,7 +19,7 @@ use tokio::sync::Mutex as AsyncMutex;
 use crate::filesystem::inodes::InodeTable;
 use crate::filesystem::kernel::KernelCache;
 use crate::filesystem::options::FileSystemOptions;
-use crate::filesystem::store::BlobStore;
+use crate::filesystem::store::Store;
 use crate::filesystem::writing::SessionTable;
 use directory_table::DirectoryTable;
 use guards::{NameLocks, SubtreeLocks};
@@ -35,15 +35,15 @@ pub use listing::DirectoryEntry;
 pub(crate) use listing::{DirectoryReader, ListedObject};
 
 /// The names and the directories of a mount.
-pub(crate) struct Namespace<S: BlobStore> {
-    store: Arc<S>,
+pub(crate) struct Namespace {
+    store: Arc<dyn Store>,
     kernel: Arc<KernelCache>,
-    sessions: Arc<SessionTable<S>>,
-    inodes: Arc<InodeTable<S>>,
+    sessions: Arc<SessionTable>,
+    inodes: Arc<InodeTable>,
     /// Whether `/` separates directories. Otherwise the mount is flat.
     is_tree: bool,
     pub(crate) directories: Arc<DirectoryTable>,
-    pub(crate) touches: Arc<TouchSender<S>>,
+    pub(crate) touches: Arc<TouchSender>,
     pub(crate) name_locks: NameLocks,
     subtrees: SubtreeLocks,
     suspects: MoveSuspects,
@@ -53,12 +53,12 @@ pub(crate) struct Namespace<S: BlobStore> {
     root_turn: AsyncMutex<()>,
 }
 
-impl<S: BlobStore> Namespace<S> {
+impl Namespace {
     pub(crate) fn new(
-        store: Arc<S>,
+        store: Arc<dyn Store>,
         kernel: Arc<KernelCache>,
-        sessions: Arc<SessionTable<S>>,
-        inodes: Arc<InodeTable<S>>,
+        sessions: Arc<SessionTable>,
+        inodes: Arc<InodeTable>,
         options: &FileSystemOptions,
         is_tree: bool,
     ) -> Self {

@@ -17,7 +17,7 @@ use crate::filesystem::inodes::InodeTable;
 use crate::filesystem::kernel::{KernelCache, RepeatedOpens};
 use crate::filesystem::names::Namespace;
 use crate::filesystem::options::FileSystemOptions;
-use crate::filesystem::store::BlobStore;
+use crate::filesystem::store::Store;
 use crate::filesystem::writing::{RowBudget, SessionTable};
 
 pub(crate) use handles::{Handle, HandleTable, Writer};
@@ -27,12 +27,12 @@ pub(crate) use session_start::InitialContents;
 pub(crate) use versions::RefreshOutcome;
 
 /// Keeps the write sessions, the inodes and the kernel's pages consistent with each other.
-pub(crate) struct OpenFiles<S: BlobStore> {
-    store: Arc<S>,
+pub(crate) struct OpenFiles {
+    store: Arc<dyn Store>,
     kernel: Arc<KernelCache>,
-    sessions: Arc<SessionTable<S>>,
-    inodes: Arc<InodeTable<S>>,
-    names: Arc<Namespace<S>>,
+    sessions: Arc<SessionTable>,
+    inodes: Arc<InodeTable>,
+    names: Arc<Namespace>,
     /// The layout of new files.
     layout: Option<Layout>,
     pub(crate) budget: Arc<RowBudget>,
@@ -40,13 +40,13 @@ pub(crate) struct OpenFiles<S: BlobStore> {
     lost_files: Mutex<Vec<LostFile>>,
 }
 
-impl<S: BlobStore> OpenFiles<S> {
+impl OpenFiles {
     pub(crate) fn new(
-        store: Arc<S>,
+        store: Arc<dyn Store>,
         kernel: Arc<KernelCache>,
-        sessions: Arc<SessionTable<S>>,
-        inodes: Arc<InodeTable<S>>,
-        names: Arc<Namespace<S>>,
+        sessions: Arc<SessionTable>,
+        inodes: Arc<InodeTable>,
+        names: Arc<Namespace>,
         options: &FileSystemOptions,
     ) -> Self {
         let (layout, budget) = (options.layout, Arc::new(RowBudget::new(options.row_memory_bytes)));

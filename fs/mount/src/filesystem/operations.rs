@@ -16,6 +16,7 @@ mod rename;
 mod space;
 mod unmount;
 
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
@@ -31,7 +32,7 @@ use crate::filesystem::names::Namespace;
 use crate::filesystem::open_files::{HandleTable, LockHolders, OpenFiles};
 use crate::filesystem::options::{FileSystemOptions, LockScope, MountFeatures};
 use crate::filesystem::posix::FsError;
-use crate::filesystem::store::{BlobStore, Capacity};
+use crate::filesystem::store::{Blob, BlobStore, Capacity, ClientStore, Store};
 use crate::filesystem::writing::SessionTable;
 use extended_attributes::UserAttributeCache;
 use linked_files::LinkTable;
@@ -49,24 +50,27 @@ const CAPACITY_TTL: Duration = Duration::from_secs(1);
 
 /// The blobs of a store as files. All operations may run concurrently. Operations on the same write session are
 /// serialized.
-pub struct FileSystem<S: BlobStore> {
-    store: Arc<S>,
+///
+/// `S` is the type of store that [`FileSystem::new`] accepts. It affects nothing else.
+pub struct FileSystem<S: BlobStore = ClientStore> {
+    store: Arc<dyn Store>,
+    store_type: PhantomData<fn() -> S>,
     options: FileSystemOptions,
     features: MountFeatures,
-    inodes: Arc<InodeTable<S>>,
-    names: Arc<Namespace<S>>,
-    files: OpenFiles<S>,
-    handles: HandleTable<S>,
+    inodes: Arc<InodeTable>,
+    names: Arc<Namespace>,
+    files: OpenFiles,
+    handles: HandleTable,
     lock_holders: Mutex<LockHolders>,
     links: Mutex<LinkTable>,
     /// Whether the mount has begun to collect mapped pages for its last commits.
     is_draining: AtomicBool,
-    sessions: Arc<SessionTable<S>>,
+    sessions: Arc<SessionTable>,
     capacity: AsyncMutex<Option<(Instant, Capacity)>>,
     kernel: Arc<KernelCache>,
-    recent: Arc<RecentLookups<S::Blob>>,
+    recent: Arc<RecentLookups<dyn Blob>>,
     user_attribute_cache: UserAttributeCache,
-    locks: Arc<Locks<S>>,
+    locks: Arc<Locks>,
     _tasks: [AbortOnDropHandle<()>; 4],
 }
 
@@ -78,10 +82,15 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Works like [`FileSystem::new`], with optional features.
     pub fn with_features(store: S, options: FileSystemOptions, features: MountFeatures) -> Self {
+        Self::of_store(Arc::new(store), options, features)
+    }
+
+    /// Accepts a store of any type, so that all mounts share the code of one `FileSystem` type.
+    pub(crate) fn of_store(store: Arc<dyn Store>, options: FileSystemOptions, features: MountFeatures) -> Self {
         store.cluster().set_write_timeout(features.write_timeout);
         let kernel = Arc::new(KernelCache::new(options.inode_limit));
         let sessions = Arc::new(SessionTable::new(Arc::clone(&kernel)));
-        let (store, inodes) = (Arc::new(store), Arc::new(InodeTable::new(options.inode_limit)));
+        let inodes = Arc::new(InodeTable::new(options.inode_limit));
         let is_tree = features.directories;
         let names = Arc::new(Namespace::new(
             store.clone(),
@@ -105,6 +114,7 @@ impl<S: BlobStore> FileSystem<S> {
         Self {
             locks,
             store,
+            store_type: PhantomData,
             _tasks: tasks.map(AbortOnDropHandle::new),
             inodes,
             names,

@@ -5,6 +5,7 @@ mod client_store;
 mod cluster;
 mod compat;
 mod deferred_names;
+mod interface;
 mod lock_service;
 mod progress;
 
@@ -15,6 +16,7 @@ pub use blob_store::{
 pub use client_store::{ClientBlob, ClientStore};
 pub use cluster::ClusterAccess;
 pub use deferred_names::DeferredNames;
+pub(crate) use interface::{Blob, NewSegment, Store};
 pub use lock_service::SharedLocks;
 pub(crate) use lock_service::{Lease, LockService, LockTarget};
 pub use progress::StoreActivity;

@@ -5,4 +5,4 @@ mod fake_store;
 mod fake_watch;
 
 pub(crate) use fake_locks::{FakeLockState, FakeLocks};
-pub(crate) use fake_store::{Call, FakeBlob, FakeStore};
+pub(crate) use fake_store::{Call, FakeStore};

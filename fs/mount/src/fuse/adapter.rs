@@ -31,8 +31,8 @@ use super::metrics::READ_BYTES;
 use super::options::ShownAttributes;
 use super::request_runner::{RequestLabel, RequestRunner};
 use crate::filesystem::{
-    self, AttributeChange, BlobStore, CopyRange, FileAttributes, FileSystem, FsError, Inode, LockFamily, LockRange,
-    OpenMode, Unlock,
+    self, AttributeChange, CopyRange, FileAttributes, FileSystem, FsError, Inode, LockFamily, LockRange, OpenMode,
+    Unlock,
 };
 use file_io::WriteRequest;
 use handshake::negotiate;
@@ -45,8 +45,8 @@ use replies::{
 pub(super) use locks::LockWaits;
 
 /// The `fuser` request handler for a [`FileSystem`].
-pub(super) struct Adapter<S: BlobStore> {
-    pub(super) files: Arc<FileSystem<S>>,
+pub(super) struct Adapter {
+    pub(super) files: Arc<FileSystem>,
     pub(super) runner: RequestRunner,
     pub(super) ended: watch::Sender<bool>,
     pub(super) shows_extended_attributes: bool,
@@ -58,7 +58,7 @@ pub(super) struct Adapter<S: BlobStore> {
     pub(super) supports_direct_mmap: bool,
 }
 
-impl<S: BlobStore> Adapter<S> {
+impl Adapter {
     fn on_inode(operation: &'static str, inode: INodeNo) -> RequestLabel {
         RequestLabel::new(operation, format!("inode {}", inode_of(inode)))
     }
@@ -82,7 +82,7 @@ impl<S: BlobStore> Adapter<S> {
         (label, request): (&'static str, &Request),
         name: &OsStr,
         reply: ReplyEntry,
-        operation: impl FnOnce(Arc<FileSystem<S>>, OsString) -> F,
+        operation: impl FnOnce(Arc<FileSystem>, OsString) -> F,
     ) {
         let (operation, shown) = (operation(self.files.clone(), name.to_owned()), self.shown);
         self.runner.run(Self::on_name(label, name).by(request.pid()), operation, move |found| {
@@ -105,7 +105,7 @@ impl<S: BlobStore> Adapter<S> {
         &self,
         handle: FileHandle,
         respond: A,
-    ) -> impl FnOnce(Result<T, FsError>) + Send + use<S, T, A> {
+    ) -> impl FnOnce(Result<T, FsError>) + Send + use<T, A> {
         let files = self.files.clone();
         move |result| {
             // The operation of a killed program continues, and stores the data that earlier writes have accepted.
@@ -117,7 +117,7 @@ impl<S: BlobStore> Adapter<S> {
     }
 }
 
-impl<S: BlobStore> Filesystem for Adapter<S> {
+impl Filesystem for Adapter {
     fn init(&mut self, _request: &Request, config: &mut KernelConfig) -> io::Result<()> {
         self.supports_direct_mmap = negotiate(config);
         Ok(())

@@ -8,7 +8,7 @@ use nix::unistd::getuid;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::filesystem::{BlobStore, FileAttributes, FileSystem, FsError};
+use crate::filesystem::{FileAttributes, FileSystem, FsError};
 
 /// The delay between attempts to connect. During an outage, each attempt also retries until its own deadline.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -43,7 +43,7 @@ impl FirstConnection {
     }
 
     /// Retries until the mount is connected. A refusal is retried too, because an operator can correct its cause.
-    pub(super) async fn establish<S: BlobStore>(&self, files: &FileSystem<S>) {
+    pub(super) async fn establish(&self, files: &FileSystem) {
         if self.is_established() {
             return;
         }
@@ -76,11 +76,7 @@ impl FirstConnection {
     /// Returns uncacheable default attributes of the root until the mount is connected, because `mount` and systemd
     /// must be able to inspect a mount point. The kernel checks access against the reply, so all users but root and the
     /// mount's owner have to wait for the stored attributes.
-    pub(super) fn provisional_root<S: BlobStore>(
-        &self,
-        files: &FileSystem<S>,
-        user: Option<u32>,
-    ) -> Option<FileAttributes> {
+    pub(super) fn provisional_root(&self, files: &FileSystem, user: Option<u32>) -> Option<FileAttributes> {
         let is_allowed = !self.is_established() && user.is_some_and(|user| user == 0 || user == getuid().as_raw());
         is_allowed.then(|| FileAttributes { is_committed: false, ..files.directory() })
     }
@@ -108,7 +104,7 @@ impl FirstConnection {
 }
 
 /// Loads the state that a mount needs before its first request.
-pub(super) async fn connect<S: BlobStore>(files: &FileSystem<S>) -> Result<(), FsError> {
+pub(super) async fn connect(files: &FileSystem) -> Result<(), FsError> {
     // A read comes first, because it fails immediately if the masters reject the access key.
     files.load_directory_attributes().await?;
     files.check_features().await

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
 use super::descriptors::{Candidates, FileIdentity, is_open_for_writing, last_process};
-use crate::filesystem::{BlobStore, FileSystem, FsError, Inode};
+use crate::filesystem::{FileSystem, FsError, Inode};
 
 /// The writable handles of each kernel inode.
 #[derive(Debug, Default)]
@@ -71,9 +71,9 @@ impl LastRequests {
     }
 
     /// Commits a pending empty file if `closer` has closed its last descriptor. In doubt, the release commits it.
-    pub(super) async fn close<S: BlobStore>(
+    pub(super) async fn close(
         &self,
-        files: &FileSystem<S>,
+        files: &FileSystem,
         (inode, handle): (Inode, u64),
         closer: u32,
     ) -> Result<(), FsError> {
@@ -91,13 +91,13 @@ impl LastRequests {
 
     /// Writes pages of a mapping, and commits them unless a flush will follow. `munmap` waits for all its requests, so
     /// only the last one in flight commits.
-    pub(super) fn write_back<S: BlobStore>(
+    pub(super) fn write_back(
         self: Arc<Self>,
-        files: Arc<FileSystem<S>>,
+        files: Arc<FileSystem>,
         (inode, handle): (Inode, u64),
         offset: u64,
         data: Bytes,
-    ) -> impl Future<Output = Result<(), FsError>> + Send + use<S> {
+    ) -> impl Future<Output = Result<(), FsError>> + Send + use<> {
         if let Some(open) = self.inodes.lock().get_mut(&inode) {
             open.writebacks += 1;
             open.has_written_back = true;
@@ -128,12 +128,7 @@ impl LastRequests {
         if open.writebacks == 0 { open.handles.values().cloned().collect() } else { Vec::new() }
     }
 
-    async fn is_open<S: BlobStore>(
-        &self,
-        files: &FileSystem<S>,
-        (inode, handle): (Inode, u64),
-        candidates: Candidates,
-    ) -> Option<bool> {
+    async fn is_open(&self, files: &FileSystem, (inode, handle): (Inode, u64), candidates: Candidates) -> Option<bool> {
         let inodes = [inode.raw(), files.shown_inode_of_writer(handle)?.raw()];
         is_open_for_writing(FileIdentity { device: self.device.get()?.clone(), inodes }, candidates).await
     }

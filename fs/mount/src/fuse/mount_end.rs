@@ -6,29 +6,48 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use futures_util::future::BoxFuture;
 use nix::libc;
 
-use super::MountSource;
-use crate::filesystem::{DeferredNames, FileSystem, LostFile};
+use crate::filesystem::{Drained, FileSystem, LostFile};
 
 /// Ends a mount without waiting for programs or the cluster, at any stage of an unmount.
 #[non_exhaustive]
-pub struct Terminator<S: MountSource> {
-    pub(super) files: Arc<FileSystem<DeferredNames<S::Store>>>,
+pub struct Terminator {
+    pub(super) files: Arc<FileSystem>,
     /// Without this file, the connection ends with the process.
     pub(super) abort_switch: Option<File>,
 }
 
-impl<S: MountSource> Terminator<S> {
+impl Terminator {
     /// Fails all requests, discards the uncommitted data, and lists everything that the mount has lost.
-    pub async fn terminate(self) -> Vec<LostFile> {
-        if let Some(mut switch) = self.abort_switch
-            && let Err(error) = switch.write_all(b"1\n")
-        {
-            tracing::warn!(%error, "cannot abort the FUSE connection; it ends with this process");
-        }
-        self.files.abandon().await
+    pub fn terminate(self) -> BoxFuture<'static, Vec<LostFile>> {
+        Box::pin(async move {
+            if let Some(mut switch) = self.abort_switch
+                && let Err(error) = switch.write_all(b"1\n")
+            {
+                tracing::warn!(%error, "cannot abort the FUSE connection; it ends with this process");
+            }
+            self.files.abandon().await
+        })
     }
+}
+
+/// Commits the files that are still being written. Without the box, each calling crate would compile the commits again.
+pub(super) fn drain(files: &FileSystem) -> BoxFuture<'_, Drained> {
+    Box::pin(async {
+        files.collect_mapped_pages().await;
+        files.wait_for_links().await;
+        files.drain().await
+    })
+}
+
+/// Waits for the commits of closed files, and lists the losses. Boxed for the same reason as [`drain`].
+pub(super) fn losses(files: &FileSystem) -> BoxFuture<'_, Vec<LostFile>> {
+    Box::pin(async {
+        files.wait_for_released_files().await;
+        files.losses().await
+    })
 }
 
 /// The number of `close` and `fsync` calls that wait for their reply. Each keeps the mount busy, so only a forced

@@ -9,7 +9,7 @@ use cairn_proto::records::KeyEntry;
 use tokio::sync::Mutex as AsyncMutex;
 
 use super::reader::Reader;
-use crate::filesystem::store::OpenBlob;
+use crate::filesystem::store::Blob;
 
 /// The way in which a handle uses the kernel's page cache.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,10 +39,11 @@ pub(crate) struct StalePages {
 }
 
 /// The pages and open handles of one kernel inode.
-pub(crate) struct KernelPages<B> {
+#[derive(Default)]
+pub(crate) struct KernelPages {
     /// The last commit that the pages belong to. Held only while there are readers, and always while one is pinned.
-    blob: Option<Arc<B>>,
-    readers: Vec<Arc<Reader<B>>>,
+    blob: Option<Arc<dyn Blob>>,
+    readers: Vec<Arc<Reader>>,
     writers: Vec<WriterRecord>,
     stale: Option<StalePages>,
     generation: u64,
@@ -52,32 +53,18 @@ pub(crate) struct KernelPages<B> {
     has_foreign_length: bool,
 }
 
-impl<B> Default for KernelPages<B> {
-    fn default() -> Self {
-        Self {
-            blob: None,
-            readers: Vec::new(),
-            writers: Vec::new(),
-            stale: None,
-            generation: 0,
-            invalidation_lock: None,
-            has_foreign_length: false,
-        }
-    }
-}
-
 /// Returns true if `new` has all bytes of `old` at the same offsets.
 pub(crate) fn extends(new: &KeyEntry, old: &KeyEntry) -> bool {
     new.blob == old.blob || new.begins_with(old)
 }
 
-impl<B: OpenBlob> KernelPages<B> {
-    pub(crate) const fn blob(&self) -> Option<&Arc<B>> {
+impl KernelPages {
+    pub(crate) const fn blob(&self) -> Option<&Arc<dyn Blob>> {
         self.blob.as_ref()
     }
 
     /// Sets the blob that readers read from. `None` makes the next read fetch the current version.
-    pub(super) fn set_blob(&mut self, blob: Option<Arc<B>>) {
+    pub(super) fn set_blob(&mut self, blob: Option<Arc<dyn Blob>>) {
         self.blob = blob.filter(|_| !self.readers.is_empty());
     }
 
@@ -99,7 +86,7 @@ impl<B: OpenBlob> KernelPages<B> {
         self.readers.iter().any(|reader| !reader.follows_all()).then(|| blob.entry())
     }
 
-    pub(crate) fn readers(&self) -> &[Arc<Reader<B>>] {
+    pub(crate) fn readers(&self) -> &[Arc<Reader>] {
         &self.readers
     }
 
@@ -112,11 +99,11 @@ impl<B: OpenBlob> KernelPages<B> {
         self.readers.iter().filter(|reader| reader.is_pinned()).for_each(|reader| reader.unpin());
     }
 
-    pub(super) fn add_reader(&mut self, reader: Arc<Reader<B>>) {
+    pub(super) fn add_reader(&mut self, reader: Arc<Reader>) {
         self.readers.push(reader);
     }
 
-    pub(crate) fn remove_reader(&mut self, reader: &Arc<Reader<B>>) {
+    pub(crate) fn remove_reader(&mut self, reader: &Arc<Reader>) {
         if let Some(at) = self.readers.iter().position(|known| Arc::ptr_eq(known, reader)) {
             self.readers.swap_remove(at);
         }
@@ -191,11 +178,10 @@ impl<B: OpenBlob> KernelPages<B> {
 #[cfg(test)]
 mod tests {
     use super::KernelPages;
-    use crate::filesystem::testing::FakeBlob;
 
     #[test]
     fn pages_that_become_stale_during_a_drop_stay_marked() {
-        let mut pages = KernelPages::<FakeBlob>::default();
+        let mut pages = KernelPages::default();
         assert!(pages.invalidation_lock().is_none());
         pages.mark_stale(100, 100);
         let first = pages.stale().unwrap();

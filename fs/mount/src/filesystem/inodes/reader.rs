@@ -5,7 +5,7 @@ use std::sync::Arc;
 use cairn_proto::ids::BlobId;
 use parking_lot::Mutex;
 
-use crate::filesystem::store::OpenBlob;
+use crate::filesystem::store::Blob;
 
 /// The smallest page size on Linux.
 const PAGE_BYTES: u64 = 4096;
@@ -14,16 +14,16 @@ const PAGE_BYTES: u64 = 4096;
 const FETCHES_BEFORE_FOLLOWING: u8 = 2;
 
 /// A read-only handle. It is either *pinned* to one version and its appends, or it *follows* changes of the file.
-pub(crate) struct Reader<B> {
+pub(crate) struct Reader {
     /// The thread that opened the handle, or 0.
     caller: u32,
-    state: Mutex<ReaderState<B>>,
+    state: Mutex<ReaderState>,
 }
 
 #[allow(clippy::struct_excessive_bools, reason = "the flags are independent")]
-struct ReaderState<B> {
+struct ReaderState {
     /// The handle's own instance of the blob that it opened, so that each handle has its own read-ahead.
-    blob: Option<Arc<B>>,
+    blob: Option<Arc<dyn Blob>>,
     role: Role,
     /// The end of the file when a read first reached it.
     first_end: Option<u64>,
@@ -55,7 +55,7 @@ enum Role {
 
 impl Role {
     /// Returns the role of a reader of a committed version. An empty one has no bytes that a pin could keep.
-    fn at(version: &impl OpenBlob) -> Self {
+    fn at(version: &dyn Blob) -> Self {
         match version.entry().size_bytes {
             0 => Self::FollowsAll,
             end => Self::Pinned { end, appends_fetched: 0 },
@@ -63,9 +63,9 @@ impl Role {
     }
 }
 
-impl<B: OpenBlob> Reader<B> {
+impl Reader {
     /// Creates a reader that is pinned to `blob`, unless that is empty.
-    pub(crate) fn pinned(blob: Arc<B>, caller: u32) -> Arc<Self> {
+    pub(crate) fn pinned(blob: Arc<dyn Blob>, caller: u32) -> Arc<Self> {
         let role = Role::at(blob.as_ref());
         Self::new(Some(blob), role, caller)
     }
@@ -76,7 +76,7 @@ impl<B: OpenBlob> Reader<B> {
         Self::new(None, Role::FollowsMount { opened_at }, caller)
     }
 
-    fn new(blob: Option<Arc<B>>, role: Role, caller: u32) -> Arc<Self> {
+    fn new(blob: Option<Arc<dyn Blob>>, role: Role, caller: u32) -> Arc<Self> {
         Arc::new(Self {
             caller,
             state: Mutex::new(ReaderState {
@@ -115,7 +115,7 @@ impl<B: OpenBlob> Reader<B> {
 
     /// Pins the handle if its write session ends with the commit that the handle was opened at. The kernel releases a
     /// writable handle after `close` has returned, so an open that follows the `close` may still find the session.
-    pub(super) fn pin_if_opened_at(&self, last_commit: &B) {
+    pub(super) fn pin_if_opened_at(&self, last_commit: &dyn Blob) {
         let (mut state, entry) = (self.state.lock(), last_commit.entry());
         if matches!(state.role, Role::FollowsMount { opened_at: Some(blob) } if blob == entry.blob) {
             state.role = Role::at(last_commit);
@@ -124,7 +124,7 @@ impl<B: OpenBlob> Reader<B> {
 
     /// Pins a handle that follows this mount's writers to `version`, or makes it stale if that is gone. A handle that has
     /// read appends keeps following.
-    pub(super) fn keep_version(&self, version: Option<&B>) {
+    pub(super) fn keep_version(&self, version: Option<&dyn Blob>) {
         let mut state = self.state.lock();
         if matches!(state.role, Role::FollowsMount { .. }) && !state.has_read_appends {
             match version {
@@ -158,9 +158,9 @@ impl<B: OpenBlob> Reader<B> {
     }
 
     /// Returns the handle's own blob if it has the same bytes as `shown` up to `end`; otherwise `shown`.
-    pub(super) fn own_blob_or(&self, shown: &Arc<B>, end: u64) -> Arc<B> {
+    pub(super) fn own_blob_or(&self, shown: &Arc<dyn Blob>, end: u64) -> Arc<dyn Blob> {
         let state = self.state.lock();
-        let has_same_bytes = |own: &&Arc<B>| {
+        let has_same_bytes = |own: &&Arc<dyn Blob>| {
             let (own, shown) = (own.entry(), shown.entry());
             own.blob == shown.blob || (shown.begins_with(&own) && end <= own.size_bytes)
         };

@@ -20,7 +20,7 @@ use tokio::sync::Mutex as AsyncMutex;
 use super::pages::{StalePages, extends};
 use crate::filesystem::kernel::Invalidation;
 use crate::filesystem::posix::{FileAttributes, FsError, Inode};
-use crate::filesystem::store::BlobStore;
+use crate::filesystem::store::Blob;
 use crate::filesystem::writing::WriteSession;
 use record::InodeRecord;
 
@@ -28,13 +28,13 @@ pub(crate) use readers::ReadSource;
 pub(crate) use record::{InodeFile, SwitchCause, VersionSwitch};
 
 /// The inodes of a mount.
-pub(crate) struct InodeTable<S: BlobStore> {
+pub(crate) struct InodeTable {
     limit: usize,
-    nodes: Mutex<InodeRecords<S>>,
+    nodes: Mutex<InodeRecords>,
 }
 
-struct InodeRecords<S: BlobStore> {
-    by_inode: HashMap<Inode, InodeRecord<S>>,
+struct InodeRecords {
+    by_inode: HashMap<Inode, InodeRecord>,
     /// The inode that each key last resolved to.
     by_key: BTreeMap<Key, Inode>,
     /// The additional inodes of each file, indexed by the file's home inode.
@@ -44,7 +44,7 @@ struct InodeRecords<S: BlobStore> {
     next_local_number: u64,
 }
 
-impl<S: BlobStore> InodeTable<S> {
+impl InodeTable {
     pub(crate) fn new(limit: usize) -> Self {
         let nodes = InodeRecords {
             by_inode: HashMap::new(),
@@ -61,7 +61,7 @@ impl<S: BlobStore> InodeTable<S> {
         self.nodes.lock().allocate_local()
     }
 
-    pub(crate) fn get(&self, inode: Inode) -> Option<InodeFile<S>> {
+    pub(crate) fn get(&self, inode: Inode) -> Option<InodeFile> {
         self.nodes.lock().by_inode.get(&inode).map(|record| record.node.clone())
     }
 
@@ -69,7 +69,7 @@ impl<S: BlobStore> InodeTable<S> {
         self.get(inode).map(|file| file.key())
     }
 
-    pub(crate) fn shows(&self, inode: Inode, session: &WriteSession<S>) -> bool {
+    pub(crate) fn shows(&self, inode: Inode, session: &WriteSession) -> bool {
         self.get(inode).is_some_and(|file| file.is_session(session))
     }
 
@@ -109,7 +109,7 @@ impl<S: BlobStore> InodeTable<S> {
         inode: Inode,
         key: &Key,
         entry: KeyEntry,
-        blob: Option<&Arc<S::Blob>>,
+        blob: Option<&Arc<dyn Blob>>,
         cause: SwitchCause,
     ) -> VersionSwitch {
         let mut nodes = self.nodes.lock();
@@ -122,7 +122,7 @@ impl<S: BlobStore> InodeTable<S> {
         &self,
         key: &Key,
         entry: KeyEntry,
-        blob: Option<&Arc<S::Blob>>,
+        blob: Option<&Arc<dyn Blob>>,
     ) -> Result<Option<FileAttributes>, FsError> {
         self.nodes.lock().count_committed(key, entry, blob)
     }
@@ -238,7 +238,7 @@ impl<S: BlobStore> InodeTable<S> {
     }
 
     /// Returns the inodes of the file identified by `home` that have a handle or a session.
-    pub(crate) fn in_use(&self, home: Inode) -> Vec<(Inode, InodeFile<S>)> {
+    pub(crate) fn in_use(&self, home: Inode) -> Vec<(Inode, InodeFile)> {
         let nodes = self.nodes.lock();
         let family = [&home].into_iter().chain(nodes.extra_inodes.get(&home).into_iter().flatten());
         let records = family.filter_map(|inode| Some((*inode, nodes.by_inode.get(inode)?)));
@@ -299,14 +299,14 @@ impl<S: BlobStore> InodeTable<S> {
     }
 }
 
-impl<S: BlobStore> InodeRecords<S> {
+impl InodeRecords {
     const fn allocate_local(&mut self) -> Inode {
         self.next_local_number += 1;
         Inode::mount_local(self.next_local_number)
     }
 
     /// Returns the existing inodes that may show the file identified by `home`, in order of preference.
-    fn candidates(&self, key: &Key, home: Inode) -> impl Iterator<Item = Inode> + use<S> {
+    fn candidates(&self, key: &Key, home: Inode) -> impl Iterator<Item = Inode> + use<> {
         let is_of_file = |inode: &Inode| self.by_inode.get(inode).is_some_and(|record| record.node.is_of(home));
         let named = self.by_key.get(key).copied().filter(|named| *named != home);
         [named.filter(is_of_file), Some(home).filter(is_of_file)].into_iter().flatten()
@@ -329,7 +329,7 @@ impl<S: BlobStore> InodeRecords<S> {
         &mut self,
         key: &Key,
         entry: KeyEntry,
-        blob: Option<&Arc<S::Blob>>,
+        blob: Option<&Arc<dyn Blob>>,
     ) -> Result<Option<FileAttributes>, FsError> {
         let home = Inode::of_file(entry.file)?;
         let mut shown = None;
@@ -354,7 +354,7 @@ impl<S: BlobStore> InodeRecords<S> {
         record.file_attributes(inode).map(Some)
     }
 
-    fn record(&mut self, inode: Inode) -> &mut InodeRecord<S> {
+    fn record(&mut self, inode: Inode) -> &mut InodeRecord {
         self.by_inode.get_mut(&inode).expect("the inode was found under the same lock")
     }
 
@@ -373,7 +373,7 @@ impl<S: BlobStore> InodeRecords<S> {
         self.record(inode).named = Some(key.clone());
     }
 
-    fn insert(&mut self, inode: Inode, home: Inode, node: InodeFile<S>) {
+    fn insert(&mut self, inode: Inode, home: Inode, node: InodeFile) {
         // Compact the queue once most of its inodes have been removed.
         if self.order.len() > 2 * self.by_inode.len() + 64 {
             let by_inode = &self.by_inode;

@@ -20,24 +20,24 @@ const NO_CALLER: u32 = 0;
 
 /// The last lookup of each thread, with the blob if the lookup fetched it. Also predicts whether an open will follow a
 /// lookup, in which case one request can serve both.
-pub(crate) struct RecentLookups<B> {
+pub(crate) struct RecentLookups<B: ?Sized> {
     state: Mutex<LookupHistory<B>>,
     added: Notify,
 }
 
-struct LookupHistory<B> {
+struct LookupHistory<B: ?Sized> {
     lookups: VecDeque<Lookup<B>>,
     predictor: OpenPredictor,
 }
 
-struct Lookup<B> {
+struct Lookup<B: ?Sized> {
     caller: u32,
     inode: Inode,
     at: Instant,
     blob: Option<Arc<B>>,
 }
 
-impl<B> RecentLookups<B> {
+impl<B: ?Sized> RecentLookups<B> {
     pub(crate) fn new() -> Self {
         Self {
             state: Mutex::new(LookupHistory { lookups: VecDeque::new(), predictor: OpenPredictor::default() }),
@@ -118,7 +118,7 @@ impl<B> RecentLookups<B> {
     }
 }
 
-impl<B> LookupHistory<B> {
+impl<B: ?Sized> LookupHistory<B> {
     fn take(&mut self, caller: u32) -> Option<Lookup<B>> {
         let at = self.lookups.iter().position(|look_up| look_up.caller == caller)?;
         self.lookups.remove(at)

@@ -8,7 +8,6 @@ use futures_util::future::join_all;
 
 use super::Locks;
 use crate::filesystem::posix::{Inode, read_process_file};
-use crate::filesystem::store::BlobStore;
 
 /// The latest request that the masters have granted on a file.
 pub(crate) struct Grant {
@@ -25,7 +24,7 @@ impl Grant {
     }
 }
 
-impl<S: BlobStore> Locks<S> {
+impl Locks {
     /// Logs each process that holds a lost lock. `current_key` follows the renames of a file.
     pub(crate) async fn log_lost(self: &Arc<Self>, current_key: impl Fn(Inode) -> Option<Key>) {
         let (files, current_key) = (self.held.lock().keys().copied().collect::<Vec<_>>(), &current_key);

@@ -2,6 +2,7 @@
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
+use std::sync::Arc;
 
 use cairn_client::{Anchor, Anchoring, BlobCommit, ClientError, FileChange, FoundDirectory, FoundName};
 use cairn_proto::records::{Attributes, DEFAULT_OWNER, Key, KeyChange, KeyEvent, StampedEntry};
@@ -13,17 +14,17 @@ use super::directory_table::{DirectoryRecord, DirectoryStamp, DirectoryState};
 use super::keys::NamedKeys;
 use crate::filesystem::kernel::Invalidation;
 use crate::filesystem::posix::{AttributeChange, FileAttributes, FsError, Inode, check_caller, next_change_time};
-use crate::filesystem::store::BlobStore;
+use crate::filesystem::store::Blob;
 
 /// The object that the store has under a name.
-pub(crate) enum NamedObject<B> {
+pub(crate) enum NamedObject {
     /// A directory, whose lookup has been counted.
     Directory(FileAttributes),
     /// A committed file, or nothing. Has the file's blob if that was fetched too.
-    File(Option<StampedEntry>, Option<B>),
+    File(Option<StampedEntry>, Option<Arc<dyn Blob>>),
 }
 
-impl<S: BlobStore> Namespace<S> {
+impl Namespace {
     /// Finds the directory with this marker, or else `file`, which has the same name. Only the store can report a name
     /// as missing, so that another client's new file is found immediately.
     pub(crate) async fn find_directory_or_file(
@@ -31,7 +32,7 @@ impl<S: BlobStore> Namespace<S> {
         marker: &Key,
         file: Option<&Key>,
         with_blob: bool,
-    ) -> Result<NamedObject<S::Blob>, FsError> {
+    ) -> Result<NamedObject, FsError> {
         let counted = |(inode, record): (Inode, DirectoryRecord)| NamedObject::Directory(self.shown(inode, &record));
         let is_known = |record: &DirectoryRecord| self.is_current(record) && record.state == DirectoryState::Stored;
         if let Some(known) = self.directories.count_known(marker.as_str(), is_known) {

@@ -11,7 +11,6 @@ use super::flat_names::{escaped_key, key_of, name_of, text_of};
 use super::guards::{SubtreeGuard, Turn};
 use crate::filesystem::kernel::Invalidation;
 use crate::filesystem::posix::{FsError, Inode};
-use crate::filesystem::store::BlobStore;
 use crate::tree_names::{self, ParsedName};
 
 /// The number of entries fetched per request in the search for a shortened name.
@@ -45,7 +44,7 @@ impl NamedKeys {
     }
 }
 
-impl<S: BlobStore> Namespace<S> {
+impl Namespace {
     /// Returns the keys for `name` in `parent`. The caller must hold the name with [`Namespace::hold_names`].
     pub(crate) async fn keys_of(&self, parent: Inode, name: &OsStr) -> Result<NamedKeys, FsError> {
         let path = self.directories.path(parent)?;

@@ -2,6 +2,7 @@
 
 mod scope;
 
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -17,7 +18,7 @@ use super::guards::Turn;
 use crate::filesystem::inodes::InodeFile;
 use crate::filesystem::kernel::{ChangeStamp, ListingCachePolicy, ListingStats};
 use crate::filesystem::posix::{FileAttributes, FsError, Inode};
-use crate::filesystem::store::BlobStore;
+use crate::filesystem::store::{BlobStore, ClientStore};
 use scope::ListingScope;
 
 /// The number of positions taken by `.` and `..`, which are listed first.
@@ -26,26 +27,28 @@ const DOT_ENTRIES: u64 = 2;
 const PREFETCH_TTL: Duration = Duration::from_secs(1);
 
 /// An entry of a directory listing.
-pub struct DirectoryEntry<S: BlobStore> {
+pub struct DirectoryEntry<S: BlobStore = ClientStore> {
     /// The position of the next entry.
     pub next_position: u64,
     /// The file name.
     pub name: String,
     /// The file's attributes. For a subdirectory, only the inode is set until the entry is counted.
     pub file: FileAttributes,
-    pub(crate) object: ListedObject<S>,
+    pub(crate) object: ListedObject,
     /// The listed directory, and its path when the entry was fetched.
     pub(crate) parent: (Inode, DirectoryPath),
     /// The change counter from before the entry was fetched, or `None` if the name must not be cached for long.
     pub(crate) stamp: Option<ChangeStamp>,
     pub(crate) directory_stamp: DirectoryStamp,
+    pub(crate) store_type: PhantomData<fn() -> S>,
 }
 
 /// The object to record when the kernel receives a listed entry.
-pub(crate) enum ListedObject<S: BlobStore> {
+#[derive(Clone)]
+pub(crate) enum ListedObject {
     /// `.` or `..`, whose lookups the kernel does not count.
     Dot,
-    File(InodeFile<S>),
+    File(InodeFile),
     Directory {
         marker: Key,
         found: FoundDirectory,
@@ -68,9 +71,9 @@ impl<S: BlobStore> DirectoryEntry<S> {
 }
 
 /// One page of a directory listing, in key order.
-struct EntryPage<S: BlobStore> {
+struct EntryPage {
     first_position: u64,
-    entries: Vec<Arc<DirectoryEntry<S>>>,
+    entries: Vec<Arc<DirectoryEntry>>,
     continue_after: Option<Cursor>,
 }
 
@@ -80,24 +83,20 @@ struct Cursor(String);
 
 /// The listing of one directory handle. Positions count entries of this listing, so they are not valid for other
 /// handles.
-struct Listing<S: BlobStore> {
+struct Listing {
     /// The first position and the start of each page fetched so far.
     starts: Vec<(u64, Option<Cursor>)>,
-    page: Option<EntryPage<S>>,
+    page: Option<EntryPage>,
     prefetched: Option<(PrefetchedPage, DirectoryStamp)>,
 }
 
-impl<S: BlobStore> Listing<S> {
+impl Listing {
     const fn new() -> Self {
         Self { starts: Vec::new(), page: None, prefetched: None }
     }
 
     /// Returns the entries from `position` to the end of their page, or none at the end of the directory.
-    async fn read(
-        &mut self,
-        scope: &ListingScope<'_, S>,
-        position: u64,
-    ) -> Result<Vec<Arc<DirectoryEntry<S>>>, FsError> {
+    async fn read(&mut self, scope: &ListingScope<'_>, position: u64) -> Result<Vec<Arc<DirectoryEntry>>, FsError> {
         let position = position.max(DOT_ENTRIES);
         if position == DOT_ENTRIES {
             // A rewind starts a fresh listing.
@@ -123,7 +122,7 @@ impl<S: BlobStore> Listing<S> {
         }
     }
 
-    async fn fetch_around(&mut self, scope: &ListingScope<'_, S>, position: u64) -> Result<EntryPage<S>, FsError> {
+    async fn fetch_around(&mut self, scope: &ListingScope<'_>, position: u64) -> Result<EntryPage, FsError> {
         let behind = self.starts.partition_point(|(start, _)| *start <= position);
         self.starts.truncate(behind);
         let (start, after) = self.starts.pop().unwrap_or((DOT_ENTRIES, None));
@@ -132,10 +131,10 @@ impl<S: BlobStore> Listing<S> {
 
     async fn fetch(
         &mut self,
-        scope: &ListingScope<'_, S>,
+        scope: &ListingScope<'_>,
         first_position: u64,
         cursor: Option<Cursor>,
-    ) -> Result<EntryPage<S>, FsError> {
+    ) -> Result<EntryPage, FsError> {
         let after = cursor.as_ref().map(|Cursor(rest)| Key::try_from(format!("{}{rest}", scope.path)));
         let after = after.transpose().map_err(|error| FsError::InvalidName { why: error.to_string() })?;
         let written = scope.written_keys(after.as_ref());
@@ -151,7 +150,7 @@ impl<S: BlobStore> Listing<S> {
     /// prefetching the next page.
     async fn list(
         &mut self,
-        scope: &ListingScope<'_, S>,
+        scope: &ListingScope<'_>,
         after: Option<&Key>,
     ) -> Result<(DirectoryPage, (ChangeStamp, DirectoryStamp)), FsError> {
         let prefetched = match (self.prefetched.take(), after) {
@@ -180,13 +179,13 @@ impl<S: BlobStore> Listing<S> {
 }
 
 /// The state of an open directory handle.
-pub(crate) struct DirectoryReader<S: BlobStore> {
+pub(crate) struct DirectoryReader {
     directory: Inode,
     pub(crate) listing: ListingCachePolicy,
-    state: AsyncMutex<(Listing<S>, ListingStats)>,
+    state: AsyncMutex<(Listing, ListingStats)>,
 }
 
-impl<S: BlobStore> DirectoryReader<S> {
+impl DirectoryReader {
     pub(crate) fn new(directory: Inode, listing: ListingCachePolicy) -> Self {
         Self { directory, listing, state: AsyncMutex::new((Listing::new(), ListingStats::default())) }
     }
@@ -194,10 +193,10 @@ impl<S: BlobStore> DirectoryReader<S> {
     /// Returns the entries from `position` to the end of their page, or none at the end of the directory.
     pub(crate) async fn read(
         &self,
-        names: &Namespace<S>,
+        names: &Namespace,
         position: u64,
         with_attributes: bool,
-    ) -> Result<Vec<Arc<DirectoryEntry<S>>>, FsError> {
+    ) -> Result<Vec<Arc<DirectoryEntry>>, FsError> {
         let inode = self.directory;
         names.update_path(inode).await?;
         let _held = names.hold_inode(inode, Turn::AfterRenames).await?;
@@ -262,7 +261,7 @@ impl PrefetchedPage {
 }
 
 /// Returns the entries `.` and `..` that are at or after `position`.
-fn dots<S: BlobStore>(directory: FileAttributes, parent: Inode, position: u64) -> Vec<Arc<DirectoryEntry<S>>> {
+fn dots(directory: FileAttributes, parent: Inode, position: u64) -> Vec<Arc<DirectoryEntry>> {
     let dot = |(next_position, name, inode): (u64, &str, Inode)| {
         Arc::new(DirectoryEntry {
             next_position,
@@ -272,6 +271,7 @@ fn dots<S: BlobStore>(directory: FileAttributes, parent: Inode, position: u64) -
             parent: (directory.inode, DirectoryPath::default()),
             stamp: None,
             directory_stamp: DirectoryStamp::default(),
+            store_type: PhantomData,
         })
     };
     let dots = [(1, ".", directory.inode), (DOT_ENTRIES, "..", parent)];

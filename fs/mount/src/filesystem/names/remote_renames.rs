@@ -20,7 +20,6 @@ use super::guards::Turn;
 use crate::filesystem::inodes::InodeFile;
 use crate::filesystem::kernel::Invalidation;
 use crate::filesystem::posix::{FsError, Inode, while_caller_waits};
-use crate::filesystem::store::BlobStore;
 use crate::filesystem::writing::WriteSession;
 
 /// The longest time for which suspects delay the watch. The remaining ones are followed after its next message.
@@ -70,7 +69,7 @@ impl MoveSuspects {
     }
 }
 
-impl<S: BlobStore> Namespace<S> {
+impl Namespace {
     /// Records the objects that another client's change may have renamed or deleted.
     pub(crate) fn suspect_moves(&self, change: &KeyChange) {
         let key = &change.key;
@@ -85,7 +84,7 @@ impl<S: BlobStore> Namespace<S> {
         let is_marker = key.as_str().ends_with('/');
         let mut sessions = if is_marker && file.is_none() { self.sessions.below(key) } else { Vec::new() };
         // The report of a session's first commit may arrive before the response.
-        let is_first_commit = |bound: &WriteSession<S>| {
+        let is_first_commit = |bound: &WriteSession| {
             bound.stored().is_none() && change.event.entry().is_some_and(|entry| bound.is_of_file(entry))
         };
         let bound = self.sessions.bound(key);
@@ -161,7 +160,7 @@ impl<S: BlobStore> Namespace<S> {
     }
 
     /// Updates the name of a session. Returns true if it has changed.
-    pub(crate) async fn follow_session(&self, session: &Arc<WriteSession<S>>) -> Result<bool, FsError> {
+    pub(crate) async fn follow_session(&self, session: &Arc<WriteSession>) -> Result<bool, FsError> {
         let known = session.name();
         let Some(anchor) = session.anchor().filter(|_| session.was_opened()) else { return Ok(false) };
         let Some(followed) = while_caller_waits(self.store.cluster().follow_key(&known.key, anchor)).await? else {
@@ -251,7 +250,7 @@ impl<S: BlobStore> Namespace<S> {
     }
 
     /// Returns the inodes through which `file` is in use although `key` does not refer to them.
-    fn used_elsewhere(&self, key: &Key, file: u64) -> Vec<(Inode, InodeFile<S>)> {
+    fn used_elsewhere(&self, key: &Key, file: u64) -> Vec<(Inode, InodeFile)> {
         let mut used = Inode::of_file(file).map(|home| self.inodes.in_use(home)).unwrap_or_default();
         used.retain(|(_, node)| match node {
             InodeFile::Session(session) if session.has_ended() || session.has_failed() => false,
@@ -268,7 +267,7 @@ impl<S: BlobStore> Namespace<S> {
     }
 
     /// Makes a new session a suspect if the watch may have reported the rename of its file before it was bound.
-    pub(crate) fn suspect_if_missed(&self, session: &WriteSession<S>, removals_before: u64) {
+    pub(crate) fn suspect_if_missed(&self, session: &WriteSession, removals_before: u64) {
         if self.removals() != removals_before {
             self.suspects.add(Suspect::Session(session.number()));
         }

@@ -11,14 +11,14 @@ use tokio::sync::{Mutex as AsyncMutex, MutexGuard, Notify};
 
 use super::directory_table::DirectoryTable;
 use crate::filesystem::posix::{Inode, next_change_time};
-use crate::filesystem::store::BlobStore;
+use crate::filesystem::store::Store;
 
 /// Delay before a modification time is sent. Each time that is sent adds a version to the marker's history.
 const TOUCH_DELAY: Duration = Duration::from_secs(1);
 
 /// Sends the modification times that the directory table has collected.
-pub(crate) struct TouchSender<S> {
-    store: Arc<S>,
+pub(crate) struct TouchSender {
+    store: Arc<dyn Store>,
     directories: Arc<DirectoryTable>,
     touched: Notify,
     turn: AsyncMutex<()>,
@@ -26,8 +26,8 @@ pub(crate) struct TouchSender<S> {
     unreported: Mutex<Vec<DirectoryTouch>>,
 }
 
-impl<S: BlobStore> TouchSender<S> {
-    pub(crate) fn new(store: Arc<S>, directories: Arc<DirectoryTable>) -> Self {
+impl TouchSender {
+    pub(crate) fn new(store: Arc<dyn Store>, directories: Arc<DirectoryTable>) -> Self {
         Self { store, directories, touched: Notify::new(), turn: AsyncMutex::new(()), unreported: Mutex::default() }
     }
 

@@ -10,36 +10,35 @@ use tokio::sync::Notify;
 use crate::filesystem::inodes::{Reader, WriterRecord};
 use crate::filesystem::names::DirectoryReader;
 use crate::filesystem::posix::{FsError, Inode};
-use crate::filesystem::store::BlobStore;
 use crate::filesystem::writing::{HandleRole, WriteSession};
 
 /// An open file or directory.
-pub(crate) enum Handle<S: BlobStore> {
+pub(crate) enum Handle {
     /// A read-only file handle.
     Reader {
         /// The inode through which the file was opened.
         inode: Inode,
         /// The reader's state, shared with the inode table.
-        reader: Arc<Reader<S::Blob>>,
+        reader: Arc<Reader>,
         /// The write session that was active when the handle was opened, if any.
-        session: Option<Arc<WriteSession<S>>>,
+        session: Option<Arc<WriteSession>>,
     },
     /// A writable file handle.
-    Writer(Writer<S>),
+    Writer(Writer),
     /// A directory handle.
-    Directory(Box<DirectoryReader<S>>),
+    Directory(Box<DirectoryReader>),
 }
 
-impl<S: BlobStore> Handle<S> {
+impl Handle {
     /// Returns the state of a writable handle. Fails for any other handle.
-    pub(crate) const fn writer(&self) -> Result<&Writer<S>, FsError> {
+    pub(crate) const fn writer(&self) -> Result<&Writer, FsError> {
         if let Self::Writer(writer) = self { Ok(writer) } else { Err(FsError::BadHandle) }
     }
 }
 
 /// A writable handle.
-pub(crate) struct Writer<S: BlobStore> {
-    pub(crate) session: Arc<WriteSession<S>>,
+pub(crate) struct Writer {
+    pub(crate) session: Arc<WriteSession>,
     /// The inode through which the file was opened. The session may later move to another inode.
     pub(crate) inode: Inode,
     pub(crate) usage: WriterRecord,
@@ -48,7 +47,7 @@ pub(crate) struct Writer<S: BlobStore> {
     pub(crate) refusal: OnceLock<FsError>,
 }
 
-impl<S: BlobStore> Writer<S> {
+impl Writer {
     /// Fails if a change through this handle was refused. A later change would leave a gap in the program's output.
     pub(crate) fn check_refusal(&self) -> Result<(), FsError> {
         self.refusal.get().cloned().map_or(Ok(()), Err)
@@ -65,29 +64,29 @@ impl<S: BlobStore> Writer<S> {
 }
 
 /// The open handles, indexed by handle number.
-pub(crate) struct HandleTable<S: BlobStore> {
+pub(crate) struct HandleTable {
     next: AtomicU64,
-    handles: RwLock<HashMap<u64, Arc<Handle<S>>>>,
+    handles: RwLock<HashMap<u64, Arc<Handle>>>,
     /// Notified when the last handle is closed.
     emptied: Notify,
 }
 
-impl<S: BlobStore> HandleTable<S> {
+impl HandleTable {
     pub(crate) fn new() -> Self {
         Self { next: AtomicU64::new(1), handles: RwLock::new(HashMap::new()), emptied: Notify::new() }
     }
 
-    pub(crate) fn add(&self, handle: Handle<S>) -> u64 {
+    pub(crate) fn add(&self, handle: Handle) -> u64 {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         self.handles.write().insert(number, Arc::new(handle));
         number
     }
 
-    pub(crate) fn get(&self, number: u64) -> Result<Arc<Handle<S>>, FsError> {
+    pub(crate) fn get(&self, number: u64) -> Result<Arc<Handle>, FsError> {
         self.handles.read().get(&number).cloned().ok_or(FsError::BadHandle)
     }
 
-    pub(crate) fn remove(&self, number: u64) -> Result<Arc<Handle<S>>, FsError> {
+    pub(crate) fn remove(&self, number: u64) -> Result<Arc<Handle>, FsError> {
         let mut handles = self.handles.write();
         let removed = handles.remove(&number);
         if handles.is_empty() {

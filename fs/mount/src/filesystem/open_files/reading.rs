@@ -8,20 +8,20 @@ use bytes::Bytes;
 use super::OpenFiles;
 use crate::filesystem::inodes::{InodeFile, ReadSource, Reader, SwitchCause, VersionSwitch};
 use crate::filesystem::posix::{FsError, Inode};
-use crate::filesystem::store::{BlobStore, OpenBlob};
+use crate::filesystem::store::Blob;
 use crate::filesystem::writing::WriteSession;
 
 /// The maximum number of attempts for one read. A retry happens only if a session starts, ends or moves during the
 /// read.
 const READ_ATTEMPTS: usize = 16;
 
-impl<S: BlobStore> OpenFiles<S> {
+impl OpenFiles {
     /// Reads from the version that `inode` shows. The kernel caches the result in pages that all handles of the inode
     /// share.
     pub(crate) async fn read_inode(
         &self,
         inode: Inode,
-        reader: &Reader<S::Blob>,
+        reader: &Reader,
         offset: u64,
         length: usize,
     ) -> Result<Vec<Bytes>, FsError> {
@@ -45,7 +45,7 @@ impl<S: BlobStore> OpenFiles<S> {
     async fn read_shown_session(
         &self,
         inode: Inode,
-        session: &Arc<WriteSession<S>>,
+        session: &Arc<WriteSession>,
         offset: u64,
         length: usize,
     ) -> Result<Option<Bytes>, FsError> {
@@ -72,7 +72,7 @@ impl<S: BlobStore> OpenFiles<S> {
     pub(crate) async fn next_data_of_inode(
         &self,
         inode: Inode,
-        reader: &Reader<S::Blob>,
+        reader: &Reader,
         offset: u64,
     ) -> Result<(u64, Option<Range<u64>>), FsError> {
         for _ in 0..READ_ATTEMPTS {
@@ -101,9 +101,9 @@ impl<S: BlobStore> OpenFiles<S> {
     async fn open_current_version(&self, inode: Inode) -> Result<(), FsError> {
         let node = self.inodes.get(inode).ok_or(FsError::LookAgain)?;
         let key = node.key();
-        let is_of_file = |blob: &S::Blob| Inode::of_file(blob.entry().file).is_ok_and(|home| node.is_of(home));
+        let is_of_file = |blob: &Arc<dyn Blob>| Inode::of_file(blob.entry().file).is_ok_and(|home| node.is_of(home));
         let replaced = || FsError::Replaced { key: key.to_string() };
-        let blob = Arc::new(self.store.open(&key).await?.filter(is_of_file).ok_or_else(replaced)?);
+        let blob = self.store.open(&key).await?.filter(is_of_file).ok_or_else(replaced)?;
         let is_occupied =
             self.inodes.show(inode, &key, blob.entry(), Some(&blob), SwitchCause::Access) == VersionSwitch::Occupied;
         // The next attempt reads from a new session. A failed session keeps the inode until its writers close it.

@@ -9,7 +9,6 @@ use super::handles::Writer;
 use crate::filesystem::inodes::InodeTable;
 use crate::filesystem::kernel::Invalidation;
 use crate::filesystem::posix::{FsError, Inode};
-use crate::filesystem::store::BlobStore;
 use crate::filesystem::writing::{SessionGuard, SessionTable, WriteSession};
 
 /// The maximum number of entries in [`OpenFiles::lost_files`]. Older entries are dropped.
@@ -25,15 +24,15 @@ pub struct LostFile {
     pub error: FsError,
 }
 
-impl<S: BlobStore> OpenFiles<S> {
+impl OpenFiles {
     /// Commits and ends a session if it has no writers left.
-    pub(crate) async fn finish(&self, session: &Arc<WriteSession<S>>) {
+    pub(crate) async fn finish(&self, session: &Arc<WriteSession>) {
         if !session.has_writers() {
             self.close_session(session).await;
         }
     }
 
-    async fn close_session(&self, session: &Arc<WriteSession<S>>) {
+    async fn close_session(&self, session: &Arc<WriteSession>) {
         let mut state = session.lock().await;
         let has_readers = || self.inodes.readers_of(session).0;
         if state.is_unlinked() && has_readers() && !session.has_ended() {
@@ -66,7 +65,7 @@ impl<S: BlobStore> OpenFiles<S> {
 
     /// Commits the truncation that a released handle has left pending while other handles stay open. It would otherwise
     /// erase what other clients append until they are closed.
-    pub(crate) async fn commit_truncation(&self, Writer { session, role, .. }: &Writer<S>) {
+    pub(crate) async fn commit_truncation(&self, Writer { session, role, .. }: &Writer) {
         let mut state = session.lock().await;
         let is_pending = session.was_last_truncated_by(*role) && !session.only_appends() && state.check().is_ok();
         let may_be_unfinished = session.has_positional_handles() && session.file_attributes().size_bytes > 0;
@@ -79,7 +78,7 @@ impl<S: BlobStore> OpenFiles<S> {
     }
 
     /// Ends a session even if it has open handles. Returns true if it had a writer and was committed.
-    pub(crate) async fn drain_session(&self, session: Arc<WriteSession<S>>) -> bool {
+    pub(crate) async fn drain_session(&self, session: Arc<WriteSession>) -> bool {
         let was_written = session.has_writers();
         session.end();
         let state = session.lock().await;
@@ -115,11 +114,11 @@ impl<S: BlobStore> OpenFiles<S> {
 /// another version.
 ///
 /// Runs under the session's lock, so that a task waiting for that lock finds the name free.
-pub(super) async fn end_session<S: BlobStore>(
-    sessions: &SessionTable<S>,
-    inodes: &InodeTable<S>,
-    session: &WriteSession<S>,
-    state: &mut SessionGuard<'_, S>,
+pub(super) async fn end_session(
+    sessions: &SessionTable,
+    inodes: &InodeTable,
+    session: &WriteSession,
+    state: &mut SessionGuard<'_>,
 ) -> Vec<Inode> {
     let left = state.final_entry();
     state.release_buffers().await;

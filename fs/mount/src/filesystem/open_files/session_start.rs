@@ -10,7 +10,7 @@ use super::OpenFiles;
 use super::session_end::end_session;
 use crate::filesystem::kernel::REPEATED_OPEN_TIMEOUT;
 use crate::filesystem::posix::{FsError, Inode, OpenMode, check_caller, stale_if_key_changed, while_caller_waits};
-use crate::filesystem::store::{BlobStore, OpenBlob, OpenSegment, REPLACE_RIGHTS};
+use crate::filesystem::store::{Blob, NewSegment, REPLACE_RIGHTS};
 use crate::filesystem::writing::{CommitTarget, Contents, SessionParams, WriteSession};
 
 /// The maximum number of attempts to reserve a session for a repeated open. An attempt fails only if the key's file
@@ -18,8 +18,8 @@ use crate::filesystem::writing::{CommitTarget, Contents, SessionParams, WriteSes
 const RESERVE_SESSION_ATTEMPTS: usize = 16;
 
 /// A write session that an open has started or joined.
-pub(crate) struct StartedSession<S: BlobStore> {
-    pub(crate) session: Arc<WriteSession<S>>,
+pub(crate) struct StartedSession {
+    pub(crate) session: Arc<WriteSession>,
     /// Whether the session's inode showed a longer version before.
     pub(crate) has_shrunk: bool,
 }
@@ -36,14 +36,14 @@ pub(crate) enum InitialContents {
     Empty { required_inode: Option<Inode> },
 }
 
-impl<S: BlobStore> OpenFiles<S> {
+impl OpenFiles {
     /// Starts a write session for a new file.
     pub(crate) async fn begin_new(
         &self,
         (key, anchoring): (&Key, Anchoring),
         attributes: Attributes,
         is_exclusive: bool,
-    ) -> Result<Arc<WriteSession<S>>, FsError> {
+    ) -> Result<Arc<WriteSession>, FsError> {
         // Without the right to replace, losing a race for the name must fail the open and not the commit.
         let must_be_new = is_exclusive
             || match self.store.check_rights(key, REPLACE_RIGHTS).await {
@@ -77,7 +77,7 @@ impl<S: BlobStore> OpenFiles<S> {
         &self,
         key: &Key,
         contents: InitialContents,
-    ) -> Result<StartedSession<S>, FsError> {
+    ) -> Result<StartedSession, FsError> {
         if self.store.is_write_once().await? {
             let exists = self.store.stamped_entry(key).await?.is_some();
             return Err(if exists { FsError::Exists } else { FsError::LookAgain });
@@ -92,7 +92,7 @@ impl<S: BlobStore> OpenFiles<S> {
     }
 
     /// Starts an empty session that replaces the file under `key` and inherits its attributes.
-    async fn begin_replacement(&self, key: &Key, required_inode: Option<Inode>) -> Result<StartedSession<S>, FsError> {
+    async fn begin_replacement(&self, key: &Key, required_inode: Option<Inode>) -> Result<StartedSession, FsError> {
         let _name = self.names.name_locks.lock(key).await;
         if let Some(joined) = self.join_concurrent_session(key)? {
             return Ok(joined);
@@ -111,12 +111,12 @@ impl<S: BlobStore> OpenFiles<S> {
         key: &Key,
         writes: bool,
         overwrites: bool,
-    ) -> Result<StartedSession<S>, FsError> {
+    ) -> Result<StartedSession, FsError> {
         let _name = self.names.name_locks.lock(key).await;
         if let Some(joined) = self.join_concurrent_session(key)? {
             return Ok(joined);
         }
-        let blob = Arc::new(self.store.open(key).await?.ok_or(FsError::LookAgain)?);
+        let blob = self.store.open(key).await?.ok_or(FsError::LookAgain)?;
         let stored = blob.stamped_entry();
         check_regular(&stored.entry)?;
         let precondition = Precondition::Blob(stored.entry.blob);
@@ -132,19 +132,19 @@ impl<S: BlobStore> OpenFiles<S> {
     }
 
     /// Opens the first segment of a file that replaces whichever version `key` has.
-    pub(crate) async fn begin_replacing_segment(&self, key: &Key) -> Result<S::Segment, FsError> {
+    pub(crate) async fn begin_replacing_segment(&self, key: &Key) -> Result<Box<dyn NewSegment>, FsError> {
         self.store.check_rights(key, REPLACE_RIGHTS).await?;
         self.begin(key, Precondition::None).await
     }
 
-    async fn begin(&self, key: &Key, precondition: Precondition) -> Result<S::Segment, FsError> {
+    async fn begin(&self, key: &Key, precondition: Precondition) -> Result<Box<dyn NewSegment>, FsError> {
         while_caller_waits(self.store.begin_anchored(key, None, precondition, self.layout))
             .await
             .map_err(stale_if_key_changed)
     }
 
     /// Returns the session that a concurrent open bound to `key` while the caller waited for the name lock.
-    fn join_concurrent_session(&self, key: &Key) -> Result<Option<StartedSession<S>>, FsError> {
+    fn join_concurrent_session(&self, key: &Key) -> Result<Option<StartedSession>, FsError> {
         check_caller()?;
         Ok(self.sessions.bound(key).map(|session| StartedSession { session, has_shrunk: false }))
     }
@@ -153,11 +153,11 @@ impl<S: BlobStore> OpenFiles<S> {
     /// the new session begins with.
     fn open_or_join(
         &self,
-        opening: SessionParams<S>,
-        base: Option<Arc<S::Blob>>,
+        opening: SessionParams,
+        base: Option<Arc<dyn Blob>>,
         overwrites: bool,
         required_inode: Option<Inode>,
-    ) -> Result<StartedSession<S>, FsError> {
+    ) -> Result<StartedSession, FsError> {
         check_caller()?;
         let (key, home) = (opening.key.clone(), opening.shown_inode);
         let base = base.map(|blob| (blob.entry(), blob));
@@ -219,7 +219,7 @@ impl<S: BlobStore> OpenFiles<S> {
         if open.is_late { Ok(()) } else { expected }
     }
 
-    fn expire_expected_open(&self, session: Arc<WriteSession<S>>, ticket: u64) {
+    fn expire_expected_open(&self, session: Arc<WriteSession>, ticket: u64) {
         let (sessions, inodes) = (self.sessions.clone(), self.inodes.clone());
         tokio::spawn(async move {
             tokio::time::sleep(REPEATED_OPEN_TIMEOUT).await;

@@ -7,7 +7,6 @@ use cairn_proto::records::{Key, StampedEntry};
 use super::OpenFiles;
 use crate::filesystem::inodes::{InodeFile, Reader, SwitchCause, VersionSwitch};
 use crate::filesystem::posix::{FsError, Inode};
-use crate::filesystem::store::{BlobStore, OpenBlob};
 use crate::filesystem::writing::{SessionGuard, WriteSession};
 
 /// The version that an inode shows after [`OpenFiles::refresh`].
@@ -23,9 +22,9 @@ pub(crate) enum RefreshOutcome {
     Nameless,
 }
 
-impl<S: BlobStore> OpenFiles<S> {
+impl OpenFiles {
     /// Returns the version that `inode` shows. If its session is ending, waits for that first.
-    pub(crate) async fn current_inode_file(&self, inode: Inode) -> Option<InodeFile<S>> {
+    pub(crate) async fn current_inode_file(&self, inode: Inode) -> Option<InodeFile> {
         match self.inodes.get(inode)? {
             InodeFile::Session(session) if session.has_ended() => {
                 drop(session.lock().await);
@@ -36,7 +35,7 @@ impl<S: BlobStore> OpenFiles<S> {
     }
 
     /// Returns the session that writes the file of `inode`.
-    pub(crate) fn session_of_inode(&self, inode: Inode) -> Option<Arc<WriteSession<S>>> {
+    pub(crate) fn session_of_inode(&self, inode: Inode) -> Option<Arc<WriteSession>> {
         match self.inodes.get(inode)? {
             InodeFile::Session(session) => Some(session),
             InodeFile::Committed { key, .. } => self.session_of_file(inode, &key),
@@ -44,13 +43,13 @@ impl<S: BlobStore> OpenFiles<S> {
     }
 
     /// Returns the session under `key` if it writes the file of `inode`.
-    pub(crate) fn session_of_file(&self, inode: Inode, key: &Key) -> Option<Arc<WriteSession<S>>> {
+    pub(crate) fn session_of_file(&self, inode: Inode, key: &Key) -> Option<Arc<WriteSession>> {
         self.sessions.bound(key).filter(|session| self.inodes.home(session.inode()) == self.inodes.home(inode))
     }
 
     /// Returns the session that writes the file of `inode`. Ignores a session that no writer has opened yet, because it
     /// has nothing to commit.
-    pub(crate) fn session_to_sync(&self, inode: Inode) -> Option<Arc<WriteSession<S>>> {
+    pub(crate) fn session_to_sync(&self, inode: Inode) -> Option<Arc<WriteSession>> {
         self.session_of_inode(inode).filter(|session| session.was_opened())
     }
 
@@ -58,8 +57,8 @@ impl<S: BlobStore> OpenFiles<S> {
     /// stale pages before the kernel gets the new length.
     pub(crate) async fn refresh(&self, inode: Inode, cause: SwitchCause) -> Result<RefreshOutcome, FsError> {
         let node = self.current_inode_file(inode).await.ok_or(FsError::LookAgain)?;
-        let is_final = |session: &WriteSession<S>| !session.file_attributes().has_name;
-        let is_live = |session: &WriteSession<S>| !session.has_failed() && !session.has_ended();
+        let is_final = |session: &WriteSession| !session.file_attributes().has_name;
+        let is_live = |session: &WriteSession| !session.has_failed() && !session.has_ended();
         if matches!(&node, InodeFile::Session(session) if is_live(session) || is_final(session)) {
             return Ok(RefreshOutcome::Current);
         }
@@ -96,7 +95,7 @@ impl<S: BlobStore> OpenFiles<S> {
         let mut switch = self.inodes.show(inode, key, entry, None, cause);
         if switch == VersionSwitch::NeedsBlob {
             let blob = self.store.open(key).await?.filter(|blob| blob.entry().file == entry.file);
-            let Some(blob) = blob.map(Arc::new) else { return Ok(RefreshOutcome::Nameless) };
+            let Some(blob) = blob else { return Ok(RefreshOutcome::Nameless) };
             switch = self.inodes.show(inode, key, blob.entry(), Some(&blob), cause);
             found = blob.stamped_entry();
         }
@@ -109,7 +108,7 @@ impl<S: BlobStore> OpenFiles<S> {
 
     /// Moves `session` to a new inode if a pinned reader shares its current inode. Must be called before overwriting
     /// data. Returns true if there was such a reader.
-    pub(crate) fn separate(&self, session: &Arc<WriteSession<S>>) -> bool {
+    pub(crate) fn separate(&self, session: &Arc<WriteSession>) -> bool {
         let is_separated = self.inodes.prepare_overwrite(session);
         if is_separated {
             self.names.forget_name(&session.key());
@@ -119,7 +118,7 @@ impl<S: BlobStore> OpenFiles<S> {
 
     /// Moves a lock holder's reader to the current version if this mount has overwritten its own. If that is impossible,
     /// its reads fail.
-    pub(crate) async fn show_overwrites(&self, inode: Inode, reader: &Reader<S::Blob>) {
+    pub(crate) async fn show_overwrites(&self, inode: Inode, reader: &Reader) {
         if !self.inodes.unpin_if_overwritten_here(inode) {
             return;
         }
@@ -135,8 +134,8 @@ impl<S: BlobStore> OpenFiles<S> {
     /// itself. Returns the inodes that have stale pages in use.
     pub(crate) fn publish(
         &self,
-        session: &Arc<WriteSession<S>>,
-        state: &mut SessionGuard<'_, S>,
+        session: &Arc<WriteSession>,
+        state: &mut SessionGuard<'_>,
         cached: Option<Inode>,
     ) -> Vec<Inode> {
         let Some(change) = state.take_change() else { return Vec::new() };
@@ -151,12 +150,7 @@ impl<S: BlobStore> OpenFiles<S> {
     ///
     /// A request that changed the file size passes its inode as `cached`. The kernel truncates those pages itself and
     /// blocks mapped writes until it has the reply, so dropping them here could deadlock.
-    pub(crate) async fn unlock(
-        &self,
-        session: &Arc<WriteSession<S>>,
-        mut state: SessionGuard<'_, S>,
-        cached: Option<Inode>,
-    ) {
+    pub(crate) async fn unlock(&self, session: &Arc<WriteSession>, mut state: SessionGuard<'_>, cached: Option<Inode>) {
         let outdated = self.publish(session, &mut state, cached);
         drop(state);
         self.budget.notify_idle();
@@ -165,7 +159,7 @@ impl<S: BlobStore> OpenFiles<S> {
         }
     }
 
-    pub(crate) async fn unlock_after_commit(&self, session: &Arc<WriteSession<S>>, mut state: SessionGuard<'_, S>) {
+    pub(crate) async fn unlock_after_commit(&self, session: &Arc<WriteSession>, mut state: SessionGuard<'_>) {
         let outdated = self.publish(session, &mut state, None);
         // Pinned readers must keep the appended bytes even if the key is later replaced or deleted.
         if let (_, true) = self.inodes.readers_of(session) {
@@ -179,7 +173,7 @@ impl<S: BlobStore> OpenFiles<S> {
     }
 
     /// Opens the last commit for the readers of `session`. If that fails, the readers keep their current blob.
-    pub(super) async fn pin_commit_for_readers(&self, session: &WriteSession<S>, state: &mut SessionGuard<'_, S>) {
+    pub(super) async fn pin_commit_for_readers(&self, session: &WriteSession, state: &mut SessionGuard<'_>) {
         if !state.is_clean() {
             return;
         }

@@ -100,7 +100,7 @@ impl<S: BlobStore> FileSystem<S> {
     async fn change_session(
         &self,
         inode: Inode,
-        session: &Arc<WriteSession<S>>,
+        session: &Arc<WriteSession>,
         change: &AttributeChange,
     ) -> Result<FileAttributes, FsError> {
         let is_written = session.has_writers();
@@ -122,7 +122,7 @@ impl<S: BlobStore> FileSystem<S> {
     async fn change_as_writer(
         &self,
         inode: Inode,
-        session: &Arc<WriteSession<S>>,
+        session: &Arc<WriteSession>,
         change: &AttributeChange,
         is_writer: bool,
         is_written: bool,
@@ -277,8 +277,8 @@ impl<S: BlobStore> FileSystem<S> {
 
 /// Applies `change` to a locked session. If `is_written` is set, a writable handle is open, so the size may be set
 /// before the data is written.
-async fn change_locked<S: BlobStore>(
-    state: &mut SessionGuard<'_, S>,
+async fn change_locked(
+    state: &mut SessionGuard<'_>,
     change: &AttributeChange,
     is_written: bool,
 ) -> Result<(), FsError> {
@@ -294,9 +294,9 @@ async fn change_locked<S: BlobStore>(
     Ok(())
 }
 
-async fn resize_and_commit<S: BlobStore>(
-    session: &WriteSession<S>,
-    state: &mut SessionGuard<'_, S>,
+async fn resize_and_commit(
+    session: &WriteSession,
+    state: &mut SessionGuard<'_>,
     size_bytes: u64,
 ) -> Result<(), FsError> {
     state.check_hole(size_bytes)?;

@@ -6,15 +6,15 @@ use futures_util::future::join_all;
 
 use crate::filesystem::inodes::InodeTable;
 use crate::filesystem::locks::Locks;
-use crate::filesystem::store::BlobStore;
+use crate::filesystem::store::Store;
 use crate::filesystem::writing::SessionTable;
 
 /// Follows the client's sessions until dropped.
-pub(super) async fn follow<S: BlobStore>(
-    store: Arc<S>,
-    sessions: Arc<SessionTable<S>>,
-    inodes: Arc<InodeTable<S>>,
-    locks: Arc<Locks<S>>,
+pub(super) async fn follow(
+    store: Arc<dyn Store>,
+    sessions: Arc<SessionTable>,
+    inodes: Arc<InodeTable>,
+    locks: Arc<Locks>,
 ) {
     let table = Arc::clone(&sessions);
     let _source = store.cluster().report_open_writes(move || {

@@ -105,8 +105,8 @@ impl<S: BlobStore> FileSystem<S> {
     /// Commits for process `pid`, which `signal` is killing unless it is 0.
     async fn commit_for(
         &self,
-        session: &WriteSession<S>,
-        state: &mut SessionGuard<'_, S>,
+        session: &WriteSession,
+        state: &mut SessionGuard<'_>,
         (pid, signal): (u32, u32),
         even_if_empty: bool,
     ) -> Result<(), FsError> {
@@ -191,7 +191,7 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Removes a reader from its inode, and ends a deleted file's session that only this reader kept alive.
-    pub(super) async fn release_reader(&self, inode: Inode, reader: &Arc<Reader<S::Blob>>) {
+    pub(super) async fn release_reader(&self, inode: Inode, reader: &Arc<Reader>) {
         let node = self.inodes.get(inode);
         if self.inodes.remove_reader(inode, reader) {
             self.locks.released.notify_waiters();
@@ -230,7 +230,7 @@ impl<S: BlobStore> FileSystem<S> {
         Drained { committed, lost }
     }
 
-    async fn drain_session(&self, session: Arc<WriteSession<S>>) -> bool {
+    async fn drain_session(&self, session: Arc<WriteSession>) -> bool {
         // The data of an unlinked file ends with its session.
         let is_copied = session.file_attributes().has_name || self.commit_links(&session).await.is_ok();
         self.files.drain_session(Arc::clone(&session)).await && is_copied && self.commit_links(&session).await.is_ok()
@@ -279,7 +279,7 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Commits a session, or records its loss. Fails if the commit has to wait for the next interval.
-    async fn commit_open_file(&self, session: &Arc<WriteSession<S>>) -> Result<(), FsError> {
+    async fn commit_open_file(&self, session: &Arc<WriteSession>) -> Result<(), FsError> {
         // During an outage this fails without blocking the writer. The commit reports all other errors.
         if let Err(error) = session.renew_segment().await
             && error.is_temporary()
@@ -306,7 +306,7 @@ impl<S: BlobStore> FileSystem<S> {
         Ok(())
     }
 
-    fn is_due(&self, session: &WriteSession<S>) -> bool {
+    fn is_due(&self, session: &WriteSession) -> bool {
         let file = session.file_attributes();
         let can_commit = !session.has_failed() && !session.has_ended() && file.has_name;
         // `job >result` keeps the old result until the job writes something.

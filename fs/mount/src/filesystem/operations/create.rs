@@ -4,6 +4,7 @@
 //! They reserve nothing, and their commit waits for another mount's reservation. So EEXIST always means a visible name.
 
 use std::ffi::OsStr;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_client::{Anchoring, BlobCommit, FileChange, Precondition};
@@ -17,7 +18,7 @@ use crate::filesystem::names::{DirectoryPath, Turn};
 use crate::filesystem::posix::{
     FileAttributes, FsError, Inode, check_caller, new_attributes, stale_if_key_changed, while_caller_waits,
 };
-use crate::filesystem::store::{BlobStore, OpenBlob, OpenSegment};
+use crate::filesystem::store::{Blob, BlobStore};
 
 impl<S: BlobStore> FileSystem<S> {
     /// Creates and commits an empty file, a FIFO or a socket.
@@ -76,7 +77,7 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Commits what this mount has written to the file of `inode`, and opens the file's current version.
-    async fn commit_and_open(&self, inode: Inode) -> Result<(Key, S::Blob), FsError> {
+    async fn commit_and_open(&self, inode: Inode) -> Result<(Key, Arc<dyn Blob>), FsError> {
         let _held = self.names.hold_inode(inode, Turn::AfterRenames).await?;
         if let Some(session) = self.files.session_to_sync(inode) {
             let mut state = session.lock().await;

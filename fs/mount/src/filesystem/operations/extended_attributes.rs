@@ -12,7 +12,7 @@ use super::FileSystem;
 use crate::filesystem::inodes::InodeFile;
 use crate::filesystem::names::Turn;
 use crate::filesystem::posix::{FsError, Inode, check_caller, stale_if_key_changed, while_caller_waits};
-use crate::filesystem::store::{BlobStore, OpenBlob, Placement};
+use crate::filesystem::store::{Blob, BlobStore, Placement};
 use crate::filesystem::writing::{SessionState, WriteSession};
 
 /// Maximum number of files in the cache. Each has at most 4 KiB of names and values.
@@ -25,7 +25,7 @@ const NODES: &str = "user.cairn.nodes";
 const HEALTH: &str = "user.cairn.health";
 
 /// The place where the extended attributes of an inode are kept.
-enum AttributeOwner<S: BlobStore> {
+enum AttributeOwner {
     /// The key-value service, because the root directory has no key.
     Root,
     /// The entry of the directory's marker, which may not exist yet.
@@ -33,7 +33,7 @@ enum AttributeOwner<S: BlobStore> {
     /// The entry of a key, as long as it has this file number.
     Key(Key, u64),
     /// A write session, or else the entry of its last commit.
-    Session(Arc<WriteSession<S>>),
+    Session(Arc<WriteSession>),
 }
 
 impl<S: BlobStore> FileSystem<S> {
@@ -101,7 +101,7 @@ impl<S: BlobStore> FileSystem<S> {
         file.map(|file| computed_names(file.size_bytes > file.hole_bytes)).unwrap_or_default()
     }
 
-    async fn attribute_owner(&self, inode: Inode) -> Result<AttributeOwner<S>, FsError> {
+    async fn attribute_owner(&self, inode: Inode) -> Result<AttributeOwner, FsError> {
         if inode.is_directory() {
             return Ok(if inode == Inode::ROOT { AttributeOwner::Root } else { AttributeOwner::Subdirectory });
         }
@@ -136,7 +136,7 @@ impl<S: BlobStore> FileSystem<S> {
         Ok(attributes)
     }
 
-    async fn session_user_attributes(&self, state: &mut SessionState<S>) -> Result<UserAttributes, FsError> {
+    async fn session_user_attributes(&self, state: &mut SessionState) -> Result<UserAttributes, FsError> {
         // A failed session has discarded its changes.
         match (state.pending_user_attributes().filter(|_| state.check().is_ok()), state.last_commit()) {
             (Some(pending), _) => Ok(pending.clone()),
@@ -167,7 +167,7 @@ impl<S: BlobStore> FileSystem<S> {
 
     async fn change_session_user_attributes(
         &self,
-        session: &WriteSession<S>,
+        session: &WriteSession,
         change: &UserAttributeChange,
     ) -> Result<(), FsError> {
         let mut state = session.lock().await;
@@ -197,7 +197,7 @@ impl<S: BlobStore> FileSystem<S> {
         let (key, file) = last_commit.ok_or(FsError::NoAttribute)?;
         // Never cached, because the state of the nodes can change at any time.
         let found = self.store.open(&key).await?.filter(|found| found.entry().file == file);
-        found.and_then(|found| computed_value(name, &found)).ok_or(FsError::NoAttribute)
+        found.and_then(|found| computed_value(name, found.as_ref())).ok_or(FsError::NoAttribute)
     }
 }
 
@@ -237,7 +237,7 @@ fn computed_names(has_data: bool) -> Vec<&'static str> {
 }
 
 /// Returns the value of the attribute `name`, or `None` if the blob has no such attribute.
-fn computed_value(name: &str, blob: &impl OpenBlob) -> Option<String> {
+fn computed_value(name: &str, blob: &dyn Blob) -> Option<String> {
     match name {
         UUID => Some(blob.entry().blob.to_string()),
         LAYOUT => blob.layout().map(|layout| format!("{}+{}", layout.data(), layout.code())),

@@ -36,7 +36,7 @@ impl<S: BlobStore> FileSystem<S> {
         &self,
         (inode, caller): (Inode, u32),
         [source, copy]: [(Key, KeyEntry); 2],
-        writer: Option<Arc<WriteSession<S>>>,
+        writer: Option<Arc<WriteSession>>,
     ) -> Result<(), FsError> {
         self.leave_finished_group(inode, Some(caller));
         let linker = process_of(caller);
@@ -68,7 +68,7 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Passes on what the release of a writable handle has committed, or forgets an unlinked file.
-    pub(super) async fn release_links(&self, session: &WriteSession<S>) {
+    pub(super) async fn release_links(&self, session: &WriteSession) {
         if session.file_attributes().has_name {
             if let Err(error) = self.commit_links(session).await {
                 session.fail(&error);

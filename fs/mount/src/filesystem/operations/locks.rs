@@ -60,9 +60,9 @@ impl Unlock {
 }
 
 /// A lock request that is being served.
-struct Attempt<'a, S: BlobStore> {
-    locks: &'a Arc<Locks<S>>,
-    handle: &'a Handle<S>,
+struct Attempt<'a> {
+    locks: &'a Arc<Locks>,
+    handle: &'a Handle,
     inode: Inode,
     file: LockedFile,
     request: Lock,
@@ -129,7 +129,7 @@ impl<S: BlobStore> FileSystem<S> {
         Ok(remote.map(|held| request.held_elsewhere(held)))
     }
 
-    async fn wait_and_grant(&self, attempt: &Attempt<'_, S>) -> Result<PendingRelease, LockFailure> {
+    async fn wait_and_grant(&self, attempt: &Attempt<'_>) -> Result<PendingRelease, LockFailure> {
         let Attempt { locks, file, request, waits, .. } = *attempt;
         let release_deadline = Instant::now() + RELEASE_WAIT;
         let mut may_wait_briefly = request.owner.family == LockFamily::Flock;
@@ -161,11 +161,7 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Grants a lock that applies only within the mount. The handle moves after the turn, so that no other request on
     /// the file waits for the masters.
-    async fn grant_then_move(
-        &self,
-        attempt: &Attempt<'_, S>,
-        turn: FileTurn<S>,
-    ) -> Result<PendingRelease, LockFailure> {
+    async fn grant_then_move(&self, attempt: &Attempt<'_>, turn: FileTurn) -> Result<PendingRelease, LockFailure> {
         let Attempt { locks, file, request, .. } = *attempt;
         let earlier = locks.select(file.id, |_| true);
         check_caller()?;
@@ -184,7 +180,7 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Moves the locking handle to the current version, and first the file's idle session if `reloads` is set.
-    async fn move_handle(&self, attempt: &Attempt<'_, S>, reloads: bool) -> Result<(), LockFailure> {
+    async fn move_handle(&self, attempt: &Attempt<'_>, reloads: bool) -> Result<(), LockFailure> {
         let Attempt { handle, inode, waits, .. } = *attempt;
         if reloads {
             self.reload_idle_session(inode).await;
@@ -199,7 +195,7 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Grants a request that conflicts with no lock on this mount. Returns the target to wait for if it conflicts with
     /// a lock of another mount.
-    async fn try_grant(&self, attempt: &Attempt<'_, S>, held: &mut Held) -> Result<Option<LockTarget>, LockFailure> {
+    async fn try_grant(&self, attempt: &Attempt<'_>, held: &mut Held) -> Result<Option<LockTarget>, LockFailure> {
         let Attempt { locks, handle, file, request, .. } = *attempt;
         held.check()?;
         let own = locks.select(file.id, |held| held.owner == request.owner);
@@ -241,7 +237,7 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Returns the identity under which a handle locks. Commits a new file first, so that all mounts agree on it.
-    async fn identify(&self, (number, handle): (u64, &Handle<S>), is_supported: bool) -> Result<LockedFile, FsError> {
+    async fn identify(&self, (number, handle): (u64, &Handle), is_supported: bool) -> Result<LockedFile, FsError> {
         let known = self.locks.by_handle.lock().get(&number).copied();
         if let Some(known) = known.filter(|known| known.number.is_some() || self.locks.is_locked(known.id)) {
             return Ok(LockedFile {
@@ -265,36 +261,36 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Returns the number of a file that was first locked before the masters supported locks, once they do.
-    fn shared_number(&self, handle: &Handle<S>, known: LockedFile, is_supported: bool) -> Result<Option<u64>, FsError> {
+    fn shared_number(&self, handle: &Handle, known: LockedFile, is_supported: bool) -> Result<Option<u64>, FsError> {
         let current = self.current_file(handle)?;
         Ok(current.number.filter(|_| is_supported && current.id == known.id))
     }
 
     /// Returns the identity under which a handle has locked, or else that of its file.
-    fn locked_file(&self, (number, handle): (u64, &Handle<S>)) -> Result<LockedFile, FsError> {
+    fn locked_file(&self, (number, handle): (u64, &Handle)) -> Result<LockedFile, FsError> {
         let known = self.locks.by_handle.lock().get(&number).copied();
         known.map_or_else(|| self.current_file(handle), Ok)
     }
 
-    fn current_file(&self, handle: &Handle<S>) -> Result<LockedFile, FsError> {
+    fn current_file(&self, handle: &Handle) -> Result<LockedFile, FsError> {
         let number = if self.locks.are_shared() { self.stored_number(handle)? } else { None };
         let id = number.map_or_else(|| Ok(self.inodes.home(file_inode(handle)?)), Inode::of_file)?;
         Ok(LockedFile { id, number })
     }
 
     /// Returns the number that the store has for the file. It differs from the inode's if two mounts created the file.
-    fn stored_number(&self, handle: &Handle<S>) -> Result<Option<u64>, FsError> {
+    fn stored_number(&self, handle: &Handle) -> Result<Option<u64>, FsError> {
         Ok(match self.file_of_handle(handle)? {
             InodeFile::Committed { entry, .. } => Some(entry.file),
             InodeFile::Session(session) => session.stored().map(|stored| stored.file),
         })
     }
 
-    fn lock_target(&self, handle: &Handle<S>, file: u64) -> Result<LockTarget, FsError> {
+    fn lock_target(&self, handle: &Handle, file: u64) -> Result<LockTarget, FsError> {
         Ok(LockTarget { file, key: self.file_of_handle(handle)?.key(), as_writer: matches!(handle, Handle::Writer(_)) })
     }
 
-    fn file_of_handle(&self, handle: &Handle<S>) -> Result<InodeFile<S>, FsError> {
+    fn file_of_handle(&self, handle: &Handle) -> Result<InodeFile, FsError> {
         match handle {
             Handle::Writer(writer) => Ok(InodeFile::Session(Arc::clone(&writer.session))),
             _ => self.inodes.get(file_inode(handle)?).ok_or(FsError::BadHandle),
@@ -302,7 +298,7 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Returns the session that writes the file of `handle`. A reader's failed session does not count.
-    fn session_of_handle(&self, handle: &Handle<S>) -> Option<Arc<WriteSession<S>>> {
+    fn session_of_handle(&self, handle: &Handle) -> Option<Arc<WriteSession>> {
         match handle {
             Handle::Writer(writer) => Some(Arc::clone(&writer.session)),
             _ => self.files.session_to_sync(file_inode(handle).ok()?).filter(|session| !session.has_failed()),
@@ -346,7 +342,7 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Releases the locks of a handle that the kernel has released. No program can receive an error any more.
-    pub(super) async fn release_locks_of_handle(&self, number: u64, handle: &Handle<S>) {
+    pub(super) async fn release_locks_of_handle(&self, number: u64, handle: &Handle) {
         let locks = &self.locks;
         let Some(file) = locks.by_handle.lock().get(&number).copied() else { return };
         if let Err(error) = self.unlock_handle((number, handle), Unlock::Handle).await {
@@ -356,7 +352,7 @@ impl<S: BlobStore> FileSystem<S> {
         locks.by_handle.lock().remove(&number);
     }
 
-    async fn unlock_handle(&self, (number, handle): (u64, &Handle<S>), unlock: Unlock) -> Result<(), LockFailure> {
+    async fn unlock_handle(&self, (number, handle): (u64, &Handle), unlock: Unlock) -> Result<(), LockFailure> {
         let locks = &self.locks;
         let id = self.locked_file((number, handle))?.id;
         let affected = || locks.select(id, |held| unlock.affects(number, held));
@@ -379,7 +375,7 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Commits what this mount has written to the file of `handle`. A session without writers commits itself.
-    async fn commit_locked_file(&self, handle: &Handle<S>) -> Result<(), FsError> {
+    async fn commit_locked_file(&self, handle: &Handle) -> Result<(), FsError> {
         let session = self.session_of_handle(handle).filter(|session| session.has_writers() && session.was_opened());
         let Some(session) = session else { return Ok(()) };
         let mut state = session.lock().await;
@@ -393,7 +389,7 @@ impl<S: BlobStore> FileSystem<S> {
     }
 }
 
-fn file_inode<S: BlobStore>(handle: &Handle<S>) -> Result<Inode, FsError> {
+fn file_inode(handle: &Handle) -> Result<Inode, FsError> {
     match handle {
         Handle::Reader { inode, .. } => Ok(*inode),
         Handle::Writer(writer) => Ok(writer.inode),
@@ -402,8 +398,8 @@ fn file_inode<S: BlobStore>(handle: &Handle<S>) -> Result<Inode, FsError> {
 }
 
 /// Waits for `released`. A non-blocking request waits only until `deadline`, and only for handles that may be closed.
-async fn wait_for_local_holder<S: BlobStore>(
-    attempt: &Attempt<'_, S>,
+async fn wait_for_local_holder(
+    attempt: &Attempt<'_>,
     released: impl Future<Output = ()>,
     deadline: Instant,
 ) -> Result<(), LockFailure> {

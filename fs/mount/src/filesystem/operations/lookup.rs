@@ -12,7 +12,7 @@ use crate::filesystem::inodes::InodeFile;
 use crate::filesystem::names::{DirectoryEntry, DirectoryPath, DirectoryReader, ListedObject, NamedKeys, NamedObject};
 use crate::filesystem::open_files::Handle;
 use crate::filesystem::posix::{FileAttributes, FsError, Inode, check_caller};
-use crate::filesystem::store::{BlobStore, OpenBlob};
+use crate::filesystem::store::{Blob, BlobStore};
 use crate::filesystem::writing::WriteSession;
 
 /// The result of opening a directory.
@@ -27,9 +27,9 @@ pub struct OpenedDirectory {
 }
 
 /// The file that a name refers to.
-enum FoundFile<S: BlobStore> {
+enum FoundFile {
     Committed(Key, StampedEntry),
-    Session(Arc<WriteSession<S>>),
+    Session(Arc<WriteSession>),
 }
 
 impl<S: BlobStore> FileSystem<S> {
@@ -70,7 +70,7 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Finds the file or directory with `keys` and increments the lookup count of its inode. Also returns a file's blob
     /// if it was opened.
-    async fn lookup_and_count(&self, keys: &NamedKeys) -> Result<(FileAttributes, Option<Arc<S::Blob>>), FsError> {
+    async fn lookup_and_count(&self, keys: &NamedKeys) -> Result<(FileAttributes, Option<Arc<dyn Blob>>), FsError> {
         if let Some(session) = keys.file.as_ref().and_then(|key| self.sessions.bound(key)) {
             return Ok((self.inodes.count_session(&session)?, None));
         }
@@ -83,11 +83,10 @@ impl<S: BlobStore> FileSystem<S> {
             None => None,
         };
         let name = keys.file.as_ref().ok_or(FsError::NotFound)?;
-        let (mut found, blob) = match fetched {
+        let (mut found, mut blob) = match fetched {
             Some((file, blob)) => (file.map(|stamped| FoundFile::Committed(name.clone(), stamped)), blob),
             None => self.find(name).await?,
         };
-        let mut blob = blob.map(Arc::new);
         if let Some(FoundFile::Committed(key, stamped)) = &found {
             self.names.fetch_session(key, stamped.entry.file).await?;
         }
@@ -100,7 +99,7 @@ impl<S: BlobStore> FileSystem<S> {
                     if let Some(file) = self.inodes.count_committed(&key, stamped.entry, blob.as_ref())? {
                         return Ok((self.inodes.with_stamp(file, &stamped), blob));
                     }
-                    blob = self.store.open(&key).await?.map(Arc::new);
+                    blob = self.store.open(&key).await?;
                     found = blob.as_ref().map(|blob| FoundFile::Committed(key, blob.stamped_entry()));
                 }
             }
@@ -178,12 +177,12 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Returns the next entries from `position` on, in key order, or none at the end of the directory.
     /// `with_attributes` is true for a READDIRPLUS request.
-    pub async fn read_directory(
+    pub(crate) async fn read_entries(
         &self,
         handle: u64,
         position: u64,
         with_attributes: bool,
-    ) -> Result<Vec<Arc<DirectoryEntry<S>>>, FsError> {
+    ) -> Result<Vec<Arc<DirectoryEntry>>, FsError> {
         let handle = self.handles.get(handle)?;
         let Handle::Directory(reader) = handle.as_ref() else { return Err(FsError::NotDirectory) };
         reader.read(&self.names, position, with_attributes).await
@@ -199,7 +198,7 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Finds the file under `name`, trying the key with the same text first and then the unescaped key. Also returns
     /// the blob if it was fetched because an open is likely to follow.
-    async fn find(&self, name: &Key) -> Result<(Option<FoundFile<S>>, Option<S::Blob>), FsError> {
+    async fn find(&self, name: &Key) -> Result<(Option<FoundFile>, Option<Arc<dyn Blob>>), FsError> {
         let committed = |key: &Key, stamped| FoundFile::Committed(key.clone(), stamped);
         let is_asked = self.kernel.is_watched() && self.store.known_stamped_entry(name).is_none();
         if is_asked && self.recent.predicts_open() && self.store.check_rights(name, &[Right::Read]).await.is_ok() {

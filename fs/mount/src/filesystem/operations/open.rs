@@ -19,7 +19,7 @@ use crate::filesystem::open_files::{Handle, InitialContents, Writer};
 use crate::filesystem::posix::{
     FileAttributes, FsError, Inode, OpenMode, check_caller, new_attributes, stale_if_key_changed, while_caller_waits,
 };
-use crate::filesystem::store::{BlobStore, OpenBlob};
+use crate::filesystem::store::BlobStore;
 use crate::filesystem::writing::{HandleRole, WriteSession};
 
 /// The result of opening a file.
@@ -166,7 +166,7 @@ impl<S: BlobStore> FileSystem<S> {
         let found = self.recent.open(caller, inode, Instant::now()).filter(|blob| Some(blob.entry().blob) == now);
         let blob = match found {
             Some(blob) => blob,
-            None => Arc::new(self.store.open(key).await?.ok_or(FsError::LookAgain)?),
+            None => self.store.open(key).await?.ok_or(FsError::LookAgain)?,
         };
         if blob.entry().file != known.file {
             return Err(FsError::LookAgain);
@@ -190,7 +190,7 @@ impl<S: BlobStore> FileSystem<S> {
     async fn open_through_descriptor(
         &self,
         inode: Inode,
-        session: &Arc<WriteSession<S>>,
+        session: &Arc<WriteSession>,
         mode: OpenMode,
     ) -> Result<OpenedFile, FsError> {
         if mode.changes() {
@@ -220,7 +220,7 @@ impl<S: BlobStore> FileSystem<S> {
     async fn read_session(
         &self,
         inode: Inode,
-        session: &Arc<WriteSession<S>>,
+        session: &Arc<WriteSession>,
         mode: OpenMode,
     ) -> Result<OpenedFile, FsError> {
         let caller = mode.caller;
@@ -240,9 +240,9 @@ impl<S: BlobStore> FileSystem<S> {
     async fn add_session_reader(
         &self,
         inode: Inode,
-        session: &WriteSession<S>,
+        session: &WriteSession,
         caller: u32,
-    ) -> Result<(Arc<Reader<S::Blob>>, bool), FsError> {
+    ) -> Result<(Arc<Reader>, bool), FsError> {
         if session.has_failed() {
             return Err(FsError::LookAgain);
         }
@@ -278,8 +278,8 @@ impl<S: BlobStore> FileSystem<S> {
     async fn add_reader_handle(
         &self,
         inode: Inode,
-        reader: Arc<Reader<S::Blob>>,
-        session: Option<Arc<WriteSession<S>>>,
+        reader: Arc<Reader>,
+        session: Option<Arc<WriteSession>>,
     ) -> Result<OpenedFile, FsError> {
         let handle = self.handles.add(Handle::Reader { inode, reader: Arc::clone(&reader), session });
         if self.lock_holders.lock().add_reader(handle, reader.caller()) {
@@ -297,7 +297,7 @@ impl<S: BlobStore> FileSystem<S> {
     /// Opens a writable handle of `session` through `inode`, or through the session's own inode if `inode` is `None`.
     async fn open_session(
         &self,
-        session: &Arc<WriteSession<S>>,
+        session: &Arc<WriteSession>,
         inode: Option<Inode>,
         mode: OpenMode,
     ) -> Result<OpenedFile, FsError> {
@@ -316,7 +316,7 @@ impl<S: BlobStore> FileSystem<S> {
 
     async fn add_writer_handle(
         &self,
-        session: &Arc<WriteSession<S>>,
+        session: &Arc<WriteSession>,
         inode: Option<Inode>,
         mode: OpenMode,
     ) -> Result<OpenedFile, FsError> {
@@ -344,7 +344,7 @@ impl<S: BlobStore> FileSystem<S> {
 
     async fn join_session(
         &self,
-        session: &Arc<WriteSession<S>>,
+        session: &Arc<WriteSession>,
         inode: Inode,
         mode: OpenMode,
     ) -> Result<HandleRole, FsError> {

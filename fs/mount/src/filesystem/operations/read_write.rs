@@ -11,7 +11,7 @@ use super::FileSystem;
 use crate::filesystem::inodes::{InodeFile, Pages};
 use crate::filesystem::open_files::{Handle, Writer};
 use crate::filesystem::posix::FsError;
-use crate::filesystem::store::{BlobStore, OpenBlob};
+use crate::filesystem::store::{Blob, BlobStore};
 
 /// The arguments of `copy_file_range`.
 #[derive(Debug, Clone, Copy)]
@@ -139,7 +139,7 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Returns the blob that contains all data of an open file, or `None` if the file has uncommitted changes.
-    async fn committed_blob(&self, handle: u64) -> Result<Option<Arc<S::Blob>>, FsError> {
+    async fn committed_blob(&self, handle: u64) -> Result<Option<Arc<dyn Blob>>, FsError> {
         let session = match self.handles.get(handle)?.as_ref() {
             Handle::Reader { reader, .. } if reader.is_stale() => return Ok(None),
             Handle::Reader { session: Some(session), .. } if session.has_failed() => return Ok(None),

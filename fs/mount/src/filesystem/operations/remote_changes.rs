@@ -15,7 +15,7 @@ use super::FileSystem;
 use crate::filesystem::inodes::extends;
 use crate::filesystem::kernel::Invalidation;
 use crate::filesystem::posix::{FsError, Inode, OpenMode, while_caller_waits};
-use crate::filesystem::store::{BlobStore, OpenBlob, StoreWatch};
+use crate::filesystem::store::{Blob, BlobStore};
 use crate::filesystem::writing::WriteSession;
 
 /// The delay before retrying a failed watch.
@@ -26,14 +26,14 @@ const STAT_TIMEOUT: Duration = Duration::from_secs(3);
 const COMPARE_ATTEMPTS: usize = 16;
 
 /// The differences between a session and the stored file.
-struct StoredChange<B> {
+struct StoredChange {
     /// The session's last commit before the store was queried.
     base: Option<KeyEntry>,
     current: StampedEntry,
     /// The current version, if the session is to move there.
-    blob: Option<Arc<B>>,
+    blob: Option<Arc<dyn Blob>>,
     /// The blob of `base`, if it was overwritten and readers may need it.
-    overwritten: Option<Arc<B>>,
+    overwritten: Option<Arc<dyn Blob>>,
 }
 
 impl<S: BlobStore> FileSystem<S> {
@@ -159,7 +159,7 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Applies the changes that the watch has reported. Never fails, because programs call `stat` between their writes,
     /// which need no master. The caller must drop the stale pages.
-    pub(super) async fn update_for_stat(&self, session: &Arc<WriteSession<S>>) {
+    pub(super) async fn update_for_stat(&self, session: &Arc<WriteSession>) {
         let is_current = session.compared_at().is_some_and(|stamp| self.kernel.is_unchanged_since(stamp));
         if is_current || !self.kernel.is_watched() || !may_hide_changes(session) {
             return;
@@ -187,7 +187,7 @@ impl<S: BlobStore> FileSystem<S> {
         Ok(is_current && !(is_displaced && !mode.changes() && mode.caller != 0))
     }
 
-    async fn compare_for_open(&self, session: &Arc<WriteSession<S>>, mode: OpenMode) -> Result<bool, FsError> {
+    async fn compare_for_open(&self, session: &Arc<WriteSession>, mode: OpenMode) -> Result<bool, FsError> {
         let is_write_only_append = mode.writes && mode.appends && mode.prefers_bypass;
         if mode.truncates || is_write_only_append {
             return Ok(true);
@@ -214,7 +214,7 @@ impl<S: BlobStore> FileSystem<S> {
     /// Returns false if the session has changed in the meantime.
     async fn update(
         &self,
-        session: &Arc<WriteSession<S>>,
+        session: &Arc<WriteSession>,
         base: Option<KeyEntry>,
         current: StampedEntry,
         copies_appends: bool,
@@ -228,9 +228,9 @@ impl<S: BlobStore> FileSystem<S> {
             let blob = while_caller_waits(self.store.open(&session.key())).await?;
             let Some(blob) = blob.filter(|blob| is_version_of(base, &blob.entry())) else { return Ok(false) };
             if let Some(base) = base.filter(|base| !extends(&blob.entry(), base) && self.inodes.readers_of(session).0) {
-                change.overwritten = while_caller_waits(self.store.open_former(base)).await?.map(Arc::new);
+                change.overwritten = while_caller_waits(self.store.open_former(base)).await?;
             }
-            change.blob = Some(Arc::new(blob));
+            change.blob = Some(blob);
         } else if session.knows_attributes_of(&current) {
             return Ok(true);
         }
@@ -239,8 +239,8 @@ impl<S: BlobStore> FileSystem<S> {
 
     async fn apply_stored_change(
         &self,
-        session: &Arc<WriteSession<S>>,
-        change: StoredChange<S::Blob>,
+        session: &Arc<WriteSession>,
+        change: StoredChange,
         copies_appends: bool,
     ) -> Result<bool, FsError> {
         let mut state = session.lock().await;
@@ -270,13 +270,13 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Returns true if the session can continue on another version. A program that updates the file under a lock keeps
     /// its version, so that its commit detects a writer that ignored the lock.
-    pub(super) fn may_move(&self, session: &WriteSession<S>, copies_appends: bool) -> bool {
+    pub(super) fn may_move(&self, session: &WriteSession, copies_appends: bool) -> bool {
         session.only_appends()
             && (copies_appends || session.is_idle())
             && !(session.has_positional_handles() && self.is_locked_here(session))
     }
 
-    fn is_locked_here(&self, session: &WriteSession<S>) -> bool {
+    fn is_locked_here(&self, session: &WriteSession) -> bool {
         let home = self.inodes.home(session.inode());
         let stored = session.stored().and_then(|stored| Inode::of_file(stored.file).ok());
         self.locks.is_locked(home) || stored.is_some_and(|id| self.locks.is_locked(id))
@@ -284,7 +284,7 @@ impl<S: BlobStore> FileSystem<S> {
 }
 
 /// Returns true if the session's name refers to it, and its next commit would continue the file that the key has.
-fn may_hide_changes<S: BlobStore>(session: &WriteSession<S>) -> bool {
+fn may_hide_changes(session: &WriteSession) -> bool {
     let continues = session.stored().is_some() || (session.has_appending_handles() && session.only_appends());
     continues && session.was_opened() && !session.has_ended() && !session.has_failed() && !session.name().is_displaced
 }

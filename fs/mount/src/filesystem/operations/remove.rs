@@ -40,7 +40,7 @@ impl<S: BlobStore> FileSystem<S> {
         deleted
     }
 
-    async fn unlink_session(&self, key: &Key, session: &Arc<WriteSession<S>>) -> Result<(), FsError> {
+    async fn unlink_session(&self, key: &Key, session: &Arc<WriteSession>) -> Result<(), FsError> {
         let mut state = session.lock().await;
         if session.key() != *key {
             return Err(FsError::LookAgain);
@@ -57,7 +57,7 @@ impl<S: BlobStore> FileSystem<S> {
         Ok(())
     }
 
-    pub(super) fn unlink_locally(&self, session: &WriteSession<S>, state: &mut SessionGuard<'_, S>) {
+    pub(super) fn unlink_locally(&self, session: &WriteSession, state: &mut SessionGuard<'_>) {
         state.mark_unlinked();
         self.sessions.unbind(session);
     }

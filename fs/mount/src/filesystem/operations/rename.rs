@@ -255,8 +255,8 @@ impl<S: BlobStore> FileSystem<S> {
     /// requests the attributes.
     async fn commit_before_rename(
         &self,
-        session: &Arc<WriteSession<S>>,
-        state: &mut SessionGuard<'_, S>,
+        session: &Arc<WriteSession>,
+        state: &mut SessionGuard<'_>,
     ) -> Result<(), FsError> {
         check_caller()?;
         let committed = state.commit(0).await;
@@ -311,11 +311,11 @@ impl<S: BlobStore> FileSystem<S> {
 }
 
 /// Locks both sessions in the order of their numbers, so that two renames cannot deadlock.
-async fn lock_both<'a, S: BlobStore>(
-    first: Option<&'a WriteSession<S>>,
-    second: Option<&'a WriteSession<S>>,
-) -> (Option<SessionGuard<'a, S>>, Option<SessionGuard<'a, S>>) {
-    let lock = |session: Option<&'a WriteSession<S>>| OptionFuture::from(session.map(WriteSession::lock));
+async fn lock_both<'a>(
+    first: Option<&'a WriteSession>,
+    second: Option<&'a WriteSession>,
+) -> (Option<SessionGuard<'a>>, Option<SessionGuard<'a>>) {
+    let lock = |session: Option<&'a WriteSession>| OptionFuture::from(session.map(WriteSession::lock));
     if first.map(WriteSession::number) < second.map(WriteSession::number) {
         return (lock(first).await, lock(second).await);
     }

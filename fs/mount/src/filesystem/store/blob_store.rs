@@ -1,4 +1,4 @@
-//! The traits through which the file system accesses its backing store.
+//! The public traits that a backing store implements. The file system calls them through `interface`.
 
 use std::future::{Future, ready};
 use std::ops::Range;

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use super::row_budget::RowBudget;
 use crate::filesystem::posix::FsError;
-use crate::filesystem::store::{BlobStore, OpenBlob, OpenSegment};
+use crate::filesystem::store::{Blob, NewSegment, Store};
 use current_row::CurrentRow;
 use merge_plan::plan_merges;
 use row_map::RowMap;
@@ -50,7 +50,7 @@ impl CommitTarget {
     }
 
     /// Opens the blob that the next commit would replace.
-    pub(crate) async fn open<S: BlobStore>(&self, store: &S) -> Result<Option<S::Blob>, ClientError> {
+    pub(crate) async fn open(&self, store: &dyn Store) -> Result<Option<Arc<dyn Blob>>, ClientError> {
         match self.anchor {
             Some(anchor) => Box::pin(store.open_anchored(&self.key, anchor)).await,
             None => store.open(&self.key).await,
@@ -59,12 +59,12 @@ impl CommitTarget {
 
     /// Opens a transaction for rows that are already written. If `defers_conflict` is set, it succeeds even if the file
     /// was changed or deleted.
-    async fn begin_for_rows<S: BlobStore>(
+    async fn begin_for_rows(
         &self,
-        store: &S,
+        store: &dyn Store,
         layout: Layout,
         defers_conflict: bool,
-    ) -> Result<S::Segment, ClientError> {
+    ) -> Result<Box<dyn NewSegment>, ClientError> {
         match self.begin(store, Some(layout), defers_conflict).await {
             Err(ClientError::KeyNotFound { .. }) if defers_conflict => {
                 Self { precondition: Precondition::None, ..self.clone() }.begin(store, Some(layout), false).await
@@ -74,12 +74,12 @@ impl CommitTarget {
     }
 
     /// Opens another transaction. If `accepts_any_version` is set, it succeeds even if the key has changed.
-    pub(crate) async fn begin<S: BlobStore>(
+    pub(crate) async fn begin(
         &self,
-        store: &S,
+        store: &dyn Store,
         layout: Option<Layout>,
         accepts_any_version: bool,
-    ) -> Result<S::Segment, ClientError> {
+    ) -> Result<Box<dyn NewSegment>, ClientError> {
         let begin = |precondition| store.begin_anchored(&self.key, self.anchor, precondition, layout);
         // The precondition comes first: without it, a write-once cluster refuses a file's own later commits.
         match begin(self.reopen_precondition()).await {
@@ -105,8 +105,8 @@ pub(crate) struct FrozenContents {
 /// - Every row except the last is full.
 /// - `digest` is the sum over all rows except holes and `current`.
 /// - In the open segment, only the row `partial` is not full. At the seal it must be the last row.
-pub(crate) struct Contents<S: BlobStore> {
-    pub(super) store: Arc<S>,
+pub(crate) struct Contents {
+    pub(super) store: Arc<dyn Store>,
     budget: Arc<RowBudget>,
     layout: Layout,
     size_bytes: u64,
@@ -116,27 +116,27 @@ pub(crate) struct Contents<S: BlobStore> {
     rows: RowMap,
     current: Option<CurrentRow>,
     digest: Digest,
-    segment: Option<S::Segment>,
+    segment: Option<Box<dyn NewSegment>>,
     /// The time at which the segment was opened, if it was opened before its first row was written.
     begun: Instant,
     next_open_row: u64,
     partial: Option<u64>,
     /// The blob from which sealed rows are read: the last commit, or the source of a copy.
-    source: Option<Arc<S::Blob>>,
+    source: Option<Arc<dyn Blob>>,
     /// The previous `source` if it has extent pages, which the next `source` need not fetch again.
-    earlier_source: Option<Arc<S::Blob>>,
+    earlier_source: Option<Arc<dyn Blob>>,
     /// The entry of the last commit.
     committed: Option<KeyEntry>,
 }
 
-impl<S: BlobStore> Contents<S> {
+impl Contents {
     /// Creates an empty file that writes to `segment`.
-    pub(crate) fn empty(store: Arc<S>, budget: Arc<RowBudget>, segment: S::Segment) -> Self {
+    pub(crate) fn empty(store: Arc<dyn Store>, budget: Arc<RowBudget>, segment: Box<dyn NewSegment>) -> Self {
         let layout = segment.layout();
         Self { segment: Some(segment), ..Self::without_segment(store, budget, layout) }
     }
 
-    fn without_segment(store: Arc<S>, budget: Arc<RowBudget>, layout: Layout) -> Self {
+    fn without_segment(store: Arc<dyn Store>, budget: Arc<RowBudget>, layout: Layout) -> Self {
         Self {
             store,
             budget,
@@ -158,7 +158,7 @@ impl<S: BlobStore> Contents<S> {
     }
 
     /// Creates the contents of a committed blob. They are readable, and [`Contents::adopt`] adds a segment for writing.
-    pub(crate) fn from_blob(store: Arc<S>, budget: Arc<RowBudget>, blob: Arc<S::Blob>) -> Self {
+    pub(crate) fn from_blob(store: Arc<dyn Store>, budget: Arc<RowBudget>, blob: Arc<dyn Blob>) -> Self {
         let mut contents = Self::without_segment(store, budget, blob.layout().unwrap_or_default());
         contents.committed = Some(blob.entry());
         contents.set_source(blob);
@@ -166,7 +166,7 @@ impl<S: BlobStore> Contents<S> {
     }
 
     /// Creates the contents of `blob` with the same store and memory budget as `self`.
-    pub(super) fn with_blob(&self, blob: Arc<S::Blob>) -> Self {
+    pub(super) fn with_blob(&self, blob: Arc<dyn Blob>) -> Self {
         let mut contents = Self::from_blob(Arc::clone(&self.store), Arc::clone(&self.budget), blob);
         // A blob without rows has no layout.
         contents.layout = contents.fixed_layout().unwrap_or(self.layout);
@@ -179,7 +179,7 @@ impl<S: BlobStore> Contents<S> {
     }
 
     /// Takes the rows of `blob` as the whole file.
-    fn set_source(&mut self, blob: Arc<S::Blob>) {
+    fn set_source(&mut self, blob: Arc<dyn Blob>) {
         self.rows = RowMap::from_extents(&blob.extents());
         self.size_bytes = blob.entry().size_bytes;
         // A blob that is one hole has no rows, so the next segment chooses the layout.
@@ -310,7 +310,7 @@ impl<S: BlobStore> Contents<S> {
         if let Some(current) = &self.current {
             digest.add(&row_digest(current.row(), current.bytes()));
         }
-        let open = self.segment.as_ref().map(OpenSegment::id);
+        let open = self.segment.as_deref().map(NewSegment::id);
         let extents = self.rows.extents(self.size_bytes, self.row_size() as u64, open);
         let extents = if let Some(segment) = &self.segment { segment.locate(extents) } else { extents };
         Ok(FrozenContents { extents, size_bytes: self.size_bytes, digest })
@@ -334,10 +334,10 @@ impl<S: BlobStore> Contents<S> {
     }
 
     /// Opens the blob that contains the sealed rows, so that they stay readable if the key is replaced or deleted.
-    pub(super) async fn pin_source_blob(&mut self, target: &CommitTarget) -> Result<Option<Arc<S::Blob>>, FsError> {
+    pub(super) async fn pin_source_blob(&mut self, target: &CommitTarget) -> Result<Option<Arc<dyn Blob>>, FsError> {
         let (None, Some(committed)) = (&self.source, self.committed) else { return Ok(self.source.clone()) };
         let blob = match self.earlier_source.take() {
-            Some(earlier) => self.store.open_after(&target.key, &earlier).await?,
+            Some(earlier) => self.store.open_after(&target.key, earlier.as_ref()).await?,
             None => self.store.open(&target.key).await?,
         };
         let is_of_file = blob.as_ref().is_some_and(|blob| blob.entry().file == committed.file);
@@ -347,12 +347,12 @@ impl<S: BlobStore> Contents<S> {
             Some(current) if current.entry().is_recoding_of(&committed) => self.store.open_former(committed).await?,
             current => current.filter(|blob| blob.entry().blob == committed.blob),
         };
-        self.source = Some(Arc::new(blob.ok_or_else(|| replaced_error(&target.key))?));
+        self.source = Some(blob.ok_or_else(|| replaced_error(&target.key))?);
         Ok(self.source.clone())
     }
 
     /// Makes an empty file a copy of `blob` by sharing its rows, without transferring data.
-    pub(crate) async fn share(&mut self, blob: Arc<S::Blob>) {
+    pub(crate) async fn share(&mut self, blob: Arc<dyn Blob>) {
         self.clear().await;
         if let Some(layout) = blob.layout().filter(|layout| *layout != self.layout) {
             self.abort_segment().await;

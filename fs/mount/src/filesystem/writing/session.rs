@@ -22,7 +22,7 @@ use super::contents::{CommitTarget, Contents};
 use super::quota_claims::QuotaClaim;
 use crate::filesystem::kernel::ChangeStamp;
 use crate::filesystem::posix::{FileAttributes, FsError, Inode, next_change_time};
-use crate::filesystem::store::BlobStore;
+use crate::filesystem::store::Store;
 use attributes::PendingUserAttributes;
 use handles::HandleCounts;
 use limits::LimitFigures;
@@ -32,13 +32,13 @@ pub(crate) use handles::HandleRole;
 pub(crate) use linked_data::LinkedData;
 
 /// A file that is being written. All writable handles of the file on this mount share the session.
-pub(crate) struct WriteSession<S: BlobStore> {
+pub(crate) struct WriteSession {
     number: u64,
     /// The inode that lookups resolve to. Changed only under the lock of the inode table.
     inode: Mutex<Inode>,
     shown_inode: Inode,
     failure: Arc<OnceLock<FsError>>,
-    state: AsyncMutex<SessionState<S>>,
+    state: AsyncMutex<SessionState>,
     name: Mutex<SessionName>,
     snapshot: Mutex<StatSnapshot>,
     handles: Mutex<HandleCounts>,
@@ -97,9 +97,9 @@ pub(crate) struct ContentChange {
 ///
 /// The boolean fields are independent of each other, so they are not an enum.
 #[allow(clippy::struct_excessive_bools)]
-pub(crate) struct SessionState<S: BlobStore> {
-    store: Arc<S>,
-    contents: Contents<S>,
+pub(crate) struct SessionState {
+    store: Arc<dyn Store>,
+    contents: Contents,
     target: CommitTarget,
     /// The key that the file had when the session began.
     opened_key: Key,
@@ -146,8 +146,8 @@ pub(crate) struct SessionState<S: BlobStore> {
 }
 
 /// The initial state of a new write session.
-pub(crate) struct SessionParams<S: BlobStore> {
-    pub(crate) contents: Contents<S>,
+pub(crate) struct SessionParams {
+    pub(crate) contents: Contents,
     pub(crate) key: Key,
     /// The anchor of a new file.
     pub(crate) directory: Option<Anchor>,
@@ -162,10 +162,10 @@ pub(crate) struct SessionParams<S: BlobStore> {
     pub(crate) stored: Option<StampedEntry>,
 }
 
-impl<S: BlobStore> SessionParams<S> {
+impl SessionParams {
     /// Describes a session of an existing file. With [`Precondition::Blob`], `contents` are those of that blob.
     pub(crate) fn of_stored(
-        contents: Contents<S>,
+        contents: Contents,
         key: &Key,
         precondition: Precondition,
         stored: StampedEntry,
@@ -184,8 +184,8 @@ impl<S: BlobStore> SessionParams<S> {
     }
 }
 
-impl<S: BlobStore> WriteSession<S> {
-    pub(crate) fn new(number: u64, inode: Inode, opening: SessionParams<S>, claim: QuotaClaim) -> Self {
+impl WriteSession {
+    pub(crate) fn new(number: u64, inode: Inode, opening: SessionParams, claim: QuotaClaim) -> Self {
         let SessionParams { contents, key, precondition, attributes, shown_inode, new_file, reservation, .. } = opening;
         let stored = opening.stored.map(|stored| stored.entry);
         let stored_changed = opening.stored.map(|stored| stored.changed).unwrap_or_default();
@@ -316,12 +316,12 @@ impl<S: BlobStore> WriteSession<S> {
     }
 
     /// Locks the session's state, waiting for any running operation.
-    pub(crate) async fn lock(&self) -> SessionGuard<'_, S> {
+    pub(crate) async fn lock(&self) -> SessionGuard<'_> {
         self.guard(self.state.lock().await)
     }
 
     /// Locks the session's state, or returns `None` if an operation is running.
-    pub(crate) fn try_lock(&self) -> Option<SessionGuard<'_, S>> {
+    pub(crate) fn try_lock(&self) -> Option<SessionGuard<'_>> {
         Some(self.guard(self.state.try_lock().ok()?))
     }
 
@@ -377,7 +377,7 @@ impl<S: BlobStore> WriteSession<S> {
     }
 
     /// Gives the locked state the current name.
-    fn guard<'a>(&'a self, mut state: MutexGuard<'a, SessionState<S>>) -> SessionGuard<'a, S> {
+    fn guard<'a>(&'a self, mut state: MutexGuard<'a, SessionState>) -> SessionGuard<'a> {
         let SessionName { key, is_displaced } = self.name();
         (state.target.key, state.is_displaced) = (key, is_displaced);
         state.fail_if_fenced();
@@ -386,33 +386,33 @@ impl<S: BlobStore> WriteSession<S> {
 }
 
 /// Exclusive access to a session's state. Dropping the guard updates the snapshot that `stat` reads.
-pub(crate) struct SessionGuard<'a, S: BlobStore> {
-    state: MutexGuard<'a, SessionState<S>>,
-    session: &'a WriteSession<S>,
+pub(crate) struct SessionGuard<'a> {
+    state: MutexGuard<'a, SessionState>,
+    session: &'a WriteSession,
 }
 
-impl<S: BlobStore> std::ops::Deref for SessionGuard<'_, S> {
-    type Target = SessionState<S>;
+impl std::ops::Deref for SessionGuard<'_> {
+    type Target = SessionState;
 
-    fn deref(&self) -> &SessionState<S> {
+    fn deref(&self) -> &SessionState {
         &self.state
     }
 }
 
-impl<S: BlobStore> std::ops::DerefMut for SessionGuard<'_, S> {
-    fn deref_mut(&mut self) -> &mut SessionState<S> {
+impl std::ops::DerefMut for SessionGuard<'_> {
+    fn deref_mut(&mut self) -> &mut SessionState {
         &mut self.state
     }
 }
 
-impl<S: BlobStore> Drop for SessionGuard<'_, S> {
+impl Drop for SessionGuard<'_> {
     fn drop(&mut self) {
         self.state.settle_pending_changes();
         *self.session.snapshot.lock() = self.state.snapshot();
     }
 }
 
-impl<S: BlobStore> SessionState<S> {
+impl SessionState {
     fn snapshot(&self) -> StatSnapshot {
         StatSnapshot {
             size_bytes: self.contents.size_bytes(),

@@ -17,29 +17,28 @@ use super::row_budget::RowBudget;
 use super::session::{SessionName, SessionParams, WriteSession};
 use crate::filesystem::kernel::KernelCache;
 use crate::filesystem::posix::Inode;
-use crate::filesystem::store::BlobStore;
 
 /// Time after which the eviction of one row stops delaying the next.
 const EVICTION_TURN: Duration = Duration::from_secs(1);
 
 /// The active write sessions of a mount.
-pub(crate) struct SessionTable<S: BlobStore> {
+pub(crate) struct SessionTable {
     next_number: AtomicU64,
     claims: Arc<QuotaClaims>,
-    sessions: Mutex<LiveSessions<S>>,
+    sessions: Mutex<LiveSessions>,
     /// Notified whenever a key is bound to a session or unbound.
     kernel: Arc<KernelCache>,
 }
 
-struct LiveSessions<S: BlobStore> {
+struct LiveSessions {
     /// The sessions that are bound to a key.
-    by_key: BTreeMap<Key, Arc<WriteSession<S>>>,
+    by_key: BTreeMap<Key, Arc<WriteSession>>,
     /// All sessions by number, including unlinked ones.
-    live: HashMap<u64, Arc<WriteSession<S>>>,
+    live: HashMap<u64, Arc<WriteSession>>,
 }
 
-impl<S: BlobStore> LiveSessions<S> {
-    fn unbind(&mut self, session: &WriteSession<S>) {
+impl LiveSessions {
+    fn unbind(&mut self, session: &WriteSession) {
         let key = session.key();
         if self.by_key.get(&key).is_some_and(|bound| bound.number() == session.number()) {
             self.by_key.remove(&key);
@@ -47,7 +46,7 @@ impl<S: BlobStore> LiveSessions<S> {
         session.set_name(SessionName { key, is_displaced: true });
     }
 
-    fn rebind(&mut self, to: &Key, session: &Arc<WriteSession<S>>) {
+    fn rebind(&mut self, to: &Key, session: &Arc<WriteSession>) {
         let from = session.key();
         if self.by_key.get(&from).is_some_and(|bound| bound.number() == session.number()) {
             self.by_key.remove(&from);
@@ -59,7 +58,7 @@ impl<S: BlobStore> LiveSessions<S> {
     }
 }
 
-impl<S: BlobStore> SessionTable<S> {
+impl SessionTable {
     pub(crate) fn new(kernel: Arc<KernelCache>) -> Self {
         Self {
             next_number: AtomicU64::new(0),
@@ -70,7 +69,7 @@ impl<S: BlobStore> SessionTable<S> {
     }
 
     /// Creates a session and binds it to its key. Returns `None` if another session has the key and has not failed.
-    pub(crate) fn open(&self, inode: Inode, opening: SessionParams<S>) -> Option<Arc<WriteSession<S>>> {
+    pub(crate) fn open(&self, inode: Inode, opening: SessionParams) -> Option<Arc<WriteSession>> {
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
         let session = Arc::new(WriteSession::new(number, inode, opening, QuotaClaim::new(Arc::clone(&self.claims))));
         let mut sessions = self.sessions.lock();
@@ -85,18 +84,18 @@ impl<S: BlobStore> SessionTable<S> {
     }
 
     /// Returns the session that is bound to `key`, unless that session has failed.
-    pub(crate) fn bound(&self, key: &Key) -> Option<Arc<WriteSession<S>>> {
+    pub(crate) fn bound(&self, key: &Key) -> Option<Arc<WriteSession>> {
         self.sessions.lock().by_key.get(key).filter(|session| !session.has_failed()).cloned()
     }
 
     /// Takes its key from `session`.
-    pub(crate) fn unbind(&self, session: &WriteSession<S>) {
+    pub(crate) fn unbind(&self, session: &WriteSession) {
         self.sessions.lock().unbind(session);
         self.kernel.names_changed();
     }
 
     /// Binds `session` to the key `to`, to which this mount has renamed its file.
-    pub(crate) fn rebind(&self, to: &Key, session: &Arc<WriteSession<S>>) {
+    pub(crate) fn rebind(&self, to: &Key, session: &Arc<WriteSession>) {
         self.sessions.lock().rebind(to, session);
         self.kernel.names_changed();
     }
@@ -105,7 +104,7 @@ impl<S: BlobStore> SessionTable<S> {
     /// changes nothing, if it no longer has them.
     pub(crate) fn relocate(
         &self,
-        session: &Arc<WriteSession<S>>,
+        session: &Arc<WriteSession>,
         (known, anchor): (&SessionName, Anchor),
         followed: &FollowedKey,
     ) -> bool {
@@ -133,13 +132,13 @@ impl<S: BlobStore> SessionTable<S> {
     }
 
     /// Removes a session that has ended.
-    pub(crate) fn remove(&self, session: &WriteSession<S>) {
+    pub(crate) fn remove(&self, session: &WriteSession) {
         self.unbind(session);
         self.sessions.lock().live.remove(&session.number());
     }
 
     /// Returns the active session with this number.
-    pub(crate) fn get(&self, number: u64) -> Option<Arc<WriteSession<S>>> {
+    pub(crate) fn get(&self, number: u64) -> Option<Arc<WriteSession>> {
         self.sessions.lock().live.get(&number).cloned()
     }
 
@@ -149,12 +148,12 @@ impl<S: BlobStore> SessionTable<S> {
     }
 
     /// Returns all active sessions.
-    pub(crate) fn live(&self) -> Vec<Arc<WriteSession<S>>> {
+    pub(crate) fn live(&self) -> Vec<Arc<WriteSession>> {
         self.sessions.lock().live.values().cloned().collect()
     }
 
     /// Returns the sessions whose keys are greater than `after` and at most `until`, in key order.
-    pub(crate) fn between(&self, after: Option<&Key>, until: Option<&Key>) -> Vec<(Key, Arc<WriteSession<S>>)> {
+    pub(crate) fn between(&self, after: Option<&Key>, until: Option<&Key>) -> Vec<(Key, Arc<WriteSession>)> {
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);
         let end = until.map_or(Bound::Unbounded, Bound::Included);
         if let (Some(after), Some(until)) = (after, until)
@@ -169,7 +168,7 @@ impl<S: BlobStore> SessionTable<S> {
     }
 
     /// Returns the sessions whose keys start with `marker`.
-    pub(crate) fn below(&self, marker: &Key) -> Vec<Arc<WriteSession<S>>> {
+    pub(crate) fn below(&self, marker: &Key) -> Vec<Arc<WriteSession>> {
         let sessions = self.sessions.lock();
         let below = sessions.by_key.range(marker..).take_while(|(key, _)| key.as_str().starts_with(marker.as_str()));
         below.map(|(_, session)| session.clone()).filter(|session| !session.has_failed()).collect()
@@ -197,7 +196,7 @@ impl<S: BlobStore> SessionTable<S> {
     }
 }
 
-async fn evict_row<S: BlobStore>(session: Arc<WriteSession<S>>) {
+async fn evict_row(session: Arc<WriteSession>) {
     if let Some(mut state) = session.try_lock()
         && let Err(error) = state.evict_row().await
     {

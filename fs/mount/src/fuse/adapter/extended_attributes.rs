@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::Adapter;
 use super::replies::{errno, reply_empty};
-use crate::filesystem::{BlobStore, EXTENDED_ATTRIBUTES, FsError, Inode};
+use crate::filesystem::{EXTENDED_ATTRIBUTES, FsError, Inode};
 use crate::fuse::metrics::record_request;
 
 const UNSUPPORTED: FsError = FsError::Unsupported { what: "this extended attribute" };
@@ -28,7 +28,7 @@ enum AttributeName {
 
 /// Handlers for extended attributes. If these are disabled, the mount replies ENOSYS once and the kernel stops sending
 /// requests to read them.
-impl<S: BlobStore> Adapter<S> {
+impl Adapter {
     pub(super) fn extended_attribute(&self, inode: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
         let stores = self.files.features().user_attributes;
         if !self.shows_extended_attributes && !stores {

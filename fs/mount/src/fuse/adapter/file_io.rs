@@ -10,7 +10,7 @@ use nix::libc::{
 
 use super::replies::errno;
 use super::{Adapter, inode_of};
-use crate::filesystem::{BlobStore, CopyRange, FsError, SeekTarget};
+use crate::filesystem::{CopyRange, FsError, SeekTarget};
 use crate::fuse::metrics::WRITTEN_BYTES;
 
 /// The largest write that runs directly on the FUSE thread, provided that it does not have to wait.
@@ -44,7 +44,7 @@ impl WriteRequest {
     }
 }
 
-impl<S: BlobStore> Adapter<S> {
+impl Adapter {
     pub(super) fn write_bytes(
         &self,
         (inode, handle): (INodeNo, FileHandle),

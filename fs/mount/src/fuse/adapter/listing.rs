@@ -5,10 +5,10 @@ use fuser::{FileHandle, Generation, INodeNo, ReplyDirectory, ReplyDirectoryPlus,
 
 use super::Adapter;
 use super::replies::{attributes, errno, kind, time_to_live};
-use crate::filesystem::{BlobStore, Inode};
+use crate::filesystem::Inode;
 
 /// Handlers for LOOKUP, READDIR and READDIRPLUS.
-impl<S: BlobStore> Adapter<S> {
+impl Adapter {
     pub(super) fn look_up(&self, (parent, name): (Inode, &OsStr), caller: u32, reply: ReplyEntry) {
         let (files, known, shown) = (self.files.clone(), self.files.clone(), self.shown);
         let (subject, name) = (Self::on_name("lookup", name).by(caller), name.to_owned());
@@ -25,7 +25,7 @@ impl<S: BlobStore> Adapter<S> {
 
     pub(super) fn list(&self, inode: INodeNo, handle: FileHandle, position: u64, mut reply: ReplyDirectory) {
         let (files, known) = (self.files.clone(), self.files.clone());
-        let operation = async move { files.read_directory(handle.0, position, false).await };
+        let operation = async move { files.read_entries(handle.0, position, false).await };
         self.runner.run(Self::on_inode("readdir", inode), operation, move |read| match read {
             Ok(entries) => {
                 for entry in entries {
@@ -50,7 +50,7 @@ impl<S: BlobStore> Adapter<S> {
     ) {
         let files = self.files.clone();
         let (known, shown) = (files.clone(), self.shown);
-        let operation = async move { files.read_directory(handle.0, position, true).await };
+        let operation = async move { files.read_entries(handle.0, position, true).await };
         self.runner.run(Self::on_inode("readdirplus", inode), operation, move |read| match read {
             Ok(entries) => {
                 for entry in entries {

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::Adapter;
 use super::replies::{errno, reply_empty};
 use crate::filesystem::{
-    BlobStore, FsError, Lock, LockError, LockFailure, LockKind, LockOwner, LockRange, Unlock, run_for_caller,
+    FsError, Lock, LockError, LockFailure, LockKind, LockOwner, LockRange, Unlock, run_for_caller,
 };
 
 /// A lock request as the kernel sends it.
@@ -63,7 +63,7 @@ impl LockWaits {
     }
 }
 
-impl<S: BlobStore> Adapter<S> {
+impl Adapter {
     pub(super) fn set_lock(&self, caller: &Request, request: LockRequest, waits: bool, reply: ReplyEmpty) {
         let files = self.files.clone();
         match request.lock() {

@@ -8,28 +8,28 @@ use super::record::{InodeFile, SwitchCause, VersionSwitch};
 use super::{InodeRecords, InodeTable};
 use crate::filesystem::inodes::reader::Reader;
 use crate::filesystem::posix::Inode;
-use crate::filesystem::store::{BlobStore, OpenBlob};
+use crate::filesystem::store::Blob;
 use crate::filesystem::writing::WriteSession;
 
 /// The source of the data for a READ request.
-pub(crate) enum ReadSource<S: BlobStore> {
-    Blob(Arc<S::Blob>),
-    Session(Arc<WriteSession<S>>),
+pub(crate) enum ReadSource {
+    Blob(Arc<dyn Blob>),
+    Session(Arc<WriteSession>),
     /// No blob is open for the inode. None of its readers is pinned.
     Unopened,
     /// The request must fail: a result would be outdated, or the kernel would pad it with zeros.
     Stale(Key),
 }
 
-impl<S: BlobStore> InodeTable<S> {
+impl InodeTable {
     /// Makes `inode` show `blob`, and adds `reader`, which is pinned to it. The reader is added only if the result is
     /// [`VersionSwitch::Done`]. `session` is the write session whose last commit `blob` is.
     pub(crate) fn add_pinned_reader(
         &self,
         inode: Inode,
-        (key, blob): (&Key, &Arc<S::Blob>),
-        reader: &Arc<Reader<S::Blob>>,
-        session: Option<&WriteSession<S>>,
+        (key, blob): (&Key, &Arc<dyn Blob>),
+        reader: &Arc<Reader>,
+        session: Option<&WriteSession>,
     ) -> VersionSwitch {
         let mut nodes = self.nodes.lock();
         let Some(record) = nodes.by_inode.get_mut(&inode) else { return VersionSwitch::Occupied };
@@ -51,7 +51,7 @@ impl<S: BlobStore> InodeTable<S> {
 
     /// Adds a reader of the overwritten version that other readers of `inode` are pinned to. Returns `None` if there is
     /// no such version.
-    pub(crate) fn join_pinned_readers(&self, inode: Inode, caller: u32) -> Option<Arc<Reader<S::Blob>>> {
+    pub(crate) fn join_pinned_readers(&self, inode: Inode, caller: u32) -> Option<Arc<Reader>> {
         let mut nodes = self.nodes.lock();
         let record = nodes.by_inode.get_mut(&inode)?;
         record.node.entry().and(record.pages.pinned())?;
@@ -61,12 +61,7 @@ impl<S: BlobStore> InodeTable<S> {
     }
 
     /// Adds a reader that follows `session`. Returns false if `inode` no longer shows that session.
-    pub(crate) fn add_following_reader(
-        &self,
-        inode: Inode,
-        session: &WriteSession<S>,
-        reader: &Arc<Reader<S::Blob>>,
-    ) -> bool {
+    pub(crate) fn add_following_reader(&self, inode: Inode, session: &WriteSession, reader: &Arc<Reader>) -> bool {
         let mut nodes = self.nodes.lock();
         let Some(record) = nodes.by_inode.get_mut(&inode).filter(|record| record.node.is_session(session)) else {
             return false;
@@ -78,7 +73,7 @@ impl<S: BlobStore> InodeTable<S> {
 
     /// Removes a reader. Returns true if it was the last pinned reader and other readers remain, which may now move to
     /// a newer version.
-    pub(crate) fn remove_reader(&self, inode: Inode, reader: &Arc<Reader<S::Blob>>) -> bool {
+    pub(crate) fn remove_reader(&self, inode: Inode, reader: &Arc<Reader>) -> bool {
         let mut nodes = self.nodes.lock();
         let Some(record) = nodes.by_inode.get_mut(&inode) else { return false };
         record.pages.remove_reader(reader);
@@ -88,7 +83,7 @@ impl<S: BlobStore> InodeTable<S> {
     }
 
     /// Returns the source of the bytes up to `end` that `reader` requests.
-    pub(crate) fn read_source(&self, inode: Inode, reader: &Reader<S::Blob>, end: u64) -> ReadSource<S> {
+    pub(crate) fn read_source(&self, inode: Inode, reader: &Reader, end: u64) -> ReadSource {
         let nodes = self.nodes.lock();
         let Some(record) = nodes.by_inode.get(&inode) else { return ReadSource::Unopened };
         let blob = record.pages.blob();
@@ -106,7 +101,7 @@ impl<S: BlobStore> InodeTable<S> {
     }
 
     /// Returns the open blob of `inode` if the inode shows a committed version.
-    pub(crate) fn shown_blob(&self, inode: Inode) -> Option<Arc<S::Blob>> {
+    pub(crate) fn shown_blob(&self, inode: Inode) -> Option<Arc<dyn Blob>> {
         let nodes = self.nodes.lock();
         let record = nodes.by_inode.get(&inode)?;
         record.node.entry().and(record.pages.blob().cloned())
@@ -129,7 +124,7 @@ impl<S: BlobStore> InodeTable<S> {
 
     /// Pins the readers of `session` to `last_commit`, which another client has overwritten. Without that blob, their
     /// reads fail. Skips readers that follow appends, and those that share their pages with a writer.
-    pub(crate) fn pin_readers_of(&self, session: &WriteSession<S>, last_commit: Option<&Arc<S::Blob>>) {
+    pub(crate) fn pin_readers_of(&self, session: &WriteSession, last_commit: Option<&Arc<dyn Blob>>) {
         let mut nodes = self.nodes.lock();
         for inode in nodes.family(session.inode()) {
             let record = nodes.record(inode);
@@ -146,7 +141,7 @@ impl<S: BlobStore> InodeTable<S> {
     }
 
     /// Makes the reads of `reader` fail until `inode` shows another version.
-    pub(crate) fn mark_reader_stale(&self, inode: Inode, reader: &Reader<S::Blob>) {
+    pub(crate) fn mark_reader_stale(&self, inode: Inode, reader: &Reader) {
         if let Some(record) = self.nodes.lock().by_inode.get_mut(&inode) {
             reader.set_stale(true);
             // Cached pages would serve its reads without a request.
@@ -175,11 +170,11 @@ impl<S: BlobStore> InodeTable<S> {
     }
 }
 
-impl<S: BlobStore> InodeRecords<S> {
+impl InodeRecords {
     /// Gives `reader` a different inode number if its thread also has an overwritten version of the file open, so that
     /// `tail -F` notices the new version. Files that have been locked keep their number, because databases identify
     /// locks by inode number.
-    fn renumber_if_superseding(&self, inode: Inode, reader: &Reader<S::Blob>) {
+    fn renumber_if_superseding(&self, inode: Inode, reader: &Reader) {
         let record = &self.by_inode[&inode];
         if !self.extra_inodes.contains_key(&record.home) {
             return;

@@ -7,11 +7,12 @@ use cairn_proto::records::{ChangeTime, Key, KeyEntry};
 
 use crate::filesystem::inodes::pages::{KernelPages, extends};
 use crate::filesystem::posix::{FileAttributes, FsError, Inode};
-use crate::filesystem::store::{BlobStore, OpenBlob};
+use crate::filesystem::store::Blob;
 use crate::filesystem::writing::WriteSession;
 
 /// The version of a file that an inode shows.
-pub(crate) enum InodeFile<S: BlobStore> {
+#[derive(Clone)]
+pub(crate) enum InodeFile {
     /// A committed version.
     Committed {
         /// The key of the file.
@@ -20,7 +21,7 @@ pub(crate) enum InodeFile<S: BlobStore> {
         entry: KeyEntry,
     },
     /// A write session, including one that has failed or whose file was unlinked.
-    Session(Arc<WriteSession<S>>),
+    Session(Arc<WriteSession>),
 }
 
 /// The result of switching an inode to a committed version.
@@ -46,19 +47,19 @@ pub(crate) enum SwitchCause {
     Lock,
 }
 
-pub(super) struct InodeRecord<S: BlobStore> {
+pub(super) struct InodeRecord {
     /// The kernel's lookup count for this inode.
     pub(super) lookups: u64,
     /// The first inode of the file's family.
     pub(super) home: Inode,
     /// The key that last resolved to this inode.
     pub(super) named: Option<Key>,
-    pub(super) node: InodeFile<S>,
+    pub(super) node: InodeFile,
     /// The latest change time that the store has reported for the file.
     pub(super) changed: ChangeTime,
     /// A blob of the file and the size of its holes, as the store last reported them.
     pub(super) holes: Option<(BlobId, u64)>,
-    pub(super) pages: KernelPages<S::Blob>,
+    pub(super) pages: KernelPages,
     /// Whether a lock was requested through this inode.
     pub(super) was_locked: bool,
     /// Whether another client has taken a name from the file while it was open.
@@ -67,16 +68,7 @@ pub(super) struct InodeRecord<S: BlobStore> {
     pub(super) misses_writes: bool,
 }
 
-impl<S: BlobStore> Clone for InodeFile<S> {
-    fn clone(&self) -> Self {
-        match self {
-            Self::Committed { key, entry } => Self::Committed { key: key.clone(), entry: *entry },
-            Self::Session(session) => Self::Session(session.clone()),
-        }
-    }
-}
-
-impl<S: BlobStore> InodeFile<S> {
+impl InodeFile {
     pub(crate) fn key(&self) -> Key {
         match self {
             Self::Committed { key, .. } => key.clone(),
@@ -100,7 +92,7 @@ impl<S: BlobStore> InodeFile<S> {
         }
     }
 
-    pub(crate) fn is_session(&self, session: &WriteSession<S>) -> bool {
+    pub(crate) fn is_session(&self, session: &WriteSession) -> bool {
         matches!(self, Self::Session(own) if own.number() == session.number())
     }
 
@@ -114,8 +106,8 @@ impl<S: BlobStore> InodeFile<S> {
     }
 }
 
-impl<S: BlobStore> InodeRecord<S> {
-    pub(super) fn new(home: Inode, node: InodeFile<S>) -> Self {
+impl InodeRecord {
+    pub(super) fn new(home: Inode, node: InodeFile) -> Self {
         Self {
             lookups: 0,
             home,
@@ -199,7 +191,7 @@ impl<S: BlobStore> InodeRecord<S> {
         &mut self,
         key: &Key,
         new: KeyEntry,
-        blob: Option<&Arc<S::Blob>>,
+        blob: Option<&Arc<dyn Blob>>,
         cause: SwitchCause,
     ) -> VersionSwitch {
         if let InodeFile::Committed { entry, .. } = &mut self.node {
@@ -234,7 +226,7 @@ impl<S: BlobStore> InodeRecord<S> {
 
     /// Switches the inode to `node`, whose contents begin with `base`, and marks the changed pages as stale. Returns
     /// true if the file got shorter.
-    pub(super) fn switch(&mut self, node: InodeFile<S>, base: Option<&KeyEntry>, blob: Option<&Arc<S::Blob>>) -> bool {
+    pub(super) fn switch(&mut self, node: InodeFile, base: Option<&KeyEntry>, blob: Option<&Arc<dyn Blob>>) -> bool {
         let (known, size_before) = (self.node.entry(), self.size_bytes());
         // A session under a pinned reader only appends, so the pinned bytes are still in the pages.
         let kept = known.or_else(|| self.pages.pinned()).filter(|old| base.is_some_and(|base| extends(base, old)));
@@ -268,7 +260,7 @@ impl<S: BlobStore> InodeRecord<S> {
     /// Switches the inode from an ended session to its last commit. `left` holds that commit, and whether the cached
     /// pages are known to match it. Returns false if the inode shows a different version afterwards.
     pub(super) fn end_session(&mut self, key: Key, left: Option<(KeyEntry, bool)>) -> bool {
-        let is_left = |blob: &&Arc<S::Blob>| left.is_some_and(|(entry, _)| entry.blob == blob.entry().blob);
+        let is_left = |blob: &&Arc<dyn Blob>| left.is_some_and(|(entry, _)| entry.blob == blob.entry().blob);
         let blob = self.pages.blob().filter(is_left).cloned();
         if blob.is_none() && self.revert_to_pinned() {
             return false;
@@ -278,7 +270,7 @@ impl<S: BlobStore> InodeRecord<S> {
             self.pages.mark_stale(0, self.size_bytes());
         }
         if let Some(blob) = &blob {
-            self.pages.readers().iter().for_each(|reader| reader.pin_if_opened_at(blob));
+            self.pages.readers().iter().for_each(|reader| reader.pin_if_opened_at(blob.as_ref()));
         }
         self.pages.set_blob(blob);
         self.node = InodeFile::Committed { key, entry };
@@ -287,7 +279,7 @@ impl<S: BlobStore> InodeRecord<S> {
 
     /// Makes the readers use `blob`, the last commit of this inode's session. Returns false if a pinned reader needs a
     /// different version.
-    pub(super) fn set_reader_blob(&mut self, blob: &Arc<S::Blob>) -> bool {
+    pub(super) fn set_reader_blob(&mut self, blob: &Arc<dyn Blob>) -> bool {
         let fits = self.pages.pinned().is_none_or(|pinned| extends(&blob.entry(), &pinned));
         if fits {
             self.pages.set_blob(Some(Arc::clone(blob)));

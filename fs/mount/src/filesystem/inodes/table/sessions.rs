@@ -12,20 +12,20 @@ use super::record::InodeFile;
 use super::{InodeRecords, InodeTable};
 use crate::filesystem::inodes::pages::{Pages, WriterRecord};
 use crate::filesystem::posix::{FileAttributes, FsError, Inode, OpenMode};
-use crate::filesystem::store::BlobStore;
+use crate::filesystem::store::Blob;
 use crate::filesystem::writing::{ContentChange, WriteSession};
 
-impl<S: BlobStore> InodeTable<S> {
+impl InodeTable {
     /// Chooses an inode for a new session of the file identified by `home`, and calls `bind` to create the session.
     /// `base` is the open blob that the session begins with. Returns the session and whether its inode showed a longer
     /// version, or `None` if `bind` returns `None`.
     pub(crate) fn begin_session(
         &self,
         (key, home): (&Key, Inode),
-        base: Option<(KeyEntry, Arc<S::Blob>)>,
+        base: Option<(KeyEntry, Arc<dyn Blob>)>,
         overwrites: bool,
-        bind: impl FnOnce(Inode) -> Option<Arc<WriteSession<S>>>,
-    ) -> Option<(Arc<WriteSession<S>>, bool)> {
+        bind: impl FnOnce(Inode) -> Option<Arc<WriteSession>>,
+    ) -> Option<(Arc<WriteSession>, bool)> {
         let (base, blob) = base.unzip();
         let kept = base.as_ref().filter(|_| !overwrites);
         let mut nodes = self.nodes.lock();
@@ -51,7 +51,7 @@ impl<S: BlobStore> InodeTable<S> {
     }
 
     /// Increments the lookup count of a session's inode.
-    pub(crate) fn count_session(&self, session: &Arc<WriteSession<S>>) -> Result<FileAttributes, FsError> {
+    pub(crate) fn count_session(&self, session: &Arc<WriteSession>) -> Result<FileAttributes, FsError> {
         let (mut nodes, inode) = self.lock_session_record(session);
         let record = nodes.record(inode);
         record.lookups += 1;
@@ -59,7 +59,7 @@ impl<S: BlobStore> InodeTable<S> {
     }
 
     /// Increments the lookup count of a listed session's inode. See [`InodeTable::count_listed`].
-    pub(crate) fn count_listed_session(&self, session: &Arc<WriteSession<S>>) -> Result<FileAttributes, FsError> {
+    pub(crate) fn count_listed_session(&self, session: &Arc<WriteSession>) -> Result<FileAttributes, FsError> {
         let (mut nodes, inode) = self.lock_session_record(session);
         let record = nodes.record(inode);
         record.lookups += 1;
@@ -68,10 +68,7 @@ impl<S: BlobStore> InodeTable<S> {
 
     /// Locks the table and returns the session's inode. Recreates the inode's record if the session ended after the
     /// caller found it.
-    fn lock_session_record(
-        &self,
-        session: &Arc<WriteSession<S>>,
-    ) -> (parking_lot::MutexGuard<'_, InodeRecords<S>>, Inode) {
+    fn lock_session_record(&self, session: &Arc<WriteSession>) -> (parking_lot::MutexGuard<'_, InodeRecords>, Inode) {
         let mut nodes = self.nodes.lock();
         let inode = session.inode();
         if !nodes.by_inode.contains_key(&inode) {
@@ -82,7 +79,7 @@ impl<S: BlobStore> InodeTable<S> {
 
     /// Makes `inode` show `session`, which writes its file under another inode. Returns false if a reader is pinned
     /// there or the session is over.
-    pub(crate) fn attach(&self, inode: Inode, session: &Arc<WriteSession<S>>) -> bool {
+    pub(crate) fn attach(&self, inode: Inode, session: &Arc<WriteSession>) -> bool {
         let mut nodes = self.nodes.lock();
         if !nodes.family(session.inode()).contains(&inode) {
             return false;
@@ -99,12 +96,12 @@ impl<S: BlobStore> InodeTable<S> {
     }
 
     /// Moves `session` off every inode that has a pinned reader. Returns true if there was such an inode.
-    pub(crate) fn separate(&self, session: &Arc<WriteSession<S>>) -> bool {
+    pub(crate) fn separate(&self, session: &Arc<WriteSession>) -> bool {
         self.nodes.lock().separate(session)
     }
 
     /// Works like [`InodeTable::separate`], but shows the session to all lock holders that read its file.
-    pub(crate) fn prepare_overwrite(&self, session: &Arc<WriteSession<S>>) -> bool {
+    pub(crate) fn prepare_overwrite(&self, session: &Arc<WriteSession>) -> bool {
         let mut nodes = self.nodes.lock();
         nodes.unpin_for_lock_holders(session.inode());
         let is_separated = nodes.separate(session);
@@ -116,7 +113,7 @@ impl<S: BlobStore> InodeTable<S> {
     pub(crate) fn add_writer(
         &self,
         inode: Inode,
-        session: &WriteSession<S>,
+        session: &WriteSession,
         mode: OpenMode,
     ) -> Result<WriterRecord, FsError> {
         let mut nodes = self.nodes.lock();
@@ -149,7 +146,7 @@ impl<S: BlobStore> InodeTable<S> {
     /// whose pages must be dropped before the change is acknowledged.
     pub(crate) fn apply_change(
         &self,
-        session: &Arc<WriteSession<S>>,
+        session: &Arc<WriteSession>,
         change: ContentChange,
         cached: Option<Inode>,
     ) -> (bool, Vec<Inode>) {
@@ -175,7 +172,7 @@ impl<S: BlobStore> InodeTable<S> {
 
     /// Records that a handle of `inode` wrote up to `end` (`None`: appended) to `session`. Returns true if the inode
     /// shows an older version, whose length the kernel is about to get wrong.
-    pub(crate) fn note_foreign_write(&self, inode: Inode, session: &WriteSession<S>, end: Option<u64>) -> bool {
+    pub(crate) fn note_foreign_write(&self, inode: Inode, session: &WriteSession, end: Option<u64>) -> bool {
         let mut nodes = self.nodes.lock();
         let Some(record) = nodes.by_inode.get_mut(&inode).filter(|record| !record.node.is_session(session)) else {
             return false;
@@ -204,7 +201,7 @@ impl<S: BlobStore> InodeTable<S> {
     }
 
     /// Returns whether the inodes that show `session` have any readers, and whether any of those readers is pinned.
-    pub(crate) fn readers_of(&self, session: &WriteSession<S>) -> (bool, bool) {
+    pub(crate) fn readers_of(&self, session: &WriteSession) -> (bool, bool) {
         let nodes = self.nodes.lock();
         let family = nodes.family(session.inode());
         let shown =
@@ -216,7 +213,7 @@ impl<S: BlobStore> InodeTable<S> {
     }
 
     /// Makes the readers of `session` use `blob`, the session's last commit.
-    pub(crate) fn set_reader_blob(&self, session: &WriteSession<S>, blob: &Arc<S::Blob>) {
+    pub(crate) fn set_reader_blob(&self, session: &WriteSession, blob: &Arc<dyn Blob>) {
         let mut nodes = self.nodes.lock();
         for inode in nodes.family(session.inode()) {
             let record = nodes.record(inode);
@@ -228,7 +225,7 @@ impl<S: BlobStore> InodeTable<S> {
 
     /// Switches the inodes of an ended session to its last commit. `left` holds that commit, and whether the session
     /// committed everything and only appended. Returns the file's inodes that still show older versions.
-    pub(crate) fn end_session(&self, session: &WriteSession<S>, left: Option<(KeyEntry, bool)>) -> Vec<Inode> {
+    pub(crate) fn end_session(&self, session: &WriteSession, left: Option<(KeyEntry, bool)>) -> Vec<Inode> {
         let mut nodes = self.nodes.lock();
         let mut older = nodes.family(session.inode());
         older.retain(|inode| {
@@ -244,7 +241,7 @@ impl<S: BlobStore> InodeTable<S> {
     }
 }
 
-impl<S: BlobStore> InodeRecords<S> {
+impl InodeRecords {
     /// Unpins the readers of a file that share their pages with a lock holder.
     fn unpin_for_lock_holders(&self, member: Inode) {
         for inode in self.family(member) {
@@ -257,7 +254,7 @@ impl<S: BlobStore> InodeRecords<S> {
 
     /// Shows `session` on the file's other inodes that a lock holder reads. Reads of cached or mapped pages send no
     /// request that could do so later.
-    fn attach_lock_holders(&mut self, session: &Arc<WriteSession<S>>, overwrites: bool) {
+    fn attach_lock_holders(&mut self, session: &Arc<WriteSession>, overwrites: bool) {
         for inode in self.family(session.inode()) {
             let record = self.record(inode);
             if record.node.is_session(session) || session.has_ended() {
@@ -272,7 +269,7 @@ impl<S: BlobStore> InodeRecords<S> {
         }
     }
 
-    fn separate(&mut self, session: &Arc<WriteSession<S>>) -> bool {
+    fn separate(&mut self, session: &Arc<WriteSession>) -> bool {
         let mut is_separated = false;
         for inode in self.family(session.inode()) {
             let record = self.record(inode);
@@ -290,7 +287,7 @@ impl<S: BlobStore> InodeRecords<S> {
     }
 
     /// Makes lookups of `session` resolve to `inode`, which must already show the session.
-    fn move_session(&mut self, session: &WriteSession<S>, inode: Inode) {
+    fn move_session(&mut self, session: &WriteSession, inode: Inode) {
         let (old, key) = (session.inode(), session.key());
         session.set_inode(inode);
         if self.by_key.get(&key) == Some(&old) {

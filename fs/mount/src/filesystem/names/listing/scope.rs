@@ -1,3 +1,4 @@
+use std::marker::PhantomData;
 use std::sync::Arc;
 
 use cairn_client::{ClientError, DirectoryPage, FoundDirectory};
@@ -11,24 +12,23 @@ use crate::filesystem::names::directory_path::DirectoryPath;
 use crate::filesystem::names::directory_table::{DirectoryStamp, DirectoryTable};
 use crate::filesystem::names::flat_names::{is_escaped, name_of};
 use crate::filesystem::posix::{FileAttributes, FsError, Inode};
-use crate::filesystem::store::BlobStore;
 use crate::tree_names;
 
 /// The number of entries fetched per request.
 const PAGE_ENTRIES: u32 = 1000;
 
 /// The directory that a request lists. Turns the store's keys and this mount's sessions into its entries.
-pub(super) struct ListingScope<'a, S: BlobStore> {
-    pub(super) names: &'a Namespace<S>,
+pub(super) struct ListingScope<'a> {
+    pub(super) names: &'a Namespace,
     /// `None` on a flat mount, where `/` is not a delimiter.
     pub(super) directories: Option<&'a DirectoryTable>,
     pub(super) inode: Inode,
     pub(super) path: DirectoryPath,
 }
 
-type Listed<S> = (Key, FileAttributes, ListedObject<S>);
+type Listed = (Key, FileAttributes, ListedObject);
 
-impl<S: BlobStore> ListingScope<'_, S> {
+impl ListingScope<'_> {
     /// Returns the current change counters of files and directories.
     pub(super) fn stamps(&self) -> (ChangeStamp, DirectoryStamp) {
         (self.names.kernel.stamp(), self.directories.map(DirectoryTable::stamp).unwrap_or_default())
@@ -38,7 +38,7 @@ impl<S: BlobStore> ListingScope<'_, S> {
     pub(super) fn page_after(
         &self,
         after: Option<Key>,
-    ) -> impl Future<Output = Result<DirectoryPage, ClientError>> + Send + use<S> {
+    ) -> impl Future<Output = Result<DirectoryPage, ClientError>> + Send + use<> {
         let (store, path) = (Arc::clone(&self.names.store), self.directories.map(|_| self.path.clone()));
         async move {
             if let Some(path) = path {
@@ -69,7 +69,7 @@ impl<S: BlobStore> ListingScope<'_, S> {
         after: Option<&Key>,
         first_position: u64,
         (stamp, directory_stamp): (ChangeStamp, DirectoryStamp),
-    ) -> Result<Vec<Arc<DirectoryEntry<S>>>, FsError> {
+    ) -> Result<Vec<Arc<DirectoryEntry>>, FsError> {
         let mut listed = self.files(&mut page, after)?;
         written.retain(|key| page.continue_after.as_ref().is_none_or(|last| key <= last));
         for key in written {
@@ -100,13 +100,14 @@ impl<S: BlobStore> ListingScope<'_, S> {
                 parent,
                 stamp,
                 directory_stamp,
+                store_type: PhantomData,
             }));
         }
         Ok(entries)
     }
 
     /// Takes the files from `page`, and merges the sessions into them.
-    fn files(&self, page: &mut DirectoryPage, after: Option<&Key>) -> Result<Vec<Listed<S>>, FsError> {
+    fn files(&self, page: &mut DirectoryPage, after: Option<&Key>) -> Result<Vec<Listed>, FsError> {
         let mut files = Vec::with_capacity(page.keys.len() + page.directories.len());
         for (key, stamped) in page.keys.drain(..) {
             files.push(committed(key, &stamped)?);
@@ -169,25 +170,20 @@ impl<S: BlobStore> ListingScope<'_, S> {
     }
 }
 
-fn committed<S: BlobStore>(key: Key, stamped: &StampedEntry) -> Result<Listed<S>, FsError> {
+fn committed(key: Key, stamped: &StampedEntry) -> Result<Listed, FsError> {
     let node = InodeFile::Committed { key: key.clone(), entry: stamped.entry };
     Ok((key, FileAttributes::from_stamped(stamped)?, ListedObject::File(node)))
 }
 
 /// Adds `file` in key order, or replaces the one with its key.
-fn place<S: BlobStore>(files: &mut Vec<Listed<S>>, file: Listed<S>) {
+fn place(files: &mut Vec<Listed>, file: Listed) {
     match files.binary_search_by(|(listed, ..)| listed.cmp(&file.0)) {
         Ok(at) => files[at] = file,
         Err(at) => files.insert(at, file),
     }
 }
 
-fn subdirectory<S: BlobStore>(
-    table: &DirectoryTable,
-    marker: &Key,
-    found: FoundDirectory,
-    stamp: DirectoryStamp,
-) -> Listed<S> {
+fn subdirectory(table: &DirectoryTable, marker: &Key, found: FoundDirectory, stamp: DirectoryStamp) -> Listed {
     let inode = table.expected_inode(&DirectoryPath::of_marker(marker), found);
     let file = FileAttributes {
         inode,

@@ -1,7 +1,5 @@
 //! Gives the other members of a group the data of one. Each gets it through a write session, as if a program wrote it.
 
-use std::sync::Arc;
-
 use cairn_client::OnOutage;
 use cairn_proto::records::{Key, KeyEntry};
 use tokio_util::sync::CancellationToken;
@@ -11,7 +9,7 @@ use super::table::Member;
 use crate::filesystem::names::Turn;
 use crate::filesystem::open_files::InitialContents;
 use crate::filesystem::posix::{FsError, Inode, NO_CALLER, run_for_caller, while_caller_waits};
-use crate::filesystem::store::{BlobStore, OpenBlob};
+use crate::filesystem::store::BlobStore;
 use crate::filesystem::writing::{LinkedData, WriteSession};
 
 /// The maximum number of attempts to write one member. An attempt fails if it is renamed or closed meanwhile.
@@ -19,10 +17,7 @@ const WRITE_ATTEMPTS: usize = 16;
 
 impl<S: BlobStore> FileSystem<S> {
     /// Gives the last commit of `session` to the links of its file, or the data written so far if it is unlinked.
-    pub(in crate::filesystem::operations) async fn copy_to_links(
-        &self,
-        session: &WriteSession<S>,
-    ) -> Result<(), FsError> {
+    pub(in crate::filesystem::operations) async fn copy_to_links(&self, session: &WriteSession) -> Result<(), FsError> {
         let Some(stored) = session.stored().filter(|_| !session.has_failed()) else { return Ok(()) };
         match self.links.lock().group(stored.file) {
             None => return Ok(()),
@@ -37,17 +32,14 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Works like [`Self::copy_to_links`], and reports a failure as a lost write.
-    pub(in crate::filesystem::operations) async fn commit_links(
-        &self,
-        session: &WriteSession<S>,
-    ) -> Result<(), FsError> {
+    pub(in crate::filesystem::operations) async fn commit_links(&self, session: &WriteSession) -> Result<(), FsError> {
         self.copy_to_links(session).await.inspect_err(|error| {
             self.store.cluster().report_lost_write(&session.key(), format!("cannot write a link of the file: {error}"));
             self.files.record_lost_file(session.key(), error.clone());
         })
     }
 
-    pub(super) async fn copy_file_to_links(&self, file: u64, session: Option<&WriteSession<S>>) -> Result<(), FsError> {
+    pub(super) async fn copy_file_to_links(&self, file: u64, session: Option<&WriteSession>) -> Result<(), FsError> {
         let (turn, mut written) = (self.turn_of_group(file).await, Vec::new());
         let copied = self.write_outdated_members(file, session, &mut written).await;
         // Dropping pages can wait for a writeback that needs the turn.
@@ -62,7 +54,7 @@ impl<S: BlobStore> FileSystem<S> {
     async fn write_outdated_members(
         &self,
         file: u64,
-        session: Option<&WriteSession<S>>,
+        session: Option<&WriteSession>,
         written: &mut Vec<Inode>,
     ) -> Result<(), FsError> {
         let Some((source, data)) = self.new_data(file, session).await? else { return Ok(()) };
@@ -96,8 +88,8 @@ impl<S: BlobStore> FileSystem<S> {
     async fn new_data<'a>(
         &self,
         file: u64,
-        session: Option<&'a WriteSession<S>>,
-    ) -> Result<Option<(Member, LinkedData<'a, S>)>, FsError> {
+        session: Option<&'a WriteSession>,
+    ) -> Result<Option<(Member, LinkedData<'a>)>, FsError> {
         let latest = self.links.lock().group(file).map(|group| group.revision);
         let Some((known, latest)) = self.links.lock().member(file).zip(latest) else { return Ok(None) };
         let replaced = || FsError::Replaced { key: known.key.to_string() };
@@ -116,14 +108,14 @@ impl<S: BlobStore> FileSystem<S> {
         let blob = while_caller_waits(self.store.open(&key)).await?;
         let blob = blob.filter(|blob| blob.entry().file == file).ok_or_else(replaced)?;
         let revision = if known.is_at(&blob.entry()) { known.revision } else { latest + 1 };
-        Ok(Some((Member { key, entry: blob.entry(), revision }, LinkedData::Committed(Arc::new(blob)))))
+        Ok(Some((Member { key, entry: blob.entry(), revision }, LinkedData::Committed(blob))))
     }
 
     /// Commits `data` to a member. Returns `None` if the member is deleted or has become independent.
     async fn write_member(
         &self,
         member: &Member,
-        data: &LinkedData<'_, S>,
+        data: &LinkedData<'_>,
         written: &mut Vec<Inode>,
     ) -> Result<Option<(Key, KeyEntry)>, FsError> {
         let _held = self.names.hold_inode(Inode::of_file(member.entry.file)?, Turn::BeforeRenames).await?;

@@ -59,11 +59,11 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Moves the write sessions without uncommitted changes to their current versions, because their names refer to
     /// them (S7). `locked` is the session of the locked file, which is checked even if it has changes.
-    pub(super) async fn catch_up_sessions(&self, locked: Option<&WriteSession<S>>) -> Result<(), FsError> {
+    pub(super) async fn catch_up_sessions(&self, locked: Option<&WriteSession>) -> Result<(), FsError> {
         let progress = &self.locks.progress;
         let _comparison = while_caller_waits(async { Ok(progress.comparison.lock().await) }).await?;
         let mut sessions = self.sessions.between(None, None);
-        let is_locked = |session: &WriteSession<S>| locked.is_some_and(|locked| locked.number() == session.number());
+        let is_locked = |session: &WriteSession| locked.is_some_and(|locked| locked.number() == session.number());
         sessions.retain(|(_, session)| session.clean_commit().is_some() || is_locked(session));
         let mut new = progress.mark_compared(sessions.iter().map(|(key, it)| (key.clone(), it.number())).collect());
         new.sort_unstable();
@@ -88,7 +88,7 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Returns true if the session is based on the current version afterwards.
-    async fn catch_up_session(&self, session: &Arc<WriteSession<S>>) -> Result<bool, FsError> {
+    async fn catch_up_session(&self, session: &Arc<WriteSession>) -> Result<bool, FsError> {
         let current = while_caller_waits(self.names.entry(&session.key())).await?.map(|current| current.entry);
         if current.map(|entry| entry.blob) == session.stored().map(|stored| stored.blob) {
             return Ok(true);
@@ -114,7 +114,7 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Unpins a reader before it waits, so that waiters do not keep the lock holder on an old version.
-    pub(super) fn prepare_for_lock(&self, inode: Inode, handle: &Handle<S>) {
+    pub(super) fn prepare_for_lock(&self, inode: Inode, handle: &Handle) {
         self.inodes.mark_locked(inode);
         if let Handle::Reader { reader, .. } = handle {
             let was_pinned = reader.is_pinned();
@@ -135,7 +135,7 @@ impl<S: BlobStore> FileSystem<S> {
         }
     }
 
-    async fn reload(&self, session: &Arc<WriteSession<S>>) -> Result<(), FsError> {
+    async fn reload(&self, session: &Arc<WriteSession>) -> Result<(), FsError> {
         let (key, settled) = (session.key(), session.clean_commit());
         let current = self.store.stamped_entry(&key).await?.filter(|current| session.is_of_file(&current.entry));
         if current.is_none_or(|current| Some(current.entry.blob) == settled) {
@@ -155,12 +155,7 @@ impl<S: BlobStore> FileSystem<S> {
     ///
     /// That is impossible while other readers are pinned to the pages of an older version. A non-blocking request then
     /// fails. A blocking one keeps the lock, so that it still excludes, and its reads fail with ESTALE.
-    pub(super) async fn move_reader(
-        &self,
-        inode: Inode,
-        reader: &Reader<S::Blob>,
-        waits: bool,
-    ) -> Result<(), LockError> {
+    pub(super) async fn move_reader(&self, inode: Inode, reader: &Reader, waits: bool) -> Result<(), LockError> {
         let deadline = Instant::now() + if waits { PINNED_READERS_WAIT } else { RELEASE_WAIT };
         let reason = loop {
             let (released, is_last_attempt) = (self.locks.released.notified(), Instant::now() >= deadline);
@@ -193,7 +188,7 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Makes the other read-only handles of a locking process show what this mount has written, and will write.
-    pub(super) async fn move_other_readers(&self, request: Lock, locking: &Handle<S>) -> Result<(), FsError> {
+    pub(super) async fn move_other_readers(&self, request: Lock, locking: &Handle) -> Result<(), FsError> {
         let (opener, locked) = match locking {
             Handle::Reader { inode, reader, .. } => (reader.caller(), Some(*inode)),
             _ => (locking.writer()?.usage.caller, None),

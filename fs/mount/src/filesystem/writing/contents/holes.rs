@@ -6,7 +6,6 @@ use cairn_codec::{Digest, row_digest};
 use super::row_map::RowLocation;
 use super::{CommitTarget, Contents};
 use crate::filesystem::posix::FsError;
-use crate::filesystem::store::BlobStore;
 
 /// The changes that turn a byte range into zeros, computed before the file is modified.
 #[derive(Debug)]
@@ -20,7 +19,7 @@ pub(crate) struct Punch {
 }
 
 /// Finding, measuring and punching holes.
-impl<S: BlobStore> Contents<S> {
+impl Contents {
     /// Returns the part of the file's size that is not stored.
     pub(crate) fn hole_bytes(&self) -> u64 {
         let row_size = self.row_size() as u64;

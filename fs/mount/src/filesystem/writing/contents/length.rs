@@ -5,10 +5,10 @@ use cairn_proto::records::HOLES_LIMIT_BYTES;
 use super::row_map::{RowLocation, RowMap};
 use super::{CommitTarget, Contents, ZERO_FILL_LIMIT_BYTES};
 use crate::filesystem::posix::FsError;
-use crate::filesystem::store::{BlobStore, OpenSegment};
+use crate::filesystem::store::NewSegment;
 
 /// Size limits, truncation and zero-filling.
-impl<S: BlobStore> Contents<S> {
+impl Contents {
     /// Fails with [`FsError::TooLarge`] if `size_bytes` exceeds the layout's maximum file size.
     pub(crate) fn check_size(&self, size_bytes: u64) -> Result<(), FsError> {
         let limit_bytes = self.layout.largest_length_bytes();
@@ -73,7 +73,7 @@ impl<S: BlobStore> Contents<S> {
     }
 
     /// Drops all data. Returns the open segment if it contained any, so that the caller can abort it.
-    pub(crate) fn drop_all(&mut self) -> Option<S::Segment> {
+    pub(crate) fn drop_all(&mut self) -> Option<Box<dyn NewSegment>> {
         self.current = None;
         self.rows = RowMap::default();
         self.digest = Digest::ZERO;

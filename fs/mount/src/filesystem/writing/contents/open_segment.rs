@@ -13,7 +13,7 @@ use super::current_row::CurrentRow;
 use super::row_map::{RowLocation, RowMap};
 use super::{CommitTarget, Contents, ZERO_FILL_LIMIT_BYTES};
 use crate::filesystem::posix::FsError;
-use crate::filesystem::store::{BlobStore, OpenSegment};
+use crate::filesystem::store::NewSegment;
 
 /// Maximum time that an open segment stays empty before it is replaced. A restarted node refuses segments that were
 /// placed on it before the restart.
@@ -25,9 +25,9 @@ pub(crate) struct Checkpoint {
     digest: Digest,
 }
 
-impl<S: BlobStore> Contents<S> {
+impl Contents {
     /// Uses `segment` for subsequent writes. Its layout must match [`Contents::fixed_layout`], if that is set.
-    pub(crate) fn adopt(&mut self, segment: S::Segment) {
+    pub(crate) fn adopt(&mut self, segment: Box<dyn NewSegment>) {
         if self.fixed_layout().is_none() {
             self.layout = segment.layout();
         }

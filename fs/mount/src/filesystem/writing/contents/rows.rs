@@ -5,10 +5,9 @@ use super::current_row::CurrentRow;
 use super::row_map::RowLocation;
 use super::{CommitTarget, Contents};
 use crate::filesystem::posix::FsError;
-use crate::filesystem::store::{BlobStore, OpenBlob, OpenSegment};
 
 /// Access to single rows, which are in memory, in the open segment, in a committed blob or in a hole.
-impl<S: BlobStore> Contents<S> {
+impl Contents {
     /// Subtracts a row from the digest before the row is dropped or replaced.
     pub(super) async fn remove_from_digest(&mut self, target: &CommitTarget, row: u64) -> Result<(), FsError> {
         if self.current.as_ref().is_some_and(|current| current.row() == row) {

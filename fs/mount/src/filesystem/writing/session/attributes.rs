@@ -9,7 +9,6 @@ use super::SessionState;
 use crate::filesystem::posix::{
     AttributeChange, FsError, next_change_time, while_caller_waits, with_current_mtime, without_privileges,
 };
-use crate::filesystem::store::BlobStore;
 
 /// The maximum number of attempts to send an attribute change. An attempt fails if another client commits during it.
 const SEND_ATTEMPTS: usize = 1000;
@@ -21,7 +20,7 @@ pub(super) struct PendingUserAttributes {
     pub(super) new: UserAttributes,
 }
 
-impl<S: BlobStore> SessionState<S> {
+impl SessionState {
     /// Changes the file's attributes. They wait for the next commit if that creates or overwrites the file, and are
     /// otherwise sent to the store immediately.
     pub(crate) async fn change_attributes(&mut self, change: &AttributeChange) -> Result<(), FsError> {

@@ -10,9 +10,9 @@ use cairn_proto::records::{AttributeMask, Key, KeyEntry, StampedEntry};
 use super::losses::ChangeKind;
 use super::{SessionState, WriteSession};
 use crate::filesystem::posix::{FsError, OpenMode, while_caller_waits};
-use crate::filesystem::store::BlobStore;
+use crate::filesystem::store::Blob;
 
-impl<S: BlobStore> WriteSession<S> {
+impl WriteSession {
     /// Opens a segment without holding the session's lock. The session uses it unless it is filling another one.
     pub(crate) async fn renew_segment(&self) -> Result<(), FsError> {
         let state = self.lock().await;
@@ -34,7 +34,7 @@ impl<S: BlobStore> WriteSession<S> {
     }
 }
 
-impl<S: BlobStore> SessionState<S> {
+impl SessionState {
     /// Returns true if the file is empty and was only opened, so that `close` commits nothing.
     pub(crate) const fn was_only_opened(&self) -> bool {
         self.contents.size_bytes() == 0 && !self.commits_if_empty
@@ -190,7 +190,7 @@ impl<S: BlobStore> SessionState<S> {
     }
 
     /// Opens the blob of the last commit, so that it stays readable if the key is replaced or deleted.
-    pub(crate) async fn pin_last_commit(&mut self) -> Result<Option<Arc<S::Blob>>, FsError> {
+    pub(crate) async fn pin_last_commit(&mut self) -> Result<Option<Arc<dyn Blob>>, FsError> {
         self.check()?;
         self.contents.pin_source_blob(&self.target).await
     }

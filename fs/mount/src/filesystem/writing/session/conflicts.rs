@@ -9,7 +9,7 @@ use cairn_proto::records::{AttributeMask, Attributes, DELIMITER, Key};
 use super::losses::ChangeKind;
 use super::{ContentChange, SessionState};
 use crate::filesystem::posix::{FsError, without_privileges};
-use crate::filesystem::store::{BlobStore, OpenBlob, REPLACE_RIGHTS};
+use crate::filesystem::store::{Blob, REPLACE_RIGHTS, Store};
 use crate::filesystem::writing::contents::{CommitTarget, Contents};
 
 /// The maximum number of times that one commit reapplies its appends. Each conflict means that another writer has
@@ -22,7 +22,7 @@ const REAPPLY_MINIMUM: u64 = 3;
 /// The maximum number of attempts to create a key. An attempt fails if another client removes the key again.
 const CREATE_ATTEMPTS: usize = 16;
 
-impl<S: BlobStore> SessionState<S> {
+impl SessionState {
     /// Handles the result of a commit's first attempt. If another writer committed first, and the session has only
     /// emptied the file or appended to it, repeats that on the other writer's version and retries.
     pub(super) async fn resolve_conflicts(
@@ -83,7 +83,7 @@ impl<S: BlobStore> SessionState<S> {
         };
         let blob = current.ok_or_else(|| FsError::Replaced { key: self.target.key.to_string() })?;
         let from = self.unchanged_bytes;
-        let mut old = self.reset_to_blob(Arc::new(blob));
+        let mut old = self.reset_to_blob(blob);
         self.contents.append_from(&self.target, &mut old, from).await
     }
 
@@ -92,7 +92,7 @@ impl<S: BlobStore> SessionState<S> {
         let current = self.target.open(&*self.store).await?;
         let current = current.filter(|blob| self.stored.is_some_and(|stored| stored.file == blob.entry().file));
         let blob = current.ok_or_else(|| FsError::Replaced { key: self.target.key.to_string() })?;
-        let mut old = self.reset_to_blob(Arc::new(blob));
+        let mut old = self.reset_to_blob(blob);
         self.note_change(0);
         self.pending.kind = ChangeKind::Truncation;
         self.contents = old.new_empty();
@@ -106,13 +106,13 @@ impl<S: BlobStore> SessionState<S> {
         let current = self.target.open(&*self.store).await?;
         if let Some(blob) = current.filter(|blob| blob.entry().file == stored.file && blob.entry().blob != stored.blob)
         {
-            self.reset_to_blob(Arc::new(blob));
+            self.reset_to_blob(blob);
         }
         Ok(())
     }
 
     /// Replaces the contents with those of `blob`, which becomes the last commit. Returns the old contents.
-    pub(super) fn reset_to_blob(&mut self, blob: Arc<S::Blob>) -> Contents<S> {
+    pub(super) fn reset_to_blob(&mut self, blob: Arc<dyn Blob>) -> Contents {
         let entry = blob.entry();
         let kept = self.stored.filter(|old| self.committed == Some(old.blob) && entry.begins_with(old));
         self.add_change(ContentChange {
@@ -132,7 +132,7 @@ impl<S: BlobStore> SessionState<S> {
 
     /// Continues with `blob`, followed by the uncommitted appends, which must be the only changes. If they cannot be
     /// copied, the session keeps its version.
-    pub(crate) async fn move_to(&mut self, blob: Arc<S::Blob>) -> Result<(), FsError> {
+    pub(crate) async fn move_to(&mut self, blob: Arc<dyn Blob>) -> Result<(), FsError> {
         let (entry, mut moved) = (blob.entry(), self.contents.with_blob(Arc::clone(&blob)));
         if self.contents.size_bytes() > self.unchanged_bytes {
             let (anchor, precondition) = (Some(Anchor::File(entry.file)), Precondition::Blob(entry.blob));
@@ -180,7 +180,7 @@ impl<S: BlobStore> SessionState<S> {
                     break;
                 }
                 self.own_attributes = AttributeMask::NONE;
-                self.reset_to_blob(Arc::new(blob));
+                self.reset_to_blob(blob);
                 self.is_dirty = false;
                 return self.store_pending_user_attributes().await;
             }
@@ -209,7 +209,7 @@ impl<S: BlobStore> SessionState<S> {
 
     /// Returns the file under the key that the program opened, or else under the deleted file's last key. The last key
     /// comes second because the next rotation of a log overwrites it.
-    pub(super) async fn open_successor(&mut self) -> Result<Option<S::Blob>, FsError> {
+    pub(super) async fn open_successor(&mut self) -> Result<Option<Arc<dyn Blob>>, FsError> {
         let last_key = match self.target.anchor {
             None => None,
             Some(anchor) => match self.store.cluster().follow_key(&self.target.key, anchor).await? {
@@ -235,11 +235,11 @@ impl<S: BlobStore> SessionState<S> {
 
 /// Opens `key`, and creates it empty if it is missing. Returns `None` if its directory is gone, or if a directory has its
 /// name.
-async fn open_or_create<S: BlobStore>(
-    store: &S,
+async fn open_or_create(
+    store: &dyn Store,
     key: &Key,
     attributes: Attributes,
-) -> Result<Option<S::Blob>, ClientError> {
+) -> Result<Option<Arc<dyn Blob>>, ClientError> {
     store.check_rights(key, REPLACE_RIGHTS).await?;
     let parent = key.as_str().rfind(DELIMITER).map(|end| Key::try_from(&key.as_str()[..=end])).transpose()?;
     for _ in 0..CREATE_ATTEMPTS {

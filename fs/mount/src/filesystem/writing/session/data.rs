@@ -11,9 +11,9 @@ use super::limits::PlannedSize;
 use super::losses::ChangeKind;
 use super::{ContentChange, SessionState};
 use crate::filesystem::posix::{FsError, check_caller};
-use crate::filesystem::store::{BlobStore, REPLACE_RIGHTS};
+use crate::filesystem::store::{Blob, NewSegment, REPLACE_RIGHTS};
 
-impl<S: BlobStore> SessionState<S> {
+impl SessionState {
     /// Writes `data` at `offset`, or appends it if `offset` is `None`. A failed session returns its first error.
     pub(crate) async fn write(
         &mut self,
@@ -59,7 +59,7 @@ impl<S: BlobStore> SessionState<S> {
 
     /// Makes an empty file a copy of `blob` by sharing its rows. Returns false, and changes nothing, if the file is not
     /// empty.
-    pub(crate) async fn share(&mut self, blob: Arc<S::Blob>, drops_privileges: bool) -> Result<bool, FsError> {
+    pub(crate) async fn share(&mut self, blob: Arc<dyn Blob>, drops_privileges: bool) -> Result<bool, FsError> {
         self.check()?;
         if self.contents.size_bytes() != 0 {
             return Ok(false);
@@ -172,7 +172,7 @@ impl<S: BlobStore> SessionState<S> {
 
     /// Empties the file for the session's first open, as if the session had begun empty. The file gets the layout of
     /// `segment`, and its commit does not depend on the old version.
-    pub(crate) fn replace_at_open(&mut self, segment: S::Segment) {
+    pub(crate) fn replace_at_open(&mut self, segment: Box<dyn NewSegment>) {
         self.truncate_at_open();
         self.committed = None;
         self.contents = self.contents.new_empty();

@@ -2,7 +2,6 @@
 
 use super::WriteSession;
 use crate::filesystem::posix::{FsError, OpenMode};
-use crate::filesystem::store::BlobStore;
 
 /// Counts the open handles of a write session, and the callers that will repeat an open after ESTALE.
 #[derive(Debug, Default)]
@@ -59,7 +58,7 @@ impl HandleCounts {
     }
 }
 
-impl<S: BlobStore> WriteSession<S> {
+impl WriteSession {
     /// Registers a writable handle that `caller` is opening. Returns false if the session has ended.
     pub(crate) fn add_writer(&self, caller: u32) -> bool {
         let mut handles = self.handles.lock();

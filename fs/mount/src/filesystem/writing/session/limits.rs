@@ -14,7 +14,6 @@ use tokio::time::{Instant, timeout_at};
 use super::SessionState;
 use super::losses::ChangeKind;
 use crate::filesystem::posix::FsError;
-use crate::filesystem::store::BlobStore;
 
 /// Time for which figures may admit writes. Other clients use the same quotas.
 const FIGURES_LIFETIME: Duration = Duration::from_secs(1);
@@ -40,7 +39,7 @@ pub(super) enum PlannedSize {
     Stored(u64),
 }
 
-impl<S: BlobStore> SessionState<S> {
+impl SessionState {
     /// Returns true if the uncommitted changes, if there are any, are `O_APPEND` writes to a file with a name.
     pub(super) const fn is_appending(&self) -> bool {
         matches!(self.pending.kind, ChangeKind::Appends) && !self.shadows() && !self.is_unlinked

@@ -6,35 +6,35 @@ use cairn_proto::records::AttributeMask;
 
 use super::{SessionState, WriteSession};
 use crate::filesystem::posix::FsError;
-use crate::filesystem::store::{BlobStore, OpenBlob};
+use crate::filesystem::store::Blob;
 
 /// The size of one read from an unlinked file.
 const PIECE_BYTES: usize = 256 << 10;
 
 /// The data that a program has written under another name of a file.
-pub(crate) enum LinkedData<'a, S: BlobStore> {
-    Committed(Arc<S::Blob>),
+pub(crate) enum LinkedData<'a> {
+    Committed(Arc<dyn Blob>),
     /// A session without a name has no commit to share. Its bytes before `from` have been copied already.
     Unlinked {
-        session: &'a WriteSession<S>,
+        session: &'a WriteSession,
         from: u64,
     },
 }
 
-impl<S: BlobStore> SessionState<S> {
+impl SessionState {
     /// Returns the offset from which the links of an unlinked file lack its data, and counts that as copied.
     pub(crate) fn take_uncopied(&mut self, links_have_last_commit: bool) -> Option<u64> {
         self.uncopied_from.take().filter(|_| self.is_dirty || !links_have_last_commit)
     }
 
     /// Commits `data` with its attributes. An error fails the session, so that no part is committed later.
-    pub(crate) async fn commit_copy_of(&mut self, data: &LinkedData<'_, S>) -> Result<(), FsError> {
+    pub(crate) async fn commit_copy_of(&mut self, data: &LinkedData<'_>) -> Result<(), FsError> {
         let copied = self.copy(data).await;
         self.finish_operation(copied).await?;
         self.commit(0).await
     }
 
-    async fn copy(&mut self, data: &LinkedData<'_, S>) -> Result<(), FsError> {
+    async fn copy(&mut self, data: &LinkedData<'_>) -> Result<(), FsError> {
         let attributes = match data {
             LinkedData::Committed(blob) => {
                 self.resize(0).await?;

@@ -5,7 +5,6 @@ use cairn_proto::records::Key;
 
 use super::SessionState;
 use crate::filesystem::posix::FsError;
-use crate::filesystem::store::BlobStore;
 use crate::filesystem::writing::contents::{CommitTarget, FrozenContents};
 
 /// The system calls that have changed the data since the last commit.
@@ -33,7 +32,7 @@ pub(super) struct PendingChanges {
     fence: Option<SessionFence>,
 }
 
-impl<S: BlobStore> SessionState<S> {
+impl SessionState {
     /// Returns the fence of the uncommitted changes. The first call binds them to the current client session.
     pub(super) fn bind_to_client_session(&mut self) -> &SessionFence {
         self.pending.fence.get_or_insert_with(|| self.store.cluster().session_fence())
