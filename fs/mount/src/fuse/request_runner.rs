@@ -1,13 +1,14 @@
 //! Runs asynchronous operations for the synchronous FUSE threads, and sends exactly one reply for each request.
 
+use std::any::Any;
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
 
 use cairn_client::OnOutage;
-use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, TryFutureExt};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -20,20 +21,36 @@ use super::mount_end::WaitingCommits;
 use super::tree_copies::TreeCopies;
 use crate::filesystem::{FsError, Transfers, run_for_caller};
 
+/// The result of any operation. Its type is erased so that the code for deadlines is compiled once.
+type AnyResult = Result<Box<dyn Any + Send>, FsError>;
+
 /// An operation whose panics are caught, with a token that signals that its caller has timed out.
-struct GuardedOperation<T> {
-    operation: BoxFuture<'static, std::thread::Result<Result<T, FsError>>>,
+struct GuardedOperation {
+    operation: BoxFuture<'static, std::thread::Result<AnyResult>>,
+    respond: Box<dyn FnOnce(AnyResult) + Send>,
     timed_out: CancellationToken,
     transfers: Transfers,
     begun: Instant,
 }
 
-impl<T: Send + 'static> GuardedOperation<T> {
-    fn new(operation: impl Future<Output = Result<T, FsError>> + Send + 'static) -> Self {
+impl GuardedOperation {
+    fn new<T: Send + 'static>(
+        operation: impl Future<Output = Result<T, FsError>> + Send + 'static,
+        respond: impl FnOnce(Result<T, FsError>) + Send + 'static,
+    ) -> Self {
+        let operation = operation.map_ok(|value| Box::new(value) as Box<dyn Any + Send>).boxed();
+        let respond = move |result: AnyResult| {
+            respond(result.map(|value| *value.downcast().expect("the value comes from the operation")));
+        };
+        Self::of_boxed(operation, Box::new(respond))
+    }
+
+    fn of_boxed(operation: BoxFuture<'static, AnyResult>, respond: Box<dyn FnOnce(AnyResult) + Send>) -> Self {
         let (timed_out, transfers) = (CancellationToken::new(), Transfers::default());
         let operation = transfers.track(run_for_caller(timed_out.clone(), operation));
         Self {
             operation: Box::pin(AssertUnwindSafe(operation).catch_unwind()),
+            respond,
             timed_out,
             transfers,
             begun: Instant::now(),
@@ -111,7 +128,7 @@ impl RequestRunner {
         operation: impl Future<Output = Result<T, FsError>> + Send + 'static,
         respond: impl FnOnce(Result<T, FsError>) + Send + 'static,
     ) {
-        self.spawner.start(self.with_deadline(subject, GuardedOperation::new(operation), respond));
+        self.spawner.start(self.with_deadline(subject, GuardedOperation::new(operation, respond)));
     }
 
     /// Runs an operation in a task. Use this for operations that are slow even if they do not wait.
@@ -121,7 +138,7 @@ impl RequestRunner {
         operation: impl Future<Output = Result<T, FsError>> + Send + 'static,
         respond: impl FnOnce(Result<T, FsError>) + Send + 'static,
     ) {
-        self.spawner.runtime.spawn(self.with_deadline(subject, GuardedOperation::new(operation), respond));
+        self.spawner.runtime.spawn(self.with_deadline(subject, GuardedOperation::new(operation, respond)));
     }
 
     /// Runs a request that may wait indefinitely and sends its own reply. After a panic, fuser replies with EIO.
@@ -129,12 +146,8 @@ impl RequestRunner {
         self.spawner.runtime.spawn(request);
     }
 
-    fn with_deadline<T: Send + 'static>(
-        &self,
-        subject: RequestLabel,
-        GuardedOperation { operation, timed_out, transfers, begun }: GuardedOperation<T>,
-        respond: impl FnOnce(Result<T, FsError>) + Send + 'static,
-    ) -> BoxFuture<'static, ()> {
+    fn with_deadline(&self, subject: RequestLabel, guarded: GuardedOperation) -> BoxFuture<'static, ()> {
+        let GuardedOperation { operation, respond, timed_out, transfers, begun } = guarded;
         let operation = self.connection.hold(subject.operation, operation, &timed_out);
         let respond = self.waiting_commits.count(subject.operation, respond);
         let (deadline, tree_copies) = (self.deadline.clone(), Arc::clone(&self.tree_copies));
@@ -178,7 +191,7 @@ impl RequestRunner {
     }
 }
 
-fn outcome<T>(result: std::thread::Result<Result<T, FsError>>) -> Result<T, FsError> {
+fn outcome(result: std::thread::Result<AnyResult>) -> AnyResult {
     result.unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<&str>().map(ToString::to_string);
         let why = text.or_else(|| panic.downcast_ref::<String>().cloned());
@@ -187,7 +200,7 @@ fn outcome<T>(result: std::thread::Result<Result<T, FsError>>) -> Result<T, FsEr
 }
 
 /// Records a request's result in the metrics, and logs unexpected errors.
-fn record_result<T>(subject: &RequestLabel, begun: Instant, result: Result<T, FsError>) -> Result<T, FsError> {
+fn record_result(subject: &RequestLabel, begun: Instant, result: AnyResult) -> AnyResult {
     record_request(subject.operation, begun, &result);
     if let Err(error) = &result
         && !error.is_ordinary()
