@@ -1,6 +1,7 @@
 //! The elected master's view of the cluster: storage nodes, client sessions, open writes, placement and settings.
 
 pub(crate) mod cluster_settings;
+pub(crate) mod context;
 pub(crate) mod nodes;
 pub(crate) mod scheduler;
 pub(crate) mod sessions;

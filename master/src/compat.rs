@@ -2,9 +2,14 @@
 
 #![allow(missing_docs, reason = "each deprecation note names the replacement")]
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use cairn_proto::ids::SessionId;
+use tokio_util::sync::CancellationToken;
 
+use crate::maintenance::jobs::Repair;
+use crate::state::job::JobRunner;
 use crate::state::keys;
 use crate::store::{self, BackupReader, Command, KeyLockGuard, ReadError, RecoverError, StoreOptions, View};
 
@@ -39,6 +44,15 @@ pub async fn restore(
     consequences: impl FnOnce(&dyn View) -> Result<Command, ReadError>,
 ) -> Result<(), RecoverError> {
     store::restore_backup(options, backup, |_| Ok(()), consequences).await.map(drop)
+}
+
+impl Repair {
+    #[deprecated(note = "the repair job is no longer part of the public interface")]
+    pub async fn run(self: Arc<Self>, stop: CancellationToken) {
+        let mut runner = JobRunner::new(self.context.ledger.clone());
+        runner.start(self.job());
+        stop.cancelled().await;
+    }
 }
 
 impl KeyLockGuard {

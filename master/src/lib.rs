@@ -19,7 +19,6 @@ pub use cluster::nodes::NodeTiming;
 pub use cluster::scheduler::Score;
 pub use compat::jobs;
 pub use maintenance::jobs::RepairSettings;
-pub use metadata::access::format_time;
 pub use metadata::blobs::Pattern;
 pub use server::backups::{BackupContents, BackupStatus, verify_backup};
 pub use server::config::{
@@ -33,3 +32,4 @@ pub use server::leader_state::Settings;
 pub use state::keys;
 #[doc(hidden)]
 pub use state::session_clients::session_clients;
+pub use state::time_format::format_time;

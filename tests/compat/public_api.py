@@ -16,6 +16,8 @@ DERIVED_IF_POSSIBLE = {"Copy", "Eq", "Hash"}
 # Stable Rust cannot name these traits.
 UNSTABLE_TRAITS = {"Freeze", "StructuralPartialEq", "TrivialClone", "UnsafeUnpin"}
 TYPES = {"struct", "enum", "trait"}
+# No user can name or obtain the arguments of this constructor, so neither it nor their types are promised.
+UNCALLABLE = "cairn_master::jobs::Reconstruction::new"
 
 
 def tagged(value):
@@ -104,6 +106,8 @@ class Interface:
 
     def describe(self, path, item, scope, context=""):
         """Records the facts about an item and its members. `scope` maps `Self` to its type."""
+        if path == UNCALLABLE:
+            return
         body = item.body
         text = lambda value: self.text(item.crate, value, scope)
         state = lambda fact: self.facts[path].add(fact + context)

@@ -129,7 +129,7 @@ impl KeyClient {
     /// Lets time pass, and runs one round of the background jobs.
     pub(crate) async fn pass(&self, time: Duration) {
         tokio::time::advance(time).await;
-        self.world.leader.clock.round(Vec::new()).await.unwrap();
+        self.world.leader.context.clock.round(Vec::new()).await.unwrap();
         self.world.poll_nodes().await;
         let (mut upkeep, mut collection) = self.jobs.take().unwrap();
         upkeep.round().await.unwrap();

@@ -169,7 +169,7 @@ impl TestCluster {
         let mut command = Command::new();
         command.delete(crate::state::keys::SWEPT_NODES);
         self.store.commit(self.leader.epoch(), command).await.unwrap();
-        self.leader.orphan_sweep().unwrap()
+        self.leader.orphan_sweep()
     }
 
     /// Runs the orphan sweep over every node, and then one round of garbage collection.

@@ -11,7 +11,6 @@ mod tests;
 mod uploads;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::sync::Arc;
 
 use cairn_codec::{Digest, Layout};
 use cairn_proto::ids::{BlobId, NodeId, SegmentId};
@@ -24,13 +23,11 @@ use parking_lot::Mutex;
 use found_segment::FoundSegment;
 use plan::{AdoptedFile, plan_adoption, plan_held_segments};
 
-use crate::clock::Clock;
-use crate::cluster::nodes::Nodes;
+use crate::clock::WallClock;
+use crate::cluster::context::Context;
 use crate::maintenance::inventory::{ListedChunk, cursor_before, may_be_lost_commit};
 use crate::metadata::blobs::{CommitContext, CommitPermissions, CommitRequest};
 use crate::state::failure::{Failure, StateError};
-use crate::state::ledger::Ledger;
-use crate::state::serials::Serials;
 use crate::state::{State, keys};
 use crate::store::StoreSession;
 
@@ -64,10 +61,7 @@ impl From<&wire::AdoptOrphanRequest> for AdoptionMode {
 
 /// Finds orphaned files and commits them again.
 pub(crate) struct Adoption {
-    ledger: Ledger,
-    clock: Arc<dyn Clock>,
-    serials: Arc<Serials>,
-    nodes: Arc<Nodes>,
+    context: Context,
     /// The nodes that responded to the previous listing in this election.
     last_listed: Mutex<Option<HashSet<NodeId>>>,
     /// Held during an adoption, so that the retry of a request that timed out waits instead of repeating the search.
@@ -84,26 +78,26 @@ struct InventoryPage {
 
 impl Adoption {
     /// Creates the adoption manager for one election.
-    pub(crate) fn new(ledger: Ledger, clock: Arc<dyn Clock>, serials: Arc<Serials>, nodes: Arc<Nodes>) -> Self {
-        Self { ledger, clock, serials, nodes, last_listed: Mutex::default(), turn: tokio::sync::Mutex::default() }
+    pub(crate) fn new(context: Context) -> Self {
+        Self { context, last_listed: Mutex::default(), turn: tokio::sync::Mutex::default() }
     }
 
     /// Lists one page of orphaned segments after `start_after`, in order of their ids.
     pub(crate) async fn list(&self, start_after: Option<SegmentId>) -> Result<wire::ListOrphansResponse, Failure> {
-        self.nodes.wait_for_first_round().await;
+        self.context.nodes.wait_for_first_round().await;
         let page = self.inventory(start_after, CHUNKS_PER_PAGE).await?;
-        let view = self.ledger.view()?;
+        let view = self.context.ledger.view()?;
         let mut orphans = Vec::new();
         for found in page.segments.values() {
             for (place, chunk) in found.chunks() {
-                if may_be_lost_commit(&State(view.as_ref()), &self.nodes, *place, chunk)? {
+                if may_be_lost_commit(&State(view.as_ref()), &self.context.nodes, *place, chunk)? {
                     orphans.push(found.describe());
                     break;
                 }
             }
         }
         let ids: HashSet<NodeId> = page.listed.iter().map(|node| node.id).collect();
-        let silent = self.nodes.expected_nodes().into_iter().filter(|node| !ids.contains(&node.id));
+        let silent = self.context.nodes.expected_nodes().into_iter().filter(|node| !ids.contains(&node.id));
         let silent_nodes = silent.map(|node| node.name).collect();
         let previous = if start_after.is_none() { self.last_listed.lock().replace(ids) } else { None };
         let is_new = |node: &&Node| previous.as_ref().is_some_and(|previous| !previous.contains(&node.id));
@@ -122,10 +116,10 @@ impl Adoption {
         segment: SegmentId,
         mode: AdoptionMode,
     ) -> Result<wire::AdoptOrphanResponse, Failure> {
-        self.nodes.wait_for_first_round().await;
+        self.context.nodes.wait_for_first_round().await;
         let _turn = self.turn.lock().await;
         // A restored state may be in the middle of a rename.
-        self.ledger.check_no_rename(&State(self.ledger.view()?.as_ref()))?;
+        self.context.ledger.check_no_rename(&State(self.context.ledger.view()?.as_ref()))?;
         let (own, _) = self.find(segment).await?;
         let mut commit = CommitRequest { may_lack_rows: mode == AdoptionMode::Salvage, ..own.commit()? };
         let earlier = self.find_earlier_segments(&mut commit, segment).await?;
@@ -133,19 +127,19 @@ impl Adoption {
         let context = CommitContext {
             origin: CommitPermissions::default(),
             client: own.writer()?,
-            serial: self.serials.range(1 + parent_markers(commit.key.as_str()).count() as u64).await?.start,
-            now_ms: self.clock.unix_ms(),
+            serial: self.context.serials.range(1 + parent_markers(commit.key.as_str()).count() as u64).await?.start,
+            now_ms: self.context.clock.unix_ms(),
             assigned_places: Vec::new(),
             allowed_holes: Layout::code,
         };
         let file = AdoptedFile { commit, own, earlier, unreadable, keep_both: mode != AdoptionMode::OwnKey };
         self.hold_excess_segments(&file, &context).await?;
         let plan = |session: &mut StoreSession| {
-            self.ledger.check_free_space()?;
-            plan_adoption(session, &file, &CommitContext { now_ms: self.clock.unix_ms(), ..context.clone() })
+            self.context.ledger.check_free_space()?;
+            plan_adoption(session, &file, &CommitContext { now_ms: self.context.clock.unix_ms(), ..context.clone() })
         };
-        let adopted = self.ledger.transact(plan).await?.result;
-        self.nodes.count_relocation();
+        let adopted = self.context.ledger.transact(plan).await?.result;
+        self.context.nodes.count_relocation();
         tracing::info!(key = adopted.key, %segment, displaced_to = adopted.displaced_to, "adopted an orphaned file");
         Ok(adopted)
     }
@@ -154,16 +148,16 @@ impl Adoption {
     async fn hold_excess_segments(&self, file: &AdoptedFile, context: &CommitContext) -> Result<(), Failure> {
         // Recorded segments are no longer listed, so record none for a file that cannot be adopted.
         if file.earlier.len() > SEGMENTS_PER_COMMAND {
-            plan_adoption(&mut StoreSession::new(self.ledger.view()?), file, context)?;
+            plan_adoption(&mut StoreSession::new(self.context.ledger.view()?), file, context)?;
         }
         for batch in file.earlier.chunks(SEGMENTS_PER_COMMAND).skip(1) {
-            let serial = self.serials.range(batch.len() as u64).await?.start;
+            let serial = self.context.serials.range(batch.len() as u64).await?.start;
             let plan = |session: &mut StoreSession| {
-                self.ledger.check_free_space()?;
-                let context = CommitContext { serial, now_ms: self.clock.unix_ms(), ..context.clone() };
+                self.context.ledger.check_free_space()?;
+                let context = CommitContext { serial, now_ms: self.context.clock.unix_ms(), ..context.clone() };
                 plan_held_segments(session, &file.commit, batch, &context)
             };
-            self.ledger.transact(plan).await?;
+            self.context.ledger.transact(plan).await?;
         }
         Ok(())
     }
@@ -175,10 +169,10 @@ impl Adoption {
         commit: &mut CommitRequest,
         own: SegmentId,
     ) -> Result<Vec<FoundSegment>, Failure> {
-        add_recorded_pages(&State(self.ledger.view()?.as_ref()), commit)?;
+        add_recorded_pages(&State(self.context.ledger.view()?.as_ref()), commit)?;
         let mut found: BTreeMap<SegmentId, FoundSegment> = BTreeMap::new();
         loop {
-            let unrecorded = unrecorded_segments(&State(self.ledger.view()?.as_ref()), commit, own)?;
+            let unrecorded = unrecorded_segments(&State(self.context.ledger.view()?.as_ref()), commit, own)?;
             let is_complete = commit.omitted_pages().next().is_none();
             let further = commit.newest_segments.iter().filter(|_| !is_complete);
             let wanted: BTreeSet<SegmentId> =
@@ -209,7 +203,7 @@ impl Adoption {
     /// to read it. Skips the check if `commit` replaces that blob anyway.
     async fn unreadable_blob(&self, commit: &CommitRequest) -> Result<Option<BlobId>, Failure> {
         let (blob, extents, segments) = {
-            let view = self.ledger.view()?;
+            let view = self.context.ledger.view()?;
             let state = State(view.as_ref());
             let entry = state.entry(&commit.key)?;
             let Some(entry) = entry.filter(|entry| commit.precondition != Precondition::Blob(entry.record.blob)) else {
@@ -222,7 +216,7 @@ impl Adoption {
         for segment in segments.into_iter().map(|found| found.record).filter(|segment| segment.contents.is_none()) {
             let (found, listed) = self.find(segment.id).await?;
             let is_unresponsive = |place: ChunkPlace| {
-                self.nodes.is_registered(place.node) && listed.iter().all(|node| node.id != place.node)
+                self.context.nodes.is_registered(place.node) && listed.iter().all(|node| node.id != place.node)
             };
             if !found.may_be_readable(&segment, is_unresponsive) || found.lacks_rows(&extents) {
                 return Ok(Some(blob));
@@ -240,8 +234,8 @@ impl Adoption {
     /// Lists at most `limit` chunks from each responding node. The page ends at the lowest segment id at which a node's
     /// list was truncated.
     async fn inventory(&self, start_after: Option<SegmentId>, limit: u32) -> Result<InventoryPage, Failure> {
-        let nodes = self.nodes.responsive_nodes();
-        let lists = nodes.iter().map(|node| self.nodes.commands().list_with_commits(node, start_after, limit));
+        let nodes = self.context.nodes.responsive_nodes();
+        let lists = nodes.iter().map(|node| self.context.nodes.commands().list_with_commits(node, start_after, limit));
         let lists = join_all(lists).await;
         let mut page = InventoryPage::default();
         for (node, list) in nodes.into_iter().zip(lists) {

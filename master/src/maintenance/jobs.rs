@@ -2,11 +2,13 @@
 //! election loses no work.
 
 mod blob_drop;
+mod builder;
 mod chunk_deletion;
 mod collection;
 mod file_index;
 mod grace;
 mod history;
+mod link_cleanup;
 mod orphans;
 mod rebalancing;
 mod relocation;
@@ -18,12 +20,14 @@ mod totals;
 mod trimming;
 mod walk;
 
+pub(crate) use builder::{BuildTarget, Builder};
 pub(crate) use collection::GarbageCollection;
-pub(crate) use file_index::FileIndexUpkeep;
 pub(crate) use history::{HistoryUpkeep, history_reserve_bytes};
+pub(crate) use link_cleanup::LinkCleanup;
 pub(crate) use orphans::OrphanSweep;
 pub(crate) use rebalancing::Rebalancing;
 pub(crate) use repair::Repair;
 pub use repair::RepairSettings;
-pub(crate) use totals::TotalsUpkeep;
+pub(crate) use revocation::Revocation;
+pub(crate) use totals::TotalsMerge;
 pub(crate) use trimming::Trimming;

@@ -10,5 +10,4 @@ pub(crate) use deletion_log::{RemovalCause, RemovedBlob, log_removals};
 pub(crate) use file_rights::{may_read_blob, permits};
 pub(crate) use keys::{AccessKeys, own_prefixes, rights};
 pub(crate) use s3_secrets::check_s3_signer;
-pub use validity::format_time;
 pub(crate) use validity::{access_key_record, check_valid};

@@ -12,13 +12,14 @@ use cairn_proto::wire::{BucketSettingKind, PublicAction};
 use cairn_proto::{Refusal, wire};
 
 use crate::clock::WallClock;
+use crate::cluster::context::Context;
 use crate::metadata::access::{check_s3_signer, permits};
 use crate::metadata::blobs::plan_public_access;
 use crate::state::buckets::{restart_pass, setting_key, write_setting};
-use crate::state::cluster_clock::{CLIENT_TOLERANCE_MS, ClusterClock};
+use crate::state::cluster_clock::CLIENT_TOLERANCE_MS;
 use crate::state::failure::{Failure, StateError};
 use crate::state::format::Format;
-use crate::state::ledger::{Ledger, RequestId};
+use crate::state::ledger::RequestId;
 use crate::state::settings_record::whole_ms;
 use crate::state::{State, damaged, decode, keys};
 use crate::store::StoreSession;
@@ -33,21 +34,20 @@ const DAY_MS: u64 = 86_400_000;
 
 /// Handles requests that read or change the settings of buckets.
 pub(crate) struct BucketManager {
-    ledger: Ledger,
-    clock: Arc<ClusterClock>,
+    context: Context,
 }
 
 impl BucketManager {
     /// Creates the manager for one election.
-    pub(crate) fn new(ledger: Ledger, clock: Arc<ClusterClock>) -> Self {
-        Self { ledger, clock }
+    pub(crate) fn new(context: Context) -> Self {
+        Self { context }
     }
 
     pub(crate) fn get(
         &self,
         request: &wire::GetBucketSettingsRequest,
     ) -> Result<wire::GetBucketSettingsResponse, Failure> {
-        let view = self.ledger.view()?;
+        let view = self.context.ledger.view()?;
         let state = State(view.as_ref());
         let (file, mut settings) = (file_of_marker(&state, &request.marker)?, Vec::new());
         for kind in BucketSettingKind::ALL.iter().filter(|kind| request.kinds().any(|wanted| wanted == **kind)) {
@@ -73,11 +73,11 @@ impl BucketManager {
         }
         let plan = |session: &mut StoreSession| {
             if let Some(signer) = &request.on_behalf_of {
-                check_s3_signer(&State(session), signer, self.clock.unix_ms())?;
+                check_s3_signer(&State(session), signer, self.context.clock.unix_ms())?;
             }
             file_of_marker(&State(session), marker)?;
             if !setting.document.is_empty() {
-                self.ledger.check_free_space()?;
+                self.context.ledger.check_free_space()?;
                 Format::Buckets.plan_use(session, "bucket settings")?;
             }
             if !setting.grants.is_empty() {
@@ -92,7 +92,7 @@ impl BucketManager {
             }
             Ok(wire::BucketChangeResponse::default())
         };
-        self.ledger.transact_once(id, plan).await
+        self.context.ledger.transact_once(id, plan).await
     }
 
     /// Lists what is public in the buckets that `rights` allow listing.
@@ -110,23 +110,23 @@ impl BucketManager {
                 is_truncated,
             })
         };
-        self.ledger.scan(0, list).await
+        self.context.ledger.scan(0, list).await
     }
 
     /// Lists the passes that have not ended today. None is due while the state may have rules that were removed since.
     pub(crate) async fn due_passes(&self, start_after: &str) -> Result<wire::ListLifecyclePassesResponse, Failure> {
         let start = keys::successor(&keys::named(keys::LIFECYCLE_PASSES, start_after));
-        let now_ms = self.clock.read(&State(self.ledger.view()?.as_ref()))?.confirmed_date_ms();
+        let now_ms = self.context.clock.read(&State(self.context.ledger.view()?.as_ref()))?.confirmed_date_ms();
         let mut passes = Vec::new();
         let page = move |state: &State<'_>| Ok(state.page(keys::LIFECYCLE_PASSES, &start, PASSES_LIMIT)?);
-        for (at, found) in self.ledger.scan(0, page).await? {
+        for (at, found) in self.context.ledger.scan(0, page).await? {
             passes.push(wire::LifecyclePass {
                 version: found.version,
                 ..decode(&at, &found.record).map_err(StateError::from)?
             });
         }
         let continue_after = passes.get(PASSES_LIMIT - 1).map(|last| last.marker.clone()).unwrap_or_default();
-        let is_outdated = State(self.ledger.view()?.as_ref()).exists(keys::OLDER_STATE)?;
+        let is_outdated = State(self.context.ledger.view()?.as_ref()).exists(keys::OLDER_STATE)?;
         passes.retain(|pass| !is_outdated && pass.finished_day != now_ms / DAY_MS);
         Ok(wire::ListLifecyclePassesResponse { passes, continue_after, now_ms })
     }
@@ -136,7 +136,7 @@ impl BucketManager {
         if request.keys.len() > EXPIRED_KEYS_LIMIT {
             return Err(Refusal::invalid(format!("the request must have at most {EXPIRED_KEYS_LIMIT} keys")).into());
         }
-        let clock = Arc::clone(&self.clock);
+        let clock = Arc::clone(&self.context.clock);
         let read = move |state: &State<'_>| {
             let mut time = clock.read(state)?;
             // A user who writes new rules after a downtime expects them to apply to the ages that listings show.
@@ -151,7 +151,7 @@ impl BucketManager {
             }
             Ok(wire::GetKeyAgesResponse { ages_ms, now_ms: time.date_ms })
         };
-        self.ledger.scan(0, read).await
+        self.context.ledger.scan(0, read).await
     }
 }
 

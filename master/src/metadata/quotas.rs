@@ -13,15 +13,16 @@ use bytes::Bytes;
 use cairn_proto::records::{Key, Usage};
 use cairn_proto::wire::get_quotas_request::Target;
 use cairn_proto::{Refusal, wire};
-use tokio_util::sync::CancellationToken;
+use tonic::async_trait;
 
 use crate::state::failure::{Failure, StateError};
 use crate::state::format::plan_use_of_history;
+use crate::state::job::{Job, JobSpec};
 use crate::state::key_rules::KeyRules;
 use crate::state::ledger::{Ledger, RequestId};
 use crate::state::quota::{add_usage, put_quota};
 use crate::state::{State, keys};
-use crate::store::StoreSession;
+use crate::store::{StoreSession, WriteWatch};
 
 /// Maximum number of quotas. All of them fit in one response.
 const QUOTAS_LIMIT: usize = 2000;
@@ -84,14 +85,9 @@ impl QuotaManager {
         })
     }
 
-    /// Counts the keys of new quotas until `stop` is cancelled.
-    pub(crate) async fn run_counts(self, stop: CancellationToken) {
-        let marked = self.ledger.watch(keys::UNCOUNTED_QUOTAS);
-        while stop.run_until_cancelled(tokio::time::sleep(COUNT_INTERVAL)).await.is_some() {
-            if marked.take_change() {
-                self.ledger.jobs().record("quota count", &self.count().await.inspect_err(|_| marked.repeat()));
-            }
-        }
+    /// Creates the job that counts the keys of new quotas.
+    pub(crate) fn count_job(&self) -> impl Job + use<> {
+        CountJob { quotas: self.clone(), marked: self.ledger.watch(keys::UNCOUNTED_QUOTAS) }
     }
 
     /// Counts the keys of each quota that is marked for it.
@@ -101,6 +97,25 @@ impl QuotaManager {
             self.ledger.transact(|session| Ok(plan_correction(session, &count)?)).await?;
         }
         Ok(())
+    }
+}
+
+struct CountJob {
+    quotas: QuotaManager,
+    marked: WriteWatch,
+}
+
+#[async_trait]
+impl Job for CountJob {
+    fn spec(&self) -> JobSpec {
+        JobSpec::new("quota count", COUNT_INTERVAL).delayed(COUNT_INTERVAL)
+    }
+
+    async fn work(&mut self) -> Result<Duration, Failure> {
+        if self.marked.take_change() {
+            self.quotas.count().await.inspect_err(|_| self.marked.repeat())?;
+        }
+        Ok(COUNT_INTERVAL)
     }
 }
 

@@ -13,8 +13,8 @@ use tokio::time::{Instant, sleep_until};
 
 use super::blobs::Pattern;
 use crate::clock::Clock;
+use crate::cluster::context::Context;
 use crate::state::failure::{Failure, StateError};
-use crate::state::ledger::Ledger;
 use crate::state::pending_rename::PendingRename;
 use crate::state::{decode_entry, decode_key, keys};
 use crate::store::{Change, ChangeHistory, ChangePage, HistoryLost, LeaderStatus};
@@ -36,8 +36,7 @@ const BATCH_INTERVAL: Duration = Duration::from_millis(10);
 /// A watcher reads on demand and buffers at most one response. So a slow watcher delays no other request, but fails
 /// with `HistoryLost` once the history at its position is dropped.
 pub(crate) struct Watcher {
-    ledger: Ledger,
-    clock: Arc<dyn Clock>,
+    context: Context,
     history: Arc<ChangeHistory>,
     noticed: watch::Receiver<u64>,
     leader_status: watch::Receiver<LeaderStatus>,
@@ -53,22 +52,21 @@ pub(crate) struct Watcher {
 }
 
 impl Watcher {
-    fn new(ledger: Ledger, clock: Arc<dyn Clock>, request: WatchRequest, permit: OwnedSemaphorePermit) -> Self {
-        let history = ledger.changes();
+    fn new(context: Context, request: WatchRequest, permit: OwnedSemaphorePermit) -> Self {
+        let history = context.ledger.changes();
         let now = Instant::now();
         Self {
             position: request.after.unwrap_or_else(|| history.applied()),
             noticed: history.noticed(),
-            leader_status: ledger.leader_status(),
+            leader_status: context.ledger.leader_status(),
             history,
-            ledger,
-            clock,
             pattern: request.pattern,
             joins_parts: request.joins_parts,
             parts: VecDeque::new(),
             progress_at: now,
             next_read_at: now,
             _permit: permit,
+            context,
         }
     }
 
@@ -83,7 +81,7 @@ impl Watcher {
             self.noticed.mark_unchanged();
             let page = self.history.after(self.position, PAGE_CHANGES).map_err(lost)?;
             // Check the lease after reading: if it is still valid, no other master can have committed a change.
-            self.ledger.require_leader(self.clock.now())?;
+            self.context.ledger.require_leader(self.context.clock.now())?;
             match self.message(&page)? {
                 Some(message) if message.encoded_len() <= MESSAGE_LIMIT_BYTES => return Ok(message),
                 Some(message) if self.joins_parts => self.parts = split(&message),
@@ -187,21 +185,20 @@ const WATCHERS_LIMIT: usize = 1024;
 
 /// Creates watchers, up to a limit.
 pub(crate) struct Watchers {
-    ledger: Ledger,
-    clock: Arc<dyn Clock>,
+    context: Context,
     permits: Arc<Semaphore>,
 }
 
 impl Watchers {
     /// Creates the watcher manager for one election.
-    pub(crate) fn new(ledger: Ledger, clock: Arc<dyn Clock>) -> Self {
-        Self { ledger, clock, permits: Arc::new(Semaphore::new(WATCHERS_LIMIT)) }
+    pub(crate) fn new(context: Context) -> Self {
+        Self { context, permits: Arc::new(Semaphore::new(WATCHERS_LIMIT)) }
     }
 
     /// Creates a watcher, or fails with `TooManyWatchers`. The watcher counts against the limit until it is dropped.
     pub(crate) fn admit(&self, request: WatchRequest) -> Result<Watcher, Refusal> {
         let permit = Arc::clone(&self.permits).try_acquire_owned();
         let permit = permit.map_err(|_| Refusal::TooManyWatchers { limit: WATCHERS_LIMIT.to_string() })?;
-        Ok(Watcher::new(self.ledger.clone(), Arc::clone(&self.clock), request, permit))
+        Ok(Watcher::new(self.context.clone(), request, permit))
     }
 }

@@ -7,13 +7,14 @@ use cairn_proto::wire;
 use cairn_proto::wire::connectivity_client::ConnectivityClient;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use tokio::time::{Instant, sleep, timeout};
-use tokio_util::sync::CancellationToken;
+use tokio::time::{Instant, timeout};
 use tonic::Code;
+use tonic::async_trait;
 
 use crate::clock::Clock;
-use crate::server::leader_state::LeaderState;
-use crate::state::cluster_clock::{Agreement, ClockSample};
+use crate::state::cluster_clock::{Agreement, ClockSample, ClusterClock};
+use crate::state::failure::Failure;
+use crate::state::job::{Job, JobSpec};
 use crate::store::{MemberRole, MemberStatus, ReplicatedStore};
 
 /// Interval between comparisons.
@@ -32,15 +33,9 @@ enum Response {
 }
 
 impl ClockProbe {
-    /// Keeps the clock of `leader` until `stop` is cancelled.
-    pub(super) async fn run(self, leader: Arc<LeaderState>, stop: CancellationToken) {
-        loop {
-            let samples = self.sample(None).await;
-            leader.jobs().record("cluster clock", &leader.clock.round(samples).await);
-            if stop.run_until_cancelled(sleep(ROUND_INTERVAL)).await.is_none() {
-                return;
-            }
-        }
+    /// Creates the job that keeps `clock`.
+    pub(super) fn job(self, clock: Arc<ClusterClock>) -> impl Job {
+        ClockUpkeep { probe: self, clock }
     }
 
     /// Reads the other voters' clocks. With this master's `own` clock, returns as soon as a majority agrees, so that a
@@ -63,6 +58,22 @@ impl ClockProbe {
             }
         }
         samples
+    }
+}
+
+struct ClockUpkeep {
+    probe: ClockProbe,
+    clock: Arc<ClusterClock>,
+}
+
+#[async_trait]
+impl Job for ClockUpkeep {
+    fn spec(&self) -> JobSpec {
+        JobSpec::new("cluster clock", ROUND_INTERVAL)
+    }
+
+    async fn work(&mut self) -> Result<Duration, Failure> {
+        self.clock.round(self.probe.sample(None).await).await.map(|()| ROUND_INTERVAL)
     }
 }
 

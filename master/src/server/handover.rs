@@ -167,7 +167,7 @@ impl Situation {
     fn candidate(&self, status: &MemberStatus, reached: Option<usize>) -> Candidate {
         let id = status.member.id;
         let has_wrong_clock =
-            self.leader.clock.error_ms((id != self.own.member.id).then_some(id)).map(|error| error != 0);
+            self.leader.context.clock.error_ms((id != self.own.member.id).then_some(id)).map(|error| error != 0);
         Candidate { id, reached, room: status.room.clone().unwrap_or_default(), has_wrong_clock }
     }
 }

@@ -1,6 +1,7 @@
 //! The managers, in-memory state and jobs of the elected master. They are created at each election and dropped when the
 //! lease ends.
 
+mod jobs;
 mod status;
 mod writers;
 
@@ -13,13 +14,11 @@ use cairn_proto::records::wire_layout;
 use cairn_proto::security::Peer;
 use cairn_proto::{Refusal, wire};
 use tokio::sync::Notify;
-use tokio::task::JoinSet;
-use tokio::time::MissedTickBehavior;
-use tokio_util::sync::CancellationToken;
 
 use crate::clock::Clock;
 use crate::cluster::cluster_settings::SettingsManager;
-use crate::cluster::nodes::{NodeClient, NodeCommands, NodeTiming, Nodes, SegmentTokens, SlownessMonitor};
+use crate::cluster::context::Context;
+use crate::cluster::nodes::{NodeClient, NodeCommands, NodeTiming, Nodes, SegmentTokens};
 use crate::cluster::scheduler::Score;
 use crate::cluster::sessions::{ReadReport, Sessions};
 use crate::cluster::status::FigureReader;
@@ -31,10 +30,7 @@ use crate::maintenance::administration::NodeAdministration;
 use crate::maintenance::adoption::Adoption;
 use crate::maintenance::countdown::Countdown;
 use crate::maintenance::fsck::FsckRunner;
-use crate::maintenance::jobs::{
-    FileIndexUpkeep, GarbageCollection, HistoryUpkeep, OrphanSweep, Rebalancing, Repair, RepairSettings, TotalsUpkeep,
-    Trimming,
-};
+use crate::maintenance::jobs::{BuildTarget, Builder, GarbageCollection, Rebalancing, Repair, RepairSettings};
 use crate::maintenance::snapshot_retention::SnapshotRetention;
 use crate::metadata::access::{AccessKeys, own_prefixes, rights};
 use crate::metadata::blobs::Blobs;
@@ -48,7 +44,7 @@ use crate::metadata::reservations::ReservationManager;
 use crate::metadata::watch::Watchers;
 use crate::state::State;
 use crate::state::cluster_clock::ClusterClock;
-use crate::state::failure::{Failure, StateError};
+use crate::state::failure::Failure;
 use crate::state::file_numbers::FileNumbers;
 use crate::state::format::{Format, update_allowed_format};
 use crate::state::history::update_recording;
@@ -60,13 +56,6 @@ use crate::state::overwrite::Overwrite;
 use crate::state::serials::Serials;
 use crate::state::settings_record::whole_ms;
 use crate::store::{Epoch, Store};
-
-/// Delay before a job whose stored progress is unreadable is loaded again.
-const LOAD_RETRY_DELAY: Duration = Duration::from_secs(10);
-/// Interval between checks for expired sessions.
-const EXPIRY_INTERVAL: Duration = Duration::from_millis(250);
-/// Interval between checks of the state formats that the masters support.
-const FORMAT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The validated settings of the elected master's components.
 #[derive(Debug, Clone)]
@@ -106,8 +95,7 @@ pub(crate) struct Dependencies {
 
 /// The managers and in-memory state of the elected master, valid for one election.
 pub(crate) struct LeaderState {
-    ledger: Ledger,
-    pub clock: Arc<ClusterClock>,
+    pub context: Context,
     settings: Settings,
     cluster: ClusterId,
     pub guard: Arc<RollbackGuard>,
@@ -131,7 +119,7 @@ pub(crate) struct LeaderState {
     opener: TransactionOpener,
     aborter: TransactionAborter,
     tracker: TransactionTracker,
-    pub totals: Arc<TotalsUpkeep>,
+    pub totals: Arc<Builder>,
     figures: Arc<FigureReader>,
     pub repair: Arc<Repair>,
     pub administration: NodeAdministration,
@@ -140,7 +128,7 @@ pub(crate) struct LeaderState {
     pub rebalancing: Arc<Rebalancing>,
     collection_countdown: Arc<Countdown>,
     file_numbers: Arc<FileNumbers>,
-    pub file_index: Arc<FileIndexUpkeep>,
+    pub file_index: Arc<Builder>,
 }
 
 impl LeaderState {
@@ -166,99 +154,58 @@ impl LeaderState {
         let timing = settings.nodes;
         let nodes = Nodes::new(ledger.clone(), clock.clone(), timing, orders, Arc::clone(&transactions), found_nodes);
         let sessions = Sessions::new(ledger.clone(), clock.clone(), found_sessions, settings.session_timeout);
-        Self::assemble(ledger, clock, settings, cluster, Arc::new(sessions), transactions, Arc::new(nodes))
+        let serials = Arc::new(Serials::new(ledger.clone()));
+        let context = Context { ledger, clock, nodes: Arc::new(nodes), serials };
+        Self::assemble(context, settings, cluster, Arc::new(sessions), transactions)
     }
 
     fn assemble(
-        ledger: Ledger,
-        clock: Arc<ClusterClock>,
+        context: Context,
         settings: Settings,
         cluster: ClusterId,
         sessions: Arc<Sessions>,
         transactions: Arc<TransactionTable>,
-        nodes: Arc<Nodes>,
     ) -> Result<Self, Failure> {
-        let serials = Arc::new(Serials::new(ledger.clone()));
-        let file_numbers = Arc::new(FileNumbers::new(ledger.clone(), Arc::clone(&serials)));
-        let repair = Arc::new(Repair::new(
-            ledger.clone(),
-            clock.clone(),
-            Arc::clone(&nodes),
-            settings.repair,
-            State(ledger.view()?.as_ref()).cluster_settings()?.repair_grace,
-        ));
+        let Context { ledger, clock, nodes, serials } = context.clone();
+        let file_numbers = Arc::new(FileNumbers::new(ledger.clone(), serials));
+        let repair_grace = State(ledger.view()?.as_ref()).cluster_settings()?.repair_grace;
+        let repair = Arc::new(Repair::new(context.clone(), settings.repair, repair_grace));
         let sweep_wanted = Arc::new(Notify::new());
-        let totals = Arc::new(TotalsUpkeep::new(ledger.clone()));
+        let totals = Arc::new(Builder::new(context.clone(), BuildTarget::Totals));
         Ok(Self {
-            rebalancing: Arc::new(Rebalancing::new(
-                ledger.clone(),
-                clock.clone(),
-                Arc::clone(&nodes),
-                Arc::clone(&repair),
-            )),
-            administration: NodeAdministration::new(
-                ledger.clone(),
-                clock.clone(),
-                Arc::clone(&nodes),
-                Arc::clone(&sessions),
-                Arc::clone(&repair),
-            ),
-            cluster_settings: SettingsManager::new(ledger.clone(), clock.clone(), Arc::clone(&nodes)),
-            access_keys: AccessKeys::new(ledger.clone(), clock.clone(), Arc::clone(nodes.commands().tokens())),
-            blobs: Blobs::new(
-                ledger.clone(),
-                clock.clone(),
-                Arc::clone(&serials),
-                Arc::clone(&transactions),
-                Arc::clone(&nodes),
-            ),
-            directories: Directories::new(ledger.clone(), clock.clone()),
-            history: HistoryManager::new(ledger.clone(), clock.clone()),
-            buckets: BucketManager::new(ledger.clone(), clock.clone()),
+            rebalancing: Arc::new(Rebalancing::new(context.clone(), Arc::clone(&repair))),
+            administration: NodeAdministration::new(context.clone(), Arc::clone(&sessions), Arc::clone(&repair)),
+            cluster_settings: SettingsManager::new(context.clone()),
+            access_keys: AccessKeys::new(ledger.clone(), clock, Arc::clone(nodes.commands().tokens())),
+            blobs: Blobs::new(context.clone(), Arc::clone(&transactions)),
+            directories: Directories::new(context.clone()),
+            history: HistoryManager::new(context.clone()),
+            buckets: BucketManager::new(context.clone()),
             quotas: QuotaManager::new(ledger.clone()),
-            adoption: Adoption::new(ledger.clone(), clock.clone(), Arc::clone(&serials), Arc::clone(&nodes)),
-            snapshot_retention: SnapshotRetention::new(ledger.clone(), clock.clone(), Arc::clone(&nodes)),
+            adoption: Adoption::new(context.clone()),
+            snapshot_retention: SnapshotRetention::new(context.clone()),
             values: KeyValueManager::new(ledger.clone()),
             locks: LockManager::new(ledger.clone()),
-            reservations: ReservationManager::load(ledger.clone(), Arc::clone(&transactions))?,
-            watchers: Watchers::new(ledger.clone(), clock.clone()),
+            reservations: ReservationManager::load(ledger, Arc::clone(&transactions))?,
+            watchers: Watchers::new(context.clone()),
             opener: TransactionOpener::new(
-                ledger.clone(),
-                clock.clone(),
+                context.clone(),
                 Arc::clone(&file_numbers),
                 Arc::clone(&sessions),
-                Arc::clone(&nodes),
                 Arc::clone(&transactions),
                 PlacementPolicy { score: settings.score, datacenter_labels: settings.datacenter_labels.clone() },
             ),
-            aborter: TransactionAborter::new(
-                ledger.clone(),
-                Arc::clone(&sessions),
-                Arc::clone(&nodes),
-                Arc::clone(&transactions),
-            ),
-            tracker: TransactionTracker::new(
-                ledger.clone(),
-                clock.clone(),
-                Arc::clone(&nodes),
-                Arc::clone(&transactions),
-            ),
+            aborter: TransactionAborter::new(context.clone(), Arc::clone(&sessions), Arc::clone(&transactions)),
+            tracker: TransactionTracker::new(context.clone(), Arc::clone(&transactions)),
             file_numbers,
-            file_index: Arc::new(FileIndexUpkeep::new(ledger.clone(), clock.clone(), serials)),
-            figures: Arc::new(FigureReader::new(ledger.clone(), Arc::clone(&nodes), totals.progress())),
+            file_index: Arc::new(Builder::new(context.clone(), BuildTarget::FileIndex)),
+            figures: Arc::new(FigureReader::new(context.clone(), totals.progress())),
             totals,
-            fsck_runner: Arc::new(FsckRunner::new(
-                ledger.clone(),
-                clock.clone(),
-                Arc::clone(&nodes),
-                Arc::clone(&repair),
-                Arc::clone(&sweep_wanted),
-            )),
+            fsck_runner: Arc::new(FsckRunner::new(context.clone(), Arc::clone(&repair), Arc::clone(&sweep_wanted))),
             repair,
             sweep_wanted,
             collection_countdown: Arc::default(),
-            ledger,
-            clock,
+            context,
             settings,
             cluster,
             guard: Arc::clone(nodes.commands().guard()),
@@ -266,46 +213,6 @@ impl LeaderState {
             transactions,
             nodes,
         })
-    }
-
-    /// Starts node polling and the background jobs, which run until `stop` is cancelled.
-    pub(crate) fn start(self: &Arc<Self>, stop: &CancellationToken) -> JoinSet<()> {
-        let mut tasks = JoinSet::new();
-        // First, because the heartbeats report its state.
-        tasks.spawn(self.history_upkeep().run(stop.clone()));
-        tasks.spawn(Arc::clone(&self.totals).run(stop.clone()));
-        tasks.spawn(self.snapshot_retention.clone().run(stop.clone()));
-        tasks.spawn(Arc::clone(&self.guard).keep_records(stop.clone()));
-        tasks.spawn(Arc::clone(&self.nodes).run_heartbeats(stop.clone()));
-        tasks.spawn(Arc::clone(self.nodes.commands().tokens()).run_key_rotation(stop.clone()));
-        tasks.spawn(self.access_keys.clone().disable_expired(stop.clone()));
-        tasks.spawn(Arc::clone(&self.nodes).run_record_updates(stop.clone()));
-        let slowness = SlownessMonitor::new(Arc::clone(&self.nodes), self.settings.datacenter_labels.clone());
-        tasks.spawn(slowness.run(stop.clone()));
-        tasks.spawn(Arc::clone(&self.file_index).run(stop.clone()));
-        tasks.spawn(self.collection().run(stop.clone()));
-        let trimming = Trimming::new(self.ledger.clone(), self.clock.clone(), Arc::clone(&self.nodes));
-        tasks.spawn(trimming.run(stop.clone()));
-        tasks.spawn(self.directories.rename_job().run(stop.clone()));
-        tasks.spawn(self.quotas.clone().run_counts(stop.clone()));
-        tasks.spawn(Arc::clone(&self.repair).run(stop.clone()));
-        tasks.spawn(Arc::clone(&self.rebalancing).run(stop.clone()));
-        tasks.spawn(Arc::clone(self).run_session_expiry(stop.clone()));
-        tasks.spawn(Arc::clone(self).run_format_checks(stop.clone()));
-        tasks.spawn(Arc::clone(self).run_orphan_sweep(stop.clone()));
-        tasks
-    }
-
-    /// Creates the orphan sweep job, resuming from its stored progress.
-    pub(crate) fn orphan_sweep(&self) -> Result<OrphanSweep, StateError> {
-        OrphanSweep::load(
-            self.ledger.clone(),
-            self.clock.clone(),
-            Arc::clone(&self.nodes),
-            Arc::clone(&self.repair),
-            self.settings.orphan_sweep_period,
-            Arc::clone(&self.sweep_wanted),
-        )
     }
 
     /// Starts a scan for missing chunks immediately, retries postponed repairs, and has the totals and indexes corrected.
@@ -321,73 +228,23 @@ impl LeaderState {
         Ok(wire::StartHealingResponse { pending: found.pending, pending_bytes: found.pending_bytes })
     }
 
-    /// Creates the garbage collection job.
-    pub(crate) fn collection(&self) -> GarbageCollection {
-        GarbageCollection::new(
-            self.ledger.clone(),
-            self.clock.clone(),
-            Arc::clone(&self.sessions),
-            Arc::clone(&self.nodes),
-            Arc::clone(&self.collection_countdown),
-        )
-    }
-
     /// Returns the progress of repairs and garbage collection.
     pub(crate) fn heal_status(&self) -> Result<wire::GetHealStatusResponse, Failure> {
-        let collection = GarbageCollection::progress(&self.ledger, &self.collection_countdown, self.clock.now())?;
+        let collection =
+            GarbageCollection::progress(&self.context.ledger, &self.collection_countdown, self.context.clock.now())?;
         let may_rise = self.nodes.has_unlisted_absences() || self.nodes.has_unconfirmed_deaths();
         let report = self.repair.report();
         Ok(wire::GetHealStatusResponse { collection, counting: report.counting || may_rise, ..report })
     }
 
-    /// Creates the job that expires and thins the history.
-    pub(crate) fn history_upkeep(&self) -> HistoryUpkeep {
-        HistoryUpkeep::new(
-            self.ledger.clone(),
-            Arc::clone(&self.figures),
-            Arc::clone(&self.clock),
-            Arc::clone(&self.nodes),
-            Arc::clone(&self.repair),
-        )
-    }
-
-    async fn run_orphan_sweep(self: Arc<Self>, stop: CancellationToken) {
-        while !stop.is_cancelled() {
-            let loaded = self.orphan_sweep().map_err(Failure::from);
-            self.ledger.jobs().record("orphan sweep", &loaded);
-            if let Ok(sweep) = loaded {
-                return sweep.run(stop).await;
-            }
-            stop.run_until_cancelled(tokio::time::sleep(LOAD_RETRY_DELAY)).await;
-        }
-    }
-
-    async fn run_session_expiry(self: Arc<Self>, stop: CancellationToken) {
-        let mut ticks = tokio::time::interval(EXPIRY_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
-            tokio::select! {
-                () = stop.cancelled() => return,
-                _ = ticks.tick() => {}
-            }
-            self.ledger.jobs().record("session expiry", &self.expire_sessions().await);
-        }
-    }
-
-    async fn run_format_checks(self: Arc<Self>, stop: CancellationToken) {
-        while stop.run_until_cancelled(tokio::time::sleep(FORMAT_CHECK_INTERVAL)).await.is_some() {
-            self.ledger.jobs().record("state format check", &update_allowed_format(&self.ledger).await);
-        }
-    }
-
     /// Returns the lease epoch of this election.
     pub(crate) fn epoch(&self) -> Epoch {
-        self.ledger.epoch()
+        self.context.ledger.epoch()
     }
 
     /// Fails with `NotElected` if the lease has ended.
     pub(crate) fn require_leader(&self) -> Result<(), Refusal> {
-        self.ledger.require_leader(self.clock.now())
+        self.context.ledger.require_leader(self.context.clock.now())
     }
 
     /// Opens a session. Only `opener` may use the session, if that peer is authenticated.
@@ -403,12 +260,12 @@ impl LeaderState {
             Duration::ZERO
         };
         // The first client of a new cluster must not have to wait for the periodic check.
-        update_allowed_format(&self.ledger).await?;
-        update_recording(&self.ledger, self.clock.as_ref()).await?;
+        update_allowed_format(&self.context.ledger).await?;
+        update_recording(&self.context.ledger, self.context.clock.as_ref()).await?;
         let numbers = self.file_numbers.first_range().await?;
         let session = self.sessions.open(request, holder, open_file_timeout, numbers).await?;
         self.file_numbers.add_session(session, numbers);
-        let view = self.ledger.view()?;
+        let view = self.context.ledger.view()?;
         let state = State(view.as_ref());
         let cluster = state.cluster_settings()?;
         Ok(wire::OpenSessionResponse {
@@ -434,7 +291,7 @@ impl LeaderState {
 
     /// Returns the grants of `peer`, or `None` if its access is unrestricted.
     pub(crate) fn rights(&self, peer: Peer) -> Result<Option<wire::Rights>, Failure> {
-        Ok(rights(&State(self.ledger.view()?.as_ref()), peer)?)
+        Ok(rights(&State(self.context.ledger.view()?.as_ref()), peer)?)
     }
 
     /// Handles a session heartbeat.
@@ -451,8 +308,8 @@ impl LeaderState {
         self.sessions.table().set_open_writes(session, open_writes);
         self.record_losses(session, request.lost_writes.as_ref())?;
         self.tracker.apply_heartbeat(session, &named)?;
-        let wants_reservations = self.ledger.reserved_keys().wants_reports(session);
-        let view = self.ledger.view()?;
+        let wants_reservations = self.context.ledger.reserved_keys().wants_reports(session);
+        let view = self.context.ledger.view()?;
         // A command that ends the session may have applied after it timed out.
         if !State(view.as_ref()).exists(&keys::session(session))? {
             return Err(Refusal::SessionExpired { session: session.to_string() }.into());
@@ -501,7 +358,7 @@ impl LeaderState {
     fn release_session(&self, session: SessionId) {
         self.transactions.remove_session(session);
         self.nodes.admissions().forget(session);
-        self.ledger.forget(session);
+        self.context.ledger.forget(session);
         self.file_numbers.forget(session);
         self.reservations.forget(session);
         self.locks.wake_waiters();

@@ -10,7 +10,6 @@ use std::time::Duration;
 use arc_swap::ArcSwapOption;
 use cairn_proto::Refusal;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::clock::WallClock;
@@ -19,6 +18,7 @@ use crate::server::clock_probe::ClockProbe;
 use crate::server::leader_state::{Dependencies, LeaderState, Settings};
 use crate::state::cluster_clock::ClusterClock;
 use crate::state::failure::Failure;
+use crate::state::job::JobRunner;
 use crate::state::ledger::Ledger;
 use crate::store::{Epoch, LeaderStatus};
 
@@ -36,11 +36,10 @@ pub(crate) struct Leadership {
     pub(super) expected_masters: AtomicU32,
 }
 
-/// The epoch and background tasks of one period as the elected master.
+/// The epoch and background jobs of one period as the elected master.
 struct ServingTerm {
     epoch: Epoch,
-    stop: CancellationToken,
-    tasks: JoinSet<()>,
+    jobs: JobRunner,
 }
 
 impl Leadership {
@@ -83,7 +82,7 @@ impl Leadership {
 
     /// Returns the cluster's date if this master is elected, and otherwise its own wall clock.
     pub(crate) fn date_ms(&self) -> u64 {
-        self.leader().map_or_else(|_| self.dependencies.clock.unix_ms(), |leader| leader.clock.unix_ms())
+        self.leader().map_or_else(|_| self.dependencies.clock.unix_ms(), |leader| leader.context.clock.unix_ms())
     }
 
     /// Returns the store, clock and node client that the leader state uses.
@@ -133,12 +132,12 @@ impl Leadership {
     async fn begin(&self, epoch: Epoch) -> Option<ServingTerm> {
         match self.load(epoch).await {
             Ok(leader) => {
-                let (leader, stop) = (Arc::new(leader), CancellationToken::new());
-                let mut tasks = leader.start(&stop);
-                tasks.spawn(self.clock_probe.clone().run(Arc::clone(&leader), stop.clone()));
+                let leader = Arc::new(leader);
+                let mut jobs = leader.start_jobs();
+                jobs.start(self.clock_probe.clone().job(Arc::clone(&leader.context.clock)));
                 self.leader.store(Some(leader));
                 tracing::info!(%epoch, "this master is elected and serving");
-                Some(ServingTerm { epoch, stop, tasks })
+                Some(ServingTerm { epoch, jobs })
             }
             Err(error) => {
                 tracing::error!(%epoch, %error, "this master is elected but cannot load the state; retrying");
@@ -149,11 +148,10 @@ impl Leadership {
 
     async fn end(&self, term: Option<ServingTerm>) {
         self.leader.store(None);
-        if let Some(mut term) = term {
-            term.stop.cancel();
+        if let Some(term) = term {
             // Commands still in flight carry the old epoch. Each either applies before the lease is acquired again, so
             // that the next term sees it, or never applies.
-            term.tasks.shutdown().await;
+            term.jobs.stop().await;
             tracing::info!(epoch = %term.epoch, "this master is no longer elected");
         }
     }

@@ -7,7 +7,7 @@ use cairn_proto::records::{BlobState, Key, KeyEntry, StampedEntry};
 use crate::state::blob_record::BlobRecord;
 use crate::state::failure::StateError;
 use crate::state::{State, damaged, keys};
-use crate::store::{Epoch, StoreSession};
+use crate::store::StoreSession;
 
 /// A difference between a key's entry and the file index.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,13 +65,6 @@ impl State<'_> {
         }
         let is_wrong = self.blob(entry.blob)?.is_some_and(|found| found.record.file != entry.file);
         Ok(is_wrong.then_some(IndexFault::NotInBlob))
-    }
-
-    /// Returns whether the index has every file, for the master that is elected in `epoch`. Epochs are consecutive, and
-    /// one that left no record may have had an older master, which changes keys without the index.
-    pub(crate) fn is_file_index_complete(&self, epoch: Epoch) -> Result<bool, StateError> {
-        let complete_in = self.number(keys::FILE_INDEX)?;
-        Ok(complete_in.is_some_and(|found| matches!(epoch.0.checked_sub(found.record), Some(0 | 1))))
     }
 }
 

@@ -46,7 +46,7 @@ const MAX_PLAN_ATTEMPTS: usize = 64;
 
 /// Reads the replicated state and commits commands under one lease epoch.
 #[derive(Clone)]
-pub struct Ledger {
+pub(crate) struct Ledger {
     store: Arc<dyn Store>,
     epoch: Epoch,
     queue: CommandQueue,
@@ -64,7 +64,7 @@ pub struct Ledger {
 
 /// The result of a successful [`Ledger::transact`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TransactResult<T> {
+pub(crate) struct TransactResult<T> {
     /// The log index of the commit, or the view's applied index if nothing was written.
     pub index: u64,
     /// The value that the plan returned.
@@ -95,7 +95,7 @@ impl<T> Planned<T> {
 
 impl Ledger {
     /// Creates a ledger for the election with lease epoch `epoch`.
-    pub fn new(store: Arc<dyn Store>, epoch: Epoch) -> Self {
+    pub(crate) fn new(store: Arc<dyn Store>, epoch: Epoch) -> Self {
         let (queue, latest_index, acknowledged_below) = (CommandQueue::default(), Arc::default(), Arc::default());
         let (reservations, reserved_keys, unsettled_commands, jobs) = Default::default();
         Self {
@@ -119,27 +119,27 @@ impl Ledger {
     }
 
     /// Returns the lease epoch.
-    pub fn epoch(&self) -> Epoch {
+    pub(crate) fn epoch(&self) -> Epoch {
         self.epoch
     }
 
     /// Returns the log index of the latest command committed in this election, or 0 if there is none.
-    pub fn latest_index(&self) -> u64 {
+    pub(crate) fn latest_index(&self) -> u64 {
         self.latest_index.load(Ordering::SeqCst)
     }
 
     /// Returns the newest state format that each master supports, or `None` for a master that has not reported it.
-    pub fn member_formats(&self) -> Vec<Option<u32>> {
+    pub(crate) fn member_formats(&self) -> Vec<Option<u32>> {
         self.store.member_formats()
     }
 
     /// Returns a view of the currently applied state.
-    pub fn view(&self) -> Result<Box<dyn View>, ReadError> {
+    pub(crate) fn view(&self) -> Result<Box<dyn View>, ReadError> {
         self.store.view()
     }
 
     /// Returns a view at or after `min_applied_index`. Fails with `NotReady` if this master does not catch up in time.
-    pub async fn view_at(&self, min_applied_index: u64) -> Result<Box<dyn View>, Failure> {
+    pub(crate) async fn view_at(&self, min_applied_index: u64) -> Result<Box<dyn View>, Failure> {
         let view = self.store.view()?;
         if view.applied_index() >= min_applied_index {
             return Ok(view);
@@ -153,7 +153,7 @@ impl Ledger {
     }
 
     /// Runs a long read on the blocking thread pool, with a view like that of [`Self::view_at`].
-    pub async fn scan<T: Send + 'static>(
+    pub(crate) async fn scan<T: Send + 'static>(
         &self,
         min_applied_index: u64,
         read: impl FnOnce(&State<'_>) -> Result<T, Failure> + Send + 'static,
@@ -165,7 +165,7 @@ impl Ledger {
 
     /// Returns a linearizable view. Unlike [`Self::view_at`], this does not rely on clocks: a majority confirms the
     /// read index, and the lease record in the view must still have this ledger's epoch.
-    pub async fn linearizable_view(&self) -> Result<Box<dyn View>, Failure> {
+    pub(crate) async fn linearizable_view(&self) -> Result<Box<dyn View>, Failure> {
         let index = timeout(READ_INDEX_TIMEOUT, self.store.read_index()).await.ok().flatten();
         let unconfirmed =
             || Refusal::NotReady { why: "a majority of masters did not confirm the read in time".to_owned() };
@@ -184,7 +184,7 @@ impl Ledger {
     /// durable on a majority and visible in new views.
     ///
     /// Only [`Self::transact`] maintains the totals, so the command must not write a record that they count.
-    pub async fn commit(&self, command: Command) -> Result<u64, CommitError> {
+    pub(crate) async fn commit(&self, command: Command) -> Result<u64, CommitError> {
         let mut turn = self.queue.enter(Claims::of(&command));
         turn.acquire().await;
         self.propose(command).await
@@ -196,7 +196,7 @@ impl Ledger {
     /// keys stay reserved for that attempt. A plan that writes nothing is not committed.
     ///
     /// On success, the writes are durable on a majority and visible in new views.
-    pub async fn transact<T>(
+    pub(crate) async fn transact<T>(
         &self,
         mut plan: impl FnMut(&mut StoreSession) -> Result<T, Failure>,
     ) -> Result<TransactResult<T>, Failure> {
@@ -287,33 +287,33 @@ impl Ledger {
     }
 
     /// Returns the history of recently applied key changes.
-    pub fn changes(&self) -> Arc<ChangeHistory> {
+    pub(crate) fn changes(&self) -> Arc<ChangeHistory> {
         self.store.changes()
     }
 
     /// Returns a description of the masters' disk space shortage, or `None` if there is enough free space.
-    pub fn shortage(&self) -> Option<String> {
+    pub(crate) fn shortage(&self) -> Option<String> {
         self.store.shortage()
     }
 
     /// Returns the space that the masters' disks lack, which is 0 unless they are close to a shortage.
-    pub fn missing_bytes(&self) -> u64 {
+    pub(crate) fn missing_bytes(&self) -> u64 {
         self.store.missing_bytes()
     }
 
     /// Fails with `NoSpace` if the masters' disks are nearly full. Only requests that grow the state call this.
-    pub fn check_free_space(&self) -> Result<(), Refusal> {
+    pub(crate) fn check_free_space(&self) -> Result<(), Refusal> {
         self.shortage().map_or(Ok(()), |what| Err(Refusal::NoSpace { what }))
     }
 
     /// Subscribes to this master's election status.
-    pub fn leader_status(&self) -> watch::Receiver<LeaderStatus> {
+    pub(crate) fn leader_status(&self) -> watch::Receiver<LeaderStatus> {
         self.store.leader_status()
     }
 
     /// Fails with `NotElected` unless this epoch's lease is valid at `now`. The error names the elected master if
     /// known.
-    pub fn require_leader(&self, now: Instant) -> Result<(), Refusal> {
+    pub(crate) fn require_leader(&self, now: Instant) -> Result<(), Refusal> {
         match &*self.store.leader_status().borrow() {
             LeaderStatus::Elected { epoch, serve_until } if *epoch == self.epoch && now < *serve_until => Ok(()),
             LeaderStatus::Elected { .. } => Err(Refusal::NotElected { elected: String::new() }),

@@ -22,6 +22,7 @@ use bytes::Bytes;
 use cairn_proto::ids::{IncarnationId, NodeId};
 use cairn_proto::records::ChunkPlace;
 
+use crate::state::derived::Derived;
 use crate::state::failure::StateError;
 use crate::state::{State, damaged, decode, encode, keys};
 use crate::store::StoreSession;
@@ -229,12 +230,9 @@ impl State<'_> {
         Ok(Some(Totals { has_outdated_spreads: self.exists(keys::RELABELLED)?, ..self.recorded_totals()? }))
     }
 
-    /// Returns whether the totals and indexes are complete. Lease epochs are consecutive, and one that left no record
-    /// may have had an older master, which does not maintain them.
+    /// Returns whether the totals and indexes are complete.
     pub(crate) fn has_totals(&self) -> Result<bool, StateError> {
-        let complete_in = unless_damaged(self.number(keys::TOTALS_STATE))?.flatten();
-        let age = complete_in.zip(self.lease()?).and_then(|(found, lease)| lease.epoch.checked_sub(found.record));
-        Ok(matches!(age, Some(0 | 1)))
+        Derived::Totals.is_complete(self)
     }
 
     fn recorded_totals(&self) -> Result<Totals, StateError> {

@@ -1,7 +1,8 @@
 //! The records from which the unused rows of segments are found and freed.
 //!
 //! A *user* of a segment is a blob or an extent page that lists it. Only users of a small part are indexed, because any
-//! other user rules a trim out. The index is never trusted to be complete: it is compared with the use counts.
+//! other user rules a trim out. The ledger derives the index with the totals. It is never trusted to be complete: it is
+//! compared with the use counts.
 
 use bytes::Bytes;
 use cairn_proto::ids::{BlobId, PageId, SegmentId};
@@ -90,41 +91,22 @@ impl State<'_> {
     }
 }
 
-/// Indexes a new user if it uses only a small part of the segment.
-pub(crate) fn add_user(
-    session: &mut StoreSession,
-    segment: &Segment,
-    user: UserId,
-    extents: &[Extent],
-) -> Result<(), StateError> {
-    if is_partial_use(segment, extents)? {
-        session.put(keys::partial_use(segment.id, &user), Bytes::new());
-        // Only the first user can leave rows unused that were not unused before.
-        if session.committed_version(&keys::segment(segment.id))?.is_none() {
-            request_trim(session, segment.id);
-        }
-    }
-    Ok(())
+/// Returns the segment of an index entry, if the entry is a partial use.
+pub(super) fn partly_used_segment(entry: &[u8]) -> Option<SegmentId> {
+    entry.strip_prefix(keys::PARTIAL_USES)?.first_chunk().copied().map(SegmentId::from_bytes)
 }
 
-/// Removes a dropped user from the index. If it was the last one, also deletes the segment's other records of this
-/// module. The caller must change a use count of the segment in the same command.
-pub(crate) fn remove_user(
-    session: &mut StoreSession,
-    segment: &Segment,
-    user: UserId,
-    was_last: bool,
-) -> Result<(), StateError> {
+/// Has a segment examined after one of its users was dropped. If that was the last one, deletes the records of its trim
+/// instead. The caller must change a use count of the segment in the same command.
+pub(crate) fn release_rows(session: &mut StoreSession, segment: &Segment, was_last: bool) -> Result<(), StateError> {
     if !can_be_trimmed(segment) {
         return Ok(());
     }
-    let mut obsolete = vec![keys::partial_use(segment.id, &user)];
-    if was_last {
-        obsolete.extend([keys::trim, keys::found_trim, keys::trim_request].map(|key| key(segment.id)));
-    } else {
+    if !was_last {
         request_trim(session, segment.id);
+        return Ok(());
     }
-    for key in obsolete {
+    for key in [keys::trim, keys::found_trim, keys::trim_request].map(|key| key(segment.id)) {
         if State(session).exists(&key)? {
             session.delete(key);
         }

@@ -1,13 +1,11 @@
-use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::{Refusal, wire};
 
 use super::{describe, merge_settings};
 use crate::clock::WallClock;
-use crate::cluster::nodes::Nodes;
+use crate::cluster::context::Context;
 use crate::cluster::scheduler::PlacementError;
-use crate::state::cluster_clock::ClusterClock;
 use crate::state::default_layouts::DefaultLayouts;
 use crate::state::failure::{Failure, StateError};
 use crate::state::format::Format;
@@ -52,20 +50,18 @@ pub(crate) fn current(state: &State<'_>) -> Result<wire::ClusterSettings, StateE
 
 /// Handles requests that read or change the cluster settings.
 pub(crate) struct SettingsManager {
-    ledger: Ledger,
-    clock: Arc<ClusterClock>,
-    nodes: Arc<Nodes>,
+    context: Context,
 }
 
 impl SettingsManager {
     /// Creates the settings manager for one election.
-    pub(crate) fn new(ledger: Ledger, clock: Arc<ClusterClock>, nodes: Arc<Nodes>) -> Self {
-        Self { ledger, clock, nodes }
+    pub(crate) fn new(context: Context) -> Self {
+        Self { context }
     }
 
     /// Returns the settings by a linearizable read.
     pub(crate) async fn get(&self) -> Result<wire::GetSettingsResponse, Failure> {
-        let view = self.ledger.linearizable_view().await?;
+        let view = self.context.ledger.linearizable_view().await?;
         Ok(wire::GetSettingsResponse { settings: Some(current(&State(view.as_ref()))?) })
     }
 
@@ -76,9 +72,12 @@ impl SettingsManager {
     ) -> Result<wire::ChangeSettingsResponse, Failure> {
         let id = RequestId::try_from(request.request)?;
         let change = request.change.unwrap_or_default();
-        self.nodes.wait_for_first_round().await;
-        let changed =
-            self.ledger.transact_once(id, |session| self.plan_change(session, &change, request.is_confirmed)).await?;
+        self.context.nodes.wait_for_first_round().await;
+        let changed = self
+            .context
+            .ledger
+            .transact_once(id, |session| self.plan_change(session, &change, request.is_confirmed))
+            .await?;
         tracing::info!(settings = describe(&changed.settings.unwrap_or_default()), "changed the cluster settings");
         Ok(changed)
     }
@@ -110,12 +109,12 @@ impl SettingsManager {
         }
         let mut grace = Duration::ZERO;
         if let Some(period) = change.history_ms.map(Duration::from_millis) {
-            let time = self.clock.read(&State(session.view()))?;
+            let time = self.context.clock.read(&State(session.view()))?;
             grace = FormerPeriod::plan_change(session, &time, period, is_confirmed)?;
         }
         session.put(keys::SETTINGS, encode(&settings));
         if change.history_ms.is_some() {
-            plan_recording(session, &self.ledger.member_formats(), self.clock.unix_ms())?;
+            plan_recording(session, &self.context.ledger.member_formats(), self.context.clock.unix_ms())?;
         }
         Ok(wire::ChangeSettingsResponse {
             settings: Some(settings),
@@ -126,7 +125,7 @@ impl SettingsManager {
 
     /// Fails if fewer than `needed` nodes accept writes.
     fn check_nodes(&self, needed: usize) -> Result<(), Refusal> {
-        let (serving, missing) = self.nodes.candidates();
+        let (serving, missing) = self.context.nodes.candidates();
         if serving.len() >= needed {
             return Ok(());
         }

@@ -32,7 +32,7 @@ struct AbsentChunk {
 
 /// A bounded set of the chunks known to be absent.
 #[derive(Debug, Clone, Default)]
-pub struct AbsentChunks {
+pub(crate) struct AbsentChunks {
     segments: BTreeMap<SegmentId, Vec<AbsentChunk>>,
     /// Nodes that may have absent chunks that are not in the table.
     pub(super) nodes_to_sweep: BTreeSet<NodeId>,
@@ -40,7 +40,7 @@ pub struct AbsentChunks {
 
 impl AbsentChunks {
     /// Adds a chunk. Returns false if the chunk was already known or the table is full.
-    pub fn add(&mut self, place: ChunkPlace, damaged: DamagedChunk, absence: Absence) -> bool {
+    pub(crate) fn add(&mut self, place: ChunkPlace, damaged: DamagedChunk, absence: Absence) -> bool {
         if self.segments.len() >= SEGMENTS_LIMIT && !self.segments.contains_key(&damaged.segment) {
             self.nodes_to_sweep.insert(place.node);
             return false;
@@ -63,7 +63,7 @@ impl AbsentChunks {
     }
 
     /// Returns true if no chunk is known to be absent, and no node waits for a sweep.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.segments.is_empty() && self.nodes_to_sweep.is_empty()
     }
 
@@ -75,7 +75,7 @@ impl AbsentChunks {
     }
 
     /// Returns the absent chunks of the segments in a range.
-    pub fn damaged_chunks(&self, segments: impl RangeBounds<SegmentId>) -> Vec<(ChunkPlace, DamagedChunk)> {
+    pub(crate) fn damaged_chunks(&self, segments: impl RangeBounds<SegmentId>) -> Vec<(ChunkPlace, DamagedChunk)> {
         let chunks = self.segments.range(segments).flat_map(|(&segment, chunks)| {
             chunks.iter().map(move |known| (known.place, DamagedChunk { segment, chunk: known.chunk }))
         });
@@ -83,17 +83,17 @@ impl AbsentChunks {
     }
 
     /// Returns true if the segment's chunk at `place` is known to be absent.
-    pub fn has(&self, segment: SegmentId, place: ChunkPlace) -> bool {
+    pub(crate) fn has(&self, segment: SegmentId, place: ChunkPlace) -> bool {
         self.absence(segment, place).is_some()
     }
 
     /// Returns the kind of absence of the segment's chunk at `place`, if it is absent.
-    pub fn absence(&self, segment: SegmentId, place: ChunkPlace) -> Option<Absence> {
+    pub(crate) fn absence(&self, segment: SegmentId, place: ChunkPlace) -> Option<Absence> {
         self.segments.get(&segment)?.iter().find(|known| known.place == place).map(|known| known.absence)
     }
 
     /// Removes a chunk that was absent from `place` and has been rebuilt. Returns true if it was in the table.
-    pub fn mark_rebuilt(&mut self, segment: SegmentId, place: ChunkPlace) -> bool {
+    pub(crate) fn mark_rebuilt(&mut self, segment: SegmentId, place: ChunkPlace) -> bool {
         let Some(chunks) = self.segments.get_mut(&segment) else { return false };
         let before = chunks.len();
         chunks.retain(|known| known.place != place);
@@ -105,7 +105,7 @@ impl AbsentChunks {
     }
 
     /// Removes all entries of a segment.
-    pub fn forget(&mut self, segment: SegmentId) {
+    pub(crate) fn forget(&mut self, segment: SegmentId) {
         self.segments.remove(&segment);
     }
 
@@ -116,12 +116,12 @@ impl AbsentChunks {
     }
 
     /// Records that the node may have absent chunks that are not in the table.
-    pub fn request_sweep(&mut self, node: NodeId) {
+    pub(crate) fn request_sweep(&mut self, node: NodeId) {
         self.nodes_to_sweep.insert(node);
     }
 
     /// Removes the outdated entries. Their nodes are swept again when they respond.
-    pub fn remove_outdated(&mut self, is_outdated: impl Fn(ChunkPlace, Absence) -> bool) {
+    pub(crate) fn remove_outdated(&mut self, is_outdated: impl Fn(ChunkPlace, Absence) -> bool) {
         self.segments.retain(|_, chunks| {
             let outdated = chunks.extract_if(.., |known| is_outdated(known.place, known.absence));
             self.nodes_to_sweep.extend(outdated.map(|known| known.place.node));

@@ -6,11 +6,11 @@ use parking_lot::Mutex;
 /// The sessions that each node has admitted since its last restart. After a node restart or an election, a session is
 /// admitted again when it next opens a file.
 #[derive(Debug, Default)]
-pub struct Admissions(Mutex<HashMap<NodeId, (BootId, HashSet<SessionId>)>>);
+pub(crate) struct Admissions(Mutex<HashMap<NodeId, (BootId, HashSet<SessionId>)>>);
 
 impl Admissions {
     /// Returns true if this boot of the node has admitted the session.
-    pub fn has(&self, session: SessionId, node: NodeId, boot: BootId) -> bool {
+    pub(crate) fn has(&self, session: SessionId, node: NodeId, boot: BootId) -> bool {
         self.0
             .lock()
             .get(&node)
@@ -18,7 +18,7 @@ impl Admissions {
     }
 
     /// Records that this boot of the node admitted the session. Discards the admissions of any other boot.
-    pub fn add(&self, session: SessionId, node: NodeId, boot: BootId) {
+    pub(crate) fn add(&self, session: SessionId, node: NodeId, boot: BootId) {
         let mut admissions = self.0.lock();
         let (admitted_boot, sessions) = admissions.entry(node).or_insert_with(|| (boot, HashSet::new()));
         if *admitted_boot != boot {
@@ -29,7 +29,7 @@ impl Admissions {
     }
 
     /// Removes an ended session from all nodes.
-    pub fn forget(&self, session: SessionId) {
+    pub(crate) fn forget(&self, session: SessionId) {
         for (_, sessions) in self.0.lock().values_mut() {
             sessions.remove(&session);
         }

@@ -14,7 +14,7 @@ use tonic::{Status, async_trait};
 
 /// The RPCs that a master sends to storage nodes. The caller enforces timeouts.
 #[async_trait]
-pub trait NodeClient: Send + Sync {
+pub(crate) trait NodeClient: Send + Sync {
     /// Returns a node's devices, boot id and health. The response omits what is unchanged since `known_version`.
     async fn get_stats(
         &self,

@@ -28,7 +28,7 @@ const JOB_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An error from a command to a node. Unless the node refused, the command may still have taken effect.
 #[derive(Debug, thiserror::Error)]
-pub enum NodeCommandError {
+pub(crate) enum NodeCommandError {
     /// The node refused the command, or the RPC failed.
     #[error(transparent)]
     Refused(#[from] WireRefusal),
@@ -40,7 +40,7 @@ pub enum NodeCommandError {
 /// Sends the elected master's commands to nodes. Each command carries the master's epochs, so that nodes can refuse
 /// commands from earlier masters, and the node incarnation that it is meant for.
 #[derive(Clone)]
-pub struct NodeCommands {
+pub(crate) struct NodeCommands {
     client: Arc<dyn NodeClient>,
     cluster: ClusterId,
     lease_epoch: Epoch,
@@ -61,7 +61,7 @@ async fn with_timeout<T>(
 
 impl NodeCommands {
     /// Creates a sender that uses the lease epoch of `ledger` and the cluster epoch from `guard`.
-    pub fn new(
+    pub(crate) fn new(
         client: Arc<dyn NodeClient>,
         cluster: ClusterId,
         ledger: Ledger,
@@ -82,22 +82,22 @@ impl NodeCommands {
     }
 
     /// Returns the state of space reclamation, which heartbeats report to the nodes.
-    pub fn reclaim(&self) -> &SpaceReclaim {
+    pub(crate) fn reclaim(&self) -> &SpaceReclaim {
         &self.reclaim
     }
 
     /// Returns the guard that detects whether nodes have seen newer metadata than this master has.
-    pub fn guard(&self) -> &Arc<RollbackGuard> {
+    pub(crate) fn guard(&self) -> &Arc<RollbackGuard> {
         &self.guard
     }
 
     /// Returns the signer of the tokens that authorize reads on nodes.
-    pub fn tokens(&self) -> &Arc<SegmentTokens> {
+    pub(crate) fn tokens(&self) -> &Arc<SegmentTokens> {
         &self.tokens
     }
 
     /// Returns the cluster id.
-    pub fn cluster(&self) -> ClusterId {
+    pub(crate) fn cluster(&self) -> ClusterId {
         self.cluster
     }
 
@@ -121,7 +121,7 @@ impl NodeCommands {
     ///
     /// With version 0, the node reports the last state mark that it received. This master sends its own mark only in
     /// later requests, so that the old mark is read before it is overwritten.
-    pub async fn get_stats(
+    pub(crate) async fn get_stats(
         &self,
         node: &Node,
         known_version: u64,
@@ -145,7 +145,7 @@ impl NodeCommands {
 
     /// Sends `payload` to a node, which syncs its devices and returns the payload. Returns the duration of the sync,
     /// or `None` if the node is too old for probes and has treated the request as a heartbeat.
-    pub async fn probe(
+    pub(crate) async fn probe(
         &self,
         node: &Node,
         payload: Bytes,
@@ -202,24 +202,29 @@ impl NodeCommands {
     }
 
     /// Allows a session to write to a node. Returns the boot id for which the admission is valid.
-    pub async fn admit(&self, node: &Node, session: SessionId) -> Result<BootId, NodeCommandError> {
+    pub(crate) async fn admit(&self, node: &Node, session: SessionId) -> Result<BootId, NodeCommandError> {
         with_timeout(ADMIT_TIMEOUT, self.client.admit(&node.address, self.order(node), session)).await
     }
 
     /// Revokes a session on a node.
-    pub async fn revoke(&self, node: &Node, session: SessionId) -> Result<(), NodeCommandError> {
+    pub(crate) async fn revoke(&self, node: &Node, session: SessionId) -> Result<(), NodeCommandError> {
         with_timeout(JOB_TIMEOUT, self.client.revoke(&node.address, self.order(node), session)).await
     }
 
     /// Deletes a node's chunks of `segments`, based on the metadata at log index `decided_at`. The node keeps chunks
     /// that were rebuilt for a later log index.
-    pub async fn delete(&self, node: &Node, segments: &[SegmentId], decided_at: u64) -> Result<(), NodeCommandError> {
+    pub(crate) async fn delete(
+        &self,
+        node: &Node,
+        segments: &[SegmentId],
+        decided_at: u64,
+    ) -> Result<(), NodeCommandError> {
         with_timeout(JOB_TIMEOUT, self.client.delete(&node.address, self.order_at_index(node, decided_at), segments))
             .await
     }
 
     /// Lists a node's sealed chunks of one session, or of [`ALL_SESSIONS`].
-    pub async fn list(
+    pub(crate) async fn list(
         &self,
         node: &Node,
         session: SessionId,
@@ -230,7 +235,7 @@ impl NodeCommands {
     }
 
     /// Lists a node's sealed chunks of all sessions, with the commits that their writers were about to send.
-    pub async fn list_with_commits(
+    pub(crate) async fn list_with_commits(
         &self,
         node: &Node,
         start_after: Option<SegmentId>,
@@ -240,7 +245,7 @@ impl NodeCommands {
     }
 
     /// Lists a node's sealed chunks of all sessions. Unless `segments` is empty, the node may omit all others.
-    pub async fn list_selected(
+    pub(crate) async fn list_selected(
         &self,
         node: &Node,
         start_after: Option<SegmentId>,
@@ -271,7 +276,7 @@ impl NodeCommands {
     }
 
     /// Starts a scrub of all chunks on a node.
-    pub async fn start_scrub(
+    pub(crate) async fn start_scrub(
         &self,
         node: &Node,
         bytes_per_second: u64,
@@ -281,7 +286,7 @@ impl NodeCommands {
     }
 
     /// Rebuilds a chunk on a node, based on the metadata at log index `decided_at`. Returns the chunk as stored.
-    pub async fn rebuild(
+    pub(crate) async fn rebuild(
         &self,
         node: &Node,
         request: wire::RebuildChunkRequest,
@@ -293,7 +298,7 @@ impl NodeCommands {
     }
 
     /// Like [`Self::rebuild`], for many small chunks.
-    pub async fn rebuild_batch(
+    pub(crate) async fn rebuild_batch(
         &self,
         node: &Node,
         request: wire::RebuildChunksRequest,

@@ -20,7 +20,7 @@ pub struct NodeTiming {
 
 /// A node's health, as observed through heartbeats.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Health {
+pub(crate) struct Health {
     /// Time of the node's last response, its join, or the election, whichever is latest.
     last_response: Instant,
     /// Whether a request has failed since the last response. If so, no new chunks are placed on the node.
@@ -37,7 +37,7 @@ pub struct Health {
 
 /// The stats that a node reports in a heartbeat response.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Stats {
+pub(crate) struct Stats {
     /// The node's software version.
     pub program: String,
     /// The node's storage devices.
@@ -55,7 +55,7 @@ pub struct Stats {
 
 /// Frequently changing stats, which a node sends in every heartbeat response.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct VolatileStats {
+pub(crate) struct VolatileStats {
     /// Number of sealed chunks on the node, including garbage.
     pub sealed_chunks: u64,
     /// Progress and results of the node's scrub.
@@ -75,7 +75,7 @@ pub struct DamagedChunk {
 
 impl Health {
     /// Creates the health of a node that has not responded yet. Its timeouts start at `now`.
-    pub fn new(now: Instant) -> Self {
+    pub(crate) fn new(now: Instant) -> Self {
         Self {
             last_response: now,
             failing: false,
@@ -89,12 +89,12 @@ impl Health {
     /// Restarts the timeouts when the same process joins again, and keeps its stats. A node that does not respond joins
     /// repeatedly if it can still reach the master, so its timeouts continue.
     #[must_use]
-    pub fn rejoined(self, now: Instant) -> Self {
+    pub(crate) fn rejoined(self, now: Instant) -> Self {
         if self.failing { self } else { Self { last_response: now, ..self } }
     }
 
     /// Records a heartbeat response with full stats.
-    pub fn record_response(&mut self, now: Instant, stats: Stats) {
+    pub(crate) fn record_response(&mut self, now: Instant, stats: Stats) {
         self.last_response = now;
         self.failing = false;
         self.device_offline_since =
@@ -103,19 +103,19 @@ impl Health {
     }
 
     /// Returns the offline devices in the node's latest stats.
-    pub fn offline_devices(&self) -> &[wire::OfflineDevice] {
+    pub(crate) fn offline_devices(&self) -> &[wire::OfflineDevice] {
         self.stats.as_ref().map_or(&[], |stats| &stats.offline_devices)
     }
 
     /// Returns how much longer to wait for the node's offline devices, or `None` if it has none. They share one period,
     /// because the master does not know which device has which chunk.
-    pub fn remaining_device_grace(&self, grace: Duration, now: Instant) -> Option<Duration> {
+    pub(crate) fn remaining_device_grace(&self, grace: Duration, now: Instant) -> Option<Duration> {
         self.device_offline_since.map(|since| grace.saturating_sub(now.saturating_duration_since(since)))
     }
 
     /// Records a heartbeat response that omits the stats that are unchanged since `version`. Ignores the response if
     /// the cached stats have a different version.
-    pub fn record_unchanged_response(&mut self, now: Instant, version: u64, volatile: VolatileStats) {
+    pub(crate) fn record_unchanged_response(&mut self, now: Instant, version: u64, volatile: VolatileStats) {
         if let Some(stats) = self.stats.as_mut().filter(|stats| stats.version == version) {
             stats.volatile = volatile;
             self.last_response = now;
@@ -124,44 +124,44 @@ impl Health {
     }
 
     /// Returns the version of the cached stats, or 0 if the node must send them in full.
-    pub fn known_version(&self) -> u64 {
+    pub(crate) fn known_version(&self) -> u64 {
         self.stats.as_ref().map_or(0, |stats| stats.version)
     }
 
     /// Records a request that failed or timed out.
-    pub fn record_failure(&mut self) {
+    pub(crate) fn record_failure(&mut self) {
         self.failing = true;
     }
 
     /// Records that the node announced its shutdown.
-    pub fn mark_stopping(&mut self) {
+    pub(crate) fn mark_stopping(&mut self) {
         self.stopping = true;
     }
 
     /// Clears an announced shutdown, because a new process responds.
-    pub fn clear_stopping(&mut self) {
+    pub(crate) fn clear_stopping(&mut self) {
         self.stopping = false;
     }
 
     /// Returns true if the node's first response is still pending and not overdue. Until then, its `recorded` state
     /// remains valid.
-    pub fn is_awaited(&self, recorded: NodeState, now: Instant, timing: &NodeTiming) -> bool {
+    pub(crate) fn is_awaited(&self, recorded: NodeState, now: Instant, timing: &NodeTiming) -> bool {
         let timeout = if recorded == NodeState::Dead { timing.dead } else { timing.suspect };
         self.stats.is_none() && !self.stopping && self.silence(now) < timeout
     }
 
     /// Returns true if the node has announced its shutdown.
-    pub fn is_stopping(&self) -> bool {
+    pub(crate) fn is_stopping(&self) -> bool {
         self.stopping
     }
 
     /// Returns the node's latest stats, or `None` before its first response.
-    pub fn stats(&self) -> Option<&Stats> {
+    pub(crate) fn stats(&self) -> Option<&Stats> {
         self.stats.as_ref()
     }
 
     /// Removes a repaired chunk from the cached stats, and requests full stats with the next heartbeat.
-    pub fn mark_repaired(&mut self, segment: SegmentId) {
+    pub(crate) fn mark_repaired(&mut self, segment: SegmentId) {
         let known = self.damage.count();
         self.damage.remove(segment);
         if let Some(stats) = &mut self.stats {
@@ -183,13 +183,13 @@ impl Health {
     }
 
     /// Returns the time since the node's last response.
-    pub fn silence(&self, now: Instant) -> Duration {
+    pub(crate) fn silence(&self, now: Instant) -> Duration {
         now.saturating_duration_since(self.last_response)
     }
 
     /// Returns the node's current state, given its `intended` state. A node is active only after its first response,
     /// because callers may place chunks on an active node.
-    pub fn state(&self, intended: NodeState, now: Instant, timing: &NodeTiming) -> NodeState {
+    pub(crate) fn state(&self, intended: NodeState, now: Instant, timing: &NodeTiming) -> NodeState {
         let silent = self.silence(now);
         if intended == NodeState::Removed {
             NodeState::Removed
@@ -205,7 +205,7 @@ impl Health {
     }
 
     /// Returns the reason why no new chunks may be placed on the node, or `None` if they may.
-    pub fn unwritable_reason(&self, state: NodeState) -> Option<String> {
+    pub(crate) fn unwritable_reason(&self, state: NodeState) -> Option<String> {
         if state == NodeState::Suspect && self.stats.is_none() {
             return Some(late_node::NOT_HEARD_YET.to_owned());
         }

@@ -9,7 +9,7 @@ const MAINTENANCE_LIMIT: Duration = Duration::from_hours(30 * 24);
 
 /// A requested change of a node's intended state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Intent {
+pub(crate) enum Intent {
     /// The node serves reads and writes.
     Active,
     /// The node serves reads but receives no new chunks.

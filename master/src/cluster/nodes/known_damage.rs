@@ -9,7 +9,10 @@ use super::{DamagedChunk, Member, Nodes};
 
 impl Nodes {
     /// Returns the damaged chunks that the nodes have reported, and the absent chunks, in a range of segments.
-    pub fn damaged_chunks(&self, segments: impl RangeBounds<SegmentId> + Clone) -> Vec<(ChunkPlace, DamagedChunk)> {
+    pub(crate) fn damaged_chunks(
+        &self,
+        segments: impl RangeBounds<SegmentId> + Clone,
+    ) -> Vec<(ChunkPlace, DamagedChunk)> {
         let mut chunks = self.absent_chunks().damaged_chunks(segments.clone());
         self.pick_registered::<(), ()>(|member| {
             let reported = member.health.damage.within(segments.clone());

@@ -14,7 +14,7 @@ impl Nodes {
     /// Returns whether a segment of `blob` has too many chunks that can never return: their nodes are removed or wiped,
     /// or have confirmed that they lack them. A dead node or device does not count, however long it has been away.
     /// A blob that refers to trimmed rows is lost too.
-    pub fn has_lost_data(&self, state: &State<'_>, blob: &BlobRecord) -> Result<bool, StateError> {
+    pub(crate) fn has_lost_data(&self, state: &State<'_>, blob: &BlobRecord) -> Result<bool, StateError> {
         let extents = blob.extents(state)?;
         for id in Extent::segments_of(&extents) {
             if let Some(found) = state.segment(id)?
@@ -27,7 +27,7 @@ impl Nodes {
     }
 
     /// Returns false if the totals show that every recorded chunk can still return.
-    pub fn may_have_lost_chunks(&self, state: &State<'_>) -> Result<bool, StateError> {
+    pub(crate) fn may_have_lost_chunks(&self, state: &State<'_>) -> Result<bool, StateError> {
         let Some(totals) = state.totals()? else { return Ok(true) };
         let has_absent = !self.absent_chunks().is_empty();
         Ok(has_absent || totals.get(Counter::Holes) > 0 || !totals.places().all(|place| self.is_current(place)))
@@ -50,7 +50,7 @@ impl Nodes {
     }
 
     /// Returns true if the node of `place` is registered and still has that incarnation.
-    pub fn is_current(&self, place: ChunkPlace) -> bool {
+    pub(crate) fn is_current(&self, place: ChunkPlace) -> bool {
         self.is_registered(place.node) && self.table().look(place.node, |member| member.place() == place) == Some(true)
     }
 

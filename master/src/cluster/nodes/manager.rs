@@ -41,7 +41,7 @@ const EVENTS_LIMIT: usize = 64;
 /// The elected master's registry of storage nodes and their health.
 ///
 /// The operations that poll nodes or write their records are in the `membership` module.
-pub struct Nodes {
+pub(crate) struct Nodes {
     pub(super) ledger: Ledger,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) timing: NodeTiming,
@@ -69,7 +69,7 @@ pub struct Nodes {
 
 /// The progress of a recovery, as shown in the cluster status.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct ReviewStatus {
+pub(crate) struct ReviewStatus {
     /// Number of responsive nodes whose inventories are still being compared with the records.
     pub comparing: u64,
     /// Names of the unreviewed nodes that block the deletion of orphans until an administrator acts.
@@ -91,7 +91,7 @@ impl NodeIdentity {
 
 impl Nodes {
     /// Creates the registry from the node records `found` at an election.
-    pub fn new(
+    pub(crate) fn new(
         ledger: Ledger,
         clock: Arc<dyn Clock>,
         timing: NodeTiming,
@@ -123,12 +123,12 @@ impl Nodes {
     }
 
     /// Returns the table of nodes.
-    pub fn table(&self) -> &NodeTable {
+    pub(crate) fn table(&self) -> &NodeTable {
         &self.table
     }
 
     /// Locks and returns the table of chunks that are recorded on a node but absent there.
-    pub fn absent_chunks(&self) -> MutexGuard<'_, AbsentChunks> {
+    pub(crate) fn absent_chunks(&self) -> MutexGuard<'_, AbsentChunks> {
         self.absent_chunks.lock()
     }
 
@@ -137,29 +137,29 @@ impl Nodes {
     }
 
     /// Passes a newly committed segment to the repair job if it is poorly spread.
-    pub fn check_spread(&self, segment: &Segment) {
+    pub(crate) fn check_spread(&self, segment: &Segment) {
         if !self.spread_check.check(segment) {
             self.count_relocation();
         }
     }
 
     /// Counts a segment whose recorded places changed unseen by the repair job.
-    pub fn count_relocation(&self) {
+    pub(crate) fn count_relocation(&self) {
         self.relocations.fetch_add(1, Ordering::SeqCst);
     }
 
     /// Returns the number of relocations counted since the election.
-    pub fn relocations(&self) -> u64 {
+    pub(crate) fn relocations(&self) -> u64 {
         self.relocations.load(Ordering::SeqCst)
     }
 
     /// Returns the sender of commands to nodes.
-    pub fn commands(&self) -> &NodeCommands {
+    pub(crate) fn commands(&self) -> &NodeCommands {
         &self.orders
     }
 
     /// Returns the sessions that each node has admitted.
-    pub fn admissions(&self) -> &Admissions {
+    pub(crate) fn admissions(&self) -> &Admissions {
         &self.admissions
     }
 
@@ -173,7 +173,7 @@ impl Nodes {
     }
 
     /// Returns the nodes that can receive new chunks, and a `name (reason)` text for each of the other nodes.
-    pub fn candidates(&self) -> (Vec<Candidate>, Vec<String>) {
+    pub(crate) fn candidates(&self) -> (Vec<Candidate>, Vec<String>) {
         self.candidates_with(|_| false)
     }
 
@@ -230,28 +230,28 @@ impl Nodes {
     }
 
     /// Marks a node as slow with the given evidence, or clears the mark.
-    pub fn set_slow(&self, id: NodeId, evidence: Option<String>) {
+    pub(crate) fn set_slow(&self, id: NodeId, evidence: Option<String>) {
         self.table.update(id, |member| member.slow = evidence);
     }
 
     /// Returns the reason why a node receives no new chunks, if any.
-    pub fn why_unwritable(&self, member: &Member) -> Option<String> {
+    pub(crate) fn why_unwritable(&self, member: &Member) -> Option<String> {
         member.health.unwritable_reason(member.state(self.clock.now(), &self.timing))
     }
 
     /// Returns `nodes` as candidates without free space, so that placement can account for their failure domains.
-    pub fn existing_holders(&self, nodes: impl IntoIterator<Item = NodeId>) -> Vec<Candidate> {
+    pub(crate) fn existing_holders(&self, nodes: impl IntoIterator<Item = NodeId>) -> Vec<Candidate> {
         nodes.into_iter().filter_map(|node| self.table.look(node, Member::existing_holder)).collect()
     }
 
     /// Returns a node's information for clients and operators.
-    pub fn info(&self, id: NodeId) -> Option<wire::NodeInfo> {
+    pub(crate) fn info(&self, id: NodeId) -> Option<wire::NodeInfo> {
         let member = self.table.get(id)?;
         Some(member.info(self.transactions.reserved_bytes(id), self.clock.now(), &self.timing))
     }
 
     /// Returns the information of all nodes that are not removed.
-    pub fn infos(&self) -> Vec<wire::NodeInfo> {
+    pub(crate) fn infos(&self) -> Vec<wire::NodeInfo> {
         let now = self.clock.now();
         self.pick_registered(|member| wire::NodeInfo {
             host: host_of(&member.node),
@@ -260,7 +260,7 @@ impl Nodes {
     }
 
     /// Returns all nodes, including removed ones, with their current states.
-    pub fn members_with_state(&self) -> Vec<(Member, NodeState)> {
+    pub(crate) fn members_with_state(&self) -> Vec<(Member, NodeState)> {
         let now = self.clock.now();
         let with_state = |member: Member| {
             let state = member.state(now, &self.timing);
@@ -271,7 +271,7 @@ impl Nodes {
 
     /// Returns the free space of each writable node and the capacity of each registered node. Omits a node that has not
     /// reported to this master: its capacity is unknown, and a zero could limit the whole cluster to zero.
-    pub fn free_space_and_limits(&self) -> (Vec<u64>, Vec<u64>) {
+    pub(crate) fn free_space_and_limits(&self) -> (Vec<u64>, Vec<u64>) {
         let free = self.candidates().0.iter().map(|candidate| candidate.free_bytes).collect();
         let limits: Vec<_> =
             self.pick_registered(|member| member.health.stats().map(|_| member.capacity_and_free_space().0));
@@ -279,32 +279,32 @@ impl Nodes {
     }
 
     /// Returns true if the node is responsive, so that commands may be sent to it.
-    pub fn is_responsive(&self, id: NodeId) -> bool {
+    pub(crate) fn is_responsive(&self, id: NodeId) -> bool {
         let state = self.table.look(id, |member| member.state(self.clock.now(), &self.timing));
         state.is_some_and(is_responsive)
     }
 
     /// Returns all responsive nodes.
-    pub fn responsive_nodes(&self) -> Vec<Node> {
+    pub(crate) fn responsive_nodes(&self) -> Vec<Node> {
         let (members, now) = (self.table(), self.clock.now());
         members.filter_map(|member| is_responsive(member.state(now, &self.timing)).then(|| member.node.clone()))
     }
 
     /// Returns the node of `place` if it responds and still has that incarnation.
-    pub fn responsive_node_at(&self, place: ChunkPlace) -> Option<Node> {
+    pub(crate) fn responsive_node_at(&self, place: ChunkPlace) -> Option<Node> {
         let now = self.clock.now();
         let answers = |member: &Member| member.place() == place && is_responsive(member.state(now, &self.timing));
         self.table.look(place.node, |member| answers(member).then(|| member.node.clone())).flatten()
     }
 
     /// Returns true if the node is registered and not removed.
-    pub fn is_registered(&self, id: NodeId) -> bool {
+    pub(crate) fn is_registered(&self, id: NodeId) -> bool {
         self.table.look(id, |member| member.node.intended_state != NodeState::Removed).unwrap_or(false)
     }
 
     /// Allows a session to write to a node, unless it is already admitted, and returns the node's boot id. After a
     /// failure, the node receives no new chunks until it responds to a heartbeat.
-    pub async fn admit(&self, session: SessionId, id: NodeId) -> Result<BootId, NodeCommandError> {
+    pub(crate) async fn admit(&self, session: SessionId, id: NodeId) -> Result<BootId, NodeCommandError> {
         let gone = || NodeCommandError::Refused(Refusal::invalid(format!("unknown node {id}")).into());
         let member = self.table.get(id).ok_or_else(gone)?;
         if self.admissions.has(session, id, member.boot()) {
@@ -326,22 +326,22 @@ impl Nodes {
 
     /// Returns true if no chunk may be deleted, rebuilt or moved. That is the case until every node has been polled
     /// once after the election, and while a node has seen newer metadata than this master has.
-    pub fn jobs_are_paused(&self) -> bool {
+    pub(crate) fn jobs_are_paused(&self) -> bool {
         !self.is_first_round_done() || self.orders.guard().is_older()
     }
 
     /// Returns true once every node found at the election has been polled.
-    pub fn is_first_round_done(&self) -> bool {
+    pub(crate) fn is_first_round_done(&self) -> bool {
         *self.first_round_done.borrow()
     }
 
     /// Returns true if a client has reported the transaction as open.
-    pub fn is_open(&self, transaction: TransactionId) -> bool {
+    pub(crate) fn is_open(&self, transaction: TransactionId) -> bool {
         self.transactions.get(transaction).is_some()
     }
 
     /// Waits until every node found at the election has been polled once, or until a timeout.
-    pub async fn wait_for_first_round(&self) {
+    pub(crate) async fn wait_for_first_round(&self) {
         let mut done = self.first_round_done.subscribe();
         let waited = tokio::time::timeout(FIRST_ROUND_TIMEOUT, done.wait_for(|done| *done)).await;
         if waited.is_err() {
@@ -350,17 +350,17 @@ impl Nodes {
     }
 
     /// Returns a node's current state.
-    pub fn state_of(&self, member: &Member) -> NodeState {
+    pub(crate) fn state_of(&self, member: &Member) -> NodeState {
         member.state(self.clock.now(), &self.timing)
     }
 
     /// Returns true if an open write has space reserved on the node.
-    pub fn has_open_writes(&self, id: NodeId) -> bool {
+    pub(crate) fn has_open_writes(&self, id: NodeId) -> bool {
         self.transactions.reserved_bytes(id) > 0
     }
 
     /// Returns the number of open writes that target the node.
-    pub fn open_writes(&self, id: NodeId) -> usize {
+    pub(crate) fn open_writes(&self, id: NodeId) -> usize {
         self.transactions.count_on_node(id)
     }
 
@@ -368,7 +368,7 @@ impl Nodes {
     ///
     /// A dead node is gone immediately if it was draining, or if another node serves under its name and address. A
     /// maintenance extends the grace period until the maintenance ends.
-    pub fn place_state(&self, place: ChunkPlace, grace: Duration) -> PlaceState {
+    pub(crate) fn place_state(&self, place: ChunkPlace, grace: Duration) -> PlaceState {
         let look = |member: &Member| {
             let place_state = self.own_place_state(member, grace);
             let is_away = place_state.is_awaited();
@@ -382,7 +382,7 @@ impl Nodes {
     }
 
     /// Returns the state of the segment's chunk at `place`. A chunk on an offline device is like one on a dead node.
-    pub fn chunk_state(&self, segment: SegmentId, place: ChunkPlace, grace: Duration) -> PlaceState {
+    pub(crate) fn chunk_state(&self, segment: SegmentId, place: ChunkPlace, grace: Duration) -> PlaceState {
         let is_offline = self.absent_chunks().absence(segment, place) == Some(Absence::DeviceOffline);
         match self.place_state(place, grace) {
             PlaceState::Present if is_offline => {
@@ -431,7 +431,7 @@ impl Nodes {
     }
 
     /// Returns the place states of all nodes.
-    pub fn place_states(&self, grace: Duration) -> PlaceStates {
+    pub(crate) fn place_states(&self, grace: Duration) -> PlaceStates {
         // Read the counter first, so that a concurrent change is detected by the next call.
         let intents = self.table.intents();
         let looked_at: Vec<_> = self.table.filter_map(|member| {
@@ -453,7 +453,7 @@ impl Nodes {
     }
 
     /// Returns the time until the first grace period of a dead node or an offline device expires.
-    pub fn shortest_remaining_grace(&self, grace: Duration) -> Option<Duration> {
+    pub(crate) fn shortest_remaining_grace(&self, grace: Duration) -> Option<Duration> {
         let remaining_grace: Vec<Duration> = self.table.filter_map(|member| {
             if self.own_place_state(member, grace).is_awaited() {
                 return Some(self.remaining_grace(member, grace));
@@ -465,7 +465,7 @@ impl Nodes {
 
     /// Returns the nodes that may hold chunks. Excludes removed nodes, and unresponsive nodes whose name and address a
     /// responsive node has taken over.
-    pub fn expected_nodes(&self) -> Vec<Node> {
+    pub(crate) fn expected_nodes(&self) -> Vec<Node> {
         let answering = self.responsive_nodes();
         let ids: HashSet<_> = answering.iter().map(|node| node.id).collect();
         let seats: HashSet<_> = answering.iter().map(|node| (&node.name, &node.address)).collect();
@@ -476,19 +476,19 @@ impl Nodes {
     }
 
     /// Returns the expected nodes that have not been reviewed since an older state was accepted.
-    pub fn unreviewed(&self, state: &State<'_>) -> Result<Vec<Node>, StateError> {
+    pub(crate) fn unreviewed(&self, state: &State<'_>) -> Result<Vec<Node>, StateError> {
         let Some(reviewed) = reviewed_nodes(state)? else { return Ok(Vec::new()) };
         Ok(self.expected_nodes().into_iter().filter(|node| !reviewed.contains(&node.id)).collect())
     }
 
     /// Returns true if chunks of unrecorded segments must be kept on every node. A file's chunks are spread over
     /// several nodes, so the chunks on an unreviewed node may be readable only together with the others.
-    pub fn retains_orphans(&self, state: &State<'_>) -> Result<bool, StateError> {
+    pub(crate) fn retains_orphans(&self, state: &State<'_>) -> Result<bool, StateError> {
         Ok(self.orders.guard().is_older() || !self.unreviewed(state)?.is_empty())
     }
 
     /// Records that the orphan sweep has finished with the current boot of `node`.
-    pub fn mark_compared(&self, node: &Node) {
+    pub(crate) fn mark_compared(&self, node: &Node) {
         self.compared.lock().insert(node.id, Some(node.boot));
     }
 
@@ -498,12 +498,12 @@ impl Nodes {
     }
 
     /// Marks all nodes as not compared, because the orphan sweep is restarting.
-    pub fn reset_compared(&self) {
+    pub(crate) fn reset_compared(&self) {
         self.compared.lock().clear();
     }
 
     /// Returns the nodes that may have untracked absent chunks, and marks them as not compared.
-    pub fn take_nodes_to_sweep(&self) -> BTreeSet<NodeId> {
+    pub(crate) fn take_nodes_to_sweep(&self) -> BTreeSet<NodeId> {
         let mut absent = self.absent_chunks();
         let nodes = absent.take_nodes_to_sweep();
         self.compared.lock().extend(nodes.iter().map(|node| (*node, None)));
@@ -512,7 +512,7 @@ impl Nodes {
 
     /// Returns true if a chunk is absent, or if a node has not been compared with the records since it restarted or a
     /// device failed or returned.
-    pub fn may_lack_chunks(&self) -> bool {
+    pub(crate) fn may_lack_chunks(&self) -> bool {
         let responsive = self.responsive_nodes();
         // Hold both locks, because the sweep moves a node's evidence from each table to the other.
         let (absent, compared) = (self.absent_chunks(), self.compared.lock());
@@ -544,7 +544,7 @@ impl Nodes {
     }
 
     /// Returns the progress of a recovery, or an empty status if no recovery is in progress.
-    pub fn review_status(&self, state: &State<'_>) -> Result<ReviewStatus, StateError> {
+    pub(crate) fn review_status(&self, state: &State<'_>) -> Result<ReviewStatus, StateError> {
         let is_older = self.orders.guard().is_older();
         let pending = if is_older { self.expected_nodes() } else { self.unreviewed(state)? };
         let is_comparing =
@@ -556,12 +556,12 @@ impl Nodes {
     }
 
     /// Records that a damaged chunk was repaired in place.
-    pub fn mark_repaired(&self, node: NodeId, segment: SegmentId) {
+    pub(crate) fn mark_repaired(&self, node: NodeId, segment: SegmentId) {
         self.table.update(node, |member| member.health.mark_repaired(segment));
     }
 
     /// Returns the scrub status of every node that is not removed.
-    pub fn scrubs(&self) -> Vec<wire::NodeScrub> {
+    pub(crate) fn scrubs(&self) -> Vec<wire::NodeScrub> {
         let members = self.members_with_state().into_iter();
         let members = members.filter(|(_, state)| *state != NodeState::Removed);
         let scrub = |(member, state): (Member, NodeState)| wire::NodeScrub {
@@ -574,7 +574,7 @@ impl Nodes {
     }
 
     /// Starts a scrub on the requested nodes, or on all responsive nodes if the request lists none.
-    pub async fn start_scrubs(&self, request: wire::StartScrubsRequest) -> wire::StartScrubsResponse {
+    pub(crate) async fn start_scrubs(&self, request: wire::StartScrubsRequest) -> wire::StartScrubsResponse {
         let members = self.table.all();
         let is_named =
             |member: &Member, name: &String| member.node.name == *name || member.node.id.to_string() == *name;
@@ -603,7 +603,7 @@ impl Nodes {
     }
 
     /// Returns the latest events of a node, oldest first.
-    pub fn events(&self, id: NodeId) -> Result<Vec<NodeEvent>, Failure> {
+    pub(crate) fn events(&self, id: NodeId) -> Result<Vec<NodeEvent>, Failure> {
         let view = self.ledger.view()?;
         let state = State(view.as_ref());
         state.node(id)?.ok_or_else(|| Refusal::invalid(format!("unknown node {id}")))?;
@@ -612,7 +612,7 @@ impl Nodes {
 
     /// Returns each node's client traffic, and up to `events` of the latest events of all nodes, including removed
     /// nodes.
-    pub fn activity(&self, events: usize) -> Result<wire::GetActivityResponse, Failure> {
+    pub(crate) fn activity(&self, events: usize) -> Result<wire::GetActivityResponse, Failure> {
         let traffic = |member: &Member| {
             let stats = member.health.stats().filter(|_| member.node.intended_state != NodeState::Removed)?;
             Some(wire::NodeTraffic { node: member.node.id.to_wire(), traffic: Some(stats.volatile.traffic) })

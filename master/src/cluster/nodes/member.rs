@@ -17,7 +17,7 @@ const FULL_BELOW_BYTES: u64 = 2 << 20;
 
 /// A registered node: its record and its health.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Member {
+pub(crate) struct Member {
     /// The node's replicated record. Only `boot` may be newer, if a heartbeat has reported a restart.
     pub node: Node,
     /// The node's health, as observed through heartbeats.
@@ -32,19 +32,19 @@ pub struct Member {
 
 impl Member {
     /// Creates a member from its record. `now` and `unix_ms` are the current monotonic and wall-clock times.
-    pub fn new(node: Node, health: Health, now: Instant, unix_ms: u64) -> Self {
+    pub(crate) fn new(node: Node, health: Health, now: Instant, unix_ms: u64) -> Self {
         let maintenance_ends = node.maintenance.map(|maintenance| now + remaining_maintenance(&maintenance, unix_ms));
         Self { node, health, maintenance_ends, slow: None, logged_conditions: None }
     }
 
     /// Returns the node's current state.
-    pub fn state(&self, now: Instant, timing: &NodeTiming) -> NodeState {
+    pub(crate) fn state(&self, now: Instant, timing: &NodeTiming) -> NodeState {
         self.health.state(self.intended(now), now, timing)
     }
 
     /// Returns the state to store in the node's record. The recorded state is kept while the first response after an
     /// election or a restart is pending.
-    pub fn recordable_state(&self, now: Instant, timing: &NodeTiming) -> NodeState {
+    pub(crate) fn recordable_state(&self, now: Instant, timing: &NodeTiming) -> NodeState {
         if self.health.is_awaited(self.node.state, now, timing) { self.node.state } else { self.state(now, timing) }
     }
 
@@ -54,17 +54,17 @@ impl Member {
     }
 
     /// Returns the effective intended state. An expired maintenance counts as active even before the record is updated.
-    pub fn intended(&self, now: Instant) -> NodeState {
+    pub(crate) fn intended(&self, now: Instant) -> NodeState {
         if self.maintenance_has_expired(now) { NodeState::Active } else { self.node.intended_state }
     }
 
     /// Returns true if the record still shows a maintenance that has expired.
-    pub fn maintenance_has_expired(&self, now: Instant) -> bool {
+    pub(crate) fn maintenance_has_expired(&self, now: Instant) -> bool {
         self.node.intended_state == NodeState::Maintenance && self.maintenance_ends.is_none_or(|ends| ends <= now)
     }
 
     /// Returns the node's information for clients and operators.
-    pub fn info(&self, reserved_bytes: u64, now: Instant, timing: &NodeTiming) -> wire::NodeInfo {
+    pub(crate) fn info(&self, reserved_bytes: u64, now: Instant, timing: &NodeTiming) -> wire::NodeInfo {
         let mut node = self.node.clone();
         node.state = self.state(now, timing);
         if let Some(stats) = self.health.stats() {
@@ -83,7 +83,12 @@ impl Member {
     }
 
     /// Returns the node as a placement candidate, or the reason why it cannot receive new chunks.
-    pub fn candidate(&self, reserved_bytes: u64, now: Instant, timing: &NodeTiming) -> Result<Candidate, String> {
+    pub(crate) fn candidate(
+        &self,
+        reserved_bytes: u64,
+        now: Instant,
+        timing: &NodeTiming,
+    ) -> Result<Candidate, String> {
         let room = DeviceSpace::of(self.devices(), reserved_bytes);
         let (free_bytes, largest_free_bytes) = match self.health.unwritable_reason(self.state(now, timing)) {
             None => (room.free_bytes, room.largest_bytes),
@@ -102,18 +107,18 @@ impl Member {
     }
 
     /// Formats the node's name and the reason why it is unwritable, for use in a refusal.
-    pub fn format_unwritable(&self, why: &str) -> String {
+    pub(crate) fn format_unwritable(&self, why: &str) -> String {
         format!("{} ({why})", self.node.name)
     }
 
     /// Returns the node as a candidate without free space, so that placement can account for its failure domains.
-    pub fn existing_holder(&self) -> Candidate {
+    pub(crate) fn existing_holder(&self) -> Candidate {
         let (node, locality) = (self.node.id, self.locality());
         Candidate { node, free_bytes: 0, largest_free_bytes: 0, limit_bytes: 0, locality, avoided: false }
     }
 
     /// Returns the node's failure domains, widest first: its labels, and then its host unless a label names it.
-    pub fn locality(&self) -> Vec<(String, String)> {
+    pub(crate) fn locality(&self) -> Vec<(String, String)> {
         locality_of(&self.node)
     }
 
@@ -124,7 +129,7 @@ impl Member {
     }
 
     /// Returns the capacity and the free space, summed over the node's devices.
-    pub fn capacity_and_free_space(&self) -> (u64, u64) {
+    pub(crate) fn capacity_and_free_space(&self) -> (u64, u64) {
         let room = self.device_space();
         (room.limit_bytes, room.free_bytes)
     }
@@ -144,24 +149,24 @@ impl Member {
     }
 
     /// Returns the node's id and current incarnation.
-    pub fn place(&self) -> ChunkPlace {
+    pub(crate) fn place(&self) -> ChunkPlace {
         ChunkPlace { node: self.node.id, incarnation: self.node.incarnation }
     }
 
     /// Returns true if `joining` has the same boot id, incarnation and address as this member.
-    pub fn is_same_process(&self, joining: &Node) -> bool {
+    pub(crate) fn is_same_process(&self, joining: &Node) -> bool {
         let known = &self.node;
         known.boot == joining.boot && known.incarnation == joining.incarnation && known.address == joining.address
     }
 
     /// Returns the boot id of the node's current process.
-    pub fn boot(&self) -> BootId {
+    pub(crate) fn boot(&self) -> BootId {
         self.node.boot
     }
 
     /// Records the boot id of the responding process, which may not have joined yet. A new boot clears the shutdown
     /// that the previous process announced.
-    pub fn set_boot(&mut self, boot: BootId) {
+    pub(crate) fn set_boot(&mut self, boot: BootId) {
         if self.node.boot != boot {
             self.node.boot = boot;
             self.health.clear_stopping();

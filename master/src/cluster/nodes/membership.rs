@@ -1,8 +1,6 @@
 //! The operations that keep [`Nodes`] up to date: joins, shutdowns, changes of the intended state and heartbeats. All
 //! writes of node records and node events are here.
 
-use std::collections::HashSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::ids::{BootId, ClusterId, NodeId};
@@ -10,13 +8,10 @@ use cairn_proto::records::Node;
 use cairn_proto::wire::{NodeEventKind, NodeState};
 use cairn_proto::{Refusal, WireRefusal, wire};
 use fail::fail_point;
-use tokio::task::JoinSet;
-use tokio::time::{Instant, MissedTickBehavior, sleep_until};
-use tokio_util::sync::CancellationToken;
+use tokio::time::Instant;
 
 use super::events::{Conditions, EventContext, EventLog, PendingEvent, events_for_change};
 use super::health::{Stats, VolatileStats};
-use super::heartbeat_schedule::HeartbeatSchedule;
 use super::manager::Nodes;
 use super::reported_damage::DamagePage;
 use super::{Intent, JoinDecision, Member, NodeCommandError, decide_intent, decide_join};
@@ -45,7 +40,7 @@ enum HeartbeatReply {
 
 impl Nodes {
     /// Registers a new node or records a node's restart. The record is durable when this returns.
-    pub async fn join(&self, cluster: Option<ClusterId>, joining: wire::NodeInfo) -> Result<ClusterId, Failure> {
+    pub(crate) async fn join(&self, cluster: Option<ClusterId>, joining: wire::NodeInfo) -> Result<ClusterId, Failure> {
         let _guard = self.record_lock.lock().await;
         let id = NodeId::from_wire(&joining.id).map_err(Refusal::from)?;
         let address = joining.address.clone();
@@ -131,7 +126,7 @@ impl Nodes {
 
     /// Records that a node is shutting down, optionally for a planned maintenance. Does nothing if `boot` is not the
     /// node's current boot.
-    pub async fn leave(&self, id: NodeId, boot: BootId, maintenance: Option<Duration>) -> Result<(), Failure> {
+    pub(crate) async fn leave(&self, id: NodeId, boot: BootId, maintenance: Option<Duration>) -> Result<(), Failure> {
         if self.table.get(id).is_none_or(|member| member.boot() != boot) {
             return Ok(());
         }
@@ -143,7 +138,7 @@ impl Nodes {
     }
 
     /// Sets a node's intended state. The record is durable when this returns.
-    pub async fn set_intent(&self, id: NodeId, intent: Intent) -> Result<wire::NodeInfo, Failure> {
+    pub(crate) async fn set_intent(&self, id: NodeId, intent: Intent) -> Result<wire::NodeInfo, Failure> {
         let _guard = self.record_lock.lock().await;
         self.apply_intent(id, intent).await
     }
@@ -176,7 +171,7 @@ impl Nodes {
     }
 
     /// Reverts the removal of a node by restoring the intended state in `before`.
-    pub async fn reinstate(&self, before: &Node) -> Result<(), Failure> {
+    pub(crate) async fn reinstate(&self, before: &Node) -> Result<(), Failure> {
         let _guard = self.record_lock.lock().await;
         while let Some(recorded) = self.read_record(before.id)? {
             let node = Node {
@@ -193,71 +188,8 @@ impl Nodes {
     }
 
     /// Returns the log index of the last write to a node's record, and the record.
-    pub fn versioned_record(&self, id: NodeId) -> Result<Option<(u64, Node)>, Failure> {
+    pub(crate) fn versioned_record(&self, id: NodeId) -> Result<Option<(u64, Node)>, Failure> {
         Ok(self.read_record(id)?.map(|found| (found.version, found.record)))
-    }
-
-    /// Polls every node with heartbeat requests until `stop` is cancelled. Each node has at most one request in flight,
-    /// and a slow node does not delay the others.
-    pub async fn run_heartbeats(self: Arc<Self>, stop: CancellationToken) {
-        let mut in_flight: JoinSet<NodeId> = JoinSet::new();
-        let wanted = |member: &Member| member.node.intended_state != NodeState::Removed;
-        let mut wait_for_first_round: HashSet<NodeId> =
-            self.table.filter_map(|member| wanted(member).then_some(member.node.id));
-        let mut beats = HeartbeatSchedule::new(self.clock.now(), self.timing.heartbeat);
-        for id in &wait_for_first_round {
-            beats.poll_now(*id, self.clock.now());
-        }
-        loop {
-            tokio::select! {
-                () = stop.cancelled() => return,
-                () = sleep_until_due(beats.next_wake()) => self.poll_due(&mut beats, &mut in_flight),
-                joined = self.newly_joined.next() => joined.iter().for_each(|id| beats.poll_now(*id, self.clock.now())),
-                Some(done) = in_flight.join_next() => match done {
-                    Ok(id) => {
-                        beats.complete(id, self.clock.now());
-                        wait_for_first_round.remove(&id);
-                    }
-                    Err(error) => {
-                        tracing::error!(%error, "heartbeat task failed");
-                        beats.complete_all(self.clock.now());
-                        wait_for_first_round.clear();
-                    }
-                },
-            }
-            if wait_for_first_round.is_empty() {
-                self.first_round_done.send_if_modified(|done| !std::mem::replace(done, true));
-            }
-        }
-    }
-
-    fn poll_due(self: &Arc<Self>, beats: &mut HeartbeatSchedule, in_flight: &mut JoinSet<NodeId>) {
-        let now = self.clock.now();
-        for id in beats.take_due(now) {
-            if self.is_registered(id) {
-                let nodes = Arc::clone(self);
-                in_flight.spawn(async move {
-                    nodes.poll_node(id).await;
-                    id
-                });
-            } else {
-                // Keep a removed node on the schedule, because the removal may still be reverted.
-                beats.complete(id, now);
-            }
-        }
-    }
-
-    /// Updates the node records from the heartbeat results until `stop` is cancelled. Runs separately from the
-    /// heartbeats, so that a slow commit does not make a node appear unresponsive.
-    pub async fn run_record_updates(self: Arc<Self>, stop: CancellationToken) {
-        let mut ticks = tokio::time::interval(self.timing.heartbeat);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
-            tokio::select! {
-                () = stop.cancelled() => return,
-                _ = ticks.tick() => self.record_changes().await,
-            }
-        }
     }
 
     /// Polls every node once and records the resulting changes.
@@ -272,7 +204,7 @@ impl Nodes {
 
     /// Sends one heartbeat request to a node. A response from a different node or incarnation counts as a miss, because
     /// that process has to join first.
-    async fn poll_node(&self, id: NodeId) {
+    pub(super) async fn poll_node(&self, id: NodeId) {
         let Some(Member { node, health, .. }) = self.table.get(id) else { return };
         let response =
             self.orders.heartbeat(&node, health.known_version(), health.damage.cursor(), self.timing.suspect).await;
@@ -307,7 +239,7 @@ impl Nodes {
     }
 
     /// Writes changed node states to the node records, and changed conditions to the event logs.
-    async fn record_changes(&self) {
+    pub(super) async fn record_changes(&self) {
         self.record_states().await;
         self.log_conditions().await;
     }
@@ -414,13 +346,6 @@ impl Nodes {
         self.ledger.transact(plan).await?;
         self.table.update(id, |member| member.logged_conditions = Some((conditions, now)));
         Ok(())
-    }
-}
-
-async fn sleep_until_due(at: Option<Instant>) {
-    match at {
-        Some(at) => sleep_until(at).await,
-        None => std::future::pending().await,
     }
 }
 

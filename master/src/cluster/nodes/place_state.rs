@@ -4,7 +4,7 @@ use crate::cluster::scheduler::Candidate;
 
 /// The availability of the chunks stored on one incarnation of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum PlaceState {
+pub(crate) enum PlaceState {
     /// The chunks are readable, or are expected to be readable again soon.
     Present,
     /// The chunks are readable, and the node is draining.
@@ -19,19 +19,19 @@ pub enum PlaceState {
 
 impl PlaceState {
     /// Returns true if the chunks at this place can be read.
-    pub fn is_readable(self) -> bool {
+    pub(crate) fn is_readable(self) -> bool {
         matches!(self, Self::Present | Self::Leaving)
     }
 
     /// Returns true if the chunks at this place are unavailable but may return.
-    pub fn is_awaited(self) -> bool {
+    pub(crate) fn is_awaited(self) -> bool {
         matches!(self, Self::Stopped | Self::Away)
     }
 }
 
 /// A snapshot of the place states of all nodes. The repair job surveys the segments whenever it changes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct PlaceStates {
+pub(crate) struct PlaceStates {
     /// The place and state of each node, sorted by node id.
     pub places: Vec<(ChunkPlace, PlaceState)>,
     /// The state of the chunks on offline devices, for each node that has such a device.

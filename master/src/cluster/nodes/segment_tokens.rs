@@ -7,9 +7,10 @@ use cairn_proto::ids::SegmentId;
 use cairn_proto::records::Segment;
 use cairn_proto::wire::TokenKeys;
 use tokio::sync::{Mutex, Notify};
-use tokio_util::sync::CancellationToken;
+use tonic::async_trait;
 
 use crate::state::failure::{Failure, StateError};
+use crate::state::job::{Job, JobSpec};
 use crate::state::keys;
 use crate::state::ledger::Ledger;
 use crate::state::{State, encode};
@@ -29,7 +30,7 @@ const REVOCATIONS: u32 = 2;
 
 /// Signs the tokens that authorize reads on storage nodes, if the nodes require tokens. The keys are stored in the
 /// metadata, so tokens stay valid across an election.
-pub struct SegmentTokens {
+pub(crate) struct SegmentTokens {
     ledger: Ledger,
     enabled: bool,
     keys: ArcSwap<TokenKeys>,
@@ -39,7 +40,7 @@ pub struct SegmentTokens {
 
 impl SegmentTokens {
     /// Loads the recorded keys. If `enabled` is false, tokens are disabled and no keys are used.
-    pub fn load(ledger: Ledger, enabled: bool) -> Result<Self, StateError> {
+    pub(crate) fn load(ledger: Ledger, enabled: bool) -> Result<Self, StateError> {
         let keys = if enabled { recorded(&State(ledger.view()?.as_ref()))? } else { TokenKeys::default() };
         Ok(Self {
             ledger,
@@ -51,56 +52,36 @@ impl SegmentTokens {
     }
 
     /// Returns the keys that nodes use to verify tokens, or `None` if tokens are disabled.
-    pub fn verification_keys(&self) -> Option<TokenKeys> {
+    pub(crate) fn verification_keys(&self) -> Option<TokenKeys> {
         self.enabled.then(|| TokenKeys::clone(&self.keys.load()))
     }
 
     /// Returns the token for a segment, or empty bytes if tokens are disabled.
-    pub fn token(&self, segment: SegmentId) -> Bytes {
+    pub(crate) fn token(&self, segment: SegmentId) -> Bytes {
         self.keys.load().sign(segment).unwrap_or_default()
     }
 
     /// Returns one token per segment, or an empty list if tokens are disabled.
-    pub fn of(&self, segments: &[Segment]) -> Vec<Bytes> {
+    pub(crate) fn of(&self, segments: &[Segment]) -> Vec<Bytes> {
         let keys = self.keys.load();
         segments.iter().filter_map(|segment| keys.sign(segment.id)).collect()
     }
 
     /// Invalidates all tokens issued so far. The change is durable when this returns, and reaches the nodes with their
     /// next heartbeat.
-    pub async fn revoke(&self) -> Result<(), Failure> {
+    pub(crate) async fn revoke(&self) -> Result<(), Failure> {
         self.change(TokenKeys::revoked).await
     }
 
     /// Schedules the replacement of all keys, because a removed node knows them all, including the next signing key.
     /// The last old key is replaced only after its successor has reached the other nodes, so that reads continue.
-    pub fn replace_all(&self) {
+    pub(crate) fn replace_all(&self) {
         self.keys_compromised.notify_one();
     }
 
-    /// Rotates the key periodically, and replaces all keys on request, until `stop` is cancelled.
-    pub async fn run_key_rotation(self: Arc<Self>, stop: CancellationToken) {
-        let mut revocations = 0_u32;
-        let mut pause = if self.keys.load().secrets.is_empty() { Duration::ZERO } else { FIRST_ROTATION_AFTER };
-        loop {
-            if !pause.is_zero() {
-                tokio::select! {
-                    () = stop.cancelled() => return,
-                    () = self.keys_compromised.notified() => revocations = REVOCATIONS,
-                    () = tokio::time::sleep(pause) => {}
-                }
-            }
-            let change = if revocations > 0 { TokenKeys::revoked } else { TokenKeys::renewed };
-            let result = self.change(change).await;
-            self.ledger.jobs().record("rotation of the token key", &result);
-            pause = match result {
-                Ok(()) => {
-                    revocations = revocations.saturating_sub(1);
-                    if revocations > 0 { KEY_PROPAGATION_DELAY } else { PERIOD }
-                }
-                Err(_) => RETRY_AFTER,
-            };
-        }
+    /// Creates the job that rotates the key periodically, and replaces all keys on request.
+    pub(crate) fn key_rotation(self: Arc<Self>) -> impl Job {
+        KeyRotation { tokens: self, revocations: 0 }
     }
 
     async fn change(&self, change: fn(&TokenKeys, [u8; 32]) -> TokenKeys) -> Result<(), Failure> {
@@ -121,6 +102,31 @@ impl SegmentTokens {
     }
 }
 
+struct KeyRotation {
+    tokens: Arc<SegmentTokens>,
+    /// The number of revocations that are still due.
+    revocations: u32,
+}
+
+#[async_trait]
+impl Job for KeyRotation {
+    fn spec(&self) -> JobSpec {
+        let spec = JobSpec::new("rotation of the token key", RETRY_AFTER);
+        if self.tokens.keys.load().secrets.is_empty() { spec } else { spec.delayed(FIRST_ROTATION_AFTER) }
+    }
+
+    async fn work(&mut self) -> Result<Duration, Failure> {
+        self.tokens.change(if self.revocations > 0 { TokenKeys::revoked } else { TokenKeys::renewed }).await?;
+        self.revocations = self.revocations.saturating_sub(1);
+        Ok(if self.revocations > 0 { KEY_PROPAGATION_DELAY } else { PERIOD })
+    }
+
+    async fn wake(&mut self) {
+        self.tokens.keys_compromised.notified().await;
+        self.revocations = REVOCATIONS;
+    }
+}
+
 fn recorded(state: &State<'_>) -> Result<TokenKeys, StateError> {
     Ok(state.message(keys::TOKEN_KEYS)?.map(|found| found.record).unwrap_or_default())
 }
@@ -130,18 +136,19 @@ mod tests {
     use std::sync::Arc;
 
     use cairn_proto::ids::SegmentId;
-    use tokio_util::sync::CancellationToken;
 
     use super::{KEY_PROPAGATION_DELAY, PERIOD, SegmentTokens};
     use crate::fakes::ledger;
+    use crate::state::job::JobRunner;
 
     #[tokio::test(start_paused = true)]
     async fn tokens_survive_quick_successive_elections() {
         let (ledger, segment, mut first) = (ledger(), SegmentId::generate(), None);
         for _ in 0..5 {
             let tokens = Arc::new(SegmentTokens::load(ledger.clone(), true).unwrap());
-            let rotation = Arc::clone(&tokens).run_key_rotation(CancellationToken::new());
-            tokio::time::timeout(KEY_PROPAGATION_DELAY, rotation).await.unwrap_err();
+            let mut runner = JobRunner::new(tokens.ledger.clone());
+            runner.start(Arc::clone(&tokens).key_rotation());
+            tokio::time::sleep(KEY_PROPAGATION_DELAY).await;
             let token = first.get_or_insert_with(|| tokens.token(segment));
             assert!(tokens.verification_keys().unwrap().accept(segment, token));
         }
@@ -150,8 +157,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn all_token_keys_are_replaced_after_node_removal() {
         let tokens = Arc::new(SegmentTokens::load(ledger(), true).unwrap());
-        let stop = CancellationToken::new();
-        let renewing = tokio::spawn(Arc::clone(&tokens).run_key_rotation(stop.clone()));
+        let mut runner = JobRunner::new(tokens.ledger.clone());
+        runner.start(Arc::clone(&tokens).key_rotation());
         tokio::time::sleep(3 * PERIOD).await;
         let known = tokens.verification_keys().unwrap();
         tokens.replace_all();
@@ -168,7 +175,5 @@ mod tests {
         let forged = [known.clone(), known.renewed([1; 32])].map(|keys| keys.sign(segment).unwrap());
         assert!(forged.iter().all(|token| known.accept(segment, token)));
         assert!(!forged.iter().any(|token| now.accept(segment, token)));
-        stop.cancel();
-        renewing.await.unwrap();
     }
 }

@@ -14,7 +14,7 @@ const FORECAST_INTERVAL: Duration = Duration::from_secs(5);
 const REQUEST_LIFETIME: Duration = Duration::from_secs(10);
 
 /// The link between writers that find the nodes full and the jobs that free deleted data and history.
-pub struct SpaceReclaim {
+pub(crate) struct SpaceReclaim {
     ledger: Ledger,
     state: Mutex<ReclaimState>,
     /// The log index of the latest negative prediction. Locked during a prediction.
@@ -38,25 +38,25 @@ fn is_within(time: Option<Instant>, period: Duration) -> bool {
 
 impl SpaceReclaim {
     /// Creates the state for one election.
-    pub fn new(ledger: Ledger) -> Self {
+    pub(crate) fn new(ledger: Ledger) -> Self {
         Self { ledger, state: Mutex::default(), examined: tokio::sync::Mutex::default() }
     }
 
     /// Returns whether space can be freed or is being freed, so that a writer should wait instead of failing.
-    pub fn is_possible(&self) -> bool {
+    pub(crate) fn is_possible(&self) -> bool {
         let state = self.state.lock();
         state.can_drop_history || is_within(state.predicted_at, FORECAST_LIFETIME)
     }
 
     /// Returns whether writers are waiting for space, and could not continue on other nodes instead.
-    pub fn delays_writes(&self) -> bool {
+    pub(crate) fn delays_writes(&self) -> bool {
         let is_possible = self.is_possible();
         let state = self.state.lock();
         is_possible && state.is_short && is_within(state.requested_at, REQUEST_LIFETIME)
     }
 
     /// Records whether the history can yield space now.
-    pub fn set_possible(&self, can_drop_history: bool) {
+    pub(crate) fn set_possible(&self, can_drop_history: bool) {
         self.state.lock().can_drop_history = can_drop_history;
     }
 
@@ -66,18 +66,18 @@ impl SpaceReclaim {
     }
 
     /// Returns whether a writer has found the nodes full since the election.
-    pub fn was_requested(&self) -> bool {
+    pub(crate) fn was_requested(&self) -> bool {
         self.state.lock().requested_at.is_some()
     }
 
     /// Records whether the cluster as a whole is nearly full.
-    pub fn set_short(&self, is_short: bool) {
+    pub(crate) fn set_short(&self, is_short: bool) {
         self.state.lock().is_short = is_short;
     }
 
     /// Records that garbage collection now drops the deletions up to log `index`. No writer waits for those that
     /// remain afterwards, because a reader may keep them indefinitely.
-    pub async fn begin_collection(&self, index: u64) {
+    pub(crate) async fn begin_collection(&self, index: u64) {
         let is_awaited = {
             let state = self.state.lock();
             state.is_short && index > state.collected_index
@@ -91,7 +91,7 @@ impl SpaceReclaim {
     }
 
     /// Records that a writer needs space. Returns whether the writer should wait for it.
-    pub async fn request_space(&self) -> bool {
+    pub(crate) async fn request_space(&self) -> bool {
         let can_drop_history = {
             let mut state = self.state.lock();
             (state.is_requested, state.requested_at) = (true, Some(Instant::now()));
@@ -104,7 +104,7 @@ impl SpaceReclaim {
     }
 
     /// Returns whether a writer has needed space since the last call.
-    pub fn take_request(&self) -> bool {
+    pub(crate) fn take_request(&self) -> bool {
         std::mem::take(&mut self.state.lock().is_requested)
     }
 

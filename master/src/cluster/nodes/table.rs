@@ -11,7 +11,7 @@ use super::member::Member;
 
 /// The elected master's in-memory table of nodes, with one entry per `node/` record.
 #[derive(Debug, Default)]
-pub struct NodeTable {
+pub(crate) struct NodeTable {
     members: Mutex<BTreeMap<NodeId, Member>>,
     intents: AtomicU64,
 }
@@ -19,14 +19,14 @@ pub struct NodeTable {
 impl NodeTable {
     /// Creates the table from the node records found at an election. Each node's timeouts start at `now`, and `unix_ms`
     /// is the wall-clock time.
-    pub fn new(nodes: impl IntoIterator<Item = Node>, now: Instant, unix_ms: u64) -> Self {
+    pub(crate) fn new(nodes: impl IntoIterator<Item = Node>, now: Instant, unix_ms: u64) -> Self {
         let member = |node: Node| (node.id, Member::new(node, Health::new(now), now, unix_ms));
         Self { members: Mutex::new(nodes.into_iter().map(member).collect()), intents: AtomicU64::new(0) }
     }
 
     /// Inserts a node that has joined, discarding the health of any earlier boot. If the same boot joins again, its
     /// health is kept, so that it stays writable.
-    pub fn join(&self, node: Node, now: Instant, unix_ms: u64) {
+    pub(crate) fn join(&self, node: Node, now: Instant, unix_ms: u64) {
         let mut members = self.members.lock();
         let known = members.get(&node.id);
         let received = known.filter(|known| known.is_same_process(&node));
@@ -40,7 +40,7 @@ impl NodeTable {
     }
 
     /// Applies the intended state in the record `node`, keeping the member's boot id, state and health.
-    pub fn apply_intent(&self, node: Node, now: Instant, unix_ms: u64) {
+    pub(crate) fn apply_intent(&self, node: Node, now: Instant, unix_ms: u64) {
         self.update(node.id, |member| {
             let node = Node { boot: member.node.boot, state: member.node.state, ..node };
             *member = Member { slow: member.slow.take(), ..Member::new(node, member.health.clone(), now, unix_ms) };
@@ -49,44 +49,39 @@ impl NodeTable {
     }
 
     /// Returns the number of changes to intended states since the election.
-    pub fn intents(&self) -> u64 {
+    pub(crate) fn intents(&self) -> u64 {
         self.intents.load(Ordering::SeqCst)
     }
 
     /// Returns a copy of a node's entry.
-    pub fn get(&self, id: NodeId) -> Option<Member> {
+    pub(crate) fn get(&self, id: NodeId) -> Option<Member> {
         self.members.lock().get(&id).cloned()
     }
 
     /// Calls `look` on a node's entry without copying it. Returns `None` for an unknown node.
-    pub fn look<T>(&self, id: NodeId, look: impl FnOnce(&Member) -> T) -> Option<T> {
+    pub(crate) fn look<T>(&self, id: NodeId, look: impl FnOnce(&Member) -> T) -> Option<T> {
         self.members.lock().get(&id).map(look)
     }
 
     /// Returns copies of all entries, including removed nodes.
-    pub fn all(&self) -> Vec<Member> {
+    pub(crate) fn all(&self) -> Vec<Member> {
         self.members.lock().values().cloned().collect()
     }
 
     /// Filters and maps all entries without copying them. `pick` runs under the table's lock, so it must be fast.
-    pub fn filter_map<T, C: FromIterator<T>>(&self, pick: impl FnMut(&Member) -> Option<T>) -> C {
+    pub(crate) fn filter_map<T, C: FromIterator<T>>(&self, pick: impl FnMut(&Member) -> Option<T>) -> C {
         self.members.lock().values().filter_map(pick).collect()
     }
 
     /// Applies `change` to a node's entry, if the node is known.
-    pub fn update(&self, id: NodeId, change: impl FnOnce(&mut Member)) {
+    pub(crate) fn update(&self, id: NodeId, change: impl FnOnce(&mut Member)) {
         if let Some(member) = self.members.lock().get_mut(&id) {
             change(member);
         }
     }
 
     /// Returns the number of nodes, including removed nodes.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.members.lock().len()
-    }
-
-    /// Returns true if the table has no nodes.
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
     }
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use cairn_proto::Refusal;
 use cairn_proto::ids::{ClusterId, IncarnationId, NodeId};
 use cairn_proto::wire::NodeState;
-use tokio_util::sync::CancellationToken;
 
 use crate::fakes::{TestCluster, refusal};
 use crate::state::State;
@@ -157,8 +156,7 @@ async fn election_restarts_node_timeouts() {
 #[tokio::test(start_paused = true)]
 async fn stuck_nodes_do_not_delay_writes_after_first_heartbeat_round() {
     let world = TestCluster::new(7).await.elect_again_without_polling();
-    let stop = CancellationToken::new();
-    let _tasks = world.leader.start(&stop);
+    let _jobs = world.leader.start_jobs();
     world.nodes.with(1, |node| node.stuck = true);
     tokio::time::sleep(Duration::from_millis(700)).await;
     world.nodes.with(2, |node| node.stuck = true);
@@ -167,21 +165,18 @@ async fn stuck_nodes_do_not_delay_writes_after_first_heartbeat_round() {
     let start = tokio::time::Instant::now();
     assert!(world.open(session, 1, "a", false).await.is_ok());
     assert!(start.elapsed() < Duration::from_millis(100), "{:?}", start.elapsed());
-    stop.cancel();
 }
 
 #[tokio::test(start_paused = true)]
 async fn stuck_node_does_not_delay_other_heartbeats() {
     let world = TestCluster::new(3).await;
     world.nodes.with(2, |node| node.stuck = true);
-    let stop = CancellationToken::new();
-    let mut tasks = world.leader.start(&stop);
+    let jobs = world.leader.start_jobs();
     tokio::time::sleep(Duration::from_secs(8)).await;
     let states = [1, 2, 3].map(|number| world.leader.nodes.info(id(number)).unwrap().state());
     assert_eq!(states, [NodeState::Active, NodeState::Dead, NodeState::Active]);
     assert_eq!(recorded(&world, 2).0, NodeState::Dead);
-    stop.cancel();
-    while tasks.join_next().await.is_some() {}
+    jobs.stop().await;
     assert_eq!(Arc::strong_count(&world.leader), 1);
 }
 
@@ -220,8 +215,7 @@ async fn heartbeat_omits_unchanged_stats() {
 #[tokio::test(start_paused = true)]
 async fn join_polls_only_the_joining_node() {
     let world = TestCluster::new(2).await.elect_again_without_polling();
-    let stop = CancellationToken::new();
-    let _tasks = world.leader.start(&stop);
+    let _jobs = world.leader.start_jobs();
     tokio::time::sleep(Duration::from_millis(100)).await;
     let beats = |number| world.nodes.with(number, |node| node.beats);
     let before = [1, 2].map(beats);
@@ -231,7 +225,6 @@ async fn join_polls_only_the_joining_node() {
     }
     assert!(beats(1) >= before[0] + 15, "each join should trigger a heartbeat");
     assert!(beats(2) <= before[1] + 1, "300 ms is less than one heartbeat interval");
-    stop.cancel();
 }
 
 #[tokio::test(start_paused = true)]

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// A writable node that the scheduler may place chunks on.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Candidate {
+pub(crate) struct Candidate {
     /// The node's id.
     pub node: NodeId,
     /// Space that is neither used nor reserved.
@@ -21,7 +21,7 @@ pub struct Candidate {
 
 impl Candidate {
     /// Returns true if a chunk of `bytes` fits on one of the node's devices.
-    pub fn fits_chunk(&self, bytes: u64) -> bool {
+    pub(crate) fn fits_chunk(&self, bytes: u64) -> bool {
         self.largest_free_bytes >= bytes
     }
 
@@ -32,7 +32,7 @@ impl Candidate {
     }
 
     /// Subtracts a planned chunk from the free space.
-    pub fn fill(&mut self, bytes: u64) {
+    pub(crate) fn fill(&mut self, bytes: u64) {
         self.free_bytes = self.free_bytes.saturating_sub(bytes);
         self.largest_free_bytes = self.largest_free_bytes.min(self.free_bytes);
     }

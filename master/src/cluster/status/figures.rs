@@ -15,12 +15,11 @@ use super::on_demand::{OnDemand, Request, SHORT_COUNT_RECORDS, WAIT_TIMEOUT};
 use super::redundancy::{Availability, Redundancy};
 use super::space_usage::SpaceUsage;
 use super::tolerance::Goal;
-use crate::cluster::nodes::Nodes;
+use crate::cluster::context::Context;
 use crate::cluster::scheduler::placeable_bytes;
 use crate::state::State;
 use crate::state::failure::Failure;
 use crate::state::host::{HOST_LABEL, labelled_host};
-use crate::state::ledger::Ledger;
 use crate::state::totals::{Counter, Totals};
 use crate::store::View;
 
@@ -81,37 +80,36 @@ struct Counts {
 
 /// Reads the totals, and counts what they lack.
 pub(crate) struct FigureReader {
-    ledger: Ledger,
-    nodes: Arc<Nodes>,
+    context: Context,
     /// The number of records that the build of the totals has read. It also notifies of the build's end.
     build: watch::Receiver<u64>,
     counts: Mutex<Counts>,
 }
 
 impl FigureReader {
-    pub(crate) fn new(ledger: Ledger, nodes: Arc<Nodes>, build: watch::Receiver<u64>) -> Self {
-        Self { ledger, nodes, build, counts: Mutex::default() }
+    pub(crate) fn new(context: Context, build: watch::Receiver<u64>) -> Self {
+        Self { context, build, counts: Mutex::default() }
     }
 
-    /// Returns the figures for `scope` that are known within [`WAIT_TIMEOUT`].
-    pub(crate) async fn read(
+    /// Returns the figures for `scope` that are known within [`WAIT_TIMEOUT`], and the goal that they assume.
+    pub(crate) async fn read<'a>(
         &self,
         scope: StatusScope,
-        hardware: &Hardware,
+        hardware: &'a Hardware,
         masters: &[wire::MasterStatus],
-    ) -> Result<Figures, Failure> {
+    ) -> Result<(Figures, Goal<'a>), Failure> {
         let deadline = Instant::now() + WAIT_TIMEOUT;
         self.await_short_build(deadline).await?;
         let mut counts = self.counts.lock().await;
-        let index = self.ledger.latest_index();
-        let view: Arc<dyn View> = self.ledger.view()?.into();
+        let index = self.context.ledger.latest_index();
+        let view: Arc<dyn View> = self.context.ledger.view()?.into();
         let goal = Goal::read(State(view.as_ref()), hardware)?;
         let Some(totals) = State(view.as_ref()).totals()? else {
             let (tolerance, counted_records) = (goal.unknown_tolerance(), *self.build.borrow());
-            return Ok(Figures { tolerance, counted_records, ..Figures::default() });
+            return Ok((Figures { tolerance, counted_records, ..Figures::default() }, goal));
         };
         let needs_space = self.needs_space(scope, State(view.as_ref()), &totals)?;
-        let may_rise = self.nodes.has_unlisted_absences() || self.nodes.unidentified_damage() > 0;
+        let may_rise = self.context.nodes.has_unlisted_absences() || self.context.nodes.unidentified_damage() > 0;
         let sweep_age = may_rise.then_some(Duration::ZERO);
         let request = Request { view, basis: Arc::new((index, self.availability(totals, &goal))), deadline };
         let (Counts { damaged, crowded, exposed, space }, chunks) = (&mut *counts, &request.basis.1);
@@ -171,7 +169,7 @@ impl FigureReader {
         let domain_levels = endangered.as_ref().map(|found| chunks.domains.report(&found.endangered));
         let (exposed, exposed_age) = exposed.unzip();
         let tolerance = exposed.map(|exposed| goal.tolerance(&chunks.totals, &exposed, masters));
-        Ok(Figures {
+        let figures = Figures {
             tolerance: tolerance.unwrap_or_else(|| goal.unknown_tolerance()),
             totals: Some(chunks.totals.clone()),
             domain_levels: if scope == StatusScope::All { domain_levels } else { Some(Vec::new()) },
@@ -180,7 +178,8 @@ impl FigureReader {
             space,
             age: age.max(crowded_age).max(exposed_age).max(space_age).flatten().or(sweep_age),
             counted_records: 0,
-        })
+        };
+        Ok((figures, goal))
     }
 
     /// Returns whether `scope` needs the count of the used space. The free space needs it only for the history.
@@ -190,7 +189,8 @@ impl FigureReader {
             StatusScope::All => true,
             StatusScope::Capacity => has_history,
             StatusScope::Health | StatusScope::ConfirmedHealth => {
-                let ((free, limits), layout) = (self.nodes.free_space_and_limits(), state.cluster_settings()?.layout);
+                let ((free, limits), layout) =
+                    (self.context.nodes.free_space_and_limits(), state.cluster_settings()?.layout);
                 has_history
                     && placeable_bytes(&free, &layout) <= placeable_bytes(&limits, &layout) / AMPLE_SPACE_DIVISOR
             }
@@ -199,14 +199,16 @@ impl FigureReader {
 
     async fn await_short_build(&self, deadline: Instant) -> Result<(), Failure> {
         let mut build = self.build.clone();
-        while *build.borrow_and_update() <= SHORT_COUNT_RECORDS && !State(self.ledger.view()?.as_ref()).has_totals()? {
+        while *build.borrow_and_update() <= SHORT_COUNT_RECORDS
+            && !State(self.context.ledger.view()?.as_ref()).has_totals()?
+        {
             let Ok(Ok(())) = timeout_at(deadline, build.changed()).await else { break };
         }
         Ok(())
     }
 
     fn availability(&self, totals: Totals, goal: &Goal<'_>) -> Availability {
-        let members = self.nodes.members_with_state();
+        let members = self.context.nodes.members_with_state();
         let counted = members.iter().filter(|(_, state)| !matches!(state, NodeState::Dead | NodeState::Removed));
         // An election restarts the timeouts, which makes a dead node only suspect.
         let counted = counted.filter(|(member, _)| !member.was_last_seen_dead());
@@ -217,7 +219,7 @@ impl FigureReader {
         }
         let mut absent = BTreeMap::<_, Vec<_>>::new();
         // Nodes do not report which rows are corrupt, so the whole chunk counts as missing.
-        for (place, chunk) in self.nodes.damaged_chunks(..) {
+        for (place, chunk) in self.context.nodes.damaged_chunks(..) {
             absent.entry(chunk.segment).or_default().push(place);
         }
         Availability { exposed: goal.exposed_lists(&totals).unwrap_or_default(), totals, domains, absent }

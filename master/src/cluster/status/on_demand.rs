@@ -1,18 +1,14 @@
 //! Runs a count for the status: within the request if it is short, and otherwise in the background.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
-use tokio::task::{JoinHandle, spawn_blocking};
-use tokio::time::{Instant, timeout_at};
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio::time::Instant;
 
 use crate::state::State;
 use crate::state::failure::{Failure, StateError};
-use crate::state::ledger::stopping;
-use crate::store::{ReadError, Versioned, View};
+use crate::state::long_scan::LongScan;
+use crate::store::View;
 
 /// Maximum time that a request waits for counts. Clients time out after 2 s.
 pub(super) const WAIT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -42,9 +38,10 @@ struct Finished<B, T> {
 }
 
 struct Running<B, T> {
-    task: JoinHandle<Result<Finished<B, T>, StateError>>,
+    scan: LongScan<T>,
+    basis: Arc<B>,
+    started: Instant,
     awaited_until: Instant,
-    _cancel: DropGuard,
 }
 
 impl<P, B, T> Default for OnDemand<P, B, T> {
@@ -53,7 +50,7 @@ impl<P, B, T> Default for OnDemand<P, B, T> {
     }
 }
 
-impl<P: PartialEq, B: PartialEq + Send + Sync + 'static, T: Clone + Send + 'static> OnDemand<P, B, T> {
+impl<P: PartialEq, B: PartialEq + Send + Sync + 'static, T: Clone + Send + Sync + 'static> OnDemand<P, B, T> {
     /// Returns the result of `count`, with its age unless it is current. Returns `None` until there is one. A long
     /// count is repeated only after `period_factor` times its duration.
     pub(super) async fn get(
@@ -78,55 +75,22 @@ impl<P: PartialEq, B: PartialEq + Send + Sync + 'static, T: Clone + Send + 'stat
     }
 
     fn start(&mut self, request: &Request<B>, count: fn(State<'_>, &B) -> Result<T, StateError>) {
-        let (started, stop, basis) = (Instant::now(), CancellationToken::new(), Arc::clone(&request.basis));
-        let view = MeteredView { view: Arc::clone(&request.view), records: AtomicU64::new(0), stop: stop.clone() };
-        let task = spawn_blocking(move || {
-            let result = count(State(&view), &basis)?;
-            let cost = if view.records.into_inner() > SHORT_COUNT_RECORDS { started.elapsed() } else { Duration::ZERO };
-            Ok(Finished { basis, result, started, cost })
-        });
+        let (started, basis) = (Instant::now(), Arc::clone(&request.basis));
+        let scan = LongScan::start(Arc::clone(&request.view), move |state| count(state, &basis));
         let may_finish = self.last.as_ref().is_none_or(|last| last.cost < WAIT_TIMEOUT);
         let awaited_until = if may_finish { started + WAIT_TIMEOUT } else { started };
-        self.running = Some(Running { task, awaited_until, _cancel: stop.drop_guard() });
+        self.running = Some(Running { scan, basis: Arc::clone(&request.basis), started, awaited_until });
     }
 
     async fn await_running(&mut self, deadline: Instant) -> Result<(), Failure> {
-        if let Some(running) = &mut self.running
-            && let Ok(finished) = timeout_at(deadline.min(running.awaited_until), &mut running.task).await
+        if let Some(running) = &self.running
+            && let Some(result) = running.scan.wait(deadline.min(running.awaited_until)).await
+            && let Some(Running { scan, basis, started, .. }) = self.running.take()
         {
-            self.running = None;
-            self.last = Some(finished.map_err(|_| stopping())??);
+            let long = scan.end().filter(|end| end.records > SHORT_COUNT_RECORDS);
+            let cost = long.map_or(Duration::ZERO, |end| end.at - started);
+            self.last = Some(Finished { basis, result: result?, started, cost });
         }
         Ok(())
-    }
-}
-
-/// Counts the records that are read, and ends a count that is no longer wanted.
-struct MeteredView {
-    view: Arc<dyn View>,
-    records: AtomicU64,
-    stop: CancellationToken,
-}
-
-impl MeteredView {
-    fn add(&self, records: usize) -> Result<(), ReadError> {
-        self.records.fetch_add(records as u64, Ordering::Relaxed);
-        if self.stop.is_cancelled() { Err(ReadError::Stopping) } else { Ok(()) }
-    }
-}
-
-impl View for MeteredView {
-    fn applied_index(&self) -> u64 {
-        self.view.applied_index()
-    }
-
-    fn get(&self, key: &[u8]) -> Result<Option<Versioned>, ReadError> {
-        self.add(1)?;
-        self.view.get(key)
-    }
-
-    fn scan(&self, start: &[u8], end: &[u8], limit: usize) -> Result<Vec<(Bytes, Versioned)>, ReadError> {
-        let found = self.view.scan(start, end, limit)?;
-        self.add(found.len().max(1)).map(|()| found)
     }
 }

@@ -5,12 +5,11 @@ use cairn_proto::records::ChunkPlace;
 use cairn_proto::{Refusal, wire};
 
 use super::TransactionTable;
-use crate::cluster::nodes::Nodes;
+use crate::cluster::context::Context;
 use crate::cluster::sessions::Sessions;
 use crate::state::failure::Failure;
 use crate::state::garbage::add_garbage;
 use crate::state::keys;
-use crate::state::ledger::Ledger;
 use crate::state::records::GarbageRecord;
 use crate::state::{State, encode};
 use crate::store::{Expected, StoreSession};
@@ -55,21 +54,15 @@ impl TryFrom<wire::AbortTransactionRequest> for AbortRequest {
 
 /// Aborts transactions. One command both prevents the segment's commit and queues its chunks for deletion.
 pub(crate) struct TransactionAborter {
-    ledger: Ledger,
+    context: Context,
     sessions: Arc<Sessions>,
-    nodes: Arc<Nodes>,
     table: Arc<TransactionTable>,
 }
 
 impl TransactionAborter {
     /// Creates the aborter for one election.
-    pub(crate) fn new(
-        ledger: Ledger,
-        sessions: Arc<Sessions>,
-        nodes: Arc<Nodes>,
-        table: Arc<TransactionTable>,
-    ) -> Self {
-        Self { ledger, sessions, nodes, table }
+    pub(crate) fn new(context: Context, sessions: Arc<Sessions>, table: Arc<TransactionTable>) -> Self {
+        Self { context, sessions, table }
     }
 
     /// Aborts a transaction. Succeeds without effect if the transaction is already aborted or committed.
@@ -87,13 +80,14 @@ impl TransactionAborter {
             return Ok(());
         }
         let mut places = open.map(|open| open.places).unwrap_or_default();
-        for place in request.nodes.iter().filter_map(|node| self.nodes.table().get(*node)).map(|member| member.place())
+        for place in
+            request.nodes.iter().filter_map(|node| self.context.nodes.table().get(*node)).map(|member| member.place())
         {
             if !places.contains(&place) {
                 places.push(place);
             }
         }
-        self.ledger.transact(|session| plan_abort(session, &request, &places)).await?;
+        self.context.ledger.transact(|session| plan_abort(session, &request, &places)).await?;
         self.table.remove(request.transaction);
         Ok(())
     }

@@ -11,7 +11,8 @@ use futures_util::future::join_all;
 use super::chunk_move::move_targets;
 use super::{BeginOutcome, OpenRequest, OpenTransaction, ReplaceRequest, SegmentNodes, TransactionTable};
 use crate::clock::Clock;
-use crate::cluster::nodes::{Member, Nodes};
+use crate::cluster::context::Context;
+use crate::cluster::nodes::Member;
 use crate::cluster::scheduler::{
     Candidate, Placement, PlacementError, Score, place, place_additional_chunk, plan_transfer,
 };
@@ -21,7 +22,6 @@ use crate::state::State;
 use crate::state::failure::Failure;
 use crate::state::file_numbers::FileNumbers;
 use crate::state::key_rules::KeyRules;
-use crate::state::ledger::Ledger;
 use crate::state::settings_record::ClusterSettings;
 
 /// Maximum number of placement attempts when chosen nodes fail to admit the session.
@@ -38,11 +38,9 @@ pub(crate) struct PlacementPolicy {
 /// Opening checks the precondition, locks the key, places the chunks, reserves space and has the nodes admit the
 /// session. It writes to the Raft log only when a new range of file numbers is needed.
 pub(crate) struct TransactionOpener {
-    ledger: Ledger,
-    clock: Arc<dyn Clock>,
+    context: Context,
     file_numbers: Arc<FileNumbers>,
     sessions: Arc<Sessions>,
-    nodes: Arc<Nodes>,
     table: Arc<TransactionTable>,
     score: Score,
     datacenter_labels: Vec<String>,
@@ -52,16 +50,14 @@ pub(crate) struct TransactionOpener {
 impl TransactionOpener {
     /// Creates the opener for one election.
     pub(crate) fn new(
-        ledger: Ledger,
-        clock: Arc<dyn Clock>,
+        context: Context,
         file_numbers: Arc<FileNumbers>,
         sessions: Arc<Sessions>,
-        nodes: Arc<Nodes>,
         table: Arc<TransactionTable>,
         PlacementPolicy { score, datacenter_labels }: PlacementPolicy,
     ) -> Self {
         let opening = StripedLocks::default();
-        Self { ledger, clock, file_numbers, sessions, nodes, table, score, datacenter_labels, opening }
+        Self { context, file_numbers, sessions, table, score, datacenter_labels, opening }
     }
 
     /// Opens a transaction. A retry gets the same response while the transaction is open.
@@ -74,16 +70,16 @@ impl TransactionOpener {
             BeginOutcome::Existing(open) => return Ok(previous_response(id, &request.key, *open)?),
             BeginOutcome::New(claim) => claim,
         };
-        self.ledger.check_free_space()?;
+        self.context.ledger.check_free_space()?;
         let cluster = if request.continuation.is_some() {
             // The file may have been renamed since its write began.
-            State(self.ledger.view()?.as_ref()).cluster_settings()?
+            State(self.context.ledger.view()?.as_ref()).cluster_settings()?
         } else {
             // The key is locked from here on, so no other exclusive writer can create it after this check.
             self.check_not_reserved(&request)?;
             self.check_precondition(&request)?
         };
-        self.nodes.wait_for_first_round().await;
+        self.context.nodes.wait_for_first_round().await;
         let layout = request.layout.unwrap_or(cluster.layout);
         let placed = self.place_segment(&request, &layout).await?;
         let further = self.open_in_advance(&request, &layout).await;
@@ -168,19 +164,20 @@ impl TransactionOpener {
     /// Fails if the commit would have to wait for another session's reservation, so that the open waits instead.
     fn check_not_reserved(&self, request: &OpenRequest) -> Result<(), Failure> {
         let key = request.key.as_str();
-        let obstacle = self.ledger.reserved_keys().obstacle(request.transaction.session, key);
+        let obstacle = self.context.ledger.reserved_keys().obstacle(request.transaction.session, key);
         let refusal = match (obstacle, request.precondition) {
             (None, _) | (_, Precondition::Blob(_)) => return Ok(()),
             (Some(obstacle), Precondition::Absent) => obstacle.refuse_exclusive(key),
             (Some(_), Precondition::None) => Refusal::key_reserved(key),
         };
-        let entry = self.ledger.read_keys(self.ledger.view()?, |state| Ok(state.entry(&request.key)?))?;
+        let entry =
+            self.context.ledger.read_keys(self.context.ledger.view()?, |state| Ok(state.entry(&request.key)?))?;
         if entry.is_some() { Ok(()) } else { Err(refusal.into()) }
     }
 
     /// Checks the precondition, the overwrite policy and the quotas. Returns the cluster settings that were used.
     fn check_precondition(&self, request: &OpenRequest) -> Result<ClusterSettings, Failure> {
-        self.ledger.read_keys(self.ledger.view()?, |state| {
+        self.context.ledger.read_keys(self.context.ledger.view()?, |state| {
             let entry = state.entry(&request.key)?.map(|found| found.record);
             state.through_recoding(request.precondition, entry.as_ref())?.check(&request.key, entry.as_ref())?;
             let cluster = state.cluster_settings()?;
@@ -211,7 +208,7 @@ impl TransactionOpener {
             };
             if request.continuation.is_some()
                 && self.lacks_space(&placement, &failed)
-                && self.nodes.commands().reclaim().request_space().await
+                && self.context.nodes.commands().reclaim().request_space().await
             {
                 return Err(Refusal::freeing_space().into());
             }
@@ -230,12 +227,14 @@ impl TransactionOpener {
     /// Returns whether `placement` has a hole although a node outside `failed` is left.
     fn lacks_space(&self, placement: &Placement, failed: &HashSet<NodeId>) -> bool {
         let is_left = |found: &Candidate| !failed.contains(&found.node) && !placement.contains(&Some(found.node));
-        placement.contains(&None) && self.nodes.candidates().0.iter().any(is_left)
+        placement.contains(&None) && self.context.nodes.candidates().0.iter().any(is_left)
     }
 
     /// Converts a failed placement. The client retries if deleted data or history is about to be freed.
     async fn placement_refusal(&self, error: PlacementError) -> Refusal {
-        if matches!(error, PlacementError::NoSpace { .. }) && self.nodes.commands().reclaim().request_space().await {
+        if matches!(error, PlacementError::NoSpace { .. })
+            && self.context.nodes.commands().reclaim().request_space().await
+        {
             return Refusal::freeing_space();
         }
         error.into()
@@ -243,7 +242,7 @@ impl TransactionOpener {
 
     async fn admit(&self, id: TransactionId, chunk: Option<NodeId>) -> Result<Option<(NodeId, BootId)>, NodeId> {
         let Some(node) = chunk else { return Ok(None) };
-        let boot = self.nodes.admit(id.session, node).await.map_err(|_| node)?;
+        let boot = self.context.nodes.admit(id.session, node).await.map_err(|_| node)?;
         Ok(Some((node, boot)))
     }
 
@@ -254,24 +253,25 @@ impl TransactionOpener {
         layout: &Layout,
         failed: &HashSet<NodeId>,
     ) -> Result<Placement, PlacementError> {
-        let (mut candidates, mut missing) = self.nodes.candidates_for_writers();
+        let (mut candidates, mut missing) = self.context.nodes.candidates_for_writers();
         let late = candidates.extract_if(.., |candidate| failed.contains(&candidate.node));
         missing.extend(
-            late.filter_map(|late| self.nodes.table().get(late.node)).map(|late| late.format_unwritable(NOT_ANSWERING)),
+            late.filter_map(|late| self.context.nodes.table().get(late.node))
+                .map(|late| late.format_unwritable(NOT_ANSWERING)),
         );
         let mut room = layout.cell_size_bytes() as u64;
         if let Some(continuation) = &request.continuation {
             room = room.max(continuation.room_bytes);
             // Reservations are guesses, and must not fail a write that has begun. They still rank the nodes.
             for candidate in &mut candidates {
-                let free = self.nodes.table().look(candidate.node, Member::largest_free_bytes);
+                let free = self.context.nodes.table().look(candidate.node, Member::largest_free_bytes);
                 let is_full = continuation.full_nodes.contains(&candidate.node.to_wire());
                 candidate.largest_free_bytes = free.filter(|_| !is_full).unwrap_or(0);
             }
         }
         let wanted: Vec<Candidate> = candidates
             .iter()
-            .filter(|candidate| !request.avoid.contains(candidate.node, &self.nodes))
+            .filter(|candidate| !request.avoid.contains(candidate.node, &self.context.nodes))
             .cloned()
             .collect();
         let random = &mut rand::rng();
@@ -282,6 +282,7 @@ impl TransactionOpener {
     fn target_info(&self, target: Option<(NodeId, BootId)>) -> Result<wire::NodeInfo, Refusal> {
         let Some((node, boot)) = target else { return Ok(wire::NodeInfo::default()) };
         let info = self
+            .context
             .nodes
             .info(node)
             .ok_or_else(|| Refusal::NotReady { why: format!("node {node} is no longer registered") })?;
@@ -311,7 +312,7 @@ impl TransactionOpener {
             sent_bytes: 0,
             cell_size_bytes: layout.cell_size_bytes() as u64,
             response: None,
-            last_reported: self.clock.now(),
+            last_reported: self.context.clock.now(),
         })
     }
 
@@ -319,8 +320,8 @@ impl TransactionOpener {
     /// does not use the node, its chunk becomes garbage. Returns a node without an id if a move is not possible.
     pub(crate) async fn replace(&self, request: &ReplaceRequest) -> Result<wire::NodeInfo, Failure> {
         let transaction = request.open.id;
-        self.nodes.wait_for_first_round().await;
-        let boot_of = |node: NodeId| self.nodes.table().look(node, Member::boot);
+        self.context.nodes.wait_for_first_round().await;
+        let boot_of = |node: NodeId| self.context.nodes.table().look(node, Member::boot);
         let used = request.open.nodes.iter().copied();
         let (reusable, mut failed): (HashSet<NodeId>, HashSet<NodeId>) = used
             .filter(|node| !request.moves_chunk && request.may_have_cells(*node, boot_of(*node)))
@@ -332,12 +333,12 @@ impl TransactionOpener {
                 Some(self.choose_replacement(request, &failed, &reusable)?)
             };
             let Some(node) = chosen else { return Ok(wire::NodeInfo::default()) };
-            let Ok(boot) = self.nodes.admit(transaction.session, node).await else {
+            let Ok(boot) = self.context.nodes.admit(transaction.session, node).await else {
                 failed.insert(node);
                 continue;
             };
             let info = self.target_info(Some((node, boot)))?;
-            let place = self.nodes.table().get(node).map(|member| member.place());
+            let place = self.context.nodes.table().get(node).map(|member| member.place());
             if place.is_none_or(|place| !self.table.add_place(transaction, request.open.segment, place)) {
                 return Err(Refusal::invalid(format!("transaction {transaction} is not open")).into());
             }
@@ -350,11 +351,12 @@ impl TransactionOpener {
     /// Chooses a node outside `failed` that improves the spread and that the client does not avoid.
     fn choose_move_target(&self, request: &ReplaceRequest, failed: &HashSet<NodeId>) -> Option<NodeId> {
         let (open, segment) = (self.table.get(request.open.id)?, request.open.roles.as_ref()?);
-        let mut holders = self.nodes.existing_holders(segment.holders());
+        let mut holders = self.context.nodes.existing_holders(segment.holders());
         let moved = holders.iter().position(|holder| !request.kept.contains(&holder.node))?;
-        let (mut candidates, code) = (self.nodes.candidates().0, open.code_chunks);
-        candidates.retain(|found| !failed.contains(&found.node) && !request.avoid.contains(found.node, &self.nodes));
-        let boot_of = |node| self.nodes.table().look(node, Member::boot);
+        let (mut candidates, code) = (self.context.nodes.candidates().0, open.code_chunks);
+        candidates
+            .retain(|found| !failed.contains(&found.node) && !request.avoid.contains(found.node, &self.context.nodes));
+        let boot_of = |node| self.context.nodes.table().look(node, Member::boot);
         let targets: Vec<Candidate> =
             move_targets(segment, &holders, moved, &candidates, code, boot_of).into_iter().cloned().collect();
         holders.swap_remove(moved);
@@ -369,15 +371,15 @@ impl TransactionOpener {
         failed: &HashSet<NodeId>,
         reusable: &HashSet<NodeId>,
     ) -> Result<NodeId, Refusal> {
-        let (mut candidates, missing) = self.nodes.candidates_for_writers();
+        let (mut candidates, missing) = self.context.nodes.candidates_for_writers();
         candidates.retain(|candidate| !failed.contains(&candidate.node));
         let select = |is_selected: &dyn Fn(NodeId) -> bool| -> Vec<Candidate> {
             candidates.iter().filter(|candidate| is_selected(candidate.node)).cloned().collect()
         };
         let is_empty = |node| !reusable.contains(&node);
-        let is_wanted = |node| !request.avoid.contains(node, &self.nodes);
+        let is_wanted = |node| !request.avoid.contains(node, &self.context.nodes);
         let (best, wanted) = (select(&|node| is_empty(node) && is_wanted(node)), select(&is_wanted));
-        let kept = self.nodes.existing_holders(request.kept.iter().copied());
+        let kept = self.context.nodes.existing_holders(request.kept.iter().copied());
         let (code, room) =
             self.table.get(request.open.id).map_or((0, 0), |open| (open.code_chunks, open.reserved_bytes()));
         let place = |nodes: &[Candidate], room| {

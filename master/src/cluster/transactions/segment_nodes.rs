@@ -7,7 +7,7 @@ const CHUNKS_LIMIT: usize = 255;
 
 /// The nodes of an open segment, from its placement or from the client's latest report.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SegmentNodes {
+pub(crate) struct SegmentNodes {
     chunks: usize,
     used: Vec<UsedNode>,
     /// False for clients up to 48d3273.

@@ -28,11 +28,11 @@ struct Tables {
 
 /// The open transactions of one election.
 #[derive(Debug, Default)]
-pub struct TransactionTable(Mutex<Tables>);
+pub(crate) struct TransactionTable(Mutex<Tables>);
 
 /// The result of [`TransactionTable::begin`].
 #[derive(Debug)]
-pub enum BeginOutcome<'a> {
+pub(crate) enum BeginOutcome<'a> {
     /// The transaction is already open.
     Existing(Box<OpenTransaction>),
     /// The transaction is new. If it is exclusive, the guard holds the lock on its key.
@@ -42,7 +42,7 @@ pub enum BeginOutcome<'a> {
 /// A guard that locks the key of an exclusive transaction while it is being opened. Dropping the guard releases the
 /// lock, unless opening succeeded.
 #[derive(Debug)]
-pub struct KeyLockGuard<'a> {
+pub(crate) struct KeyLockGuard<'a> {
     table: &'a TransactionTable,
     id: TransactionId,
     key: Option<Key>,
@@ -50,7 +50,7 @@ pub struct KeyLockGuard<'a> {
 
 impl KeyLockGuard<'_> {
     /// Adds the opened transaction to the table, which takes over the key lock.
-    pub fn finish(mut self, transaction: OpenTransaction) {
+    pub(crate) fn finish(mut self, transaction: OpenTransaction) {
         self.key = None;
         self.table.insert(self.id, transaction);
     }
@@ -112,7 +112,7 @@ fn session_range(session: SessionId) -> RangeInclusive<TransactionId> {
 impl TransactionTable {
     /// Starts opening a transaction. Returns the existing transaction for a retry. Otherwise locks `key` if `exclusive`
     /// is set, and fails with `KeyExists` if another transaction holds the lock.
-    pub fn begin(&self, id: TransactionId, key: &Key, exclusive: bool) -> Result<BeginOutcome<'_>, Refusal> {
+    pub(crate) fn begin(&self, id: TransactionId, key: &Key, exclusive: bool) -> Result<BeginOutcome<'_>, Refusal> {
         let mut tables = self.0.lock();
         if let Some(open) = tables.open.get(&id) {
             return Ok(BeginOutcome::Existing(Box::new(open.clone())));
@@ -136,27 +136,27 @@ impl TransactionTable {
     }
 
     /// Inserts or replaces an open transaction.
-    pub fn insert(&self, id: TransactionId, transaction: OpenTransaction) {
+    pub(crate) fn insert(&self, id: TransactionId, transaction: OpenTransaction) {
         self.0.lock().insert(id, transaction);
     }
 
     /// Returns a copy of an open transaction.
-    pub fn get(&self, id: TransactionId) -> Option<OpenTransaction> {
+    pub(crate) fn get(&self, id: TransactionId) -> Option<OpenTransaction> {
         self.0.lock().open.get(&id).cloned()
     }
 
     /// Returns the exclusive transaction that holds the lock on `key`.
-    pub fn holder(&self, key: &Key) -> Option<TransactionId> {
+    pub(crate) fn holder(&self, key: &Key) -> Option<TransactionId> {
         self.0.lock().locked_keys.get(key).copied()
     }
 
     /// Removes a transaction, and releases its space reservation and key lock.
-    pub fn remove(&self, id: TransactionId) -> Option<OpenTransaction> {
+    pub(crate) fn remove(&self, id: TransactionId) -> Option<OpenTransaction> {
         self.0.lock().remove(id)
     }
 
     /// Removes all transactions of a session.
-    pub fn remove_session(&self, session: SessionId) {
+    pub(crate) fn remove_session(&self, session: SessionId) {
         let mut tables = self.0.lock();
         let ids: Vec<TransactionId> = tables.open.range(session_range(session)).map(|(id, _)| *id).collect();
         for id in ids {
@@ -166,7 +166,7 @@ impl TransactionTable {
 
     /// Records that a heartbeat reported the transaction, and updates its reservation. Returns false if the transaction
     /// is not in the table.
-    pub fn mark_reported(&self, id: TransactionId, segment: SegmentId, sent_bytes: u64, now: Instant) -> bool {
+    pub(crate) fn mark_reported(&self, id: TransactionId, segment: SegmentId, sent_bytes: u64, now: Instant) -> bool {
         let mut tables = self.0.lock();
         let Some(mut transaction) = tables.open.get(&id).filter(|open| open.segment == segment).cloned() else {
             return false;
@@ -180,14 +180,14 @@ impl TransactionTable {
     }
 
     /// Replaces the reported nodes of a transaction, if the transaction is in the table.
-    pub fn set_nodes(&self, id: TransactionId, nodes: Option<Arc<SegmentNodes>>) {
+    pub(crate) fn set_nodes(&self, id: TransactionId, nodes: Option<Arc<SegmentNodes>>) {
         if let Some(open) = self.0.lock().open.get_mut(&id) {
             open.nodes = nodes;
         }
     }
 
     /// Lists the restorable segments of one session, or of all.
-    pub fn open_segments(&self, session: Option<SessionId>) -> Vec<OpenSegment> {
+    pub(crate) fn open_segments(&self, session: Option<SessionId>) -> Vec<OpenSegment> {
         let tables = self.0.lock();
         let open = session.map_or_else(|| tables.open.range(..), |session| tables.open.range(session_range(session)));
         let segment = |(id, open): (&TransactionId, &OpenTransaction)| {
@@ -199,7 +199,7 @@ impl TransactionTable {
 
     /// Adds a chunk location to a transaction and reserves space there. Returns false if the transaction is not in the
     /// table.
-    pub fn add_place(&self, id: TransactionId, segment: SegmentId, place: ChunkPlace) -> bool {
+    pub(crate) fn add_place(&self, id: TransactionId, segment: SegmentId, place: ChunkPlace) -> bool {
         let mut tables = self.0.lock();
         let Some(mut transaction) = tables.open.get(&id).filter(|open| open.segment == segment).cloned() else {
             return false;
@@ -216,7 +216,7 @@ impl TransactionTable {
 
     /// Removes the session's transactions that have not been reported for `after`, releasing their reservations and key
     /// locks. Such a transaction can still be reported again or commit, because a commit depends only on records.
-    pub fn remove_unreported(&self, session: SessionId, now: Instant, after: Duration) {
+    pub(crate) fn remove_unreported(&self, session: SessionId, now: Instant, after: Duration) {
         let mut tables = self.0.lock();
         let stale: Vec<TransactionId> = tables
             .open
@@ -231,23 +231,24 @@ impl TransactionTable {
     }
 
     /// Returns the space reserved on a node.
-    pub fn reserved_bytes(&self, node: NodeId) -> u64 {
+    pub(crate) fn reserved_bytes(&self, node: NodeId) -> u64 {
         self.0.lock().reserved.get(&node).copied().unwrap_or(0)
     }
 
     /// Counts the open transactions that write to a node.
-    pub fn count_on_node(&self, node: NodeId) -> usize {
+    pub(crate) fn count_on_node(&self, node: NodeId) -> usize {
         let tables = self.0.lock();
         tables.open.values().filter(|open| open.places.iter().any(|place| place.node == node)).count()
     }
 
     /// Returns the number of open transactions.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.0.lock().open.len()
     }
 
     /// Returns whether there are no open transactions.
-    pub fn is_empty(&self) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 }

@@ -8,11 +8,10 @@ use cairn_proto::{Refusal, wire};
 use super::abort::NODES_LIMIT;
 use super::{OpenTransaction, SegmentNodes, TransactionTable};
 use crate::clock::Clock;
-use crate::cluster::nodes::Nodes;
+use crate::cluster::context::Context;
 use crate::state::State;
 use crate::state::failure::Failure;
 use crate::state::keys;
-use crate::state::ledger::Ledger;
 
 /// Time after which a transaction that heartbeats do not report loses its space reservation and key lock. Longer than
 /// the response to its open request can be in flight.
@@ -71,21 +70,19 @@ impl TryFrom<wire::OpenTransactionState> for TransactionReport {
 
 /// Updates the transaction table from client reports. This also rebuilds the table after an election.
 pub(crate) struct TransactionTracker {
-    ledger: Ledger,
-    clock: Arc<dyn Clock>,
-    nodes: Arc<Nodes>,
+    context: Context,
     table: Arc<TransactionTable>,
 }
 
 impl TransactionTracker {
     /// Creates the tracker for one election.
-    pub(crate) fn new(ledger: Ledger, clock: Arc<dyn Clock>, nodes: Arc<Nodes>, table: Arc<TransactionTable>) -> Self {
-        Self { ledger, clock, nodes, table }
+    pub(crate) fn new(context: Context, table: Arc<TransactionTable>) -> Self {
+        Self { context, table }
     }
 
     /// Applies a heartbeat's reports, and drops the session's transactions that have gone unreported for too long.
     pub(crate) fn apply_heartbeat(&self, session: SessionId, named: &[TransactionReport]) -> Result<(), Failure> {
-        let now = self.clock.now();
+        let now = self.context.clock.now();
         for named in named {
             self.apply_report(named)?;
         }
@@ -95,7 +92,7 @@ impl TransactionTracker {
 
     /// Applies the report of one transaction. Restores the transaction if it is missing from the table but still open.
     pub(crate) fn apply_report(&self, named: &TransactionReport) -> Result<(), Failure> {
-        let now = self.clock.now();
+        let now = self.context.clock.now();
         if self.table.mark_reported(named.id, named.segment, named.sent_bytes, now) {
             self.table.set_nodes(named.id, named.roles.clone());
         } else if self.is_open(named)? {
@@ -107,7 +104,7 @@ impl TransactionTracker {
     /// Returns whether the records show no end of the transaction. A delayed heartbeat may report a committed
     /// transaction.
     fn is_open(&self, named: &TransactionReport) -> Result<bool, Failure> {
-        let view = self.ledger.view()?;
+        let view = self.context.ledger.view()?;
         let state = State(view.as_ref());
         let ended = state.exists(&keys::segment(named.segment))?
             || state.exists(&keys::aborted(named.id.session, named.segment))?
@@ -116,8 +113,8 @@ impl TransactionTracker {
     }
 
     fn restore_transaction(&self, named: &TransactionReport) -> Result<OpenTransaction, Failure> {
-        let layout = State(self.ledger.view()?.as_ref()).cluster_settings()?.layout;
-        let members = named.nodes.iter().filter_map(|node| self.nodes.table().get(*node));
+        let layout = State(self.context.ledger.view()?.as_ref()).cluster_settings()?.layout;
+        let members = named.nodes.iter().filter_map(|node| self.context.nodes.table().get(*node));
         Ok(OpenTransaction {
             segment: named.segment,
             key: named.key.clone(),
@@ -129,7 +126,7 @@ impl TransactionTracker {
             sent_bytes: named.sent_bytes,
             cell_size_bytes: layout.cell_size_bytes() as u64,
             response: None,
-            last_reported: self.clock.now(),
+            last_reported: self.context.clock.now(),
         })
     }
 }

@@ -9,7 +9,7 @@ use super::SegmentNodes;
 
 /// An open write transaction.
 #[derive(Debug, Clone, PartialEq)]
-pub struct OpenTransaction {
+pub(crate) struct OpenTransaction {
     /// The segment being written.
     pub segment: SegmentId,
     /// The key to commit under. A transaction that was opened in advance has the key of the request that opened it.
@@ -37,7 +37,7 @@ pub struct OpenTransaction {
 
 /// The part of an open transaction that determines its redundancy.
 #[derive(Debug)]
-pub struct OpenSegment {
+pub(crate) struct OpenSegment {
     pub(super) id: TransactionId,
     pub(super) nodes: Arc<SegmentNodes>,
     pub(super) code_chunks: usize,
@@ -47,14 +47,14 @@ pub struct OpenSegment {
 
 impl OpenTransaction {
     /// Returns the locations that may have received cells of `sealed`. Nothing is sent for an empty chunk.
-    pub fn written_places(mut self, sealed: &Segment) -> Vec<ChunkPlace> {
+    pub(crate) fn written_places(mut self, sealed: &Segment) -> Vec<ChunkPlace> {
         self.first_chunks.retain(|(_, index)| sealed.chunks.get(*index).is_some_and(|chunk| chunk.cells == 0));
         self.places.retain(|place| self.first_chunks.iter().all(|(unused, _)| *unused != place.node));
         self.places
     }
 
     /// Returns the space reserved on each of the transaction's nodes.
-    pub fn reserved_bytes(&self) -> u64 {
+    pub(crate) fn reserved_bytes(&self) -> u64 {
         reserved_bytes(self.sent_bytes, self.cell_size_bytes)
     }
 }

@@ -10,15 +10,14 @@ use std::time::Duration;
 use cairn_proto::records::ChunkPlace;
 use cairn_proto::{Refusal, wire};
 use parking_lot::Mutex;
-use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio::time::Instant;
 
 use super::node_walk::NodeWalk;
 use crate::maintenance::countdown::Countdown;
 use crate::state::State;
 use crate::state::failure::{Failure, StateError};
-use crate::state::ledger::{Ledger, stopping};
+use crate::state::ledger::Ledger;
+use crate::state::long_scan::LongScan;
 
 /// Time for which one request waits for a plan.
 const REQUEST_WAIT: Duration = Duration::from_secs(5);
@@ -41,24 +40,14 @@ pub(super) struct Plans<I, T> {
     runs: Mutex<HashMap<ChunkPlace, Run<I, T>>>,
 }
 
-/// The result of a plan and the time of its end, once it has ended.
-type Outcome<T> = watch::Receiver<Option<(Result<T, StateError>, Instant)>>;
-
 struct Run<I, T> {
     inputs: I,
     walk: Arc<NodeWalk>,
     countdown: Countdown,
-    outcome: Outcome<T>,
+    scan: Arc<LongScan<T>>,
     /// Whether the plan has outlasted a request.
     is_long: bool,
     is_previewed: bool,
-    _cancel: DropGuard,
-}
-
-impl<I, T> Run<I, T> {
-    fn is_running(&self) -> bool {
-        self.outcome.borrow().is_none()
-    }
 }
 
 impl<I: Clone + PartialEq, T: Clone + Send + Sync + 'static> Plans<I, T> {
@@ -75,39 +64,35 @@ impl<I: Clone + PartialEq, T: Clone + Send + Sync + 'static> Plans<I, T> {
         inputs: I,
         compute: impl FnOnce(&State<'_>, &NodeWalk) -> Result<T, StateError> + Send + 'static,
     ) -> Result<T, Failure> {
-        let (mut outcome, is_valid) = {
+        let (scan, is_valid) = {
             let mut runs = self.runs.lock();
             runs.retain(|at, run| {
                 let is_spent = *at == place && run.is_previewed && purpose == Purpose::Preview;
-                let ended = run.outcome.borrow().as_ref().map(|(_, ended)| *ended);
-                ended.is_none_or(|ended| run.is_long && !is_spent && ended.elapsed() < RESULT_LIFETIME)
+                run.scan.end().is_none_or(|end| run.is_long && !is_spent && end.at.elapsed() < RESULT_LIFETIME)
             });
             let run = match runs.remove(&place) {
                 Some(run) => run,
-                None if runs.values().filter(|run| run.is_running()).count() >= RUNNING_LIMIT => {
+                None if runs.values().filter(|run| run.scan.end().is_none()).count() >= RUNNING_LIMIT => {
                     let why = format!("{RUNNING_LIMIT} other plans are being computed; try again when one has ended");
                     return Err(Refusal::NotReady { why }.into());
                 }
                 None => self.start(place, inputs.clone(), compute)?,
             };
             let run = runs.entry(place).or_insert(run);
-            (run.outcome.clone(), run.inputs == inputs)
+            (Arc::clone(&run.scan), run.inputs == inputs)
         };
-        let has_ended = timeout(REQUEST_WAIT, outcome.wait_for(Option::is_some)).await.is_ok();
+        let result = scan.wait(Instant::now() + REQUEST_WAIT).await;
+        let has_ended = result.is_some();
         let (mut runs, mut examined) = (self.runs.lock(), 0);
-        if let Some(run) = runs.get_mut(&place).filter(|run| run.outcome.same_channel(&outcome)) {
+        if let Some(run) = runs.get_mut(&place).filter(|run| Arc::ptr_eq(&run.scan, &scan)) {
             (run.is_long, run.is_previewed) = (run.is_long || !has_ended, has_ended);
             examined = run.walk.examined();
             // Other inputs discard a plan only at its end, so that a node's brief absence does not restart it.
-            if has_ended && (purpose == Purpose::Decision || !is_valid || run.is_running()) {
+            if has_ended && (purpose == Purpose::Decision || !is_valid || run.scan.end().is_none()) {
                 runs.remove(&place);
             }
         }
-        if !(has_ended && is_valid) {
-            return Err(Refusal::planning(examined).into());
-        }
-        let (result, _) = outcome.borrow().clone().ok_or_else(stopping)?;
-        Ok(result?)
+        result.filter(|_| is_valid).ok_or_else(|| Refusal::planning(examined))?
     }
 
     fn start(
@@ -116,25 +101,20 @@ impl<I: Clone + PartialEq, T: Clone + Send + Sync + 'static> Plans<I, T> {
         inputs: I,
         compute: impl FnOnce(&State<'_>, &NodeWalk) -> Result<T, StateError> + Send + 'static,
     ) -> Result<Run<I, T>, StateError> {
-        let (view, stop) = (self.ledger.view()?, CancellationToken::new());
-        let walk = Arc::new(NodeWalk::new(place, stop.clone()));
-        let (reader, (sender, outcome)) = (Arc::clone(&walk), watch::channel(None));
-        tokio::task::spawn_blocking(move || {
-            sender.send_replace(Some((compute(&State(view.as_ref()), &reader), Instant::now())));
-        });
-        let countdown = Countdown::default();
-        Ok(Run { inputs, walk, countdown, outcome, is_long: false, is_previewed: false, _cancel: stop.drop_guard() })
+        let walk = Arc::new(NodeWalk::new(place));
+        let reader = Arc::clone(&walk);
+        let scan = Arc::new(LongScan::start(self.ledger.view()?.into(), move |state| compute(&state, &reader)));
+        Ok(Run { inputs, walk, countdown: Countdown::default(), scan, is_long: false, is_previewed: false })
     }
 
     /// Waits for a long plan like [`Self::get`], without using it.
     pub(super) async fn await_end(&self, place: ChunkPlace) -> Result<(), Refusal> {
-        let watched = |run: &Run<I, T>| run.is_long.then(|| (run.outcome.clone(), Arc::clone(&run.walk)));
-        let Some((mut outcome, walk)) = self.runs.lock().get(&place).and_then(watched) else { return Ok(()) };
-        let ended = timeout(REQUEST_WAIT, outcome.wait_for(Option::is_some)).await.map(drop);
-        ended.map_err(|_| Refusal::planning(walk.examined()))
+        let watched = |run: &Run<I, T>| run.is_long.then(|| (Arc::clone(&run.scan), Arc::clone(&run.walk)));
+        let Some((scan, walk)) = self.runs.lock().get(&place).and_then(watched) else { return Ok(()) };
+        scan.wait(Instant::now() + REQUEST_WAIT).await.map(drop).ok_or_else(|| Refusal::planning(walk.examined()))
     }
 
-    /// Stops the plan for `place`.
+    /// Discards the plan for `place`. It stops when no request waits for it.
     pub(super) fn cancel(&self, place: ChunkPlace) {
         self.runs.lock().remove(&place);
     }
@@ -142,7 +122,7 @@ impl<I: Clone + PartialEq, T: Clone + Send + Sync + 'static> Plans<I, T> {
     /// Returns the progress of the running plan for `place`, which has `total_chunks`.
     pub(super) fn progress(&self, place: ChunkPlace, total_chunks: Option<u64>) -> Option<wire::PlanProgress> {
         let runs = self.runs.lock();
-        let run = runs.get(&place).filter(|run| run.is_running())?;
+        let run = runs.get(&place).filter(|run| run.scan.end().is_none())?;
         let examined_chunks = run.walk.examined().min(total_chunks.unwrap_or(u64::MAX));
         let eta_s = total_chunks.and_then(|total| run.countdown.record(Instant::now(), total - examined_chunks));
         Some(wire::PlanProgress { examined_chunks, total_chunks, eta_s })

@@ -11,21 +11,19 @@ use fail::fail_point;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio::sync::Mutex;
-use tokio_util::sync::CancellationToken;
 
 use super::background::{Plans, Purpose};
 use super::node_walk::NodeWalk;
 use super::removal::OtherPlaces;
 use super::{DrainPlan, DrainPlanner, RemovalBlocker, RemovalCost, compute_removal_cost};
 use crate::clock::Clock;
-use crate::cluster::nodes::{Intent, Member, Nodes};
+use crate::cluster::context::Context;
+use crate::cluster::nodes::{Intent, Member};
 use crate::cluster::sessions::Sessions;
 use crate::maintenance::jobs::Repair;
 use crate::state::State;
-use crate::state::cluster_clock::ClusterClock;
 use crate::state::failure::{Failure, StateError};
 use crate::state::history::Snapshots;
-use crate::state::ledger::Ledger;
 use crate::state::totals::ChunkTotals;
 
 /// Maximum number of chunks whose blobs are counted for a removal that is refused anyway.
@@ -36,9 +34,7 @@ type DrainInputs = (Layout, BTreeMap<NodeId, Vec<(String, String)>>);
 
 /// Handles administrative requests for storage nodes while this master is elected.
 pub(crate) struct NodeAdministration {
-    ledger: Ledger,
-    clock: Arc<ClusterClock>,
-    nodes: Arc<Nodes>,
+    context: Context,
     sessions: Arc<Sessions>,
     repair: Arc<Repair>,
     drains: Plans<DrainInputs, DrainPlan>,
@@ -50,32 +46,27 @@ pub(crate) struct NodeAdministration {
 
 impl NodeAdministration {
     /// Creates the handler for a newly elected master.
-    pub(crate) fn new(
-        ledger: Ledger,
-        clock: Arc<ClusterClock>,
-        nodes: Arc<Nodes>,
-        sessions: Arc<Sessions>,
-        repair: Arc<Repair>,
-    ) -> Self {
-        let (drains, removals) = (Plans::new(ledger.clone()), Plans::new(ledger.clone()));
-        Self { ledger, clock, nodes, sessions, repair, drains, removals, decision_lock: Mutex::default() }
+    pub(crate) fn new(context: Context, sessions: Arc<Sessions>, repair: Arc<Repair>) -> Self {
+        let (drains, removals) = (Plans::new(context.ledger.clone()), Plans::new(context.ledger.clone()));
+        Self { context, sessions, repair, drains, removals, decision_lock: Mutex::default() }
     }
 
     fn member(&self, id: NodeId) -> Result<Member, Refusal> {
-        self.nodes.table().get(id).ok_or_else(|| Refusal::invalid(format!("unknown node {id}")))
+        self.context.nodes.table().get(id).ok_or_else(|| Refusal::invalid(format!("unknown node {id}")))
     }
 
     /// Returns the chunks at `place`, or `None` while they are being counted.
     fn held(&self, place: ChunkPlace) -> Result<Option<ChunkTotals>, StateError> {
-        Ok(State(self.ledger.view()?.as_ref()).totals()?.map(|totals| totals.at(place)))
+        Ok(State(self.context.ledger.view()?.as_ref()).totals()?.map(|totals| totals.at(place)))
     }
 
     /// Lists all nodes that are not removed, with their chunk counts and drain progress.
     pub(crate) async fn list(&self) -> Result<Vec<wire::NodeStatus>, Failure> {
-        let totals = self.ledger.scan(0, |state| Ok(state.totals()?)).await?;
+        let totals = self.context.ledger.scan(0, |state| Ok(state.totals()?)).await?;
         let held = |member: &Member| totals.as_ref().map(|totals| totals.at(member.place()));
         let eta_s = self.repair.report().eta_s;
-        let registered = self.nodes.members_with_state().into_iter().filter(|(_, state)| *state != NodeState::Removed);
+        let registered =
+            self.context.nodes.members_with_state().into_iter().filter(|(_, state)| *state != NodeState::Removed);
         registered.map(|(member, _)| self.status(&member, held(&member), eta_s)).collect()
     }
 
@@ -93,30 +84,33 @@ impl NodeAdministration {
             && self.repair.is_unreferenced(member.place())
             && !self.may_be_written(member)?;
         Ok(wire::NodeStatus {
-            node: self.nodes.info(id),
+            node: self.context.nodes.info(id),
             chunks: held.chunks,
             chunk_bytes: held.bytes,
             counting: chunks.is_none(),
             plan: self.drains.progress(place, chunks).or_else(|| self.removals.progress(place, chunks)),
             stored_chunks: member.health.stats().map_or(0, |stats| stats.volatile.sealed_chunks),
-            open_writes: self.nodes.open_writes(id) as u64,
+            open_writes: self.context.nodes.open_writes(id) as u64,
             drained,
             eta_s: eta_s.filter(|_| is_draining && !drained),
-            unwritable: self.nodes.why_unwritable(member).unwrap_or_default(),
+            unwritable: self.context.nodes.why_unwritable(member).unwrap_or_default(),
         })
     }
 
     /// Simulates the drain of a node without changing anything.
     async fn plan_drain(&self, id: NodeId, purpose: Purpose) -> Result<DrainPlan, Failure> {
         let leaving = self.member(id)?.place();
-        if self.nodes.commands().guard().is_older() {
+        if self.context.nodes.commands().guard().is_older() {
             let why = "cannot move chunks while the metadata is outdated; finish the recovery first \
              (see cairn status)";
             return Err(Refusal::NodeRefused { why: why.to_owned() }.into());
         }
-        let writable = self.nodes.candidates().0;
-        let known = self.nodes.existing_holders(self.nodes.table().all().into_iter().map(|member| member.node.id));
-        let layout = State(self.ledger.view()?.as_ref()).cluster_settings()?.layout;
+        let writable = self.context.nodes.candidates().0;
+        let known = self
+            .context
+            .nodes
+            .existing_holders(self.context.nodes.table().all().into_iter().map(|member| member.node.id));
+        let layout = State(self.context.ledger.view()?.as_ref()).cluster_settings()?.layout;
         let others = || writable.iter().filter(|node| node.node != id);
         let inputs = (layout, others().map(|node| (node.node, node.locality.clone())).collect());
         let (held, free_bytes) = (self.held(leaving)?, others().map(|node| node.free_bytes).sum());
@@ -153,7 +147,7 @@ impl NodeAdministration {
                 );
             }
         };
-        self.nodes.set_intent(id, intent).await
+        self.context.nodes.set_intent(id, intent).await
     }
 
     /// Returns the intent to drain a node. Fails if the drain is blocked, unless the node is already draining.
@@ -177,8 +171,8 @@ impl NodeAdministration {
         purpose: Purpose,
     ) -> Result<(RemovalCost, Option<RemovalBlocker>), Failure> {
         let member = self.member(id)?;
-        let now = self.clock.now();
-        let (state, intended) = (self.nodes.state_of(&member), member.intended(now));
+        let now = self.context.clock.now();
+        let (state, intended) = (self.context.nodes.state_of(&member), member.intended(now));
         let may_be_written = self.may_be_written(&member)?;
         let (name, chunks) = (&member.node.name, self.held(member.place())?.map(|held| held.chunks));
         let known = RemovalCost { chunks: chunks.unwrap_or(0), is_uncounted: true, ..RemovalCost::default() };
@@ -190,16 +184,21 @@ impl NodeAdministration {
         if state == NodeState::Dead && cost.unreadable_blobs > 0 && self.has_locked_snapshot()? {
             return Ok((cost, Some(RemovalBlocker::Locked { name: name.clone(), blobs: cost.unreadable_blobs })));
         }
-        let is_unreviewed = self.nodes.commands().guard().is_older()
-            || self.nodes.unreviewed(&State(self.ledger.view()?.as_ref()))?.iter().any(|node| node.id == id);
+        let is_unreviewed = self.context.nodes.commands().guard().is_older()
+            || self
+                .context
+                .nodes
+                .unreviewed(&State(self.context.ledger.view()?.as_ref()))?
+                .iter()
+                .any(|node| node.id == id);
         let unreviewed =
             (is_unreviewed && state == NodeState::Dead).then(|| RemovalBlocker::Unreviewed { name: name.clone() });
         Ok((cost, RemovalBlocker::find(name, state, intended, cost, may_be_written).or(unreviewed)))
     }
 
     fn has_locked_snapshot(&self) -> Result<bool, StateError> {
-        let view = self.ledger.view()?;
-        let now = self.clock.read(&State(view.as_ref()))?;
+        let view = self.context.ledger.view()?;
+        let now = self.context.clock.read(&State(view.as_ref()))?;
         Ok(Snapshots::read(&State(view.as_ref()))?.iter().any(|one| one.lock_end(&now).is_some()))
     }
 
@@ -217,16 +216,17 @@ impl NodeAdministration {
             self.repair.invalidate_survey(member.place());
             return Err(Refusal::NodeRefused { why: blocker.to_string() }.into());
         }
-        self.nodes.set_intent(id, Intent::Removed).await?;
+        self.context.nodes.set_intent(id, Intent::Removed).await?;
         fail_point!("node-removed");
         // No commit can reference the node from now on. Recount to catch a commit that raced with the removal.
-        let walk = NodeWalk::new(member.place(), CancellationToken::new());
-        if !is_forced && self.ledger.scan(0, move |state| Ok(walk.each_segment(state, |_| Ok(()))?)).await? > 0 {
-            self.nodes.reinstate(&member.node).await?;
+        let walk = NodeWalk::new(member.place());
+        if !is_forced && self.context.ledger.scan(0, move |state| Ok(walk.each_segment(state, |_| Ok(()))?)).await? > 0
+        {
+            self.context.nodes.reinstate(&member.node).await?;
             let why = format!("a file was just stored on {}; retry when its chunks have been moved", member.node.name);
             return Err(Refusal::NodeRefused { why }.into());
         }
-        self.nodes.commands().tokens().replace_all();
+        self.context.nodes.commands().tokens().replace_all();
         Ok(cost)
     }
 
@@ -242,17 +242,18 @@ impl NodeAdministration {
             self.removals.cancel(place);
             return Ok(RemovalCost::default());
         }
-        let members = self.nodes.members_with_state();
+        let members = self.context.nodes.members_with_state();
         let registered = members.into_iter().filter(|(_, state)| *state != NodeState::Removed);
         // Only a lock needs the nodes' health, whose changes restart the plan.
         let (is_locked, offline) =
-            (self.has_locked_snapshot()?, self.nodes.place_states(Duration::ZERO).offline_devices);
+            (self.has_locked_snapshot()?, self.context.nodes.place_states(Duration::ZERO).offline_devices);
         let works = |other: ChunkPlace| {
-            is_locked && self.nodes.is_responsive(other.node) && offline.iter().all(|(at, _)| *at != other)
+            is_locked && self.context.nodes.is_responsive(other.node) && offline.iter().all(|(at, _)| *at != other)
         };
         let others = registered.map(|(member, _)| member.place()).filter(|other| *other != place);
         let others: OtherPlaces = others.map(|other| (other, works(other))).collect();
-        let damaged: HashSet<_> = self.nodes.damaged_chunks(..).into_iter().map(|(at, it)| (at, it.segment)).collect();
+        let damaged: HashSet<_> =
+            self.context.nodes.damaged_chunks(..).into_iter().map(|(at, it)| (at, it.segment)).collect();
         let counting = self.removals.get(place, purpose, others.clone(), move |state, walk| {
             compute_removal_cost(state, walk, chunks, &others, &damaged)
         });
@@ -262,15 +263,15 @@ impl NodeAdministration {
     /// Returns true if a write that began before the node's last record change may still be committed there: either
     /// such a write is open, or a client has not reported its writes since the change.
     fn may_be_written(&self, member: &Member) -> Result<bool, Failure> {
-        let Some((version, _)) = self.nodes.versioned_record(member.node.id)? else { return Ok(false) };
-        Ok(self.nodes.has_open_writes(member.node.id)
-            || !self.sessions.table().all_have_released(version, &[], self.clock.now()))
+        let Some((version, _)) = self.context.nodes.versioned_record(member.node.id)? else { return Ok(false) };
+        Ok(self.context.nodes.has_open_writes(member.node.id)
+            || !self.sessions.table().all_have_released(version, &[], self.context.clock.now()))
     }
 
     /// Returns a node's drain plan as an RPC response.
     pub(crate) async fn drain_plan_response(&self, id: NodeId) -> Result<wire::PlanDrainResponse, Failure> {
         let plan = self.plan_drain(id, Purpose::Preview).await?;
-        let targets = plan.targets.iter().filter_map(|(id, held)| Some((self.nodes.table().get(*id)?, held)));
+        let targets = plan.targets.iter().filter_map(|(id, held)| Some((self.context.nodes.table().get(*id)?, held)));
         let target = |(member, held): (Member, &ChunkTotals)| wire::DrainTarget {
             node: member.node.id.to_wire(),
             name: member.node.name.clone(),

@@ -5,13 +5,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use cairn_proto::records::{ChunkPlace, Segment};
 use fail::fail_point;
-use tokio_util::sync::CancellationToken;
 
 use crate::state::blob_record::BlobRecord;
 use crate::state::failure::StateError;
 use crate::state::totals::{Counter, SegmentSet};
 use crate::state::{State, decode_blob, keys};
-use crate::store::ReadError;
 
 /// Number of segments read per page.
 const SEGMENTS_PER_PAGE: usize = 1024;
@@ -22,13 +20,11 @@ const VISITED_LIMIT: usize = 65_536;
 pub(crate) struct NodeWalk {
     place: ChunkPlace,
     examined: AtomicU64,
-    stop: CancellationToken,
 }
 
 impl NodeWalk {
-    /// Creates a reader that fails once `stop` is cancelled.
-    pub(super) fn new(place: ChunkPlace, stop: CancellationToken) -> Self {
-        Self { place, examined: AtomicU64::new(0), stop }
+    pub(super) fn new(place: ChunkPlace) -> Self {
+        Self { place, examined: AtomicU64::new(0) }
     }
 
     /// Returns the number of chunks that the current walk has examined.
@@ -40,9 +36,8 @@ impl NodeWalk {
         segment.chunks.iter().any(|chunk| chunk.cells > 0 && chunk.place == Some(self.place))
     }
 
-    fn advance(&self, chunks: usize) -> Result<(), StateError> {
+    fn advance(&self, chunks: usize) {
         self.examined.fetch_add(chunks as u64, Ordering::Relaxed);
-        if self.stop.is_cancelled() { Err(ReadError::Stopping.into()) } else { Ok(()) }
     }
 
     /// Returns whether the index is complete, and cheaper than a scan of all records.
@@ -62,7 +57,7 @@ impl NodeWalk {
         loop {
             let mut page = state.segments_in(&set, after, SEGMENTS_PER_PAGE)?;
             page.segments.retain(|segment| self.has_chunk(segment));
-            self.advance(page.segments.len())?;
+            self.advance(page.segments.len());
             page.segments.into_iter().try_for_each(&mut visit)?;
             fail_point!("plan-page-read");
             after = page.next;
@@ -84,7 +79,7 @@ impl NodeWalk {
             return state.each(keys::BLOBS, |key, found| {
                 let record = decode_blob(key, &found.record)?;
                 let segments = self.segments_of(state, &record)?;
-                self.advance(segments.len())?;
+                self.advance(segments.len());
                 if segments.is_empty() { Ok(()) } else { visit(record, &segments) }
             });
         }

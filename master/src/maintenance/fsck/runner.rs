@@ -16,12 +16,12 @@ use super::references::check_references;
 use super::reporter::{FsckError, Problem, Reporter, run_blocking, run_step};
 use super::segments::SegmentPass;
 use crate::clock::Clock;
-use crate::cluster::nodes::Nodes;
+use crate::cluster::context::Context;
 use crate::maintenance::jobs::Repair;
+use crate::state::derived::Derived;
 use crate::state::failure::StateError;
 use crate::state::garbage::garbage_places;
 use crate::state::keys;
-use crate::state::ledger::Ledger;
 use crate::state::records::GarbageRecord;
 use crate::state::totals::Recount;
 use crate::state::{State, damaged, decode, decode_deleted};
@@ -37,9 +37,7 @@ const FINDINGS_POLLS: u32 = 160;
 
 /// Starts consistency checks, one at a time.
 pub(crate) struct FsckRunner {
-    ledger: Ledger,
-    clock: Arc<dyn Clock>,
-    nodes: Arc<Nodes>,
+    context: Context,
     reconstruction: Arc<Repair>,
     /// Notified after a check, so that the orphan sweep deletes orphans promptly.
     sweep_wanted: Arc<Notify>,
@@ -55,15 +53,9 @@ pub(crate) struct FsckRun {
 
 impl FsckRunner {
     /// Creates the fsck runner for one election.
-    pub(crate) fn new(
-        ledger: Ledger,
-        clock: Arc<dyn Clock>,
-        nodes: Arc<Nodes>,
-        reconstruction: Arc<Repair>,
-        sweep_wanted: Arc<Notify>,
-    ) -> Self {
+    pub(crate) fn new(context: Context, reconstruction: Arc<Repair>, sweep_wanted: Arc<Notify>) -> Self {
         let permits = Arc::new(Semaphore::new(MAX_CONCURRENT_RUNS));
-        Self { ledger, clock, nodes, reconstruction, sweep_wanted, permits }
+        Self { context, reconstruction, sweep_wanted, permits }
     }
 
     /// Starts a check. Fails with `NotReady` if another check is running.
@@ -102,13 +94,13 @@ impl FsckRun {
 
     async fn run_checks(&mut self, reporter: &mut Reporter) -> Result<(), FsckError> {
         reporter.report(std::mem::take(&mut self.known)).await?;
-        let FsckRunner { ledger, clock, nodes, reconstruction, .. } = &*self.fsck_runner;
+        let FsckRunner { context: Context { ledger, clock, nodes, .. }, reconstruction, .. } = &*self.fsck_runner;
         nodes.wait_for_first_round().await;
         self.await_findings(reporter).await?;
         let view: Arc<dyn View> = Arc::from(ledger.view()?);
         check_all(&view, keys::KEYS, check_keys, reporter, |progress, keys| progress.keys += keys).await?;
         check_all(&view, keys::BLOBS, check_blobs, reporter, |progress, blobs| progress.blobs += blobs).await?;
-        if State(view.as_ref()).is_file_index_complete(ledger.epoch())? {
+        if Derived::FileIndex.is_complete(&State(view.as_ref()))? {
             check_all(&view, keys::KEYS, check_file_numbers, reporter, |_, _| ()).await?;
         }
         check_all(&view, keys::PAGES, check_pages, reporter, |_, _| ()).await?;
@@ -127,7 +119,7 @@ impl FsckRun {
     /// Waits a limited time for the nodes' findings, which take several heartbeats after a restart or an election.
     async fn await_findings(&self, reporter: &mut Reporter) -> Result<(), FsckError> {
         for _ in 0..FINDINGS_POLLS {
-            if self.fsck_runner.nodes.unidentified_damage() == 0 {
+            if self.fsck_runner.context.nodes.unidentified_damage() == 0 {
                 break;
             }
             tokio::time::sleep(FINDINGS_POLL_INTERVAL).await;

@@ -10,7 +10,7 @@ use crate::state::file_index::forget_deleted_file;
 use crate::state::garbage::{add_garbage, garbage_places};
 use crate::state::keys;
 use crate::state::records::{DeletedRecord, GarbageRecord, NumberRecord, PageRecord, RepairRecord};
-use crate::state::trim::remove_user;
+use crate::state::trim::release_rows;
 use crate::state::{State, Stored, damaged, decode_deleted, encode};
 use crate::store::{StoreSession, View};
 
@@ -72,7 +72,7 @@ fn drop_blob(
         let segment = used_segment(session, id)?;
         let left = Segment { uses: decremented(&keys::segment(id), segment.uses)?, ..segment };
         let is_used = left.uses > 0 || State(session).page_uses(id)? > 0;
-        remove_user(session, &left, *found.record.blob.id.as_bytes(), !is_used)?;
+        release_rows(session, &left, !is_used)?;
         if is_used {
             session.put(keys::segment(id), encode(&wire::Segment::from(&left)));
         } else {
@@ -105,7 +105,7 @@ pub(crate) fn plan_page_drop(session: &mut StoreSession, id: PageId) -> Result<(
         let key = keys::page_uses(segment);
         let value = decremented(&key, State(session).page_uses(segment)?)?;
         let segment = used_segment(session, segment)?;
-        remove_user(session, &segment, *id.as_bytes(), value == 0 && segment.uses == 0)?;
+        release_rows(session, &segment, value == 0 && segment.uses == 0)?;
         if value > 0 {
             session.put(key, encode(&NumberRecord { value }));
             continue;

@@ -10,20 +10,19 @@ use cairn_proto::wire;
 use futures_util::StreamExt;
 use futures_util::stream;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
+use tonic::async_trait;
 
 use super::blob_drop::{Deletion, plan_drop, plan_page_drop};
 use super::chunk_deletion::{GarbagePage, MAX_CONCURRENT_COMMANDS, is_away};
 use super::grace::GraceTracker;
-use super::revocation::Revocation;
 use crate::clock::Clock;
-use crate::cluster::nodes::Nodes;
+use crate::cluster::context::Context;
 use crate::cluster::sessions::Sessions;
 use crate::maintenance::countdown::Countdown;
 use crate::state::backlog::{Backlog, RETRIES_PER_BATCH};
-use crate::state::cluster_clock::ClusterClock;
 use crate::state::failure::{Failure, StateError};
 use crate::state::history::Horizon;
+use crate::state::job::{Job, JobSpec};
 use crate::state::keys;
 use crate::state::ledger::Ledger;
 use crate::state::totals::Counter;
@@ -48,13 +47,10 @@ const PAGES_PER_COMMAND: usize = 4;
 /// Maximum number of waiting garbage records that are remembered for a node. With more, its return starts a pass.
 const AWAITED_PER_NODE: usize = 4096;
 
-/// The garbage collection job. It turns deleted blobs into garbage records, deletes garbage chunks from nodes, and
-/// cleans up after ended sessions.
+/// The garbage collection job. It turns deleted blobs into garbage records, and deletes garbage chunks from nodes.
 pub(crate) struct GarbageCollection {
-    ledger: Ledger,
-    clock: Arc<ClusterClock>,
+    context: Context,
     sessions: Arc<Sessions>,
-    nodes: Arc<Nodes>,
     countdown: Arc<Countdown>,
     grace: GraceTracker,
     deleted: Phase,
@@ -99,26 +95,18 @@ impl Phase {
 
 impl GarbageCollection {
     /// Creates the job for a newly elected master.
-    pub(crate) fn new(
-        ledger: Ledger,
-        clock: Arc<ClusterClock>,
-        sessions: Arc<Sessions>,
-        nodes: Arc<Nodes>,
-        countdown: Arc<Countdown>,
-    ) -> Self {
+    pub(crate) fn new(context: Context, sessions: Arc<Sessions>, countdown: Arc<Countdown>) -> Self {
         Self {
             grace: GraceTracker::default(),
-            deleted: Phase::new("garbage collection", Backlog::in_order(&ledger, keys::DELETED)),
-            pages: Phase::new("collection of extent pages", Backlog::new(&ledger, keys::UNUSED_PAGES)),
-            garbage: Phase::new("chunk deletion", Backlog::new(&ledger, keys::GARBAGE)),
+            deleted: Phase::new("garbage collection", Backlog::in_order(&context.ledger, keys::DELETED)),
+            pages: Phase::new("collection of extent pages", Backlog::new(&context.ledger, keys::UNUSED_PAGES)),
+            garbage: Phase::new("chunk deletion", Backlog::new(&context.ledger, keys::GARBAGE)),
             blobs_per_record: 1,
             has_skipped: false,
             awaited: HashMap::new(),
-            ledger,
-            clock,
             sessions,
-            nodes,
             countdown,
+            context,
         }
     }
 
@@ -134,34 +122,10 @@ impl GarbageCollection {
         }))
     }
 
-    /// Runs the job until `stop` is cancelled. Revocation runs beside the rest, because it lists every chunk that a
-    /// session has written.
-    pub(crate) async fn run(self, stop: CancellationToken) {
-        let (ledger, nodes) = (self.ledger.clone(), Arc::clone(&self.nodes));
-        let revoking = async {
-            let mut revocation = Revocation::new(&ledger);
-            while stop.run_until_cancelled(tokio::time::sleep(ROUND_INTERVAL)).await.is_some() {
-                ledger.jobs().record("session revocation", &revocation.round(&ledger, &nodes).await);
-            }
-        };
-        tokio::join!(self.run_phases(&stop), revoking);
-    }
-
     /// Runs one round of the phases and of revocation.
     #[cfg(test)]
     pub(crate) async fn round(&mut self) -> Result<(), Failure> {
-        self.collect().await.and(Revocation::new(&self.ledger).round(&self.ledger, &self.nodes).await)
-    }
-
-    async fn run_phases(mut self, stop: &CancellationToken) {
-        while !stop.is_cancelled() {
-            let start = self.clock.now();
-            let _reported = self.collect().await;
-            let took = self.clock.now().duration_since(start);
-            let rest = ROUND_INTERVAL.saturating_sub(took);
-            // A pause as long as the round leaves time for requests.
-            stop.run_until_cancelled(tokio::time::sleep(if self.is_busy() { took.min(rest) } else { rest })).await;
-        }
+        self.collect().await.and(super::Revocation::new(self.context.clone()).round().await)
     }
 
     fn is_busy(&self) -> bool {
@@ -173,25 +137,26 @@ impl GarbageCollection {
     /// A failed phase does not prevent the others.
     async fn collect(&mut self) -> Result<(), Failure> {
         (self.deleted.finished, self.pages.finished, self.garbage.finished) = (0, 0, 0);
-        if self.nodes.jobs_are_paused() {
+        if self.context.nodes.jobs_are_paused() {
             return Ok(());
         }
-        let limit = (self.nodes.table().len() * BATCH_PER_NODE).clamp(*BATCH_BOUNDS.start(), *BATCH_BOUNDS.end());
+        let limit =
+            (self.context.nodes.table().len() * BATCH_PER_NODE).clamp(*BATCH_BOUNDS.start(), *BATCH_BOUNDS.end());
         let dropped = self.drop_deleted(limit).await;
-        self.deleted.report(&self.ledger, &dropped);
+        self.deleted.report(&self.context.ledger, &dropped);
         let pages = self.drop_unused_pages().await;
-        self.pages.report(&self.ledger, &pages);
+        self.pages.report(&self.context.ledger, &pages);
         let deleted = self.delete_chunks(limit).await;
-        self.garbage.report(&self.ledger, &deleted);
+        self.garbage.report(&self.context.ledger, &deleted);
         if self.is_busy() {
-            Self::progress(&self.ledger, &self.countdown, self.clock.now())?;
+            Self::progress(&self.context.ledger, &self.countdown, self.context.clock.now())?;
         }
         dropped.and(pages)
     }
 
     /// Returns whether nothing may be dropped, because a retained orphan may use the segments of a deleted blob.
     fn retains_orphans(&self) -> Result<bool, StateError> {
-        self.nodes.retains_orphans(&State(self.ledger.view()?.as_ref()))
+        self.context.nodes.retains_orphans(&State(self.context.ledger.view()?.as_ref()))
     }
 
     /// Drops about `limit` deleted blobs whose grace period has expired and that no live session may still read.
@@ -215,7 +180,7 @@ impl GarbageCollection {
         drop(batch);
         self.blobs_per_record = (groups.iter().map(Vec::len).sum::<usize>() / attempted.len().max(1)).max(1);
         if let Some(last) = groups.last().and_then(|group| group.last()) {
-            self.nodes.commands().reclaim().begin_collection(last.index).await;
+            self.context.nodes.commands().reclaim().begin_collection(last.index).await;
             let retains_orphans = self.retains_orphans();
             if !matches!(retains_orphans, Ok(false)) {
                 self.has_skipped = true;
@@ -245,7 +210,7 @@ impl GarbageCollection {
 
     /// Deletes the chunks of the next garbage records. Those that wait for a node are read again when it returns.
     async fn delete_chunks(&mut self, limit: usize) -> Result<(), Failure> {
-        for (_, segments) in self.awaited.extract_if(|place, _| !is_away(&self.nodes, place)) {
+        for (_, segments) in self.awaited.extract_if(|place, _| !is_away(&self.context.nodes, place)) {
             if segments.len() == AWAITED_PER_NODE {
                 self.garbage.backlog.restart();
             }
@@ -255,8 +220,8 @@ impl GarbageCollection {
         }
         let batch = self.garbage.backlog.next_batch(limit).await?;
         let records = batch.records.len();
-        let mut page = GarbagePage::read(batch, Arc::clone(&self.nodes)).await?;
-        let outcome = page.delete_chunks(&self.ledger, &self.nodes).await;
+        let mut page = GarbagePage::read(batch, Arc::clone(&self.context.nodes)).await?;
+        let outcome = page.delete_chunks(&self.context.ledger, &self.context.nodes).await;
         self.garbage.finish(records, &page.attempted);
         for (place, segment) in page.awaited {
             let segments = self.awaited.entry(place).or_default();
@@ -269,21 +234,21 @@ impl GarbageCollection {
 
     /// Returns the highest log index whose grace period has expired.
     fn expired_index(&mut self) -> Result<u64, StateError> {
-        let view = self.ledger.view()?;
+        let view = self.context.ledger.view()?;
         let period = State(view.as_ref()).cluster_settings()?.collection_grace;
         // An election restarts the tracker, but must not delay the space that the history has given up for a writer.
         let horizon = Horizon::read(&State(view.as_ref()))?;
-        if self.clock.read(&State(view.as_ref()))?.age(horizon.index, horizon.at_ms) >= period {
+        if self.context.clock.read(&State(view.as_ref()))?.age(horizon.index, horizon.at_ms) >= period {
             self.grace.expire_through(horizon.index);
         }
-        Ok(self.grace.advance(self.clock.now(), view.applied_index(), period))
+        Ok(self.grace.advance(self.context.clock.now(), view.applied_index(), period))
     }
 
     /// Drops a group of blobs. Blobs that a client may still read are left for a later round.
     async fn drop_group(&self, group: Vec<Deletion>) -> Result<(), Failure> {
         let plan = |session: &mut StoreSession, deletion| {
             plan_drop(session, deletion, |released_at, segments| {
-                !self.sessions.table().all_have_released(released_at, segments, self.clock.now())
+                !self.sessions.table().all_have_released(released_at, segments, self.context.clock.now())
             })
         };
         self.drop_each(&group, BLOBS_PER_COMMAND, plan).await
@@ -302,7 +267,7 @@ impl GarbageCollection {
             let some = |session: &mut StoreSession, count: usize| {
                 Ok(plan_fitting(items[..count].iter().map(|item| plan(session, *item)))?)
             };
-            match self.ledger.transact_bounded(limit.min(items.len()), some).await {
+            match self.context.ledger.transact_bounded(limit.min(items.len()), some).await {
                 Ok(done) => items = &items[done.result..],
                 Err(Failure::State(_)) if limit > 1 => limit = 1,
                 Err(Failure::State(error)) => {
@@ -314,6 +279,23 @@ impl GarbageCollection {
             tokio::task::yield_now().await;
         }
         outcome
+    }
+}
+
+#[async_trait]
+impl Job for GarbageCollection {
+    fn spec(&self) -> JobSpec {
+        JobSpec::new("phases of garbage collection", ROUND_INTERVAL)
+    }
+
+    async fn work(&mut self) -> Result<Duration, Failure> {
+        let start = self.context.clock.now();
+        // Each phase reports its own failures, which must not slow down the other phases.
+        let _reported = self.collect().await;
+        let took = self.context.clock.now().duration_since(start);
+        let rest = ROUND_INTERVAL.saturating_sub(took);
+        // A pause as long as the round leaves time for requests.
+        Ok(if self.is_busy() { took.min(rest) } else { rest })
     }
 }
 

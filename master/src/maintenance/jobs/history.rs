@@ -15,7 +15,7 @@ use std::time::Duration;
 use cairn_proto::ids::SessionId;
 use cairn_proto::wire::StatusScope;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
+use tonic::async_trait;
 
 use expiry::{DROPS_PER_SWEEP, SweepLimit, Swept, plan_sweep};
 use lost::LostVersions;
@@ -26,16 +26,16 @@ use uploads::UploadCleanup;
 
 use super::Repair;
 use crate::clock::{Clock, WallClock};
-use crate::cluster::nodes::Nodes;
+use crate::cluster::context::Context;
 use crate::cluster::status::{FigureReader, Hardware};
 use crate::metadata::history::HistoryTimes;
 use crate::state::backlog::FirstRecord;
-use crate::state::cluster_clock::{ClusterClock, ClusterTime};
+use crate::state::cluster_clock::ClusterTime;
 use crate::state::failure::{Failure, StateError};
 use crate::state::history::{
     FormerPeriod, Horizon, Snapshot, TimelineRecord, VERSIONS_KEPT_WHOLE, history_period, update_recording,
 };
-use crate::state::ledger::Ledger;
+use crate::state::job::{Job, JobSpec};
 use crate::state::{State, damaged, decode, keys};
 use crate::store::StoreSession;
 
@@ -53,10 +53,8 @@ const DELETION_WAIT: Duration = Duration::from_secs(20);
 
 /// The upkeep of the history.
 pub(crate) struct HistoryUpkeep {
-    ledger: Ledger,
+    context: Context,
     figures: Arc<FigureReader>,
-    clock: Arc<ClusterClock>,
-    nodes: Arc<Nodes>,
     pacing: Pacing,
     lost: LostVersions,
     uploads: UploadCleanup,
@@ -73,85 +71,66 @@ pub(crate) struct HistoryUpkeep {
 
 impl HistoryUpkeep {
     /// Creates the job for a newly elected master.
-    pub(crate) fn new(
-        ledger: Ledger,
-        figures: Arc<FigureReader>,
-        clock: Arc<ClusterClock>,
-        nodes: Arc<Nodes>,
-        repair: Arc<Repair>,
-    ) -> Self {
+    pub(crate) fn new(context: Context, figures: Arc<FigureReader>, repair: Arc<Repair>) -> Self {
         // Writers that are waiting for the previous master must keep waiting until the first round has decided.
-        nodes.commands().reclaim().set_possible(true);
-        let lost = LostVersions::new(ledger.clone(), clock.clone(), Arc::clone(&nodes), repair);
+        context.nodes.commands().reclaim().set_possible(true);
+        let lost = LostVersions::new(context.clone(), repair);
         Self {
-            unthinned: [(); 2].map(|()| FirstRecord::new(&ledger, keys::TIMELINE)),
-            unswept: FirstRecord::new(&ledger, keys::TIMELINE),
-            oldest_deletion: FirstRecord::new(&ledger, keys::DELETED),
-            uploads: UploadCleanup::new(&ledger),
-            ledger,
+            unthinned: [(); 2].map(|()| FirstRecord::new(&context.ledger, keys::TIMELINE)),
+            unswept: FirstRecord::new(&context.ledger, keys::TIMELINE),
+            oldest_deletion: FirstRecord::new(&context.ledger, keys::DELETED),
+            uploads: UploadCleanup::new(&context.ledger),
             figures,
-            released_at: clock.now(),
-            clock,
-            nodes,
+            released_at: context.clock.now(),
             pacing: Pacing::default(),
             lost,
             thinned_indexes: None,
-        }
-    }
-
-    /// Runs the job until `stop` is cancelled.
-    pub(crate) async fn run(mut self, stop: CancellationToken) {
-        loop {
-            let result = self.round().await;
-            self.ledger.jobs().record("history upkeep", &result);
-            if stop.run_until_cancelled(tokio::time::sleep(ROUND_INTERVAL)).await.is_none() {
-                return;
-            }
+            context,
         }
     }
 
     /// Runs one bounded batch of each phase. Drops nothing while the state may be outdated.
     pub(crate) async fn round(&mut self) -> Result<(), Failure> {
         self.end_temporary_snapshots().await?;
-        update_recording(&self.ledger, self.clock.as_ref()).await?;
-        if self.nodes.jobs_are_paused() {
+        update_recording(&self.context.ledger, self.context.clock.as_ref()).await?;
+        if self.context.nodes.jobs_are_paused() {
             // The pause for the first heartbeats after an election is short, so writers keep waiting through it.
-            let commands = self.nodes.commands();
+            let commands = self.context.nodes.commands();
             commands.reclaim().set_possible(!commands.guard().is_older());
             return Ok(());
         }
         self.sweep(SweepLimit::expired(self.period()?)).await?;
         self.free_space().await?;
         self.thin().await?;
-        self.uploads.round(&self.ledger, self.clock.unix_ms()).await?;
+        self.uploads.round(&self.context.ledger, self.context.clock.unix_ms()).await?;
         self.lost.round().await;
         Ok(())
     }
 
     /// Deletes the temporary snapshots of sessions that have ended.
     async fn end_temporary_snapshots(&self) -> Result<(), Failure> {
-        let ended = ended_snapshots(&State(self.ledger.view()?.as_ref()))?;
+        let ended = ended_snapshots(&State(self.context.ledger.view()?.as_ref()))?;
         let plan = |session: &mut StoreSession, batch: &[Snapshot]| {
             Ok(batch.iter().try_for_each(|one| one.plan_end(session))?)
         };
-        self.ledger.transact_batches(&ended, ended.len(), plan).await.map(drop)
+        self.context.ledger.transact_batches(&ended, ended.len(), plan).await.map(drop)
     }
 
     /// Returns the period that applies. It reads one view, because a correction also deletes the former period.
     fn period(&self) -> Result<Duration, StateError> {
-        let view = self.ledger.view()?;
+        let view = self.context.ledger.view()?;
         let state = State(view.as_ref());
-        let former = FormerPeriod::read(&state, &self.clock.read(&state)?)?;
+        let former = FormerPeriod::read(&state, &self.context.clock.read(&state)?)?;
         Ok(history_period(&state)?.unwrap_or_default().max(former.period))
     }
 
     fn time(&self) -> Result<ClusterTime, StateError> {
-        self.clock.read(&State(self.ledger.view()?.as_ref()))
+        self.context.clock.read(&State(self.context.ledger.view()?.as_ref()))
     }
 
     /// Returns whether a change that is at least `min_age` old has not been swept.
     fn can_sweep(&mut self, min_age: Duration) -> Result<bool, StateError> {
-        let swept_index = Horizon::read(&State(self.ledger.view()?.as_ref()))?.swept_index;
+        let swept_index = Horizon::read(&State(self.context.ledger.view()?.as_ref()))?.swept_index;
         let time = self.time()?;
         Ok(next_change_age(&mut self.unswept, swept_index, &time)?.is_some_and(|age| age >= min_age))
     }
@@ -165,10 +144,10 @@ impl HistoryUpkeep {
         for _ in 0..COMMANDS_PER_ROUND {
             let left = limit.after(total);
             let plan = |session: &mut StoreSession, drops| {
-                let time = &self.clock.read(&State(session.view()))?;
+                let time = &self.context.clock.read(&State(session.view()))?;
                 Ok(plan_sweep(session, time, left, drops)?)
             };
-            let swept = self.ledger.transact_bounded(DROPS_PER_SWEEP, plan).await?.result;
+            let swept = self.context.ledger.transact_bounded(DROPS_PER_SWEEP, plan).await?.result;
             if swept.records == 0 {
                 break;
             }
@@ -179,27 +158,27 @@ impl HistoryUpkeep {
             };
         }
         if total.bytes > 0 {
-            self.released_at = self.clock.now();
+            self.released_at = self.context.clock.now();
         }
         Ok(total)
     }
 
     /// Drops the oldest versions if space is short, and tells writers whether to wait for more.
     async fn free_space(&mut self) -> Result<(), Failure> {
-        let view = self.ledger.view()?;
-        let (settings, now) = (State(view.as_ref()).cluster_settings()?, self.clock.now());
+        let view = self.context.ledger.view()?;
+        let (settings, now) = (State(view.as_ref()).cluster_settings()?, self.context.clock.now());
         // Garbage collection would keep the data of younger versions anyway.
         let min_age = settings.collection_grace.saturating_sub(GRACE_LEAD);
         let released = keys::deleted(Horizon::read(&State(view.as_ref()))?.index);
         drop(view);
-        let shortfall = Shortfall::of(&self.nodes, &settings.layout);
+        let shortfall = Shortfall::of(&self.context.nodes, &settings.layout);
         // Whether a blob that an earlier sweep released still awaits garbage collection.
         let is_collecting =
             shortfall.exists() && self.oldest_deletion.find(keys::deleted(0))?.is_some_and(|(at, _)| at <= released);
-        let (missing_bytes, counted_index) = (self.ledger.missing_bytes(), self.ledger.latest_index());
+        let (missing_bytes, counted_index) = (self.context.ledger.missing_bytes(), self.context.ledger.latest_index());
         let is_master_step_due = self.pacing.is_master_step_due(now, missing_bytes);
         let history = if shortfall.exists() || is_master_step_due {
-            HistorySize::of(&self.figures.read(StatusScope::Capacity, &Hardware::of(&self.nodes), &[]).await?)
+            HistorySize::of(&self.figures.read(StatusScope::Capacity, &Hardware::of(&self.context.nodes), &[]).await?.0)
         } else {
             None
         };
@@ -220,11 +199,11 @@ impl HistoryUpkeep {
             }
         }
         let is_kept = shortfall.exceeds(history);
-        self.nodes.commands().reclaim().set_kept_index(if is_kept { counted_index } else { 0 });
-        let swept_index = Horizon::read(&State(self.ledger.view()?.as_ref()))?.swept_index;
-        let is_deleting = swept_index > 0 && self.clock.now() < self.released_at + DELETION_WAIT;
+        self.context.nodes.commands().reclaim().set_kept_index(if is_kept { counted_index } else { 0 });
+        let swept_index = Horizon::read(&State(self.context.ledger.view()?.as_ref()))?.swept_index;
+        let is_deleting = swept_index > 0 && self.context.clock.now() < self.released_at + DELETION_WAIT;
         let is_possible = is_deleting || (!is_kept && self.can_sweep(min_age)?);
-        self.nodes.commands().reclaim().set_possible(is_possible);
+        self.context.nodes.commands().reclaim().set_possible(is_possible);
         Ok(())
     }
 
@@ -237,7 +216,7 @@ impl HistoryUpkeep {
         {
             return Ok(());
         }
-        let view = self.ledger.view()?;
+        let view = self.context.ledger.view()?;
         let (state, present) = (State(view.as_ref()), view.applied_index());
         let aged = HistoryTimes::read(&state, &time)?.index_at_age(RECENT_PERIOD)?;
         drop(view);
@@ -251,18 +230,18 @@ impl HistoryUpkeep {
 
     /// Thins the keys that [`crowded_keys`] finds, and returns the last log index examined.
     async fn thin_changed(&self, after: u64, through: u64, limit: usize) -> Result<u64, Failure> {
-        if State(self.ledger.view()?.as_ref()).next_in_timeline(after)?.is_none_or(|(next, _)| next > through) {
+        if State(self.context.ledger.view()?.as_ref()).next_in_timeline(after)?.is_none_or(|(next, _)| next > through) {
             return Ok(after);
         }
         let (crowded, examined) =
-            self.ledger.scan(0, move |state| Ok(crowded_keys(state, after, through, limit)?)).await?;
+            self.context.ledger.scan(0, move |state| Ok(crowded_keys(state, after, through, limit)?)).await?;
         for key in crowded {
             for _ in 0..COMMANDS_PER_ROUND {
                 let plan = |session: &mut StoreSession, drops| {
-                    let time = self.clock.read(&State(session.view()))?;
+                    let time = self.context.clock.read(&State(session.view()))?;
                     Ok(plan_thinning(session, &key, &time, drops)?)
                 };
-                match self.ledger.transact_bounded(DROPS_PER_COMMAND, plan).await {
+                match self.context.ledger.transact_bounded(DROPS_PER_COMMAND, plan).await {
                     Ok(done) if done.result => {}
                     Ok(_) => break,
                     // One damaged record must not stop the thinning of all other keys.
@@ -275,6 +254,17 @@ impl HistoryUpkeep {
             }
         }
         Ok(examined)
+    }
+}
+
+#[async_trait]
+impl Job for HistoryUpkeep {
+    fn spec(&self) -> JobSpec {
+        JobSpec::new("history upkeep", ROUND_INTERVAL)
+    }
+
+    async fn work(&mut self) -> Result<Duration, Failure> {
+        self.round().await.map(|()| ROUND_INTERVAL)
     }
 }
 

@@ -24,20 +24,20 @@ use cairn_proto::records::{ChunkPlace, Node};
 use fail::fail_point;
 use futures_util::future::join_all;
 use tokio::sync::Notify;
-use tokio::time::MissedTickBehavior;
-use tokio_util::sync::CancellationToken;
+use tonic::async_trait;
 
 use sweep_plan::{SweepPass, SweepPlan};
 use swept_nodes::SweptNodes;
 
 use super::Repair;
-use crate::clock::Clock;
-use crate::cluster::nodes::{Absence, Nodes};
+use crate::clock::{Clock, WallClock};
+use crate::cluster::context::Context;
+use crate::cluster::nodes::Absence;
 use crate::maintenance::inventory::{Claim, ListedChunk, ListedPage, classify_chunk, list_page};
 use crate::state::failure::{Failure, StateError};
 use crate::state::garbage::add_garbage;
+use crate::state::job::{Job, JobSpec};
 use crate::state::keys;
-use crate::state::ledger::Ledger;
 use crate::state::lineage::add_reviewed;
 use crate::state::records::SweepRecord;
 use crate::state::{State, damaged, encode};
@@ -45,6 +45,8 @@ use crate::store::{Command, StoreSession};
 
 /// Interval between rounds, unless the sweep is urgent.
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
+/// Delay before unreadable progress is loaded again.
+const LOAD_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Maximum number of chunks listed per round, summed over all nodes of a pass.
 const CHUNKS_PER_ROUND: u32 = 8_192;
 /// Maximum number of orphans that one command marks as garbage.
@@ -55,11 +57,11 @@ const REVIEW_INTERVAL: Duration = Duration::from_mins(1);
 /// The orphan sweep job. Each round compares one range of segment ids for all nodes of a pass, so that the records of
 /// that range are read only once.
 pub(crate) struct OrphanSweep {
-    ledger: Ledger,
-    clock: Arc<dyn Clock>,
-    nodes: Arc<Nodes>,
+    context: Context,
     repair: Arc<Repair>,
     requested: Arc<Notify>,
+    period: Duration,
+    mode: Mode,
     plan: SweepPlan,
     /// The time at which each node was last swept, and the stored results.
     swept_at_ms: HashMap<NodeId, u64>,
@@ -70,6 +72,15 @@ pub(crate) struct OrphanSweep {
     has_retained: bool,
     /// Nodes whose current pass has found a chunk that may be adopted, or has missed a device.
     with_adoptable: HashSet<NodeId>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    /// The stored progress has not been read yet.
+    Loading,
+    Routine,
+    /// Rounds run without pause while a node is due.
+    Urgent,
 }
 
 /// One node's chunks within the segment range of a round.
@@ -100,48 +111,45 @@ impl SegmentRange {
 }
 
 impl OrphanSweep {
-    /// Creates the job, resuming from the position that the previous master recorded. Each notification on `requested`
-    /// starts an immediate sweep of all nodes.
-    pub(crate) fn load(
-        ledger: Ledger,
-        clock: Arc<dyn Clock>,
-        nodes: Arc<Nodes>,
-        repair: Arc<Repair>,
-        period: Duration,
-        requested: Arc<Notify>,
-    ) -> Result<Self, StateError> {
-        let view = ledger.view()?;
-        let recorded = State(view.as_ref()).message::<SweepRecord>(keys::ORPHAN_SWEEP)?;
-        let unreviewed = nodes.unreviewed(&State(view.as_ref()))?;
-        let swept = State(view.as_ref()).message::<SweptNodes>(keys::SWEPT_NODES)?;
-        // A master that did not maintain the totals did not maintain the results either.
-        let has_results = swept.is_some() && State(view.as_ref()).has_totals()?;
-        let (plan, with_adoptable) = (SweepPlan::new(period), HashSet::new());
-        let (was_older, has_retained) = (false, false);
-        let mut sweep = Self {
-            ledger,
-            clock,
-            nodes,
+    /// Creates the job. Each notification on `requested` starts an immediate sweep of all nodes.
+    pub(crate) fn new(context: Context, repair: Arc<Repair>, period: Duration, requested: Arc<Notify>) -> Self {
+        Self {
+            context,
             repair,
             requested,
-            plan,
-            was_older,
-            has_retained,
-            with_adoptable,
+            period,
+            mode: Mode::Loading,
+            plan: SweepPlan::new(period),
+            was_older: false,
+            has_retained: false,
+            with_adoptable: HashSet::new(),
             swept_at_ms: HashMap::new(),
-            recorded: swept.map(|found| found.record).unwrap_or_default(),
-        };
+            recorded: SweptNodes::default(),
+        }
+    }
+
+    /// Resumes from the position that the previous master recorded.
+    fn load(&mut self) -> Result<(), StateError> {
+        let view = self.context.ledger.view()?;
+        let state = State(view.as_ref());
+        let recorded = state.message::<SweepRecord>(keys::ORPHAN_SWEEP)?;
+        let unreviewed = self.context.nodes.unreviewed(&state)?;
+        let swept = state.message::<SweptNodes>(keys::SWEPT_NODES)?;
+        // A master that did not maintain the totals did not maintain the results either.
+        let has_results = swept.is_some() && state.has_totals()?;
+        self.recorded = swept.map(|found| found.record).unwrap_or_default();
         if has_results {
-            sweep.resume_swept(period);
+            self.resume_swept();
         }
         if let Some(recorded) = recorded {
-            sweep.resume_from(&recorded.record, has_results)?;
+            self.resume_from(&recorded.record, has_results)?;
         }
         // A node counts as reviewed only after a single master has compared its whole inventory.
         for node in unreviewed {
-            sweep.plan.make_due(node.id);
+            self.plan.make_due(node.id);
         }
-        Ok(sweep)
+        self.mode = Mode::Routine;
+        Ok(())
     }
 
     /// Restores the recorded pass. Unless the state `has_results`, nodes with lower ids count as swept.
@@ -150,8 +158,8 @@ impl OrphanSweep {
         let ids = std::iter::once(&record.node).chain(&record.further_nodes).map(|id| NodeId::from_wire(id));
         let ids = ids.collect::<Result<Vec<_>, _>>().map_err(invalid)?;
         let after = SegmentId::from_wire_opt(&record.after).map_err(invalid)?;
-        let (now, mut nodes) = (self.clock.now(), Vec::new());
-        for member in self.nodes.table().all() {
+        let (now, mut nodes) = (self.context.clock.now(), Vec::new());
+        for member in self.context.nodes.table().all() {
             if ids.contains(&member.node.id) {
                 nodes.push(member.node.clone());
             } else if !has_results && member.node.id < ids[0] {
@@ -164,34 +172,6 @@ impl OrphanSweep {
         Ok(())
     }
 
-    /// Runs the job until `stop` is cancelled.
-    pub(crate) async fn run(mut self, stop: CancellationToken) {
-        let mut ticks = tokio::time::interval(ROUND_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let requested = Arc::clone(&self.requested);
-        loop {
-            tokio::select! {
-                () = stop.cancelled() => return,
-                () = requested.notified() => {
-                    self.restart();
-                    self.sweep(|_| true, &stop).await;
-                }
-                _ = ticks.tick() => self.sweep(|sweep| sweep.was_older, &stop).await,
-            }
-        }
-    }
-
-    /// Runs one round, then continues without pause while a node is due and `is_urgent` returns true.
-    async fn sweep(&mut self, is_urgent: impl Fn(&Self) -> bool, stop: &CancellationToken) {
-        loop {
-            let result = self.round().await;
-            self.ledger.jobs().record("orphan sweep", &result);
-            if !matches!(result, Ok(true)) || !is_urgent(self) || stop.is_cancelled() {
-                return;
-            }
-        }
-    }
-
     fn restart(&mut self) {
         self.plan.restart();
         self.has_retained = false;
@@ -199,13 +179,13 @@ impl OrphanSweep {
 
     /// Restarts the sweep when the metadata turns out to be an older copy, or when retained orphans may be deleted.
     fn follow_recovery(&mut self) -> Result<(), StateError> {
-        let is_older = self.nodes.commands().guard().is_older();
+        let is_older = self.context.nodes.commands().guard().is_older();
         if is_older && !self.was_older {
-            self.nodes.reset_compared();
+            self.context.nodes.reset_compared();
             self.restart();
         }
         self.was_older = is_older;
-        if self.has_retained && !self.nodes.retains_orphans(&State(self.ledger.view()?.as_ref()))? {
+        if self.has_retained && !self.context.nodes.retains_orphans(&State(self.context.ledger.view()?.as_ref()))? {
             self.restart();
         }
         Ok(())
@@ -213,11 +193,14 @@ impl OrphanSweep {
 
     /// Sweeps one range of segments on all nodes of the current pass. Returns false if no node is due.
     pub(crate) async fn round(&mut self) -> Result<bool, Failure> {
-        for node in self.nodes.take_nodes_to_sweep() {
+        if self.mode == Mode::Loading {
+            self.load()?;
+        }
+        for node in self.context.nodes.take_nodes_to_sweep() {
             self.plan.make_due(node);
         }
         self.follow_recovery()?;
-        if !self.nodes.is_first_round_done() {
+        if !self.context.nodes.is_first_round_done() {
             return Ok(false);
         }
         let swept = self.sweep_range().await;
@@ -258,28 +241,29 @@ impl OrphanSweep {
 
     /// Ends the pass over `nodes`. An unreviewed node with nothing to adopt is marked as reviewed automatically.
     async fn finish(&mut self, nodes: &[Node]) -> Result<(), Failure> {
-        let unreviewed = self.nodes.unreviewed(&State(self.ledger.view()?.as_ref()))?;
+        let unreviewed = self.context.nodes.unreviewed(&State(self.context.ledger.view()?.as_ref()))?;
         let is_unreviewed = |id: &NodeId| !self.was_older && unreviewed.iter().any(|node| node.id == *id);
         let (pending, clean): (BTreeSet<NodeId>, _) =
             nodes.iter().map(|node| node.id).filter(is_unreviewed).partition(|id| self.with_adoptable.contains(id));
         if !clean.is_empty() {
-            self.ledger.transact(|session| Ok(add_reviewed(session, &clean)?)).await?;
+            self.context.ledger.transact(|session| Ok(add_reviewed(session, &clean)?)).await?;
         }
-        let now = self.clock.now();
+        let now = self.context.clock.now();
         for node in nodes {
             self.plan.mark_swept(node, now);
-            self.swept_at_ms.insert(node.id, self.clock.unix_ms());
+            self.swept_at_ms.insert(node.id, self.context.clock.unix_ms());
             if pending.contains(&node.id) {
                 self.plan.reschedule_by(node.id, now + REVIEW_INTERVAL);
             }
-            self.nodes.mark_compared(node);
+            self.context.nodes.mark_compared(node);
         }
         Ok(())
     }
 
     /// Prefers the nodes that may lack chunks, because repair and readiness wait for them.
     fn next_pass(&self) -> Option<SweepPass> {
-        let (nodes, in_doubt, now) = (self.nodes.responsive_nodes(), self.nodes.nodes_in_doubt(), self.clock.now());
+        let (nodes, in_doubt, now) =
+            (self.context.nodes.responsive_nodes(), self.context.nodes.nodes_in_doubt(), self.context.clock.now());
         let urgent: Vec<Node> = nodes.iter().filter(|node| in_doubt.contains(&node.id)).cloned().collect();
         self.plan.next(&urgent, now).or_else(|| self.plan.next(&nodes, now))
     }
@@ -288,7 +272,8 @@ impl OrphanSweep {
     /// whose listing fails is dropped from the pass.
     async fn list(&mut self, SweepPass { nodes, after }: SweepPass) -> (SegmentRange, Vec<NodeChunks>) {
         let limit = CHUNKS_PER_ROUND / u32::try_from(nodes.len()).expect("a pass has at most `PASS_NODES_LIMIT` nodes");
-        let pages = join_all(nodes.iter().map(|node| list_page(self.nodes.commands(), node, after, limit))).await;
+        let pages =
+            join_all(nodes.iter().map(|node| list_page(self.context.nodes.commands(), node, after, limit))).await;
         let through = pages.iter().flatten().filter_map(|page| page.continue_after).min();
         let (range, mut listed) = (SegmentRange { after, through }, Vec::new());
         for (node, page) in nodes.into_iter().zip(pages) {
@@ -299,10 +284,10 @@ impl OrphanSweep {
                 }
                 Err(error) => {
                     tracing::warn!(node = %node.name, %error, "cannot list a node's chunks; postponing its sweep");
-                    self.plan.postpone(&node, self.clock.now());
+                    self.plan.postpone(&node, self.context.clock.now());
                     // A node that may lack chunks stays in doubt, unless a recovery waits for the comparison.
-                    if self.was_older || self.has_retained || !self.nodes.nodes_in_doubt().contains(&node.id) {
-                        self.nodes.mark_compared(&node);
+                    if self.was_older || self.has_retained || !self.context.nodes.nodes_in_doubt().contains(&node.id) {
+                        self.context.nodes.mark_compared(&node);
                     }
                 }
             }
@@ -315,11 +300,11 @@ impl OrphanSweep {
     async fn mark_as_garbage(&self, listed: &NodeChunks, orphans: &[ListedChunk]) -> Result<bool, Failure> {
         let mut has_retained = false;
         let plan = |session: &mut StoreSession, batch: &[ListedChunk]| {
-            let retains_orphans = self.nodes.retains_orphans(&State(session))?;
+            let retains_orphans = self.context.nodes.retains_orphans(&State(session))?;
             has_retained |= retains_orphans;
             plan_orphan_deletion(session, listed.place(), batch, retains_orphans)
         };
-        for done in self.ledger.transact_batches(orphans, ORPHANS_PER_COMMAND, plan).await? {
+        for done in self.context.ledger.transact_batches(orphans, ORPHANS_PER_COMMAND, plan).await? {
             let chunks = done.result;
             if chunks > 0 {
                 tracing::info!(node = %listed.node.name, chunks, "marked orphaned chunks for deletion");
@@ -332,7 +317,7 @@ impl OrphanSweep {
     /// absent or the metadata is an older copy: absent chunks are tracked only in memory, so the next master must find
     /// them again.
     async fn record_position(&self) -> Result<(), Failure> {
-        let next = self.next_pass().filter(|_| self.nodes.absent_chunks().is_empty() && !self.was_older);
+        let next = self.next_pass().filter(|_| self.context.nodes.absent_chunks().is_empty() && !self.was_older);
         let record = next.and_then(|SweepPass { nodes, after }| {
             let mut ids = nodes.iter().map(|node| node.id.to_wire());
             let after = after.map(SegmentId::to_wire).unwrap_or_default();
@@ -343,8 +328,37 @@ impl OrphanSweep {
             Some(record) => command.put(keys::ORPHAN_SWEEP, encode(&record)),
             None => command.delete(keys::ORPHAN_SWEEP),
         };
-        self.ledger.commit(command).await?;
+        self.context.ledger.commit(command).await?;
         Ok(())
+    }
+}
+
+#[async_trait]
+impl Job for OrphanSweep {
+    fn spec(&self) -> JobSpec {
+        JobSpec::new("orphan sweep", if self.mode == Mode::Loading { LOAD_RETRY_DELAY } else { ROUND_INTERVAL })
+    }
+
+    async fn work(&mut self) -> Result<Duration, Failure> {
+        let start = self.context.clock.now();
+        let was_due = self.round().await;
+        self.mode = match (self.mode, &was_due) {
+            (Mode::Loading, _) => Mode::Loading,
+            (mode, Ok(true)) if mode == Mode::Urgent || self.was_older => Mode::Urgent,
+            _ => Mode::Routine,
+        };
+        let rest = ROUND_INTERVAL.saturating_sub(self.context.clock.now().duration_since(start));
+        was_due.map(|_| if self.mode == Mode::Urgent { Duration::ZERO } else { rest })
+    }
+
+    async fn wake(&mut self) {
+        // A request waits for the end of an urgent sweep, which frequent requests would otherwise keep restarting.
+        if self.mode != Mode::Routine {
+            std::future::pending::<()>().await;
+        }
+        self.requested.notified().await;
+        self.restart();
+        self.mode = Mode::Urgent;
     }
 }
 

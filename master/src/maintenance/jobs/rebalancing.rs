@@ -14,17 +14,17 @@ use cairn_proto::wire;
 use cairn_proto::wire::NodeState;
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
+use tonic::async_trait;
 
 use balance::{Balance, NodeFill};
 
 use super::repair::{ChunkMove, Repair};
 use crate::clock::Clock;
-use crate::cluster::nodes::Nodes;
+use crate::cluster::context::Context;
 use crate::maintenance::countdown::Countdown;
 use crate::state::failure::{Failure, StateError};
+use crate::state::job::{Job, JobSpec};
 use crate::state::keys;
-use crate::state::ledger::Ledger;
 use crate::state::records::RebalanceRecord;
 use crate::state::totals::SegmentSet;
 use crate::state::{State, encode};
@@ -47,9 +47,7 @@ const NO_PROGRESS_PAUSE: Duration = Duration::from_mins(5);
 /// The rebalancing job. It derives its moves from the metadata and keeps only the progress of the current pass in
 /// memory.
 pub(crate) struct Rebalancing {
-    ledger: Ledger,
-    clock: Arc<dyn Clock>,
-    nodes: Arc<Nodes>,
+    context: Context,
     repair: Arc<Repair>,
     pass: Mutex<RebalancingPass>,
     countdown: Countdown,
@@ -75,32 +73,9 @@ struct ChosenMoves {
 
 impl Rebalancing {
     /// Creates the job for a newly elected master.
-    pub(crate) fn new(ledger: Ledger, clock: Arc<dyn Clock>, nodes: Arc<Nodes>, repair: Arc<Repair>) -> Self {
-        let pass = Mutex::new(RebalancingPass::Paused { until: clock.now(), stuck: None });
-        Self {
-            ledger,
-            clock,
-            nodes,
-            repair,
-            pass,
-            countdown: Countdown::default(),
-            has_yielded: AtomicBool::new(false),
-        }
-    }
-
-    /// Runs the job until `stop` is cancelled.
-    pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
-        while !stop.is_cancelled() {
-            let (start, before) = (self.clock.now(), self.position());
-            let result = self.round().await;
-            self.ledger.jobs().record("rebalancing", &result);
-            let pause = match result {
-                Ok(1..) => continue,
-                Ok(0) if self.position() != before => self.clock.now().duration_since(start) * SEARCH_PAUSE_FACTOR,
-                _ => ROUND_INTERVAL,
-            };
-            stop.run_until_cancelled(tokio::time::sleep(pause.min(ROUND_INTERVAL))).await;
-        }
+    pub(crate) fn new(context: Context, repair: Arc<Repair>) -> Self {
+        let pass = Mutex::new(RebalancingPass::Paused { until: context.clock.now(), stuck: None });
+        Self { context, repair, pass, countdown: Countdown::default(), has_yielded: AtomicBool::new(false) }
     }
 
     fn position(&self) -> Option<SegmentId> {
@@ -109,7 +84,7 @@ impl Rebalancing {
 
     /// Returns true if an administrator has stopped rebalancing.
     pub(crate) fn is_stopped(&self) -> Result<bool, StateError> {
-        let view = self.ledger.view()?;
+        let view = self.context.ledger.view()?;
         let record = State(view.as_ref()).message::<RebalanceRecord>(keys::REBALANCING)?;
         Ok(record.is_some_and(|found| found.record.stopped))
     }
@@ -120,8 +95,8 @@ impl Rebalancing {
             session.put(Bytes::from_static(keys::REBALANCING), encode(&RebalanceRecord { stopped }));
             Ok(())
         };
-        self.ledger.transact(plan).await?;
-        *self.pass.lock() = RebalancingPass::Paused { until: self.clock.now(), stuck: None };
+        self.context.ledger.transact(plan).await?;
+        *self.pass.lock() = RebalancingPass::Paused { until: self.context.clock.now(), stuck: None };
         Ok(())
     }
 
@@ -137,7 +112,7 @@ impl Rebalancing {
             running,
             moved_chunks: self.repair.report().moved_chunks,
             remaining_bytes: remaining.unwrap_or(0),
-            eta_s: remaining.and_then(|bytes| self.countdown.record(self.clock.now(), bytes)),
+            eta_s: remaining.and_then(|bytes| self.countdown.record(self.context.clock.now(), bytes)),
             waiting: !stopped && balance.is_none_or(is_delayed),
         })
     }
@@ -145,7 +120,7 @@ impl Rebalancing {
     /// Chooses and executes the moves for one page of segments. Returns the number of chunks moved. Passes repeat until
     /// the nodes are balanced or nothing can be moved.
     pub(crate) async fn round(&self) -> Result<usize, Failure> {
-        let now = self.clock.now();
+        let now = self.context.clock.now();
         let is_paused = matches!(*self.pass.lock(), RebalancingPass::Paused { until, .. } if now < until);
         let yields = !self.repair.is_idle();
         self.has_yielded.store(yields, Ordering::Relaxed);
@@ -156,8 +131,8 @@ impl Rebalancing {
         let pass = self.pass.lock().update(&balance, now);
         let RebalancingPass::Running { after, has_chosen, has_moved } = pass else { return Ok(0) };
         self.countdown.record(now, balance.remaining_bytes());
-        let (planned, nodes) = (balance.clone(), self.nodes.table().len());
-        let choosing = self.ledger.scan(0, move |state| Ok(choose(state, planned, after, nodes)?));
+        let (planned, nodes) = (balance.clone(), self.context.nodes.table().len());
+        let choosing = self.context.ledger.scan(0, move |state| Ok(choose(state, planned, after, nodes)?));
         let ChosenMoves { chosen, next } = choosing.await?;
         let has_chosen = has_chosen || !chosen.is_empty();
         let moved = self.repair.move_chunks(chosen).await;
@@ -173,15 +148,32 @@ impl Rebalancing {
 
     /// Returns the fill level of each active node, or `None` while the totals are being built.
     fn balance(&self) -> Result<Option<Balance>, StateError> {
-        let Some(totals) = State(self.ledger.view()?.as_ref()).totals()? else { return Ok(None) };
-        let active = self.nodes.members_with_state().into_iter().filter(|(_, state)| *state == NodeState::Active);
+        let Some(totals) = State(self.context.ledger.view()?.as_ref()).totals()? else { return Ok(None) };
+        let active =
+            self.context.nodes.members_with_state().into_iter().filter(|(_, state)| *state == NodeState::Active);
         let mut places: Vec<_> = active.map(|(member, _)| member.place()).collect();
-        let nodes = self.nodes.candidates().0.into_iter().filter_map(|candidate| {
+        let nodes = self.context.nodes.candidates().0.into_iter().filter_map(|candidate| {
             let position = places.iter().position(|place| place.node == candidate.node)?;
             let place = places.swap_remove(position);
             Some(NodeFill { place, held_bytes: totals.at(place).bytes, candidate })
         });
         Ok(Some(Balance::new(nodes)))
+    }
+}
+
+#[async_trait]
+impl Job for Arc<Rebalancing> {
+    fn spec(&self) -> JobSpec {
+        JobSpec::new("rebalancing", ROUND_INTERVAL)
+    }
+
+    async fn work(&mut self) -> Result<Duration, Failure> {
+        let (start, before) = (self.context.clock.now(), self.position());
+        Ok(match self.round().await? {
+            0 if self.position() == before => ROUND_INTERVAL,
+            0 => ROUND_INTERVAL.min(self.context.clock.now().duration_since(start) * SEARCH_PAUSE_FACTOR),
+            _ => Duration::ZERO,
+        })
     }
 }
 

@@ -22,8 +22,8 @@ use cairn_proto::{Refusal, wire};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;
-use tokio::time::MissedTickBehavior;
-use tokio_util::sync::CancellationToken;
+use tokio::time::Instant;
+use tonic::async_trait;
 
 use damage::{Damage, Work};
 use places::Places;
@@ -33,11 +33,12 @@ use status::{RebuildProgress, RepairStatus};
 use survey::{LastSurvey, Scanner};
 
 use crate::clock::Clock;
-use crate::cluster::nodes::{Nodes, PlaceStates};
+use crate::cluster::context::Context;
+use crate::cluster::nodes::PlaceStates;
 use crate::cluster::scheduler::Score;
 use crate::state::State;
 use crate::state::failure::{Failure, StateError};
-use crate::state::ledger::Ledger;
+use crate::state::job::{Job, JobSpec};
 
 /// Interval between checks of the node states and repair records.
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
@@ -61,9 +62,7 @@ pub struct RepairSettings {
 /// a node's current or intended state changes, and repeatedly during a drain. Holes left by commits are found through
 /// their repair records.
 pub struct Repair {
-    ledger: Ledger,
-    clock: Arc<dyn Clock>,
-    nodes: Arc<Nodes>,
+    pub(crate) context: Context,
     settings: RepairSettings,
     /// Cached `repair_grace` setting: the time to wait for a dead node before rebuilding its chunks, as long as their
     /// segments have a spare chunk.
@@ -82,31 +81,12 @@ pub struct Repair {
 
 impl Repair {
     /// Creates the job for a newly elected master. `grace` is the cluster's current `repair_grace`.
-    pub fn new(
-        ledger: Ledger,
-        clock: Arc<dyn Clock>,
-        nodes: Arc<Nodes>,
-        settings: RepairSettings,
-        grace: Duration,
-    ) -> Self {
+    pub(crate) fn new(context: Context, settings: RepairSettings, grace: Duration) -> Self {
         let grace = Mutex::new(grace);
         let (queue, status, last_survey) = (Mutex::default(), RepairStatus::default(), Mutex::default());
         let (wanted, nodes_changed) = (Notify::new(), watch::Sender::new(()));
-        let (scanner, proposals) = (Scanner::new(&ledger).into(), Semaphore::new(PROPOSED_SEGMENTS_LIMIT));
-        Self {
-            ledger,
-            clock,
-            nodes,
-            settings,
-            grace,
-            queue,
-            status,
-            last_survey,
-            scanner,
-            proposals,
-            wanted,
-            nodes_changed,
-        }
+        let (scanner, proposals) = (Scanner::new(&context.ledger).into(), Semaphore::new(PROPOSED_SEGMENTS_LIMIT));
+        Self { context, settings, grace, queue, status, last_survey, scanner, proposals, wanted, nodes_changed }
     }
 
     /// Returns the time to wait for a dead node before rebuilding its chunks.
@@ -116,13 +96,13 @@ impl Repair {
 
     /// Refreshes the cached grace period and returns the state of every place.
     fn current_place_states(&self) -> Result<PlaceStates, StateError> {
-        let grace = State(self.ledger.view()?.as_ref()).cluster_settings()?.repair_grace;
+        let grace = State(self.context.ledger.view()?.as_ref()).cluster_settings()?.repair_grace;
         *self.grace.lock() = grace;
-        Ok(self.nodes.place_states(grace))
+        Ok(self.context.nodes.place_states(grace))
     }
 
     fn places(&self) -> Places<'_> {
-        Places::new(&self.nodes, self.grace(), self.settings.score)
+        Places::new(&self.context.nodes, self.grace(), self.settings.score)
     }
 
     /// Returns the number of segments with a missing chunk: being repaired, queued, or waiting for a node to return.
@@ -133,16 +113,16 @@ impl Repair {
     /// Returns true if no chunk is missing, no work is queued or in flight, and background jobs are not paused.
     pub fn is_idle(&self) -> bool {
         let queue = self.queue.lock();
-        queue.is_idle() && queue.counts().awaited == 0 && !self.nodes.jobs_are_paused()
+        queue.is_idle() && queue.counts().awaited == 0 && !self.context.nodes.jobs_are_paused()
     }
 
     /// Returns the repair backlog and progress.
     pub fn report(&self) -> wire::GetHealStatusResponse {
-        let (items, rate) = (self.status.items(), self.status.rate(self.clock.now()));
+        let (items, rate) = (self.status.items(), self.status.rate(self.context.clock.now()));
         let written_bytes = |moved: bool| -> u64 {
             items.iter().filter(|item| item.is_move == moved).map(RebuildProgress::written_bytes).sum()
         };
-        let remaining_grace = self.nodes.shortest_remaining_grace(self.grace());
+        let remaining_grace = self.context.nodes.shortest_remaining_grace(self.grace());
         let queue = self.queue.lock();
         let (counts, counting) = (queue.counts(), queue.is_counting());
         let (rebuilt_chunks, rebuilt_bytes) = self.status.rebuilt();
@@ -165,38 +145,16 @@ impl Repair {
             items: items.into_iter().map(wire::HealItem::from).collect(),
             awaited: counts.awaited,
             unreadable: counts.unreadable,
-            poorly_spread: counts.poorly_spread + self.nodes.spread_check().count() as u64,
+            poorly_spread: counts.poorly_spread + self.context.nodes.spread_check().count() as u64,
             unmovable: counts.unmovable,
             awaited_s: remaining_grace.filter(|_| counts.awaited > 0).map(|remaining_grace| remaining_grace.as_secs()),
             collection: None,
         }
     }
 
-    /// Runs the job until `stop` is cancelled.
-    pub async fn run(self: Arc<Self>, stop: CancellationToken) {
-        let mut ticks = tokio::time::interval(ROUND_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut in_flight, mut is_reading) = (JoinSet::new(), false);
-        loop {
-            tokio::select! {
-                () = stop.cancelled() => return,
-                _ = ticks.tick() => self.scan_or_log().await,
-                () = self.wanted.notified() => self.scan_or_log().await,
-                Some(done) = in_flight.join_next() => self.record_result(done),
-                () = std::future::ready(()), if is_reading => {}
-            }
-            let read = self.read_pages().await;
-            self.ledger.jobs().record("search of the node index", &read);
-            is_reading = matches!(read, Ok(true));
-            // Take all batches before any starts, because their number determines their shares of the bandwidth.
-            for batch in std::iter::from_fn(|| self.take()).collect::<Vec<_>>() {
-                in_flight.spawn(Arc::clone(&self).repair_batch(batch));
-            }
-        }
-    }
-
-    async fn scan_or_log(&self) {
-        self.ledger.jobs().record("scan for missing chunks", &self.scan().await);
+    /// Creates the job that scans for work and starts the repairs.
+    pub(crate) fn job(self: Arc<Self>) -> impl Job {
+        RepairJob { repair: self, next_scan: Instant::now(), in_flight: JoinSet::new() }
     }
 
     /// Runs one scan and then all repairs that are ready, sequentially. Used only by tests.
@@ -212,18 +170,52 @@ impl Repair {
 
     /// Returns the maximum number of concurrent batches.
     fn slots(&self) -> usize {
-        self.nodes.table().len().clamp(*CONCURRENT_BATCHES.start(), *CONCURRENT_BATCHES.end())
+        self.context.nodes.table().len().clamp(*CONCURRENT_BATCHES.start(), *CONCURRENT_BATCHES.end())
     }
 
     fn take(&self) -> Option<Batch> {
-        if self.nodes.jobs_are_paused() {
+        if self.context.nodes.jobs_are_paused() {
             return None;
         }
-        self.queue.lock().take(self.clock.now(), self.slots())
+        self.queue.lock().take(self.context.clock.now(), self.slots())
     }
 
     fn record_result(&self, done: Result<Result<(), Failure>, tokio::task::JoinError>) {
         let result = done.unwrap_or_else(|broken| Err(Refusal::NotReady { why: broken.to_string() }.into()));
-        self.ledger.jobs().record("repair", &result);
+        self.context.ledger.jobs().record("repair", &result);
+    }
+}
+
+struct RepairJob {
+    repair: Arc<Repair>,
+    next_scan: Instant,
+    in_flight: JoinSet<Result<(), Failure>>,
+}
+
+#[async_trait]
+impl Job for RepairJob {
+    fn spec(&self) -> JobSpec {
+        JobSpec::new("search of the node index", ROUND_INTERVAL)
+    }
+
+    async fn work(&mut self) -> Result<Duration, Failure> {
+        let repair = &self.repair;
+        if Instant::now() >= self.next_scan {
+            self.next_scan = Instant::now() + ROUND_INTERVAL;
+            repair.context.ledger.jobs().record("scan for missing chunks", &repair.scan().await);
+        }
+        let is_reading = repair.read_pages().await;
+        // Take all batches before any starts, because their number determines their shares of the bandwidth.
+        for batch in std::iter::from_fn(|| repair.take()).collect::<Vec<_>>() {
+            self.in_flight.spawn(Arc::clone(repair).repair_batch(batch));
+        }
+        Ok(if is_reading? { Duration::ZERO } else { self.next_scan.saturating_duration_since(Instant::now()) })
+    }
+
+    async fn wake(&mut self) {
+        tokio::select! {
+            () = self.repair.wanted.notified() => self.next_scan = Instant::now(),
+            Some(done) = self.in_flight.join_next() => self.repair.record_result(done),
+        }
     }
 }

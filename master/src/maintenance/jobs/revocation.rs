@@ -1,13 +1,17 @@
 use std::collections::{HashMap, HashSet};
+use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_proto::ids::{NodeId, SegmentId, SessionId};
 use cairn_proto::records::Node;
 use futures_util::StreamExt;
 use futures_util::stream;
+use tonic::async_trait;
 
+use crate::cluster::context::Context;
 use crate::cluster::nodes::{NodeCommandError, Nodes};
 use crate::state::failure::{Failure, StateError};
+use crate::state::job::{Job, JobSpec};
 use crate::state::keys;
 use crate::state::ledger::Ledger;
 use crate::state::locks::delete_locks_of;
@@ -18,6 +22,8 @@ use crate::store::{StoreSession, WriteWatch};
 const SESSIONS_PER_ROUND: usize = 64;
 /// Maximum number of nodes contacted concurrently.
 const MAX_CONCURRENT_NODES: usize = 16;
+/// Interval between rounds.
+const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum number of segments per list or delete request.
 const SEGMENTS_PER_PAGE: u32 = 1024;
 /// Maximum number of records of each kind that one command deletes.
@@ -25,8 +31,8 @@ const MARKS_PER_COMMAND: usize = 1024;
 
 /// Revokes ended sessions on the nodes, and deletes the chunks that those sessions sealed but never committed. It
 /// stores one log index per node, regardless of how many sessions wait for a dead node.
-#[derive(Debug)]
-pub(super) struct Revocation {
+pub(crate) struct Revocation {
+    context: Context,
     /// For each node, the log index up to which all ended sessions are revoked. Held only in memory, so a new master
     /// repeats the revocations.
     done_through: HashMap<NodeId, u64>,
@@ -72,13 +78,14 @@ impl From<crate::store::ReadError> for RevocationError {
 }
 
 impl Revocation {
-    pub(super) fn new(ledger: &Ledger) -> Self {
+    pub(crate) fn new(context: Context) -> Self {
         let (done_through, pass, awaited) = Default::default();
-        Self { done_through, pass, next: None, changed: ledger.watch(keys::REVOCATIONS), awaited }
+        Self { done_through, pass, next: None, changed: context.ledger.watch(keys::REVOCATIONS), awaited, context }
     }
 
     /// Continues the pass. Starts one if a session has ended, or if an awaited node responds or was removed.
-    pub(super) async fn round(&mut self, ledger: &Ledger, nodes: &Nodes) -> Result<(), Failure> {
+    pub(super) async fn round(&mut self) -> Result<(), Failure> {
+        let nodes = &self.context.nodes;
         if nodes.jobs_are_paused() {
             return Ok(());
         }
@@ -88,14 +95,15 @@ impl Revocation {
             self.next = Some(Bytes::from_static(keys::REVOCATIONS));
         }
         if let Some(start) = self.next.clone() {
-            self.next = self.revoke_page(ledger, nodes, &start).await?;
+            self.next = self.revoke_page(&start).await?;
         }
         Ok(())
     }
 
     /// Processes one page of ended sessions, beginning at `start`. Returns the cursor for the next page, or `None` at
     /// the end.
-    async fn revoke_page(&mut self, ledger: &Ledger, nodes: &Nodes, start: &Bytes) -> Result<Option<Bytes>, Failure> {
+    async fn revoke_page(&mut self, start: &Bytes) -> Result<Option<Bytes>, Failure> {
+        let Context { ledger, nodes, .. } = &self.context;
         let EndedSessions { sessions, next, read_at } = read_ended_sessions(ledger, start)?;
         if start == keys::REVOCATIONS {
             self.pass =
@@ -119,6 +127,17 @@ impl Revocation {
             self.done_through.extend(done.into_iter().map(|node| (node, begun_at)));
         }
         Ok(next)
+    }
+}
+
+#[async_trait]
+impl Job for Revocation {
+    fn spec(&self) -> JobSpec {
+        JobSpec::new("session revocation", ROUND_INTERVAL).delayed(ROUND_INTERVAL)
+    }
+
+    async fn work(&mut self) -> Result<Duration, Failure> {
+        self.round().await.map(|()| ROUND_INTERVAL)
     }
 }
 
@@ -244,15 +263,12 @@ mod tests {
     use super::{Revocation, SESSIONS_PER_ROUND};
     use crate::fakes::TestCluster;
     use crate::state::keys;
-    use crate::state::ledger::Ledger;
-    use crate::store::Epoch;
 
     /// Runs one complete pass over the ended sessions.
-    async fn pass(world: &TestCluster, revocation: &mut Revocation) {
-        let ledger = Ledger::new(world.store.clone(), Epoch(1));
-        revocation.round(&ledger, &world.leader.nodes).await.unwrap();
+    async fn pass(revocation: &mut Revocation) {
+        revocation.round().await.unwrap();
         while revocation.next.is_some() {
-            revocation.round(&ledger, &world.leader.nodes).await.unwrap();
+            revocation.round().await.unwrap();
         }
     }
 
@@ -265,14 +281,14 @@ mod tests {
             let session = world.session().await;
             world.leader.close_session(session).await.unwrap();
         }
-        let mut revocation = Revocation::new(&Ledger::new(world.store.clone(), Epoch(1)));
-        pass(&world, &mut revocation).await;
+        let mut revocation = Revocation::new(world.leader.context.clone());
+        pass(&mut revocation).await;
         assert_eq!(world.nodes.with(3, |node| std::mem::take(&mut node.revoked).len()), ended);
-        pass(&world, &mut revocation).await;
+        pass(&mut revocation).await;
         assert_eq!((world.nodes.with(3, |node| node.revoked.len()), world.count(keys::REVOCATIONS)), (0, ended));
         assert_eq!(revocation.done_through.len(), 2, "expected one entry per responsive node");
         world.nodes.with(2, |node| node.up = true);
-        pass(&world, &mut revocation).await;
+        pass(&mut revocation).await;
         assert_eq!((world.nodes.with(2, |node| node.revoked.len()), world.count(keys::REVOCATIONS)), (ended, 0));
     }
 }

@@ -3,13 +3,11 @@
 //! The nodes first measure the rows to keep. One command then records the trim, after which no commit can use another
 //! row. Only then do the nodes delete cells. The request stays in the state until all of them have done so.
 
-mod index;
 mod plan;
 #[cfg(test)]
 mod tests;
 
 use std::collections::HashSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,15 +18,15 @@ use cairn_proto::{Refusal, wire};
 use fail::fail_point;
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, stream};
-use tokio_util::sync::CancellationToken;
+use tonic::async_trait;
 
 use self::plan::{Work, decide_work, plan_trim};
 use crate::clock::Clock;
-use crate::cluster::nodes::Nodes;
+use crate::cluster::context::Context;
 use crate::state::backlog::Backlog;
 use crate::state::failure::{Failure, StateError};
 use crate::state::format::{Format, awaits_first_use};
-use crate::state::ledger::Ledger;
+use crate::state::job::{Job, JobSpec};
 use crate::state::trim::put_trim;
 use crate::state::{State, keys};
 use crate::store::StoreSession;
@@ -48,10 +46,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The trim job.
 pub(crate) struct Trimming {
-    ledger: Ledger,
-    clock: Arc<dyn Clock>,
-    nodes: Arc<Nodes>,
-    is_indexed: bool,
+    context: Context,
     requests: Backlog,
     /// Whether requests were skipped because no segment could be trimmed.
     has_skipped: bool,
@@ -69,47 +64,16 @@ struct Examined {
 
 impl Trimming {
     /// Creates the job for one election.
-    pub(crate) fn new(ledger: Ledger, clock: Arc<dyn Clock>, nodes: Arc<Nodes>) -> Self {
-        let requests = Backlog::new(&ledger, keys::TRIM_REQUESTS);
-        Self { ledger, clock, nodes, is_indexed: false, requests, has_skipped: false, supporting: HashSet::new() }
-    }
-
-    /// Runs rounds until `stop` is cancelled.
-    pub(crate) async fn run(mut self, stop: CancellationToken) {
-        while let Some(outcome) = stop.run_until_cancelled(self.round()).await {
-            self.ledger.jobs().record("trimming", &outcome);
-            stop.run_until_cancelled(tokio::time::sleep(outcome.unwrap_or(RETRY_DELAY))).await;
-        }
-    }
-
-    /// Handles the next page of requests, and returns the pause before the next round.
-    async fn round(&mut self) -> Result<Duration, Failure> {
-        if !self.is_indexed {
-            index::complete_index(&self.ledger).await?;
-            self.is_indexed = true;
-        }
-        if self.has_skipped && !self.is_suspended()? {
-            self.has_skipped = false;
-            self.requests.restart();
-        }
-        let requests = self.requests.next_batch(SEGMENTS_PER_ROUND).await?.versions();
-        if requests.is_empty() {
-            return Ok(ROUND_INTERVAL);
-        }
-        let outcome = self.handle(requests.clone()).await;
-        if outcome.is_ok() && matches!(self.is_suspended(), Ok(true)) {
-            self.has_skipped = true;
-        } else {
-            self.requests.retry_unchanged(&requests);
-        }
-        outcome
+    pub(crate) fn new(context: Context) -> Self {
+        let requests = Backlog::new(&context.ledger, keys::TRIM_REQUESTS);
+        Self { context, requests, has_skipped: false, supporting: HashSet::new() }
     }
 
     /// Handles the requests with these keys and versions, and returns the pause before the next round.
     async fn handle(&mut self, requests: Vec<(Bytes, u64)>) -> Result<Duration, Failure> {
-        let start = self.clock.now();
-        let Examined { due, settled } = self.ledger.scan(0, move |state| Ok(examine(state, requests)?)).await?;
-        let pause = ROUND_INTERVAL + self.clock.now().duration_since(start) * PAUSE_FACTOR;
+        let start = self.context.clock.now();
+        let Examined { due, settled } = self.context.ledger.scan(0, move |state| Ok(examine(state, requests)?)).await?;
+        let pause = ROUND_INTERVAL + self.context.clock.now().duration_since(start) * PAUSE_FACTOR;
         let settle = |session: &mut StoreSession| {
             for (key, version) in &settled {
                 if State(session).version(key)? == Some(*version) {
@@ -118,7 +82,7 @@ impl Trimming {
             }
             Ok(())
         };
-        self.ledger.transact(settle).await?;
+        self.context.ledger.transact(settle).await?;
         if due.is_empty() || !self.nodes_support_trims().await? {
             return Ok(pause);
         }
@@ -129,11 +93,11 @@ impl Trimming {
 
     /// Returns whether every responding node could rebuild a chunk of a trimmed segment.
     async fn nodes_support_trims(&mut self) -> Result<bool, Failure> {
-        let nodes = self.nodes.responsive_nodes();
+        let nodes = self.context.nodes.responsive_nodes();
         self.supporting = nodes.iter().map(|node| node.boot).filter(|boot| self.supporting.contains(boot)).collect();
         for node in nodes {
             if !self.supporting.contains(&node.boot) {
-                let stats = self.nodes.commands().get_stats(&node, 0, QUERY_TIMEOUT).await;
+                let stats = self.context.nodes.commands().get_stats(&node, 0, QUERY_TIMEOUT).await;
                 if !stats.map_err(|error| failed(format!("cannot query {}: {error}", node.name)))?.supports_trims {
                     return Ok(false);
                 }
@@ -152,7 +116,12 @@ impl Trimming {
                 let Some(chunks) = self.send(&segment, &trim, TrimStep::Measure).await? else { return Ok(()) };
                 trim.chunks = chunks;
                 let (segment, measured) = (segment.clone(), trim.clone());
-                if !self.ledger.transact_blocking(move |session| plan_trim(session, &segment, &measured)).await? {
+                if !self
+                    .context
+                    .ledger
+                    .transact_blocking(move |session| plan_trim(session, &segment, &measured))
+                    .await?
+                {
                     return Ok(());
                 }
                 fail_point!("trim-recorded");
@@ -170,31 +139,33 @@ impl Trimming {
             }
             Ok(())
         };
-        self.ledger.transact(finish).await.map(drop)
+        self.context.ledger.transact(finish).await.map(drop)
     }
 
     /// Returns whether no segment may be trimmed now. An orphan may use rows that no record refers to.
     fn is_suspended(&self) -> Result<bool, StateError> {
-        let view = self.ledger.view()?;
+        let view = self.context.ledger.view()?;
         let state = State(view.as_ref());
-        Ok(self.nodes.jobs_are_paused()
-            || self.nodes.retains_orphans(&state)?
+        Ok(self.context.nodes.jobs_are_paused()
+            || self.context.nodes.retains_orphans(&state)?
             || !Format::Upkeep.is_allowed(&state)?
-            || (awaits_first_use(&state)? && !self.nodes.commands().reclaim().was_requested()))
+            || (awaits_first_use(&state)? && !self.context.nodes.commands().reclaim().was_requested()))
     }
 
     /// Returns whether nothing of the segment may be deleted now.
     fn must_wait(&self, segment: SegmentId) -> Result<bool, StateError> {
         Ok(self.is_suspended()?
-            || State(self.ledger.view()?.as_ref()).exists(&keys::repair(segment))?
-            || !self.nodes.damaged_chunks(segment..=segment).is_empty())
+            || State(self.context.ledger.view()?.as_ref()).exists(&keys::repair(segment))?
+            || !self.context.nodes.damaged_chunks(segment..=segment).is_empty())
     }
 
     /// Runs a step on all nodes of the segment, and returns the totals of each chunk's kept cells. Returns `None` if
     /// the segment must wait, lacks a chunk, or was collected meanwhile.
     async fn send(&self, segment: &Segment, trim: &Trim, step: TrimStep) -> Result<Option<Vec<Chunk>>, Failure> {
         let holder = |chunk: &Chunk| {
-            self.nodes.responsive_node_at(chunk.place.filter(|at| !self.nodes.absent_chunks().has(segment.id, *at))?)
+            self.context
+                .nodes
+                .responsive_node_at(chunk.place.filter(|at| !self.context.nodes.absent_chunks().has(segment.id, *at))?)
         };
         let Some(holders) = segment.chunks.iter().map(holder).collect::<Option<Vec<_>>>() else { return Ok(None) };
         if self.must_wait(segment.id)? {
@@ -209,7 +180,7 @@ impl Trimming {
                 trim_step: step.into(),
                 ..wire::RebuildChunkRequest::default()
             };
-            let kept = self.nodes.commands().rebuild(&node, request, 0, &drop).await;
+            let kept = self.context.nodes.commands().rebuild(&node, request, 0, &drop).await;
             let kept =
                 kept.map_err(|error| failed(format!("cannot trim segment {} on {}: {error}", segment.id, node.name)))?;
             let kept = Chunk { place: None, ..kept.try_into()? };
@@ -221,9 +192,34 @@ impl Trimming {
             Ok(kept)
         });
         match try_join_all(calls).await {
-            Err(_) if !State(self.ledger.view()?.as_ref()).exists(&keys::segment(segment.id))? => Ok(None),
+            Err(_) if !State(self.context.ledger.view()?.as_ref()).exists(&keys::segment(segment.id))? => Ok(None),
             chunks => chunks.map(Some),
         }
+    }
+}
+
+#[async_trait]
+impl Job for Trimming {
+    fn spec(&self) -> JobSpec {
+        JobSpec::new("trimming", RETRY_DELAY)
+    }
+
+    async fn work(&mut self) -> Result<Duration, Failure> {
+        if self.has_skipped && !self.is_suspended()? {
+            self.has_skipped = false;
+            self.requests.restart();
+        }
+        let requests = self.requests.next_batch(SEGMENTS_PER_ROUND).await?.versions();
+        if requests.is_empty() {
+            return Ok(ROUND_INTERVAL);
+        }
+        let outcome = self.handle(requests.clone()).await;
+        if outcome.is_ok() && matches!(self.is_suspended(), Ok(true)) {
+            self.has_skipped = true;
+        } else {
+            self.requests.retry_unchanged(&requests);
+        }
+        outcome
     }
 }
 

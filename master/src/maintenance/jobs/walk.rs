@@ -1,4 +1,4 @@
-//! Scans of all records under a prefix, for jobs that build an index.
+//! Scans of all records under a prefix, for jobs that build or prune an index.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use cairn_proto::Refusal;
 use crate::state::failure::{Failure, StateError};
 use crate::state::ledger::Ledger;
 use crate::state::{State, keys};
-use crate::store::View;
+use crate::store::{StoreSession, View};
 
 /// Maximum number of records that are examined for one command.
 pub(super) const RECORDS_PER_COMMAND: usize = 256;
@@ -62,4 +62,28 @@ impl<T: Send + 'static> Walk<T> {
         }
         Ok((batch, page.get(RECORDS_PER_COMMAND - 1).map(|(last, _)| keys::successor(last))))
     }
+}
+
+/// Deletes the records under `prefix` whose store keys `select` returns.
+pub(super) async fn delete_all(ledger: &Ledger, prefix: &'static [u8], select: Selector<Bytes>) -> Result<(), Failure> {
+    sweep(ledger, prefix, select, |session, at| {
+        session.delete(at.clone());
+        Ok(())
+    })
+    .await
+}
+
+/// Runs `plan` for all that `select` returns for the records under `prefix`.
+pub(super) async fn sweep<T: Send + Sync + 'static>(
+    ledger: &Ledger,
+    prefix: &'static [u8],
+    select: Selector<T>,
+    plan: fn(&mut StoreSession, &T) -> Result<(), StateError>,
+) -> Result<(), Failure> {
+    let mut walk = Walk::new(ledger, prefix, select)?;
+    while let Some(batch) = walk.next_batch().await? {
+        let all = |session: &mut StoreSession, part: &[T]| Ok(part.iter().try_for_each(|one| plan(session, one))?);
+        ledger.transact_batches(&batch, RECORDS_PER_COMMAND, all).await?;
+    }
+    Ok(())
 }

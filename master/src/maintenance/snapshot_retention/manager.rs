@@ -1,19 +1,16 @@
-use std::sync::Arc;
-
 use cairn_proto::records::{check_lock_period, check_snapshot_name, check_snapshot_prefix};
 use cairn_proto::{Refusal, wire};
 
 use super::plans::{plan_lock, plan_schedule};
 use crate::clock::WallClock;
-use crate::cluster::nodes::Nodes;
+use crate::cluster::context::Context;
 use crate::cluster::scheduler::placeable_bytes;
 use crate::maintenance::jobs::history_reserve_bytes;
 use crate::metadata::history::{SNAPSHOTS_LIMIT, plan_create};
 use crate::state::State;
-use crate::state::cluster_clock::ClusterClock;
 use crate::state::failure::{Failure, StateError};
 use crate::state::history::{Schedule, Snapshot, Snapshots};
-use crate::state::ledger::{Ledger, RequestId};
+use crate::state::ledger::RequestId;
 use crate::store::StoreSession;
 
 /// A run that nothing blocks counts as missed once it is this late.
@@ -23,14 +20,12 @@ const SPACE_IS_SHORT: &str = "the nodes or masters are too full for another lock
 /// Handles the locks and schedules of snapshots while this master is elected.
 #[derive(Clone)]
 pub(crate) struct SnapshotRetention {
-    pub(super) ledger: Ledger,
-    pub(super) nodes: Arc<Nodes>,
-    pub(super) clock: Arc<ClusterClock>,
+    pub(super) context: Context,
 }
 
 impl SnapshotRetention {
-    pub(crate) fn new(ledger: Ledger, clock: Arc<ClusterClock>, nodes: Arc<Nodes>) -> Self {
-        Self { ledger, nodes, clock }
+    pub(crate) fn new(context: Context) -> Self {
+        Self { context }
     }
 
     /// Locks a snapshot, or creates a locked one.
@@ -41,10 +36,10 @@ impl SnapshotRetention {
         check_lock_period(period_ms)?;
         check_snapshot_prefix(&prefix)?;
         // The free space is unknown until the nodes have reported.
-        self.nodes.wait_for_first_round().await;
+        self.context.nodes.wait_for_first_round().await;
         let new = Snapshot { name, prefix, ..Snapshot::default() };
         let plan = |session: &mut StoreSession| {
-            let now = self.clock.read(&State(session.view()))?;
+            let now = self.context.clock.read(&State(session.view()))?;
             let until = Snapshot::lock_deadline(&now, period_ms);
             let locked = if !create {
                 plan_lock(session, &new.name, until)?
@@ -52,14 +47,14 @@ impl SnapshotRetention {
                 return Err(Refusal::GroupRefused { why: SPACE_IS_SHORT.to_owned() }.into());
             } else {
                 let new = Snapshot { created_at_ms: now.date_ms, locked_until: Some(until), ..new.clone() };
-                plan_create(session, &new, &self.ledger.member_formats())?.then_some(new)
+                plan_create(session, &new, &self.context.ledger.member_formats())?.then_some(new)
             };
             Ok(wire::LockSnapshotResponse {
                 locked_until_ms: locked.and_then(|it| it.lock_end(&now)),
                 applied_index: 0,
             })
         };
-        self.ledger.transact_once(id, plan).await
+        self.context.ledger.transact_once(id, plan).await
     }
 
     /// Sets or removes a schedule.
@@ -70,10 +65,10 @@ impl SnapshotRetention {
         let (id, name, rule) = (RequestId::try_from(request.request)?, &request.name, request.schedule.as_ref());
         rule.map_or_else(|| check_snapshot_name(name), |rule| rule.check(name))?;
         let plan = |session: &mut StoreSession| {
-            let existed = plan_schedule(session, name, rule, self.clock.unix_ms())?;
+            let existed = plan_schedule(session, name, rule, self.context.clock.unix_ms())?;
             Ok(wire::SetSnapshotScheduleResponse { existed, applied_index: 0 })
         };
-        self.ledger.transact_once(id, plan).await
+        self.context.ledger.transact_once(id, plan).await
     }
 
     /// Lists all schedules.
@@ -81,14 +76,14 @@ impl SnapshotRetention {
         &self,
         request: wire::ListSnapshotSchedulesRequest,
     ) -> Result<wire::ListSnapshotSchedulesResponse, Failure> {
-        let view = self.ledger.view_at(request.min_applied_index).await?;
+        let view = self.context.ledger.view_at(request.min_applied_index).await?;
         let state = State(view.as_ref());
         Ok(wire::ListSnapshotSchedulesResponse { schedules: self.schedules(&state, &Snapshots::read(&state)?)? })
     }
 
     /// Returns the figures for the cluster's status.
     pub(crate) fn status(&self, state: &State<'_>) -> Result<wire::SnapshotStatus, StateError> {
-        let (all, now) = (Snapshots::read(state)?, self.clock.read(state)?);
+        let (all, now) = (Snapshots::read(state)?, self.context.clock.read(state)?);
         let schedules = self.schedules(state, &all)?;
         Ok(wire::SnapshotStatus {
             locked: all.iter().filter_map(|one| one.lock_end(&now)).count() as u64,
@@ -99,7 +94,7 @@ impl SnapshotRetention {
     }
 
     fn schedules(&self, state: &State<'_>, all: &Snapshots) -> Result<Vec<wire::ListedSnapshotSchedule>, StateError> {
-        let now_ms = self.clock.unix_ms();
+        let now_ms = self.context.clock.unix_ms();
         let listed = |schedule: Schedule| {
             let missed = match now_ms.checked_sub(schedule.due_ms) {
                 Some(late_ms) => self
@@ -126,7 +121,7 @@ impl SnapshotRetention {
         schedule: &Schedule,
         all: &Snapshots,
     ) -> Result<Option<&'static str>, StateError> {
-        Ok(if self.nodes.commands().guard().is_older() {
+        Ok(if self.context.nodes.commands().guard().is_older() {
             Some("the metadata is outdated; finish the recovery")
         } else if all.count_named() >= SNAPSHOTS_LIMIT {
             Some("the limit of snapshots is reached; delete some")
@@ -138,9 +133,10 @@ impl SnapshotRetention {
     /// Returns whether the masters are low on space, or the nodes have less than half of the history's reserve. The
     /// history alone may use everything above the whole reserve. Unavailable nodes count on neither side.
     fn is_space_short(&self, state: &State<'_>) -> Result<bool, StateError> {
-        let (layout, nodes) = (state.cluster_settings()?.layout, self.nodes.candidates().0);
+        let (layout, nodes) = (state.cluster_settings()?.layout, self.context.nodes.candidates().0);
         let (free, wanted): (Vec<_>, Vec<_>) =
             nodes.iter().map(|node| (node.free_bytes, history_reserve_bytes(node.limit_bytes) / 2)).unzip();
-        Ok(self.ledger.missing_bytes() > 0 || placeable_bytes(&free, &layout) < placeable_bytes(&wanted, &layout))
+        Ok(self.context.ledger.missing_bytes() > 0
+            || placeable_bytes(&free, &layout) < placeable_bytes(&wanted, &layout))
     }
 }

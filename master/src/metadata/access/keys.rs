@@ -9,15 +9,17 @@ use cairn_proto::records::KEY_LIMIT_BYTES;
 use cairn_proto::security::{AUDIT_TARGET, Peer};
 use cairn_proto::{Refusal, wire};
 use tokio::sync::Notify;
-use tokio_util::sync::CancellationToken;
+use tonic::async_trait;
 
 use super::s3_secrets::{find_imported, find_secret, ids_with_secret, imported_ids, plan_import, plan_set_secret};
-use super::validity::{EXPIRY_LIMIT_MS, access_key_record, format_time, is_permanent_administrator};
+use super::validity::{access_key_record, is_permanent_administrator};
 use crate::clock::Clock;
 use crate::cluster::nodes::SegmentTokens;
 use crate::state::failure::{Failure, StateError};
+use crate::state::job::{Job, JobSpec};
 use crate::state::keys;
 use crate::state::ledger::Ledger;
+use crate::state::time_format::{LATEST_TIME_MS, format_time};
 use crate::state::{State, decode, encode};
 use crate::store::StoreSession;
 
@@ -113,23 +115,6 @@ impl AccessKeys {
         Ok(wire::PutAccessKeyResponse {})
     }
 
-    /// Disables access keys as they expire, until `stop` is cancelled.
-    ///
-    /// The guard refuses expired access keys even without this task. The task revokes their segment tokens, and keeps
-    /// them invalid under a later master whose clock is behind.
-    pub(crate) async fn disable_expired(self, stop: CancellationToken) {
-        loop {
-            let result = self.disable_expired_now().await;
-            self.ledger.jobs().record("expiry of access keys", &result);
-            let pause = result.unwrap_or(EXPIRY_RETRY_DELAY);
-            tokio::select! {
-                () = stop.cancelled() => return,
-                () = self.changed.notified() => {}
-                () = tokio::time::sleep(pause) => {}
-            }
-        }
-    }
-
     /// Disables the access keys that have expired. Returns the delay until the next scan.
     async fn disable_expired_now(&self) -> Result<Duration, Failure> {
         let now_ms = self.clock.unix_ms();
@@ -148,6 +133,23 @@ impl AccessKeys {
         }
         let next_ms = valid.iter().filter_map(wire::AccessKey::expiry_ms).min().unwrap_or(u64::MAX);
         Ok(Duration::from_millis(next_ms.saturating_sub(self.clock.unix_ms())).min(MAX_EXPIRY_SCAN_INTERVAL))
+    }
+}
+
+/// Disables access keys as they expire. The guard refuses expired access keys even without this job. The job revokes
+/// their segment tokens, and keeps them invalid under a later master whose clock is behind.
+#[async_trait]
+impl Job for AccessKeys {
+    fn spec(&self) -> JobSpec {
+        JobSpec::new("expiry of access keys", EXPIRY_RETRY_DELAY)
+    }
+
+    async fn work(&mut self) -> Result<Duration, Failure> {
+        self.disable_expired_now().await
+    }
+
+    async fn wake(&mut self) {
+        self.changed.notified().await;
     }
 }
 
@@ -236,7 +238,7 @@ fn check(id: AccessKeyId, key: &wire::AccessKey) -> Result<(), Refusal> {
     if id == Peer::ADMINISTRATOR_KEY && !key.administrator {
         return Err(Refusal::invalid("cannot limit the rights of administrator.cairn; disable it instead"));
     }
-    if key.expires_at_ms() > EXPIRY_LIMIT_MS {
+    if key.expires_at_ms() > LATEST_TIME_MS {
         return Err(Refusal::invalid("the expiry is after the year 9999; choose an earlier one"));
     }
     if key.name.is_empty() || key.name.len() > NAME_LIMIT_BYTES {

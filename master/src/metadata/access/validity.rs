@@ -1,17 +1,13 @@
 //! Reads an access key, and decides whether it is valid at a given time.
 
-use std::time::{Duration, UNIX_EPOCH};
-
 use cairn_proto::Refusal;
 use cairn_proto::ids::AccessKeyId;
 use cairn_proto::security::Peer;
 use cairn_proto::wire::AccessKey;
 
 use crate::state::failure::StateError;
+use crate::state::time_format::format_time;
 use crate::state::{State, keys};
-
-/// The last second of the year 9999, the latest time that RFC 3339 can express.
-pub(super) const EXPIRY_LIMIT_MS: u64 = 253_402_300_799_000;
 
 /// Returns the record of an access key. The initial administrator gets a default record if none is stored.
 pub(crate) fn access_key_record(state: &State<'_>, id: AccessKeyId) -> Result<Option<AccessKey>, StateError> {
@@ -37,9 +33,4 @@ pub(crate) fn check_valid(id: AccessKeyId, key: &AccessKey, now_ms: u64) -> Resu
 /// Returns whether `key` can administer the cluster now and at all later times.
 pub(super) fn is_permanent_administrator(key: &AccessKey) -> bool {
     key.administrator && !key.disabled && key.expiry_ms().is_none()
-}
-
-/// Formats milliseconds since 1970 as RFC 3339.
-pub fn format_time(unix_ms: u64) -> String {
-    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(unix_ms.min(EXPIRY_LIMIT_MS))).to_string()
 }

@@ -21,7 +21,6 @@ use crate::state::garbage::garbage_record;
 use crate::state::keys;
 use crate::state::overwrite::Overwrite;
 use crate::state::records::RepairRecord;
-use crate::state::trim::add_user;
 use crate::state::uploads::UploadAccount;
 use crate::state::{State, Stored, encode};
 use crate::store::StoreSession;
@@ -270,7 +269,6 @@ fn add_uses(session: &mut StoreSession, request: &CommitRequest) -> Result<(), F
     let mut known: HashMap<SegmentId, SegmentGeometry> = HashMap::new();
     for (sealed, layout) in request.all_sealed() {
         known.insert(sealed.id, SegmentGeometry { layout: *layout, length_bytes: sealed.length_bytes });
-        add_user(session, sealed, *request.blob.as_bytes(), &request.extents)?;
     }
     for id in request.segments() {
         if known.contains_key(&id) {
@@ -282,7 +280,6 @@ fn add_uses(session: &mut StoreSession, request: &CommitRequest) -> Result<(), F
         if !request.may_lack_rows && State(session).lacks_rows(&stored.record, &request.extents)? {
             return Err(request.missing(&format!("a row of segment {id}")).into());
         }
-        add_user(session, &stored.record, *request.blob.as_bytes(), &request.extents)?;
         let layout = checked_layout(&stored.record.layout)?;
         known.insert(id, SegmentGeometry { layout, length_bytes: stored.record.length_bytes });
         let used = Segment { uses: stored.record.uses + 1, ..stored.record };

@@ -23,26 +23,22 @@ use super::{
     RenameRequest, list, list_deleted, look_up, plan_change_names, plan_commit, plan_delete, plan_rename,
     plan_set_attributes,
 };
-use crate::clock::Clock;
-use crate::cluster::nodes::Nodes;
+use crate::clock::WallClock;
+use crate::cluster::context::Context;
 use crate::cluster::transactions::TransactionTable;
 use crate::metadata::access::log_removals;
 use crate::state::blob_record::BlobRecord;
 use crate::state::buckets::write_public;
 use crate::state::failure::Failure;
-use crate::state::ledger::{Ledger, Reply, RequestId};
-use crate::state::serials::Serials;
+use crate::state::ledger::{Reply, RequestId};
 use crate::state::{State, keys};
 use crate::store::StoreSession;
 
 /// Handles requests that read or change keys and blobs.
 #[derive(Clone)]
 pub(crate) struct Blobs {
-    ledger: Ledger,
-    clock: Arc<dyn Clock>,
-    serials: Arc<Serials>,
+    context: Context,
     transactions: Arc<TransactionTable>,
-    nodes: Arc<Nodes>,
     /// The identity that the audit trail attributes deletions to.
     requester: Requester,
     /// The sender's rights, for keys that its request does not name. `None` means unrestricted access.
@@ -51,14 +47,8 @@ pub(crate) struct Blobs {
 
 impl Blobs {
     /// Creates the blob manager for one election.
-    pub(crate) fn new(
-        ledger: Ledger,
-        clock: Arc<dyn Clock>,
-        serials: Arc<Serials>,
-        transactions: Arc<TransactionTable>,
-        nodes: Arc<Nodes>,
-    ) -> Self {
-        Self { ledger, clock, serials, transactions, nodes, requester: Requester::default(), rights: None }
+    pub(crate) fn new(context: Context, transactions: Arc<TransactionTable>) -> Self {
+        Self { context, transactions, requester: Requester::default(), rights: None }
     }
 
     /// Returns a copy that attributes its deletions and overwrites to `requester`.
@@ -82,13 +72,13 @@ impl Blobs {
         let mut removals = Vec::new();
         let retiring = |session: &mut StoreSession| {
             removals.clear();
-            KeyChanges::collect(session, self.clock.unix_ms(), |session, key_changes| {
+            KeyChanges::collect(session, self.context.clock.unix_ms(), |session, key_changes| {
                 key_changes.set_client(id.client);
                 plan(session, key_changes).inspect(|_| removals.extend_from_slice(key_changes.removals()))
             })
         };
-        let reply = self.ledger.transact_once(id, retiring).await;
-        log_removals(&self.ledger, &self.requester, &removals, reply.is_ok());
+        let reply = self.context.ledger.transact_once(id, retiring).await;
+        log_removals(&self.context.ledger, &self.requester, &removals, reply.is_ok());
         reply
     }
 
@@ -120,12 +110,12 @@ impl Blobs {
         let assigned_places = request.all_sealed().flat_map(places_of).collect();
         let context = self.commit_context(id, origin, assigned_places).await?;
         let plan = |session: &mut StoreSession, key_changes: &mut KeyChanges| {
-            self.ledger.check_free_space()?;
+            self.context.ledger.check_free_space()?;
             check_requirements(&State(session), &request, context.now_ms)?;
             let made = plan_change_names(session, &before, &Ok(()), ChangeTime::at(context.now_ms), key_changes)?;
             let (current, context) = anchor.redirect(&State(session), &request, &context)?;
             if keeps_refused {
-                return plan_refused_version(session, &current, &context, self.clock.unix_ms());
+                return plan_refused_version(session, &current, &context, self.context.clock.unix_ms());
             }
             if excludes_namesake || !current.attributes.is_regular() {
                 self.check_not_locked(id.client, &current.key)?;
@@ -147,7 +137,7 @@ impl Blobs {
         let committed = self.change_keys(id, plan).await;
         // A commit that timed out may have applied too.
         for (sealed, _) in request.all_sealed() {
-            self.nodes.check_spread(sealed);
+            self.context.nodes.check_spread(sealed);
         }
         match committed {
             Ok(reply) => {
@@ -156,7 +146,7 @@ impl Blobs {
             }
             // The stored response is deleted with its session, but the blob record still proves that the commit ran.
             Err(Failure::Refused(refusal @ (Refusal::OutcomeUnknown { .. } | Refusal::SessionExpired { .. }))) => {
-                let view = self.ledger.view()?;
+                let view = self.context.ledger.view()?;
                 anchor.find_commit(&State(view.as_ref()), &request, id.client)?.ok_or_else(|| refusal.into())
             }
             Err(failure) => Err(failure),
@@ -175,7 +165,7 @@ impl Blobs {
         origin: CommitPermissions,
         assigned_places: Vec<(SegmentId, ChunkPlace)>,
     ) -> Result<CommitContext, Failure> {
-        let (serial, now_ms) = (self.serials.next().await?, self.clock.unix_ms());
+        let (serial, now_ms) = (self.context.serials.next().await?, self.context.clock.unix_ms());
         Ok(CommitContext {
             client: id.client,
             serial,
@@ -220,12 +210,12 @@ impl Blobs {
         let id = RequestId::try_from(request.request)?;
         let (parent_file, awaited, request) = (request.parent_file, request.awaited, RenameRequest::try_from(request)?);
         if let Some(awaited) = &awaited {
-            wait_for_attributes(&self.ledger, &request.from, awaited).await?;
+            wait_for_attributes(&self.context.ledger, &request.from, awaited).await?;
         }
-        let now_ms = self.clock.unix_ms();
+        let now_ms = self.context.clock.unix_ms();
         let plan = |session: &mut StoreSession, key_changes: &mut KeyChanges| {
             if request.is_longer() {
-                self.ledger.check_free_space()?;
+                self.context.ledger.check_free_space()?;
             }
             if let Some(awaited) = &awaited
                 && lacks_attributes(&State(session), &request.from, awaited)?
@@ -246,9 +236,9 @@ impl Blobs {
     ) -> Result<wire::ChangeNamesResponse, Failure> {
         let id = RequestId::try_from(request.request)?;
         let changes = NameChange::parse_all(request.changes)?;
-        let now_ms = self.clock.unix_ms();
+        let now_ms = self.context.clock.unix_ms();
         let plan = |session: &mut StoreSession, key_changes: &mut KeyChanges| {
-            let free_space = self.ledger.check_free_space();
+            let free_space = self.context.ledger.check_free_space();
             let now = ChangeTime::at(now_ms);
             plan_change_names(session, &changes, &free_space, now, key_changes)
         };
@@ -264,7 +254,7 @@ impl Blobs {
         let key = Key::try_from(request.key).map_err(Refusal::from)?;
         let blob = Precondition::Blob(BlobId::from_wire(&request.blob).map_err(Refusal::from)?);
         let attributes = (required_attributes(request.attributes)?, AttributeMask::from_wire(request.mask)?);
-        let now = ChangeTime::at(self.clock.unix_ms());
+        let now = ChangeTime::at(self.context.clock.unix_ms());
         self.change_keys(id, |session, key_changes| {
             plan_set_attributes(session, &key, blob, attributes, now, key_changes)
         })
@@ -278,9 +268,9 @@ impl Blobs {
     ) -> Result<wire::ChangeUserAttributesResponse, Failure> {
         let id = RequestId::try_from(request.request)?;
         let request = UserAttributesRequest::try_from(request)?;
-        let now = ChangeTime::at(self.clock.unix_ms());
+        let now = ChangeTime::at(self.context.clock.unix_ms());
         self.change_keys(id, |session, key_changes| {
-            plan_change_user_attributes(session, &request, self.ledger.check_free_space(), now, key_changes)
+            plan_change_user_attributes(session, &request, self.context.ledger.check_free_space(), now, key_changes)
         })
         .await
     }
@@ -292,9 +282,9 @@ impl Blobs {
     ) -> Result<wire::BucketChangeResponse, Failure> {
         let plan = |session: &mut StoreSession, key_changes: &mut KeyChanges| {
             if request.is_public {
-                self.ledger.check_free_space()?;
+                self.context.ledger.check_free_space()?;
             }
-            plan_set_public(session, request, self.rights.as_ref(), self.clock.unix_ms(), key_changes)
+            plan_set_public(session, request, self.rights.as_ref(), self.context.clock.unix_ms(), key_changes)
         };
         self.change_keys(RequestId::try_from(request.request)?, plan).await
     }
@@ -319,11 +309,11 @@ impl Blobs {
         let request = RestoreRequest::try_from(request)?;
         let context = self.commit_context(id, origin, Vec::new()).await?;
         let plan = |session: &mut StoreSession, key_changes: &mut KeyChanges| {
-            self.ledger.check_free_space()?;
+            self.context.ledger.check_free_space()?;
             // The checks read a view, so that repairs and the times of directories do not conflict with the command.
-            let view = self.ledger.view()?;
+            let view = self.context.ledger.view()?;
             check_parents(&State(session.view()), &request, rights)?;
-            let is_lost = |blob: &_| self.nodes.has_lost_data(&State(view.as_ref()), blob);
+            let is_lost = |blob: &_| self.context.nodes.has_lost_data(&State(view.as_ref()), blob);
             plan_restore(session, &request, &context, is_lost, key_changes)
         };
         self.change_keys(id, plan).await
@@ -341,15 +331,15 @@ impl Blobs {
             Ok(wire::PurgeResponse { deleted, ..wire::PurgeResponse::default() })
         };
         let wire::PurgeResponse { deleted, applied_index, .. } = self.change_keys(id, plan).await?;
-        let purged = purge_versions(&self.ledger, &key).await?;
+        let purged = purge_versions(&self.context.ledger, &key).await?;
         Ok(wire::PurgeResponse { deleted, applied_index: applied_index.max(purged.applied_index), ..purged })
     }
 
     /// Looks up a key or a blob, with the segments, nodes and tokens needed to read it.
     pub(crate) async fn look_up(&self, request: wire::LookUpRequest) -> Result<wire::LookUpResponse, Failure> {
         let scope = LookupScope::try_from(&request)?;
-        let view = self.ledger.view_at(request.min_applied_index).await?;
-        self.ledger.read_keys(view, |state| self.look_up_in(*state, request, scope))
+        let view = self.context.ledger.view_at(request.min_applied_index).await?;
+        self.context.ledger.read_keys(view, |state| self.look_up_in(*state, request, scope))
     }
 
     fn look_up_in(
@@ -376,9 +366,9 @@ impl Blobs {
             blob: found.blob.as_ref().map(BlobRecord::to_response),
             pages: found.pages.iter().map(wire::ExtentPage::from).collect(),
             segments: found.segments.iter().map(wire::Segment::from).collect(),
-            nodes: found.nodes().into_iter().filter_map(|node| self.nodes.info(node)).collect(),
+            nodes: found.nodes().into_iter().filter_map(|node| self.context.nodes.info(node)).collect(),
             applied_index: state.0.applied_index(),
-            tokens: self.nodes.commands().tokens().of(&found.segments),
+            tokens: self.context.nodes.commands().tokens().of(&found.segments),
             trim: found.trim_of(&state, &trim_of)?.as_ref().map(wire::Trim::from),
         })
     }
@@ -386,8 +376,8 @@ impl Blobs {
     /// Finds the key that a commit with the request's anchor would use.
     pub(crate) async fn follow_key(&self, request: wire::FollowKeyRequest) -> Result<wire::FollowKeyResponse, Failure> {
         let key = Key::try_from(request.key).map_err(Refusal::from)?;
-        let view = self.ledger.view_at(request.min_applied_index).await?;
-        self.ledger.read_keys(view, |state| {
+        let view = self.context.ledger.view_at(request.min_applied_index).await?;
+        self.context.ledger.read_keys(view, |state| {
             let (key, exists) = Anchor::new(request.anchor, self.rights.as_ref()).follow(state, &key)?;
             Ok(wire::FollowKeyResponse { key, exists, applied_index: state.0.applied_index() })
         })
@@ -396,7 +386,7 @@ impl Blobs {
     /// Lists keys.
     pub(crate) async fn list(&self, request: wire::ListRequest) -> Result<wire::ListResponse, Failure> {
         let checked = ListRequest::try_from(&request)?;
-        self.ledger.scan_keys(request.min_applied_index, move |state| list(state, &checked)).await
+        self.context.ledger.scan_keys(request.min_applied_index, move |state| list(state, &checked)).await
     }
 
     /// Lists deleted keys.
@@ -409,11 +399,13 @@ impl Blobs {
         let checked = ListRequest::try_from(&list)?;
         if refused {
             return self
+                .context
                 .ledger
                 .scan_keys(list.min_applied_index, move |state| Ok(list_refused(state, &checked)?))
                 .await;
         }
-        self.ledger
+        self.context
+            .ledger
             .scan_keys(list.min_applied_index, move |state| Ok(list_deleted(state, &checked, after_index, all_keys)?))
             .await
     }

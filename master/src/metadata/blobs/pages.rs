@@ -14,7 +14,6 @@ use super::extents::{SegmentGeometry, check_extents};
 use crate::state::failure::Failure;
 use crate::state::format::Format;
 use crate::state::records::{NumberRecord, PageRecord};
-use crate::state::trim::add_user;
 use crate::state::{State, encode, keys};
 use crate::store::StoreSession;
 
@@ -54,7 +53,6 @@ fn put_page(session: &mut StoreSession, request: &CommitRequest, page: &ExtentPa
         }
         let layout = checked_layout(&segment.layout)?;
         segments.insert(id, SegmentGeometry { layout, length_bytes: segment.length_bytes });
-        add_user(session, &segment, *page.id().as_bytes(), page.extents())?;
         let value = State(session).page_uses(id)? + 1;
         session.put(keys::page_uses(id), encode(&NumberRecord { value }));
     }

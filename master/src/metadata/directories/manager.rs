@@ -12,12 +12,13 @@ use super::remove::plan_remove;
 use super::rename::DirectoryRename;
 use super::rename_job::{RenameJob, plan_pending};
 use super::touch::Touch;
-use crate::clock::Clock;
+use crate::clock::WallClock;
+use crate::cluster::context::Context;
 use crate::metadata::access::log_removals;
 use crate::metadata::blobs::KeyChanges;
 use crate::state::failure::Failure;
 use crate::state::format::Format;
-use crate::state::ledger::{Ledger, RequestId};
+use crate::state::ledger::RequestId;
 use crate::state::{State, keys};
 use crate::store::StoreSession;
 
@@ -28,21 +29,19 @@ const WRITES_LIMIT_BYTES: usize = 20 << 20;
 const OLDER_WRITES_LIMIT_BYTES: usize = 23 << 20;
 
 /// Handles requests that read or change directories.
-#[derive(Clone)]
 pub(crate) struct Directories {
-    ledger: Ledger,
-    clock: Arc<dyn Clock>,
+    context: Context,
 }
 
 impl Directories {
     /// Creates the directory manager for one election.
-    pub(crate) fn new(ledger: Ledger, clock: Arc<dyn Clock>) -> Self {
-        Self { ledger, clock }
+    pub(crate) fn new(context: Context) -> Self {
+        Self { context }
     }
 
     /// Creates the job that completes renames in batches.
     pub(crate) fn rename_job(&self) -> RenameJob {
-        RenameJob::new(self.ledger.clone(), Arc::clone(&self.clock))
+        RenameJob::new(self.context.clone())
     }
 
     /// Looks up a directory and, if `includes_file` is set, the file of the same name.
@@ -52,7 +51,8 @@ impl Directories {
         includes_file: bool,
     ) -> Result<wire::FindNameResponse, Failure> {
         let (marker, at_index) = (Marker::try_from(request.marker.as_str())?, request.at_index);
-        self.ledger
+        self.context
+            .ledger
             .scan_keys(request.min_applied_index, move |state| find_name(state, &marker, at_index, includes_file))
             .await
     }
@@ -62,7 +62,7 @@ impl Directories {
         &self,
         request: wire::ListDirectoryRequest,
     ) -> Result<wire::ListDirectoryResponse, Failure> {
-        self.ledger.scan_keys(request.min_applied_index, move |state| list_directory(state, &request)).await
+        self.context.ledger.scan_keys(request.min_applied_index, move |state| list_directory(state, &request)).await
     }
 
     /// Deletes the marker of an empty directory. The audit trail attributes the deletion to `by`.
@@ -85,7 +85,7 @@ impl Directories {
     ) -> Result<DirectoryChangeResponse, Failure> {
         let id = RequestId::try_from(request.request)?;
         let rename = DirectoryRename::try_from(&request)?;
-        let Self { ledger, clock } = self.clone();
+        let Context { ledger, clock, .. } = self.context.clone();
         let plan = move |session: &mut StoreSession, key_changes: &mut KeyChanges| {
             if rename.is_longer() {
                 // The retry of a pending rename must reach the fence first, because that rename may still succeed.
@@ -105,13 +105,13 @@ impl Directories {
         let id = RequestId::try_from(request.request)?;
         let touches = Touch::parse_all(&request.touches)?;
         let plan = |session: &mut StoreSession| {
-            KeyChanges::collect(session, self.clock.unix_ms(), |session, key_changes| {
+            KeyChanges::collect(session, self.context.clock.unix_ms(), |session, key_changes| {
                 // No client is named, so that the list of changes omits these commands.
                 touches.iter().try_for_each(|touch| touch.plan(session, key_changes))
             })?;
             Ok(response(DirectoryOutcome::Done))
         };
-        self.ledger.transact_once(id, plan).await
+        self.context.ledger.transact_once(id, plan).await
     }
 
     /// Runs a plan with conditions on prefixes exactly once. Any outcome but `Done` changes nothing.
@@ -125,7 +125,7 @@ impl Directories {
         let removals = Arc::new(Mutex::new(Vec::new()));
         let reserved =
             rename.iter().flat_map(|it| [&it.from, &it.to]).map(|name| keys::named(keys::KEYS, name)).collect();
-        let (Self { ledger, clock }, planned_removals) = (self.clone(), Arc::clone(&removals));
+        let (Context { ledger, clock, .. }, planned_removals) = (self.context.clone(), Arc::clone(&removals));
         let plan_command = move |session: &mut StoreSession| {
             planned_removals.lock().clear();
             let (outcome, removed, index_bytes) =
@@ -156,8 +156,8 @@ impl Directories {
             *planned_removals.lock() = removed;
             Ok(response(outcome))
         };
-        let reply = self.ledger.transact_once_scanning(id, reserved, plan_command).await;
-        log_removals(&self.ledger, by, &removals.lock(), reply.is_ok());
+        let reply = self.context.ledger.transact_once_scanning(id, reserved, plan_command).await;
+        log_removals(&self.context.ledger, by, &removals.lock(), reply.is_ok());
         reply
     }
 }

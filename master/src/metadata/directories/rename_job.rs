@@ -2,7 +2,6 @@
 //! its keys, responds with the first batch, and moves the rest. Each step starts from the record, so any master can
 //! continue.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::Refusal;
@@ -10,14 +9,16 @@ use cairn_proto::ids::SessionId;
 use cairn_proto::records::{ChangeTime, DELIMITER, UploadKey};
 use cairn_proto::wire::{self, DirectoryChangeResponse, DirectoryOutcome};
 use fail::fail_point;
-use tokio_util::sync::CancellationToken;
+use tonic::async_trait;
 
 use super::rename::DirectoryRename;
 use super::rename_check::RenameCheck;
-use crate::clock::Clock;
+use crate::clock::WallClock;
+use crate::cluster::context::Context;
 use crate::metadata::blobs::KeyChanges;
 use crate::state::failure::{Failure, StateError};
 use crate::state::format::Format;
+use crate::state::job::{Job, JobSpec};
 use crate::state::key_rules::KeyRules;
 use crate::state::ledger::{Ledger, RequestId};
 use crate::state::pending_rename::PendingRename;
@@ -73,25 +74,12 @@ fn check_not_reserved(
 
 /// Completes pending renames. It also runs on an older state, so that a restored backup never keeps a part of one.
 pub(crate) struct RenameJob {
-    ledger: Ledger,
-    clock: Arc<dyn Clock>,
+    context: Context,
 }
 
 impl RenameJob {
-    pub(super) fn new(ledger: Ledger, clock: Arc<dyn Clock>) -> Self {
-        Self { ledger, clock }
-    }
-
-    /// Runs the job until `stop` is cancelled.
-    pub(crate) async fn run(self, stop: CancellationToken) {
-        let written = self.ledger.watch(keys::PENDING_RENAME);
-        while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
-            if written.take_change()
-                && let Some(result) = stop.run_until_cancelled(self.finish()).await
-            {
-                self.ledger.jobs().record("directory rename", &result.inspect_err(|_| written.repeat()));
-            }
-        }
+    pub(super) fn new(context: Context) -> Self {
+        Self { context }
     }
 
     /// Commits steps until no rename is pending.
@@ -102,13 +90,15 @@ impl RenameJob {
 
     /// Commits the next command of the pending rename. Returns false if there is none.
     pub(super) async fn step(&self) -> Result<bool, Failure> {
-        let Some(pending) = PendingRename::read(&State(self.ledger.view()?.as_ref()))? else { return Ok(false) };
+        let Some(pending) = PendingRename::read(&State(self.context.ledger.view()?.as_ref()))? else {
+            return Ok(false);
+        };
         let check = if pending.has_taken_effect() {
             fail_point!("rename-half-done");
             None
         } else {
-            let (ledger, pending) = (self.ledger.clone(), pending.clone());
-            Some(self.ledger.scan(0, move |state| Ok(RenameCheck::run(&ledger, state, &pending)?)).await?)
+            let (ledger, pending) = (self.context.ledger.clone(), pending.clone());
+            Some(self.context.ledger.scan(0, move |state| Ok(RenameCheck::run(&ledger, state, &pending)?)).await?)
         };
         let plan = |session: &mut StoreSession, limit| {
             // An earlier command with an unknown outcome may have applied since.
@@ -120,8 +110,8 @@ impl RenameJob {
                 None => self.plan_batch(session, &pending, limit).map(drop),
             }
         };
-        self.ledger.transact_bounded(KEYS_PER_BATCH, plan).await?;
-        self.ledger.count_rename_step();
+        self.context.ledger.transact_bounded(KEYS_PER_BATCH, plan).await?;
+        self.context.ledger.count_rename_step();
         Ok(true)
     }
 
@@ -134,7 +124,7 @@ impl RenameJob {
         limit: usize,
     ) -> Result<(), Failure> {
         let mut is_moving = false;
-        self.ledger.plan_late_response(RequestId::try_from(pending.request.request)?, session, |session| {
+        self.context.ledger.plan_late_response(RequestId::try_from(pending.request.request)?, session, |session| {
             check.plan(session, pending)?;
             let outcome = self.plan_batch(session, pending, limit)?;
             is_moving = outcome == DirectoryOutcome::Done;
@@ -157,7 +147,7 @@ impl RenameJob {
         pending: &PendingRename,
         limit: usize,
     ) -> Result<DirectoryOutcome, Failure> {
-        let (rename, now_ms) = (DirectoryRename::try_from(&pending.request)?, self.clock.unix_ms());
+        let (rename, now_ms) = (DirectoryRename::try_from(&pending.request)?, self.context.clock.unix_ms());
         let start = keys::successor(&keys::named(keys::KEYS, &pending.moved_through));
         let records = State(session.view()).page(&keys::key(rename.from.key()), &start, limit)?;
         let Some((last, _)) = records.last() else {
@@ -179,5 +169,16 @@ impl RenameJob {
             rename.move_keys(session, &records, ChangeTime::at(now_ms), key_changes)?;
             Ok(DirectoryOutcome::Done)
         })
+    }
+}
+
+#[async_trait]
+impl Job for RenameJob {
+    fn spec(&self) -> JobSpec {
+        JobSpec::new("directory rename", POLL_INTERVAL).delayed(POLL_INTERVAL)
+    }
+
+    async fn work(&mut self) -> Result<Duration, Failure> {
+        self.finish().await.map(|()| POLL_INTERVAL)
     }
 }

@@ -1,5 +1,3 @@
-use std::sync::Arc;
-
 use cairn_proto::records::Key;
 use cairn_proto::{Refusal, wire};
 
@@ -9,24 +7,23 @@ use super::lost_settings::list_lost_settings;
 use super::points::{list_versions, resolve};
 use super::snapshots::{plan_create, plan_delete, requested_snapshot};
 use crate::clock::WallClock;
+use crate::cluster::context::Context;
 use crate::metadata::blobs::list_gaps;
 use crate::state::State;
-use crate::state::cluster_clock::ClusterClock;
 use crate::state::failure::Failure;
 use crate::state::history::{Snapshot, Snapshots};
-use crate::state::ledger::{Ledger, RequestId};
+use crate::state::ledger::RequestId;
 use crate::store::StoreSession;
 
 /// Handles the requests on the history that change no key.
 pub(crate) struct HistoryManager {
-    ledger: Ledger,
-    clock: Arc<ClusterClock>,
+    context: Context,
 }
 
 impl HistoryManager {
     /// Creates the history manager for one election.
-    pub(crate) fn new(ledger: Ledger, clock: Arc<ClusterClock>) -> Self {
-        Self { ledger, clock }
+    pub(crate) fn new(context: Context) -> Self {
+        Self { context }
     }
 
     /// Returns the log index of a time or a snapshot.
@@ -36,9 +33,9 @@ impl HistoryManager {
     ) -> Result<wire::ResolvePointResponse, Failure> {
         let missing = || Refusal::invalid("the request names no time, snapshot or index");
         let point = request.point.ok_or_else(missing)?;
-        let view = self.ledger.view_at(request.min_applied_index).await?;
+        let view = self.context.ledger.view_at(request.min_applied_index).await?;
         let state = State(view.as_ref());
-        resolve(&state, &point, &self.clock.read(&state)?, request.client_ms)
+        resolve(&state, &point, &self.context.clock.read(&state)?, request.client_ms)
     }
 
     /// Lists one page of a key's versions.
@@ -48,18 +45,21 @@ impl HistoryManager {
     ) -> Result<wire::ListVersionsResponse, Failure> {
         let key = Key::try_from(request.key).map_err(Refusal::from)?;
         if request.refused {
-            let view = self.ledger.view_at(request.min_applied_index).await?;
+            let view = self.context.ledger.view_at(request.min_applied_index).await?;
             let versions = State(view.as_ref()).refused_versions(key.as_str())?.into_iter().map(Into::into).collect();
             return Ok(wire::ListVersionsResponse { versions, continue_before: 0 });
         }
         let before = Some(request.before_index).filter(|index| *index != 0);
-        self.ledger.scan_keys(request.min_applied_index, move |state| Ok(list_versions(state, &key, before)?)).await
+        self.context
+            .ledger
+            .scan_keys(request.min_applied_index, move |state| Ok(list_versions(state, &key, before)?))
+            .await
     }
 
     /// Lists one page of the keys whose state at a log index is no longer known.
     pub(crate) async fn list_gaps(&self, request: wire::ListGapsRequest) -> Result<wire::ListGapsResponse, Failure> {
         let list = request.list.unwrap_or_default();
-        self.ledger.scan_keys(list.min_applied_index, move |state| list_gaps(state, &list, &request.key)).await
+        self.context.ledger.scan_keys(list.min_applied_index, move |state| list_gaps(state, &list, &request.key)).await
     }
 
     /// Lists one page of the changes of single keys, for a sender with `rights`.
@@ -68,7 +68,8 @@ impl HistoryManager {
         rights: Option<wire::Rights>,
         request: wire::ListKeyChangesRequest,
     ) -> Result<wire::ListKeyChangesResponse, Failure> {
-        self.ledger
+        self.context
+            .ledger
             .scan_keys(request.through_index, move |state| list_key_changes(state, &request, rights.as_ref()))
             .await
     }
@@ -78,7 +79,10 @@ impl HistoryManager {
         &self,
         request: wire::ListLostSettingsRequest,
     ) -> Result<wire::ListLostSettingsResponse, Failure> {
-        self.ledger.scan_keys(request.min_applied_index, move |state| list_lost_settings(state, &request.keys)).await
+        self.context
+            .ledger
+            .scan_keys(request.min_applied_index, move |state| list_lost_settings(state, &request.keys))
+            .await
     }
 
     /// Lists one page of the commands that changed keys under a prefix.
@@ -86,7 +90,7 @@ impl HistoryManager {
         &self,
         request: wire::ListChangesRequest,
     ) -> Result<wire::ListChangesResponse, Failure> {
-        self.ledger.scan_keys(request.min_applied_index, move |state| list_changes(state, &request)).await
+        self.context.ledger.scan_keys(request.min_applied_index, move |state| list_changes(state, &request)).await
     }
 
     /// Creates a snapshot.
@@ -97,11 +101,11 @@ impl HistoryManager {
         let id = RequestId::try_from(request.request)?;
         let snapshot = requested_snapshot(request, id.client)?;
         let plan = |session: &mut StoreSession| {
-            let snapshot = Snapshot { created_at_ms: self.clock.unix_ms(), ..snapshot.clone() };
-            let created = plan_create(session, &snapshot, &self.ledger.member_formats())?;
+            let snapshot = Snapshot { created_at_ms: self.context.clock.unix_ms(), ..snapshot.clone() };
+            let created = plan_create(session, &snapshot, &self.context.ledger.member_formats())?;
             Ok(wire::CreateSnapshotResponse { created, applied_index: 0 })
         };
-        self.ledger.transact_once(id, plan).await
+        self.context.ledger.transact_once(id, plan).await
     }
 
     /// Lists all snapshots.
@@ -109,8 +113,8 @@ impl HistoryManager {
         &self,
         request: wire::ListSnapshotsRequest,
     ) -> Result<wire::ListSnapshotsResponse, Failure> {
-        let view = self.ledger.view_at(request.min_applied_index).await?;
-        let now = self.clock.read(&State(view.as_ref()))?;
+        let view = self.context.ledger.view_at(request.min_applied_index).await?;
+        let now = self.context.clock.read(&State(view.as_ref()))?;
         let listed = |snapshot: &Snapshot| {
             let Snapshot { name, index, session, created_at_ms, prefix, schedule, .. } = snapshot.clone();
             let (locked_until_ms, prefix_hidden) = (snapshot.lock_end(&now), false);
@@ -128,12 +132,12 @@ impl HistoryManager {
     ) -> Result<wire::DeleteSnapshotResponse, Failure> {
         let id = RequestId::try_from(request.request)?;
         let plan = |session: &mut StoreSession| {
-            let now = self.clock.read(&State(session.view()))?;
+            let now = self.context.clock.read(&State(session.view()))?;
             Ok(wire::DeleteSnapshotResponse {
                 existed: plan_delete(session, &request.name, id.client, &now)?,
                 applied_index: 0,
             })
         };
-        self.ledger.transact_once(id, plan).await
+        self.context.ledger.transact_once(id, plan).await
     }
 }

@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use cairn_proto::Refusal;
 
-use crate::metadata::access::format_time;
 use crate::state::State;
 use crate::state::cluster_clock::{CLIENT_TOLERANCE_MS, ClusterTime, Era, signed};
 use crate::state::failure::{Failure, StateError};
 use crate::state::history::{Horizon, LostSpan};
 use crate::state::settings_record::whole_ms;
+use crate::state::time_format::format_time;
 
 /// A time up to this far ahead counts as the present, because the client's clock may be ahead of the master's.
 const CLOCK_SKEW_MS: u64 = 60_000;

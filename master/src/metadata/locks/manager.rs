@@ -15,6 +15,7 @@ use super::decision::{
     find_conflict, unreported_changes,
 };
 use crate::metadata::access::permits;
+use crate::state::derived::Derived;
 use crate::state::failure::Failure;
 use crate::state::format::Format;
 use crate::state::ledger::{Ledger, RequestId};
@@ -164,7 +165,7 @@ impl LockManager {
         if permits(rights, right, "") || state.entry(named)?.is_some_and(|found| found.record.file == file) {
             return Ok(true);
         }
-        if !state.is_file_index_complete(self.ledger.epoch())? && state.key_of_file(file)?.is_none() {
+        if !Derived::FileIndex.is_complete_in(state, self.ledger.epoch())? && state.key_of_file(file)?.is_none() {
             return Err(Refusal::NotReady { why: "the masters are still building the file index".to_owned() }.into());
         }
         let Some(key) = state.latest_key_of_file(file)? else { return Ok(false) };

@@ -169,7 +169,7 @@ async fn new_cluster_epoch_ends_all_locks() {
 async fn lock_needs_the_right_on_the_current_or_last_key() {
     for is_deleted in [false, true] {
         let locking = Locking::new().await;
-        locking.world.leader.file_index.round(false).await.unwrap();
+        locking.world.leader.file_index.round().await.unwrap();
         if is_deleted {
             locking.world.delete(locking.world.session().await, 1, "a/f").await.unwrap();
         }
@@ -186,7 +186,7 @@ async fn lock_on_an_unused_number_does_not_block_the_file_that_gets_it() {
     let opened = locking.world.open(session, 1, "a/g", false).await.unwrap();
     locking.file = opened.file;
     assert!(matches!(refusal(locking.acquire_from("b/").await), Refusal::NotReady { .. }));
-    locking.world.leader.file_index.round(false).await.unwrap();
+    locking.world.leader.file_index.round().await.unwrap();
     assert_eq!(locking.acquire_from("b/").await.unwrap().conflict, None);
     assert_eq!(locking.acquire_from("b/").await.unwrap().conflict, Some(ALL));
     let commit = wire::CommitBlobRequest { file: opened.file, ..locking.world.written(session, 1, "a/g", &opened, 9) };

@@ -120,7 +120,7 @@ impl BackupSchedule {
         self.check_mount(mount).await?;
         let dir = self.dir.clone();
         let earlier = run_cancellable(move |_| list(&dir, cluster)).await??;
-        let Ok(made_at_ms) = self.leadership.leader().map(|leader| leader.clock.unix_ms()) else {
+        let Ok(made_at_ms) = self.leadership.leader().map(|leader| leader.context.clock.unix_ms()) else {
             return Ok(POLL_INTERVAL);
         };
         let now = made_at_ms / 1000;

@@ -8,7 +8,7 @@ use super::LeaderState;
 use crate::clock::Clock;
 use crate::cluster::cluster_settings::contradictions;
 use crate::cluster::scheduler::{DomainLimit, domain_limit, placeable_bytes};
-use crate::cluster::status::{Goal, Hardware, retain_exposed};
+use crate::cluster::status::{Hardware, retain_exposed};
 use crate::cluster::transactions::RedundancyCheck;
 use crate::maintenance::jobs::history_reserve_bytes;
 use crate::metadata::history::oldest_time;
@@ -25,7 +25,7 @@ const REPORT_WAIT_HEARTBEATS: u32 = 5;
 impl LeaderState {
     /// Returns the results of the background jobs.
     pub(crate) fn jobs(&self) -> &JobHealth {
-        self.ledger.jobs()
+        self.context.ledger.jobs()
     }
 
     #[cfg(test)]
@@ -41,7 +41,7 @@ impl LeaderState {
             return Ok(page);
         }
         let hardware = Hardware::of(&self.nodes);
-        self.ledger.scan(page.applied_index, move |state| retain_exposed(*state, &hardware, page)).await
+        self.context.ledger.scan(page.applied_index, move |state| retain_exposed(*state, &hardware, page)).await
     }
 
     /// Returns the capacity and the free space that keep the tolerance of new files.
@@ -77,14 +77,14 @@ impl LeaderState {
         // Read the nodes first, so that the figures and the repair backlog reflect every failure that the list shows.
         let nodes = self.nodes.infos();
         let hardware = Hardware::of(&self.nodes);
-        let figures = self.figures.read(scope, &hardware, &masters).await?;
+        let (figures, goal) = self.figures.read(scope, &hardware, &masters).await?;
         let (counting, counts_age_s, space) = (figures.counting(), figures.age_s(), figures.space.unwrap_or_default());
         let (totals, redundancy) = (figures.totals.unwrap_or_default(), figures.redundancy.unwrap_or_default());
-        let view = self.ledger.view()?;
+        let view = self.context.ledger.view()?;
         let state = State(view.as_ref());
         let (cluster, period) = (state.cluster_settings()?, history_period(&state)?.unwrap_or_default());
         let layout = &cluster.layout;
-        let time = self.clock.read(&state)?;
+        let time = self.context.clock.read(&state)?;
         let (total_bytes, free) = self.capacity_and_free_space(&hardware, layout, space.expendable_bytes);
         let (horizon, former) = (Horizon::read(&state)?, FormerPeriod::read(&state, &time)?);
         let history = wire::HistoryStatus {
@@ -101,10 +101,9 @@ impl LeaderState {
         };
         let settings = wire::ClusterSettings { history_ms: Some(history.period_ms), ..cluster.into() };
         let (writable, unwritable) = self.nodes.candidates();
-        let (sessions, now) = (self.sessions.table(), self.clock.now());
+        let (sessions, now) = (self.sessions.table(), self.context.clock.now());
         // Count unreported sessions first, so that a session that reports in between appears in at least one count.
         let unreported = sessions.count_awaited(now, self.settings.session_heartbeat * REPORT_WAIT_HEARTBEATS);
-        let goal = Goal::read(state, &hardware)?;
         let writes = RedundancyCheck::new(&self.nodes, &self.transactions)
             .count(|id| sessions.is_silent(id, now), |chunks, code| goal.exposes_write(chunks, code));
         // Read this flag before the backlog: if it is false, the backlog is complete.
@@ -113,10 +112,10 @@ impl LeaderState {
         // Release 48d3273 would report `healthy` while neither count shows a loss yet.
         let least_pending = u64::from(is_provisional && counting.is_some_and(|counting| counting.redundancy));
         let backlog = self.repair.report();
-        let review = self.nodes.review_status(&State(self.ledger.view()?.as_ref()))?;
+        let review = self.nodes.review_status(&State(self.context.ledger.view()?.as_ref()))?;
         Ok(wire::GetStatusResponse {
             cluster: self.cluster.to_wire(),
-            clocks: Some(self.clock.status(&time, &masters)),
+            clocks: Some(self.context.clock.status(&time, &masters)),
             masters,
             expected_masters: 0,
             nodes,
@@ -140,7 +139,7 @@ impl LeaderState {
             default_layout: Some(wire_layout(layout)),
             older_state: self.guard.older(),
             setting_contradictions: contradictions(&self.settings.cluster, &settings),
-            shortage: self.ledger.shortage().unwrap_or_default(),
+            shortage: self.context.ledger.shortage().unwrap_or_default(),
             writable_nodes: writable.iter().filter(|node| node.free_bytes > 0).count() as u64,
             unwritable_nodes: unwritable,
             restoring_writes: writes.restoring,

@@ -17,7 +17,7 @@ const AWAITED_HEARTBEATS: u32 = 10;
 impl LeaderState {
     /// Returns the limits for a client with `rights` that has those of log index `known`, or none if that is 0.
     pub(crate) fn write_limits(&self, known: u64, rights: Option<&wire::Rights>) -> Result<wire::WriteLimits, Failure> {
-        let view = self.ledger.view()?;
+        let view = self.context.ledger.view()?;
         let (state, index) = (State(view.as_ref()), view.applied_index());
         let has_same_quotas = (state.version(keys::KEY_RULES)?.unwrap_or(1)..=index).contains(&known);
         let quotas = if has_same_quotas { Vec::new() } else { state.quotas()? };
@@ -28,7 +28,7 @@ impl LeaderState {
             quota_prefixes: prefixes
                 .filter(|prefix| rights.is_none_or(|rights| writes_under(rights, prefix)))
                 .collect(),
-            masters_are_full: self.ledger.shortage().is_some(),
+            masters_are_full: self.context.ledger.shortage().is_some(),
             low_nodes: self.nodes.low_on_space(LOW_SPACE_BYTES).into_iter().map(NodeId::to_wire).collect(),
             allows_continuations: Format::Buckets.is_allowed(&state)?,
         })
@@ -38,7 +38,7 @@ impl LeaderState {
     pub(crate) fn limits_index_of_mounts(&self) -> Option<u64> {
         self.sessions
             .table()
-            .lowest_limits_index(self.clock.now(), self.settings.session_heartbeat * AWAITED_HEARTBEATS)
+            .lowest_limits_index(self.context.clock.now(), self.settings.session_heartbeat * AWAITED_HEARTBEATS)
     }
 
     /// Records the lost writes that a session reports.

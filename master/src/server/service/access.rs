@@ -7,8 +7,8 @@ use tonic::{Request, async_trait};
 
 use super::sender::Sender;
 use super::{LeaderService, RpcResult};
-use crate::metadata::access::format_time;
 use crate::server::leader_state::LeaderState;
+use crate::state::time_format::format_time;
 
 /// The gRPC service that manages access keys.
 #[async_trait]

@@ -14,7 +14,7 @@ const DAY: Duration = Duration::from_hours(24);
 const DAY_MS: i64 = 86_400_000;
 
 fn time(client: &KeyClient) -> ClusterTime {
-    client.world.leader.clock.read(&State(client.world.store.view().unwrap().as_ref())).unwrap()
+    client.world.leader.context.clock.read(&State(client.world.store.view().unwrap().as_ref())).unwrap()
 }
 
 /// Returns the ages of keys in days, as a gateway of the bucket `b/` with the clock `client_ms` gets them.
@@ -61,7 +61,7 @@ async fn downtime_counts_once_confirmed_but_never_for_a_deadline() {
         assert_eq!((days(&client, &["a"], 0).await, client.world.count(keys::HISTORY)), (vec![1], 1));
         if has_second_clock {
             let sample = ClockSample { master: 2, at: Instant::now(), wall_ms: client.now_ms() };
-            client.world.leader.clock.round(vec![sample]).await.unwrap();
+            client.world.leader.context.clock.round(vec![sample]).await.unwrap();
         }
         client.pass(if has_second_clock { SECOND } else { 29 * DAY }).await;
         assert_eq!(days(&client, &["a", "new"], 0).await, if has_second_clock { [41, 1] } else { [70, 30] });

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use cairn_proto::wire;
 
-use super::snapshots::utc_text;
 use super::{Snapshot, Snapshots};
 use crate::state::cluster_clock::ClusterTime;
 use crate::state::failure::StateError;
+use crate::state::time_format::format_time;
 use crate::state::{State, decode, encode, keys};
 use crate::store::StoreSession;
 
@@ -86,7 +86,7 @@ impl Schedule {
 
     /// Returns the snapshot to take now. A name that is taken gets a number, so that it cannot stop the schedule.
     pub(crate) fn next_snapshot(&self, all: &Snapshots, now: &ClusterTime) -> Snapshot {
-        let stem = format!("{}-{}", self.name, utc_text(now.date_ms)).replace(':', "-");
+        let stem = format!("{}-{}", self.name, format_time(now.date_ms)).replace(':', "-");
         let (mut name, mut number) = (stem.clone(), 1);
         while all.iter().any(|other| other.name == name) {
             number += 1;

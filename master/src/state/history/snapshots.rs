@@ -1,5 +1,5 @@
 use std::ops::Range;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_proto::Refusal;
@@ -12,11 +12,9 @@ use crate::state::failure::{Failure, StateError};
 use crate::state::format::Format;
 use crate::state::key_rules::KeyRules;
 use crate::state::settings_record::whole_ms;
+use crate::state::time_format::format_time;
 use crate::state::{State, decode, encode, keys};
 use crate::store::StoreSession;
-
-/// The last second of the year 9999. Later times cannot be formatted.
-const LAST_SECOND: u64 = 253_402_300_799;
 
 /// A log index whose versions are kept regardless of their age.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -96,7 +94,7 @@ impl Snapshot {
     /// Deletes the snapshot. Fails if it is locked.
     pub(crate) fn plan_delete(&self, session: &mut StoreSession, now: &ClusterTime) -> Result<(), Failure> {
         if let Some(end_ms) = self.lock_end(now) {
-            let why = format!("the snapshot is locked until {}; delete it afterwards", utc_text(end_ms));
+            let why = format!("the snapshot is locked until {}; delete it afterwards", format_time(end_ms));
             return Err(Refusal::GroupRefused { why }.into());
         }
         Ok(self.remove(session)?)
@@ -162,10 +160,4 @@ impl Snapshots {
     pub(crate) fn hold(&self, version: &Version) -> bool {
         self.holding(version.key.as_str(), version.since..version.until).next().is_some()
     }
-}
-
-/// Formats milliseconds since 1970 as RFC 3339, to the second.
-pub(super) fn utc_text(at_ms: u64) -> String {
-    let time = SystemTime::UNIX_EPOCH + Duration::from_secs((at_ms / 1000).min(LAST_SECOND));
-    humantime::format_rfc3339_seconds(time).to_string()
 }

@@ -19,7 +19,7 @@ use crate::state::{State, Stored, damaged, encode, keys};
 use crate::store::{Expected, StoreSession, View};
 
 /// A response to a mutation, which can be stored for retries.
-pub trait Reply: Message + Default {
+pub(crate) trait Reply: Message + Default {
     /// Sets the log index at which the mutation was applied. The index is unknown when the response is stored.
     fn set_applied_index(&mut self, index: u64);
 }
@@ -38,7 +38,7 @@ impl Ledger {
     ///
     /// Fails with `SessionExpired` if the session has no record. The request can then never run, but an earlier attempt
     /// may already have run.
-    pub async fn transact_once<R: Reply>(
+    pub(crate) async fn transact_once<R: Reply>(
         &self,
         id: RequestId,
         mut plan: impl FnMut(&mut StoreSession) -> Result<R, Failure>,
@@ -50,7 +50,7 @@ impl Ledger {
 
     /// Like [`Self::transact_once`], for a plan that scans. It runs on the blocking thread pool, so that it does not
     /// delay Raft. Meanwhile, other commands on keys under the `reserved` prefixes wait.
-    pub async fn transact_once_scanning<R: Reply + 'static>(
+    pub(crate) async fn transact_once_scanning<R: Reply + 'static>(
         &self,
         id: RequestId,
         reserved: Vec<Bytes>,
@@ -82,7 +82,7 @@ impl Ledger {
     }
 
     /// Drops the in-memory request tracking of an ended session.
-    pub fn forget(&self, client: SessionId) {
+    pub(crate) fn forget(&self, client: SessionId) {
         self.acknowledged_below.lock().remove(&client);
     }
 
@@ -241,7 +241,7 @@ replies!(
 
 /// The id of one mutation of one client, used to deduplicate retries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RequestId {
+pub(crate) struct RequestId {
     /// The client's session.
     pub client: SessionId,
     /// The sequence number, which the client increments for each mutation.

@@ -7,11 +7,12 @@ use cairn_proto::ids::{BootId, NodeId};
 use cairn_proto::wire::{OlderState, StateMark};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio_util::sync::CancellationToken;
+use tonic::async_trait;
 
 use super::{Lineage, add_reviewed, set_reviewed};
 use crate::clock::Clock;
 use crate::state::failure::{Failure, StateError};
+use crate::state::job::{Job, JobSpec};
 use crate::state::keys;
 use crate::state::ledger::Ledger;
 use crate::state::records::{ElectionRecord, LineageRecord, NumberRecord};
@@ -29,7 +30,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(500);
 ///
 /// The detection is stored, because nodes may no longer have the evidence after another election. Acceptance raises the
 /// cluster epoch, and marks from earlier cluster epochs are ignored.
-pub struct RollbackGuard {
+pub(crate) struct RollbackGuard {
     ledger: Ledger,
     clock: Arc<dyn Clock>,
     own: ElectionRecord,
@@ -50,7 +51,7 @@ struct DetectedRollback {
 
 impl RollbackGuard {
     /// Loads the lineage from the replicated state, and generates an id for this election.
-    pub fn load(ledger: Ledger, clock: Arc<dyn Clock>) -> Result<Self, StateError> {
+    pub(crate) fn load(ledger: Ledger, clock: Arc<dyn Clock>) -> Result<Self, StateError> {
         let view = ledger.view()?;
         let state = State(view.as_ref());
         let cluster_epoch = recorded_cluster_epoch(&state)?;
@@ -79,7 +80,7 @@ impl RollbackGuard {
     }
 
     /// Returns the cluster epoch, which increases whenever an older state is accepted.
-    pub fn cluster_epoch(&self) -> u64 {
+    pub(crate) fn cluster_epoch(&self) -> u64 {
         self.cluster_epoch.load(Ordering::SeqCst)
     }
 
@@ -87,7 +88,7 @@ impl RollbackGuard {
     ///
     /// Returns `None` until this election is stored, because the next master would not find the mark in its lineage.
     /// Also returns `None` while an older state awaits acceptance.
-    pub fn mark(&self) -> Option<StateMark> {
+    pub(crate) fn mark(&self) -> Option<StateMark> {
         let may_tell = self.is_own_recorded.load(Ordering::SeqCst) && !self.is_older();
         may_tell.then(|| StateMark {
             cluster_epoch: self.cluster_epoch(),
@@ -99,7 +100,7 @@ impl RollbackGuard {
 
     /// Checks the state mark that `node` reported, if any, and flags this state as older if the mark is not in its
     /// lineage.
-    pub fn compare(&self, node: &str, reported: Option<&StateMark>) {
+    pub(crate) fn compare(&self, node: &str, reported: Option<&StateMark>) {
         let Some(reported) = reported else { return };
         self.highest_node_epoch.fetch_max(reported.cluster_epoch, Ordering::SeqCst);
         let is_included = match reported.cluster_epoch.cmp(&self.cluster_epoch()) {
@@ -114,7 +115,7 @@ impl RollbackGuard {
 
     /// Flags this state as older than the state that `node` has seen. `told_index` is 0 for a node of b327958, which
     /// reports no mark.
-    pub fn notice(&self, node: &str, told_index: u64) {
+    pub(crate) fn notice(&self, node: &str, told_index: u64) {
         let mut older = self.older.lock();
         if older.is_none() {
             let index = self.own.found_index.max(self.ledger.latest_index());
@@ -127,28 +128,16 @@ impl RollbackGuard {
     }
 
     /// Returns whether this state is flagged as older and awaits an administrator's decision.
-    pub fn is_older(&self) -> bool {
+    pub(crate) fn is_older(&self) -> bool {
         self.older.lock().is_some()
     }
 
     /// Returns the evidence that this state is older, until an administrator accepts the state.
-    pub fn older(&self) -> Option<OlderState> {
+    pub(crate) fn older(&self) -> Option<OlderState> {
         self.older.lock().as_ref().map(|noticed| noticed.evidence.clone())
     }
 
-    /// Stores this election and any detected rollback, retrying on failure, until `stop` is cancelled.
-    pub async fn keep_records(self: Arc<Self>, stop: CancellationToken) {
-        loop {
-            let written = self.write_records().await;
-            self.ledger.jobs().record("election history", &written);
-            tokio::select! {
-                () = stop.cancelled() => return,
-                () = self.to_record.notified() => {}
-                () = tokio::time::sleep(RETRY_AFTER), if written.is_err() => {}
-            }
-        }
-    }
-
+    /// Stores this election and any detected rollback.
     pub(crate) async fn write_records(&self) -> Result<(), Failure> {
         if !self.is_own_recorded.load(Ordering::SeqCst) {
             self.ledger.transact(|session| plan_election(session, &self.own)).await?;
@@ -181,7 +170,7 @@ impl RollbackGuard {
 
     /// Accepts this state although nodes have seen a newer one, and allows deleting the orphans on the `reviewed`
     /// nodes. If the state is already accepted, only adds those nodes. On success, the decision is durable.
-    pub async fn accept(&self, reviewed: &BTreeSet<NodeId>) -> Result<(), Failure> {
+    pub(crate) async fn accept(&self, reviewed: &BTreeSet<NodeId>) -> Result<(), Failure> {
         if !self.is_older() {
             self.ledger.transact(|session| Ok(add_reviewed(session, reviewed)?)).await?;
             return Ok(());
@@ -199,6 +188,21 @@ impl RollbackGuard {
         *self.older.lock() = None;
         tracing::warn!(cluster_epoch, "an administrator has accepted the masters' older state");
         Ok(())
+    }
+}
+
+#[async_trait]
+impl Job for Arc<RollbackGuard> {
+    fn spec(&self) -> JobSpec {
+        JobSpec::new("election history", RETRY_AFTER)
+    }
+
+    async fn work(&mut self) -> Result<Duration, Failure> {
+        self.write_records().await.map(|()| Duration::MAX)
+    }
+
+    async fn wake(&mut self) {
+        self.to_record.notified().await;
     }
 }
 

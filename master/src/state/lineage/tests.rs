@@ -104,7 +104,7 @@ async fn rollback_blocks_writes_and_deletions_until_accepted() {
     let status: wire::GetStatusResponse = older.leader.status().await.unwrap();
     assert_eq!(status.older_state, None);
     older.open(other, 2, "b", false).await.unwrap();
-    let mut sweep = older.leader.orphan_sweep().unwrap();
+    let mut sweep = older.leader.orphan_sweep();
     while sweep.round().await.unwrap() {}
     older.leader.collection().round().await.unwrap();
     assert_eq!(older.nodes.holders(segment), 0, "the orphan must be deleted");

@@ -12,7 +12,7 @@ use crate::state::blob_record::BlobRecord;
 use crate::state::failure::StateError;
 use crate::state::host::{Locality, locality_of};
 use crate::state::records::RepairRecord;
-use crate::state::trim::can_be_trimmed;
+use crate::state::trim::{UserId, can_be_trimmed, is_partial_use, partly_used_segment, request_trim};
 use crate::state::{State, damaged, decode, decode_blob, decode_segment, keys};
 use crate::store::{StoreSession, View};
 
@@ -123,11 +123,12 @@ impl<'a> Derivation<'a> {
 
     /// Returns whether an index entry follows from the records.
     pub(super) fn implies(&mut self, entry: &[u8]) -> Result<bool, StateError> {
-        if !self.entries.contains(entry)
-            && let Some(at) = Index::source_of(entry)
-            && let Some(found) = self.state.0.get(&at)?
-        {
-            self.add(&at, &found.value)?;
+        for at in Index::sources_of(entry) {
+            if !self.entries.contains(entry)
+                && let Some(found) = self.state.0.get(&at)?
+            {
+                self.add(&at, &found.value)?;
+            }
         }
         Ok(self.entries.contains(entry))
     }
@@ -147,10 +148,7 @@ impl<'a> Derivation<'a> {
         let added = match source {
             Source::Segment(segment) => self.add_segment(segment),
             Source::Blob(record) => self.add_blob(record),
-            Source::Page(id) => self.state.extent_page(*id).map(|page| {
-                let entry = |segment: SegmentId| Index::PagesOfSegment.entry(segment.as_bytes(), id.as_bytes());
-                self.entries.extend(Extent::segments_of(page.extents()).into_iter().map(entry));
-            }),
+            Source::Page(id) => self.add_page(*id),
             Source::Counted(_) => Ok(()),
         };
         unless_damaged(added).map(drop)
@@ -190,13 +188,13 @@ impl<'a> Derivation<'a> {
 
     fn add_blob(&mut self, record: &BlobRecord) -> Result<(), StateError> {
         let (id, extents) = (record.blob.id.as_bytes(), &record.blob.extents);
-        let segments = Extent::segments_of(extents);
+        let (segments, account) = (Extent::segments_of(extents), Account::of(record));
         self.entries.extend(segments.iter().map(|used| Index::BlobsOfSegment.entry(used.as_bytes(), id)));
         self.entries.extend(record.pages.iter().map(|used| Index::BlobsOfPage.entry(used.as_bytes(), id)));
-        let Some(account) = Account::of(record) else { return Ok(()) };
         let (mut layout, mut stored_bytes) = (None, if segments.is_empty() { 0 } else { record.blob.size_bytes });
         for used in segments {
-            let segment = self.constant(record, |state| state.segment(used))?.record;
+            let segment = self.add_use(used, id, extents)?;
+            let Some(account) = account else { continue };
             let bytes = union_bytes(ranges_in(&segment, extents));
             self.totals.count(Counter::Accounts, &[account as u8], 0, bytes);
             if account == Account::History && segment.contents.is_none() {
@@ -206,7 +204,8 @@ impl<'a> Derivation<'a> {
         }
         if record.blob.state == BlobState::Live {
             for used in &record.pages {
-                let page = self.constant(record, |state| state.page_record(*used))?;
+                let page =
+                    self.constant(|state| state.page_record(*used))?.ok_or_else(|| missing(&keys::page(*used)))?;
                 stored_bytes = stored_bytes.wrapping_add(page.length_bytes.saturating_sub(page.hole_bytes));
                 layout = layout.or(page.layout);
             }
@@ -216,15 +215,30 @@ impl<'a> Derivation<'a> {
         Ok(())
     }
 
-    /// Reads a segment or page of a blob for its constant properties.
-    fn constant<T>(
-        &self,
-        user: &BlobRecord,
-        read: impl Fn(State<'_>) -> Result<Option<T>, StateError>,
-    ) -> Result<T, StateError> {
-        let missing = || damaged(&keys::blob(user.blob.id), &"a segment or extent page is missing").into();
-        read(self.stored)?.map_or_else(|| read(self.state)?.ok_or_else(missing), Ok)
+    fn add_page(&mut self, id: PageId) -> Result<(), StateError> {
+        let (page, id) = (self.state.extent_page(id)?, id.as_bytes());
+        let segments = Extent::segments_of(page.extents());
+        self.entries.extend(segments.iter().map(|used| Index::PagesOfSegment.entry(used.as_bytes(), id)));
+        segments.into_iter().try_for_each(|used| self.add_use(used, id, page.extents()).map(drop))
     }
+
+    /// Indexes a user if it uses only a small part of the segment, and returns the segment.
+    fn add_use(&mut self, id: SegmentId, user: &UserId, extents: &[Extent]) -> Result<Segment, StateError> {
+        let segment = self.constant(|state| state.segment(id))?.ok_or_else(|| missing(&keys::segment(id)))?.record;
+        if unless_damaged(is_partial_use(&segment, extents))? == Some(true) {
+            self.entries.insert(keys::partial_use(id, user));
+        }
+        Ok(segment)
+    }
+
+    /// Reads a segment or page for its constant properties.
+    fn constant<T>(&self, read: impl Fn(State<'_>) -> Result<Option<T>, StateError>) -> Result<Option<T>, StateError> {
+        read(self.stored)?.map_or_else(|| read(self.state), |found| Ok(Some(found)))
+    }
+}
+
+fn missing(at: &[u8]) -> StateError {
+    damaged(at, &"the record is in use but missing").into()
 }
 
 fn read_locality(state: State<'_>, node: NodeId) -> Result<Option<Locality>, StateError> {
@@ -264,7 +278,15 @@ pub(crate) fn plan_totals(session: &mut StoreSession) -> Result<(), StateError> 
     }
     let (change, old, new) = (after.totals.minus(before.totals), before.entries, after.entries);
     old.difference(&new).for_each(|entry| session.delete(entry.clone()));
-    new.difference(&old).for_each(|entry| session.put(entry.clone(), Bytes::new()));
+    for entry in new.difference(&old) {
+        session.put(entry.clone(), Bytes::new());
+        // Only the first user can leave rows unused that were not unused before.
+        if let Some(segment) = partly_used_segment(entry)
+            && session.committed_version(&keys::segment(segment))?.is_none()
+        {
+            request_trim(session, segment);
+        }
+    }
     change.plan_addition(session);
     if is_relabelled {
         session.put(keys::RELABELLED, Bytes::new());

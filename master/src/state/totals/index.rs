@@ -37,16 +37,19 @@ impl Index {
         [keys::INDEXES, &[self as u8], subject, id].concat().into()
     }
 
-    /// Returns the key of the record from which an entry follows.
-    pub(super) fn source_of(entry: &[u8]) -> Option<Bytes> {
-        let (&index, &id) = (entry.get(keys::INDEXES.len())?, entry.last_chunk()?);
-        Some(if index == Self::BlobsOfSegment as u8 || index == Self::BlobsOfPage as u8 {
-            keys::blob(BlobId::from_bytes(id))
+    /// Returns the keys of the records from which an entry or a partial use may follow.
+    pub(super) fn sources_of(entry: &[u8]) -> Vec<Bytes> {
+        let Some((&index, &id)) = entry.get(keys::INDEXES.len()).zip(entry.last_chunk()) else { return Vec::new() };
+        let (blob, page) = (keys::blob(BlobId::from_bytes(id)), keys::page_extents(PageId::from_bytes(id)));
+        if entry.starts_with(keys::PARTIAL_USES) {
+            vec![blob, page]
+        } else if index == Self::BlobsOfSegment as u8 || index == Self::BlobsOfPage as u8 {
+            vec![blob]
         } else if index == Self::PagesOfSegment as u8 {
-            keys::page_extents(PageId::from_bytes(id))
+            vec![page]
         } else {
-            keys::segment(SegmentId::from_bytes(id))
-        })
+            vec![keys::segment(SegmentId::from_bytes(id))]
+        }
     }
 }
 

@@ -5,15 +5,18 @@
 
 use bytes::Bytes;
 
+use super::Totals;
 use super::derivation::{COUNTED, DECODED, Derivation};
-use super::{Totals, unless_damaged};
+use crate::state::derived::Derived;
 use crate::state::failure::StateError;
-use crate::state::records::NumberRecord;
-use crate::state::{State, encode, keys};
+use crate::state::trim::{partly_used_segment, request_trim};
+use crate::state::{State, keys};
 use crate::store::{Epoch, StoreSession};
 
 /// Number of records that one step reads.
 const STEP_RECORDS: usize = 1024;
+/// The prefixes of the index entries.
+const ENTRIES: [&[u8]; 2] = [keys::INDEXES, keys::PARTIAL_USES];
 
 /// A comparison in progress. All its steps must get the same view.
 #[derive(Debug, Default)]
@@ -39,7 +42,7 @@ pub(crate) struct Finding {
 
 #[derive(Clone, Copy)]
 enum Phase {
-    Records(&'static [u8]),
+    Records,
     CountEntries,
     FindStaleEntries,
 }
@@ -51,26 +54,29 @@ fn source_prefixes() -> impl Iterator<Item = &'static [u8]> {
 impl Recount {
     /// Returns whether a difference would be a fault, and not the work of a pending build.
     pub(crate) fn must_agree(state: &State<'_>) -> Result<bool, StateError> {
-        Ok(state.has_totals()? && !state.exists(keys::RELABELLED)?)
+        Ok(state.has_totals()? && Derived::PartialUses.is_complete(state)? && !state.exists(keys::RELABELLED)?)
     }
 
     /// Reads the next records, and returns the index entries that are missing or stale. Returns `None` at the end.
     pub(crate) fn step(&mut self, state: &State<'_>) -> Result<Option<Vec<Bytes>>, StateError> {
         let search = (self.stored_entries > self.confirmed_entries).then_some(Phase::FindStaleEntries);
-        let mut phases = source_prefixes().map(Phase::Records).chain([Phase::CountEntries]).chain(search);
-        let Some(phase) = phases.nth(self.phase) else { return Ok(None) };
-        let prefix = if let Phase::Records(prefix) = phase { prefix } else { keys::INDEXES };
+        let of_entries =
+            [Phase::CountEntries].into_iter().chain(search).flat_map(|phase| ENTRIES.map(|at| (phase, at)));
+        let mut phases = source_prefixes().map(|at| (Phase::Records, at)).chain(of_entries);
+        let Some((phase, prefix)) = phases.nth(self.phase) else { return Ok(None) };
         let page = state.page(prefix, &self.next, STEP_RECORDS)?;
         let (mut derivation, mut wrong) = (Derivation::new(*state, *state), Vec::new());
         match phase {
-            Phase::Records(_) => {
+            Phase::Records => {
+                // An older master has requested no trims, so even the partial uses that exist are written again.
+                let lacks_requests = !Derived::PartialUses.is_complete(state)?;
                 derivation.totals = std::mem::take(&mut self.actual);
                 page.iter().try_for_each(|(at, found)| derivation.add(at, &found.record))?;
                 self.actual = derivation.totals;
                 for entry in derivation.entries {
-                    if state.exists(&entry)? {
-                        self.confirmed_entries += 1;
-                    } else {
+                    let exists = state.exists(&entry)?;
+                    self.confirmed_entries += u64::from(exists);
+                    if !exists || (lacks_requests && entry.starts_with(keys::PARTIAL_USES)) {
                         wrong.push(entry);
                     }
                 }
@@ -102,13 +108,17 @@ impl Recount {
     }
 }
 
-/// Writes or deletes each of the index `entries`, according to the current records.
+/// Writes or deletes each of the index `entries`, according to the current records. A partial use also gets a
+/// request for a trim.
 pub(crate) fn plan_entries(session: &mut StoreSession, entries: &[Bytes]) -> Result<(), StateError> {
     let mut derivation = Derivation::new(State(session), State(session.view()));
     let implied = entries.iter().map(|entry| derivation.implies(entry)).collect::<Result<Vec<_>, _>>()?;
     for (entry, is_implied) in entries.iter().zip(implied) {
         if is_implied {
             session.put(entry.clone(), Bytes::new());
+            if let Some(segment) = partly_used_segment(entry) {
+                request_trim(session, segment);
+            }
         } else {
             session.delete(entry.clone());
         }
@@ -120,7 +130,7 @@ pub(crate) fn plan_entries(session: &mut StoreSession, entries: &[Bytes]) -> Res
 pub(crate) fn plan_correction(session: &mut StoreSession, finding: &Finding, epoch: Epoch) -> Result<(), StateError> {
     if State(session).version(keys::TOTALS_STATE)? == finding.state_version {
         finding.difference.clone().plan_addition(session);
-        session.put(keys::TOTALS_STATE, encode(&NumberRecord { value: epoch.0 }));
+        mark_complete(session, epoch);
         if State(session).version(keys::RELABELLED)? == finding.relabelled_version {
             session.delete(keys::RELABELLED);
         }
@@ -128,18 +138,27 @@ pub(crate) fn plan_correction(session: &mut StoreSession, finding: &Finding, epo
     Ok(())
 }
 
-/// Records that the master of `epoch` maintains the totals, if they are complete or there is nothing to count.
-pub(crate) fn plan_election(session: &mut StoreSession, epoch: Epoch) -> Result<(), StateError> {
-    let recorded = unless_damaged(State(session).number(keys::TOTALS_STATE))?.flatten().map(|found| found.record);
-    let state = State(session.view());
-    if recorded != Some(epoch.0) && (state.has_totals()? || is_empty(state)?) {
-        session.put(keys::TOTALS_STATE, encode(&NumberRecord { value: epoch.0 }));
+/// Records that the master of `epoch` maintains the totals and indexes, if they are complete or there is nothing to
+/// count. Returns false if they need a build.
+pub(crate) fn plan_election(session: &mut StoreSession, epoch: Epoch) -> Result<bool, StateError> {
+    let mut is_complete = true;
+    for kind in [Derived::Totals, Derived::PartialUses] {
+        is_complete &= kind.plan_renewal(session, epoch)?;
     }
-    Ok(())
+    if !is_complete && is_empty(State(session.view()))? {
+        mark_complete(session, epoch);
+        is_complete = true;
+    }
+    Ok(is_complete && !State(session.view()).exists(keys::RELABELLED)?)
+}
+
+fn mark_complete(session: &mut StoreSession, epoch: Epoch) {
+    Derived::Totals.mark_complete(session, epoch);
+    Derived::PartialUses.mark_complete(session, epoch);
 }
 
 fn is_empty(state: State<'_>) -> Result<bool, StateError> {
-    for prefix in source_prefixes().chain([keys::INDEXES]) {
+    for prefix in source_prefixes().chain(ENTRIES) {
         if !state.page(prefix, prefix, 1)?.is_empty() {
             return Ok(false);
         }

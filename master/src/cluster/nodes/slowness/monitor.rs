@@ -7,11 +7,13 @@ use cairn_proto::ids::NodeId;
 use cairn_proto::wire::NodeState;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
-use tokio_util::sync::CancellationToken;
+use tonic::async_trait;
 
 use super::peer_group::{PROBE_BYTES, PeerGroup, Probe};
 use crate::cluster::nodes::{Member, NodeCommandError, Nodes};
 use crate::cluster::scheduler::datacenter;
+use crate::state::failure::Failure;
+use crate::state::job::{Job, JobSpec};
 
 /// Pause between two checks for a due round.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -35,19 +37,6 @@ impl SlownessMonitor {
     /// Creates the job for one election.
     pub(crate) fn new(nodes: Arc<Nodes>, datacenter_labels: Vec<String>) -> Self {
         Self { nodes, datacenter_labels, groups: HashMap::new(), payload: vec![0; PROBE_BYTES].into() }
-    }
-
-    /// Runs until `stop` is cancelled.
-    pub(crate) async fn run(mut self, stop: CancellationToken) {
-        while stop.run_until_cancelled(self.check()).await.is_some() {}
-    }
-
-    async fn check(&mut self) {
-        tokio::time::sleep(CHECK_INTERVAL).await;
-        self.update_groups();
-        let rounds = self.groups.values_mut().map(|group| run_round(&self.nodes, group, &self.payload));
-        join_all(rounds.collect::<Vec<_>>()).await;
-        self.publish();
     }
 
     /// Groups the live nodes by datacenter. A node that dies loses its mark.
@@ -84,6 +73,21 @@ impl SlownessMonitor {
             }
             self.nodes.set_slow(id, reason);
         }
+    }
+}
+
+#[async_trait]
+impl Job for SlownessMonitor {
+    fn spec(&self) -> JobSpec {
+        JobSpec::new("probes for slow nodes", CHECK_INTERVAL).delayed(CHECK_INTERVAL)
+    }
+
+    async fn work(&mut self) -> Result<Duration, Failure> {
+        self.update_groups();
+        let rounds = self.groups.values_mut().map(|group| run_round(&self.nodes, group, &self.payload));
+        join_all(rounds.collect::<Vec<_>>()).await;
+        self.publish();
+        Ok(CHECK_INTERVAL)
     }
 }
 

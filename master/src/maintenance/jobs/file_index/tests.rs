@@ -6,9 +6,12 @@ use cairn_proto::records::{Key, KeyEntry, Precondition};
 use cairn_proto::wire::{self, FsckProblemKind};
 
 use crate::fakes::KeyClient;
+use crate::maintenance::jobs::LinkCleanup;
 use crate::maintenance::jobs::walk::RECORDS_PER_COMMAND;
 use crate::metadata::access::may_read_blob;
+use crate::state::derived::Derived;
 use crate::state::file_numbers::claim_file_number;
+use crate::state::job::Job;
 use crate::state::{State, encode, keys};
 use crate::store::{Command, Operation, Store, StoreSession};
 
@@ -27,11 +30,12 @@ fn key_of(client: &KeyClient, file: u64) -> Option<String> {
 }
 
 fn is_complete(client: &KeyClient) -> bool {
-    read(client, |state| state.is_file_index_complete(client.world.leader.epoch()).unwrap())
+    read(client, |state| Derived::FileIndex.is_complete(&state).unwrap())
 }
 
 async fn build(client: &KeyClient) {
-    client.world.leader.file_index.round(false).await.unwrap();
+    client.world.leader.file_index.round().await.unwrap();
+    LinkCleanup::new(client.world.leader.context.ledger.clone()).work().await.unwrap();
 }
 
 async fn rename(client: &KeyClient, from: &str, to: &str) {
@@ -145,7 +149,8 @@ async fn keys_that_share_a_number_are_reported_and_all_get_new_ones() {
     }
     let kinds: Vec<_> = client.fsck().await.iter().map(wire::FsckProblem::kind).collect();
     assert_eq!(kinds, [FsckProblemKind::WrongFileNumber; 2]);
-    client.world.leader.file_index.round(true).await.unwrap();
+    client.world.leader.file_index.request_check();
+    build(&client).await;
     let numbers: HashSet<u64> = client.list(0).await.unwrap().into_values().map(file_of).collect();
     assert!(numbers.len() == 3 && !numbers.contains(&shared), "{numbers:?}");
     assert_eq!(client.fsck().await, []);

@@ -12,6 +12,7 @@ use cairn_proto::wire::GapCause;
 use tokio::time::Instant;
 
 use crate::clock::Clock;
+use crate::cluster::context::Context;
 use crate::cluster::nodes::Nodes;
 use crate::maintenance::jobs::Repair;
 use crate::metadata::blobs::drop_versions;
@@ -19,7 +20,6 @@ use crate::state::backlog::FirstRecord;
 use crate::state::blob_record::BlobRecord;
 use crate::state::failure::{Failure, StateError};
 use crate::state::history::{Snapshots, Version};
-use crate::state::ledger::Ledger;
 use crate::state::{State, keys};
 
 /// Number of versions at which a scan examines no further blobs.
@@ -30,9 +30,7 @@ const PAUSE_FACTOR: u32 = 10;
 
 /// Searches for lost versions while the repair job reports unreadable segments, or blobs may lack rows.
 pub(super) struct LostVersions {
-    ledger: Ledger,
-    clock: Arc<dyn Clock>,
-    nodes: Arc<Nodes>,
+    context: Context,
     repair: Arc<Repair>,
     next_scan: Instant,
     found_trims: FirstRecord,
@@ -41,34 +39,38 @@ pub(super) struct LostVersions {
 }
 
 impl LostVersions {
-    pub(super) fn new(ledger: Ledger, clock: Arc<dyn Clock>, nodes: Arc<Nodes>, repair: Arc<Repair>) -> Self {
-        let found_trims = FirstRecord::new(&ledger, keys::FOUND_TRIMS);
-        Self { ledger, next_scan: clock.now(), clock, nodes, repair, found_trims, scanned: None }
+    pub(super) fn new(context: Context, repair: Arc<Repair>) -> Self {
+        let found_trims = FirstRecord::new(&context.ledger, keys::FOUND_TRIMS);
+        Self { next_scan: context.clock.now(), repair, found_trims, scanned: None, context }
     }
 
     /// Scans if a scan is due, and reports the result.
     pub(super) async fn round(&mut self) {
-        let start = self.clock.now();
+        let start = self.context.clock.now();
         if start >= self.next_scan {
             self.next_scan = start + MIN_PAUSE;
             let result = self.scan(start).await;
-            self.ledger.jobs().record("removal of lost versions", &result);
+            self.context.ledger.jobs().record("removal of lost versions", &result);
         }
     }
 
     /// Drops the lost versions. Does nothing while an unreviewed node may have the missing chunks.
     async fn scan(&mut self, start: Instant) -> Result<(), Failure> {
         let unreadable = self.repair.report().unreadable;
-        let inputs = Some((self.ledger.latest_index(), unreadable));
-        let lacks_chunks = unreadable > 0 && self.nodes.may_have_lost_chunks(&State(self.ledger.view()?.as_ref()))?;
+        let inputs = Some((self.context.ledger.latest_index(), unreadable));
+        let lacks_chunks =
+            unreadable > 0 && self.context.nodes.may_have_lost_chunks(&State(self.context.ledger.view()?.as_ref()))?;
         let is_intact = !lacks_chunks && !self.found_trims.exists()?;
-        if is_intact || self.scanned == inputs || self.nodes.retains_orphans(&State(self.ledger.view()?.as_ref()))? {
+        if is_intact
+            || self.scanned == inputs
+            || self.context.nodes.retains_orphans(&State(self.context.ledger.view()?.as_ref()))?
+        {
             return Ok(());
         }
-        let nodes = Arc::clone(&self.nodes);
-        let lost = self.ledger.scan(0, move |state| Ok(lost_versions(state, &nodes)?)).await?;
-        self.next_scan += self.clock.now().duration_since(start) * PAUSE_FACTOR;
-        drop_versions(&self.ledger, &lost, Some(GapCause::Lost)).await?;
+        let nodes = Arc::clone(&self.context.nodes);
+        let lost = self.context.ledger.scan(0, move |state| Ok(lost_versions(state, &nodes)?)).await?;
+        self.next_scan += self.context.clock.now().duration_since(start) * PAUSE_FACTOR;
+        drop_versions(&self.context.ledger, &lost, Some(GapCause::Lost)).await?;
         self.scanned = inputs;
         for version in lost {
             tracing::warn!(

@@ -26,13 +26,13 @@ impl OrphanSweep {
     /// sufficient because a node seals a chunk before any record references it.
     pub(super) async fn find_absent(&self, range: SegmentRange, listed: &[NodeChunks]) -> Result<(), Failure> {
         let segments = listed.iter().map(|listed| (listed.place(), ids(&listed.chunks))).collect();
-        let view = self.ledger.view()?;
+        let view = self.context.ledger.view()?;
         let looking = tokio::task::spawn_blocking(move || unlisted(view.as_ref(), range, &segments));
         let mut suspected = looking.await.map_err(|error| Refusal::NotReady { why: error.to_string() })??;
         for listed in listed {
             if let Some(suspected) = suspected.remove(&listed.place()) {
                 if suspected.len() == SUSPECTED_LIMIT {
-                    self.nodes.absent_chunks().request_sweep(listed.node.id);
+                    self.context.nodes.absent_chunks().request_sweep(listed.node.id);
                 }
                 self.confirm_absent(&listed.node, listed.place(), range, suspected).await;
             }
@@ -41,7 +41,7 @@ impl OrphanSweep {
     }
 
     async fn confirm_absent(&self, node: &Node, place: ChunkPlace, range: SegmentRange, suspected: Vec<DamagedChunk>) {
-        match list_range(self.nodes.commands(), node, range.after, range.through, CHUNKS_PER_ROUND).await {
+        match list_range(self.context.nodes.commands(), node, range.after, range.through, CHUNKS_PER_ROUND).await {
             Ok((again, absence)) => {
                 let again = ids(&again);
                 for damaged in suspected.into_iter().filter(|damaged| !again.contains(&damaged.segment)) {
@@ -50,7 +50,7 @@ impl OrphanSweep {
             }
             Err(error) => {
                 tracing::warn!(node = %node.name, %error, "cannot confirm absent chunks; sweeping the node again");
-                self.nodes.absent_chunks().request_sweep(node.id);
+                self.context.nodes.absent_chunks().request_sweep(node.id);
             }
         }
     }

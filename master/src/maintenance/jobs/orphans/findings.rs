@@ -33,7 +33,7 @@ pub(super) struct Findings {
 impl OrphanSweep {
     /// Returns the findings for each node of `listed`, using a view of the metadata opened after the listing.
     pub(super) async fn examine(&self, listed: &[NodeChunks]) -> Result<Vec<Findings>, Failure> {
-        let (view, nodes, is_older) = (self.ledger.view()?, Arc::clone(&self.nodes), self.was_older);
+        let (view, nodes, is_older) = (self.context.ledger.view()?, Arc::clone(&self.context.nodes), self.was_older);
         let listed: Vec<_> = listed.iter().map(|listed| (listed.place(), listed.chunks.clone())).collect();
         let examining = tokio::task::spawn_blocking(move || {
             let state = State(view.as_ref());
@@ -51,7 +51,7 @@ impl OrphanSweep {
                 misplaced.entry(*segment).or_default().push(found.place);
             }
         }
-        let relocation = Relocation { ledger: &self.ledger, nodes: &self.nodes };
+        let relocation = Relocation { ledger: &self.context.ledger, nodes: &self.context.nodes };
         let relocate = |(segment, places): (_, Vec<_>)| async move { relocation.relocate(segment, &places).await };
         stream::iter(misplaced).map(Ok).try_for_each_concurrent(CONCURRENT_SEGMENTS, relocate).await
     }

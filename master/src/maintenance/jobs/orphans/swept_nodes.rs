@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::OrphanSweep;
+use crate::clock::{Clock, WallClock};
 use crate::state::failure::Failure;
 use crate::state::{encode, keys};
 use crate::store::Command;
@@ -29,27 +30,28 @@ struct SweptNode {
 
 impl OrphanSweep {
     /// Applies the previous master's results. A wrong clock can only make a node due earlier than after `period`.
-    pub(super) fn resume_swept(&mut self, period: Duration) {
-        let (now, now_ms) = (self.clock.now(), self.clock.unix_ms());
-        for member in self.nodes.table().all() {
+    pub(super) fn resume_swept(&mut self) {
+        let (now, now_ms) = (self.context.clock.now(), self.context.clock.unix_ms());
+        for member in self.context.nodes.table().all() {
             let (node, id) = (&member.node, member.node.id.to_wire());
             let Some(swept) = self.recorded.nodes.iter().find(|swept| swept.node == id) else { continue };
             if swept.boot == node.boot.to_wire() {
                 let age = Duration::from_millis(now_ms.abs_diff(swept.at_ms));
                 self.plan.mark_swept(node, now);
-                self.plan.reschedule_by(node.id, now + period.saturating_sub(age));
+                self.plan.reschedule_by(node.id, now + self.period.saturating_sub(age));
                 self.swept_at_ms.insert(node.id, swept.at_ms);
             } else {
-                self.nodes.mark_uncompared(node.id);
+                self.context.nodes.mark_uncompared(node.id);
             }
         }
     }
 
     /// Stores the results if they have changed. A sweep that had to keep orphans does not count.
     pub(super) async fn record_swept(&mut self) -> Result<(), Failure> {
-        let (in_doubt, now, now_ms) = (self.nodes.nodes_in_doubt(), self.clock.now(), self.clock.unix_ms());
+        let (in_doubt, now, now_ms) =
+            (self.context.nodes.nodes_in_doubt(), self.context.clock.now(), self.context.clock.unix_ms());
         let is_final = !self.was_older && !self.has_retained;
-        let nodes = self.nodes.table().filter_map(|member| {
+        let nodes = self.context.nodes.table().filter_map(|member| {
             let node = &member.node;
             if in_doubt.contains(&node.id) {
                 return Some(SweptNode { node: node.id.to_wire(), ..SweptNode::default() });
@@ -62,7 +64,7 @@ impl OrphanSweep {
         if record != self.recorded {
             let mut command = Command::new();
             command.put(keys::SWEPT_NODES, encode(&record));
-            self.ledger.commit(command).await?;
+            self.context.ledger.commit(command).await?;
             self.recorded = record;
         }
         Ok(())

@@ -137,7 +137,7 @@ async fn one_round_sweeps_all_nodes() {
     for node in [1, 6] {
         world.nodes.with(node, |node| node.sealed.remove(&id));
     }
-    let mut job = world.leader.orphan_sweep().unwrap();
+    let mut job = world.leader.orphan_sweep();
     assert!(job.round().await.unwrap() && !job.round().await.unwrap());
     world.leader.repair.round().await.unwrap();
     assert_eq!(world.nodes.holders(id), 6);
@@ -161,7 +161,7 @@ async fn sweep_resumes_after_election() {
     let world = TestCluster::new(3).await;
     let orphans = [(2, 10), (2, 20), (2, 30), (3, 15), (3, 25)].map(|(node, id)| add_orphan_at(&world, node, id));
     // Fake nodes list two chunks per page, so the first range ends at 20.
-    assert!(world.leader.orphan_sweep().unwrap().round().await.unwrap());
+    assert!(world.leader.orphan_sweep().round().await.unwrap());
     assert_eq!((world.count(b"job/"), world.count(keys::GARBAGE)), (1, 3));
     let world = world.elect_again().await;
     let passed = [1, 2, 3].map(|node| add_orphan_at(&world, node, node));
@@ -192,7 +192,7 @@ async fn unresponsive_node_is_swept_when_it_returns() {
     let world = TestCluster::new(3).await;
     let orphans = [1, 2, 3].map(|node| add_orphan(&world, node, SessionId(999)));
     world.nodes.with(1, |node| node.up = false);
-    let mut job = world.leader.orphan_sweep().unwrap();
+    let mut job = world.leader.orphan_sweep();
     while job.round().await.unwrap() {}
     world.leader.collection().round().await.unwrap();
     assert_eq!(orphans.map(|orphan| world.nodes.holders(orphan)), [1, 0, 0]);
@@ -207,7 +207,7 @@ async fn unresponsive_node_is_swept_when_it_returns() {
 #[tokio::test(start_paused = true)]
 async fn sweep_repeats_after_its_period() {
     let world = TestCluster::new(2).await;
-    let mut job = world.leader.orphan_sweep().unwrap();
+    let mut job = world.leader.orphan_sweep();
     while job.round().await.unwrap() {}
     add_orphan(&world, 1, SessionId(999));
     assert!(!job.round().await.unwrap());
@@ -225,7 +225,7 @@ async fn failed_device_interrupts_the_routine_pass() {
     for id in 10..20 {
         add_orphan_at(&world, 1, id);
     }
-    let mut job = world.leader.orphan_sweep().unwrap();
+    let mut job = world.leader.orphan_sweep();
     job.round().await.unwrap();
     world.nodes.with(2, |node| node.offline = std::mem::take(&mut node.sealed));
     world.poll_nodes().await;
@@ -242,7 +242,7 @@ async fn election_neither_starts_nor_delays_a_sweep() {
     for is_due in [false, false, true] {
         tokio::time::advance(Duration::from_hours(9)).await;
         client = client.elect_again().await;
-        assert_eq!(client.world.leader.orphan_sweep().unwrap().round().await.unwrap(), is_due);
+        assert_eq!(client.world.leader.orphan_sweep().round().await.unwrap(), is_due);
     }
 }
 
@@ -253,7 +253,8 @@ async fn node_with_absent_chunks_stays_in_doubt_after_an_election() {
     world.nodes.with(2, |node| node.sealed.clear());
     world.sweep().await;
     let world = world.elect_again().await;
-    let mut job = world.leader.orphan_sweep().unwrap();
+    let mut job = world.leader.orphan_sweep();
+    job.load().unwrap();
     assert!(world.leader.nodes.may_lack_chunks());
     job.round().await.unwrap();
     assert_eq!(world.leader.nodes.absent_chunks().damaged_chunks(..).len(), 1);

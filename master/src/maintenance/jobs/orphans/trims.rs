@@ -16,7 +16,7 @@ impl OrphanSweep {
     /// Reconciles the trims of the chunks that are recorded on the listed node.
     pub(super) async fn reconcile_trims(&self, listed: &NodeChunks, differing: &[SegmentId]) -> Result<(), Failure> {
         for &id in differing {
-            let page = self.nodes.commands().list_with_commits(&listed.node, cursor_before(id), 1).await;
+            let page = self.context.nodes.commands().list_with_commits(&listed.node, cursor_before(id), 1).await;
             let page = page.map_err(|error| Refusal::NotReady { why: format!("{}: {error}", listed.node.name) })?;
             let Some(mut chunk) = page.chunks.into_iter().find(|chunk| chunk.segment == id.to_wire()) else { continue };
             let (found, chunk) = (chunk.trim.take().map(Trim::try_from).transpose()?, ListedChunk::try_from(chunk)?);
@@ -27,7 +27,7 @@ impl OrphanSweep {
                 }
                 _ => Ok(true),
             };
-            if !self.ledger.transact(plan).await?.result {
+            if !self.context.ledger.transact(plan).await?.result {
                 self.repair.report_absent(place, DamagedChunk { segment: id, chunk: index }, Absence::Confirmed);
             }
         }

@@ -14,6 +14,7 @@ use super::places::Places;
 use super::plan::Rebuild;
 use super::queue::Task;
 use super::{Damage, Repair};
+use crate::clock::Clock;
 use crate::cluster::nodes::{Absence, DamagedChunk, PlaceState};
 use crate::state::State;
 use crate::state::failure::StateError;
@@ -21,14 +22,14 @@ use crate::state::failure::StateError;
 impl Repair {
     /// Schedules a repair for a chunk that is recorded on a responsive node but absent there.
     pub fn report_absent(&self, place: ChunkPlace, damaged: DamagedChunk, absence: Absence) {
-        if self.nodes.absent_chunks().add(place, damaged, absence) {
+        if self.context.nodes.absent_chunks().add(place, damaged, absence) {
             let (segment, chunk, node) = (damaged.segment, damaged.chunk, place.node);
             if absence == Absence::Confirmed {
                 tracing::error!(%segment, chunk, %node, "a recorded chunk is absent from its node; scheduling a repair");
             }
             let mut queue = self.queue.lock();
             if queue.has(segment) {
-                queue.push(segment, Task::new(&Damage::default()), self.clock.now());
+                queue.push(segment, Task::new(&Damage::default()), self.context.clock.now());
             }
             self.wanted.notify_one();
         }
@@ -40,7 +41,7 @@ impl Repair {
         segments: impl RangeBounds<SegmentId> + Clone,
         place_state: impl Fn(ChunkPlace) -> PlaceState,
     ) -> Vec<(ChunkPlace, DamagedChunk)> {
-        let mut damaged_chunks = self.nodes.damaged_chunks(segments);
+        let mut damaged_chunks = self.context.nodes.damaged_chunks(segments);
         damaged_chunks.retain(|(place, _)| place_state(*place).is_readable());
         damaged_chunks
     }
@@ -48,23 +49,23 @@ impl Repair {
     /// Returns true if the queue may lack the segment of a damaged chunk.
     pub(super) fn has_unqueued_damage(&self) -> bool {
         let is_recorded = |reported: (ChunkPlace, DamagedChunk)| -> Result<bool, StateError> {
-            let found = State(self.ledger.view()?.as_ref()).segment(reported.1.segment)?;
+            let found = State(self.context.ledger.view()?.as_ref()).segment(reported.1.segment)?;
             Ok(found.is_some_and(|found| recorded_damage(&found.record, &[reported]).next().is_some()))
         };
         let places = self.places();
         let damaged = self.damaged_chunks(.., |place| places.state(place)).into_iter();
         let mut unqueued = damaged.filter(|(_, damaged)| !self.queue.lock().has(damaged.segment));
         // The next scan reports an unreadable record.
-        self.nodes.unidentified_damage() > 0 || unqueued.any(|reported| is_recorded(reported).unwrap_or(true))
+        self.context.nodes.unidentified_damage() > 0 || unqueued.any(|reported| is_recorded(reported).unwrap_or(true))
     }
 
     /// Queues the segments that have a damaged or absent chunk.
     pub(super) fn queue_damaged_chunks(&self) -> Result<(), StateError> {
-        let states = self.nodes.place_states(self.grace());
+        let states = self.context.nodes.place_states(self.grace());
         let places: HashMap<_, _> = states.places.into_iter().collect();
         let offline_devices: HashMap<_, _> = states.offline_devices.into_iter().collect();
         let place_state = |place: ChunkPlace| places.get(&place).copied().unwrap_or(PlaceState::Gone);
-        self.nodes.absent_chunks().remove_outdated(|place, absence| {
+        self.context.nodes.absent_chunks().remove_outdated(|place, absence| {
             let has_returned = absence == Absence::DeviceOffline && !offline_devices.contains_key(&place);
             has_returned || place_state(place) == PlaceState::Gone
         });
@@ -75,8 +76,8 @@ impl Repair {
         if segments.is_empty() {
             return Ok(());
         }
-        let view = self.ledger.view()?;
-        let (state, now) = (State(view.as_ref()), self.clock.now());
+        let view = self.context.ledger.view()?;
+        let (state, now) = (State(view.as_ref()), self.context.clock.now());
         for (id, damaged_chunks) in segments {
             if self.queue.lock().has(id) {
                 continue;
@@ -84,7 +85,7 @@ impl Repair {
             let found = state.segment(id)?.map(|found| found.record);
             let Some(segment) = found.filter(|segment| recorded_damage(segment, &damaged_chunks).next().is_some())
             else {
-                self.nodes.absent_chunks().forget(id);
+                self.context.nodes.absent_chunks().forget(id);
                 continue;
             };
             self.queue.lock().push(id, Task::new(&assess(&segment, &damaged_chunks, place_state)).pinned(), now);

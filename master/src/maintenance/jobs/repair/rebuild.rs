@@ -16,6 +16,7 @@ use super::plan::{ChunkMove, Rebuild, RepairPlan, plan_abort, plan_completion, p
 use super::queue::{Batch, Requeue, Task};
 use super::transfer::{Outcome, Transfer};
 use super::{Damage, Repair};
+use crate::clock::{Clock, WallClock};
 use crate::state::failure::Failure;
 use crate::state::garbage::renew_garbage;
 use crate::state::ledger::stopping;
@@ -52,7 +53,7 @@ impl Repair {
         let shares_targets = batch.segments.len() >= SHARED_TARGETS_FROM;
         let done = self.execute(&batch, |session, places, id| self.plan(session, places, *id, shares_targets)).await;
         let next = |id| done.as_ref().map_or_else(retry, |results| results.next[&id]);
-        self.queue.lock().finish(batch, self.clock.now(), next);
+        self.queue.lock().finish(batch, self.context.clock.now(), next);
         done.map(drop)
     }
 
@@ -80,7 +81,8 @@ impl Repair {
 
     async fn move_batch(&self, batch: Batch, moves: &HashMap<SegmentId, ChunkMove>) -> Result<usize, Failure> {
         let plan = |session: &mut StoreSession, places: &Places<'_>, id: &SegmentId| {
-            let planned = plan_move(session, *id, &moves[id], |place| places.state(place), self.clock.unix_ms())?;
+            let planned =
+                plan_move(session, *id, &moves[id], |place| places.state(place), self.context.clock.unix_ms())?;
             Ok(planned.map_or(Step::Skip(Requeue::Never), |rebuild| Step::Rebuild(Box::new(rebuild))))
         };
         let done = self.execute(&batch, plan).await;
@@ -90,7 +92,7 @@ impl Repair {
             Ok(_) => Requeue::Never,
             Err(failure) => retry(failure),
         };
-        self.queue.lock().finish(batch, self.clock.now(), next);
+        self.queue.lock().finish(batch, self.context.clock.now(), next);
         Ok(done?.relocated)
     }
 
@@ -104,8 +106,8 @@ impl Repair {
         let choose = |segment: &Segment, chunk: usize, excluded: &[ChunkPlace]| {
             places.choose_target(segment, chunk, excluded, shares_target)
         };
-        let (topology, state) = (self.nodes.spread_check().topology(), |place| places.chunk_state(id, place));
-        let blocked = match plan_rebuild(session, id, state, &topology, choose, self.clock.unix_ms())? {
+        let (topology, state) = (self.context.nodes.spread_check().topology(), |place| places.chunk_state(id, place));
+        let blocked = match plan_rebuild(session, id, state, &topology, choose, self.context.clock.unix_ms())? {
             RepairPlan::Rebuild(rebuild) => return Ok(Step::Rebuild(rebuild)),
             RepairPlan::Nothing => None,
             RepairPlan::WaitForNodes(damage) => Some((damage, RETRY_WITHOUT_NODES_AFTER)),
@@ -137,7 +139,7 @@ impl Repair {
         plan: impl Fn(&mut StoreSession, &Places<'_>, &SegmentId) -> Result<Step, Failure>,
     ) -> Result<Results, Failure> {
         let steps = self.transact_each(&batch.segments, plan).await?;
-        let (mut results, mut transfers, view) = (Results::default(), Vec::new(), self.ledger.view()?);
+        let (mut results, mut transfers, view) = (Results::default(), Vec::new(), self.context.ledger.view()?);
         for (id, (planned_at, step)) in batch.segments.iter().zip(steps) {
             match step {
                 Step::Skip(next) => _ = results.next.insert(*id, next),
@@ -178,7 +180,7 @@ impl Repair {
         for items in items.chunks(SEGMENTS_PER_COMMAND) {
             let count = u32::try_from(items.len()).expect("a command has few segments");
             let _permits = self.proposals.acquire_many(count).await.map_err(|_| stopping())?;
-            for done in self.ledger.transact_batches(items, SEGMENTS_PER_COMMAND, &plan_all).await? {
+            for done in self.context.ledger.transact_batches(items, SEGMENTS_PER_COMMAND, &plan_all).await? {
                 results.extend(done.result.into_iter().map(|result| (done.index, result)));
             }
             // A plan that writes nothing never waits.
@@ -191,7 +193,7 @@ impl Repair {
     fn conclude(&self, transfer: Transfer, is_relocated: bool, places: &Places<'_>) -> Requeue {
         let (is_move, is_in_place) = (transfer.rebuild.is_move(), transfer.rebuild.is_in_place());
         let Rebuild { mut segment, chunk, target, damage } = transfer.rebuild;
-        let (id, task, now) = (segment.id, Task::new(&damage), self.clock.now());
+        let (id, task, now) = (segment.id, Task::new(&damage), self.context.clock.now());
         let is_reported = || !self.damaged_chunks(id..=id, |place| places.state(place)).is_empty();
         let read_bytes = match transfer.outcome {
             Outcome::Stored { read_bytes } if is_relocated || is_in_place => read_bytes,
@@ -200,9 +202,9 @@ impl Repair {
             Outcome::Stored { .. } | Outcome::Cancelled => return Requeue::Soon(task.pinned()),
         };
         let old = segment.chunks[chunk].place.replace(target);
-        let was_absent = old.is_some_and(|old| self.nodes.absent_chunks().mark_rebuilt(id, old));
+        let was_absent = old.is_some_and(|old| self.context.nodes.absent_chunks().mark_rebuilt(id, old));
         if is_in_place {
-            self.nodes.mark_repaired(target.node, id);
+            self.context.nodes.mark_repaired(target.node, id);
         } else {
             fail_point!("chunk-repointed");
         }
@@ -211,7 +213,8 @@ impl Repair {
         } else if is_relocated || was_absent {
             self.status.count_rebuild(segment.chunks[chunk].length_bytes, read_bytes, now);
         }
-        match Damage::with_spread(&segment, |place| places.state(place), &self.nodes.spread_check().topology()) {
+        match Damage::with_spread(&segment, |place| places.state(place), &self.context.nodes.spread_check().topology())
+        {
             _ if is_reported() => Requeue::Soon(task.pinned()),
             Some(left) if left.has_work() => Requeue::Soon(Task::new(&left)),
             Some(_) if !is_in_place && !was_absent => Requeue::Awaited,

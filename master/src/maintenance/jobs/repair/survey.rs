@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use super::Repair;
 use super::queue::{Task, Urgency};
 use super::search::{Criteria, Scope, Search};
+use crate::clock::Clock;
 use crate::cluster::nodes::{PlaceState, PlaceStates};
 use crate::maintenance::inventory::cursor_before;
 use crate::state::backlog::Backlog;
@@ -89,10 +90,10 @@ impl Repair {
     /// Starts a survey if one is due, and queues the new holes, damaged chunks and poorly spread segments.
     pub(super) async fn scan(&self) -> Result<(), Failure> {
         let scanner = &mut *self.scanner.lock().await;
-        let responsive: HashSet<NodeId> = self.nodes.responsive_nodes().iter().map(|node| node.id).collect();
+        let responsive: HashSet<NodeId> = self.context.nodes.responsive_nodes().iter().map(|node| node.id).collect();
         // A returning node is present before it responds, so a survey may have found no target on it.
         if !responsive.is_subset(&scanner.responsive) {
-            self.queue.lock().end_delays(self.clock.now());
+            self.queue.lock().end_delays(self.context.clock.now());
         }
         scanner.responsive = responsive;
         let place_states = self.current_place_states()?;
@@ -103,7 +104,8 @@ impl Repair {
         self.queue_recorded_repairs(scanner).await.inspect_err(|_| scanner.records.restart())?;
         // A running survey would count these segments twice.
         if scanner.survey.is_none() {
-            self.queue_poorly_spread_commits(&scanner.criteria).inspect_err(|_| self.nodes.count_relocation())?;
+            self.queue_poorly_spread_commits(&scanner.criteria)
+                .inspect_err(|_| self.context.nodes.count_relocation())?;
         }
         Ok(())
     }
@@ -130,26 +132,29 @@ impl Repair {
             let has_moved = scanner.survey.is_none() && scanner.moved != self.status.moved();
             queue.is_idle() || (has_moved && queue.batches() == 0 && queue.counts().moving == 0)
         };
-        let (mut last_survey, now) = (self.last_survey.lock(), self.clock.now());
+        let (mut last_survey, now) = (self.last_survey.lock(), self.context.clock.now());
         // A write that was opened before the drain began may have been reported only now.
-        last_survey.unreferenced.retain(|place| !self.nodes.has_open_writes(place.node));
+        last_survey.unreferenced.retain(|place| !self.context.nodes.has_open_writes(place.node));
         if let Some(survey) = &mut scanner.survey {
-            survey.unwritten.retain(|place| !self.nodes.has_open_writes(place.node));
+            survey.unwritten.retain(|place| !self.context.nodes.has_open_writes(place.node));
         }
-        let is_outdated = last_survey.relocations != self.nodes.relocations() && last_survey.may_repeat(now);
+        let is_outdated = last_survey.relocations != self.context.nodes.relocations() && last_survey.may_repeat(now);
         (is_outdated && scanner.survey.is_none()) || last_survey.is_due(place_states, is_idle, now)
     }
 
     async fn begin_survey(&self, scanner: &mut Scanner, place_states: PlaceStates) -> Result<(), Failure> {
-        let (started, relocations) = (self.clock.now(), self.nodes.relocations());
+        let (started, relocations) = (self.context.clock.now(), self.context.nodes.relocations());
         self.nodes_changed.send_replace(());
         let criteria = Arc::new(Criteria::new(&place_states));
         // Check before opening a view: a write that is no longer open is either committed in the view or will never
         // be committed.
-        let unwritten = criteria.leaving().filter(|place| !self.nodes.has_open_writes(place.node)).collect();
-        self.nodes.spread_check().set_topology(Arc::clone(&criteria.topology));
-        scanner.survey =
-            Some(Survey { search: Search::new(&self.ledger, &criteria, Scope::Missing, None)?, started, unwritten });
+        let unwritten = criteria.leaving().filter(|place| !self.context.nodes.has_open_writes(place.node)).collect();
+        self.context.nodes.spread_check().set_topology(Arc::clone(&criteria.topology));
+        scanner.survey = Some(Survey {
+            search: Search::new(&self.context.ledger, &criteria, Scope::Missing, None)?,
+            started,
+            unwritten,
+        });
         (scanner.criteria, scanner.moved) = (criteria, self.status.moved());
         scanner.refills.clear();
         self.queue.lock().begin_survey();
@@ -170,7 +175,7 @@ impl Repair {
 
     async fn advance_survey(&self, scanner: &mut Scanner) -> Result<bool, Failure> {
         let Some(survey) = &mut scanner.survey else { return Ok(false) };
-        let (found, now) = (survey.search.advance(&self.ledger).await?, self.clock.now());
+        let (found, now) = (survey.search.advance(&self.context.ledger).await?, self.context.clock.now());
         let mut queue = self.queue.lock();
         for (id, damage) in found {
             if damage.has_work() {
@@ -180,7 +185,7 @@ impl Repair {
             }
         }
         if survey.search.is_finished() && survey.search.scope == Scope::Missing {
-            survey.search = Search::new(&self.ledger, &scanner.criteria, Scope::Moves, None)?;
+            survey.search = Search::new(&self.context.ledger, &scanner.criteria, Scope::Moves, None)?;
         }
         if let Some(survey) = scanner.survey.take_if(|survey| survey.search.is_finished()) {
             let pause = MIN_SURVEY_PAUSE.max(now.saturating_duration_since(survey.started) * PAUSE_FACTOR);
@@ -194,19 +199,20 @@ impl Repair {
     }
 
     async fn advance_refill(&self, scanner: &mut Scanner) -> Result<bool, Failure> {
-        let Some((urgency, ids)) = self.queue.lock().wanted_refill(self.clock.now()) else { return Ok(false) };
+        let Some((urgency, ids)) = self.queue.lock().wanted_refill(self.context.clock.now()) else { return Ok(false) };
         let search = match scanner.refills.entry(urgency) {
             Entry::Occupied(running) => running.into_mut(),
             Entry::Vacant(new) => new.insert(Search::new(
-                &self.ledger,
+                &self.context.ledger,
                 &scanner.criteria,
                 Scope::of(urgency.work),
                 cursor_before(*ids.start()),
             )?),
         };
-        let found = search.advance(&self.ledger).await?.iter().map(|(id, damage)| (*id, Task::new(damage))).collect();
+        let found =
+            search.advance(&self.context.ledger).await?.iter().map(|(id, damage)| (*id, Task::new(damage))).collect();
         let is_last = search.has_passed(*ids.end());
-        self.queue.lock().refill(urgency, found, is_last, self.clock.now());
+        self.queue.lock().refill(urgency, found, is_last, self.context.clock.now());
         if is_last {
             scanner.refills.remove(&urgency);
             // A batch that failed after it was recorded leaves segments in the wrong lane, which a refill skips.
@@ -227,7 +233,7 @@ impl Repair {
             let damage =
                 State(batch.view.as_ref()).segment(id)?.and_then(|found| scanner.criteria.damage(&found.record));
             // Queue an undamaged segment too: the repair attempt deletes its stale record.
-            if !self.queue.lock().offer(id, Task::new(&damage.unwrap_or_default()), self.clock.now()) {
+            if !self.queue.lock().offer(id, Task::new(&damage.unwrap_or_default()), self.context.clock.now()) {
                 scanner.records.retry(key);
             }
         }
@@ -236,8 +242,8 @@ impl Repair {
 
     fn queue_poorly_spread_commits(&self, criteria: &Criteria) -> Result<(), StateError> {
         // The lock keeps a report from missing the segments between the two lists.
-        let (mut queue, now) = (self.queue.lock(), self.clock.now());
-        let (committed, view) = (self.nodes.spread_check().take(), self.ledger.view()?);
+        let (mut queue, now) = (self.queue.lock(), self.context.clock.now());
+        let (committed, view) = (self.context.nodes.spread_check().take(), self.context.ledger.view()?);
         for id in committed {
             let damage = State(view.as_ref()).segment(id)?.and_then(|found| criteria.damage(&found.record));
             if let Some(task) = damage.as_ref().map(Task::new)
@@ -251,14 +257,14 @@ impl Repair {
 
     /// Returns true if the backlog may still rise because of a node change that has already happened.
     pub fn is_backlog_provisional(&self) -> bool {
-        let place_states = self.nodes.place_states(self.grace());
-        if self.nodes.may_lack_chunks() || self.has_unqueued_damage() {
+        let place_states = self.context.nodes.place_states(self.grace());
+        if self.context.nodes.may_lack_chunks() || self.has_unqueued_damage() {
             return true;
         }
         let is_surveyed = {
             let last_survey = self.last_survey.lock();
             last_survey.place_states.as_ref() == Some(&place_states)
-                && last_survey.relocations == self.nodes.relocations()
+                && last_survey.relocations == self.context.nodes.relocations()
         };
         !is_surveyed || self.queue.lock().is_counting()
     }

@@ -12,6 +12,7 @@ use tonic::Code;
 use super::places::Places;
 use super::plan::Rebuild;
 use super::{RebuildProgress, Repair};
+use crate::clock::Clock;
 use crate::cluster::nodes::{Member, PlaceState};
 use crate::maintenance::inventory::stored_commit;
 
@@ -60,7 +61,7 @@ impl Repair {
         let bytes_per_second = self.settings.bytes_per_second.div_ceil(shares as u64);
         let mut sending = Vec::new();
         for (target, transfers) in by_target {
-            let Some(Member { node, .. }) = self.nodes.table().get(target.node) else { continue };
+            let Some(Member { node, .. }) = self.context.nodes.table().get(target.node) else { continue };
             sending.push(async move {
                 if let Err(error) = self.send_all(&node, transfers, bytes_per_second).await {
                     tracing::warn!(node = %node.name, %error, "cannot rebuild chunks on a node; will retry");
@@ -116,12 +117,12 @@ impl Repair {
         let (indexes, chunks): (Vec<usize>, Vec<_>) = self.shared_requests(transfers).into_iter().unzip();
         let considered = indexes.last().map_or(transfers.len(), |last| last + 1);
         let [first, _, ..] = indexes[..] else { return Ok(considered) };
-        let _listed = self.status.begin(self.progress(node, transfers[first]), self.clock.now());
+        let _listed = self.status.begin(self.progress(node, transfers[first]), self.context.clock.now());
         let request = wire::RebuildChunksRequest { order: None, chunks, bytes_per_second };
-        let results = self.nodes.commands().rebuild_batch(node, request, transfers[first].planned_at).await?;
+        let results = self.context.nodes.commands().rebuild_batch(node, request, transfers[first].planned_at).await?;
         for (index, result) in indexes.into_iter().zip(results) {
             if let Some(stored) = result.chunk {
-                self.status.count_written(stored.length_bytes, self.clock.now());
+                self.status.count_written(stored.length_bytes, self.context.clock.now());
                 if let Err(error) = transfers[index].confirm(stored, result.read_bytes) {
                     tracing::debug!(%error, "a chunk of a batch is requested again alone");
                 }
@@ -160,14 +161,14 @@ impl Repair {
     ) -> Result<(wire::Chunk, u64), WireRefusal> {
         let (rebuild, item) = (&transfer.rebuild, self.progress(node, transfer));
         let (total_cells, read) = (item.total_cells, AtomicU64::new(0));
-        let listed = self.status.begin(item, self.clock.now());
+        let listed = self.status.begin(item, self.context.clock.now());
         let progress = |response: wire::RebuildChunkResponse| {
-            listed.advance(response.cells, self.clock.now());
+            listed.advance(response.cells, self.context.clock.now());
             read.store(response.read_bytes, Ordering::Relaxed);
         };
         let holders: Vec<Node> = self.places().sources(rebuild).iter().map(|(_, holder)| holder.node.clone()).collect();
         let holders: Vec<&Node> = holders.iter().collect();
-        let commit = stored_commit(self.nodes.commands(), &holders, rebuild.segment.id).await;
+        let commit = stored_commit(self.context.nodes.commands(), &holders, rebuild.segment.id).await;
         let (in_place, trim) = (rebuild.is_in_place(), transfer.trim.as_ref().map(wire::Trim::from));
         let request = wire::RebuildChunkRequest {
             bytes_per_second,
@@ -176,8 +177,8 @@ impl Repair {
             trim,
             ..self.request(&self.places(), rebuild)
         };
-        let stored = self.nodes.commands().rebuild(node, request, transfer.planned_at, &progress).await?;
-        listed.advance(total_cells, self.clock.now());
+        let stored = self.context.nodes.commands().rebuild(node, request, transfer.planned_at, &progress).await?;
+        listed.advance(total_cells, self.context.clock.now());
         Ok((stored, read.load(Ordering::Relaxed)))
     }
 
@@ -186,7 +187,8 @@ impl Repair {
         let mut changes = self.nodes_changed.subscribe();
         let place =
             rebuild.segment.chunks[rebuild.chunk].place.filter(|_| !rebuild.is_move() && !rebuild.is_in_place());
-        let is_back = |place| self.nodes.chunk_state(rebuild.segment.id, place, self.grace()) == PlaceState::Present;
+        let is_back =
+            |place| self.context.nodes.chunk_state(rebuild.segment.id, place, self.grace()) == PlaceState::Present;
         while !place.is_some_and(is_back) {
             if changes.changed().await.is_err() {
                 std::future::pending::<()>().await;
@@ -204,14 +206,14 @@ impl Repair {
             segment: Some(wire::Segment::from(&rebuild.segment)),
             chunk_index: narrow(rebuild.chunk),
             sources: sources.collect(),
-            token: self.nodes.commands().tokens().token(rebuild.segment.id),
+            token: self.context.nodes.commands().tokens().token(rebuild.segment.id),
             ..wire::RebuildChunkRequest::default()
         }
     }
 
     /// Returns true if the target has the chunk, with damaged cells.
     fn is_corrupt(&self, rebuild: &Rebuild) -> bool {
-        rebuild.is_in_place() && !self.nodes.absent_chunks().has(rebuild.segment.id, rebuild.target)
+        rebuild.is_in_place() && !self.context.nodes.absent_chunks().has(rebuild.segment.id, rebuild.target)
     }
 
     fn progress(&self, node: &Node, Transfer { rebuild, trim, .. }: &Transfer) -> RebuildProgress {

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use cairn_proto::ids::{NodeId, SegmentId, SessionId};
 use cairn_proto::records::ChunkPlace;
-use tokio_util::sync::CancellationToken;
 
 use crate::fakes::TestCluster;
 use crate::state::encode;
@@ -57,8 +56,7 @@ async fn idle_jobs_scan_neither_finished_nor_waiting_records() {
     world.delete(session, 2, "a").await.unwrap();
     world.nodes.with(2, |node| node.up = false);
     world.leader.close_session(session).await.unwrap();
-    let stop = CancellationToken::new();
-    let _jobs = world.leader.start(&stop);
+    let _jobs = world.leader.start_jobs();
     tokio::time::sleep(Duration::from_secs(30)).await;
     assert_eq!([keys::DELETED, keys::GARBAGE, keys::REVOCATIONS].map(|prefix| world.count(prefix)), [0, 1, 1]);
     let backlog = world.leader.heal_status().unwrap().collection.unwrap();

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use cairn_proto::wire::{self, FsckProblemKind};
 
+use super::TotalsMerge;
 use crate::fakes::{KeyClient, TestCluster};
+use crate::state::job::Job;
 use crate::state::totals::{Counter, MERGE_THRESHOLD, SegmentSet, Totals};
 use crate::state::{State, keys};
 use crate::store::{Command, Epoch, Store, View};
@@ -89,7 +91,7 @@ async fn merge_keeps_the_totals() {
     for number in 0..MERGE_THRESHOLD {
         client.put(&number.to_string()).await.unwrap();
     }
-    client.world.leader.totals.merge().await.unwrap();
+    TotalsMerge::new(client.world.leader.context.ledger.clone()).work().await.unwrap();
     client.put("last").await.unwrap();
     assert_eq!(client.world.count(keys::TOTALS_CHANGES), 1);
     client.world.assert_totals();

@@ -6,7 +6,6 @@ use cairn_proto::ids::{BlobId, SegmentId, SessionId};
 use cairn_proto::records::{Extent, ExtentPage, RowSet, Segment, Trim};
 use cairn_proto::{Refusal, wire};
 
-use super::index::complete_index;
 use super::plan::{Work, decide_work, plan_trim};
 use crate::fakes::{TestCluster, refusal};
 use crate::state::failure::Failure;
@@ -122,10 +121,25 @@ async fn users_that_an_older_master_did_not_index_prevent_a_trim_until_the_build
         older.put(keys::partial_use(fixture.segment, &gone), bytes::Bytes::new());
     }
     older.delete(keys::trim_request(fixture.segment));
+    older.delete(keys::USE_INDEX);
     fixture.ledger.commit(older).await.unwrap();
     fixture.share(8).await.unwrap();
     assert_eq!(fixture.work(), None);
-    complete_index(&fixture.ledger).await.unwrap();
+    fixture.world.leader.totals.round().await.unwrap();
     assert_eq!(fixture.measure().1.rows, RowSet::from_iter([2..4, 8..9]));
     assert_eq!([keys::PARTIAL_USES, keys::TRIM_REQUESTS].map(|prefix| fixture.world.count(prefix)), [3, 1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn build_requests_the_trim_that_an_older_master_omitted() {
+    let mut fixture = Fixture::new().await;
+    fixture.share(2).await.unwrap();
+    fixture.collect("whole").await;
+    let mut older = Command::new();
+    older.delete(keys::trim_request(fixture.segment));
+    older.delete(keys::USE_INDEX);
+    fixture.ledger.commit(older).await.unwrap();
+    fixture.world.leader.totals.round().await.unwrap();
+    assert_eq!([keys::USE_INDEX, keys::TRIM_REQUESTS].map(|prefix| fixture.world.count(prefix)), [1, 1]);
+    fixture.world.assert_totals();
 }

@@ -84,7 +84,7 @@ async fn node_is_swept_again_after_absent_chunk_table_overflows() {
     world.put(session, 1, "a").await;
     let (place, damaged) = lose_chunk(&world, "a", 2).await;
     fill(&world, place);
-    let mut sweep = world.leader.orphan_sweep().unwrap();
+    let mut sweep = world.leader.orphan_sweep();
     while sweep.round().await.unwrap() {}
     repair_after(&world, Duration::from_secs(1)).await;
     assert_eq!(world.nodes.holders(damaged.segment), 5, "the full table should have dropped the chunk");
@@ -115,12 +115,12 @@ async fn absent_chunk_is_found_again_after_an_election_during_the_sweep() {
     // Avoid the last node, so that the sweep is still running when it finds the chunk.
     let chunk = (0..6).min_by_key(|chunk| segment.chunks[*chunk].node[0]).unwrap();
     let (_, damaged) = lose_chunk(&world, "a", chunk).await;
-    let mut sweep = world.leader.orphan_sweep().unwrap();
+    let mut sweep = world.leader.orphan_sweep();
     while world.leader.nodes.absent_chunks().is_empty() {
         assert!(sweep.round().await.unwrap());
     }
     let world = world.elect_again().await;
-    let mut sweep = world.leader.orphan_sweep().unwrap();
+    let mut sweep = world.leader.orphan_sweep();
     while sweep.round().await.unwrap() {}
     repair_after(&world, Duration::from_secs(1)).await;
     assert_eq!(world.nodes.holders(damaged.segment), 6);

@@ -12,7 +12,7 @@ use crate::store::Store;
 async fn with_file(nodes: u8) -> (TestCluster, Vec<u8>, OrphanSweep) {
     let world = TestCluster::new(nodes).await;
     world.put(world.session().await, 1, "a").await;
-    let (holders, mut sweep) = (nodes_of(&segment_of(&world, "a").await), world.leader.orphan_sweep().unwrap());
+    let (holders, mut sweep) = (nodes_of(&segment_of(&world, "a").await), world.leader.orphan_sweep());
     settle(&world, &mut sweep).await;
     (world, holders, sweep)
 }
