@@ -57,7 +57,7 @@ pub(crate) struct MasterArguments {
     #[arg(long)]
     public_http: bool,
 
-    /// Number of worker threads; with 1, a second thread serves connections beyond the first 32 [default: one per CPU]
+    /// Number of worker threads [default: one per CPU]
     #[arg(long, value_name = "N")]
     threads: Option<NonZeroUsize>,
 

@@ -1,9 +1,5 @@
 //! The master process: startup, serving and graceful shutdown.
 
-mod serving_thread;
-mod slot_socket;
-mod two_threads;
-
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,7 +10,6 @@ use cairn_proto::ids::AccessKeyId;
 use cairn_proto::security::{CredentialsError, Peer, Protection};
 use cairn_proto::transport::{self, Connector, Services};
 use tokio::net::TcpListener;
-use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -88,7 +83,7 @@ pub enum RunError {
     /// The store failed.
     #[error(transparent)]
     Store(#[from] FatalError),
-    /// The second serving thread failed to start or panicked.
+    /// Never returned. The variant remains for programs that match on it.
     #[error("the serving thread failed: {0}")]
     ServingThread(std::io::Error),
     /// A background task panicked or was cancelled.
@@ -178,12 +173,8 @@ impl ListeningMaster {
     }
 }
 
-/// Serves over TCP until `stop` is cancelled, then briefly drains in-flight requests. On a single-threaded runtime, a
-/// second thread serves excess connections so that they do not delay Raft.
+/// Serves over TCP until `stop` is cancelled, then briefly drains in-flight requests.
 pub(crate) async fn serve(services: Services, listener: TcpListener, stop: CancellationToken) -> Result<(), RunError> {
-    if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
-        return two_threads::serve(services, listener, stop).await;
-    }
     let incoming = transport::tcp_incoming(listener);
     transport::serve_tcp(services, STREAMS_PER_CONNECTION, incoming, stop, DRAIN_TIMEOUT).await;
     Ok(())

@@ -14,7 +14,6 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tonic::transport::Channel;
 
-use super::two_threads::RAFT_THREAD_CONNECTIONS;
 use super::{ListeningMaster, MemoryBudget, RunError, serve, services};
 use crate::clock::SystemClock;
 use crate::cluster::nodes::GrpcNodeClient;
@@ -229,20 +228,6 @@ async fn run_single_master(dir: &std::path::Path) -> (TestMaster, tokio::task::J
 async fn blob_lifecycle_on_replicated_store() {
     let dir = tempfile::tempdir().unwrap();
     let (master, running) = run_single_master(dir.path()).await;
-    run_blob_lifecycle(&master).await;
-    master.stop.cancel();
-    tokio::time::timeout(TEST_TIMEOUT, running).await.expect("the master stops in time").unwrap().unwrap();
-}
-
-/// Idle connections fill the Raft thread's slots, so the second thread serves the test's requests.
-#[tokio::test]
-async fn blob_lifecycle_on_the_second_serving_thread() {
-    let dir = tempfile::tempdir().unwrap();
-    let (master, running) = run_single_master(dir.path()).await;
-    let mut first = Vec::new();
-    for _ in 0..RAFT_THREAD_CONNECTIONS {
-        first.push(channel(&master).await);
-    }
     run_blob_lifecycle(&master).await;
     master.stop.cancel();
     tokio::time::timeout(TEST_TIMEOUT, running).await.expect("the master stops in time").unwrap().unwrap();
