@@ -6,11 +6,10 @@ use cairn_proto::BULK_MESSAGE_LIMIT_BYTES;
 use cairn_proto::RateLimit;
 use cairn_proto::ids::BootId;
 use cairn_proto::security::{Acceptor, CredentialsError};
-use cairn_proto::transport::{self, LocalPacing, Services};
+use cairn_proto::transport::{self, Services};
 use cairn_proto::wire::chunk_batches_server::ChunkBatchesServer;
 use cairn_proto::wire::chunks_server::ChunksServer;
 use cairn_proto::wire::node_control_server::NodeControlServer;
-use futures_util::TryStreamExt;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -231,8 +230,7 @@ async fn serve(listener: TcpListener, node: Arc<Node>, door: Option<Acceptor>, s
         .with(control)
         .with_acceptor(door)
         .with_liveness(transport::Liveness::NODE_CLIENTS);
-    let pacing = LocalPacing::disable(&listener);
-    let incoming = transport::tcp_incoming(listener).inspect_ok(|stream| pacing.restore_if_remote(stream));
+    let incoming = transport::tcp_incoming(listener);
     transport::serve_tcp(services, STREAMS_PER_CONNECTION, incoming, stop, SHUTDOWN_TIMEOUT).await;
 }
 

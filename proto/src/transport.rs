@@ -9,7 +9,6 @@ pub(crate) mod dispatch;
 mod endpoint;
 mod failure_detector;
 mod keepalive;
-mod local_pacing;
 mod messages;
 mod method_metrics;
 mod reserved_address;
@@ -27,8 +26,6 @@ pub use accept_retry::{AcceptRetry, WarningLimit};
 pub use direct_channel::{DirectChannel, ReceivedBody};
 pub use endpoint::{InvalidAddress, Liveness, channel, endpoint};
 pub use failure_detector::{FailureDetector, PeerFailure};
-#[doc(hidden)]
-pub use local_pacing::LocalPacing;
 #[doc(hidden)]
 pub use messages::Pieces;
 #[cfg(any(test, fuzzing))]

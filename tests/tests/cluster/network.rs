@@ -1,6 +1,5 @@
 //! Slow, partitioned and misused networks.
 
-mod congestion_control;
 mod datacenters;
 mod dns_changes;
 mod malformed_traffic;

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_proto::transport::{AcceptRetry, LocalPacing, WarningLimit};
+use cairn_proto::transport::{AcceptRetry, WarningLimit};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
@@ -74,11 +74,9 @@ impl Listener {
     }
 
     async fn accept_all<H: Handler>(&mut self, server: &Arc<Server<H>>) -> std::convert::Infallible {
-        let pacing = LocalPacing::disable(&self.socket);
         let mut retry = AcceptRetry::new("S3");
         loop {
             let (stream, remote) = retry.accept(|| self.socket.accept()).await;
-            pacing.restore_if_remote(&stream);
             let slot = self.take_slot().await;
             // The panic hook has already reported a connection that panicked.
             while self.connections.try_join_next().is_some() {}
