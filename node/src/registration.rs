@@ -1,11 +1,10 @@
 use std::collections::{HashMap, HashSet};
-use std::hash::{BuildHasher, Hasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::ids::ClusterId;
 use cairn_proto::transport::Connector;
-use cairn_proto::{Refusal, WireRefusal, wire};
+use cairn_proto::{Backoff, Refusal, WireRefusal, wire};
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
@@ -23,6 +22,9 @@ const MASTERS_RECORD: &str = "masters";
 
 /// Timeout of one join request.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(3);
+/// Bounds of the delay between two join requests.
+const FIRST_JOIN_DELAY: Duration = Duration::from_millis(50);
+const MAX_JOIN_DELAY: Duration = Duration::from_secs(2);
 
 /// Timeout of the leave request during a clean shutdown, including the time to connect.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -142,7 +144,7 @@ impl Registration {
 
     /// Tries each master in turn until the node has joined.
     async fn join(&mut self) -> Result<(), JoinError> {
-        let mut backoff = Backoff::new();
+        let mut backoff = Backoff::new(FIRST_JOIN_DELAY, MAX_JOIN_DELAY);
         let mut last_failures = HashMap::new();
         let mut channels = MasterChannels::new(&self.connector);
         loop {
@@ -167,7 +169,7 @@ impl Registration {
                     self.ring.advance();
                 }
             }
-            sleep(backoff.next(RandomState::new().build_hasher().finish())).await;
+            backoff.pause().await;
         }
     }
 
@@ -221,47 +223,5 @@ fn classify_refusal(master: &str, refusal: Refusal) -> Result<JoinOutcome, JoinE
             Err(JoinError::Refused { master: master.to_owned(), refusal })
         }
         other => Ok(JoinOutcome::Failed(other.to_string())),
-    }
-}
-
-const INITIAL_DELAY_MS: u64 = 50;
-const MAX_DELAY_MS: u64 = 2_000;
-
-/// Exponential backoff with jitter, so that nodes that lost the same master do not all retry at the same time.
-struct Backoff {
-    ceiling_ms: u64,
-}
-
-impl Backoff {
-    fn new() -> Self {
-        Self { ceiling_ms: INITIAL_DELAY_MS }
-    }
-
-    /// Returns the next delay, which `random` selects between half of the current ceiling and the full ceiling.
-    fn next(&mut self, random: u64) -> Duration {
-        let ceiling_ms = self.ceiling_ms;
-        self.ceiling_ms = (ceiling_ms * 2).min(MAX_DELAY_MS);
-        Duration::from_millis(ceiling_ms - random % (ceiling_ms / 2 + 1))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{Backoff, INITIAL_DELAY_MS, MAX_DELAY_MS};
-
-    #[test]
-    fn delay_doubles_up_to_limit() {
-        let mut backoff = Backoff::new();
-        let waits: Vec<u128> = (0..10).map(|_| backoff.next(0).as_millis()).collect();
-        assert_eq!(waits[..3], [INITIAL_DELAY_MS, INITIAL_DELAY_MS * 2, INITIAL_DELAY_MS * 4].map(u128::from));
-        assert_eq!(waits[9], u128::from(MAX_DELAY_MS));
-    }
-
-    #[test]
-    fn delay_is_at_least_half_the_ceiling() {
-        for random in 0..200 {
-            let wait = Backoff::new().next(random).as_millis();
-            assert!((u128::from(INITIAL_DELAY_MS / 2)..=u128::from(INITIAL_DELAY_MS)).contains(&wait));
-        }
     }
 }

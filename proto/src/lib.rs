@@ -1,5 +1,6 @@
 //! Cairn's gRPC protocol: generated messages and services, typed ids and records, errors, transport and TLS.
 
+mod backoff;
 mod compat;
 mod dial;
 pub mod ids;
@@ -13,6 +14,8 @@ pub mod transport;
 pub mod values;
 mod version;
 
+#[doc(hidden)]
+pub use backoff::Backoff;
 pub use rate_limit::RateLimit;
 pub use refusal::{QUOTA_EXCEEDED, Refusal, RefusalCause, SPACE_WAIT_LIMIT, WireRefusal, late_node};
 pub use stats_versions::StatsVersions;

@@ -8,7 +8,7 @@ use cairn_codec::{Coder, Layout};
 use cairn_proto::records::{Key, StampedEntry};
 use cairn_proto::security::{Peer, Protection};
 use cairn_proto::transport::{Method, WireMessage};
-use cairn_proto::wire;
+use cairn_proto::{Backoff, wire};
 use lru::LruCache;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -22,7 +22,6 @@ use crate::node_connections::NodePool;
 use crate::options::ClientOptions;
 use crate::outage_wait::OutageWait;
 use crate::responses::checked_entry;
-use crate::retry::Backoff;
 use crate::session::{ClientSession, OpenSegments, SessionManager};
 
 /// Memory limit for key-value writes in flight. It is enough to keep a connection busy; further callers wait.
@@ -200,7 +199,7 @@ impl Connection {
     ) -> Result<A, CallError> {
         let extended =
             |call: Call| Call { deadline: self.masters.rename.extend(call.deadline, self.options.deadline), ..call };
-        let mut backoff = Backoff::new();
+        let mut backoff = Backoff::for_request();
         loop {
             let error = match session.requests.take_before(call.deadline, call.what).await {
                 Ok(slot) => match self.masters.call_unless_renaming(extended(call), method, request(slot.id())).await {

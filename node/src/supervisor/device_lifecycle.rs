@@ -4,6 +4,7 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_proto::Backoff;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -54,15 +55,16 @@ impl DeviceLifecycle {
     /// Runs until the node stops. `first` is the locked device or its fault at startup. Blocks on the disk only while
     /// the device is offline, so a disk that hangs is never opened twice.
     pub(super) fn run(mut self, timers: &Runtime, first: Result<Device, String>) {
-        let (mut locked, mut reopen_delay) = (first, MIN_OFFLINE);
+        let (mut locked, mut backoff) = (first, Backoff::new(MIN_OFFLINE, MAX_REOPEN_DELAY));
         loop {
             let delay = match locked {
                 Ok(device) => {
                     let started = Instant::now();
                     self.use_until_failure(timers, &device);
-                    let delay = if started.elapsed() > MAX_REOPEN_DELAY { MIN_OFFLINE } else { reopen_delay };
-                    reopen_delay = (delay * 2).min(MAX_REOPEN_DELAY);
-                    delay
+                    if started.elapsed() > MAX_REOPEN_DELAY {
+                        backoff.reset();
+                    }
+                    backoff.next_delay()
                 }
                 Err(cause) => {
                     self.set_offline(cause);

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
+use cairn_proto::Backoff;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::process::{Child, ChildStderr, ChildStdout};
 use tokio::time::{Instant, sleep};
@@ -13,7 +14,7 @@ use tracing::Level;
 
 use super::disk::Disk;
 use super::failure::ServerFailure;
-use super::retry::{Backoff, ProblemLog};
+use super::retry::ProblemLog;
 use crate::logging::{LogArguments, LogFormat};
 use crate::output::console::WARNING_PREFIX;
 use crate::output::{Failure, LeveledStderr};
@@ -21,6 +22,11 @@ use crate::process::{DAEMON_STOP_TIMEOUT, NOTIFY_STDOUT, Process, StopOutcome, d
 
 /// Interval between checks of whether a disk has vanished or returned.
 pub(super) const DISK_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Bounds of the delay before a daemon is started again.
+const FIRST_RESTART_DELAY: Duration = Duration::from_millis(500);
+const MAX_RESTART_DELAY: Duration = Duration::from_secs(10);
+/// Run time after which a daemon's exit no longer counts as a repeated failure.
+const STABLE_RUN_TIME: Duration = Duration::from_secs(30);
 /// Length at which a daemon's log line is split.
 const LINE_LIMIT_BYTES: u64 = 64 << 10;
 
@@ -61,7 +67,7 @@ impl Launcher {
 
     /// Keeps `daemon` running until `stop`. Fails if it then has to be killed.
     pub(super) async fn supervise<D: Daemon>(&self, daemon: D, stop: &CancellationToken) -> Result<(), ServerFailure> {
-        let (name, mut backoff) = (daemon.name(), Backoff::default());
+        let (name, mut backoff) = (daemon.name(), Backoff::new(FIRST_RESTART_DELAY, MAX_RESTART_DELAY));
         while let Some(config) = stop.run_until_cancelled(prepare(&daemon)).await {
             let started = Instant::now();
             let cause = match self.spawn(D::COMMAND, &name, &config, daemon.start_token()) {
@@ -76,7 +82,10 @@ impl Launcher {
                     () = stop.cancelled() => return stop_child(&name, &child).await,
                 },
             };
-            let delay = backoff.after(started.elapsed());
+            if started.elapsed() >= STABLE_RUN_TIME {
+                backoff.reset();
+            }
+            let delay = backoff.next_delay();
             tracing::warn!("{name} {cause}; restarting it in {}", humantime::format_duration(delay));
             stop.run_until_cancelled(sleep(delay)).await;
         }

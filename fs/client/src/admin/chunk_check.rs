@@ -5,15 +5,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cairn_codec::{Digest, Layout};
 use cairn_proto::records::{Chunk, RowSet, Segment, Trim};
-use cairn_proto::wire;
 use cairn_proto::wire::get_chunk_request::Version;
+use cairn_proto::{Backoff, wire};
 
 use crate::client::Client;
 use crate::error::ClientError;
 use crate::node_connections::{ChunkFailure, ChunkStream, ExpectedCell, chunk_request};
 use crate::reading::FoundBlob;
 use crate::responses::checked_layout;
-use crate::retry::Backoff;
 
 /// Maximum number of rows in one read request.
 const ROWS_PER_REQUEST: usize = 1_024;
@@ -76,7 +75,8 @@ impl Client {
         };
         let cells = cells(&layout, segment, chunk, trim);
         let mut sum = Sum { digest: Digest::ZERO, cells: 0, bytes: 0 };
-        let (mut token, mut backoff, deadline) = (found.token(segment.id), Backoff::new(), self.connection.deadline());
+        let (mut token, mut backoff, deadline) =
+            (found.token(segment.id), Backoff::for_request(), self.connection.deadline());
         for cells in cells.chunks(ROWS_PER_REQUEST) {
             let open = |token: &Bytes| {
                 ChunkStream::open(Arc::clone(&connections), request(segment, chunk, token.clone()), cells.to_vec())

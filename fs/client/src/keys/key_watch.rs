@@ -4,7 +4,7 @@ use std::time::Duration;
 use cairn_proto::records::{KeyChange, prefix_pattern};
 use cairn_proto::transport::MessageStream;
 use cairn_proto::wire::metadata_client::MetadataClient;
-use cairn_proto::{Refusal, WireRefusal, wire};
+use cairn_proto::{Backoff, Refusal, WireRefusal, wire};
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::Status;
 
@@ -13,7 +13,6 @@ use crate::connection::Connection;
 use crate::error::ClientError;
 use crate::master_calls::{Call, CallError, CallKind};
 use crate::responses::describe_status;
-use crate::retry::Backoff;
 
 /// Name of the operation in error messages.
 const OPERATION: &str = "watch keys";
@@ -85,7 +84,7 @@ impl Client {
             received_at: Instant::now(),
             cached_prefix: pattern.is_empty().then(String::new),
             queued: None,
-            backoff: Backoff::new(),
+            backoff: Backoff::for_request(),
         }
     }
 
@@ -206,7 +205,7 @@ impl KeyWatch {
         self.connection.own_trees.lock().note(changes.iter().map(|change| &change.key));
         self.received_at = Instant::now();
         self.is_disconnected = false;
-        self.backoff = Backoff::new();
+        self.backoff.reset();
         if self.position.replace(applied_index).is_some() {
             if let Some(prefix) = &self.cached_prefix {
                 self.connection.key_cache.apply(prefix, &changes);

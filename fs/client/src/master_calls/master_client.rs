@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_proto::security::Rejection;
 use cairn_proto::transport::{AnyMessage, Connector, DirectChannel, Liveness, Method, RpcClient, WireMessage};
-use cairn_proto::{Refusal, RefusalCause, WireRefusal};
+use cairn_proto::{Backoff, Refusal, RefusalCause, WireRefusal};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -20,7 +20,6 @@ use super::rename_progress::RenameProgress;
 use crate::error::ClientError;
 use crate::outage_wait::{OutageWaits, waits_for_outages};
 use crate::responses::{describe_status, never_sent};
-use crate::retry::Backoff;
 
 /// Time without progress after which an attempt moves to another master. It also limits the wait for a connection, and
 /// is the delay that a stopped master causes.
@@ -173,7 +172,7 @@ impl MasterClient {
         };
         let mut call = Call { deadline, ..call };
         let unanswered = deadline.min(start + limit);
-        let mut backoff = Backoff::new();
+        let mut backoff = Backoff::for_request();
         let mut reserved_until = None;
         let mut history = CallHistory::default();
         loop {

@@ -4,6 +4,7 @@ use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use cairn_codec::{Digest, Layout, MAX_CELL_BYTES, Piece, row_digest};
+use cairn_proto::Backoff;
 use cairn_proto::ids::SegmentId;
 use cairn_proto::records::InlineData;
 use parking_lot::Mutex;
@@ -20,7 +21,6 @@ use crate::client::Client;
 use crate::connection::Connection;
 use crate::error::ClientError;
 use crate::outage_wait::{OnOutage, waits_for_outages};
-use crate::retry::Backoff;
 
 /// The payload of every cell in a hole. No cell is longer.
 static ZERO_CELL: LazyLock<Bytes> = LazyLock::new(|| vec![0; MAX_CELL_BYTES as usize].into());
@@ -109,7 +109,7 @@ impl BlobReader {
 
     /// Repeats a read while nodes that it needs are unreachable.
     async fn read_through_outage(&self, offset: u64, length: usize) -> Result<Vec<Bytes>, ClientError> {
-        let (mut wait, mut backoff) = (self.connection.masters.waits.begin(), Backoff::new());
+        let (mut wait, mut backoff) = (self.connection.masters.waits.begin(), Backoff::for_request());
         // The nodes may have returned during an attempt, so only the next one shows that the data is damaged.
         let mut was_unreachable = true;
         loop {

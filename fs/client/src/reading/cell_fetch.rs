@@ -4,11 +4,11 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use cairn_codec::{Coder, Layout};
-use cairn_proto::Refusal;
 use cairn_proto::ids::SegmentId;
 use cairn_proto::transport::stalled;
 use cairn_proto::wire::Label;
 use cairn_proto::wire::get_chunk_request::Version;
+use cairn_proto::{Backoff, Refusal};
 use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::FuturesUnordered;
@@ -21,7 +21,6 @@ use crate::cache::{Admission, CellAddress, SlotFiller};
 use crate::connection::Connection;
 use crate::error::ClientError;
 use crate::node_connections::{ChunkFailure, ExpectedCell, FailedNodes, chunk_request};
-use crate::retry::Backoff;
 
 /// Slots that a fetch must fill, by blob row.
 pub(crate) type Wanted = BTreeMap<u64, Vec<SlotFiller>>;
@@ -103,7 +102,7 @@ impl CellFetch {
     /// Runs until every slot is filled or has failed. If cancelled, the remaining slots stay empty.
     pub(crate) async fn run(mut self) {
         self.fill_from_disk().await;
-        let mut backoff = Backoff::new();
+        let mut backoff = Backoff::for_request();
         loop {
             self.step();
             if self.rows.is_empty() {

@@ -6,16 +6,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_codec::Layout;
-use cairn_proto::SPACE_WAIT_LIMIT;
 use cairn_proto::ids::{NodeId, SegmentId};
 use cairn_proto::records::{Extent, Segment};
+use cairn_proto::{Backoff, SPACE_WAIT_LIMIT};
 use futures_util::future::{join_all, try_join_all};
 use tokio::time::Instant;
 
 use super::segment_writer::SegmentWriter;
 use crate::commit::{BlobCommit, CommitCopy};
 use crate::error::ClientError;
-use crate::retry::Backoff;
 
 /// The space that each node of a further segment must grant, so that the segment is worth its records.
 const LEAST_GRANT_BYTES: u64 = 1 << 20;
@@ -78,7 +77,7 @@ impl SegmentChain {
     }
 
     async fn find_room(&mut self, length: usize) -> Result<(), ClientError> {
-        let (mut backoff, deadline) = (Backoff::new(), Instant::now() + SPACE_WAIT_LIMIT);
+        let (mut backoff, deadline) = (Backoff::for_request(), Instant::now() + SPACE_WAIT_LIMIT);
         while !self.last().obtain_space(length, 0).await?.is_empty() {
             let pause = match self.open_next(length).await {
                 Ok(Some(next)) => return self.continue_in(next).await,

@@ -9,7 +9,7 @@ use cairn_codec::Layout;
 use cairn_proto::ids::{NodeId, SegmentId, TransactionId};
 use cairn_proto::records::{Key, Precondition, wire_layout};
 use cairn_proto::wire::metadata_client::MetadataClient;
-use cairn_proto::{Refusal, RefusalCause, SPACE_WAIT_LIMIT, wire};
+use cairn_proto::{Backoff, Refusal, RefusalCause, SPACE_WAIT_LIMIT, wire};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -22,7 +22,6 @@ use crate::error::ClientError;
 use crate::master_calls::{Call, CallError, CallKind};
 use crate::node_connections::{WriteTarget, with_transfer_plan};
 use crate::responses::checked_layout;
-use crate::retry::Backoff;
 use crate::session::{ClientSession, OpenTransaction, PreparedWrite};
 
 /// Timeout of a request that opens transactions in advance.
@@ -124,7 +123,7 @@ impl Connection {
         call: Call,
         request: wire::OpenTransactionRequest,
     ) -> Result<wire::OpenTransactionResponse, CallError> {
-        let (mut backoff, mut wait) = (Backoff::new(), self.masters.waits.begin());
+        let (mut backoff, mut wait) = (Backoff::for_request(), self.masters.waits.begin());
         loop {
             let response = self.masters.call(call, MetadataClient::OPEN_TRANSACTION, request.clone()).await;
             let waits = matches!(&response, Err(CallError::Refused { refusal, .. }) if wait.continues_after(refusal));
@@ -189,7 +188,7 @@ impl Connection {
     ) -> Result<(Arc<ClientSession>, PreparedWrite), ClientError> {
         const OPERATION: &str = "open the key for writing";
         let mut call = self.call(CallKind::Idempotent, OPERATION);
-        let (mut backoff, mut space_deadline) = (Backoff::new(), None);
+        let (mut backoff, mut space_deadline) = (Backoff::for_request(), None);
         loop {
             let session = self.sessions.current(call.deadline).await?;
             let id = session.next_transactions(1).start;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::store::BackupWriter;
 use cairn_disk::{create_data_dir, parent_of, sync_dir};
 use cairn_proto::ids::ClusterId;
-use cairn_proto::{VERSION, wire};
+use cairn_proto::{Backoff, VERSION, wire};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -76,7 +76,7 @@ pub(crate) struct BackupSchedule {
 impl BackupSchedule {
     /// Writes backups until the future is dropped. Failures are logged, counted and retried.
     pub(crate) async fn run(self) {
-        let mut retry_after = FIRST_RETRY_AFTER;
+        let mut backoff = Backoff::new(FIRST_RETRY_AFTER, RETRY_AFTER);
         let mount = Arc::default();
         // A follower may be elected after the file system was unmounted.
         if let Err(error) = self.check_mount(&mount).await {
@@ -86,12 +86,11 @@ impl BackupSchedule {
             let result = self.write_if_due(&mount).await;
             self.report(result.as_ref().err());
             if result.is_ok() {
-                retry_after = FIRST_RETRY_AFTER;
+                backoff.reset();
             }
             let pause = result.unwrap_or_else(|error| {
                 self.status.failures.fetch_add(1, Ordering::Relaxed);
-                let pause = retry_after.min(self.config.every);
-                retry_after = RETRY_AFTER.min(retry_after * 2);
+                let pause = backoff.next_delay().min(self.config.every);
                 tracing::error!(%error, dir = %self.dir.display(), retry_in = ?pause, "a rotating backup failed");
                 pause
             });

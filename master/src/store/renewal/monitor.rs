@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_proto::Backoff;
 use cairn_proto::ids::MasterId;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -114,14 +115,13 @@ impl DamageMonitor {
     }
 
     async fn fetch_until_done(&self) {
-        let mut pause = MIN_RETRY_PAUSE;
+        let mut backoff = Backoff::new(MIN_RETRY_PAUSE, MAX_RETRY_PAUSE);
         loop {
             let begun = Instant::now();
             let Err(error) = self.fetch().await else { return };
             tracing::error!(%error, "cannot renew this damaged master; if this lasts after a restart, {IF_DAMAGE_LASTS}");
             // Each attempt may make the other masters read their whole state.
-            sleep(pause.max(begun.elapsed())).await;
-            pause = (2 * pause).min(MAX_RETRY_PAUSE);
+            sleep(backoff.next_delay().max(begun.elapsed())).await;
         }
     }
 

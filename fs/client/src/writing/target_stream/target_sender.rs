@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_proto::records::Chunk;
-use cairn_proto::{WireRefusal, wire};
+use cairn_proto::{Backoff, WireRefusal, wire};
 use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
@@ -17,7 +17,6 @@ use super::resending::ResendPolicy;
 use crate::connection::Connection;
 use crate::node_connections::{TargetFailure, WriteTarget};
 use crate::responses::describe_status;
-use crate::retry::Backoff;
 
 /// Maximum bytes of cells in one stream message.
 const MESSAGE_BYTES: usize = 512 << 10;
@@ -368,7 +367,7 @@ impl TargetSender {
         let is_small = self.pending_bytes <= SMALL_SEAL_BYTES;
         let connections = &self.target.connections;
         let mut node = if is_small { connections.small() } else { connections.bulk_writes() };
-        let (mut backoff, mut end) = (Backoff::new(), None);
+        let (mut backoff, mut end) = (Backoff::for_request(), None);
         loop {
             let cause = match connections.unless_write_fails(node.seal_blob(request.clone())).await? {
                 Ok(response) => {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use cairn_proto::Backoff;
 use cairn_proto::wire::get_chunk_request::Version;
 use futures_util::future::join_all;
 use tokio::time::Instant;
@@ -13,7 +14,7 @@ use super::target_state::TargetState;
 use crate::error::ClientError;
 use crate::node_connections::{ChunkFailure, ChunkStream, ExpectedCell, chunk_request};
 use crate::reading::{GatherStep, RowGather};
-use crate::retry::{Backoff, RetryLog};
+use crate::retry::RetryLog;
 
 /// The reason why a cell could not be read.
 struct FetchFailure {
@@ -54,7 +55,7 @@ pub(crate) async fn read(
     let connection = &unsealed.connection;
     // The caller needs the rest of its time to continue the write, or to report the cause.
     let (deadline, mut wait) = (Instant::now() + connection.options.deadline / 2, connection.masters.waits.begin());
-    let (mut backoff, mut log) = (Backoff::new(), RetryLog::default());
+    let (mut backoff, mut log) = (Backoff::for_request(), RetryLog::default());
     loop {
         match gather.step(|chunk| unsealed.health(chunk)) {
             GatherStep::Finish => break,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use cairn_proto::ids::NodeId;
 use cairn_proto::wire::metadata_client::MetadataClient;
-use cairn_proto::{Refusal, wire};
+use cairn_proto::{Backoff, Refusal, wire};
 use futures_util::{StreamExt, stream};
 use tokio::time::{Instant, sleep};
 
@@ -20,7 +20,6 @@ use crate::master_calls::{Call, CallError, CallKind};
 use crate::node_connections::{TargetFailure, WriteTarget};
 use crate::outage_wait::{OnOutage, OutageWait, waits_for_outages};
 use crate::reading::ChunkHealth;
-use crate::retry::Backoff;
 use crate::session::NodeReport;
 use crate::writing::row_encoder::{EncodedCell, encode_row};
 use crate::writing::target_stream::{ATTEMPTS_PER_SENDER, QueuedCell, TargetStream};
@@ -87,7 +86,7 @@ impl UnsealedSegment {
 
     /// Starts a replacement, and repeats the request for it while the operation waits for nodes.
     async fn start_urgent_replacement(&mut self) -> Result<(), ClientError> {
-        let (deadline, mut backoff) = (self.connection.deadline(), Backoff::new());
+        let (deadline, mut backoff) = (self.connection.deadline(), Backoff::for_request());
         let mut wait = self.connection.masters.waits.begin();
         loop {
             let response = self.request_node(self.node_request(None), deadline).await;
