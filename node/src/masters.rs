@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use cairn_proto::transport::{Connector, DirectChannel, InvalidAddress, Liveness};
+use cairn_proto::transport::{Connector, DirectChannel, InvalidAddress, Liveness, MasterRing};
 use cairn_proto::wire::registry_client::RegistryClient;
 use tonic::Status;
 
@@ -41,122 +41,29 @@ impl MasterChannels {
 /// Maximum number of learned master addresses, in addition to the configured addresses.
 const MAX_LEARNED_MASTERS: usize = 16;
 
-/// A round-robin list of master addresses that follows redirects to the elected master.
-pub(crate) struct MasterRing {
-    /// The configured addresses, followed by the learned addresses.
-    masters: Vec<String>,
-    configured: usize,
-    position: usize,
-    redirect: Option<String>,
-    /// Number of redirects followed since the last backoff.
-    redirects: usize,
-}
-
-impl MasterRing {
-    pub(crate) fn new(masters: Vec<String>) -> Self {
-        Self { configured: masters.len(), masters, position: 0, redirect: None, redirects: 0 }
-    }
-
-    /// Replaces the learned master addresses. Returns true if they changed.
-    pub(crate) fn learn(&mut self, masters: Vec<String>) -> bool {
-        let mut learned = Vec::new();
-        for master in masters {
-            let is_new =
-                !master.is_empty() && !self.masters[..self.configured].contains(&master) && !learned.contains(&master);
-            if is_new && learned.len() < MAX_LEARNED_MASTERS {
-                learned.push(master);
-            }
-        }
-        if learned == self.masters[self.configured..] {
-            return false;
-        }
-        self.masters.truncate(self.configured);
-        self.masters.extend(learned);
-        true
-    }
-
-    /// Returns the learned addresses, excluding the configured ones.
-    pub(crate) fn learned(&self) -> &[String] {
-        &self.masters[self.configured..]
-    }
-
-    /// Returns the address of the master to try.
-    pub(crate) fn current(&self) -> &str {
-        self.redirect.as_deref().unwrap_or_else(|| &self.masters[self.position % self.masters.len()])
-    }
-
-    /// Returns all masters except the current one.
-    pub(crate) fn others(&self) -> impl Iterator<Item = &str> {
-        self.masters.iter().map(String::as_str).filter(|master| *master != self.current())
-    }
-
-    /// Advances to the next master after the current master failed.
-    pub(crate) fn advance(&mut self) {
-        self.redirects = 0;
-        if self.redirect.take().is_none() {
-            self.position = (self.position + 1) % self.masters.len();
+/// Replaces the learned addresses, which follow the first `configured` ones in `ring`. Returns true if they changed.
+pub(crate) fn learn_masters(ring: &mut MasterRing, configured: usize, masters: Vec<String>) -> bool {
+    let mut addresses = ring.addresses()[..configured].to_vec();
+    for master in masters {
+        if !master.is_empty() && !addresses.contains(&master) && addresses.len() < configured + MAX_LEARNED_MASTERS {
+            addresses.push(master);
         }
     }
-
-    /// Follows a redirect to the elected master. Returns false and advances to the next master if `elected` is empty or
-    /// the redirects form a loop.
-    pub(crate) fn follow(&mut self, elected: &str) -> bool {
-        if elected.is_empty() || self.redirects > self.masters.len() {
-            self.redirect = None;
-            self.redirects = 0;
-            self.position = (self.position + 1) % self.masters.len();
-            return false;
-        }
-        self.redirects += 1;
-        self.redirect = Some(elected.to_owned());
-        true
-    }
+    let has_changed = addresses != ring.addresses();
+    ring.replace(addresses);
+    has_changed
 }
 
 #[cfg(test)]
 mod tests {
-    use super::MasterRing;
-
-    fn ring() -> MasterRing {
-        MasterRing::new(["a:1", "b:1", "c:1"].map(str::to_owned).to_vec())
-    }
+    use super::{MasterRing, learn_masters};
 
     #[test]
-    fn every_master_is_tried_in_turn() {
-        let mut ring = ring();
-        let mut tried = Vec::new();
-        for _ in 0..4 {
-            tried.push(ring.current().to_owned());
-            ring.advance();
-        }
-        assert_eq!(tried, ["a:1", "b:1", "c:1", "a:1"]);
-    }
-
-    #[test]
-    fn learned_masters_are_tried_after_configured_masters() {
-        let mut ring = ring();
-        assert!(ring.learn(["b:1", "d:1", "d:1", ""].map(str::to_owned).to_vec()));
-        assert!(!ring.learn(vec!["d:1".to_owned()]));
-        assert_eq!(ring.learned(), ["d:1"]);
-        (0..3).for_each(|_| ring.advance());
-        assert_eq!(ring.current(), "d:1");
-        assert!(ring.learn(vec!["e:1".to_owned()]) && ring.learned() == ["e:1"]);
-    }
-
-    #[test]
-    fn redirect_to_unlisted_master_is_followed() {
-        let mut ring = ring();
-        assert!(ring.follow("z:9"));
-        assert_eq!(ring.current(), "z:9");
-        ring.advance();
-        assert_eq!(ring.current(), "a:1");
-    }
-
-    #[test]
-    fn redirect_loop_is_cut_short() {
-        let mut ring = ring();
-        let redirects = (0..20).take_while(|turn| ring.follow(["a:1", "b:1"][turn % 2])).count();
-        assert!(redirects < 10);
-        assert!(!ring.follow(""));
+    fn learned_masters_follow_the_configured_masters() {
+        let mut ring = MasterRing::new(vec!["a:1".to_owned()]);
+        assert!(learn_masters(&mut ring, 1, ["d:1", "a:1", "d:1", ""].map(str::to_owned).to_vec()));
+        assert!(!learn_masters(&mut ring, 1, vec!["d:1".to_owned()]));
+        assert!(learn_masters(&mut ring, 1, vec!["e:1".to_owned()]));
+        assert_eq!(ring.addresses(), ["a:1", "e:1"]);
     }
 }

@@ -3,13 +3,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::ids::ClusterId;
-use cairn_proto::transport::Connector;
+use cairn_proto::transport::{Connector, MasterRing};
 use cairn_proto::{Backoff, Refusal, WireRefusal, wire};
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
 use crate::identity::IdentityError;
-use crate::masters::{MasterChannels, MasterRing};
+use crate::masters::{MasterChannels, learn_masters};
 use crate::node::Node;
 use crate::store::Durability;
 
@@ -38,6 +38,8 @@ pub(crate) struct Registration {
     node: Arc<Node>,
     connector: Arc<dyn Connector>,
     ring: MasterRing,
+    /// Number of addresses at the start of `ring` that come from the configuration.
+    configured: usize,
     /// Length of the maintenance window to announce on a clean shutdown.
     planned_stop: Option<Duration>,
 }
@@ -76,15 +78,16 @@ impl Registration {
         masters: Vec<String>,
         planned_stop: Option<Duration>,
     ) -> Self {
-        let mut ring = MasterRing::new(masters);
+        let (configured, mut ring) = (masters.len(), MasterRing::new(masters));
         match node.devices.system_records(MASTERS_RECORD).await {
             Ok(records) => {
                 let texts = records.iter().map(|record| String::from_utf8_lossy(record));
-                ring.learn(texts.flat_map(|text| text.lines().map(str::to_owned).collect::<Vec<_>>()).collect());
+                let learned = texts.flat_map(|text| text.lines().map(str::to_owned).collect::<Vec<_>>());
+                learn_masters(&mut ring, configured, learned.collect());
             }
             Err(error) => tracing::warn!(%error, "cannot load the learned master addresses; using the configured ones"),
         }
-        Self { node, connector, ring, planned_stop }
+        Self { node, connector, ring, configured, planned_stop }
     }
 
     /// Joins the cluster, and rejoins whenever heartbeats stop. Returns only on a permanent failure.
@@ -151,6 +154,7 @@ impl Registration {
             let master = self.ring.current().to_owned();
             match self.try_join(&mut channels).await? {
                 JoinOutcome::Joined(cluster, masters) => {
+                    self.ring.responded(&master);
                     self.node.bind_to_cluster(cluster)?;
                     self.save_masters(masters).await;
                     tracing::info!(%cluster, master, "joined the cluster");
@@ -198,10 +202,10 @@ impl Registration {
     /// Persists the master addresses that are not in the configuration, so that the node still finds the cluster after
     /// all configured masters have been replaced.
     async fn save_masters(&mut self, masters: Vec<String>) {
-        if !self.ring.learn(masters) {
+        if !learn_masters(&mut self.ring, self.configured, masters) {
             return;
         }
-        let text = self.ring.learned().join("\n");
+        let text = self.ring.addresses()[self.configured..].join("\n");
         if let Err(error) = self.node.devices.put_system_record(MASTERS_RECORD, text.into(), Durability::Buffered).await
         {
             tracing::warn!(%error, "cannot save the learned master addresses; they will be lost on restart");

@@ -9,6 +9,7 @@ pub(crate) mod dispatch;
 mod endpoint;
 mod failure_detector;
 mod keepalive;
+mod master_ring;
 mod messages;
 mod method_metrics;
 mod reserved_address;
@@ -26,6 +27,8 @@ pub use accept_retry::{AcceptRetry, WarningLimit};
 pub use direct_channel::{DirectChannel, ReceivedBody};
 pub use endpoint::{InvalidAddress, Liveness, channel, endpoint};
 pub use failure_detector::{FailureDetector, PeerFailure};
+#[doc(hidden)]
+pub use master_ring::MasterRing;
 #[doc(hidden)]
 pub use messages::Pieces;
 #[cfg(any(test, fuzzing))]

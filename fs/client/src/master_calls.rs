@@ -3,7 +3,7 @@
 mod call;
 mod call_history;
 mod master_client;
-mod master_ring;
+mod outage;
 mod rename_progress;
 
 pub(crate) use call::{Call, CallError, CallKind, UnansweredLimits};

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use cairn_proto::ids::{IncarnationId, NodeId};
 use cairn_proto::records;
-use cairn_proto::transport::{Connector, DirectChannel, FailureDetector, InvalidAddress, Liveness, PeerFailure};
+use cairn_proto::transport::{
+    Connector, DirectChannel, FailureDetector, InvalidAddress, Liveness, MasterRing, PeerFailure,
+};
 use cairn_proto::wire::chunks_client::ChunksClient;
 use cairn_proto::{BULK_MESSAGE_LIMIT_BYTES, Refusal, WireRefusal, wire};
 use lru::LruCache;
@@ -12,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::connectors::Connectors;
-use crate::masters::{MasterChannels, MasterRing};
+use crate::masters::MasterChannels;
 
 /// Maximum number of nodes with cached connections.
 const MAX_CACHED_NODES: NonZeroUsize = NonZeroUsize::new(256).expect("the constant is not zero");

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_proto::security::Rejection;
-use cairn_proto::transport::{AnyMessage, Connector, DirectChannel, Liveness, Method, RpcClient, WireMessage};
+use cairn_proto::transport::{
+    AnyMessage, Connector, DirectChannel, Liveness, MasterRing, Method, RpcClient, WireMessage,
+};
 use cairn_proto::{Backoff, Refusal, RefusalCause, WireRefusal};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -15,7 +17,7 @@ use tonic::{Code, Response, Status};
 
 use super::call::{AttemptFailure, Call, CallError, CallKind, RESERVED_KEY_TIMEOUT, UnansweredLimits};
 use super::call_history::CallHistory;
-use super::master_ring::{MasterRing, Outage};
+use super::outage::Outage;
 use super::rename_progress::RenameProgress;
 use crate::error::ClientError;
 use crate::outage_wait::{OutageWaits, waits_for_outages};

@@ -1,3 +1,5 @@
+//! The search of clients and nodes for the elected master.
+
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -8,7 +10,7 @@ const SKIP_FAILED_MASTER: Duration = Duration::from_secs(2);
 
 /// Selects the master for the next attempt: the last known elected master, or else each master in turn.
 #[derive(Debug)]
-pub(crate) struct MasterRing {
+pub struct MasterRing {
     addresses: Vec<String>,
     next: usize,
     elected: Option<String>,
@@ -20,12 +22,13 @@ pub(crate) struct MasterRing {
 }
 
 impl MasterRing {
-    pub(crate) fn new(addresses: Vec<String>) -> Self {
+    /// Creates a ring that starts at the first of `addresses`.
+    pub fn new(addresses: Vec<String>) -> Self {
         Self { addresses, next: 0, elected: None, failed: None, misses: 0, failing_since: None }
     }
 
     /// Replaces the addresses, unless the new list is empty.
-    pub(crate) fn replace(&mut self, addresses: Vec<String>) {
+    pub fn replace(&mut self, addresses: Vec<String>) {
         if !addresses.is_empty() {
             self.addresses = addresses;
             self.next %= self.addresses.len();
@@ -33,7 +36,7 @@ impl MasterRing {
     }
 
     /// Returns the address for the next attempt, or `None` if there are no addresses.
-    pub(crate) fn target(&mut self, now: Instant) -> Option<String> {
+    pub fn target(&mut self, now: Instant) -> Option<String> {
         if let Some(elected) = &self.elected {
             return Some(elected.clone());
         }
@@ -43,8 +46,18 @@ impl MasterRing {
         self.addresses.get(self.next).cloned()
     }
 
+    /// Returns the selected address, which is empty if there are no addresses.
+    pub fn current(&self) -> &str {
+        self.elected.as_ref().or(self.addresses.get(self.next)).map_or("", String::as_str)
+    }
+
+    /// Returns all addresses except the current one.
+    pub fn others(&self) -> impl Iterator<Item = &str> {
+        self.addresses.iter().map(String::as_str).filter(|address| *address != self.current())
+    }
+
     /// Records a response from the elected master at `address`.
-    pub(crate) fn responded(&mut self, address: &str) {
+    pub fn responded(&mut self, address: &str) {
         self.misses = 0;
         self.failing_since = None;
         self.failed = None;
@@ -55,19 +68,19 @@ impl MasterRing {
 
     /// Records that the response from `address` was lost. Other masters are tried next, but a redirect back is
     /// followed.
-    pub(crate) fn unanswered(&mut self, address: &str, now: Instant) {
+    pub fn unanswered(&mut self, address: &str, now: Instant) {
         self.advance_past(address, now);
     }
 
     /// Records that the master at `address` appears to be down or stopped.
-    pub(crate) fn failed(&mut self, address: &str, now: Instant) {
+    pub fn failed(&mut self, address: &str, now: Instant) {
         self.failed = Some((address.to_owned(), now));
         self.advance_past(address, now);
     }
 
     /// Records that the master at `address` redirected to `elected`, which may be empty. Returns whether to follow the
     /// redirect immediately.
-    pub(crate) fn redirected(&mut self, address: &str, elected: &str, now: Instant) -> bool {
+    pub fn redirected(&mut self, address: &str, elected: &str, now: Instant) -> bool {
         self.advance_past(address, now);
         if elected.is_empty() || elected == address || self.is_skipped(elected, now) {
             return false;
@@ -77,8 +90,24 @@ impl MasterRing {
         self.misses <= self.addresses.len()
     }
 
+    /// Like [`Self::redirected`] at the current master, for a ring with one caller that pauses after every failure. If
+    /// the redirect is not followed, a new round begins at the next master.
+    pub fn follow(&mut self, elected: &str) -> bool {
+        let address = self.current().to_owned();
+        let is_followed = self.redirected(&address, elected, Instant::now());
+        if !is_followed {
+            (self.elected, self.misses) = (None, 0);
+        }
+        is_followed
+    }
+
+    /// Like [`Self::follow`], after a failure without a redirect.
+    pub fn advance(&mut self) {
+        self.follow("");
+    }
+
     /// Returns whether a whole round over all masters has just failed.
-    pub(crate) fn round_ended(&self) -> bool {
+    pub fn round_ended(&self) -> bool {
         self.misses > 0 && self.misses.is_multiple_of(self.addresses.len().max(1))
     }
 
@@ -88,12 +117,13 @@ impl MasterRing {
             .is_some_and(|(failed, at)| failed == address && now.duration_since(*at) < SKIP_FAILED_MASTER)
     }
 
-    pub(crate) fn addresses(&self) -> &[String] {
+    /// Returns the addresses that are tried in turn.
+    pub fn addresses(&self) -> &[String] {
         &self.addresses
     }
 
     /// Returns the start of the current run of failed attempts, over all callers; `None` if the last attempt succeeded.
-    pub(crate) fn failing_since(&self) -> Option<Instant> {
+    pub fn failing_since(&self) -> Option<Instant> {
         self.failing_since
     }
 
@@ -110,39 +140,11 @@ impl MasterRing {
     }
 }
 
-/// Failures further apart than this belong to separate outages, because the client made no attempt in between.
-const OUTAGE_GAP: Duration = Duration::from_secs(10);
-
-/// Tracks how long the attempts of all callers have failed to reach an elected master.
-#[derive(Debug, Default)]
-pub(crate) struct Outage {
-    /// The start of the first failed attempt, and the end of the last one.
-    failures: Option<(Instant, Instant)>,
-}
-
-impl Outage {
-    pub(crate) fn record_failure(&mut self, started: Instant, now: Instant) {
-        // An attempt takes this long only if the process was paused, which says nothing about the masters.
-        let started = if now.duration_since(started) < OUTAGE_GAP { started } else { now };
-        self.failures = Some((self.since(now).unwrap_or(started), now));
-    }
-
-    pub(crate) fn record_success(&mut self) {
-        self.failures = None;
-    }
-
-    /// Returns the start of the current outage; `None` if the last attempt succeeded or is older than [`OUTAGE_GAP`].
-    pub(crate) fn since(&self, now: Instant) -> Option<Instant> {
-        self.failures.filter(|(_, last)| now.duration_since(*last) < OUTAGE_GAP).map(|(first, _)| first)
-    }
-}
-
 #[cfg(test)]
 mod tests {
-
     use tokio::time::Instant;
 
-    use super::{MasterRing, OUTAGE_GAP, Outage, SKIP_FAILED_MASTER};
+    use super::{MasterRing, SKIP_FAILED_MASTER};
 
     fn ring() -> MasterRing {
         MasterRing::new(["a", "b", "c"].map(str::to_owned).to_vec())
@@ -225,30 +227,22 @@ mod tests {
     }
 
     #[test]
-    fn outage_lasts_from_the_first_failed_attempt_to_the_next_success() {
-        let (mut outage, start) = (Outage::default(), Instant::now());
-        outage.record_failure(start, start + OUTAGE_GAP / 2);
-        outage.record_failure(start + OUTAGE_GAP / 2, start + OUTAGE_GAP);
-        assert_eq!(outage.since(start + OUTAGE_GAP), Some(start));
-        outage.record_success();
-        assert_eq!(outage.since(start + OUTAGE_GAP), None);
+    fn redirect_to_unlisted_master_is_followed_after_a_long_outage() {
+        let mut ring = ring();
+        for next in ["a", "b", "c", "a", "b", "c"] {
+            assert_eq!(ring.current(), next);
+            ring.advance();
+        }
+        assert!(ring.follow("z"));
+        assert_eq!(ring.current(), "z");
+        ring.advance();
+        assert_eq!(ring.current(), "b");
     }
 
     #[test]
-    fn pause_of_the_process_is_no_outage() {
-        let (mut outage, start) = (Outage::default(), Instant::now());
-        let resumed = start + 4 * OUTAGE_GAP;
-        outage.record_failure(start, resumed);
-        assert_eq!(outage.since(resumed), Some(resumed));
-    }
-
-    #[test]
-    fn old_failure_is_no_outage() {
-        let (mut outage, start) = (Outage::default(), Instant::now());
-        outage.record_failure(start, start);
-        let later = start + OUTAGE_GAP;
-        assert_eq!(outage.since(later), None);
-        outage.record_failure(later, later);
-        assert_eq!(outage.since(later), Some(later));
+    fn single_caller_leaves_a_redirect_loop() {
+        let mut ring = ring();
+        assert_eq!((0..10).take_while(|turn| ring.follow(["b", "a"][turn % 2])).count(), 3);
+        assert_eq!(ring.current(), "c");
     }
 }
