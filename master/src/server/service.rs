@@ -12,6 +12,7 @@ mod kv;
 mod locks;
 mod metadata;
 mod node_admin;
+mod plain_handlers;
 mod quotas;
 mod registry;
 mod request_gate;
@@ -30,6 +31,7 @@ use super::group_status::Group;
 use super::leadership::Leadership;
 pub(crate) use admin::AdminService;
 pub(crate) use connectivity::ConnectivityService;
+use plain_handlers::plain_handlers;
 use request_gate::RequestGate;
 
 type RpcResult<T> = Result<Response<T>, Status>;

@@ -6,18 +6,18 @@ use cairn_proto::wire::access_server::Access;
 use tonic::{Request, async_trait};
 
 use super::sender::Sender;
-use super::{LeaderService, RpcResult};
+use super::{LeaderService, RpcResult, plain_handlers};
 use crate::server::leader_state::LeaderState;
 use crate::state::time_format::format_time;
 
 /// The gRPC service that manages access keys.
 #[async_trait]
 impl Access for LeaderService {
-    async fn list_access_keys(
-        &self,
-        _request: Request<wire::ListAccessKeysRequest>,
-    ) -> RpcResult<wire::ListAccessKeysResponse> {
-        self.gate.read(|leader: Arc<LeaderState>| async move { leader.access_keys.list().await }).await
+    plain_handlers! {
+        list_access_keys(ListAccessKeysRequest) -> ListAccessKeysResponse:
+            read |leader, _| leader.access_keys.list().await;
+        get_s3_secret(GetS3SecretRequest) -> GetS3SecretResponse:
+            read |leader, request| leader.access_keys.s3_secret(&request);
     }
 
     async fn put_access_key(
@@ -41,10 +41,6 @@ impl Access for LeaderService {
             leader.access_keys.set_s3_secret(request).await
         };
         self.gate.change(set).await
-    }
-
-    async fn get_s3_secret(&self, request: Request<wire::GetS3SecretRequest>) -> RpcResult<wire::GetS3SecretResponse> {
-        self.gate.read(|leader: Arc<LeaderState>| async move { leader.access_keys.s3_secret(request.get_ref()) }).await
     }
 }
 

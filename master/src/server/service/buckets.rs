@@ -8,17 +8,21 @@ use tonic::{Request, async_trait};
 
 use super::access::describe;
 use super::sender::{Sender, audit_denial, peer_of};
-use super::{LeaderService, RpcResult};
+use super::{LeaderService, RpcResult, plain_handlers};
 use crate::server::leader_state::LeaderState;
 
 /// The gRPC service for the records of S3 gateways.
 #[async_trait]
 impl Buckets for LeaderService {
-    async fn get_bucket_settings(
-        &self,
-        request: Request<wire::GetBucketSettingsRequest>,
-    ) -> RpcResult<wire::GetBucketSettingsResponse> {
-        self.gate.read(|leader| async move { leader.buckets.get(request.get_ref()) }).await
+    plain_handlers! {
+        get_bucket_settings(GetBucketSettingsRequest) -> GetBucketSettingsResponse:
+            read |leader, request| leader.buckets.get(&request);
+        list_public(ListPublicRequest) -> ListPublicResponse:
+            read |leader, _, rights| leader.buckets.list_public(rights).await;
+        list_lifecycle_passes(ListLifecyclePassesRequest) -> ListLifecyclePassesResponse:
+            read |leader, request| leader.buckets.due_passes(&request.start_after).await;
+        get_key_ages(GetKeyAgesRequest) -> GetKeyAgesResponse:
+            read |leader, request| leader.buckets.key_ages(request).await;
     }
 
     async fn set_bucket_setting(
@@ -46,24 +50,6 @@ impl Buckets for LeaderService {
                 .inspect_err(|failure| audit_denial(&request, "SetPublic", failure))
         };
         self.gate.change_with(size_bytes, set).await
-    }
-
-    async fn list_public(&self, request: Request<wire::ListPublicRequest>) -> RpcResult<wire::ListPublicResponse> {
-        let list = |leader: Arc<LeaderState>| async move {
-            leader.buckets.list_public(leader.rights(peer_of(&request))?).await
-        };
-        self.gate.read(list).await
-    }
-
-    async fn list_lifecycle_passes(
-        &self,
-        request: Request<wire::ListLifecyclePassesRequest>,
-    ) -> RpcResult<wire::ListLifecyclePassesResponse> {
-        self.gate.read(|leader| async move { leader.buckets.due_passes(&request.get_ref().start_after).await }).await
-    }
-
-    async fn get_key_ages(&self, request: Request<wire::GetKeyAgesRequest>) -> RpcResult<wire::GetKeyAgesResponse> {
-        self.gate.read(|leader| async move { leader.buckets.key_ages(request.into_inner()).await }).await
     }
 
     async fn advance_lifecycle_pass(

@@ -7,13 +7,22 @@ use cairn_proto::wire::directories_server::Directories;
 use prost::Message;
 use tonic::{Request, async_trait};
 
-use super::sender::{has_right, overwrite_audit, peer_of};
-use super::{LeaderService, RpcResult};
+use super::sender::{has_right, overwrite_audit};
+use super::{LeaderService, RpcResult, plain_handlers};
 use crate::server::leader_state::LeaderState;
 
 /// The gRPC service for the keys as a tree of directories.
 #[async_trait]
 impl Directories for LeaderService {
+    plain_handlers! {
+        follow_key(FollowKeyRequest) -> FollowKeyResponse:
+            read |leader, request, rights| leader.blobs.clone().with_rights(rights).follow_key(request).await;
+        list_directory(ListDirectoryRequest) -> ListDirectoryResponse:
+            read |leader, request| leader.directories.list(request).await;
+        touch_directories(TouchDirectoriesRequest) -> DirectoryChangeResponse:
+            change_with(request.encoded_len()) |leader, request| leader.directories.touch(request).await;
+    }
+
     async fn find_name(&self, request: Request<wire::FindNameRequest>) -> RpcResult<wire::FindNameResponse> {
         let wire::FindNameRequest { marker, at_index, with_blob, .. } = request.get_ref();
         let right = if *at_index == 0 { Right::List } else { Right::Read };
@@ -42,21 +51,6 @@ impl Directories for LeaderService {
         self.gate.read(find).await
     }
 
-    async fn follow_key(&self, request: Request<wire::FollowKeyRequest>) -> RpcResult<wire::FollowKeyResponse> {
-        let follow = |leader: Arc<LeaderState>| async move {
-            let blobs = leader.blobs.clone().with_rights(leader.rights(peer_of(&request))?);
-            blobs.follow_key(request.into_inner()).await
-        };
-        self.gate.read(follow).await
-    }
-
-    async fn list_directory(
-        &self,
-        request: Request<wire::ListDirectoryRequest>,
-    ) -> RpcResult<wire::ListDirectoryResponse> {
-        self.gate.read(|leader| async move { leader.directories.list(request.into_inner()).await }).await
-    }
-
     async fn remove_directory(
         &self,
         request: Request<wire::RemoveDirectoryRequest>,
@@ -82,15 +76,5 @@ impl Directories for LeaderService {
                 .inspect_err(audit)
         };
         self.gate.change(rename).await
-    }
-
-    async fn touch_directories(
-        &self,
-        request: Request<wire::TouchDirectoriesRequest>,
-    ) -> RpcResult<wire::DirectoryChangeResponse> {
-        let request = request.into_inner();
-        self.gate
-            .change_with(request.encoded_len(), |leader| async move { leader.directories.touch(request).await })
-            .await
     }
 }

@@ -6,18 +6,28 @@ use cairn_proto::wire::history_server::History;
 use tonic::{Request, async_trait};
 
 use super::sender::{Sender, commit_permissions, peer_of};
-use super::{LeaderService, RpcResult};
+use super::{LeaderService, RpcResult, plain_handlers};
 use crate::metadata::access::permits;
 use crate::server::leader_state::LeaderState;
 
 /// The gRPC service for former versions and snapshots.
 #[async_trait]
 impl History for LeaderService {
-    async fn resolve_point(
-        &self,
-        request: Request<wire::ResolvePointRequest>,
-    ) -> RpcResult<wire::ResolvePointResponse> {
-        self.gate.read(|leader| async move { leader.history.resolve(request.into_inner()).await }).await
+    plain_handlers! {
+        resolve_point(ResolvePointRequest) -> ResolvePointResponse:
+            read |leader, request| leader.history.resolve(request).await;
+        list_deleted(ListDeletedRequest) -> ListDeletedResponse:
+            read |leader, request| leader.blobs.list_deleted(request).await;
+        list_gaps(ListGapsRequest) -> ListGapsResponse:
+            read |leader, request| leader.history.list_gaps(request).await;
+        list_changes(ListChangesRequest) -> ListChangesResponse:
+            read |leader, request| leader.history.list_changes(request).await;
+        list_key_changes(ListKeyChangesRequest) -> ListKeyChangesResponse:
+            read |leader, request, rights| leader.history.list_key_changes(rights, request).await;
+        list_lost_settings(ListLostSettingsRequest) -> ListLostSettingsResponse:
+            read |leader, request| leader.history.list_lost_settings(request).await;
+        list_snapshot_schedules(ListSnapshotSchedulesRequest) -> ListSnapshotSchedulesResponse:
+            read |leader, request| leader.snapshot_retention.list_schedules(request).await;
     }
 
     async fn list_versions(
@@ -35,36 +45,6 @@ impl History for LeaderService {
             Ok(page)
         };
         self.gate.read(list).await
-    }
-
-    async fn list_deleted(&self, request: Request<wire::ListDeletedRequest>) -> RpcResult<wire::ListDeletedResponse> {
-        self.gate.read(|leader| async move { leader.blobs.list_deleted(request.into_inner()).await }).await
-    }
-
-    async fn list_gaps(&self, request: Request<wire::ListGapsRequest>) -> RpcResult<wire::ListGapsResponse> {
-        self.gate.read(|leader| async move { leader.history.list_gaps(request.into_inner()).await }).await
-    }
-
-    async fn list_changes(&self, request: Request<wire::ListChangesRequest>) -> RpcResult<wire::ListChangesResponse> {
-        self.gate.read(|leader| async move { leader.history.list_changes(request.into_inner()).await }).await
-    }
-
-    async fn list_key_changes(
-        &self,
-        request: Request<wire::ListKeyChangesRequest>,
-    ) -> RpcResult<wire::ListKeyChangesResponse> {
-        let list = |leader: Arc<LeaderState>| async move {
-            let rights = leader.rights(peer_of(&request))?;
-            leader.history.list_key_changes(rights, request.into_inner()).await
-        };
-        self.gate.read(list).await
-    }
-
-    async fn list_lost_settings(
-        &self,
-        request: Request<wire::ListLostSettingsRequest>,
-    ) -> RpcResult<wire::ListLostSettingsResponse> {
-        self.gate.read(|leader| async move { leader.history.list_lost_settings(request.into_inner()).await }).await
     }
 
     async fn restore_version(
@@ -156,14 +136,6 @@ impl History for LeaderService {
             leader.snapshot_retention.set_schedule(request.into_inner()).await
         };
         self.gate.change(set).await
-    }
-
-    async fn list_snapshot_schedules(
-        &self,
-        request: Request<wire::ListSnapshotSchedulesRequest>,
-    ) -> RpcResult<wire::ListSnapshotSchedulesResponse> {
-        let request = request.into_inner();
-        self.gate.read(|leader| async move { leader.snapshot_retention.list_schedules(request).await }).await
     }
 }
 

@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status, async_trait};
 
 use super::request_gate::RequestGate;
 use super::sender::{Sender, commit_permissions, drop_forbidden_key_locks, has_right, overwrite_audit, peer_of};
-use super::{LeaderService, RpcResult};
+use super::{LeaderService, RpcResult, plain_handlers};
 use crate::cluster::transactions::{AbortRequest, OpenRequest, ReplaceRequest};
 use crate::maintenance::fsck::FSCK_CHANNEL_CAPACITY;
 use crate::metadata::watch::{WatchRequest, Watcher};
@@ -36,6 +36,21 @@ impl LeaderService {
 /// The gRPC service for clients: sessions, transactions, keys and cluster status.
 #[async_trait]
 impl Metadata for LeaderService {
+    plain_handlers! {
+        look_up(LookUpRequest) -> LookUpResponse:
+            read |leader, request| leader.blobs.look_up(request).await;
+        list(ListRequest) -> ListResponse:
+            read |leader, request| leader.list(request).await;
+        set_attributes(SetAttributesRequest) -> SetAttributesResponse:
+            change |leader, request| leader.blobs.set_attributes(request).await;
+        change_user_attributes(ChangeUserAttributesRequest) -> ChangeUserAttributesResponse:
+            change_with(request.encoded_len()) |leader, request| leader.blobs.change_user_attributes(request).await;
+        get_heal_status(GetHealStatusRequest) -> GetHealStatusResponse:
+            read |leader, _| leader.heal_status();
+        get_scrub_status(GetScrubStatusRequest) -> GetScrubStatusResponse:
+            read |leader, _| Ok(wire::GetScrubStatusResponse { nodes: leader.nodes.scrubs() });
+    }
+
     async fn open_session(&self, request: Request<wire::OpenSessionRequest>) -> RpcResult<wire::OpenSessionResponse> {
         let opener = peer_of(&request);
         self.gate.change(|leader| async move { leader.open_session(request.into_inner(), opener).await }).await
@@ -111,14 +126,6 @@ impl Metadata for LeaderService {
         self.gate.change_with(size_bytes, commit).await
     }
 
-    async fn look_up(&self, request: Request<wire::LookUpRequest>) -> RpcResult<wire::LookUpResponse> {
-        self.gate.read(|leader| async move { leader.blobs.look_up(request.into_inner()).await }).await
-    }
-
-    async fn list(&self, request: Request<wire::ListRequest>) -> RpcResult<wire::ListResponse> {
-        self.gate.read(|leader| async move { leader.list(request.into_inner()).await }).await
-    }
-
     type WatchStream = BoxStream<'static, Result<wire::WatchResponse, Status>>;
 
     async fn watch(&self, request: Request<wire::WatchRequest>) -> RpcResult<Self::WatchStream> {
@@ -135,23 +142,6 @@ impl Metadata for LeaderService {
     async fn delete(&self, request: Request<wire::DeleteRequest>) -> RpcResult<wire::DeleteResponse> {
         let (by, request) = (Requester::of(&request), request.into_inner());
         self.gate.change(|leader| async move { leader.blobs.on_behalf_of(by).delete(request).await }).await
-    }
-
-    async fn set_attributes(
-        &self,
-        request: Request<wire::SetAttributesRequest>,
-    ) -> RpcResult<wire::SetAttributesResponse> {
-        self.gate.change(|leader| async move { leader.blobs.set_attributes(request.into_inner()).await }).await
-    }
-
-    async fn change_user_attributes(
-        &self,
-        request: Request<wire::ChangeUserAttributesRequest>,
-    ) -> RpcResult<wire::ChangeUserAttributesResponse> {
-        let request = request.into_inner();
-        let size_bytes = request.encoded_len();
-        let change = |leader: Arc<LeaderState>| async move { leader.blobs.change_user_attributes(request).await };
-        self.gate.change_with(size_bytes, change).await
     }
 
     async fn rename(&self, request: Request<wire::RenameRequest>) -> RpcResult<wire::RenameResponse> {
@@ -196,13 +186,6 @@ impl Metadata for LeaderService {
         self.gate.read(status).await
     }
 
-    async fn get_heal_status(
-        &self,
-        _request: Request<wire::GetHealStatusRequest>,
-    ) -> RpcResult<wire::GetHealStatusResponse> {
-        self.gate.read(|leader| async move { leader.heal_status() }).await
-    }
-
     async fn start_healing(
         &self,
         request: Request<wire::StartHealingRequest>,
@@ -222,15 +205,6 @@ impl Metadata for LeaderService {
         let (messages, stream) = mpsc::channel(FSCK_CHANNEL_CAPACITY);
         tokio::spawn(begun.with_masters(&self.group.masters()).run(messages));
         Ok(Response::new(ReceiverStream::new(stream)))
-    }
-
-    async fn get_scrub_status(
-        &self,
-        _request: Request<wire::GetScrubStatusRequest>,
-    ) -> RpcResult<wire::GetScrubStatusResponse> {
-        let status =
-            |leader: Arc<LeaderState>| async move { Ok(wire::GetScrubStatusResponse { nodes: leader.nodes.scrubs() }) };
-        self.gate.read(status).await
     }
 
     async fn start_scrubs(&self, request: Request<wire::StartScrubsRequest>) -> RpcResult<wire::StartScrubsResponse> {

@@ -7,7 +7,7 @@ use cairn_proto::{Refusal, wire};
 use tonic::{Request, async_trait};
 
 use super::sender::Sender;
-use super::{LeaderService, RpcResult};
+use super::{LeaderService, RpcResult, plain_handlers};
 use crate::server::leader_state::LeaderState;
 
 fn node(id: &[u8]) -> Result<NodeId, Refusal> {
@@ -22,11 +22,13 @@ fn name_of(leader: &LeaderState, id: NodeId) -> String {
 /// The gRPC service for administering storage nodes.
 #[async_trait]
 impl NodeAdmin for LeaderService {
-    async fn list_nodes(&self, _request: Request<wire::ListNodesRequest>) -> RpcResult<wire::ListNodesResponse> {
-        let list = |leader: Arc<LeaderState>| async move {
-            Ok(wire::ListNodesResponse { nodes: leader.administration.list().await? })
-        };
-        self.gate.read(list).await
+    plain_handlers! {
+        list_nodes(ListNodesRequest) -> ListNodesResponse:
+            read |leader, _| Ok(wire::ListNodesResponse { nodes: leader.administration.list().await? });
+        get_activity(GetActivityRequest) -> GetActivityResponse:
+            read |leader, request| leader.nodes.activity(request.events as usize);
+        get_rebalance(GetRebalanceRequest) -> GetRebalanceResponse:
+            read |leader, _| Ok(leader.rebalancing.report()?);
     }
 
     async fn list_node_events(
@@ -38,11 +40,6 @@ impl NodeAdmin for LeaderService {
             Ok(wire::ListNodeEventsResponse { events: leader.nodes.events(id)? })
         };
         self.gate.read(list).await
-    }
-
-    async fn get_activity(&self, request: Request<wire::GetActivityRequest>) -> RpcResult<wire::GetActivityResponse> {
-        let events = request.into_inner().events as usize;
-        self.gate.read(|leader: Arc<LeaderState>| async move { leader.nodes.activity(events) }).await
     }
 
     async fn plan_drain(&self, request: Request<wire::PlanDrainRequest>) -> RpcResult<wire::PlanDrainResponse> {
@@ -72,13 +69,6 @@ impl NodeAdmin for LeaderService {
         self.gate
             .read(|leader: Arc<LeaderState>| async move { leader.administration.removal_plan_response(id).await })
             .await
-    }
-
-    async fn get_rebalance(
-        &self,
-        _request: Request<wire::GetRebalanceRequest>,
-    ) -> RpcResult<wire::GetRebalanceResponse> {
-        self.gate.read(|leader: Arc<LeaderState>| async move { Ok(leader.rebalancing.report()?) }).await
     }
 
     async fn set_rebalance(

@@ -6,12 +6,17 @@ use cairn_proto::wire::quotas_server::Quotas;
 use tonic::{Request, async_trait};
 
 use super::sender::{Sender, has_right};
-use super::{LeaderService, RpcResult};
+use super::{LeaderService, RpcResult, plain_handlers};
 use crate::server::leader_state::LeaderState;
 
 /// The gRPC service for quotas.
 #[async_trait]
 impl Quotas for LeaderService {
+    plain_handlers! {
+        get_quotas(GetQuotasRequest) -> GetQuotasResponse:
+            read |leader, request| leader.quotas.get(request).await;
+    }
+
     async fn set_quota(&self, request: Request<wire::SetQuotaRequest>) -> RpcResult<wire::SetQuotaResponse> {
         let set = |leader: Arc<LeaderState>| async move {
             let command = if request.get_ref().limits.is_some() { "set quota" } else { "remove quota" };
@@ -28,9 +33,5 @@ impl Quotas for LeaderService {
             Ok(wire::ListQuotasResponse { quotas, known_to_mounts_index: leader.limits_index_of_mounts() })
         };
         self.gate.read(list).await
-    }
-
-    async fn get_quotas(&self, request: Request<wire::GetQuotasRequest>) -> RpcResult<wire::GetQuotasResponse> {
-        self.gate.read(|leader| async move { leader.quotas.get(request.into_inner()).await }).await
     }
 }

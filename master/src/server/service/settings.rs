@@ -5,15 +5,16 @@ use cairn_proto::wire::settings_server::Settings;
 use tonic::{Request, async_trait};
 
 use super::sender::Sender;
-use super::{LeaderService, RpcResult};
+use super::{LeaderService, RpcResult, plain_handlers};
 use crate::cluster::cluster_settings::describe;
 use crate::server::leader_state::LeaderState;
 
 /// The gRPC service for the cluster settings.
 #[async_trait]
 impl Settings for LeaderService {
-    async fn get_settings(&self, _request: Request<wire::GetSettingsRequest>) -> RpcResult<wire::GetSettingsResponse> {
-        self.gate.read(|leader: Arc<LeaderState>| async move { leader.cluster_settings.get().await }).await
+    plain_handlers! {
+        get_settings(GetSettingsRequest) -> GetSettingsResponse:
+            read |leader, _| leader.cluster_settings.get().await;
     }
 
     async fn change_settings(
