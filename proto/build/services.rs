@@ -153,10 +153,7 @@ fn server(service: &Service) -> String {
         format!(
             "\"{path}\" => {{
                 static METHOD: MethodMetrics = MethodMetrics::new(\"{name}\", \"{proto_name}\");
-                dispatch::{kind}(&METHOD, limit, request, move |request| {{
-                    let service = Arc::clone(&service);
-                    async move {{ service.{function}(request).await }}
-                }})
+                dispatch::{kind}(&METHOD, limit, request, service, |service, request| service.{function}(request))
             }}\n"
         )
     });

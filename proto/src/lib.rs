@@ -3,6 +3,7 @@
 mod backoff;
 mod compat;
 mod dial;
+mod erased;
 pub mod ids;
 mod rate_limit;
 pub mod records;
@@ -16,6 +17,8 @@ mod version;
 
 #[doc(hidden)]
 pub use backoff::Backoff;
+#[doc(hidden)]
+pub use erased::{Erased, spawn, spawn_blocking};
 pub use rate_limit::RateLimit;
 pub use refusal::{QUOTA_EXCEEDED, Refusal, RefusalCause, SPACE_WAIT_LIMIT, WireRefusal, late_node};
 pub use stats_versions::StatsVersions;

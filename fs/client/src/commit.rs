@@ -8,6 +8,7 @@ pub use arguments::{Anchoring, BlobCommit, CommitAttributes, CommitOptions, Comm
 pub use key_reservation::KeyReservation;
 
 use std::collections::HashSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,7 +26,7 @@ use crate::connection::Connection;
 use crate::directories::Anchor;
 use crate::error::ClientError;
 use crate::keys::NameChange;
-use crate::master_calls::{CallError, CallKind};
+use crate::master_calls::{CallError, CallKind, decode};
 use crate::responses::optional_key;
 use crate::session::ClientSession;
 
@@ -231,10 +232,10 @@ impl Connection {
         let call = self.call(CallKind::Mutation, OPERATION);
         let response = loop {
             self.sessions.lock_fence.check(OPERATION)?;
-            let request = |id| wire::CommitBlobRequest { request: Some(id), ..request.clone() };
-            match self.send_in_slot(session, call, MetadataClient::COMMIT_BLOB, request).await {
+            let request = |id| Arc::new(wire::CommitBlobRequest { request: Some(id), ..request.clone() }) as _;
+            match self.send_in_slot(session, call, MetadataClient::COMMIT_BLOB.path(), &request).await {
                 Err(error) if error.awaits_reserved_key(call) => {}
-                response => break response,
+                response => break response.and_then(|response| decode(response).map_err(CallError::GaveUp)),
             }
         };
         if let Err(CallError::Refused { refusal: Refusal::SessionExpired { .. }, .. }) = &response {

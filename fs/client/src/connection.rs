@@ -4,10 +4,11 @@ use std::fmt::Display;
 use std::num::NonZeroUsize;
 use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
 use cairn_codec::{Coder, Layout};
 use cairn_proto::records::{Key, StampedEntry};
 use cairn_proto::security::{Peer, Protection};
-use cairn_proto::transport::{Method, WireMessage};
+use cairn_proto::transport::{AnyMessage, Method, WireMessage};
 use cairn_proto::{Backoff, wire};
 use lru::LruCache;
 use parking_lot::Mutex;
@@ -17,7 +18,7 @@ use tokio_util::sync::DropGuard;
 
 use crate::cache::{CellCache, DiskCache, KeyCache, OwnChanges, OwnTrees, SlotTable};
 use crate::error::ClientError;
-use crate::master_calls::{Call, CallError, CallKind, MasterClient, UnansweredLimits};
+use crate::master_calls::{Call, CallError, CallKind, MasterClient, UnansweredLimits, decode};
 use crate::node_connections::NodePool;
 use crate::options::ClientOptions;
 use crate::outage_wait::OutageWait;
@@ -32,6 +33,9 @@ const RESTORE_BYTES: usize = 8 << 20;
 const ROW_COPIES_BYTES: usize = 40 << 20;
 /// Maximum number of layouts with cached coding tables.
 const CACHED_CODERS_LIMIT: NonZeroUsize = NonZeroUsize::new(16).expect("not 0");
+
+/// Builds the message of a mutation for a request id.
+type MutationBuilder<'a> = dyn Fn(wire::RequestId) -> AnyMessage + Sync + 'a;
 
 /// State that all clones of a client share.
 #[derive(Debug)]
@@ -162,7 +166,20 @@ impl Connection {
         method: Method<Q, A>,
         request: Q,
     ) -> Result<A, ClientError> {
-        self.masters.call(self.call(kind, what), method, request).await.map_err(|error| error.into_client_error(what))
+        decode(self.send_erased(kind, what, method.path(), Arc::new(request)).await?)
+    }
+
+    async fn send_erased(
+        &self,
+        kind: CallKind,
+        what: &'static str,
+        path: &'static str,
+        request: AnyMessage,
+    ) -> Result<Bytes, ClientError> {
+        self.masters
+            .send(self.call(kind, what), true, path, request)
+            .await
+            .map_err(|error| error.into_client_error(what))
     }
 
     /// Sends a mutation in the current session. Retries in a new session if that one expired before any attempt was
@@ -171,12 +188,21 @@ impl Connection {
         &self,
         what: &'static str,
         method: Method<Q, A>,
-        request: impl Fn(wire::RequestId) -> Q,
+        request: impl Fn(wire::RequestId) -> Q + Sync,
     ) -> Result<A, ClientError> {
+        decode(self.mutate_erased(what, method.path(), &|id| Arc::new(request(id))).await?)
+    }
+
+    async fn mutate_erased(
+        &self,
+        what: &'static str,
+        path: &'static str,
+        request: &MutationBuilder<'_>,
+    ) -> Result<Bytes, ClientError> {
         let call = self.call(CallKind::Mutation, what);
         loop {
             let session = self.sessions.current_for_change(what, call.deadline).await?;
-            match self.send_in_slot(&session, call, method, &request).await {
+            match self.send_in_slot(&session, call, path, request).await {
                 Err(error) if error.awaits_reserved_key(call) => {}
                 Err(CallError::Refused { refusal: cairn_proto::Refusal::SessionExpired { .. }, maybe_ran: false })
                     if Instant::now() < call.deadline =>
@@ -190,19 +216,19 @@ impl Connection {
 
     /// Sends a mutation under a request id of `session`. While it waits for the rename of a large directory, it holds
     /// no id, because an old id would block the session's mutations of other keys.
-    pub(crate) async fn send_in_slot<Q: WireMessage, A: WireMessage>(
+    pub(crate) async fn send_in_slot(
         &self,
         session: &ClientSession,
         mut call: Call,
-        method: Method<Q, A>,
-        request: impl Fn(wire::RequestId) -> Q,
-    ) -> Result<A, CallError> {
+        path: &'static str,
+        request: &MutationBuilder<'_>,
+    ) -> Result<Bytes, CallError> {
         let extended =
             |call: Call| Call { deadline: self.masters.rename.extend(call.deadline, self.options.deadline), ..call };
         let mut backoff = Backoff::for_request();
         loop {
             let error = match session.requests.take_before(call.deadline, call.what).await {
-                Ok(slot) => match self.masters.call_unless_renaming(extended(call), method, request(slot.id())).await {
+                Ok(slot) => match self.masters.send(extended(call), false, path, request(slot.id())).await {
                     Err(error) if error.awaits_rename() => error,
                     response => return response,
                 },

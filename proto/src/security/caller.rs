@@ -2,6 +2,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use http::header::USER_AGENT;
+use http::{Extensions, HeaderMap};
 use tonic::Request;
 
 use super::requester::{CALLER_HEADER, parse_caller};
@@ -52,11 +53,11 @@ impl Caller {
 
     /// Authorizes `message`, and logs refusals for missing credentials or rights. Redirects, expired segment tokens and
     /// connection probes without the list right are routine and are not logged.
-    pub(crate) fn admit<T>(
+    pub(crate) fn admit(
         &self,
-        request: &Request<T>,
+        request: &Request<()>,
         call: &str,
-        message: &impl AuthorizedRequest,
+        message: &dyn AuthorizedRequest,
     ) -> Result<(), Refusal> {
         self.guard.admit(self.peer, &message.needs()).inspect_err(|refusal| match refusal {
             Refusal::AccessDenied { .. } if message.is_connection_probe() => {}
@@ -79,14 +80,17 @@ impl Requester {
     /// Returns the sender of `request`.
     #[must_use]
     pub fn of<T>(request: &Request<T>) -> Self {
-        let extensions = request.extensions();
+        Self::from_head(request.metadata().as_ref(), request.extensions())
+    }
+
+    fn from_head(headers: &HeaderMap, extensions: &Extensions) -> Self {
         let is_administrator =
             |sender: &Caller| sender.guard.admit(sender.peer, &Needs::of(Role::Administrator)).is_ok();
-        let caller = request.metadata().as_ref().get(CALLER_HEADER).and_then(parse_caller);
+        let caller = headers.get(CALLER_HEADER).and_then(parse_caller);
         Self {
             peer: extensions.get::<Caller>().map_or(Peer::Stranger, Caller::peer),
             address: extensions.get::<RemoteAddress>().map(|address| address.0),
-            agent: request.metadata().as_ref().get(USER_AGENT).cloned(),
+            agent: headers.get(USER_AGENT).cloned(),
             caller: caller.filter(|_| extensions.get::<Caller>().is_none_or(is_administrator)),
         }
     }

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use h2::client::{Builder, Connection, SendRequest};
 use h2::{PingPong, RecvStream};
@@ -120,21 +121,26 @@ impl DirectChannel {
     pub async fn race_connect(&self, alternatives: impl FnOnce() -> Vec<Self>) -> Result<(), ConnectError> {
         let overtaken = async {
             sleep_until(self.shared.connecting_since().unwrap_or_else(Instant::now) + CONNECT_STAGGER).await;
-            let alternatives = alternatives();
-            let mut attempts: FuturesUnordered<_> =
-                alternatives.iter().map(|other| other.shared.connection()).collect();
-            while let Some(attempt) = attempts.next().await {
-                if attempt.is_ok() {
-                    return;
-                }
-            }
-            std::future::pending::<()>().await;
+            Self::any_connects(alternatives()).await;
         };
         tokio::select! {
             biased;
             live = self.shared.connection() => live.map(drop),
             () = overtaken => Err(ConnectError("still connecting, and another peer connected first".into())),
         }
+    }
+
+    /// Waits until one of `channels` connects. Never returns if all fail.
+    fn any_connects(channels: Vec<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut attempts: FuturesUnordered<_> = channels.iter().map(|other| other.shared.connection()).collect();
+            while let Some(attempt) = attempts.next().await {
+                if attempt.is_ok() {
+                    return;
+                }
+            }
+            std::future::pending::<()>().await;
+        })
     }
 
     /// Returns whether a connection attempt is running.

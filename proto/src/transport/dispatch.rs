@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::TryFutureExt;
+use futures_util::future::BoxFuture;
 use http::Response as HttpResponse;
 use http::header::CONTENT_TYPE;
 use prost::Message;
@@ -24,13 +24,32 @@ use crate::security::{AUDIT_TARGET, AuthorizedRequest, Caller, Requester, trunca
 /// A future that resolves to the response of a request.
 pub(crate) type ResponseFuture = Pin<Box<dyn Future<Output = Result<HttpResponse<Body>, Infallible>> + Send>>;
 
-/// A type-erased method handler.
+/// A method of the service `T`.
+type Handler<T, Q, A> = fn(&T, Request<Q>) -> BoxFuture<'_, Result<Response<A>, Status>>;
+
+/// A type-erased unary handler.
 type AnyMethod = Box<dyn FnMut(Request<Bytes>) -> AnyResponseFuture + Send>;
 type AnyResponseFuture = Pin<Box<dyn Future<Output = Result<Response<AnyMessage>, Status>> + Send>>;
 
 /// Authorizes a request. A server without credentials allows every request.
-fn admit<T>(method: &MethodMetrics, request: &Request<T>, message: &impl AuthorizedRequest) -> Result<(), Status> {
+fn admit(method: &MethodMetrics, request: &Request<()>, message: &dyn AuthorizedRequest) -> Result<(), Status> {
     request.extensions().get::<Caller>().map_or(Ok(()), |caller| Ok(caller.admit(request, method.name(), message)?))
+}
+
+/// Separates the headers and extensions of a request from its contents.
+fn split<M>(request: Request<M>) -> (Request<()>, M) {
+    let (metadata, extensions, contents) = request.into_parts();
+    (Request::from_parts(metadata, extensions, ()), contents)
+}
+
+/// Authorizes a unary request, and returns its sender if the call is administrative.
+fn admit_unary(
+    method: &MethodMetrics,
+    head: &Request<()>,
+    message: &dyn AuthorizedRequest,
+) -> Result<Option<Requester>, Status> {
+    admit(method, head, message)?;
+    Ok(message.is_administrative().then(|| Requester::of(head)))
 }
 
 /// Writes a failed administrative call to the audit trail, unless the client will retry the call.
@@ -42,123 +61,151 @@ fn log_failed_command(by: &Requester, call: &str, status: &Status) {
     }
 }
 
-/// Serves a unary request with the handler `method`.
-pub(crate) fn unary<Q, A, F>(
+/// Serves a unary request. This function is compiled for each method, so it holds only the steps that need the types.
+pub(crate) fn unary<T, Q, A>(
     measured: &'static MethodMetrics,
     limit_bytes: usize,
     request: http::Request<Body>,
-    mut method: impl FnMut(Request<Q>) -> F + Send + 'static,
+    service: Arc<T>,
+    handler: Handler<T, Q, A>,
 ) -> ResponseFuture
 where
+    T: Send + Sync + 'static,
     Q: WireMessage + AuthorizedRequest,
     A: WireMessage,
-    F: Future<Output = Result<Response<A>, Status>> + Send + 'static,
 {
     let method = move |request: Request<Bytes>| -> AnyResponseFuture {
-        let (metadata, extensions, message) = request.into_parts();
-        let answering = Q::read_from(message).and_then(|message| {
-            let request = Request::from_parts(metadata, extensions, message);
-            admit(measured, &request, request.get_ref())?;
-            let administrator = request.get_ref().is_administrative().then(|| Requester::of(&request));
-            Ok((method(request), administrator))
-        });
+        let service = Arc::clone(&service);
         Box::pin(async move {
-            let (answering, administrator) = answering?;
-            let response = answering.await;
-            if let (Err(status), Some(by)) = (&response, &administrator) {
-                log_failed_command(by, measured.name(), status);
+            let (head, message) = split(request);
+            let message = Q::read_from(message)?;
+            let administrator = admit_unary(measured, &head, &message)?;
+            match handler(&service, head.map(|()| message)).await {
+                Ok(response) => Ok(response.map(|message| Arc::new(message) as AnyMessage)),
+                Err(status) => {
+                    if let Some(by) = &administrator {
+                        log_failed_command(by, measured.name(), &status);
+                    }
+                    Err(status)
+                }
             }
-            Ok(response?.map(|response| Arc::new(response) as AnyMessage))
         })
     };
-    Box::pin(serve_unary(measured, limit_bytes, request, Box::new(method)))
+    serve_unary(measured, limit_bytes, request, Box::new(method))
 }
 
-async fn serve_unary(
+fn serve_unary(
     measured: &'static MethodMetrics,
     limit_bytes: usize,
     request: http::Request<Body>,
     method: AnyMethod,
-) -> Result<HttpResponse<Body>, Infallible> {
-    let limit = Some(limit_bytes);
-    let mut grpc = Grpc::new(UntypedCodec).apply_max_message_size_config(limit, limit);
-    let measured = measured.begin();
-    let response = grpc.unary(service_fn(method), request).await;
-    Ok(measured.finish(response))
+) -> ResponseFuture {
+    Box::pin(async move {
+        let limit = Some(limit_bytes);
+        let mut grpc = Grpc::new(UntypedCodec).apply_max_message_size_config(limit, limit);
+        let measured = measured.begin();
+        let response = grpc.unary(service_fn(method), request).await;
+        Ok(measured.finish(response))
+    })
 }
 
 /// Serves a unary request without copying its large fields.
-pub(crate) fn bulk_unary<Q, A, F>(
+pub(crate) fn bulk_unary<T, Q, A>(
     measured: &'static MethodMetrics,
     limit_bytes: usize,
     request: http::Request<Body>,
-    mut method: impl FnMut(Request<Q>) -> F + Send + 'static,
+    service: Arc<T>,
+    handler: Handler<T, Q, A>,
 ) -> ResponseFuture
 where
+    T: Send + Sync + 'static,
     Q: Message + AuthorizedRequest + Default + 'static,
     A: Message + 'static,
-    F: Future<Output = Result<Response<A>, Status>> + Send + 'static,
 {
-    server_streaming(measured, limit_bytes, request, move |request| method(request).map_ok(into_stream))
+    serve_response_stream(measured, limit_bytes, async move {
+        handler(&service, receive_one(measured, limit_bytes, request).await?).await.map(into_stream)
+    })
+}
+
+pub(crate) fn server_streaming<T, Q, A, S>(
+    measured: &'static MethodMetrics,
+    limit_bytes: usize,
+    request: http::Request<Body>,
+    service: Arc<T>,
+    handler: Handler<T, Q, S>,
+) -> ResponseFuture
+where
+    T: Send + Sync + 'static,
+    Q: Message + AuthorizedRequest + Default + 'static,
+    A: Message + 'static,
+    S: Stream<Item = Result<A, Status>> + Send + 'static,
+{
+    serve_response_stream(measured, limit_bytes, async move {
+        handler(&service, receive_one(measured, limit_bytes, request).await?).await
+    })
+}
+
+pub(crate) fn client_streaming<T, Q, A>(
+    measured: &'static MethodMetrics,
+    limit_bytes: usize,
+    request: http::Request<Body>,
+    service: Arc<T>,
+    handler: Handler<T, MessageStream<Q>, A>,
+) -> ResponseFuture
+where
+    T: Send + Sync + 'static,
+    Q: Message + AuthorizedRequest + Default + 'static,
+    A: Message + 'static,
+{
+    serve_response_stream(measured, limit_bytes, async move {
+        handler(&service, receive_stream(measured, limit_bytes, request)?).await.map(into_stream)
+    })
+}
+
+pub(crate) fn streaming<T, Q, A, S>(
+    measured: &'static MethodMetrics,
+    limit_bytes: usize,
+    request: http::Request<Body>,
+    service: Arc<T>,
+    handler: Handler<T, MessageStream<Q>, S>,
+) -> ResponseFuture
+where
+    T: Send + Sync + 'static,
+    Q: Message + AuthorizedRequest + Default + 'static,
+    A: Message + 'static,
+    S: Stream<Item = Result<A, Status>> + Send + 'static,
+{
+    serve_response_stream(measured, limit_bytes, async move {
+        handler(&service, receive_stream(measured, limit_bytes, request)?).await
+    })
+}
+
+/// Decodes and authorizes a request with one message.
+async fn receive_one<Q: Message + AuthorizedRequest + Default>(
+    method: &MethodMetrics,
+    limit_bytes: usize,
+    request: http::Request<Body>,
+) -> Result<Request<Q>, Status> {
+    let (head, body) = split(Request::from_http(request));
+    let message: Q = MessageStream::from_request(body, limit_bytes).only().await?;
+    admit(method, &head, &message)?;
+    Ok(head.map(|()| message))
+}
+
+/// Authorizes a request with a stream of messages.
+fn receive_stream<Q: Message + AuthorizedRequest + Default>(
+    method: &MethodMetrics,
+    limit_bytes: usize,
+    request: http::Request<Body>,
+) -> Result<Request<MessageStream<Q>>, Status> {
+    let (head, body) = split(Request::from_http(request));
+    // Streamed messages name no keys, so a default message has the same requirements as any other.
+    admit(method, &head, &Q::default())?;
+    Ok(head.map(|()| MessageStream::from_request(body, limit_bytes)))
 }
 
 fn into_stream<A>(response: Response<A>) -> Response<tokio_stream::Once<Result<A, Status>>> {
     response.map(|message| tokio_stream::once(Ok(message)))
-}
-
-pub(crate) fn server_streaming<Q, A, S, F>(
-    measured: &'static MethodMetrics,
-    limit_bytes: usize,
-    request: http::Request<Body>,
-    mut method: impl FnMut(Request<Q>) -> F + Send + 'static,
-) -> ResponseFuture
-where
-    Q: Message + AuthorizedRequest + Default + 'static,
-    A: Message + 'static,
-    S: Stream<Item = Result<A, Status>> + Send + 'static,
-    F: Future<Output = Result<Response<S>, Status>> + Send + 'static,
-{
-    serve_response_stream(measured, limit_bytes, async move {
-        let (metadata, extensions, body) = Request::from_http(request).into_parts();
-        let message: Q = MessageStream::from_request(body, limit_bytes).only().await?;
-        let request = Request::from_parts(metadata, extensions, message);
-        admit(measured, &request, request.get_ref())?;
-        method(request).await
-    })
-}
-
-pub(crate) fn client_streaming<Q, A, F>(
-    measured: &'static MethodMetrics,
-    limit_bytes: usize,
-    request: http::Request<Body>,
-    mut method: impl FnMut(Request<MessageStream<Q>>) -> F + Send + 'static,
-) -> ResponseFuture
-where
-    Q: Message + AuthorizedRequest + Default + 'static,
-    A: Message + 'static,
-    F: Future<Output = Result<Response<A>, Status>> + Send + 'static,
-{
-    streaming(measured, limit_bytes, request, move |request| method(request).map_ok(into_stream))
-}
-
-pub(crate) fn streaming<Q, A, S, F>(
-    measured: &'static MethodMetrics,
-    limit_bytes: usize,
-    request: http::Request<Body>,
-    mut method: impl FnMut(Request<MessageStream<Q>>) -> F + Send + 'static,
-) -> ResponseFuture
-where
-    Q: Message + AuthorizedRequest + Default + 'static,
-    A: Message + 'static,
-    S: Stream<Item = Result<A, Status>> + Send + 'static,
-    F: Future<Output = Result<Response<S>, Status>> + Send + 'static,
-{
-    serve_response_stream(measured, limit_bytes, async move {
-        let request = Request::from_http(request);
-        // Streamed messages name no keys, so a default message has the same requirements as any other.
-        admit(measured, &request, &Q::default())?;
-        method(request.map(|body| MessageStream::from_request(body, limit_bytes))).await
-    })
 }
 
 fn serve_response_stream<A, S>(

@@ -70,6 +70,19 @@ struct PingTask {
     _task: AbortOnDropHandle<()>,
 }
 
+impl PingTask {
+    fn start(peer: PeerChannels, mut others: Vec<DirectChannel>) -> Arc<Self> {
+        let silent = CancellationToken::new();
+        let notify = silent.clone();
+        others.truncate(MAX_REFERENCE_PEERS);
+        let task = tokio::spawn(async move {
+            wait_until_unresponsive(&peer.control, &others, || peer.last_moved()).await;
+            notify.cancel();
+        });
+        Arc::new(Self { silent, _task: AbortOnDropHandle::new(task) })
+    }
+}
+
 impl FailureDetector {
     /// Creates a detector that pings over `peer`, which should carry no bulk data. A peer that responds to pings counts
     /// as hung if it neither finishes a request nor transfers payload for `hangs_after`.
@@ -137,14 +150,7 @@ impl FailureDetector {
         if let Some(ping_task) = current.upgrade() {
             return ping_task;
         }
-        let silent = CancellationToken::new();
-        let (peer, mut others, notify) = (self.peer.clone(), others(), silent.clone());
-        others.truncate(MAX_REFERENCE_PEERS);
-        let task = tokio::spawn(async move {
-            wait_until_unresponsive(&peer.control, &others, || peer.last_moved()).await;
-            notify.cancel();
-        });
-        let ping_task = Arc::new(PingTask { silent, _task: AbortOnDropHandle::new(task) });
+        let ping_task = PingTask::start(self.peer.clone(), others());
         *current = Arc::downgrade(&ping_task);
         ping_task
     }

@@ -10,7 +10,7 @@ use cairn_proto::transport::{
     AnyMessage, Connector, DirectChannel, Liveness, MasterRing, Method, RpcClient, WireMessage,
 };
 use cairn_proto::{Backoff, Refusal, RefusalCause, WireRefusal};
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::{Code, Response, Status};
@@ -110,17 +110,7 @@ impl MasterClient {
         method: Method<Q, A>,
         request: Q,
     ) -> Result<A, CallError> {
-        read(self.send(call, true, method.path(), Arc::new(request)).await?).map_err(CallError::GaveUp)
-    }
-
-    /// Like [`Self::call`], but does not wait for the rename of a large directory if no attempt can have been applied.
-    pub(crate) async fn call_unless_renaming<Q: WireMessage, A: WireMessage>(
-        &self,
-        call: Call,
-        method: Method<Q, A>,
-        request: Q,
-    ) -> Result<A, CallError> {
-        read(self.send(call, false, method.path(), Arc::new(request)).await?).map_err(CallError::GaveUp)
+        decode(self.send(call, true, method.path(), Arc::new(request)).await?).map_err(CallError::GaveUp)
     }
 
     /// Like [`Self::call`], but returns `None` instead of retrying if a master is too old to have the method.
@@ -130,25 +120,39 @@ impl MasterClient {
         method: Method<Q, A>,
         request: Q,
     ) -> Result<Option<A>, ClientError> {
-        let (path, request) = (method.path(), &(Arc::new(request) as AnyMessage));
-        let response = self.call_by(call, |channel| async move {
-            match send(channel, path, Arc::clone(request)).await {
-                Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
-                response => response.map(|response| response.map(Some)),
-            }
-        });
-        response.await.map_err(|error| error.into_client_error(call.what))?.map(read).transpose()
+        self.send_if_implemented(call, method.path(), Arc::new(request)).await?.map(decode).transpose()
     }
 
-    /// Like [`Self::call`], with type-erased messages.
-    async fn send(
+    fn send_if_implemented(
+        &self,
+        call: Call,
+        path: &'static str,
+        request: AnyMessage,
+    ) -> BoxFuture<'_, Result<Option<Bytes>, ClientError>> {
+        Box::pin(async move {
+            let request = &request;
+            let response = self.call_by(call, |channel| async move {
+                match send(channel, path, Arc::clone(request)).await {
+                    Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
+                    response => response.map(|response| response.map(Some)),
+                }
+            });
+            response.await.map_err(|error| error.into_client_error(call.what))
+        })
+    }
+
+    /// Like [`Self::call`], with type-erased messages. Without `waits_for_rename`, the rename of a large directory
+    /// fails the call if no attempt can have been applied.
+    ///
+    /// The future is boxed, because the body of an `async fn` is compiled again in each crate that awaits it.
+    pub(crate) fn send(
         &self,
         call: Call,
         waits_for_rename: bool,
         path: &'static str,
         request: AnyMessage,
-    ) -> Result<Bytes, CallError> {
-        self.retry(call, waits_for_rename, |channel| send(channel, path, Arc::clone(&request))).await
+    ) -> BoxFuture<'_, Result<Bytes, CallError>> {
+        Box::pin(self.retry(call, waits_for_rename, move |channel| send(channel, path, Arc::clone(&request))))
     }
 
     /// Like [`Self::call`], for arbitrary requests such as streams. `request` is invoked once per attempt.
@@ -294,7 +298,7 @@ impl MasterClient {
             let channel = self.channel(address)?;
             let responding = pin!(send(channel.clone(), method.path(), Arc::clone(&request)));
             match attempt(&channel, || self.channels_to(&addresses[index + 1..]), responding, call).await {
-                Attempt::Done(response) => return read(response),
+                Attempt::Done(response) => return decode(response),
                 Attempt::Refused(refusal) => return Err(ClientError::from_refusal(call.what, refusal)),
                 Attempt::NotElected(elected) => history.not_elected(address, &elected),
                 Attempt::NoResponse { why, maybe_ran, failure } => {
@@ -381,7 +385,8 @@ async fn send(channel: DirectChannel, path: &'static str, request: AnyMessage) -
     })
 }
 
-fn read<A: WireMessage>(response: Bytes) -> Result<A, ClientError> {
+/// Decodes the response of a master.
+pub(crate) fn decode<A: WireMessage>(response: Bytes) -> Result<A, ClientError> {
     A::read_from(response).map_err(|status| ClientError::invalid_response(status.message()))
 }
 

@@ -53,7 +53,7 @@ impl Metadata for LeaderService {
 
     async fn open_session(&self, request: Request<wire::OpenSessionRequest>) -> RpcResult<wire::OpenSessionResponse> {
         let opener = peer_of(&request);
-        self.gate.change(|leader| async move { leader.open_session(request.into_inner(), opener).await }).await
+        self.gate.change(move |leader| async move { leader.open_session(request.into_inner(), opener).await }).await
     }
 
     async fn heartbeat(&self, request: Request<wire::HeartbeatRequest>) -> RpcResult<wire::HeartbeatResponse> {
@@ -203,7 +203,7 @@ impl Metadata for LeaderService {
         let begun = self.gate.read(|leader| async move { Ok(leader.fsck_runner.begin()?) }).await?.into_inner();
         Sender::of(&request).log_command("fsck", "cluster");
         let (messages, stream) = mpsc::channel(FSCK_CHANNEL_CAPACITY);
-        tokio::spawn(begun.with_masters(&self.group.masters()).run(messages));
+        cairn_proto::spawn(begun.with_masters(&self.group.masters()).run(messages));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 

@@ -19,7 +19,7 @@ impl Registry for LeaderService {
         let missing = || Refusal::invalid("the join request does not describe a node");
         let node = request.node.ok_or_else(missing)?;
         let masters = addresses(self.group.as_ref());
-        let change = |leader: Arc<LeaderState>| async move {
+        let change = move |leader: Arc<LeaderState>| async move {
             let cluster = leader.nodes.join(cluster, node).await?;
             Ok(wire::JoinResponse { cluster: cluster.to_wire(), masters })
         };

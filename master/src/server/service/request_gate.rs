@@ -3,8 +3,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use cairn_proto::Refusal;
-use futures_util::FutureExt;
+use cairn_proto::{Erased, Refusal};
+use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
@@ -23,6 +23,9 @@ const CHANGES_LIMIT_BYTES: usize = 128 << 20;
 /// Estimated memory of one mutation, excluding its value: message, plan, command and task. Covers a commit with 4 KiB
 /// of inline data.
 const CHANGE_BYTES: usize = 16 << 10;
+
+/// The work of one request. Its types are erased, so that the gate is compiled once for all methods.
+type Work<'a> = BoxFuture<'a, Result<Erased, Failure>>;
 
 /// Admission control for requests. Enforces the lease, the request timeout and the memory budget for mutations.
 #[derive(Clone)]
@@ -54,50 +57,52 @@ impl RequestGate {
 
     /// Runs a read. Checks the lease again afterwards, because otherwise the result could miss the next elected
     /// master's writes.
-    pub(super) async fn read<T, W>(&self, work: impl FnOnce(Arc<LeaderState>) -> W) -> Result<Response<T>, Status>
+    pub(super) async fn read<T, W>(
+        &self,
+        work: impl FnOnce(Arc<LeaderState>) -> W + Send,
+    ) -> Result<Response<T>, Status>
     where
-        W: Future<Output = Result<T, Failure>>,
+        T: Send + 'static,
+        W: Future<Output = Result<T, Failure>> + Send,
     {
         let leader = self.leadership.leader()?;
-        let response = self.respond(work(Arc::clone(&leader))).await?;
+        let response = self.respond(erase(Arc::clone(&leader), work)).await?;
         leader.require_leader()?;
-        Ok(response)
+        Ok(Response::new(response.restore()))
     }
 
     /// Runs a mutation. It completes even if the client disconnects, so that in-memory state and records stay
     /// consistent.
-    pub(super) async fn change<T, W>(&self, work: impl FnOnce(Arc<LeaderState>) -> W) -> Result<Response<T>, Status>
+    pub(super) fn change<T, W>(
+        &self,
+        work: impl FnOnce(Arc<LeaderState>) -> W + Send + 'static,
+    ) -> impl Future<Output = Result<Response<T>, Status>>
     where
         T: Send + 'static,
         W: Future<Output = Result<T, Failure>> + Send + 'static,
     {
-        self.change_with(0, work).await
+        self.change_with(0, work)
     }
 
     /// Runs a mutation like [`Self::change`], and charges an extra `value_bytes` to the memory budget.
     pub(super) async fn change_with<T, W>(
         &self,
         value_bytes: usize,
-        work: impl FnOnce(Arc<LeaderState>) -> W,
+        work: impl FnOnce(Arc<LeaderState>) -> W + Send + 'static,
     ) -> Result<Response<T>, Status>
     where
         T: Send + 'static,
         W: Future<Output = Result<T, Failure>> + Send + 'static,
     {
-        let work = work(self.leadership.leader()?);
-        let budget = self.reserve_memory(value_bytes)?;
-        // The mutation, not the request, holds the permit: after a disconnect and a retry, both attempts use memory.
-        let running = DetachOnDrop::new(work.map(move |response| {
-            drop(budget);
-            response
-        }));
-        self.respond(running).await
+        let work = erase(self.leadership.leader()?, work);
+        let running = Mutation(Some((work, self.reserve_memory(value_bytes)?)));
+        Ok(Response::new(self.respond(running).await?.restore()))
     }
 
-    /// Awaits `work` under the request timeout, and converts its result into a gRPC response.
-    async fn respond<T>(&self, work: impl Future<Output = Result<T, Failure>>) -> Result<Response<T>, Status> {
+    /// Awaits `work` under the request timeout, and converts its failure into a gRPC status.
+    async fn respond(&self, work: impl Future<Output = Result<Erased, Failure>>) -> Result<Erased, Status> {
         match timeout(REQUEST_TIMEOUT, work).await {
-            Ok(response) => response.map(Response::new).map_err(|failure| self.status(failure)),
+            Ok(response) => response.map_err(|failure| self.status(failure)),
             Err(_) => Err(request_timed_out().into()),
         }
     }
@@ -124,39 +129,39 @@ fn request_timed_out() -> Refusal {
     Refusal::NotReady { why: format!("the request timed out after {REQUEST_TIMEOUT:?}; try again") }
 }
 
-/// A future that is polled in place, but continues as a spawned task if it is dropped before completion.
-pub(super) struct DetachOnDrop<W: Future<Output: Send> + Send + 'static> {
-    /// `None` after completion, and during a poll, so that a future that panicked is not spawned.
-    work: Option<Pin<Box<W>>>,
+fn erase<'a, T, W>(leader: Arc<LeaderState>, work: impl FnOnce(Arc<LeaderState>) -> W + Send + 'a) -> Work<'a>
+where
+    T: Send + 'static,
+    W: Future<Output = Result<T, Failure>> + Send + 'a,
+{
+    Box::pin(async move { work(leader).await.map(Erased::new) })
 }
 
-impl<W: Future<Output: Send> + Send + 'static> DetachOnDrop<W> {
-    pub(super) fn new(work: W) -> Self {
-        Self { work: Some(Box::pin(work)) }
-    }
-}
+/// Work that is polled in place, but continues as a task if it is dropped before completion. It holds its memory
+/// permits until then: after a disconnect and a retry, both attempts use memory.
+///
+/// The field is `None` after completion, and during a poll, so that work that panicked is not spawned.
+struct Mutation(Option<(Work<'static>, [OwnedSemaphorePermit; 2])>);
 
-impl<W: Future<Output: Send> + Send + 'static> Future for DetachOnDrop<W> {
-    type Output = W::Output;
+impl Future for Mutation {
+    type Output = Result<Erased, Failure>;
 
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<W::Output> {
-        let mut work = self.work.take().expect("future polled after completion");
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let (mut work, permits) = self.0.take().expect("future polled after completion");
         let polled = work.as_mut().poll(context);
         if polled.is_pending() {
-            self.work = Some(work);
+            self.0 = Some((work, permits));
         }
         polled
     }
 }
 
-impl<W: Future<Output: Send> + Send + 'static> Drop for DetachOnDrop<W> {
+impl Drop for Mutation {
     fn drop(&mut self) {
-        let Some(work) = self.work.take() else { return };
+        let Some((work, permits)) = self.0.take() else { return };
         // The runtime is absent only during process shutdown.
         if let Ok(runtime) = Handle::try_current() {
-            // Erase the future's type, so that tokio's task code is not compiled again for each type.
-            let rest: Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin(async move { drop(work.await) });
-            runtime.spawn(rest);
+            runtime.spawn(async move { drop((work.await, permits)) });
         }
     }
 }

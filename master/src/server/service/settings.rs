@@ -22,7 +22,7 @@ impl Settings for LeaderService {
         request: Request<wire::ChangeSettingsRequest>,
     ) -> RpcResult<wire::ChangeSettingsResponse> {
         let (caller, request) = (Sender::of(&request), request.into_inner());
-        let change = |leader: Arc<LeaderState>| async move {
+        let change = move |leader: Arc<LeaderState>| async move {
             caller.log_command("change settings", describe(&request.change.unwrap_or_default()));
             leader.cluster_settings.change(request).await
         };
