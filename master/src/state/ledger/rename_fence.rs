@@ -57,10 +57,9 @@ impl Ledger {
         run: impl FnOnce(Box<dyn View>) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let Some(pending) = PendingRename::read(&State(view.as_ref()))? else { return run(view) };
-        let prefixes = [keys::KEYS, keys::HISTORY].map(|table| pending.names().map(|name| keys::named(table, name)));
-        let ranges = prefixes.as_flattened().iter().map(|prefix| prefix.clone()..keys::end_of(prefix)).collect();
-        let is_reached = Arc::new(AtomicBool::new(false));
-        let result = run(Box::new(FencedView { view, ranges, is_reached: Arc::clone(&is_reached) }));
+        let view = FencedView::new(view, &pending);
+        let is_reached = Arc::clone(&view.is_reached);
+        let result = run(Box::new(view));
         if is_reached.load(Ordering::Relaxed) { Err(self.renaming().into()) } else { result }
     }
 }
@@ -73,6 +72,12 @@ struct FencedView {
 }
 
 impl FencedView {
+    fn new(view: Box<dyn View>, pending: &PendingRename) -> Self {
+        let prefixes = [keys::KEYS, keys::HISTORY].map(|table| pending.names().map(|name| keys::named(table, name)));
+        let ranges = prefixes.as_flattened().iter().map(|prefix| prefix.clone()..keys::end_of(prefix)).collect();
+        Self { view, ranges, is_reached: Arc::default() }
+    }
+
     fn check(&self, start: &[u8], end: &[u8]) -> Result<(), ReadError> {
         if self.ranges.iter().any(|range| start.max(&range.start[..]) < end.min(&range.end[..])) {
             self.is_reached.store(true, Ordering::Relaxed);
