@@ -177,10 +177,10 @@ impl Serving {
             let guard = NodeGuard::new(protection.takes_plaintext(), &node);
             protection.acceptor(Arc::new(guard))
         });
-        let server = tokio::spawn(serve(listener, Arc::clone(&node), door, stop.clone()));
+        let server = cairn_proto::spawn(serve(listener, Arc::clone(&node), door, stop.clone()));
         let vitals = NodeMetricsHandle::new(Arc::clone(&node));
         let registration = Registration::new(node, connectors.masters, config.masters, config.planned_stop).await;
-        let removal = AbortOnDropHandle::new(tokio::spawn(removal));
+        let removal = AbortOnDropHandle::new(cairn_proto::spawn(removal));
         Ok(Self { boot, address, vitals, registration, stop, server, _duplicate_removal: removal })
     }
 

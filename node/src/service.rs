@@ -21,6 +21,6 @@ use tonic::Status;
 async fn run_detached<T: Send + 'static>(
     work: impl Future<Output = Result<T, Status>> + Send + 'static,
 ) -> Result<T, Status> {
-    let outcome = tokio::spawn(work).await;
+    let outcome = cairn_proto::spawn(work).await;
     outcome.map_err(|error| Status::internal(format!("the request task failed: {error}")))?
 }

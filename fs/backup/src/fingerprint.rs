@@ -94,7 +94,7 @@ impl Fingerprint {
     /// Runs [`Self::check_copy`] on the blocking thread pool.
     pub(crate) async fn check_copy_in_background(&self, path: &Path) -> Result<(), CopyError> {
         let (expected, path) = (self.clone(), path.to_owned());
-        tokio::task::spawn_blocking(move || expected.check_copy(&path, drop)).await.map_err(io::Error::from)?
+        cairn_proto::spawn_blocking(move || expected.check_copy(&path, drop)).await.map_err(io::Error::from)?
     }
 }
 

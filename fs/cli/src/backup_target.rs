@@ -30,7 +30,7 @@ impl MountedTarget {
             let mount = real.ancestors().find_map(|root| mounted_at(root).ok()?)?;
             mount.is_cairn().then(|| MountDescription::containing(&real).map(|(description, _)| description))
         };
-        let cluster = match tokio::task::spawn_blocking(describe).await.ok()?? {
+        let cluster = match cairn_proto::spawn_blocking(describe).await.ok()?? {
             Some(mount) => Box::pin(cluster_of_mount(mount)).await.ok(),
             None => None,
         };

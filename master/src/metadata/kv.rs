@@ -37,7 +37,7 @@ impl KeyValueManager {
     /// Lists one page of the entries under a prefix by a linearizable read.
     pub(crate) async fn list(&self, request: wire::ListValuesRequest) -> Result<wire::ListValuesResponse, Failure> {
         let view = self.ledger.linearizable_view().await?;
-        let page = tokio::task::spawn_blocking(move || list_page(view.as_ref(), &request)).await;
+        let page = cairn_proto::spawn_blocking(move || list_page(view.as_ref(), &request)).await;
         page.map_err(|_| stopping())?
     }
 

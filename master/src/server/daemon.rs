@@ -164,7 +164,7 @@ impl ListeningMaster {
     /// Serves until `shutdown` completes. Then releases the lease and drains in-flight requests, within a second.
     pub async fn run_until(self, shutdown: impl Future<Output = ()>) -> Result<(), RunError> {
         let Self { master, listener, backups } = self;
-        let backups = backups.map(|backups| AbortOnDropHandle::new(tokio::spawn(backups.run())));
+        let backups = backups.map(|backups| AbortOnDropHandle::new(cairn_proto::spawn(backups.run())));
         let shutdown = async move {
             shutdown.await;
             drop(backups);
@@ -266,8 +266,8 @@ impl Master {
     {
         let Self { store, leadership, handover, services } = self;
         let (retire, close) = (CancellationToken::new(), CancellationToken::new());
-        let mut serving = tokio::spawn(serve(services, close.clone()));
-        let following = tokio::spawn({
+        let mut serving = cairn_proto::spawn(serve(services, close.clone()));
+        let following = cairn_proto::spawn({
             let retire = retire.clone();
             async move {
                 tokio::join!(leadership.follow(retire.clone()), retire.run_until_cancelled(handover.run()));

@@ -119,7 +119,7 @@ impl Backlog {
             let records = found.into_iter().map(|(key, at)| (key, Stored { version: at.version, record: at.value }));
             Ok::<_, StateError>((Batch { view, records: records.collect() }, next))
         };
-        let found = if is_empty { read() } else { tokio::task::spawn_blocking(read).await.map_err(|_| stopping())? };
+        let found = if is_empty { read() } else { cairn_proto::spawn_blocking(read).await.map_err(|_| stopping())? };
         let (batch, next) = found?;
         self.is_passing = next.is_some();
         self.from = next.unwrap_or_else(|| self.end.clone());

@@ -159,7 +159,7 @@ impl Ledger {
         read: impl FnOnce(&State<'_>) -> Result<T, Failure> + Send + 'static,
     ) -> Result<T, Failure> {
         let view = self.view_at(min_applied_index).await?;
-        let result = tokio::task::spawn_blocking(move || read(&State(view.as_ref()))).await;
+        let result = cairn_proto::spawn_blocking(move || read(&State(view.as_ref()))).await;
         result.map_err(|_| stopping())?
     }
 
@@ -210,7 +210,7 @@ impl Ledger {
     ) -> Result<T, Failure> {
         let done = self.transact_planned(None, false, |view| {
             let plan = plan.clone();
-            async { tokio::task::spawn_blocking(move || Planned::run(view, plan)).await.map_err(|_| stopping())? }
+            async { cairn_proto::spawn_blocking(move || Planned::run(view, plan)).await.map_err(|_| stopping())? }
         });
         Ok(done.await?.result)
     }

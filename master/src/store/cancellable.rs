@@ -1,6 +1,6 @@
 use std::io;
 
-use tokio::task::spawn_blocking;
+use cairn_proto::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 
 /// Runs `work` on a blocking thread, and cancels its token if the returned future is dropped. Without cancellation, the

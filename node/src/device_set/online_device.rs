@@ -1,7 +1,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
-use cairn_proto::wire;
+use cairn_proto::{Erased, wire};
+use futures_util::FutureExt;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -11,6 +12,9 @@ use tokio_util::sync::CancellationToken;
 use crate::devices::Probe;
 use crate::fatal::FatalSignal;
 use crate::store::{Store, StoreError, Usage};
+
+/// The result of a store operation. Its type is erased, so that all operations share their task code.
+type Outcome = Result<Erased, StoreError>;
 
 /// The threads that do all disk I/O of one device, so that a disk that hangs blocks no other thread.
 pub(crate) struct DeviceThreads {
@@ -63,13 +67,15 @@ impl OnlineDevice {
         let (device, store) = (Arc::clone(self), self.store()?);
         let work = work(Arc::clone(&store));
         let measured = async move {
-            let outcome = work.await;
+            let outcome = work.await.map(Erased::new);
             device.measure_space(&store).and(outcome)
-        };
-        match &self.threads {
+        }
+        .boxed();
+        let outcome = match &self.threads {
             Some(threads) => self.finish(threads, threads.runtime.spawn(measured)).await,
             None => measured.await,
-        }
+        };
+        outcome.map(Erased::restore)
     }
 
     /// Runs a blocking store operation on the device's threads. Fails as soon as the device goes offline.
@@ -78,10 +84,9 @@ impl OnlineDevice {
         work: impl FnOnce(&Store) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
         let store = self.store()?;
-        match &self.threads {
-            Some(threads) => self.finish(threads, threads.runtime.spawn_blocking(move || work(&store))).await,
-            None => work(&store),
-        }
+        let Some(threads) = &self.threads else { return work(&store) };
+        let work: Box<dyn FnOnce() -> Outcome + Send> = Box::new(move || work(&store).map(Erased::new));
+        self.finish(threads, threads.runtime.spawn_blocking(work)).await.map(Erased::restore)
     }
 
     /// Calls a store method that never waits for the disk. Returns the default if the store is closed.
@@ -125,11 +130,7 @@ impl OnlineDevice {
 
     /// Waits for a task. After a fatal error, discards its result and returns only when the device is offline, so that
     /// nothing is acknowledged and the caller's retry goes to another device.
-    async fn finish<T>(
-        &self,
-        threads: &DeviceThreads,
-        task: JoinHandle<Result<T, StoreError>>,
-    ) -> Result<T, StoreError> {
+    async fn finish(&self, threads: &DeviceThreads, task: JoinHandle<Outcome>) -> Outcome {
         let task_failure = |error| StoreError::WriteFailed { why: format!("a store task failed: {error}") };
         let checked = async {
             let outcome = task.await.map_err(task_failure)?;

@@ -45,7 +45,7 @@ impl DeviceSet {
         self.remember_system_record(name, value);
         let write = |device| {
             let (set, name) = (Arc::clone(self), name.to_owned());
-            tokio::spawn(async move { set.copy_system_record(&device, name, durability).await })
+            cairn_proto::spawn(async move { set.copy_system_record(&device, name, durability).await })
         };
         let mut writes: FuturesUnordered<_> = self.require_online()?.into_iter().map(write).collect();
         while let Some(written) = writes.next().await {

@@ -41,7 +41,7 @@ struct ActiveStream {
 impl RelayStream {
     pub(super) fn start(relays: &Arc<Relays>, target: RelayTarget) -> Self {
         let (frames, received) = mpsc::channel(1);
-        let sending = tokio::spawn(send(Arc::clone(relays), target.clone(), received));
+        let sending = cairn_proto::spawn(send(Arc::clone(relays), target.clone(), received));
         Self { target, open: Some(ActiveStream { frames, sending: AbortOnDropHandle::new(sending) }) }
     }
 
@@ -91,7 +91,7 @@ async fn send_over(
     let (messages, outgoing) = mpsc::channel(1);
     let first = wire::PutChunkRequest { target: Some(target.chunk.clone()), ..wire::PutChunkRequest::default() };
     let outgoing = stream::iter([first]).chain(ReceiverStream::new(outgoing));
-    let storing = AbortOnDropHandle::new(tokio::spawn(async move { client.put_chunk(outgoing).await }));
+    let storing = AbortOnDropHandle::new(cairn_proto::spawn(async move { client.put_chunk(outgoing).await }));
     let mut is_complete = true;
     while let Some(frames) = received.recv().await {
         let copies = frames.iter().map(|frame| copy(frame, target.chunk_index).into_bytes());

@@ -62,7 +62,7 @@ impl ChunkBatches for BatchService {
             return Err(invalid(format!("the batch has {bytes} bytes, but the maximum is {BATCH_LIMIT_BYTES}")).into());
         }
         let (responses, stream) = mpsc::channel(1);
-        tokio::spawn(stream_rebuilds(Arc::clone(&self.node), rebuilds, bytes_per_second, responses));
+        cairn_proto::spawn(stream_rebuilds(Arc::clone(&self.node), rebuilds, bytes_per_second, responses));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 

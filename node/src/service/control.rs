@@ -113,7 +113,7 @@ impl NodeControl for ControlService {
         let (in_place, step) = (request.in_place, request.trim_step());
         let rebuild = Rebuild::from_request(request, &self.node.peers)?;
         let (responses, stream) = mpsc::channel(1);
-        tokio::spawn(stream_rebuild(Arc::clone(&self.node), rebuild, in_place, step, responses));
+        cairn_proto::spawn(stream_rebuild(Arc::clone(&self.node), rebuild, in_place, step, responses));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 
@@ -191,7 +191,7 @@ async fn stream_rebuild(
     responses: mpsc::Sender<Result<wire::RebuildChunkResponse, Status>>,
 ) {
     let (sender, receiver) = watch::channel(RebuildProgress::default());
-    let mut work = tokio::spawn(run_rebuild(Arc::clone(&node), rebuild, in_place, step, sender));
+    let mut work = cairn_proto::spawn(run_rebuild(Arc::clone(&node), rebuild, in_place, step, sender));
     let message = |chunk| {
         let RebuildProgress { cells, read_bytes } = *receiver.borrow();
         wire::RebuildChunkResponse { cells, read_bytes, chunk }

@@ -109,7 +109,7 @@ impl ReadStream {
                     batches.try_send(second).expect("a new channel is open and empty");
                 }
                 if let Some(rest) = rest {
-                    tokio::spawn(stream.send_rest(rest, batches));
+                    cairn_proto::spawn(stream.send_rest(rest, batches));
                 }
                 Ok(messages(first, Some(received)))
             }

@@ -224,7 +224,7 @@ impl Copier<'_> {
             let Some(row) = rows.next().await? else { break };
             draft.write_all(&row).map_err(BackupError::file("write", path))?;
         }
-        let published = tokio::task::spawn_blocking(move || draft.as_file().sync_data().and_then(|()| draft.publish()));
+        let published = cairn_proto::spawn_blocking(move || draft.as_file().sync_data().and_then(|()| draft.publish()));
         published.await.unwrap_or_else(|error| Err(error.into())).map_err(BackupError::file("write", path))
     }
 }

@@ -37,7 +37,7 @@ pub(super) async fn ask(question: &str) -> Result<Option<bool>, Failure> {
         return Ok(None);
     }
     console::message(format_args!("{question} [y/N]"));
-    let reply = tokio::task::spawn_blocking(|| io::stdin().lines().next().transpose()).await;
+    let reply = cairn_proto::spawn_blocking(|| io::stdin().lines().next().transpose()).await;
     let reply = reply.unwrap_or_else(|error| Err(error.into())).map_err(Failure::Input)?.unwrap_or_default();
     Ok(Some(["y", "yes"].contains(&reply.trim().to_lowercase().as_str())))
 }

@@ -8,12 +8,12 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use cairn_proto::security::AUDIT_TARGET;
+use cairn_proto::spawn_blocking;
 use http::HeaderMap;
 use http::header::HOST;
 use http::uri::Authority;
 use nix::unistd::geteuid;
 use parking_lot::Mutex;
-use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use super::socket_owner::socket_owner;

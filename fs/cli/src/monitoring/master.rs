@@ -5,10 +5,9 @@ use std::time::Duration;
 use cairn_client::{Client, ClientOptions};
 use cairn_master::store::{MemberStatus, ReplicatedStore, Store};
 use cairn_master::{BackupStatus, Config, session_clients};
-use cairn_proto::wire;
+use cairn_proto::{spawn_blocking, wire};
 use futures_util::future::{join, join3, try_join, try_join3};
 use parking_lot::Mutex;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -63,7 +62,8 @@ impl MasterMonitor {
         };
         let client = Client::open(options).await?;
         let throughput = Arc::new(Mutex::new(Throughput::default()));
-        let sampling = tokio::spawn(sample_throughput(client.clone(), Arc::clone(&store), Arc::clone(&throughput)));
+        let sampling =
+            cairn_proto::spawn(sample_throughput(client.clone(), Arc::clone(&store), Arc::clone(&throughput)));
         Ok(Self {
             name: config.name.clone(),
             id: config.id,

@@ -71,7 +71,7 @@ impl<D: MonitoredDaemon> HttpServer<D> {
         let listener = TcpListener::bind(addresses.as_slice()).await.map_err(failed)?;
         tracing::info!(http, "serving metrics and health checks");
         let daemon = Arc::new(OnceLock::new());
-        let serving = tokio::spawn(serve(listener, Arc::clone(&daemon), has_credentials));
+        let serving = cairn_proto::spawn(serve(listener, Arc::clone(&daemon), has_credentials));
         Ok(Some(Self { daemon, _serving: AbortOnDropHandle::new(serving) }))
     }
 

@@ -86,7 +86,7 @@ pub(super) fn start(
     sessions: watch::Receiver<Option<SessionId>>,
 ) -> io::Result<Guard> {
     let (input, pipe) = io::pipe()?;
-    let reporter = AbortOnDropHandle::new(tokio::spawn(report_sessions(pipe.try_clone()?, sessions)));
+    let reporter = AbortOnDropHandle::new(cairn_proto::spawn(report_sessions(pipe.try_clone()?, sessions)));
     let guard = Command::new(PROGRAM)
         .arg0("cairn")
         .args(["mount-guard", &std::process::id().to_string()])
@@ -106,7 +106,7 @@ impl MountGuardArguments {
         // Ignore stop signals: a service manager signals every process of the service, and the guard must exit last.
         let _ignored_signals = StopSignals::listen()?;
         let failed = |source| Failure::System { action: "guard the mount", source };
-        let session = tokio::task::spawn_blocking(read_last_session);
+        let session = cairn_proto::spawn_blocking(read_last_session);
         let aborted = self.abort_after_parent_exits().await;
         if let Some(session) = session.await.map_err(io::Error::other).flatten().map_err(failed)? {
             let mut options = self.cluster.client_options("mount-guard")?;

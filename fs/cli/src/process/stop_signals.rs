@@ -64,7 +64,7 @@ impl StopSignals {
 
     /// Spawns a task that exits the process immediately on the next stop signal.
     pub(crate) fn exit_on_next_signal(mut self) {
-        tokio::spawn(async move {
+        cairn_proto::spawn(async move {
             self.next().await;
             Self::exit_now();
         });

@@ -108,9 +108,13 @@ impl Launcher {
         command.env(NOTIFY_STDOUT, "1").stdout(if start_token.is_some() { Stdio::piped() } else { Stdio::null() });
         let mut child = command.stderr(Stdio::piped()).kill_on_drop(true).spawn()?;
         tracing::info!(pid = child.id(), "started {name}");
-        tokio::spawn(forward_log(name.to_owned(), child.stderr.take().expect("standard error is a pipe"), is_json));
+        cairn_proto::spawn(forward_log(
+            name.to_owned(),
+            child.stderr.take().expect("standard error is a pipe"),
+            is_json,
+        ));
         if let Some((output, token)) = child.stdout.take().zip(start_token) {
-            tokio::spawn(forward_start(output, token));
+            cairn_proto::spawn(forward_start(output, token));
         }
         Ok(child)
     }

@@ -8,6 +8,7 @@ use std::{fmt, fs, io};
 
 use cairn_disk::{create_data_dir, if_exists, parent_of, replace_file, sync_dir};
 use cairn_mount::fuse::{mount_points, mounted_at};
+use cairn_proto::Erased;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::{Mutex, oneshot};
@@ -57,6 +58,8 @@ struct StoredCluster {
     cluster: Option<String>,
 }
 
+type DiskWork = Box<dyn FnOnce(&Path) -> io::Result<Erased> + Send>;
+
 impl Disk {
     pub(super) fn at(path: PathBuf) -> Self {
         Self { path, busy: Arc::default() }
@@ -68,6 +71,10 @@ impl Disk {
         action: &str,
         work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
     ) -> Result<T, ServerFailure> {
+        self.access_erased(action, Box::new(|path| work(path).map(Erased::new))).await.map(Erased::restore)
+    }
+
+    async fn access_erased(&self, action: &str, work: DiskWork) -> Result<Erased, ServerFailure> {
         let finished = timeout(ACCESS_TIMEOUT, async {
             let (busy, path) = (Arc::clone(&self.busy).lock_owned().await, self.path.clone());
             let (sender, result) = oneshot::channel();

@@ -12,7 +12,7 @@ use crate::error::ClientError;
 pub(super) type Task<T> = AbortOnDropHandle<Result<T, ClientError>>;
 
 pub(super) fn spawn<T: Send + 'static>(call: impl Future<Output = Result<T, ClientError>> + Send + 'static) -> Task<T> {
-    AbortOnDropHandle::new(tokio::spawn(call))
+    AbortOnDropHandle::new(cairn_proto::spawn(call))
 }
 
 /// Runs `call` as a task and returns its result.

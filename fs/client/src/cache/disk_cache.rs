@@ -156,7 +156,7 @@ impl DiskCache {
             let directory = self.shared.parent.display();
             tracing::warn!(%directory, "the cache's disk is slow or hung; reading from the nodes until it responds");
         }
-        tokio::spawn(async move {
+        cairn_proto::spawn(async move {
             operation.await;
             sleep(STALL_PAUSE).await;
             stalls.fetch_sub(1, Ordering::Relaxed);

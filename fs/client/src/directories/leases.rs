@@ -38,7 +38,7 @@ impl Client {
     pub async fn lease_tree(&self, key: &Key) {
         let Some(request) = self.connection.own_trees.lock().plan(key, uptime()) else { return };
         let is_new = request.ticket.is_none();
-        let sending = tokio::spawn(Arc::clone(&self.connection).update_tree(request));
+        let sending = cairn_proto::spawn(Arc::clone(&self.connection).update_tree(request));
         if is_new && let Err(error) = sending.await {
             tracing::debug!(%key, %error, "cannot register a tree");
         }

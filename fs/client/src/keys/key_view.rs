@@ -106,7 +106,7 @@ impl KeyView {
             // Fill the cache in the background, so that the next page is not delayed. The cache accepts responses in
             // any order.
             let (connection, keys) = (Arc::clone(connection), page.keys.clone());
-            tokio::spawn(async move { connection.key_cache.insert_listed(applied_index, &keys) });
+            cairn_proto::spawn(async move { connection.key_cache.insert_listed(applied_index, &keys) });
         } else {
             connection.key_cache.insert_listed(applied_index, &page.keys);
         }

@@ -65,7 +65,7 @@ impl FailedNodes {
         };
         let until = Arc::new(Mutex::new(now + SILENCE_LIMIT));
         let end = Arc::clone(&until);
-        let pings = tokio::spawn(async move {
+        let pings = cairn_proto::spawn(async move {
             if timeout(SILENCE_LIMIT, responds).await.is_ok() {
                 *end.lock() = if now.elapsed() >= UNREACHABLE_AFTER { Instant::now() } else { now + period };
             }

@@ -195,7 +195,7 @@ impl BlobReader {
         };
         let cells: Vec<_> = layout.pieces(found.blob().size_bytes, range).map(|piece| cell_of(&piece)).collect();
         let (sources, fetch) = self.claim(found, layout, cells.iter().copied(), Purpose::Ahead);
-        tokio::spawn(run(fetch));
+        cairn_proto::spawn(run(fetch));
         let mut held = self.held.lock();
         for (cell, source) in cells.into_iter().zip(sources) {
             let share = memory.split(memory.num_permits().min(layout.cell_size_bytes()));

@@ -317,7 +317,7 @@ impl CellFetch {
         }
         let (connection, view, before) =
             (Arc::clone(&self.connection), Arc::clone(&self.view), Arc::clone(&self.found));
-        tokio::spawn(async move {
+        cairn_proto::spawn(async move {
             // If access was revoked, the nodes will report that to the reader.
             let Ok(now) = view.refresh(&connection, &before).await else { return };
             for (old, new) in before.segments().iter().zip(now.segments()) {

@@ -177,7 +177,7 @@ impl SessionManager {
         }
         let session = Arc::new(self.open(deadline).await?);
         *current = Some(Arc::clone(&session));
-        tokio::spawn(Arc::clone(self).keep_alive(Arc::clone(&session)));
+        cairn_proto::spawn(Arc::clone(self).keep_alive(Arc::clone(&session)));
         Ok(session)
     }
 

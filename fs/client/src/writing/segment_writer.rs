@@ -54,7 +54,7 @@ impl SegmentWriter {
         let (connection, session) = (Arc::clone(&unsealed.connection), Arc::clone(&unsealed.session));
         let (transaction, layout) = (Arc::clone(&unsealed.transaction), *unsealed.coder.layout());
         let unsealed = Arc::new(Mutex::new(unsealed));
-        let restorer = tokio::spawn(run_restorer(Arc::clone(&unsealed), transaction.degraded.subscribe()));
+        let restorer = cairn_proto::spawn(run_restorer(Arc::clone(&unsealed), transaction.degraded.subscribe()));
         let restorer = AbortOnDropHandle::new(restorer);
         Self {
             unsealed,

@@ -50,7 +50,7 @@ impl TargetStream {
         let (task_capacity, task_failure) = (Arc::clone(&capacity), Arc::clone(&failure));
         let ended = CancellationToken::new();
         let task_ended = ended.clone().drop_guard();
-        let task = tokio::spawn(async move {
+        let task = cairn_proto::spawn(async move {
             let _ended = task_ended;
             if let Err(cause) = TargetSender::new(target, relays, connection, holders, received).run().await {
                 task_failure.get_or_init(|| cause);

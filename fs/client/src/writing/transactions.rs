@@ -50,7 +50,7 @@ impl Client {
         let (session, layout) = (self.connection.session().await?, layout.or(self.connection.options.layout));
         let wanted = session.prepared_writes.lock().count_to_request(Instant::now());
         if wanted > 0 {
-            tokio::spawn(Arc::clone(&self.connection).prepare_writes(session, marker.clone(), layout, wanted));
+            cairn_proto::spawn(Arc::clone(&self.connection).prepare_writes(session, marker.clone(), layout, wanted));
         }
         Ok(())
     }
@@ -151,7 +151,7 @@ impl Connection {
             (ahead.take(layout, &avoided, now), ahead.count_to_request(now))
         };
         if wanted > 0 {
-            tokio::spawn(Arc::clone(self).prepare_writes(Arc::clone(&session), key.clone(), layout, wanted));
+            cairn_proto::spawn(Arc::clone(self).prepare_writes(Arc::clone(&session), key.clone(), layout, wanted));
         }
         Ok(taken.map(|opened| (session, opened)))
     }

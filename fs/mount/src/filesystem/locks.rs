@@ -244,7 +244,7 @@ impl FileTurn {
         outdated.extend(still_outdated.filter(|ranges| !ranges.is_empty()).map(|ranges| (self.id, ranges)));
         drop(outdated);
         let keep = self.ranges.intersection(&used);
-        PendingRelease((keep != self.ranges || self.check().is_err()).then(|| tokio::spawn(self.reduce_to(keep))))
+        PendingRelease((keep != self.ranges || self.check().is_err()).then(|| cairn_proto::spawn(self.reduce_to(keep))))
     }
 
     async fn reduce_to(mut self, keep: LockSet) -> Result<(), FsError> {

@@ -106,10 +106,10 @@ impl<S: BlobStore> FileSystem<S> {
         let shared = store.shared_locks().filter(|_| features.locks == LockScope::Cluster);
         let locks = Arc::new(Locks::new(shared.map(|shared| shared.0), store.clone(), sessions.clone()));
         let tasks = [
-            tokio::spawn(client_session::follow(store.clone(), sessions.clone(), inodes.clone(), locks.clone())),
-            tokio::spawn(names.touches.clone().run()),
-            tokio::spawn(sessions.clone().reclaim_memory(files.budget.clone())),
-            tokio::spawn(recent.clone().expire()),
+            cairn_proto::spawn(client_session::follow(store.clone(), sessions.clone(), inodes.clone(), locks.clone())),
+            cairn_proto::spawn(names.touches.clone().run()),
+            cairn_proto::spawn(sessions.clone().reclaim_memory(files.budget.clone())),
+            cairn_proto::spawn(recent.clone().expire()),
         ];
         Self {
             locks,

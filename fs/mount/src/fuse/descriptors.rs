@@ -45,7 +45,7 @@ pub(super) async fn is_open_for_writing(file: FileIdentity, candidates: Candidat
     // One pass misses a descriptor that `dup2` or `fork` moves to a place that it has already examined.
     let search = move || Ok(file.search(&candidates)? || file.search(&candidates)?);
     let found: io::Result<bool> =
-        async { tokio::time::timeout(SEARCH_TIMEOUT, tokio::task::spawn_blocking(search)).await?? }.await;
+        async { tokio::time::timeout(SEARCH_TIMEOUT, cairn_proto::spawn_blocking(search)).await?? }.await;
     found.inspect_err(|error| tracing::debug!(%error, "cannot search for the descriptors of a file")).ok()
 }
 

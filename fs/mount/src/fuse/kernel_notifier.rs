@@ -118,7 +118,7 @@ impl NameCache for KernelNotifier {
             }
         };
         async move {
-            if let Err(panic) = tokio::task::spawn_blocking(drop_pages).await {
+            if let Err(panic) = cairn_proto::spawn_blocking(drop_pages).await {
                 tracing::warn!(%inode, %panic, "the task that invalidates cached pages panicked");
             }
         }

@@ -82,7 +82,7 @@ pub(crate) async fn complete(
         ..Default::default()
     };
     // A task of its own, so that the parts are also deleted if the client disconnects.
-    let task = tokio::spawn(requester.attribute(async move { completion.run().await }));
+    let task = cairn_proto::spawn(requester.attribute(async move { completion.run().await }));
     if let Some(checksum) = task.await.map_err(S3Error::internal_error)?? {
         checksum.write_to(checksum_fields!(output));
         output.checksum_type = Some(ChecksumType::from_static(checksum.scheme().kind()));

@@ -153,6 +153,6 @@ pub(super) async fn run_step<C: Send + 'static, T: Send + 'static>(
 
 /// Runs a long scan on the blocking thread pool. Fails with `NotReady` if the task panics or is cancelled.
 pub(super) async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, FsckError> {
-    let done = tokio::task::spawn_blocking(work).await;
+    let done = cairn_proto::spawn_blocking(work).await;
     done.map_err(|error| FsckError::Failed(Refusal::NotReady { why: error.to_string() }.into()))
 }

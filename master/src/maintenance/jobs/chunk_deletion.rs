@@ -60,7 +60,7 @@ impl GarbagePage {
         if batch.records.is_empty() {
             return Ok(Self::default());
         }
-        let reading = tokio::task::spawn_blocking(move || {
+        let reading = cairn_proto::spawn_blocking(move || {
             let mut page = Self { read_at: batch.view.applied_index(), ..Self::default() };
             for (key, found) in batch.records {
                 match decode_actionable(&State(batch.view.as_ref()), &nodes, &key, &found, &mut page.awaited) {

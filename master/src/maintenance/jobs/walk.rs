@@ -34,7 +34,7 @@ impl<T: Send + 'static> Walk<T> {
         while let Some(start) = self.next.take() {
             let (view, prefix, select) = (Arc::clone(&self.view), self.prefix, self.select);
             let read =
-                tokio::task::spawn_blocking(move || Self::read_page(&State(view.as_ref()), prefix, &start, select));
+                cairn_proto::spawn_blocking(move || Self::read_page(&State(view.as_ref()), prefix, &start, select));
             let (batch, next) = read.await.map_err(|error| Refusal::NotReady { why: error.to_string() })??;
             self.next = next;
             if !batch.is_empty() {

@@ -37,7 +37,7 @@ impl AdminService {
         T: Send + 'static,
         W: Future<Output = Result<T, AdministrationError>> + Send + 'static,
     {
-        let running = tokio::spawn(work(Arc::clone(&self.store)));
+        let running = cairn_proto::spawn(work(Arc::clone(&self.store)));
         match timeout(CALL_TIMEOUT, running).await {
             Ok(Ok(response)) => Ok(response.map_err(refusal)?),
             Ok(Err(panic)) => Err(Status::internal(panic.to_string())),

@@ -156,7 +156,7 @@ impl ClusterClock {
         }
         let view = self.store.view()?;
         let check = move || steps.into_iter().map(|step| Ok(checked(&State(view.as_ref()), step)?)).collect();
-        tokio::task::spawn_blocking(check).await.map_err(|_| stopping())?
+        cairn_proto::spawn_blocking(check).await.map_err(|_| stopping())?
     }
 
     /// Confirms and extends `steps`. Returns the reading that follows `stored`, and whether it is due to be stored.

@@ -62,7 +62,7 @@ impl Ledger {
         let done = self.transact_planned(Some(id.client), reservation.is_some(), |view| {
             let (ledger, plan) = (self.clone(), Arc::clone(&plan));
             let run = move || ledger.run_request(id, view, &mut &*plan);
-            async { tokio::task::spawn_blocking(run).await.map_err(|_| stopping())? }
+            async { cairn_proto::spawn_blocking(run).await.map_err(|_| stopping())? }
         });
         response(done.await?)
     }

@@ -32,7 +32,7 @@ impl Ledger {
         read: impl FnOnce(&State<'_>) -> Result<T, Failure> + Send + 'static,
     ) -> Result<T, Failure> {
         let (ledger, view) = (self.clone(), self.view_at(min_applied_index).await?);
-        tokio::task::spawn_blocking(move || ledger.read_keys(view, read)).await.map_err(|_| stopping())?
+        cairn_proto::spawn_blocking(move || ledger.read_keys(view, read)).await.map_err(|_| stopping())?
     }
 
     /// Counts a checked key or a committed batch. Waiting clients extend their deadlines while the count changes.

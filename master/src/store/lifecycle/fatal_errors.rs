@@ -19,7 +19,7 @@ const CAUSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Reports a fatal error if the lease keeper exits unexpectedly. The master would otherwise silently never serve again.
 pub(super) fn watch_keeper(keeper: JoinHandle<bool>, failure: watch::Sender<Option<FatalError>>) -> JoinHandle<()> {
-    tokio::spawn(async move {
+    cairn_proto::spawn(async move {
         let why = match keeper.await {
             Ok(true) => return,
             Ok(false) => {
@@ -47,7 +47,7 @@ pub(super) fn watch_expulsion(
     root: PathBuf,
     failure: watch::Sender<Option<FatalError>>,
 ) -> JoinHandle<()> {
-    tokio::spawn(async move {
+    cairn_proto::spawn(async move {
         let refused = async {
             let reported = expelled.wait_for(Option::is_some).await.ok().and_then(|why| why.clone());
             match reported {
@@ -68,7 +68,7 @@ pub(super) fn watch_expulsion(
 /// Sets [`Marker::Removed`]. Returns `why`, with a warning appended if that failed.
 async fn record_removal(root: PathBuf, why: String) -> String {
     let text = why.clone();
-    let written = tokio::task::spawn_blocking(move || Marker::Removed.set(&root, &text)).await;
+    let written = cairn_proto::spawn_blocking(move || Marker::Removed.set(&root, &text)).await;
     match written.map_err(std::io::Error::other).flatten() {
         Ok(()) => why,
         Err(error) => format!("{why}. Cannot record the removal ({error}): do not start this master again"),
@@ -81,7 +81,7 @@ pub(super) fn watch_group(
     damage: Arc<Damage>,
     failure: watch::Sender<Option<FatalError>>,
 ) -> JoinHandle<()> {
-    tokio::spawn(async move {
+    cairn_proto::spawn(async move {
         let mut why = group.failed().await;
         if is_bad_block(&why) {
             damage.record(&why);
@@ -100,13 +100,13 @@ pub(super) fn persist_cluster_id(
     root: PathBuf,
     failure: watch::Sender<Option<FatalError>>,
 ) -> JoinHandle<()> {
-    tokio::spawn(async move {
+    cairn_proto::spawn(async move {
         let Ok(known) = cluster.wait_for(Option::is_some).await.map(|known| *known) else { return };
         if identity.cluster == known {
             return;
         }
         identity.cluster = known;
-        let written = tokio::task::spawn_blocking(move || identity.write(&root)).await;
+        let written = cairn_proto::spawn_blocking(move || identity.write(&root)).await;
         let why = match written {
             Ok(Ok(())) => return,
             Ok(Err(error)) => error.to_string(),

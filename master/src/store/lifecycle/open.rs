@@ -159,7 +159,7 @@ impl OpenedStore {
     pub(super) async fn load(options: &StoreOptions, allowed: Option<Marker>) -> Result<Self, OpenError> {
         validate_options(options)?;
         let options = options.clone();
-        let opening = tokio::task::spawn_blocking(move || Self::open(&options, allowed));
+        let opening = cairn_proto::spawn_blocking(move || Self::open(&options, allowed));
         opening.await.map_err(|error| OpenError::Log(io::Error::other(error)))?
     }
 
@@ -256,7 +256,7 @@ async fn start(
     let watched = LeaseInputs { lease: state.lease(), cluster: state.cluster(), leads: group.leads() };
     let (stop_keeper, stop) = oneshot::channel();
     let keeper = LeaseKeeper::new(holder, watched, group.clone(), status_sender);
-    let keeper = watch_keeper(tokio::spawn(keeper.run(stop)), failure_sender.clone());
+    let keeper = watch_keeper(cairn_proto::spawn(keeper.run(stop)), failure_sender.clone());
 
     let damage_monitor = DamageMonitor {
         options: options.clone(),
@@ -281,8 +281,8 @@ async fn start(
     };
     let tasks = vec![
         watch_roles,
-        tokio::spawn(disk_space_monitor.run()),
-        tokio::spawn(damage_monitor.run()),
+        cairn_proto::spawn(disk_space_monitor.run()),
+        cairn_proto::spawn(damage_monitor.run()),
         group.spawn_membership_reconciler(),
         watch_group(group.clone(), Arc::clone(state.damage()), failure_sender.clone()),
         watch_expulsion(
@@ -330,9 +330,9 @@ async fn start_bootstrap(
     let bootstrap = Bootstrap { own, addresses, group, peers };
     if bootstrap.addresses.is_empty() {
         bootstrap.run().await.map_err(|error| StartError::Members { why: error.to_string() })?;
-        return Ok(tokio::spawn(std::future::ready(())));
+        return Ok(cairn_proto::spawn(std::future::ready(())));
     }
-    Ok(tokio::spawn(async move {
+    Ok(cairn_proto::spawn(async move {
         if let Err(error) = bootstrap.run().await {
             failure.send_replace(Some(FatalError { why: error.to_string() }));
         }

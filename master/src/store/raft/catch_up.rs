@@ -19,7 +19,7 @@ impl CatchUps {
     pub(super) fn begin(&self, master: u64, transfer: TransferGuard) {
         let (sender, mut progress) = watch::channel(());
         self.0.lock().insert(master, sender);
-        tokio::spawn(async move {
+        cairn_proto::spawn(async move {
             while let Ok(Ok(())) = timeout(STALL_TIMEOUT, progress.changed()).await {}
             drop(transfer);
         });

@@ -330,7 +330,7 @@ impl Group {
         // openraft's shutdown is not cancel safe: after a cancellation, the next call panics. A task runs it to the
         // end.
         let raft = self.raft.clone();
-        match tokio::spawn(async move { raft.shutdown().await }).await {
+        match cairn_proto::spawn(async move { raft.shutdown().await }).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::warn!(%error, "the Raft group did not stop cleanly"),
             Err(error) => tracing::warn!(%error, "the task that stops the Raft group failed"),
@@ -384,7 +384,7 @@ impl LeaderWatch {
         let mut metrics = raft.server_metrics();
         let (leads_sender, leads) = watch::channel(false);
         let (leader_sender, leader) = watch::channel(None);
-        let task = tokio::spawn(async move {
+        let task = cairn_proto::spawn(async move {
             loop {
                 let (now_leads, now_leader) = {
                     let metrics = metrics.borrow_and_update();

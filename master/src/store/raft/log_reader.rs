@@ -42,7 +42,7 @@ impl LogReader {
         }
         let from_disk = range.start..range.end.min(cached_from);
         let database = Arc::clone(&self.database);
-        let mut entries = tokio::task::spawn_blocking(move || read_entries(database.db(), from_disk, limit_bytes))
+        let mut entries = cairn_proto::spawn_blocking(move || read_entries(database.db(), from_disk, limit_bytes))
             .await
             .map_err(io::Error::other)??;
         let next = range.start + entries.len() as u64;

@@ -140,7 +140,7 @@ impl Group {
     /// stops.
     pub(crate) fn spawn_membership_reconciler(&self) -> JoinHandle<()> {
         let group = self.clone();
-        tokio::spawn(async move {
+        cairn_proto::spawn(async move {
             let mut metrics = group.raft.metrics();
             loop {
                 if let Err(error) = group.reconcile_once().await {

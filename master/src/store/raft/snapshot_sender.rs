@@ -5,10 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_proto::wire;
 use cairn_proto::wire::snapshot_piece::Piece;
+use cairn_proto::{spawn_blocking, wire};
 use tokio::sync::{mpsc, watch};
-use tokio::task::spawn_blocking;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::snapshot::{PIECE_BYTES, SnapshotFiles};
@@ -32,7 +31,7 @@ pub(crate) fn pieces(
 ) -> (ReceiverStream<wire::SnapshotPiece>, watch::Receiver<u64>) {
     let (sender, receiver) = mpsc::channel(READ_AHEAD_PIECES);
     let (taken, progress) = watch::channel(0);
-    tokio::spawn(async move {
+    cairn_proto::spawn(async move {
         if let Err(error) = send_all(header, &snapshot, &sender, &taken).await {
             tracing::warn!(%error, snapshot = snapshot.id(), "the snapshot transfer was aborted");
         }

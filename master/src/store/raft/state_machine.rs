@@ -2,13 +2,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::{fs, io};
 
-use cairn_proto::wire;
+use cairn_proto::{spawn_blocking, wire};
 use fail::fail_point;
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, Snapshot};
 use parking_lot::Mutex;
-use tokio::task::spawn_blocking;
 use uuid::Uuid;
 
 use super::super::apply::{Applied, Overlay, Write, apply};

@@ -7,11 +7,11 @@ use std::{fs, io};
 
 use cairn_disk::if_exists;
 use cairn_proto::ids::MasterId;
+use cairn_proto::spawn_blocking;
 use cairn_proto::transport::{Liveness, channel};
 use cairn_proto::wire::admin_client::AdminClient;
 use cairn_proto::wire::snapshot_piece::Piece;
 use cairn_proto::wire::{self, MemberStanding};
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tonic::Status;
 

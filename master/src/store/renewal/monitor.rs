@@ -5,10 +5,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_proto::Backoff;
 use cairn_proto::ids::MasterId;
+use cairn_proto::{Backoff, spawn_blocking};
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::fetch::Fetch;

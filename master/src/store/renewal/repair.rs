@@ -8,9 +8,8 @@ use std::sync::Arc;
 
 use cairn_disk::sync_dir;
 use cairn_proto::ids::MasterId;
-use cairn_proto::wire;
+use cairn_proto::{spawn_blocking, wire};
 use nix::errno::Errno;
-use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 
 use super::fetch::Fetch;

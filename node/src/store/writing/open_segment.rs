@@ -270,7 +270,7 @@ impl OpenSegment {
         }
         progress.close_tables(context).await?;
         let cells = self.cells(progress, context);
-        let read = tokio::task::spawn_blocking(move || cells.read(position)).await;
+        let read = cairn_proto::spawn_blocking(move || cells.read(position)).await;
         Ok(read.map_err(|error| task_failure(&error))??.map(|frame| CellMark::of(&frame)))
     }
 

@@ -284,7 +284,7 @@ impl TargetSender {
         let slot = slot.expect("a node's stream semaphore is never closed");
         let (messages, outgoing) = mpsc::channel(1);
         let mut client = self.target.connections.bulk_writes();
-        let response = tokio::spawn(async move { client.put_chunk(OutgoingStream::new(outgoing)).await });
+        let response = cairn_proto::spawn(async move { client.put_chunk(OutgoingStream::new(outgoing)).await });
         let response = AbortOnDropHandle::new(response);
         self.stream = Some(OpenStream { messages, response, sent_cells: 0, opened: Instant::now(), _slot: slot });
         Ok(())

@@ -250,7 +250,7 @@ impl KernelCache {
     /// Queues invalidations in the background, for a request whose caller may hold the locks that they need.
     pub(crate) fn invalidate_later(&self, outdated: Vec<Invalidation>) {
         let Some(kernel) = self.kernel().cloned() else { return };
-        tokio::spawn(async move {
+        cairn_proto::spawn(async move {
             for what in outdated {
                 kernel.forget(what).await;
             }

@@ -238,7 +238,7 @@ impl PrefetchedPage {
         stamp: ChangeStamp,
         fetch: impl Future<Output = Result<DirectoryPage, ClientError>> + Send + 'static,
     ) -> Self {
-        let listed = tokio::spawn(fetch);
+        let listed = cairn_proto::spawn(fetch);
         Self { after, stamp, asked_at: Instant::now(), listed: AbortOnDropHandle::new(listed) }
     }
 

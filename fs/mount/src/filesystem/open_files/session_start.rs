@@ -221,7 +221,7 @@ impl OpenFiles {
 
     fn expire_expected_open(&self, session: Arc<WriteSession>, ticket: u64) {
         let (sessions, inodes) = (self.sessions.clone(), self.inodes.clone());
-        tokio::spawn(async move {
+        cairn_proto::spawn(async move {
             tokio::time::sleep(REPEATED_OPEN_TIMEOUT).await;
             session.stop_expecting(ticket);
             let mut state = session.lock().await;

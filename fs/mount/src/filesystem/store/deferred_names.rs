@@ -53,7 +53,7 @@ impl<S: NameStore> DeferredNames<S> {
     /// Wraps `store` and starts the sender task. Must be called within a Tokio runtime.
     pub fn new(store: S) -> Self {
         let (store, pending) = (Arc::new(store), Arc::new(SharedQueue::default()));
-        let sender = tokio::spawn(sender::send(Arc::clone(&store), Arc::clone(&pending)));
+        let sender = cairn_proto::spawn(sender::send(Arc::clone(&store), Arc::clone(&pending)));
         Self { store, pending, _sender: AbortOnDropHandle::new(sender) }
     }
 

@@ -265,7 +265,7 @@ impl WriteSession {
 
     /// Opens the last commit in the background, so that the masters do not collect the rows that later commits reuse.
     pub(crate) fn keep_last_commit(self: Arc<Self>) {
-        tokio::spawn(async move { self.lock().await.keep_last_commit().await });
+        cairn_proto::spawn(async move { self.lock().await.keep_last_commit().await });
     }
 
     /// Returns the key of the file as far as this mount knows.

@@ -35,7 +35,7 @@ impl OrphanSweep {
     pub(super) async fn examine(&self, listed: &[NodeChunks]) -> Result<Vec<Findings>, Failure> {
         let (view, nodes, is_older) = (self.context.ledger.view()?, Arc::clone(&self.context.nodes), self.was_older);
         let listed: Vec<_> = listed.iter().map(|listed| (listed.place(), listed.chunks.clone())).collect();
-        let examining = tokio::task::spawn_blocking(move || {
+        let examining = cairn_proto::spawn_blocking(move || {
             let state = State(view.as_ref());
             let examine = |(place, chunks): (_, Vec<_>)| Findings::of(&state, &nodes, place, &chunks, is_older);
             listed.into_iter().map(examine).collect::<Result<_, _>>()
