@@ -58,12 +58,12 @@ quick-build: setup-build ## build `cairn` with the S3 gateway in the quick profi
 bench-build: setup-load ## build `cairn-bench`; its --help lists the benchmarks
 	$(CARGO) build --release $(WORKSPACE) --bin cairn --bin cairn-bench
 
-# The demo saves minutes of compilation: it omits the S3 gateway and does not optimize the daemons. The gateway's
-# features make cargo compile the unoptimized crates again in any case.
+# The demo saves minutes of compilation: it omits the S3 gateway, and optimizes only code that handles every byte.
 DEMO_PACKAGES := $(WORKSPACE) --exclude cairn-s3 --exclude cairn-fuzz $(QUICK_FEATURES)
-UNOPTIMIZED := cairn-client cairn-master cairn-mount cairn-node cairn-proto h2 openraft tokio tonic
+DEMO_OPTIMIZED := blake3 crc32c lz4-sys ring
+DEMO_PROFILE := --profile quick --config profile.quick.opt-level=0 $(DEMO_OPTIMIZED:%=--config profile.quick.package.%.opt-level=1)
 demo: setup-build ## start a local cluster, copy a file in and out, kill two nodes and read it again
-	$(CARGO) build $(DEMO_PACKAGES) --profile quick $(UNOPTIMIZED:%=--config profile.quick.package.%.opt-level=0) --bin cairn
+	$(CARGO) build $(DEMO_PACKAGES) $(DEMO_PROFILE) --bin cairn
 	@.demo/run $(CARGO_TARGET_DIR)/quick/cairn
 
 test: setup quick-build ## run the quick tests, or a subset: TESTS='--test cluster dead_nodes'; CAIRN_NO_FUSE=1 skips tests that mount
