@@ -84,13 +84,17 @@ impl<T> Planned<T> {
     fn run(view: Box<dyn View>, plan: impl FnOnce(&mut StoreSession) -> Result<T, Failure>) -> Result<Self, Failure> {
         let mut session = StoreSession::new(view);
         let (result, read_at) = (plan(&mut session)?, session.view().applied_index());
-        plan_totals(&mut session)?;
-        let command = session.has_writes().then(|| session.into_command()).map(|command| {
-            let claims = Claims::of(&command);
-            (command, claims)
-        });
-        Ok(Self { result, read_at, command })
+        Ok(Self { result, read_at, command: finish_plan(session)? })
     }
+}
+
+/// Adds the changes of the totals, and returns the session's command with its claims, or `None` if it wrote nothing.
+fn finish_plan(mut session: StoreSession) -> Result<Option<(Command, Claims)>, Failure> {
+    plan_totals(&mut session)?;
+    Ok(session.has_writes().then(|| session.into_command()).map(|command| {
+        let claims = Claims::of(&command);
+        (command, claims)
+    }))
 }
 
 impl Ledger {
@@ -226,45 +230,63 @@ impl Ledger {
         let mut turn: Option<KeyLockGuard> = None;
         for _ in 0..MAX_PLAN_ATTEMPTS {
             let Planned { result, read_at, command } = plan(self.store.view()?).await?;
-            let Some((command, claims)) = command else { return Ok(TransactResult { index: read_at, result }) };
-            if !has_reservation && let Some(released) = self.reservations.blocking(&claims) {
-                // The holder of the reservation may be waiting for these keys.
-                drop(turn.take());
-                released.await;
-                continue;
-            }
-            if turn.as_ref().is_none_or(|turn| !turn.covers(&claims)) {
-                // Release the reserved keys first: waiting for keys while holding others could deadlock.
-                drop(turn.take());
-                let next = turn.insert(self.queue.enter(claims));
-                if next.acquire().await {
-                    continue;
-                }
-            }
-            let changed = changed_entries(&command);
-            if let Some(end) = self.revoke_tree_leases(client, &changed) {
-                drop(turn.take());
-                sleep_until(end).await;
-                continue;
-            }
-            let own_keys = client.map(|client| self.check_reserved_keys(client, &command)).transpose()?;
-            let proposed = self.propose(command).await;
-            // A tree may have been registered while the command was in flight.
-            if let Some(end) = self.revoke_tree_leases(client, &changed) {
-                sleep_until(end).await;
-            }
-            match proposed {
-                Ok(index) => {
-                    if let Some((client, own_keys)) = client.zip(own_keys) {
-                        self.release_created_keys(client, &own_keys);
-                    }
-                    return Ok(TransactResult { index, result });
-                }
-                Err(CommitError::ConditionFailed { .. }) => self.wait_past(read_at).await?,
-                Err(error) => return Err(error.into()),
+            let Some(command) = command else { return Ok(TransactResult { index: read_at, result }) };
+            if let Some(index) = self.try_commit(client, has_reservation, &mut turn, read_at, command).await? {
+                return Ok(TransactResult { index, result });
             }
         }
         Err(Refusal::NotReady { why: "too many concurrent changes to the same records; try again".to_owned() }.into())
+    }
+
+    /// Commits a command that was planned at `read_at`, and returns its log index. Returns `None` if it must be planned
+    /// again. `turn` keeps its keys reserved for the next attempt.
+    async fn try_commit(
+        &self,
+        client: Option<SessionId>,
+        has_reservation: bool,
+        turn: &mut Option<KeyLockGuard>,
+        read_at: u64,
+        (command, claims): (Command, Claims),
+    ) -> Result<Option<u64>, Failure> {
+        if !has_reservation && let Some(released) = self.reservations.blocking(&claims) {
+            // The holder of the reservation may be waiting for these keys.
+            drop(turn.take());
+            released.await;
+            return Ok(None);
+        }
+        if turn.as_ref().is_none_or(|turn| !turn.covers(&claims)) {
+            // Release the reserved keys first: waiting for keys while holding others could deadlock.
+            drop(turn.take());
+            let next = turn.insert(self.queue.enter(claims));
+            if next.acquire().await {
+                return Ok(None);
+            }
+        }
+        let changed = changed_entries(&command);
+        if let Some(end) = self.revoke_tree_leases(client, &changed) {
+            drop(turn.take());
+            sleep_until(end).await;
+            return Ok(None);
+        }
+        let own_keys = client.map(|client| self.check_reserved_keys(client, &command)).transpose()?;
+        let proposed = self.propose(command).await;
+        // A tree may have been registered while the command was in flight.
+        if let Some(end) = self.revoke_tree_leases(client, &changed) {
+            sleep_until(end).await;
+        }
+        match proposed {
+            Ok(index) => {
+                if let Some((client, own_keys)) = client.zip(own_keys) {
+                    self.release_created_keys(client, &own_keys);
+                }
+                Ok(Some(index))
+            }
+            Err(CommitError::ConditionFailed { .. }) => {
+                self.wait_past(read_at).await?;
+                Ok(None)
+            }
+            Err(error) => Err(error.into()),
+        }
     }
 
     async fn propose(&self, command: Command) -> Result<u64, CommitError> {
