@@ -1,4 +1,4 @@
-//! Deprecated names from release 7cf1506.
+//! Deprecated names from releases b327958 and 7cf1506.
 
 #![allow(missing_docs, reason = "each deprecation note names the replacement")]
 
@@ -12,6 +12,7 @@ use crate::maintenance::jobs::Repair;
 use crate::state::job::JobRunner;
 use crate::state::keys;
 use crate::store::{self, BackupReader, Command, KeyLockGuard, ReadError, RecoverError, StoreOptions, View};
+use crate::{Config, Environment, RunError};
 
 #[doc(hidden)]
 pub mod jobs {
@@ -53,6 +54,11 @@ impl Repair {
         runner.start(self.job());
         stop.cancelled().await;
     }
+}
+
+#[deprecated(note = "use `run_in` with `Environment::default()`")]
+pub async fn run(config: Config, shutdown: impl Future<Output = ()> + Send + 'static) -> Result<(), RunError> {
+    crate::run_in(Environment::default(), config, shutdown).await
 }
 
 impl KeyLockGuard {

@@ -17,7 +17,8 @@ pub mod store;
 pub use cluster::cluster_settings::setting_texts;
 pub use cluster::nodes::NodeTiming;
 pub use cluster::scheduler::Score;
-pub use compat::jobs;
+#[allow(deprecated)]
+pub use compat::{jobs, run};
 pub use maintenance::jobs::RepairSettings;
 pub use metadata::blobs::Pattern;
 pub use server::backups::{BackupContents, BackupStatus, verify_backup};

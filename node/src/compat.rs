@@ -1,4 +1,4 @@
-//! Deprecated names from release 7cf1506.
+//! Deprecated names from releases b327958 and 7cf1506.
 
 #![allow(missing_docs, reason = "each deprecation note names the replacement")]
 
@@ -12,7 +12,10 @@ use crate::store::{
     CellStatus, Cells, ChunkRepair, Position, RecordFamily, Store, StoreError, Target, VerifyResult, WalSyncMode,
 };
 use crate::stores::Stores;
-use crate::{DeviceOptions, FatalSignal, IdentityError, NodeDirectory, NodeMetrics, NodeMetricsHandle, RunningNode};
+use crate::{
+    Config, DeviceOptions, FatalSignal, IdentityError, NodeDirectory, NodeMetrics, NodeMetricsHandle, RunError,
+    RunningNode,
+};
 
 #[deprecated(note = "the threshold is now lower; see `StoreOptions::table_threshold_bytes`")]
 pub const BULK_FROM_BYTES: u64 = 8 << 20;
@@ -36,6 +39,11 @@ pub type RecordCopy = RecordFamily;
 pub type Verdict = VerifyResult;
 #[deprecated(note = "renamed to `WalSyncMode`")]
 pub type LogSyncing = WalSyncMode;
+
+#[deprecated(note = "use `run_with` with `WalSyncMode::Synced`")]
+pub async fn run(config: Config, shutdown: impl Future<Output = ()> + Send + 'static) -> Result<(), RunError> {
+    crate::run_with(WalSyncMode::Synced, config, shutdown).await
+}
 
 impl FatalSignal {
     #[must_use]

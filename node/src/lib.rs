@@ -53,4 +53,4 @@ pub use registration::JoinError;
 pub use server::{RunError, RunningNode, run_with};
 
 #[allow(deprecated)]
-pub use compat::{Fatal, Home, NodeVitals, Places, Vitals};
+pub use compat::{Fatal, Home, NodeVitals, Places, Vitals, run};

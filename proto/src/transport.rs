@@ -47,6 +47,8 @@ pub use crate::dial::{ByteStream, Connector, Dialling, TcpConnector, lazy_channe
 
 #[allow(deprecated)]
 pub use crate::compat::{Calls, Gone, HeldAddress, Vigil, connect_by};
+#[allow(deprecated)]
+pub use messages::compat::{MessageBuffer, MessageCodec, MessageEncoder, ReceivedMessage, framed, put_message_prefix};
 
 /// HTTP/2 flow control window of one stream.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
