@@ -17,6 +17,7 @@ pub trait Clock: WallClock {
     fn now(&self) -> Instant;
 
     /// Returns the time since the host's boot, if it is known. Unlike [`Self::now`], it includes suspensions.
+    #[doc(hidden)]
     fn uptime(&self) -> Option<Duration> {
         None
     }

@@ -142,6 +142,7 @@ pub trait Store: Send + Sync {
     }
 
     /// Returns the space that would end the refusal of growth or, without one, the warning about this master's disk.
+    #[doc(hidden)]
     fn missing_bytes(&self) -> u64 {
         self.shortage().is_some().into()
     }

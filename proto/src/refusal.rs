@@ -270,6 +270,7 @@ impl Refusal {
 
     /// Returns the refusal of a request that must wait for a rename. Clients of all releases retry it.
     #[must_use]
+    #[doc(hidden)]
     pub fn renaming(steps_done: u64) -> Self {
         RefusalCause::Renaming.refusal(&format!(" (step {steps_done}); try again, or check cairn status"))
     }

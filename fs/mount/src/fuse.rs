@@ -333,11 +333,13 @@ impl Attached {
 
 impl<S: MountSource> Detached<S> {
     /// Returns true if an open file, a working directory or another mount of the file system outlasted the unmount.
+    #[doc(hidden)]
     pub const fn is_in_use(&self) -> bool {
         self.is_in_use
     }
 
     /// Waits until no open file, working directory or bind mount refers to the file system.
+    #[doc(hidden)]
     pub async fn ended(&self) {
         wait_for_end(self.ended.clone()).await;
     }

@@ -128,7 +128,7 @@ pub const MOVED: &[u8] = b"moved/";
 /// `snapshot/<name>`: a named snapshot. `snapshot/\0<session>`: the temporary snapshot of a session.
 pub const SNAPSHOTS: &[u8] = b"snapshot/";
 /// `schedule/<name>`: a schedule of snapshots.
-pub const SCHEDULES: &[u8] = b"schedule/";
+pub(crate) const SCHEDULES: &[u8] = b"schedule/";
 /// `quota/<prefix>`: the limits for the keys under a prefix.
 pub const QUOTAS: &[u8] = b"quota/";
 /// `job/count/<prefix>`: a marker that the keys under a quota must be counted.

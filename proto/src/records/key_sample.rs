@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::KEY_LIMIT_BYTES;
 use crate::wire::KeySample;
 
+#[doc(hidden)]
 impl KeySample {
     /// Maximum number of keys in a sample.
     pub const KEYS_LIMIT: usize = 64;

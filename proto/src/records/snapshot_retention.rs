@@ -38,6 +38,7 @@ pub fn check_snapshot_prefix(prefix: &str) -> Result<(), Refusal> {
 impl wire::Snapshot {
     /// Returns whether the snapshot is known to hold all keys that begin with `start`.
     #[must_use]
+    #[doc(hidden)]
     pub fn covers(&self, start: &str) -> bool {
         !self.prefix_hidden && start.starts_with(&self.prefix)
     }

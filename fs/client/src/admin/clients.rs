@@ -9,6 +9,7 @@ use crate::client::Client;
 use crate::error::ClientError;
 use crate::master_calls::{Call, CallKind};
 
+#[doc(hidden)]
 impl Client {
     /// Lists the clients that have a session, oldest first. Needs an administrator.
     pub async fn clients(&self) -> Result<Vec<wire::ClientStatus>, ClientError> {

@@ -68,6 +68,7 @@ impl Client {
     }
 
     /// Like [`Self::change_cluster_settings`], but if `is_confirmed`, a shorter history applies at once.
+    #[doc(hidden)]
     pub async fn change_cluster_settings_with(
         &self,
         change: wire::ClusterSettings,
