@@ -14,7 +14,7 @@ CARGO := .setup/rocksdb cargo
 WORKSPACE := --workspace --locked
 PROGRAMS := $(CARGO_TARGET_DIR)/release
 PREFIX ?= /usr/local
-PREVIOUS_RELEASE := 48d3273
+PREVIOUS_RELEASE := fe0907d
 OTHER_PROGRAM := $(if $(CAIRN),CAIRN_PROGRAM=$(abspath $(CAIRN)))
 PROGRAM_TO_PACKAGE := $(or $(CAIRN),$(PROGRAMS)/cairn)
 
@@ -29,7 +29,7 @@ NEXTEST_QUICK := $(subst --profile,--cargo-profile,$(QUICK))
 DOC_TESTS := $(CARGO) test $(QUICK) --doc
 
 .DEFAULT_GOAL := help
-.PHONY: help setup setup-build setup-package setup-load setup-release setup-systemd setup-full build install deb image quick-build bench-build demo test test-all compat compat-api sim soak differential model recovery fuzz verify release-check bench bench-peers bench-files bench-trees bench-amplification bench-kv bench-keys bench-history bench-repair bench-scale bench-s3 figures fmt fix
+.PHONY: help setup setup-build setup-package setup-load setup-release setup-systemd setup-full build install deb image quick-build bench-build demo test test-all compat compat-api api-list sim soak differential model recovery fuzz verify release-check bench bench-peers bench-files bench-trees bench-amplification bench-kv bench-keys bench-history bench-repair bench-scale bench-s3 figures fmt fix
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-19s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -76,10 +76,13 @@ test-all: setup setup-full quick-build ## run all tests at full size, or the sub
 
 compat: setup quick-build compat-api ## run compat-api, and upgrade loaded clusters from the previous release; CAIRN_OTHER=FILE saves building it
 	other=$(or $(abspath $(CAIRN_OTHER)),$$(.setup/rocksdb tests/compat/run binary $(PREVIOUS_RELEASE))) && \
-	CAIRN_OTHER=$$other $(NEXTEST) full $(NEXTEST_QUICK) --run-ignored all --test library --test cluster rolling_upgrade_and_downgrade
+	CAIRN_OTHER=$$other $(NEXTEST) full $(NEXTEST_QUICK) --run-ignored all --test library --test cluster upgrade_and_downgrade
 
 compat-api: setup-load ## compare the public Rust interface with that of the previous release
 	.setup/rocksdb tests/compat/run api $(PREVIOUS_RELEASE)
+
+api-list: setup ## rewrite tests/compat/public-api.txt, the list of the public Rust items
+	.setup/rocksdb tests/compat/run list write
 
 sim: setup-build ## run masters in simulated time under seeded faults: SEEDS=1000, or SEEDS=17..18 for one seed
 	CAIRN_SEEDS=$(or $(SEEDS),1000) $(CARGO) test $(QUICK) --test simulation -- --nocapture
@@ -100,10 +103,11 @@ recovery: setup-load quick-build ## test restores of the masters after seeded wo
 fuzz: setup-build ## fuzz the parsers with libFuzzer, one minute each: SECONDS=60 TARGETS='journal key_pattern'; OPT_LEVEL=2 optimizes them
 	.setup/rocksdb tests/fuzz/run $(or $(SECONDS),60) $(TARGETS)
 
-verify: setup ## run the CI checks: formatting, lints, documentation, the library-only build and the tests
+verify: setup ## run the CI checks: formatting, lints, documentation, the list of public items, the library-only build and the tests
 	cargo fmt --all --check
 	$(CARGO) clippy $(QUICK) --all-targets -- --deny warnings
 	RUSTDOCFLAGS="--deny warnings" $(CARGO) doc $(QUICK) --no-deps --document-private-items
+	.setup/rocksdb tests/compat/run list check
 	.ci/library
 	.ci/demo $(DEMO_PACKAGES)
 	$(MAKE) test

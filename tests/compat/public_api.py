@@ -32,6 +32,8 @@ class Item:
         self.crate, self.name, self.attributes = crate, fields["name"], fields["attrs"]
         self.kind, self.body = tagged(fields["inner"])
         self.is_internal = "doc(hidden)" in str(self.attributes) and not fields["deprecation"]
+        self.is_deprecated = bool(fields["deprecation"])
+        self.file = fields["span"]["filename"] if fields["span"] else ""
 
     def members(self, ids):
         return [self.crate["index"][str(id)] for id in ids if id is not None]
@@ -46,7 +48,8 @@ class Interface:
         self.facts = defaultdict(set)
         # For each exhaustive type and each trait, the members that a user must list.
         self.required = {}
-        for root in [self.load(file) for file in sorted(Path(directory).glob("*.json"))]:
+        self.roots = [self.load(file) for file in sorted(Path(directory).glob("*.json"))]
+        for root in self.roots:
             self.export(root.name, root)
         known = set(released.names.values()) if released else set()
         rank = lambda path: (path not in known, path.count("::"), path)
@@ -160,6 +163,11 @@ class Interface:
         is_ignored = trait in UNSTABLE_TRAITS or (path.startswith(GENERATED) and trait in DERIVED_IF_POSSIBLE)
         if body["blanket_impl"] or body["is_negative"] or is_ignored:
             return
+        # A type also lists the conversions from it, which must not promise a hidden target.
+        if self.is_released and (target := body["for"].get("resolved_path")):
+            item = self.resolve(block.crate, target["id"])
+            if isinstance(item, Item) and item.kind in TYPES and item not in self.names:
+                return
         scope = {"Self": self.text(block.crate, body["for"], {})}
         text = lambda value: self.text(block.crate, value, scope)
         members = block.members(body["items"])

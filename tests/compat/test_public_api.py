@@ -1,10 +1,11 @@
-"""Checks that the comparison finds each kind of break, in a library that has moved behind a re-export."""
+"""Checks that the comparison finds each kind of break behind a re-export, and that the list has each kind of item."""
 
 import subprocess
 import tempfile
 import unittest
 from pathlib import Path
 
+from api_list import listing
 from public_api import Interface, breaks
 
 # Each case is a module before and after a change.
@@ -34,7 +35,35 @@ COMPATIBLE = {
     "open_enum": ("#[non_exhaustive] pub enum E { A }", "#[non_exhaustive] pub enum E { A, B }"),
     "provided_method": ("pub trait T {}", "pub trait T { fn f(&self) {} }"),
     "hidden": ("#[doc(hidden)] pub fn f() {}", ""),
+    "hidden_target": (
+        "pub struct S; #[doc(hidden)] pub struct H; impl From<S> for H { fn from(_: S) -> H { H } }",
+        "pub struct S;",
+    ),
 }
+
+LIBRARY = """
+mod private { pub struct Unnamed(pub u8); pub enum E { A { x: u8 }, B(u8) } }
+pub use private::E;
+pub mod part { pub const C: u8 = 0; pub trait T { fn call(&self); } }
+pub use part as alias;
+#[non_exhaustive] pub struct S { pub shown: u8, private: u8 }
+impl S { pub fn open() -> private::Unnamed { private::Unnamed(0) } #[doc(hidden)] pub fn hidden() {} }
+#[deprecated] pub fn old() {}
+#[doc(hidden)] pub struct Hidden;
+"""
+LIST = """
+library
+  enum E: A{x} B
+  fn ~old
+  struct S..: shown open()
+  use alias = library::part
+
+library::part
+  const C
+  trait T: call()
+
+types that only appear in signatures
+  struct Unnamed: 0"""
 
 
 def modules(side):
@@ -56,6 +85,13 @@ class Comparison(unittest.TestCase):
             released = Interface(before)
             found = {path.split("::")[2] for path, _ in breaks(released, Interface(after, released))}
         self.assertEqual(found, set(BREAKING))
+
+
+class Listing(unittest.TestCase):
+    def test_lists_exactly_the_promised_items(self) -> None:
+        with tempfile.TemporaryDirectory() as directory:
+            build(directory, "library", LIBRARY)
+            self.assertEqual("\n".join(listing(Interface(directory))), LIST)
 
 
 if __name__ == "__main__":
