@@ -10,6 +10,7 @@ use cairn_proto::transport::{self, Services};
 use cairn_proto::wire::chunk_batches_server::ChunkBatchesServer;
 use cairn_proto::wire::chunks_server::ChunksServer;
 use cairn_proto::wire::node_control_server::NodeControlServer;
+use futures_util::future::BoxFuture;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -108,21 +109,24 @@ impl RunningNode {
         Self::start_with(WalSyncMode::Synced, config).await
     }
 
-    async fn start_with(syncing: WalSyncMode, config: Config) -> Result<Self, RunError> {
-        config.check()?;
-        let (node_dir, devices) = open_directory(&config).await?;
-        let background = Arc::new(RateLimit::new(config.background_bandwidth.as_u64()));
-        let scrubbers = Arc::new(Scrubbers::new(config.scrub_period, background));
-        let mut supervisor = Supervisor::start(&config, syncing, &node_dir, devices, Arc::clone(&scrubbers))?;
-        match Serving::start(config, node_dir, &mut supervisor, scrubbers).await {
-            Ok(serving) => Ok(Self { supervisor, serving }),
-            Err(error) => {
-                // The stores have resumed their chunks, each of which keeps the boot that began it.
-                supervisor.suspend_writes(BootId::generate()).await;
-                supervisor.stop().await;
-                Err(error)
+    /// An `async fn` would be compiled as part of the command line, which is optimized less.
+    fn start_with(syncing: WalSyncMode, config: Config) -> BoxFuture<'static, Result<Self, RunError>> {
+        Box::pin(async move {
+            config.check()?;
+            let (node_dir, devices) = open_directory(&config).await?;
+            let background = Arc::new(RateLimit::new(config.background_bandwidth.as_u64()));
+            let scrubbers = Arc::new(Scrubbers::new(config.scrub_period, background));
+            let mut supervisor = Supervisor::start(&config, syncing, &node_dir, devices, Arc::clone(&scrubbers))?;
+            match Serving::start(config, node_dir, &mut supervisor, scrubbers).await {
+                Ok(serving) => Ok(Self { supervisor, serving }),
+                Err(error) => {
+                    // The stores have resumed their chunks, each of which keeps the boot that began it.
+                    supervisor.suspend_writes(BootId::generate()).await;
+                    supervisor.stop().await;
+                    Err(error)
+                }
             }
-        }
+        })
     }
 
     /// Returns the address that the node listens on.

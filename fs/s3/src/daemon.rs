@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use cairn_client::{Client, ClientError};
 use futures_util::FutureExt;
-use futures_util::future::OptionFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -93,7 +93,14 @@ async fn serve(
         }
     };
     let (client_timeout, stopping) = (config.client_timeout, CancellationToken::new());
-    listener.serve_until(Server { handler: gateway.clone(), tls, client_timeout, stopping }, end, STOP_GRACE).await
+    let ended = CancellationToken::new();
+    let server = Server { handler: gateway.clone(), tls, client_timeout, stopping };
+    tokio::join!(end.inspect(|_| ended.cancel()), serve_requests(listener, server, &ended)).0
+}
+
+/// An `async fn` would be compiled as part of the command line, which is optimized less.
+fn serve_requests(listener: Listener, server: Server<Gateway>, stop: &CancellationToken) -> BoxFuture<'_, ()> {
+    Box::pin(listener.serve_until(server, stop.cancelled(), STOP_GRACE))
 }
 
 /// Keeps a session open even without requests, because the status page finds gateways by their sessions. Never returns.

@@ -9,6 +9,7 @@ use crate::store::BackupReader;
 use cairn_proto::ids::AccessKeyId;
 use cairn_proto::security::{CredentialsError, Peer, Protection};
 use cairn_proto::transport::{self, Connector, Services};
+use futures_util::future::BoxFuture;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -174,10 +175,17 @@ impl ListeningMaster {
 }
 
 /// Serves over TCP until `stop` is cancelled, then briefly drains in-flight requests.
-pub(crate) async fn serve(services: Services, listener: TcpListener, stop: CancellationToken) -> Result<(), RunError> {
-    let incoming = transport::tcp_incoming(listener);
-    transport::serve_tcp(services, STREAMS_PER_CONNECTION, incoming, stop, DRAIN_TIMEOUT).await;
-    Ok(())
+/// An `async fn` would be compiled as part of the command line, which is optimized less.
+pub(crate) fn serve(
+    services: Services,
+    listener: TcpListener,
+    stop: CancellationToken,
+) -> BoxFuture<'static, Result<(), RunError>> {
+    Box::pin(async move {
+        let incoming = transport::tcp_incoming(listener);
+        transport::serve_tcp(services, STREAMS_PER_CONNECTION, incoming, stop, DRAIN_TIMEOUT).await;
+        Ok(())
+    })
 }
 
 /// A master with an open store that is not yet listening.
