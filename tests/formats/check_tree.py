@@ -38,7 +38,7 @@ def describe(path):
         data = os.readlink(path), ""
     elif stat.S_ISDIR(status.st_mode):
         size = ""
-    else:
+    elif stat.S_ISREG(status.st_mode):
         data = describe_data(path)
     names = sorted(name for name in os.listxattr(path, follow_symlinks=False) if not name.startswith("user.s3."))
     attributes = " ".join(f"{name}={os.getxattr(path, name).hex()}" for name in names)

@@ -2,4 +2,7 @@
 
 pub(crate) mod earlier_formats;
 mod format_3;
+mod format_4;
 mod mixed_versions;
+mod samples;
+mod server_sample;

@@ -8,4 +8,6 @@
 mod release_48d3273;
 mod release_7cf1506;
 mod release_b327958;
+mod release_fe0907d;
 mod restored_7cf1506;
+mod restored_b327958;

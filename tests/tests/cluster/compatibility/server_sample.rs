@@ -1,0 +1,98 @@
+//! Goal: `cairn server` starts on the disks in `formats/4`, and a mount uses the disk cache there.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use cairn_tests::binary::{cairn_binary, clusters_directory};
+use cairn_tests::tools::BULK_DEADLINE;
+use cairn_tests::{COMMAND_DEADLINE, CommandOutput, ForegroundDaemon, Mount, http, wait};
+use nix::sys::signal::Signal;
+
+use super::format_4::{SAMPLES, assert_site, assert_totals, imported_access_key};
+use super::samples::{ALL_COLUMNS, as_root_with_mounts};
+
+const MASTER: &str = "127.0.0.1:7001";
+const GATEWAY: &str = "127.0.0.1:9000";
+const GATEWAY_HTTP: &str = "127.0.0.1:7092";
+const MOUNT_HTTP: &str = "127.0.0.1:8000";
+const CACHED_FILE: &str = "tree/9000001";
+
+#[test]
+fn disks_backup_and_cache_are_readable() {
+    with_host(|host| {
+        let backup = fs::read_dir(host.join("disk2/backups")).unwrap().next().unwrap().unwrap().path();
+        cairn(&["master", "verify", backup.to_str().unwrap()]).expect_success();
+        with_server(host, &cairn_binary(), || {
+            assert_totals("server", cairn);
+            let mount = mount(host);
+            fs::read(mount.path().join(CACHED_FILE)).unwrap();
+            let metrics = wait::until("the metrics are served", COMMAND_DEADLINE, || http::get(MOUNT_HTTP, "/metrics"));
+            let value = |name| metrics.body.lines().find_map(|line| line.strip_prefix(name)).unwrap();
+            assert_ne!(value("cairn_disk_cache_hit_bytes_total "), "0");
+            assert_eq!(value("cairn_disk_cache_damaged_cells_total "), "0");
+            SAMPLES.assert_tree(&mount, "server", ALL_COLUMNS);
+            cairn(&["undelete", "tree/deleted"]).expect_success();
+        });
+    });
+}
+
+/// `CAIRN_OTHER` is the path of a binary of 0.4.0 or later; it defaults to the current binary.
+#[test]
+#[ignore = "full size"]
+fn upgrade_and_downgrade_keep_files_and_history() {
+    let other = std::env::var_os("CAIRN_OTHER").map_or_else(cairn_binary, PathBuf::from);
+    let contents = |round: usize| format!("round {round}\n").repeat(50_000);
+    with_host(|host| {
+        for (round, program) in [cairn_binary(), other, cairn_binary()].iter().enumerate() {
+            with_server(host, program, || {
+                let mount = mount(host);
+                SAMPLES.assert_tree(&mount, "server", ALL_COLUMNS);
+                fs::create_dir(mount.path().join("new")).unwrap();
+                fs::write(mount.path().join("new/file"), contents(round)).unwrap();
+                fs::rename(mount.path().join("new"), mount.path().join("moved")).unwrap();
+                cairn(&["snapshot", "create", &format!("round-{round}")]).expect_success();
+                cairn(&["rm", "-r", "moved"]).expect_success();
+                for earlier in 0..=round {
+                    let read = cairn(&["cat", "moved/file", "--at", &format!("round-{earlier}")]).expect_success();
+                    assert!(read.text() == contents(earlier), "snapshot {earlier} differs in round {round}");
+                }
+            });
+        }
+    });
+}
+
+fn with_host(test: impl FnOnce(&Path) + Send) {
+    as_root_with_mounts(|| {
+        let host = tempfile::tempdir_in(clusters_directory()).unwrap();
+        SAMPLES.unpack("server", host.path());
+        test(host.path());
+    });
+}
+
+/// Runs `test` while `program` serves the host's disks, then checks the bucket and all data.
+fn with_server(host: &Path, program: &Path, test: impl FnOnce()) {
+    let mut command = Command::new(program);
+    command.args(["server", "--config", "server.toml"]).current_dir(host);
+    let mut server = ForegroundDaemon::spawn_command(&mut command, &host.join("server.log"));
+    let ready = cairn(&["ready", "--wait", "--redundant", "--timeout", "60s"]);
+    assert!(ready.succeeded(), "{ready}\n{}", server.read_log());
+    test();
+    wait::until_true("the gateway is ready", COMMAND_DEADLINE, || {
+        http::get(GATEWAY_HTTP, "/readyz").is_some_and(|response| response.status == 200)
+    });
+    assert_site(imported_access_key(GATEWAY.parse().unwrap()), true);
+    cairn(&["fsck", "--deep"]).expect_success();
+    server.process().signal(Signal::SIGTERM);
+    assert!(server.wait_for_exit(BULK_DEADLINE).success(), "{}", server.read_log());
+}
+
+fn mount(host: &Path) -> Mount {
+    let options =
+        format!("directories,cache_dir={},cache_dir_size=1GiB,http={MOUNT_HTTP}", host.join("cache").display());
+    Mount::start(&host.join("mount"), MASTER, &["-o", &options], &host.join("mount.log"))
+}
+
+fn cairn(arguments: &[&str]) -> CommandOutput {
+    CommandOutput::run(Command::new(cairn_binary()).args(arguments).env("CAIRN_MASTERS", MASTER), BULK_DEADLINE)
+}
