@@ -5,6 +5,7 @@ version numbers are. Re-exports and aliases are followed across crates, which ca
 comparison is strict: it also reports a signature that became more general.
 """
 
+import copy
 import json
 import sys
 from collections import defaultdict
@@ -144,7 +145,12 @@ class Interface:
             case _:
                 state(f"{item.kind} {text(body)}")
         if item.kind in TYPES:
-            state(f"generics {text(body['generics'])}")
+            # A parameter may gain a default, so each default is a fact of its own.
+            generics = copy.deepcopy(body["generics"])
+            for parameter in generics["params"]:
+                if default := tagged(parameter["kind"])[1].pop("default", None):
+                    state(f"default {parameter['name']} = {text(default)}")
+            state(f"generics {text(generics)}")
             for block in self.promised(item.members(body.get("impls", body.get("implementations")))):
                 self.describe_impl(path, block)
 

@@ -25,6 +25,7 @@ BREAKING = {
     "non_exhaustive": ("pub enum E { A }", "#[non_exhaustive] pub enum E { A }"),
     "required_method": ("pub trait T { fn f(&self) {} }", "pub trait T { fn f(&self); }"),
     "supertrait": ("pub trait T {}", "pub trait T: Send {}"),
+    "changed_default": ("pub struct S<T = u8>(T);", "pub struct S<T = u16>(T);"),
     "derive": ("#[derive(Clone)] pub struct S;", "pub struct S;"),
     "auto_trait": ("pub struct S(u8);", "pub struct S(*const u8);"),
 }
@@ -34,6 +35,7 @@ COMPATIBLE = {
     "moved": ("pub struct S;", "mod private { pub struct S; } pub use private::S;"),
     "open_enum": ("#[non_exhaustive] pub enum E { A }", "#[non_exhaustive] pub enum E { A, B }"),
     "provided_method": ("pub trait T {}", "pub trait T { fn f(&self) {} }"),
+    "new_default": ("pub struct S<T>(T);", "pub struct S<T = u8>(T);"),
     "hidden": ("#[doc(hidden)] pub fn f() {}", ""),
     "hidden_target": (
         "pub struct S; #[doc(hidden)] pub struct H; impl From<S> for H { fn from(_: S) -> H { H } }",
