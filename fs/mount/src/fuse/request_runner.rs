@@ -1,12 +1,12 @@
 //! Runs asynchronous operations for the synchronous FUSE threads, and sends exactly one reply for each request.
 
-use std::any::Any;
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
 
 use cairn_client::OnOutage;
+use cairn_proto::Erased;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, TryFutureExt};
 use tokio::runtime::Handle;
@@ -22,7 +22,7 @@ use super::tree_copies::TreeCopies;
 use crate::filesystem::{FsError, Transfers, run_for_caller};
 
 /// The result of any operation. Its type is erased so that the code for deadlines is compiled once.
-type AnyResult = Result<Box<dyn Any + Send>, FsError>;
+type AnyResult = Result<Erased, FsError>;
 
 /// An operation whose panics are caught, with a token that signals that its caller has timed out.
 struct GuardedOperation {
@@ -38,10 +38,8 @@ impl GuardedOperation {
         operation: impl Future<Output = Result<T, FsError>> + Send + 'static,
         respond: impl FnOnce(Result<T, FsError>) + Send + 'static,
     ) -> Self {
-        let operation = operation.map_ok(|value| Box::new(value) as Box<dyn Any + Send>).boxed();
-        let respond = move |result: AnyResult| {
-            respond(result.map(|value| *value.downcast().expect("the value comes from the operation")));
-        };
+        let operation = operation.map_ok(Erased::new).boxed();
+        let respond = move |result: AnyResult| respond(result.map(Erased::restore));
         Self::of_boxed(operation, Box::new(respond))
     }
 
