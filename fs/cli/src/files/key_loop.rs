@@ -49,7 +49,9 @@ impl KeyLoop {
     pub(crate) fn fail(&mut self, key: &str, failure: Failure) -> Result<(), Failure> {
         if matches!(&failure, Failure::Client(error) if stops_every_command(error) || (self.also_stops_at)(error)) {
             let (command, key) = (self.command, console::name_in_message(key));
-            console::message(format_args!("cairn: {command}: stopped at {key}, and skipped any remaining keys"));
+            console::message(format_args!(
+                "cairn: {command}: stopped because {key} failed; other keys may not be done"
+            ));
             return Err(failure);
         }
         self.status = failure.print_for(self.command, key);

@@ -93,8 +93,7 @@ function verdict(view) {
   const counting = cluster.counting || [];
   if (!counting.includes("redundancy")) parts.push(bar, el("ul", {class: "key"}, ...kinds.map(entry)));
   for (const domain of cluster.failure_domains) {
-    const one = `one ${domain.level} out of ${domain.domains}`;
-    if (domain.endangered_blobs > 0) parts.push(el("p", {}, `Losing ${one} would make up to ${plural(domain.endangered_blobs, "file")} unreadable.`));
+    if (domain.endangered_blobs > 0) parts.push(el("p", {}, `Losing one ${domain.level} now would make up to ${plural(domain.endangered_blobs, "file")} unreadable.`));
   }
   if (cluster.host_limitation) parts.push(el("p", {}, `${cluster.host_limitation}.`));
   if (counting.length > 0) parts.push(el("p", {class: "soft"}, `Still counting: ${counting.join(", ").replace("_", " ")}.`));

@@ -290,7 +290,7 @@ impl ClusterStatus {
     fn domain_lines(&self) -> impl Iterator<Item = String> {
         self.failure_domains.iter().filter(|line| line.endangered_blobs > 0).map(|line| {
             let files = plural(line.endangered_blobs, "file");
-            format!("Losing one {} out of {} would make up to {files} unreadable", line.label, line.domains)
+            format!("Losing one {} now would make up to {files} unreadable", line.label)
         })
     }
 
@@ -467,7 +467,7 @@ mod tests {
         let text = ClusterStatus::from(response()).text();
         assert!(text.starts_with("The metadata is outdated: node-1 has seen"), "{text}");
         assert!(
-            text.contains("Losing one dc out of 3 would make up to 2 files unreadable") && text.contains("Lost   a b"),
+            text.contains("Losing one dc now would make up to 2 files unreadable") && text.contains("Lost   a b"),
             "{text}"
         );
         assert!(text.contains("configuration sets layout = 4+1, but the cluster uses 4+2"), "{text}");

@@ -135,7 +135,7 @@ for line, code in [('put in', 1), ('put .', 2), ('get partly', 3), ('mv partly o
     assert 'add -r' in cairn(*line.split(), code=code), line
 assert 'list the keys with cairn ls' in cairn('get', 'part', code=3)
 errors = cairn('put', '-r', 'wide', '--layout', '20+2', code=5)
-assert 'stopped at wide' in errors and 'too few nodes' in errors, errors
+assert 'stopped because wide' in errors and 'too few nodes' in errors, errors
 ";
 
 const ODD_KEYS: &str = r"
