@@ -4,4 +4,5 @@ pub(super) mod held_cells;
 pub(super) mod open_segment;
 pub(super) mod open_segments;
 pub(super) mod packer;
+mod staged_marks;
 pub(super) mod suspension;

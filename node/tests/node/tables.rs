@@ -103,6 +103,29 @@ async fn small_stripes_and_reads_create_at_most_one_table_per_threshold() {
 }
 
 #[tokio::test]
+async fn rewritten_rows_do_not_end_the_table() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open_with(dir.path(), |_| ());
+    let mut chunk = streamed(&store, 1, 8).await;
+    for (row, length) in (8..16).zip(100..) {
+        chunk.put_rows(&store, 0, row, 1, CELL).await;
+        chunk.put_rows(&store, 0, row % 2, 1, length).await;
+    }
+    assert_eq!(store.bulk_tables(), 0);
+    assert!(log_bytes(dir.path()) < CELL as u64, "only the rewritten rows may be logged");
+    // After this many rows, the node must read the old cell.
+    chunk.put_rows(&store, 0, 16, 256, 100).await;
+    chunk.put_rows(&store, 0, 5, 1, 100).await;
+    assert_eq!(store.bulk_tables(), 1);
+    for row in [272, 6, 273] {
+        chunk.put_rows(&store, 0, row, 1, CELL).await;
+    }
+    chunk.seal(&store).await.unwrap();
+    assert_eq!(store.bulk_tables(), 2);
+    assert_repaired(dir.path(), store, &[chunk]).await;
+}
+
+#[tokio::test]
 async fn small_chunks_are_logged_while_merges_lag() {
     let dir = tempfile::tempdir().unwrap();
     let store = open_with(dir.path(), |shares| shares.tables = 1);

@@ -10,6 +10,7 @@ use tokio::sync::{Mutex, MutexGuard};
 use tokio::task::JoinHandle;
 
 use super::held_cells::{HeldCell, HeldCells, HoldBudget};
+use super::staged_marks::StagedMarks;
 use super::suspension::{Resumption, SuspendedChunk};
 use crate::fatal::FatalSignal;
 use crate::store::cells::Cells;
@@ -89,7 +90,7 @@ pub(crate) struct OpenSegment {
     progress: Mutex<SegmentProgress>,
 }
 
-/// The mutable write state of an open segment. Apart from the held cells, its size is constant.
+/// The mutable write state of an open segment. Apart from the held cells and staged marks, its size is constant.
 pub(crate) struct SegmentProgress {
     phase: Phase,
     tally: Tally,
@@ -98,7 +99,7 @@ pub(crate) struct SegmentProgress {
     highest: Option<(Position, Option<CellMark>)>,
     /// The latest ascending rows. Empty while `staging` exists.
     held: HeldCells,
-    staging: Option<StagingFile>,
+    staging: Option<(StagingFile, StagedMarks)>,
     /// The number of tables begun for the chunk.
     tables: u64,
     written_at: Instant,
@@ -218,6 +219,9 @@ impl OpenSegment {
             in_changes.insert(position, mark);
             changes.push(self.log(progress, cell));
             progress.tally.add(&mark);
+            if let Some((_, marks)) = &mut progress.staging {
+                marks.replace(position, mark);
+            }
             if let Some((highest, last)) = &mut progress.highest
                 && *highest == position
             {
@@ -268,7 +272,15 @@ impl OpenSegment {
         {
             return Ok(Some(mark));
         }
-        progress.close_tables(context).await?;
+        if let Some((_, marks)) = &progress.staging {
+            if let Some(mark) = marks.get(position) {
+                return Ok(Some(mark));
+            }
+            if marks.may_have_dropped(position) {
+                progress.close_table(context).await?;
+            }
+        }
+        progress.await_closing().await?;
         let cells = self.cells(progress, context);
         let read = cairn_proto::spawn_blocking(move || cells.read(position)).await;
         Ok(read.map_err(|error| task_failure(&error))??.map(|frame| CellMark::of(&frame)))
@@ -284,7 +296,7 @@ impl OpenSegment {
     ) -> Result<(), StoreError> {
         let table_bytes = context.sizes.table_bytes(context.database.bulk_bytes());
         let is_complete =
-            |table: &StagingFile| table.stripe() != cell.position.stripe && table.size_bytes() >= table_bytes;
+            |(table, _): &(StagingFile, _)| table.stripe() != cell.position.stripe && table.size_bytes() >= table_bytes;
         if progress.staging.as_ref().is_some_and(is_complete) && progress.may_begin_table(context) {
             progress.close_table(context).await?;
         }
@@ -303,9 +315,10 @@ impl OpenSegment {
         {
             progress.begin_table(self.id, first, context)?;
         }
-        if let Some(table) = &mut progress.staging {
+        if let Some((table, marks)) = &mut progress.staging {
             for cell in progress.held.take() {
                 table.put(&cell.position.key(self.id), &cell.frame, &context.fatal)?;
+                marks.push(cell.position, cell.mark);
             }
         }
         Ok(())
@@ -503,7 +516,7 @@ impl SegmentProgress {
             Some(bulk) => bulk.family,
             None => context.database.bulk_family_for_new_chunk(segment)?,
         };
-        self.staging = context.staging.begin(family, first.stripe)?;
+        self.staging = context.staging.begin(family, first.stripe)?.map(|table| (table, StagedMarks::default()));
         if self.staging.is_some() {
             self.placement.bulk.get_or_insert(BulkLocation { family, first, packed: None });
             self.tables += 1;
@@ -515,7 +528,7 @@ impl SegmentProgress {
     /// pending tables.
     async fn close_table(&mut self, context: &Arc<StoreContext>) -> Result<(), StoreError> {
         self.await_closing().await?;
-        if let Some(table) = self.staging.take() {
+        if let Some((table, _)) = self.staging.take() {
             let ingest = |context: &StoreContext| context.staging.ingest(table, &context.database, &context.fatal);
             self.closing = Some(context.spawn_table_task(ingest));
         }
@@ -534,7 +547,7 @@ impl SegmentProgress {
         last_stripe: u32,
         context: &Arc<StoreContext>,
     ) -> Result<(), StoreError> {
-        if self.staging.as_ref().is_some_and(|table| table.stripe() <= last_stripe) {
+        if self.staging.as_ref().is_some_and(|(table, _)| table.stripe() <= last_stripe) {
             self.close_table(context).await?;
         }
         self.await_closing().await
