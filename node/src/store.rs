@@ -136,9 +136,7 @@ impl Store {
         let recovered = recovery::recover(&database).map_err(unreadable)?;
         database.enable_compaction()?;
         let reclaimer = Reclaimer::start(Arc::clone(&database), fatal.clone())?;
-        for &(segment, bytes) in &recovered.dropped {
-            reclaimer.dropped(segment, bytes);
-        }
+        reclaimer.all_dropped(&recovered.dropped);
         reclaimer.unreclaimed(recovered.unreclaimed);
         if !recovered.dropped.is_empty() {
             tracing::info!(segments = recovered.dropped.len(), "discarded unsealed segments from the previous run");
@@ -492,14 +490,16 @@ impl Store {
     ) -> Result<Tally, StoreError> {
         let closed = progress.close_tables(&self.context).await;
         closed.inspect_err(|error| progress.mark_broken(error))?;
-        let _pin = match progress.take_for_pack(&self.context, self.segments.count() == 1) {
-            Some(cells) => {
-                let packed = self.packer.pack(segment.id, cells).await;
-                let (location, pin) = packed.inspect_err(|error| progress.mark_broken(error))?;
-                progress.set_packed(location);
-                Some(pin)
-            }
-            None => None,
+        let is_alone = self.segments.count() == 1;
+        let needs_pack = progress.needs_pack(&self.context, is_alone);
+        let defers_pack = needs_pack && is_alone && self.may_defer_pack(segment);
+        let _pin = if needs_pack && !defers_pack {
+            let packed = self.packer.pack(segment.id, progress.take_for_pack()).await;
+            let (location, pin) = packed.inspect_err(|error| progress.mark_broken(error))?;
+            progress.set_packed(location);
+            Some(pin)
+        } else {
+            None
         };
         changes.extend(segment.log_held(progress));
         let mut record = segment.record(progress, commit);
@@ -512,6 +512,9 @@ impl Store {
         let tally = record.tally;
         progress.seal(record);
         self.segments.forget(segment.id);
+        if defers_pack {
+            self.defer_pack(segment.id, tally.length_bytes);
+        }
         fail_point!("chunk-sealed", |_| Err(StoreError::WriteFailed { why: "failpoint".to_owned() }));
         Ok(tally)
     }

@@ -2,6 +2,7 @@
 //!
 //! Each one copies the cells, calls [`Store::switch_records`], and then calls [`Store::drop_obsolete`].
 
+mod deferred_pack;
 mod evacuation;
 pub(super) mod repack;
 pub(super) mod repair;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use cairn_node::FatalSignal;
-use cairn_node::store::{Store, StoreOptions};
+use cairn_node::store::{ScanStep, Store, StoreOptions};
 use futures_util::future::join_all;
 
 use crate::fixtures::{Chunk, at, node_options, open_with_packs, payload, repack};
@@ -16,6 +16,9 @@ use crate::tables::{THRESHOLD_ROWS, log_bytes, sealed, streamed};
 const OWN_ROWS: u32 = 16;
 /// The store's share of tables, and thus the number of sources of a merge.
 const TABLES: u64 = 4;
+/// Rows of a chunk whose lone seal defers its pack, and the number of such chunks that fill the pack.
+const MEDIUM_ROWS: u32 = 12;
+const DEFERRED_CHUNKS: u64 = 16;
 const DEADLINE: Duration = Duration::from_mins(1);
 
 /// Returns a store in which a merge of all chunks but the last is due.
@@ -32,6 +35,17 @@ async fn crowded(dir: &Path, rows: u32) -> (Store, Vec<Chunk>) {
 async fn merged(dir: &Path) -> (Store, Vec<Chunk>) {
     let (store, chunks) = crowded(dir, THRESHOLD_ROWS).await;
     assert!(repack(&store).unwrap());
+    (store, chunks)
+}
+
+/// Returns a store in which a deferred pack is due, and in which 16 MiB may await one.
+async fn deferred(dir: &Path) -> (Store, Vec<Chunk>) {
+    let (store, mut chunks) = (open_with_packs(dir, 8), Vec::new());
+    for sequence in 0..DEFERRED_CHUNKS {
+        assert!(!repack(&store).unwrap(), "the chunks do not fill a pack yet");
+        chunks.push(sealed(&store, sequence, MEDIUM_ROWS).await);
+    }
+    assert_eq!(store.bulk_tables(), 0);
     (store, chunks)
 }
 
@@ -64,7 +78,7 @@ async fn small_seal_is_logged_if_no_other_can_share_its_pack() {
     let store = open_with_packs(dir.path(), 100);
     let alone = sealed(&store, 0, THRESHOLD_ROWS).await;
     assert_eq!(store.bulk_tables(), 0);
-    let larger = sealed(&store, 1, 2 * THRESHOLD_ROWS).await;
+    let larger = sealed(&store, 1, OWN_ROWS).await;
     assert_eq!(store.bulk_tables(), 1);
     streamed(&store, 2, 1).await;
     let concurrent = sealed(&store, 3, THRESHOLD_ROWS).await;
@@ -74,6 +88,37 @@ async fn small_seal_is_logged_if_no_other_can_share_its_pack() {
     for chunk in [alone, larger, concurrent] {
         chunk.assert_reads(&chunk.sealed(&store).unwrap());
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deferred_pack_takes_the_chunks_of_lone_seals_from_the_log() {
+    let dir = tempfile::tempdir().unwrap();
+    let (store, mut chunks) = deferred(dir.path()).await;
+    let (deleted, reader) = (chunks.remove(0), chunks[0].sealed(&store).unwrap());
+    assert!(!tokio::task::block_in_place(|| store.repack(&|_| false, &mut |_, _, why| panic!("{why}"))).unwrap());
+    let pause = |_| {
+        tokio::runtime::Handle::current().block_on(delete(&store, &deleted));
+        true
+    };
+    assert!(tokio::task::block_in_place(|| store.repack(&pause, &mut |_, _, why| panic!("{why}"))).unwrap());
+    assert_eq!((store.bulk_tables(), store.sealed_chunks()), (1, DEFERRED_CHUNKS - 1));
+    assert_eq!(store.scan_generation(0, &[]), ScanStep::End(0));
+    chunks[0].assert_reads(&reader);
+    drop(reader);
+    assert_repaired(dir.path(), store, &chunks).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lone_seals_write_their_own_packs_while_deferred_packs_lag() {
+    let dir = tempfile::tempdir().unwrap();
+    let (store, _) = deferred(dir.path()).await;
+    for sequence in 100..107 {
+        sealed(&store, sequence, MEDIUM_ROWS).await;
+    }
+    assert_eq!(store.bulk_tables(), 1);
+    assert!(repack(&store).unwrap());
+    sealed(&store, 200, MEDIUM_ROWS).await;
+    assert_eq!(store.bulk_tables(), 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]

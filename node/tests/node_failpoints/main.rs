@@ -123,6 +123,26 @@ async fn crash_during_merge_keeps_one_copy_of_each_chunk() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn crash_during_deferred_pack_keeps_the_logged_chunks() {
+    let dir = tempfile::tempdir().unwrap();
+    let _scenario = FailScenario::setup();
+    let store = open_with_packs(dir.path(), 100);
+    let mut chunks: Vec<_> = (0..16).map(Chunk::new).collect();
+    for chunk in &mut chunks {
+        chunk.put_rows(&store, 0, 0, 12, CELL).await;
+        chunk.seal(&store).await.unwrap();
+    }
+    fail::cfg("staging-ingested", "return").unwrap();
+    repack(&store).unwrap_err();
+    drop(store);
+    let store = open(dir.path());
+    assert_eq!(store.bulk_tables(), 0);
+    for chunk in &chunks {
+        chunk.assert_reads(&chunk.sealed(&store).unwrap());
+    }
+}
+
 #[tokio::test]
 async fn crash_after_record_keeps_chunk_sealed() {
     let dir = tempfile::tempdir().unwrap();

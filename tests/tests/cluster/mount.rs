@@ -14,6 +14,7 @@ mod early_readers;
 mod eviction;
 mod exclusive_names;
 mod file_guarantees;
+mod flushes;
 mod followed_files;
 mod fstab;
 mod killed_mount;

@@ -36,7 +36,8 @@ const MIN_GROUP_FAMILIES: u32 = 2;
 /// The bulk tables that cannot be opened, by segment.
 pub(crate) type DamagedTables = HashMap<SegmentId, Vec<RowSpan>>;
 
-/// A callback that receives the key and the frame of each bulk cell that is not shadowed, in ascending order.
+/// A callback that receives the key and the frame of each bulk cell that is not shadowed, in ascending order. For
+/// a chunk without bulk cells, it receives the logged cells.
 type BulkSink<'a> = &'a mut dyn FnMut(&CellKey, &[u8]) -> Result<(), StoreError>;
 
 /// The result of a table check: the tables that cannot be opened, with their error messages.
@@ -284,6 +285,9 @@ impl<'a> ChunkVerifier<'a> {
             // repair.
             if !in_tables || record.placement.shadowed {
                 self.count(position, value)?;
+            }
+            if first_bulk.is_none() {
+                (self.sink)(&position.key(self.segment), value).map_err(CountFailure::Sink)?;
             }
             if in_tables && record.placement.shadowed {
                 self.shadows.insert(position);

@@ -79,6 +79,11 @@ impl Reclaimer {
         self.count(|dead| dead.add(segment, logged_bytes));
     }
 
+    /// Works like [`Self::dropped`] for several segments, which then share one compaction.
+    pub(crate) fn all_dropped(&self, segments: &[(SegmentId, u64)]) {
+        self.count(|dead| segments.iter().for_each(|&(segment, logged_bytes)| dead.add(segment, logged_bytes)));
+    }
+
     /// Records the unreclaimed space found during recovery.
     pub(crate) fn unreclaimed(&self, found: Option<UnreclaimedSpace>) {
         self.count(|dead| dead.add_unreclaimed(found));

@@ -12,6 +12,10 @@ const LONE_SHARE: u64 = 8;
 pub(crate) const CROWDED_THRESHOLD_BYTES: u64 = 8 << 20;
 /// A smaller chunk is held until its seal, and then shares a pack with concurrent seals.
 pub(crate) const OWN_TABLE_BYTES: u64 = 1 << 20;
+/// The least size of a deferred pack. Its cells then usually leave the write buffer before a flush writes them too.
+const DEFERRED_PACK_BYTES: u64 = LOGGED_TABLE_BYTES / 4 * 3;
+/// Lone seals write their own packs while this many deferred packs are due.
+const MAX_DEFERRED_PACKS: u64 = 4;
 /// Tables grow with the stored data, which `1 / GROWTH` of the store's share of tables could hold.
 const GROWTH: u64 = 8;
 /// The size at which tables stop growing. The free space reserve of a large disk must hold a copy of one.
@@ -35,10 +39,21 @@ impl TableSizes {
         self.fixed_threshold.unwrap_or(if is_crowded { CROWDED_THRESHOLD_BYTES } else { THRESHOLD_BYTES })
     }
 
-    /// Returns the payload that a seal needs for a pack of its own, in a store with `logged_bytes` of logged cells.
+    /// Returns the payload that a lone seal needs for a pack, in a store with `logged_bytes` of logged cells.
     pub(crate) fn lone_threshold(&self, logged_bytes: u64) -> u64 {
         let has_memory = logged_bytes / LOGGED_TABLE_BYTES < self.budget / LONE_SHARE;
         self.fixed_threshold.unwrap_or(if has_memory { LONE_THRESHOLD_BYTES } else { THRESHOLD_BYTES })
+    }
+
+    /// Returns the size of a deferred pack, in a store with `bulk_bytes` in bulk tables.
+    pub(crate) fn deferred_pack_bytes(&self, bulk_bytes: u64) -> u64 {
+        self.table_bytes(bulk_bytes).max(DEFERRED_PACK_BYTES)
+    }
+
+    /// Returns the payload that may await deferred packs. Its logged tables must fit in the share of lone seals.
+    pub(crate) fn deferred_limit(&self, bulk_bytes: u64) -> u64 {
+        let share = (self.budget / LONE_SHARE).saturating_mul(LOGGED_TABLE_BYTES);
+        share.min(MAX_DEFERRED_PACKS * self.deferred_pack_bytes(bulk_bytes))
     }
 
     /// Returns the payload that a chunk needs for each table after its first, in a store with `tables` bulk tables.

@@ -493,12 +493,17 @@ impl SegmentProgress {
         false
     }
 
-    /// Removes the held cells of a chunk that is being sealed, if they belong in a pack. `is_alone` means that the
+    /// Returns true if the held cells of a chunk that is being sealed belong in a pack. `is_alone` means that the
     /// store has no other open segment.
-    pub(crate) fn take_for_pack(&mut self, context: &StoreContext, is_alone: bool) -> Option<Vec<HeldCell>> {
+    pub(crate) fn needs_pack(&self, context: &StoreContext, is_alone: bool) -> bool {
         let may_pack = self.tables == 0 && context.database.has_packs();
         let least = if is_alone { context.sizes.lone_threshold(context.database.totals().logged_bytes) } else { 0 };
-        (may_pack && self.held.payload_bytes() >= context.threshold(0).max(least).max(1)).then(|| self.held.take())
+        may_pack && self.held.payload_bytes() >= context.threshold(0).max(least).max(1)
+    }
+
+    /// Removes the held cells, which the caller writes to a pack.
+    pub(crate) fn take_for_pack(&mut self) -> Vec<HeldCell> {
+        self.held.take()
     }
 
     /// Sets the location of the cells that `take_for_pack` removed.

@@ -10,7 +10,7 @@ use cairn_tests::power_cut_disk::{PowerCutDisk, ProcessState};
 use cairn_tests::scale::{Scale, sized};
 use cairn_tests::value_load::ValueLoad;
 use cairn_tests::vote_request::VoteRequester;
-use cairn_tests::{Process, wait};
+use cairn_tests::{Process, wait, workload};
 use nix::sys::signal::Signal;
 use rand::RngExt;
 
@@ -199,6 +199,34 @@ fn sealed_blobs_survive_power_cuts() {
     if PowerCutDisk::is_usable() {
         let cuts = Scale::from_environment().power_cuts;
         cut_node(DaemonMode::Cairn, cuts, ProcessState::Stopped).unwrap_or_else(|failure| panic!("{failure}"));
+    }
+}
+
+/// The first cut hits logged chunks. The second follows the seal that makes a deferred pack due.
+#[test]
+fn medium_files_of_one_writer_survive_power_cuts() {
+    if !PowerCutDisk::is_usable() {
+        return;
+    }
+    let mut cluster = BareCluster::with_masters(1, "1+0", DaemonMode::Cairn);
+    cluster.add_node("node-1", DaemonMode::Cairn);
+    let disk = PowerCutDisk::new(&cluster.disk());
+    cluster.start_all();
+    wait::until_true("packs are enabled", RESTART_DEADLINE, || {
+        cluster.read_log("node-1").contains("packs are enabled")
+    });
+    for seeds in [0..2, 2..rand::rng().random_range(15..18)] {
+        let files: Vec<_> =
+            seeds.map(|seed| workload::random_file(cluster.root(), &format!("f{seed}"), 1_000_000, seed)).collect();
+        for file in &files {
+            cluster.run(&["put", &file.name, &file.name]).expect_success();
+        }
+        disk.cut(&cluster.processes(), ProcessState::Stopped);
+        cluster.start_all();
+        wait::until_true_polling_slowly("the node is back", RESTART_DEADLINE, || cluster.run(&["ready"]).succeeded());
+        for file in &files {
+            assert_eq!(workload::checksum(&cluster.run(&["cat", &file.name]).expect_success().stdout), file.sum);
+        }
     }
 }
 

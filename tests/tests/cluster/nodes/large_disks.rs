@@ -1,4 +1,4 @@
-//! Goal: nodes on disks of 16 TB write each byte once, and the tables that files share return their space.
+//! Goal: nodes on disks of 16 TB write each byte of a large chunk once, and return its space.
 
 use std::time::Duration;
 use std::{fs, thread};
@@ -8,7 +8,7 @@ use cairn_tests::{ClusterOptions, DevCluster, fuse, wait, workload};
 
 const DEADLINE: Duration = Duration::from_mins(2);
 const FILES: u64 = 8;
-const FILE_BYTES: usize = 1 << 20;
+const FILE_BYTES: usize = 2 << 20;
 
 fn node_bytes(cluster: &DevCluster, extension: &str) -> u64 {
     let files = fs::read_dir(cluster.data("node-1").join("db")).unwrap().map(|file| file.unwrap().path());
