@@ -11,10 +11,10 @@ use crate::output::{ExitStatus, Failure, console};
 use crate::server::{self, ServerConfig};
 use crate::startup_checks;
 #[cfg(feature = "s3")]
-use cairn_s3::GatewayConfig;
+use config_file::gateway::GatewayFile;
 
 /// The settings of an S3 gateway that a client's file does not have.
-const GATEWAY_SETTINGS: [&str; 17] = [
+const GATEWAY_SETTINGS: [&str; 19] = [
     "listen",
     "tls_certificate",
     "tls_key",
@@ -32,6 +32,8 @@ const GATEWAY_SETTINGS: [&str; 17] = [
     "cache_size",
     "cache_dir",
     "cache_dir_size",
+    "buckets",
+    "keys",
 ];
 
 /// Arguments of `cairn config`.
@@ -95,7 +97,7 @@ impl ConfigArguments {
                     Daemon::Server => reference::<ServerConfig>("server"),
                     Daemon::Node => reference::<cairn_node::Config>("node"),
                     #[cfg(feature = "s3")]
-                    Daemon::S3 => reference::<GatewayConfig>("s3"),
+                    Daemon::S3 => reference::<GatewayFile>("s3"),
                     #[cfg(not(feature = "s3"))]
                     Daemon::S3 => return Err(Failure::BuiltWithoutS3),
                 };
@@ -127,7 +129,11 @@ async fn check(path: &Path) -> Result<ConfigKind, Failure> {
         }
         ConfigKind::Node => startup_checks::node(&config_file::load_daemon(path, "node")?).await?,
         #[cfg(feature = "s3")]
-        ConfigKind::Gateway => startup_checks::gateway(&config_file::load_gateway(path)?).await?,
+        ConfigKind::Gateway => {
+            let GatewayFile { config, declarations } = GatewayFile::load(path)?;
+            declarations.read().map_err(Failure::usage)?;
+            startup_checks::gateway(&config).await?;
+        }
         #[cfg(not(feature = "s3"))]
         ConfigKind::Gateway => return Err(Failure::BuiltWithoutS3),
         ConfigKind::Server => server::check(ServerConfig::load(Some(path))?).await?,
@@ -184,7 +190,7 @@ mod tests {
     async fn config_check_detects_gateway_files_by_any_of_their_own_settings() {
         assert_eq!(check_text("masters = ['a:1']\nregion = 'eu'").await.unwrap(), ConfigKind::Gateway);
         check_text("masters = ['a:1']\nlisten = '127.0.0.1:1'\nhttp = '127.0.0.1:1'").await.unwrap_err();
-        let settings = super::config_file::schema::settings_of::<super::GatewayConfig>();
+        let settings = super::config_file::schema::settings_of::<super::GatewayFile>();
         let mut names: Vec<String> = settings.iter().map(|setting| setting.path.join(".")).collect();
         names.retain(|name| !["masters", "access_key", "locality"].contains(&name.as_str()));
         assert_eq!(names, super::GATEWAY_SETTINGS);

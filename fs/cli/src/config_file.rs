@@ -2,6 +2,8 @@
 
 pub(crate) mod dev_section;
 mod environment;
+#[cfg(feature = "s3")]
+pub(crate) mod gateway;
 pub(crate) mod reference;
 pub(crate) mod schema;
 
@@ -65,7 +67,7 @@ pub(crate) fn load<T: DeserializeOwned>(path: &Path) -> Result<T, ConfigFileErro
 pub(crate) fn load_daemon<T: DeserializeOwned + JsonSchema>(path: &Path, daemon: &str) -> Result<T, ConfigFileError> {
     let text = read(path)?;
     let mut file: toml::Table = parse(path, &text)?;
-    let overrides = apply_environment(&mut file, daemon, &settings_of::<T>(), |name| std::env::var(name).ok());
+    let overrides = apply_variables::<T>(&mut file, daemon);
     if overrides.is_empty() {
         // Parse the original text, so that errors include line numbers.
         return parse(path, &text);
@@ -78,16 +80,9 @@ pub(crate) fn load_daemon<T: DeserializeOwned + JsonSchema>(path: &Path, daemon:
     file.try_into().map_err(invalid)
 }
 
-/// Reads a gateway's file, applies the `CAIRN_S3_*` variables, and resolves relative paths.
-#[cfg(feature = "s3")]
-pub(crate) fn load_gateway(path: &Path) -> Result<cairn_s3::GatewayConfig, ConfigFileError> {
-    let mut config: cairn_s3::GatewayConfig = load_daemon(path, "s3")?;
-    let directory = path.parent().unwrap_or(Path::new(""));
-    let paths = [&mut config.access_key, &mut config.tls_certificate, &mut config.tls_key, &mut config.cache_dir];
-    for file in paths.into_iter().flatten() {
-        *file = directory.join(&*file);
-    }
-    Ok(config)
+/// Overrides a daemon's settings with this process's environment. Returns the names of the variables that are set.
+pub(crate) fn apply_variables<T: JsonSchema>(settings: &mut toml::Table, daemon: &str) -> Vec<String> {
+    apply_environment(settings, daemon, &settings_of::<T>(), |name| std::env::var(name).ok())
 }
 
 /// Reads a configuration file. Fails if it is not UTF-8.
@@ -187,7 +182,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("s3.toml");
         std::fs::write(&path, "masters = 'a:1'\naccess_key = 'key.pem'\ntls_key = '/etc/tls.pem'").unwrap();
-        let config = super::load_gateway(&path).unwrap();
+        let config = super::gateway::GatewayFile::load(&path).unwrap().config;
         assert_eq!(config.access_key, Some(directory.path().join("key.pem")));
         assert_eq!(config.tls_key.as_deref(), Some(Path::new("/etc/tls.pem")));
     }

@@ -45,13 +45,14 @@ impl S3Arguments {
 
     #[cfg(feature = "s3")]
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        use crate::config_file;
+        use crate::config_file::gateway::GatewayFile;
         use crate::monitoring::{GatewayMonitor, HttpServer};
         use crate::process::{StopSignals, notify_ready, prepare_process};
         use crate::startup_checks;
 
         prepare_process()?;
-        let mut config = config_file::load_gateway(&self.config)?;
+        let GatewayFile { mut config, declarations } = GatewayFile::load(&self.config)?;
+        let declared = declarations.read().map_err(Failure::usage)?;
         config.insecure |= self.insecure;
         config.public_http |= self.public_http;
         config.http = self.http.or(config.http);
@@ -68,7 +69,7 @@ impl S3Arguments {
             }
             notify_ready();
         };
-        Box::pin(cairn_s3::run(&config, on_ready, signals.first())).await?;
+        Box::pin(cairn_s3::run_declaring(&config, declared, on_ready, signals.first())).await?;
         Ok(ExitStatus::Done)
     }
 

@@ -3,6 +3,8 @@
 mod client_socket;
 pub(crate) mod config;
 mod connection;
+pub(crate) mod declared;
+mod declared_key;
 pub(crate) mod error;
 mod gathered_body;
 mod listener;
@@ -24,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 use crate::gateway::Gateway;
 use config::GatewayConfig;
 use connection::Server;
+use declared::Declared;
 use error::GatewayError;
 use listener::Listener;
 use tls::ServerTls;
@@ -45,19 +48,31 @@ pub async fn run(
     on_ready: impl FnOnce(Gateway, String),
     stop: impl Future<Output = ()>,
 ) -> Result<(), GatewayError> {
+    run_declaring(config, None, on_ready, stop).await
+}
+
+/// Like [`run`], but listens only once the cluster has the `declared` buckets and access keys.
+#[doc(hidden)]
+pub async fn run_declaring(
+    config: &GatewayConfig,
+    declared: Option<Declared>,
+    on_ready: impl FnOnce(Gateway, String),
+    stop: impl Future<Output = ()>,
+) -> Result<(), GatewayError> {
     let client = Client::open(config.client_options()?).await?;
     if let Some(directory) = &config.cache_dir
         && let Err(error) = client.cache_on_disk(directory, config.cache_dir_size.as_u64()).await
     {
         tracing::warn!("{error}");
     }
-    let served = serve(config, &client, on_ready, stop).await;
+    let served = serve(config, declared, &client, on_ready, stop).await;
     client.close().await;
     served
 }
 
 async fn serve(
     config: &GatewayConfig,
+    declared: Option<Declared>,
     client: &Client,
     on_ready: impl FnOnce(Gateway, String),
     stop: impl Future<Output = ()>,
@@ -65,7 +80,19 @@ async fn serve(
     let gateway = Gateway::new(client.clone(), config.gateway_options());
     // After its result, a fused future stays pending.
     let mut checked = pin!(check_credentials(&gateway, config).fuse());
-    if timeout(FIRST_CHECK_TIMEOUT, &mut checked).await.ok().transpose()?.is_none() {
+    let mut stop = pin!(stop);
+    if let Some(declared) = declared {
+        // An application that finds the port open must also find its bucket and access key.
+        let applied = async {
+            (&mut checked).await?;
+            Box::pin(declared.apply(client)).await;
+            Ok::<_, GatewayError>(())
+        };
+        tokio::select! {
+            applied = applied => applied?,
+            () = &mut stop => return Ok(()),
+        }
+    } else if timeout(FIRST_CHECK_TIMEOUT, &mut checked).await.ok().transpose()?.is_none() {
         tracing::warn!("no elected master has responded yet; S3 requests fail until one does");
     }
 

@@ -10,6 +10,10 @@ pub(super) fn custom(code: &'static str, status: StatusCode, message: impl Into<
     error
 }
 
+pub(super) fn no_elected_master() -> S3Error {
+    s3_error!(ServiceUnavailable, "the gateway gets no response from an elected master; try again, or see its /readyz")
+}
+
 pub(super) fn no_such_bucket() -> S3Error {
     s3_error!(NoSuchBucket, "the bucket does not exist")
 }

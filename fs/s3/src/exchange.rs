@@ -14,6 +14,8 @@ use s3s::service::S3ServiceBuilder;
 use s3s::{Body, S3, S3Error, S3Request, S3Response, S3Result, dto, s3_error};
 
 use super::buckets::{absent, access, lifecycle, tags};
+use super::error::no_elected_master;
+use super::outage::wait_for_outage;
 use super::request::{Encoding, Head, Signature, check_features, has_document, known_operation, read_document};
 use super::response::unquote_etag;
 use super::store::{Caller, Frames, Store, UnreadBody};
@@ -81,7 +83,21 @@ impl Exchange {
         }
     }
 
+    /// Serves the request. An outage of the masters ends it early unless it is authenticated, because it may then be
+    /// changing data.
     pub(super) async fn run(&self, head: Parts, body: Frames) -> S3Result<Response<Body>> {
+        let is_refused = async {
+            wait_for_outage(&self.0.store.client).await;
+            self.caller().is_none()
+        };
+        tokio::select! {
+            biased;
+            response = self.serve(head, body) => response,
+            true = is_refused => Err(no_elected_master()),
+        }
+    }
+
+    async fn serve(&self, head: Parts, body: Frames) -> S3Result<Response<Body>> {
         let State { store, remote, .. } = &*self.0;
         let mut head = Head::new(head, &store.options.domains)?;
         if head.method == Method::OPTIONS {

@@ -12,6 +12,7 @@
 //! | `request`, `response` | signatures, bodies, unsupported features, and corrections to the output of `s3s` |
 //! | `store` | the client, the caller's rights, bucket settings, and the transfer and listing of objects |
 //! | `model` | names, checksums, stored properties, conditions, policies and rules, without I/O |
+//! | `outage` | detects that the masters are unreachable |
 //! | `error` | S3 errors |
 
 #![allow(missing_docs, reason = "the crate is not part of the public API")]
@@ -28,14 +29,19 @@ mod fuzz_target;
 mod gateway;
 mod model;
 mod objects;
+mod outage;
 mod request;
 mod response;
 mod store;
 mod uploads;
 
 pub use daemon::config::{GatewayConfig, InvalidConfig};
+#[doc(hidden)]
+pub use daemon::declared::{Declarations, Declared};
 pub use daemon::error::GatewayError;
 pub use daemon::run;
+#[doc(hidden)]
+pub use daemon::run_declaring;
 pub use digest_repair::repair_digest;
 #[cfg(any(test, fuzzing))]
 pub use fuzz_target::fuzz_request;

@@ -16,13 +16,13 @@ use serde_json::Value;
 
 /// The credentials of an S3 client.
 #[derive(Debug, PartialEq)]
-struct Signer {
+pub(crate) struct Signer {
     id: String,
     secret: String,
 }
 
 impl Signer {
-    fn of_cluster(cluster: &DevCluster) -> Self {
+    pub(crate) fn of_cluster(cluster: &DevCluster) -> Self {
         let environment = cluster.s3_environment();
         Self { id: environment["AWS_ACCESS_KEY_ID"].clone(), secret: environment["AWS_SECRET_ACCESS_KEY"].clone() }
     }
@@ -45,7 +45,7 @@ impl Signer {
 
     /// Sends a signed `ListBuckets` request with further `options` for curl. Returns the status, or 0 without a
     /// response.
-    fn list_buckets(&self, endpoint: &str, options: &[&str]) -> u16 {
+    pub(crate) fn list_buckets(&self, endpoint: &str, options: &[&str]) -> u16 {
         let mut curl = Command::new("curl");
         curl.args(["--disable", "--silent", "--noproxy", "*", "--output", "/dev/null", "--write-out", "%{http_code}"]);
         curl.args(["--aws-sigv4", "aws:amz:us-east-1:s3", "--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]);

@@ -60,7 +60,7 @@ pub(crate) struct ServerConfig {
     #[serde(default)]
     #[schemars(with = "BTreeMap<String, serde_json::Value>")]
     pub(super) node: Table,
-    /// Further settings of the S3 gateway; see `cairn config reference s3`.
+    /// Further settings of the S3 gateway, such as its `buckets` and `keys`; see `cairn config reference s3`.
     #[serde(default)]
     #[schemars(with = "BTreeMap<String, serde_json::Value>")]
     pub(super) gateway: Table,
@@ -146,6 +146,11 @@ impl ServerConfig {
         }
         for key in ["access_key", "tls_certificate", "tls_key", "cache_dir"] {
             if let Some(Value::String(path)) = self.gateway.get_mut(key) {
+                *path = absolute(&directory.join(&*path))?.display().to_string();
+            }
+        }
+        for key in self.gateway.get_mut("keys").and_then(Value::as_array_mut).into_iter().flatten() {
+            if let Some(Value::String(path)) = key.get_mut("secret_file") {
                 *path = absolute(&directory.join(&*path))?.display().to_string();
             }
         }

@@ -9,6 +9,8 @@ use toml::{Table, Value};
 use super::disk::{MASTER_DIR, NODE_DIR};
 use super::failure::ServerFailure;
 use super::host::{Host, Port};
+#[cfg(feature = "s3")]
+use crate::config_file::{apply_variables, gateway::GatewayFile};
 use crate::layout::ChunkCounts;
 use crate::output::Failure;
 use crate::startup_checks::{check_master_plaintext, check_node_plaintext};
@@ -125,6 +127,9 @@ pub(super) fn gateway(host: &Host) -> Table {
     if let Some(credentials) = host.credentials() {
         set_default(&mut table, "access_key", text(&credentials.administrator()));
     }
+    // The gateway inherits these variables, so the server's checks and summary must include them.
+    #[cfg(feature = "s3")]
+    apply_variables::<GatewayFile>(&mut table, "s3");
     table
 }
 
@@ -153,7 +158,8 @@ pub(super) fn check(host: &Host) -> Result<(), Failure> {
 
 #[cfg(feature = "s3")]
 fn check_gateway(host: &Host) -> Result<(), Failure> {
-    let gateway: cairn_s3::GatewayConfig = parse("gateway", gateway(host))?;
+    let GatewayFile { config: gateway, declarations } = parse("gateway", gateway(host))?;
+    declarations.read().map_err(|why| invalid("gateway", why))?;
     gateway.check().map_err(|error| invalid("gateway", error))?;
     Ok(gateway.check_files()?)
 }

@@ -231,8 +231,8 @@ fn is_dns_name(text: &str) -> bool {
     text.split('.').all(is_label) && text.parse::<Ipv4Addr>().is_err()
 }
 
-/// Reads a list of names, or one string with commas as in an environment variable. Returns the names in lower case.
-fn names<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+/// Reads a list of names, or one string with commas as in an environment variable.
+pub(super) fn words<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged, expecting = "expected a list of strings, or one string with commas")]
     enum Names {
@@ -243,7 +243,12 @@ fn names<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::E
         Names::One(text) => text,
         Names::Several(names) => names.join(","),
     };
-    Ok(text.split([',', ' ']).filter(|name| !name.is_empty()).map(str::to_ascii_lowercase).collect())
+    Ok(text.split([',', ' ']).filter(|name| !name.is_empty()).map(str::to_owned).collect())
+}
+
+/// Like [`words`], but returns the names in lower case.
+fn names<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+    Ok(words(deserializer)?.iter().map(|name| name.to_ascii_lowercase()).collect())
 }
 
 /// Like [`names`], for origins. Refuses those that no browser sends.

@@ -10,6 +10,7 @@ use cairn_proto::wire::{AccessKey, BucketSetting, S3Signer};
 use s3s::auth::SecretKey;
 use s3s::{S3Error, S3Result, s3_error};
 
+use crate::error::no_elected_master;
 use crate::model::conditions::WriteCondition;
 
 /// An access key as the elected master had it when a request arrived.
@@ -29,10 +30,7 @@ impl Caller {
         // The sender is not authenticated yet, so only the log gets the cause, which names the masters.
         let unavailable = |error: ClientError| {
             tracing::debug!(%error, %remote, "cannot look up an access key");
-            s3_error!(
-                ServiceUnavailable,
-                "the gateway gets no response from an elected master; try again, or see its /readyz"
-            )
+            no_elected_master()
         };
         let found = client.s3_secret_of_signer(id).await.map_err(unavailable)?;
         let key = Arc::new(found.key.ok_or_else(unknown)?);

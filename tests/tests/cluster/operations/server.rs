@@ -1,5 +1,6 @@
 //! Goal: `cairn server` runs a cluster that survives the loss of hosts and disks, and refuses dangerous starts.
 
+mod declared;
 mod disks;
 mod hosts;
 mod tolerance;

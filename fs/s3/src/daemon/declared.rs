@@ -1,0 +1,144 @@
+//! The buckets and access keys that the configuration declares. Gateways may apply them concurrently.
+
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
+
+use cairn_client::{Client, ClientError, CommitOptions, CommitTarget, Key, Precondition};
+use cairn_proto::ids::AccessKeyId;
+use cairn_proto::wire::{AccessKey, ImportS3KeyRequest};
+use s3s::path::check_bucket_name;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use tokio::time::sleep;
+
+use super::config::words;
+use super::declared_key::DeclaredKey;
+use crate::model::names::bucket_marker;
+use crate::model::object::new_attributes;
+
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// Number of failures that are not logged. Another gateway may win a race, and the masters of a new cluster need a
+/// moment to learn that all of them support S3.
+const QUIET_FAILURES: usize = 4;
+
+/// The settings `buckets` and `keys`.
+#[doc(hidden)]
+#[derive(Debug, Deserialize, JsonSchema)]
+pub struct Declarations {
+    /// Buckets that the gateway creates before it listens, unless they exist.
+    #[serde(default, deserialize_with = "words")]
+    buckets: Vec<String>,
+    /// S3 access keys that the gateway creates or updates before it listens, such as
+    /// `[{ id = "app", secret_file = "app.secret", all = ["photos/"] }]`. The other rights are `read`, `write`,
+    /// `delete`, `list` and `publish`. The path is relative to the configuration file.
+    #[serde(default)]
+    keys: Vec<DeclaredKey>,
+}
+
+impl Declarations {
+    pub fn secret_files(&mut self) -> impl Iterator<Item = &mut PathBuf> {
+        self.keys.iter_mut().map(|key| &mut key.secret_file)
+    }
+
+    /// Validates the declarations and reads their secrets. Returns `None` if there are none.
+    pub fn read(self) -> Result<Option<Declared>, String> {
+        let mut declared = Declared { markers: Vec::new(), keys: Vec::new() };
+        for bucket in &self.buckets {
+            declared.markers.push(bucket_marker(bucket).ok().filter(|_| check_bucket_name(bucket)).ok_or_else(
+                || format!("{bucket:?} is not a bucket name; use 3 to 63 lower-case letters, digits, dots and hyphens"),
+            )?);
+        }
+        for key in self.keys {
+            if declared.keys.iter().any(|(other, _)| other.id == key.id) {
+                return Err(format!("access key {:?} is listed twice; list each id once", key.id));
+            }
+            let secret = key.check().and_then(|()| key.read_secret());
+            let secret = secret.map_err(|why| format!("access key {:?}: {why}", key.id))?;
+            declared.keys.push((key, secret));
+        }
+        Ok((!declared.markers.is_empty() || !declared.keys.is_empty()).then_some(declared))
+    }
+}
+
+/// Valid declarations with their secrets. The type has no `Debug`, so that no secret can reach a log.
+#[doc(hidden)]
+pub struct Declared {
+    markers: Vec<Key>,
+    keys: Vec<(DeclaredKey, String)>,
+}
+
+impl Declared {
+    /// Retries until the cluster has all declared buckets and access keys.
+    pub(super) async fn apply(&self, client: &Client) {
+        let (mut failures, mut logged) = (0, String::new());
+        while let Err(problem) = self.try_apply(client).await {
+            failures += 1;
+            if failures > QUIET_FAILURES && problem != logged {
+                tracing::warn!("{problem}; retrying before serving S3 requests");
+                logged = problem;
+            }
+            sleep(RETRY_DELAY).await;
+        }
+    }
+
+    async fn try_apply(&self, client: &Client) -> Result<(), String> {
+        for marker in &self.markers {
+            let failed = |error| format!("cannot create the declared bucket {marker}: {error}");
+            create_bucket(client, marker).await.map_err(failed)?;
+        }
+        for (key, secret) in &self.keys {
+            let failed = |error| format!("cannot store the declared access key {:?}: {error}", key.id);
+            store_key(client, key, secret).await.map_err(failed)?;
+        }
+        Ok(())
+    }
+}
+
+async fn create_bucket(client: &Client, marker: &Key) -> Result<(), ClientError> {
+    if client.entry(marker).await?.is_none() {
+        let target = CommitTarget {
+            key: marker.clone(),
+            precondition: Precondition::Absent,
+            attributes: new_attributes(marker, SystemTime::now()),
+            options: CommitOptions::default(),
+        };
+        client.writer(marker.clone(), Precondition::None, None).commit_to(target).await?;
+        tracing::info!(%marker, "created a declared bucket");
+    }
+    Ok(())
+}
+
+/// Creates the access key, or updates its rights and secret. Leaves a revoked access key unchanged.
+async fn store_key(client: &Client, declared: &DeclaredKey, secret: &str) -> Result<(), ClientError> {
+    let (name, grants) = (&declared.id, declared.grants());
+    let Some(id) = find_key(client, name).await? else {
+        let key = AccessKey { id: AccessKeyId::generate().to_wire(), name: name.clone(), grants, ..Default::default() };
+        let request = ImportS3KeyRequest { key: Some(key), imported_id: name.clone(), secret: secret.to_owned() };
+        client.import_s3_key(request).await?;
+        tracing::info!(name, "created a declared access key");
+        return Ok(());
+    };
+    let stored = client.s3_secret(id).await?;
+    let Some(key) = stored.key.filter(|_| stored.is_valid) else {
+        tracing::warn!(name, "a declared access key is disabled or its secret was removed; declare another id");
+        return Ok(());
+    };
+    // The secret changes first, so that the old one never has the new rights.
+    if stored.secret != secret {
+        client.set_s3_secret(id, Some(secret)).await?;
+        tracing::info!(name, "changed the secret of a declared access key");
+    }
+    if key.grants != grants || key.administrator {
+        client.put_access_key(AccessKey { grants, administrator: false, ..key }).await?;
+        tracing::info!(name, "changed the rights of a declared access key");
+    }
+    Ok(())
+}
+
+/// Returns the access key that S3 clients name `s3_id`, even if it has no secret.
+async fn find_key(client: &Client, s3_id: &str) -> Result<Option<AccessKeyId>, ClientError> {
+    let listing = client.access_key_listing().await?;
+    let imported = listing.imported_ids.iter().find(|imported| imported.imported_id == s3_id);
+    let id = imported.map_or_else(|| s3_id.parse().ok(), |imported| AccessKeyId::from_wire(&imported.id).ok());
+    Ok(id.filter(|id| listing.keys.iter().any(|key| key.id == id.to_wire())))
+}

@@ -1,0 +1,95 @@
+//! One entry of the setting `keys`.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::Read;
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+
+use cairn_client::Key;
+use cairn_proto::records::DELIMITER;
+use cairn_proto::wire::Grant;
+use s3s::path::check_bucket_name;
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+/// The lengths that the masters accept.
+const ID_BYTES: RangeInclusive<usize> = 3..=128;
+const SECRET_BYTES: RangeInclusive<usize> = 16..=128;
+const SECRET_FILE_LIMIT_BYTES: u64 = 4096;
+
+/// An S3 access key. Each right lists prefixes, like the flag of `cairn access-key create` with that name.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct DeclaredKey {
+    pub(super) id: String,
+    pub(super) secret_file: PathBuf,
+    #[serde(default)]
+    all: Vec<String>,
+    #[serde(default)]
+    read: Vec<String>,
+    #[serde(default)]
+    write: Vec<String>,
+    #[serde(default)]
+    delete: Vec<String>,
+    #[serde(default)]
+    list: Vec<String>,
+    #[serde(default)]
+    publish: Vec<String>,
+}
+
+impl DeclaredKey {
+    /// Validates the declaration without opening its file.
+    pub(super) fn check(&self) -> Result<(), String> {
+        let fits_signature = |byte: u8| byte.is_ascii_graphic() && !b"/,:".contains(&byte);
+        if !ID_BYTES.contains(&self.id.len()) || !self.id.bytes().all(fits_signature) {
+            let (least, most) = ID_BYTES.into_inner();
+            return Err(format!(
+                "set id to {least} to {most} ASCII characters other than space, slash, comma and colon"
+            ));
+        }
+        if self.prefixes().is_empty() {
+            return Err("it has no rights; add some, such as all = [\"photos/\"]".to_owned());
+        }
+        for prefix in self.prefixes().into_iter().filter(|prefix| !prefix.is_empty()) {
+            let is_in_bucket = prefix.split_once(DELIMITER).is_some_and(|(bucket, _)| check_bucket_name(bucket));
+            if !is_in_bucket || prefix.ends_with('*') || Key::check(prefix).is_err() {
+                return Err(format!(
+                    "{prefix:?} is not a prefix in a bucket; write it like \"photos/\", or \"\" for all buckets"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn prefixes(&self) -> BTreeSet<&String> {
+        [&self.all, &self.read, &self.write, &self.delete, &self.list, &self.publish].into_iter().flatten().collect()
+    }
+
+    pub(super) fn grants(&self) -> Vec<Grant> {
+        let grant = |prefix: &String| {
+            let [read, write, delete, list] = [&self.read, &self.write, &self.delete, &self.list]
+                .map(|prefixes| prefixes.contains(prefix) || self.all.contains(prefix));
+            Grant { prefix: prefix.clone(), read, write, delete, list, publish: self.publish.contains(prefix) }
+        };
+        self.prefixes().into_iter().map(grant).collect()
+    }
+
+    /// Returns the contents of `secret_file` without surrounding white space.
+    pub(super) fn read_secret(&self) -> Result<String, String> {
+        let unusable = |why: String| format!("cannot use {}: {why}", self.secret_file.display());
+        let mut bytes = Vec::new();
+        File::open(&self.secret_file)
+            .and_then(|file| file.take(SECRET_FILE_LIMIT_BYTES).read_to_end(&mut bytes))
+            .map_err(|error| unusable(format!("{error}; check the path, and that the gateway's user may read it")))?;
+        let text = String::from_utf8_lossy(&bytes);
+        let secret = text.trim_start_matches('\u{feff}').trim();
+        if !SECRET_BYTES.contains(&secret.len()) || !secret.bytes().all(|byte| byte.is_ascii_graphic()) {
+            let (least, most) = SECRET_BYTES.into_inner();
+            return Err(unusable(format!(
+                "it must hold one word of {least} to {most} ASCII characters; create one with: openssl rand -hex 20"
+            )));
+        }
+        Ok(secret.to_owned())
+    }
+}

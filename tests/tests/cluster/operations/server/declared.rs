@@ -1,0 +1,68 @@
+//! Goal: a server's declared buckets and S3 access keys work as soon as its gateway listens, and follow the file.
+
+use super::Hosts;
+
+/// `serve` starts the server and waits for the gateway's port. `s3 STATUS ID METHOD PATH` sends a request, signed with
+/// the secret in `/srv/secret`.
+const FUNCTIONS: &str = r#"
+serve() {
+    start --s3 /mnt/disk1 "$@"
+    until (: </dev/tcp/127.0.0.1/9000) 2>/dev/null; do [ ! -e /tmp/exit ]; sleep 0.1; done
+}
+s3() {
+    [ $1 = $(curl -s --noproxy '*' -o /dev/null -w '%{http_code}' --aws-sigv4 aws:amz:us-east-1:s3 \
+        -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD' -H 'Content-Length: 0' -u "$2:$(</srv/secret)" \
+        -X $3 http://127.0.0.1:9000/$4) ]
+}
+"#;
+const VARIABLES: &str = r#"export CAIRN_S3_BUCKETS=photos,logs CAIRN_S3_KEYS='[
+    { id = "app", secret_file = "/srv/secret", all = ["photos/"] },
+    { id = "disabled", secret_file = "/srv/secret", all = [""] },
+    { id = "removed", secret_file = "/srv/secret", all = [""] }]'"#;
+const FILE: &str = r#"[gateway]
+buckets = ["logs", "videos"]
+keys = [
+    { id = "app", secret_file = "secret", read = ["photos/"], write = ["videos/"] },
+    { id = "disabled", secret_file = "secret", all = ["photos/"] },
+    { id = "removed", secret_file = "secret", all = ["photos/"] }]"#;
+
+#[test]
+fn declarations_are_applied_but_delete_and_enable_nothing() {
+    Hosts::with(1, |hosts| {
+        let run = |script: &str| hosts.run(1, &format!("{FUNCTIONS}{script}"));
+        hosts.set_masters(1, "127.0.0.1:7001");
+        run(&format!("echo first-0123456789abcdef >/srv/secret; {VARIABLES}; serve; s3 200 app PUT photos/a"));
+        run("s3 403 app PUT logs/a; s3 200 disabled PUT logs/a; s3 200 removed GET logs/a");
+        run("cairn access-key disable disabled; cairn access-key s3-secret removed --remove; stop");
+
+        run(&format!("echo second-0123456789abcdef >/srv/secret; echo '{FILE}' >/srv/server.toml"));
+        run("serve --config /srv/server.toml; s3 200 app GET photos/a; s3 200 app PUT videos/a");
+        run("s3 403 app PUT photos/b; s3 403 disabled GET photos/a; s3 403 removed GET photos/a");
+        run("echo first-0123456789abcdef >/srv/secret; s3 403 app GET photos/a");
+        run("[ $(cairn access-key list | grep -cw app) = 1 ]; ! grep -r 0123456789abcdef $LOG /mnt/disk1/run");
+    });
+}
+
+#[test]
+fn invalid_declarations_are_refused_before_a_disk_is_changed() {
+    Hosts::with(1, |hosts| {
+        hosts.run(1, "echo hunter2 >/srv/short; echo hunter2-0123456789 >/srv/long");
+        let valid = "id = 'app', secret_file = 'long', all = ['']";
+        for (key, cause) in [
+            ("id = 'a/b', secret_file = 'short', all = ['']", "set id to"),
+            ("id = 'app', secret = 'hunter2', all = ['']", "unknown field `secret`"),
+            ("id = 'app', secret_file = 'short'", "no rights"),
+            ("id = 'app', secret_file = 'short', all = ['photos']", "not a prefix in a bucket"),
+            ("id = 'app', secret_file = 'short', all = ['photos/*']", "not a prefix in a bucket"),
+            (&format!("{valid} }}, {{ {valid}"), "listed twice"),
+            ("id = 'app', secret_file = 'absent', all = ['']", "cannot use /srv/absent"),
+            ("id = 'app', secret_file = 'short', all = ['']", "16 to 128"),
+        ] {
+            hosts.run(1, &format!("echo \"gateway.keys = [{{ {key} }}]\" >/srv/server.toml"));
+            hosts.refuses(1, "--s3 --config /srv/server.toml /mnt/disk1", 2, cause);
+            hosts.run(1, "! cairn server --s3 --config /srv/server.toml /mnt/disk1 2>&1 | grep hunter2");
+        }
+        hosts.run(1, "CAIRN_S3_BUCKETS=Photos cairn server --s3 /mnt/disk1 2>&1 | grep 'not a bucket name'");
+        hosts.run(1, "rmdir /mnt/disk1");
+    });
+}
