@@ -112,7 +112,7 @@ verify: setup ## run the CI checks: formatting, lints, documentation, the list o
 	.ci/demo $(DEMO_PACKAGES)
 	$(MAKE) test
 
-release-check: ## run the checks that are too slow for CI (hours; needs root): PARTS='deb image systemd test-all compat sim model differential recovery soak fuzz cargo-install'
+release-check: ## run the checks that are too slow for CI (hours; needs root): PARTS='deb image containers systemd test-all compat sim model differential recovery soak fuzz cargo-install'
 	@tests/release/check $(PARTS)
 
 bench: bench-build ## benchmark the codec against ISA-L, a mount against the local disk, repair, and the key-value service against etcd (needs root)

@@ -34,6 +34,12 @@ def run(*command: str | Path) -> str:
     return result.stdout
 
 
+def spawn(log: Path, *command: str | Path) -> subprocess.Popen[bytes]:
+    """Starts a command that appends its output to `log`."""
+    with log.open("a") as file:
+        return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=file, stderr=file)
+
+
 def wait_until(description: str, condition: Callable[[], bool]) -> None:
     deadline = time.monotonic() + TIMEOUT_SECONDS
     while not condition():

@@ -1,6 +1,10 @@
 """The hosts of the reference cluster. The caller's own network namespace is the client's host."""
 
+import os
 import shutil
+import subprocess
+import sys
+import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -34,6 +38,22 @@ class Host:
         run("chown", "-R", owner, *self.volumes().values())
 
 
+def enter_namespaces(*arguments: str | Path) -> Path:
+    """Runs this script again with `arguments`, in its own mount, network and process namespaces.
+
+    Returns only in that second run, with a scratch directory in memory.
+    """
+    if os.getpid() == 1 and "RELEASE_SCRATCH" in os.environ:
+        run("mount", "-t", "tmpfs", "--make-shared", "none", os.environ["RELEASE_SCRATCH"])
+        return Path(os.environ["RELEASE_SCRATCH"])
+    with tempfile.TemporaryDirectory(prefix="cairn-") as scratch:
+        # The caller's variables and configuration files could direct a client to a real cluster.
+        variables = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "HOME": scratch, "RELEASE_SCRATCH": scratch}
+        unshare = ["unshare", "--mount", "--net", "--pid", "--kill-child", "--mount-proc"]
+        command = [*unshare, sys.executable, "-Bu", Path(sys.argv[0]).resolve(), *arguments]
+        sys.exit(subprocess.call(command, env=variables, cwd="/", umask=0o022))
+
+
 def isolate_system(scratch: Path) -> None:
     """Redirects all changes to the system's directories to memory. The caller must have its own mount namespace."""
     run("mount", "-t", "tmpfs", "none", "/run")
@@ -44,12 +64,12 @@ def isolate_system(scratch: Path) -> None:
     run("mount", "-t", "tmpfs", "-o", "X-mount.mkdir", "none", "/etc/cairn")
 
 
-def create_hosts(scratch: Path) -> list[Host]:
+def create_hosts(scratch: Path, host_names: tuple[str, ...] = NAMES) -> list[Host]:
     """Creates the hosts on a bridge, each with empty ext4 disks. Call `isolate_system` first."""
     run("ip", "link", "set", "lo", "up")
     run("ip", "link", "add", "switch", "up", "type", "bridge")
     run("ip", "address", "add", f"{SUBNET}.254/24", "dev", "switch")
-    hosts, names = [Host(name, scratch / name) for name in NAMES], "127.0.0.1 localhost\n"
+    hosts, names = [Host(name, scratch / name) for name in host_names], "127.0.0.1 localhost\n"
     for number, host in enumerate(hosts, 1):
         names += f"{SUBNET}.{number} {host.name}\n"
         run("ip", "netns", "add", host.name)

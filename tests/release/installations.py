@@ -12,6 +12,9 @@ from hosts import Host
 
 CHECKOUT = Path(__file__).resolve().parents[2]
 
+# A directory, its path in a container, and a mount option.
+Volume = tuple[Path, str, str]
+
 
 class Installation(ABC):
     """An installed Cairn: `program` is the client, and the servers run as `owner`, given as USER:GROUP."""
@@ -92,19 +95,21 @@ class Image(Installation):
         return f"{self.prefix}-{host.name}"
 
     def server_command(self, host: Host) -> Command:
+        volumes = [(host.root / "etc/cairn", "/etc/cairn", "ro"), (host.root / "mnt", "/mnt", "rslave")]
+        return self.run_command(host, volumes, {})
+
+    def run_command(self, host: Host, volumes: list[Volume], process: dict[str, object]) -> Command:
+        """Returns a command that runs a container. `process` overrides those settings of the OCI runtime."""
         spec = json.loads((self.bundle / "config.json").read_text())
         if not (host.root / "rootfs").exists():
             shutil.copytree(self.bundle / "rootfs", host.root / "rootfs")
         spec["root"] = {"path": "rootfs", "readonly": True}
-        spec["process"] |= {"terminal": False, "capabilities": {}, "rlimits": []}
+        spec["process"] |= {"terminal": False, "capabilities": {}, "rlimits": []} | process
         for namespace in spec["linux"]["namespaces"]:
             if namespace["type"] == "network":
                 namespace["path"] = host.network
-        for source, path, options in (
-            (Path("/etc/hosts"), "/etc/hosts", ["bind", "ro"]),
-            (host.root / "etc/cairn", "/etc/cairn", ["bind", "ro"]),
-            (host.root / "mnt", "/mnt", ["rbind", "rslave"]),
-        ):
+        for source, path, option in [(Path("/etc/hosts"), "/etc/hosts", "ro"), *volumes]:
+            options = ["rbind", option]
             spec["mounts"].append({"type": "bind", "source": str(source), "destination": path, "options": options})
         (host.root / "config.json").write_text(json.dumps(spec))
         return ["runc", "run", "--bundle", host.root, self.container(host)]

@@ -1,0 +1,23 @@
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "cairn.name" . }}-hosts
+  labels: {{ include "cairn.labels" . }}
+spec:
+  clusterIP: None
+  # A pod becomes ready only after it has reached the others.
+  publishNotReadyAddresses: true
+  selector: {{ include "cairn.labels" . }}
+  ports:
+    - { name: master, port: 7001 }
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "cairn.name" . }}-s3
+  labels: {{ include "cairn.labels" . }}
+spec:
+  type: {{ .Values.s3.serviceType }}
+  selector: {{ include "cairn.labels" . }}
+  ports:
+    - { name: s3, port: 9000, targetPort: s3 }
