@@ -5,7 +5,7 @@ use std::io;
 use tokio::time::timeout;
 
 use super::raft::ChangeError;
-use super::{LeaderStatus, MemberRole, MemberState, ReplicatedStore, Store};
+use super::{Introduction, LeaderStatus, MemberRole, MemberState, ReplicatedStore, Store};
 
 /// Error from an administrative operation on the masters.
 #[derive(Debug, thiserror::Error)]
@@ -56,9 +56,26 @@ impl ReplicatedStore {
                 AdministrationError::NoMaster { address: address.to_owned(), why: error.to_string() }
             })?;
         let newcomer = newcomer.introduction;
+        self.refuse_copy(&newcomer).await?;
         let highest = self.state().masters().borrow().highest();
         self.group().add(&newcomer, highest).await?;
         Ok(newcomer.member.id)
+    }
+
+    /// Fails if `newcomer` has the directory id of a member that still runs at another address.
+    async fn refuse_copy(&self, newcomer: &Introduction) -> Result<(), ChangeError> {
+        let new = &newcomer.member.address;
+        let known = self.members_status().into_iter().find(|status| status.disk == newcomer.disk);
+        // Two addresses may lead to one process, so compare the addresses that the processes report.
+        if let Some(old) = known.map(|status| status.member.address).filter(|old| old != new)
+            && let Ok(found) = self.peers().introduce(&old, &self.introduction()).await
+            && found.introduction.disk == newcomer.disk
+            && found.introduction.member.address != *new
+        {
+            let why = format!("the master at {new} has a copy of the directory of the master at {old}: stop the copy");
+            return Err(ChangeError::Refused { why });
+        }
+        Ok(())
     }
 
     /// Removes a master from the group permanently. If `id` is this master, transfers leadership instead and fails with

@@ -1,5 +1,6 @@
 //! Opening, bootstrapping, recovering and restoring a store, and detection of fatal errors.
 
+mod addresses;
 mod bootstrap;
 mod cluster_check;
 mod fatal_errors;

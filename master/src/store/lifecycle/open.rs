@@ -6,6 +6,7 @@ use cairn_proto::ids::{BootId, ClusterId};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
+use super::addresses::{find_original, follow_moved_members};
 use super::bootstrap::Bootstrap;
 use super::cluster_check::wait_for_cluster_mismatch;
 use super::fatal_errors::{persist_cluster_id, watch_expulsion, watch_group, watch_keeper};
@@ -18,7 +19,7 @@ use crate::store::disk::marker::Marker;
 use crate::store::disk_space::{DiskSpaceMonitor, release_start_reserve};
 use crate::store::lease::Incarnation;
 use crate::store::lease::keeper::{LeaseHolder, LeaseInputs, LeaseKeeper};
-use crate::store::raft::{LogLimits, LogStore, Peers, StartError, StateMachine};
+use crate::store::raft::{LogLimits, LogStore, Peers, StartError, StateMachine, StoredGroup};
 use crate::store::renewal::{DamageMonitor, repair};
 use crate::store::replicated::{FatalError, Parts, ReplicatedStore, RunningTasks};
 use crate::store::state::state_store::{StateError, StateStore};
@@ -231,8 +232,9 @@ pub(super) fn validate_options(options: &StoreOptions) -> Result<(), OpenError> 
 async fn start(
     options: StoreOptions,
     limits: LogLimits,
-    stored: OpenedStore,
+    mut stored: OpenedStore,
 ) -> Result<(Arc<ReplicatedStore>, RaftService), OpenError> {
+    refuse_copy(&options, &mut stored).await?;
     let OpenedStore { directory, identity, log, state, state_machine } = stored;
     let (log_closed, log_tables, full_disk) = (log.closed(), log.tables(), log.full_disk());
     let state_machine = state_machine.with_disk_full_retry(full_disk.clone());
@@ -284,6 +286,7 @@ async fn start(
         cairn_proto::spawn(disk_space_monitor.run()),
         cairn_proto::spawn(damage_monitor.run()),
         group.spawn_membership_reconciler(),
+        cairn_proto::spawn(follow_moved_members(own.clone(), options.join.clone(), group.clone(), Arc::clone(&peers))),
         watch_group(group.clone(), Arc::clone(state.damage()), failure_sender.clone()),
         watch_expulsion(
             peers.expelled(),
@@ -302,6 +305,22 @@ async fn start(
     let lease_options = options.lease;
     let parts = Parts { group, state, leader_status, shortage, lease_options, peers, own, failure, running };
     Ok((Arc::new(ReplicatedStore::new(parts)), service))
+}
+
+/// Fails if a master with `join` has a copy of a running master's directory. The refusal is permanent, because the copy
+/// lacks the original's later votes and entries, and must not take its place during a restart.
+async fn refuse_copy(options: &StoreOptions, stored: &mut OpenedStore) -> Result<(), OpenError> {
+    if options.join.is_empty() {
+        return Ok(());
+    }
+    let OpenedStore { directory, identity, log, state, state_machine } = stored;
+    let group = StoredGroup::read(log, state_machine).await.map_err(OpenError::Log)?;
+    let peers = Peers::new(options.master, identity.id, &[], state.cluster(), Arc::clone(&options.connector));
+    if let Some(address) = find_original(&introduction(options, identity), &group, &options.join, &peers).await {
+        let why = format!("its directory is a copy of that of the master at {address}");
+        Marker::Removed.set(directory.root(), &why).map_err(|source| directory.unusable(source))?;
+    }
+    check_markers(directory, None)
 }
 
 /// Builds this master's introduction from its options and identity, with `grouped` unset.

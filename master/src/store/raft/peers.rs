@@ -8,7 +8,7 @@ use cairn_proto::transport::{Connector, DirectChannel, InvalidAddress, Liveness,
 use cairn_proto::wire::raft_client::RaftClient;
 use cairn_proto::{Refusal, wire};
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
@@ -46,10 +46,11 @@ pub(crate) struct Peers {
     /// Peers whose last heartbeat response reported damage.
     damaged: Mutex<HashSet<u64>>,
     pub(super) own_damage: Arc<Damage>,
-    /// Addresses changed by an administrator since startup. They take precedence over the configuration.
+    /// Addresses that were announced or found since startup. They take precedence over the configuration.
     moved: Mutex<HashMap<u64, String>>,
     /// The address at which each master last failed to respond.
     failed_addresses: Mutex<HashMap<u64, String>>,
+    call_failed: Notify,
     links: Mutex<LinkStates>,
     pub(super) catch_ups: CatchUps,
 }
@@ -112,6 +113,7 @@ impl Peers {
             own_damage: Arc::default(),
             moved: Mutex::default(),
             failed_addresses: Mutex::default(),
+            call_failed: Notify::new(),
             links: Mutex::default(),
             catch_ups: CatchUps::default(),
         }
@@ -219,8 +221,15 @@ impl Peers {
     }
 
     /// Records a member's new address.
-    pub(super) fn record_new_address(&self, master: u64, address: &str) {
-        self.moved.lock().insert(master, address.to_owned());
+    pub(crate) fn record_new_address(&self, master: u64, address: &str) {
+        if self.moved.lock().insert(master, address.to_owned()).as_deref() != Some(address) {
+            tracing::info!(master, address, "a master has a new address");
+        }
+    }
+
+    /// Records that a member runs at its address in the log, which supersedes an earlier move.
+    pub(crate) fn confirm_address(&self, master: u64, address: &str) {
+        self.moved.lock().entry(master).and_modify(|moved| address.clone_into(moved));
     }
 
     /// Waits until this master has a cluster id, and returns it.
@@ -257,10 +266,13 @@ impl Peers {
     }
 
     /// Returns the address to try next. After a move, either the log or the configuration may be stale, so the
-    /// addresses alternate on failure.
+    /// addresses alternate on failure. A master without configured members searches for the right one instead.
     fn address(&self, target: u64, logged: &str) -> String {
         let (moved, failed_addresses) =
             (self.moved.lock().get(&target).cloned(), self.failed_addresses.lock().get(&target).cloned());
+        if self.configured.is_empty() {
+            return moved.unwrap_or_else(|| logged.to_owned());
+        }
         let mut known = moved.into_iter().chain(self.configured.get(&target).cloned());
         known.find(|address| Some(address) != failed_addresses.as_ref()).unwrap_or_else(|| logged.to_owned())
     }
@@ -272,6 +284,12 @@ impl Peers {
             tracing::warn!(master = target, address, traffic = ?class, %error, "calls to a master fail; retrying");
         }
         self.failed_addresses.lock().extend(address.map(|address| (target, address)));
+        self.call_failed.notify_one();
+    }
+
+    /// Waits until a call has failed since this function last returned.
+    pub(crate) async fn wait_for_failure(&self) {
+        self.call_failed.notified().await;
     }
 
     /// Records that `target` responded. Logs the end of a failure.
