@@ -1,6 +1,7 @@
 //! `cairn server`: runs and supervises all daemons of one host of a production cluster.
 
 mod agreement;
+mod arrival;
 mod config;
 mod daemon;
 mod daemon_config;
@@ -13,10 +14,12 @@ mod host_list;
 mod install;
 mod label;
 mod master;
+mod ownership;
 mod replacement;
 mod retry;
 mod startup;
 mod state;
+mod stray_hosts;
 mod summary;
 mod supervisor;
 mod upkeep;

@@ -2,7 +2,6 @@
 
 use super::failure::ServerFailure;
 use super::greeting::Greeting;
-use super::host_list::HostList;
 use crate::layout::ChunkCounts;
 
 /// The next step of a starting host.
@@ -18,21 +17,22 @@ pub(super) enum Start {
     Wait,
 }
 
-/// Compares this host with the `peers` that responded. `stored` is the list of its previous start.
-pub(super) fn decide(own: &Greeting, stored: Option<&HostList>, peers: &[Greeting]) -> Result<Start, ServerFailure> {
+/// Compares this host with the `peers` that responded. `former_name` is its entry at its previous start.
+pub(super) fn decide(own: &Greeting, former_name: Option<&str>, peers: &[Greeting]) -> Result<Start, ServerFailure> {
     let members: Vec<&Greeting> = peers.iter().filter(|peer| peer.cluster.is_some()).collect();
-    if let Some(stored) = stored {
-        check_cluster(own, &members)?;
-        // Another host's mistake must not prevent a reboot.
-        if *stored != own.hosts {
-            check_lists(own, members, |theirs| own.hosts.extends(theirs) || theirs.extends(&own.hosts))?;
-        }
+    check_cluster(own, &members)?;
+    // Another host's mistake must not prevent a reboot.
+    if former_name != Some(own.host.as_str()) && peers.iter().any(|peer| peer.host == own.host) {
+        let why = format!("another server also runs as host {}; correct --host, or stop that server", own.host);
+        return Err(ServerFailure::Hosts(why));
+    }
+    if former_name.is_some() {
         return Ok(Start::Resume);
     }
-    if !members.is_empty() {
-        return check_lists(own, members, |theirs| own.hosts.extends(theirs)).map(|()| Start::Join);
+    if !members.is_empty() || own.cluster.is_some() {
+        return Ok(Start::Join);
     }
-    check_lists(own, peers, |theirs| *theirs == own.hosts)?;
+    check_lists(own, peers)?;
     if let Some(Greeting { host, .. }) = peers.iter().find(|peer| peer.layout != own.layout) {
         let why = format!("host {host} disagrees about the layout; pass the same --layout on every host, or none");
         return Err(ServerFailure::Hosts(why));
@@ -65,24 +65,16 @@ fn check_cluster(own: &Greeting, members: &[&Greeting]) -> Result<(), ServerFail
     }
 }
 
-fn check_lists<'a>(
-    own: &Greeting,
-    peers: impl IntoIterator<Item = &'a Greeting>,
-    agrees: impl Fn(&HostList) -> bool,
-) -> Result<(), ServerFailure> {
-    for Greeting { host, hosts, .. } in peers {
-        if !agrees(hosts) {
-            return Err(ServerFailure::Hosts(format!(
-                "host {host} disagrees about the list of hosts: it has {hosts}, and this host has {}; pass the same \
-                 --hosts, in the same order, on every host",
-                own.hosts
-            )));
-        }
-        if *host == own.host {
-            return Err(ServerFailure::Hosts(format!("another server also runs as host {host}; correct --host")));
-        }
+/// Fails unless all lists are equal, because the positions in the list determine the masters of a new cluster.
+fn check_lists(own: &Greeting, peers: &[Greeting]) -> Result<(), ServerFailure> {
+    match peers.iter().find(|peer| peer.hosts != own.hosts) {
+        Some(Greeting { host, hosts, .. }) => Err(ServerFailure::Hosts(format!(
+            "host {host} disagrees about the list of hosts: it has {hosts}, and this host has {}; pass the same \
+             --hosts, in the same order, on every host",
+            own.hosts
+        ))),
+        None => Ok(()),
     }
-    Ok(())
 }
 
 #[cfg(test)]
@@ -91,7 +83,7 @@ mod tests {
 
     fn host(name: &str, hosts: &str, cluster: Option<&str>) -> Greeting {
         let (hosts, cluster) = (hosts.parse().unwrap(), cluster.map(str::to_owned));
-        Greeting { host: name.to_owned(), hosts, cluster, disks: 4, layout: None }
+        Greeting { id: None, host: name.to_owned(), hosts, cluster, disks: 4, layout: None }
     }
 
     #[test]
@@ -105,16 +97,16 @@ mod tests {
     }
 
     #[test]
-    fn new_host_joins_only_at_the_end_of_the_list() {
+    fn new_host_joins_with_any_list_but_needs_an_unused_name() {
         let peers = [host("a", "a,b,c", Some("x"))];
-        assert_eq!(decide(&host("d", "a,b,c,d", None), None, &peers), Ok(Start::Join));
-        assert!(decide(&host("d", "a,b,d", None), None, &peers).is_err());
+        assert_eq!(decide(&host("d", "d,a", None), None, &peers), Ok(Start::Join));
+        assert!(decide(&host("a", "a,b,d", None), None, &peers).is_err());
     }
 
     #[test]
     fn reboot_is_refused_only_among_hosts_of_another_cluster() {
         let own = host("a", "a,b,c", Some("x"));
-        let reboot = |peers: &[Greeting]| decide(&own, Some(&own.hosts), peers);
+        let reboot = |peers: &[Greeting]| decide(&own, Some("a"), peers);
         assert_eq!(reboot(&[]), Ok(Start::Resume));
         assert_eq!(reboot(&[host("b", "b,a", Some("y")), host("c", "a,b,c", Some("x"))]), Ok(Start::Resume));
         assert!(reboot(&[host("b", "a,b,c", Some("y"))]).is_err());

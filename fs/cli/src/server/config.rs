@@ -10,6 +10,7 @@ use toml::{Table, Value};
 
 use super::failure::ServerFailure;
 use super::host_list::HostList;
+use super::stray_hosts;
 use crate::config_file;
 use crate::layout::ChunkCounts;
 use crate::output::Failure;
@@ -111,6 +112,9 @@ pub(super) struct ConfigFlags {
 impl ConfigFlags {
     /// Returns `file` with the given flags in place of its settings.
     pub(super) fn apply(self, file: ServerConfig) -> Result<ServerConfig, Failure> {
+        if let Some(hosts) = &self.hosts {
+            stray_hosts::check(hosts, &self.disks, &file.disks)?;
+        }
         let config = ServerConfig {
             disks: if self.disks.is_empty() { file.disks } else { self.disks },
             hosts: self.hosts.unwrap_or(file.hosts),

@@ -5,114 +5,81 @@ use std::path::Path;
 use super::config::MAX_DISKS;
 use super::disk::Contents;
 use super::failure::ServerFailure;
+use super::greeting::Greeting;
 use super::host::Host;
 use super::host_list::HostList;
-use super::label::{DiskLabel, HostRecord, KnownDisk, MASTER_DISK};
+use super::label::{DiskLabel, HostRecord, KnownDisk};
+use super::ownership::{common_cluster, own_record};
 
 /// The assignment of the listed directories to disk numbers.
 #[derive(Debug)]
 pub(super) struct DiskPlan {
-    /// The current record on the disks, or `None` if no disk has a label.
+    /// The current record on the disks, or `None` if no disk has a label of this host.
     pub(super) stored: Option<HostRecord>,
     /// The record for this start. Its disks are in the order of the configuration.
     pub(super) record: HostRecord,
     /// The numbers of the disks to initialize.
     pub(super) new: Vec<u16>,
+    /// The new numbers of the disks that come from other hosts.
+    pub(super) moved: Vec<u16>,
 }
 
 /// Plans a start from the `contents` of each listed directory. A missing disk keeps its number and is no error.
-pub(super) fn plan(host: &Host, contents: &[Contents]) -> Result<DiskPlan, ServerFailure> {
+pub(super) fn plan(host: &Host, contents: &[Contents], peers: &[Greeting]) -> Result<DiskPlan, ServerFailure> {
     let paths = &host.config.disks;
-    let labels: Vec<(&Path, &DiskLabel)> =
+    let mut labels: Vec<(&Path, &DiskLabel)> =
         paths.iter().zip(contents).filter_map(|(path, contents)| Some((path.as_path(), label_in(contents)?))).collect();
-    let stored = current_record(host, &labels)?;
-    let mut record = next_record(host, stored.as_ref())?;
+    let cluster = common_cluster(&labels)?;
+    let stored = own_record(host, &labels, peers)?.map(|own| HostRecord { cluster: cluster.clone(), ..own.clone() });
+    if let Some(previous) = stored.as_ref().or(labels.first().map(|(_, label)| &label.host)) {
+        check_settings(host, previous)?;
+    }
+    let mut record = HostRecord { cluster, ..next_record(host, stored.as_ref()) };
+    labels.retain(|(_, label)| label.host.id() == record.id());
     record.last_number = labels.iter().map(|(_, label)| label.number).fold(record.last_number, u16::max);
     let mut missing = std::mem::take(&mut record.disks);
     missing.retain(|known| labels.iter().all(|(_, label)| label.number != known.number));
 
     let mut number_at = |path: &Path| Some(missing.remove(missing.iter().position(|known| known.path == path)?).number);
-    let numbers = paths.iter().zip(contents);
-    let numbers: Vec<Option<u16>> = numbers
-        .map(|(path, contents)| label_in(contents).map(|label| label.number).or_else(|| number_at(path)))
-        .collect();
-    let mut new = Vec::new();
+    let numbers = paths.iter().zip(contents).map(|(path, contents)| match label_in(contents) {
+        Some(label) => (label.host.id() == record.id()).then_some(label.number),
+        None => number_at(path),
+    });
+    let numbers: Vec<Option<u16>> = numbers.collect();
+    // Beside a directory that exists, an absent one is a misspelt mount point.
+    let may_create = contents.iter().all(|contents| *contents == Contents::Absent);
+    let (mut new, mut moved) = (Vec::new(), Vec::new());
     for ((path, contents), number) in paths.iter().zip(contents).zip(numbers) {
+        let is_labelled = label_in(contents).is_some();
         // Mount points may have been renamed or swapped, so no directory is new while a disk is unaccounted for.
-        let number = if let Some(number) = number.or_else(|| missing.pop().map(|known| known.number)) {
+        let number = if let Some(number) = number.or_else(|| Some(missing.pop_if(|_| !is_labelled)?.number)) {
             number
         } else {
-            check_new_disk(path, contents, &record)?;
+            check_new_disk(path, contents, &record, may_create)?;
             record.last_number += 1;
-            new.push(record.last_number);
+            let added = if is_labelled { &mut moved } else { &mut new };
+            added.push(record.last_number);
             record.last_number
         };
         record.disks.push(KnownDisk { number, path: path.clone() });
     }
-    if let Some(unlisted) = missing.iter().find(|known| known.number == MASTER_DISK) {
-        return Err(ServerFailure::Settings(format!(
-            "{} is not listed, but the first disk of a host is reserved for its master and can only be replaced; list \
-             it again, even if it has failed",
-            unlisted.path.display()
-        )));
-    }
-    Ok(DiskPlan { stored, record, new })
+    Ok(DiskPlan { stored, record, new, moved })
 }
 
-fn label_in(contents: &Contents) -> Option<&DiskLabel> {
+pub(super) fn label_in(contents: &Contents) -> Option<&DiskLabel> {
     if let Contents::Labelled(label) = contents { Some(label) } else { None }
 }
 
-/// Returns the newest record. Fails unless all labels belong to this host and to one cluster.
-fn current_record(host: &Host, labels: &[(&Path, &DiskLabel)]) -> Result<Option<HostRecord>, ServerFailure> {
-    let clusters = || labels.iter().filter_map(|(_, label)| label.host.cluster.as_deref());
-    // The majority decides only which disk the error names.
-    let cluster = clusters().rev().max_by_key(|one| clusters().filter(|other| other == one).count());
-    for (path, label) in labels {
-        check_owner(path, label, &host.name, cluster)?;
-    }
-    for (index, (path, label)) in labels.iter().enumerate() {
-        if let Some((other, _)) = labels[..index].iter().find(|(_, other)| other.number == label.number) {
-            let (other, path, number) = (other.display(), path.display(), label.number);
-            return Err(ServerFailure::Settings(format!("both {other} and {path} hold disk {number}; list only one")));
-        }
-    }
-    let newest = labels.iter().map(|(_, label)| &label.host).max_by_key(|record| record.version);
-    Ok(newest.map(|record| HostRecord { cluster: cluster.map(str::to_owned), ..record.clone() }))
-}
-
-/// Fails if a disk belongs to another cluster or host.
-pub(super) fn check_owner(
-    path: &Path,
-    label: &DiskLabel,
-    host: &str,
-    cluster: Option<&str>,
-) -> Result<(), ServerFailure> {
-    let (path, owner) = (path.display(), &label.host.name);
-    if let Some((theirs, ours)) = label.host.cluster.as_deref().zip(cluster).filter(|(theirs, ours)| theirs != ours) {
-        return Err(ServerFailure::Settings(format!(
-            "{path} is a disk of another cluster ({theirs}; this is cluster {ours}); mount the right disk, or erase it"
-        )));
-    }
-    if owner != host && label.host.hosts != HostList::default() {
-        return Err(ServerFailure::Settings(format!(
-            "{path} is a disk of host {owner} (--hosts {}), but this is host {host}; correct the list of hosts, or \
-             mount the right disk",
-            label.host.hosts
-        )));
-    }
-    Ok(())
-}
-
-/// Applies the configuration to the stored record. Fails if a master would move or lose its credentials.
-fn next_record(host: &Host, stored: Option<&HostRecord>) -> Result<HostRecord, ServerFailure> {
+/// Applies the configuration to the stored record.
+fn next_record(host: &Host, stored: Option<&HostRecord>) -> HostRecord {
     let (name, hosts, base_port) = (host.name.clone(), host.config.hosts.clone(), host.config.base_port);
     let secured = host.config.security.is_some() && !host.allows_plaintext();
     let Some(stored) = stored else {
         let node_prefix = if hosts == HostList::default() { "disk".to_owned() } else { format!("{name}-disk") };
         let (cluster, chosen_layout, disks) = (None, None, Vec::new());
-        return Ok(HostRecord {
+        return HostRecord {
             version: 0,
+            id: Some(format!("{:032x}", rand::random::<u128>())),
             name,
             hosts,
             base_port,
@@ -122,17 +89,25 @@ fn next_record(host: &Host, stored: Option<&HostRecord>) -> Result<HostRecord, S
             chosen_layout,
             last_number: 0,
             disks,
-        });
+        };
     };
-    let leaves_loopback = stored.hosts == HostList::default() && hosts.all()[0] == name;
-    if !leaves_loopback && !hosts.extends(&stored.hosts) {
+    HostRecord { name, hosts, secured, ..stored.clone() }
+}
+
+/// Fails if the configuration would cut the disks off from their cluster, or drop its credentials.
+fn check_settings(host: &Host, stored: &HostRecord) -> Result<(), ServerFailure> {
+    let (hosts, former) = (&host.config.hosts, &stored.hosts);
+    if former.all().len() > 1 && *hosts == HostList::default() {
+        let why = format!("the disks belong to a cluster of several hosts; pass --hosts, which was last {former}");
+        return Err(ServerFailure::Settings(why));
+    }
+    if former.all().len() > 1 && stored.cluster.is_none() && (hosts, &host.name) != (former, &stored.name) {
         return Err(ServerFailure::Settings(format!(
-            "the list of hosts {hosts} disagrees with {}, which is stored on the disks; keep the first three hosts in \
-             their positions, and add new hosts at the end",
-            stored.hosts
+            "the first start as host {} of {former} has not finished; finish it before you change the hosts",
+            stored.name
         )));
     }
-    if base_port != stored.base_port {
+    if host.config.base_port != stored.base_port {
         let why = format!("the base port cannot be changed; pass --base-port {}", stored.base_port);
         return Err(ServerFailure::Settings(why));
     }
@@ -141,14 +116,23 @@ fn next_record(host: &Host, stored: Option<&HostRecord>) -> Result<HostRecord, S
                    first restart every host with `plaintext = true` in [master] and [node]";
         return Err(ServerFailure::Settings(why.to_owned()));
     }
-    Ok(HostRecord { name, hosts, secured, ..stored.clone() })
+    Ok(())
 }
 
-fn check_new_disk(path: &Path, contents: &Contents, record: &HostRecord) -> Result<(), ServerFailure> {
+fn check_new_disk(
+    path: &Path,
+    contents: &Contents,
+    record: &HostRecord,
+    may_create: bool,
+) -> Result<(), ServerFailure> {
     let path = path.display();
     match contents {
         Contents::Unusable(failure) => Err(failure.clone()),
-        Contents::Absent if record.cluster.is_some() => {
+        Contents::Labelled(label) if label.host.cluster.is_none() => Err(ServerFailure::Settings(format!(
+            "{path} is from a first start of host {} that has not finished; mount the right disk, or erase it",
+            label.host.name
+        ))),
+        Contents::Absent if !may_create => {
             Err(ServerFailure::Disk(format!("{path} does not exist; mount the new disk there, or correct the path")))
         }
         _ if record.last_number >= MAX_DISKS => Err(ServerFailure::Settings(format!(
@@ -160,17 +144,25 @@ fn check_new_disk(path: &Path, contents: &Contents, record: &HostRecord) -> Resu
 
 #[cfg(test)]
 mod tests {
-    use super::{Contents, DiskPlan, Host, ServerFailure, plan};
+    use super::{Contents, DiskPlan, Greeting, Host, HostRecord, ServerFailure, plan};
 
-    fn planned(paths: &[&str], contents: &[Contents]) -> Result<DiskPlan, ServerFailure> {
-        let config = toml::from_str(&format!("hosts = 'a,b,c'\ndisks = {paths:?}")).unwrap();
-        plan(&Host { config, name: "a".to_owned(), ip: [127, 0, 0, 1].into() }, contents)
+    fn host(name: &str, hosts: &str, paths: &[&str]) -> Host {
+        let config = toml::from_str(&format!("hosts = '{hosts}'\ndisks = {paths:?}")).unwrap();
+        Host { config, name: name.to_owned(), ip: [127, 0, 0, 1].into() }
     }
 
-    /// Returns a disk of a host that was started with `/1`, `/2` and `/3`.
+    fn planned(paths: &[&str], contents: &[Contents]) -> Result<DiskPlan, ServerFailure> {
+        plan(&host("a", "a,b,c", paths), contents, &[])
+    }
+
+    /// Returns the record of a host that version 0.4.0 has started with `/1`, `/2` and `/3`.
+    fn record(name: &str) -> HostRecord {
+        let first = plan(&host(name, "a,b,c", &["/1", "/2", "/3"]), &[const { Contents::Empty }; 3], &[]).unwrap();
+        HostRecord { id: None, cluster: Some("x".to_owned()), ..first.record }
+    }
+
     fn disk(number: u16) -> Contents {
-        let first = planned(&["/1", "/2", "/3"], &[Contents::Empty, Contents::Empty, Contents::Empty]).unwrap();
-        Contents::Labelled(Box::new(first.record.label(number)))
+        Contents::Labelled(Box::new(record("a").label(number)))
     }
 
     fn numbers_and_new(paths: &[&str], contents: &[Contents]) -> (Vec<u16>, Vec<u16>) {
@@ -192,16 +184,44 @@ mod tests {
     }
 
     #[test]
-    fn only_the_first_disk_must_stay_listed() {
-        assert_eq!(numbers_and_new(&["/1", "/3"], &[disk(1), disk(3)]), (vec![1, 3], vec![]));
-        assert!(planned(&["/2"], &[disk(2)]).unwrap_err().to_string().starts_with("/1 is not listed"));
+    fn any_disk_can_leave_the_list() {
+        assert_eq!(numbers_and_new(&["/2"], &[disk(2)]), (vec![2], vec![]));
+    }
+
+    #[test]
+    fn host_keeps_its_id_at_any_address_unless_its_original_runs() {
+        let (paths, contents) = (["/1", "/2", "/3"], [1, 2, 3].map(disk));
+        let original = Greeting::new(&record("a"), None);
+        for (name, hosts) in [("x", "x,y,z"), ("b", "a,b,c"), ("a", "c,a")] {
+            let host = host(name, hosts, &paths);
+            let planned = plan(&host, &contents, &[]).unwrap();
+            assert_eq!((planned.record.id(), planned.moved.len()), ("a-disk", 0));
+            for peer in [original.clone(), Greeting { id: None, ..original.clone() }] {
+                assert!(plan(&host, &contents, &[peer]).unwrap_err().to_string().contains("a copy"));
+            }
+        }
+    }
+
+    #[test]
+    fn moved_disk_gets_a_new_number_and_does_not_replace_a_missing_one() {
+        let foreign = Contents::Labelled(Box::new(record("b").label(1)));
+        let planned = planned(&["/1", "/2", "/3"], &[disk(1), foreign, Contents::Empty]).unwrap();
+        assert_eq!((planned.record.id(), &planned.moved[..], planned.new.len()), ("a-disk", &[4][..], 0));
+        let on_new_host = plan(&host("d", "a,b,c,d", &["/1", "/2"]), &[Contents::Empty, disk(3)], &[]).unwrap();
+        assert_eq!((on_new_host.stored, on_new_host.new, on_new_host.moved), (None, vec![1], vec![2]));
+    }
+
+    #[test]
+    fn directories_are_created_only_if_all_are_absent() {
+        assert_eq!(numbers_and_new(&["/1", "/2"], &[Contents::Absent, Contents::Absent]).1, [1, 2]);
+        assert!(planned(&["/1", "/2"], &[Contents::Empty, Contents::Absent]).is_err());
     }
 
     #[test]
     fn credentials_are_removed_only_after_a_start_with_plaintext() {
         let start = |settings: &str, contents: Contents| {
             let config = toml::from_str(&format!("hosts = 'a'\ndisks = ['/1']\n{settings}")).unwrap();
-            let planned = plan(&Host { config, name: "a".to_owned(), ip: [127, 0, 0, 1].into() }, &[contents]);
+            let planned = plan(&Host { config, name: "a".to_owned(), ip: [127, 0, 0, 1].into() }, &[contents], &[]);
             planned.map(|planned| Contents::Labelled(Box::new(planned.record.label(1))))
         };
         let secured = || start("security = '/s'", Contents::Empty).unwrap();

@@ -1,5 +1,6 @@
 //! The only message between servers: each writes its greeting as JSON to every connection, and reads nothing.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::failure::ServerFailure;
-use super::host::{Host, Port};
+use super::host::{Host, Port, local_address};
 use super::host_list::HostList;
 use super::label::HostRecord;
 use crate::layout::ChunkCounts;
@@ -27,6 +28,8 @@ const GREETING_LIMIT_BYTES: u64 = 128 << 10;
 /// A server's description of itself. It is not authenticated; see `fs/docs/reference/security.md`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Greeting {
+    /// The host's id, which version 0.4.0 does not send.
+    pub(super) id: Option<String>,
     pub(super) host: String,
     pub(super) hosts: HostList,
     pub(super) cluster: Option<String>,
@@ -38,7 +41,19 @@ pub(super) struct Greeting {
 impl Greeting {
     pub(super) fn new(record: &HostRecord, layout: Option<ChunkCounts>) -> Self {
         let disks = record.disks.len().try_into().expect("the configuration limits the number of disks");
-        Self { host: record.name.clone(), hosts: record.hosts.clone(), cluster: record.cluster.clone(), disks, layout }
+        Self {
+            id: Some(record.id().to_owned()),
+            host: record.name.clone(),
+            hosts: record.hosts.clone(),
+            cluster: record.cluster.clone(),
+            disks,
+            layout,
+        }
+    }
+
+    /// Returns true if the sender is the host of `record`, or a copy of it. A host without an id was never renamed.
+    pub(super) fn is_from(&self, record: &HostRecord) -> bool {
+        self.cluster == record.cluster && self.id.as_ref().map_or(self.host == record.name, |id| id == record.id())
     }
 }
 
@@ -87,6 +102,23 @@ pub(super) async fn fetch_all(host: &Host) -> (Vec<Greeting>, Vec<String>) {
         }
     }
     (greetings, errors)
+}
+
+/// Fetches the greetings of the hosts of `records` that still run on other machines, at addresses that are not listed.
+pub(super) async fn fetch_unlisted(host: &Host, records: &[&HostRecord]) -> Vec<Greeting> {
+    let names = records.iter().map(|record| &record.name).filter(|name| !host.config.hosts.all().contains(name));
+    let greetings = names.collect::<BTreeSet<_>>().into_iter().map(|name| fetch_remote(host, name));
+    let greetings = join_all(greetings).await.into_iter().flatten();
+    greetings.filter(|greeting| records.iter().any(|record| greeting.is_from(record))).collect()
+}
+
+/// Returns the greeting of the server at `name`, if that is not an address of this machine and a server responds.
+pub(super) async fn fetch_remote(host: &Host, name: &str) -> Option<Greeting> {
+    let fetched = async {
+        local_address(name).await.err()?;
+        fetch(&host.address(name, Port::Greeting)).await.ok()
+    };
+    timeout(GREETING_TIMEOUT, fetched).await.ok()?
 }
 
 async fn fetch(address: &str) -> io::Result<Greeting> {

@@ -123,7 +123,7 @@ impl Host {
 }
 
 /// Returns an address of `name` that belongs to this host, preferably IPv4, or the reason why there is none.
-async fn local_address(name: &str) -> Result<IpAddr, String> {
+pub(super) async fn local_address(name: &str) -> Result<IpAddr, String> {
     match timeout(RESOLVE_TIMEOUT, lookup_host(format!("{name}:0"))).await {
         Ok(Ok(addresses)) => {
             let local = addresses.filter(|address| TcpListener::bind(address).is_ok()).map(|address| address.ip());

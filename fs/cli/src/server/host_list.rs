@@ -34,9 +34,9 @@ impl HostList {
         &self.0[..if self.0.len() < MASTERS { 1 } else { MASTERS }]
     }
 
-    /// Returns true if this list keeps the first three hosts of `earlier` in their positions.
-    pub(super) fn extends(&self, earlier: &Self) -> bool {
-        self.0.starts_with(&earlier.0[..earlier.0.len().min(MASTERS)])
+    /// Returns true if both lists have the same hosts, in any order.
+    pub(super) fn has_same_hosts(&self, other: &Self) -> bool {
+        self.0.len() == other.0.len() && self.0.iter().all(|host| other.0.contains(host))
     }
 }
 

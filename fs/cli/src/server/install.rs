@@ -13,9 +13,8 @@ use tokio::process::Command;
 use super::config::{ConfigFlags, ServerConfig};
 use super::disk::{Contents, Disk};
 use super::failure::ServerFailure;
-use super::greeting::{self, Greeting};
 use super::host::Host;
-use super::{agreement, daemon_config, disk_plan};
+use super::{daemon_config, startup};
 use crate::output::{ExitStatus, Failure, console};
 use crate::security::CredentialsDirectory;
 
@@ -39,9 +38,7 @@ pub(super) async fn run(flags: ConfigFlags) -> Result<ExitStatus, Failure> {
         return Err(ServerFailure::Settings(why).into());
     }
     let contents = join_all(disks.iter().map(Disk::contents)).await;
-    let plan = disk_plan::plan(&host, &contents)?;
-    let (own, (peers, _)) = (Greeting::new(&plan.record, host.config.layout), greeting::fetch_all(&host).await);
-    agreement::decide(&own, plan.stored.as_ref().map(|stored| &stored.hosts), &peers)?;
+    let plan = startup::rehearse(&host, &disks, &contents).await?;
 
     for ((disk, contents), known) in disks.iter().zip(&contents).zip(&plan.record.disks) {
         // The empty mount point of a missing disk keeps its owner.

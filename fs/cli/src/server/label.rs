@@ -26,14 +26,16 @@ pub(super) struct DiskLabel {
 pub(super) struct HostRecord {
     /// Incremented with each change. The copy with the highest version is current.
     pub(super) version: u64,
-    /// The host's entry in `hosts`.
+    /// Random, and absent if version 0.4.0 wrote the record. See [`Self::id`].
+    pub(super) id: Option<String>,
+    /// The host's entry in `hosts` at its last start. Both are only addresses.
     pub(super) name: String,
     pub(super) hosts: HostList,
     pub(super) base_port: u16,
     /// Whether the host required credentials of its peers at its last start.
     #[serde(default)]
     pub(super) secured: bool,
-    /// The start of the nodes' names. It never changes, because a node cannot be renamed.
+    /// The start of the nodes' names. It is unique in the cluster, and stays if the host is renamed.
     pub(super) node_prefix: String,
     /// The cluster's id, once the cluster exists.
     pub(super) cluster: Option<String>,
@@ -52,6 +54,11 @@ pub(super) struct KnownDisk {
 }
 
 impl HostRecord {
+    /// Returns the host's permanent id. The fallback is equal on all its disks, even those that missed the upgrade.
+    pub(super) fn id(&self) -> &str {
+        self.id.as_ref().unwrap_or(&self.node_prefix)
+    }
+
     pub(super) fn node_name(&self, disk: u16) -> String {
         format!("{}{disk}", self.node_prefix)
     }

@@ -4,23 +4,22 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_proto::wire::GetStatusResponse;
 use futures_util::future::{join_all, try_join_all};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::agreement::{Start, decide};
+use super::arrival::{self, HeldNodes};
 use super::config::ServerConfig;
 use super::daemon_config;
 use super::disk::{Contents, Disk};
-use super::disk_plan::{DiskPlan, plan};
+use super::disk_plan::{DiskPlan, label_in, plan};
 use super::failure::ServerFailure;
 use super::greeting::{self, Greeting};
 use super::host::Host;
 use super::label::HostRecord;
 use super::retry::ProblemLog;
-use super::state::{ServerState, cluster_id};
-use crate::layout::host_of;
+use super::state::ServerState;
 use crate::output::Failure;
 use crate::process::notify_ready;
 
@@ -33,14 +32,10 @@ pub(super) async fn start(config: ServerConfig) -> Result<ServerState, Failure> 
     daemon_config::check(&host)?;
     let disks: Vec<Disk> = host.config.disks.iter().cloned().map(Disk::at).collect();
     let contents = join_all(disks.iter().map(Disk::contents)).await;
-    let DiskPlan { stored, mut record, new } = plan(&host, &contents)?;
-    let own = Greeting::new(&record, host.config.layout);
-    let stored_hosts = stored.as_ref().map(|stored| &stored.hosts);
-
     // Compare before greeting, so that a host with a wrong list does not stop the hosts that are waiting for it.
-    let (mut peers, mut errors) = greeting::fetch_all(&host).await;
-    let mut step = decide(&own, stored_hosts, &peers)?;
-    let shared = watch::Sender::new(record.clone());
+    let Survey { mut plan, mut step, mut peers, mut errors } = survey(&host, &contents).await?;
+    let own = Greeting::new(&plan.record, host.config.layout);
+    let shared = watch::Sender::new(plan.record.clone());
     let started = Arc::default();
     let greeter = greeting::serve(&host, shared.subscribe(), Arc::clone(&started)).await?;
     let mut problems = ProblemLog::default();
@@ -49,24 +44,24 @@ pub(super) async fn start(config: ServerConfig) -> Result<ServerState, Failure> 
         notify_ready();
         sleep(POLL_INTERVAL).await;
         (peers, errors) = greeting::fetch_all(&host).await;
-        step = decide(&own, stored_hosts, &peers)?;
+        step = decide(&own, None, &peers)?;
     }
-    for Greeting { host, hosts, .. } in peers.iter().filter(|peer| peer.hosts != own.hosts) {
+    for Greeting { host, hosts, .. } in peers.iter().filter(|peer| !peer.hosts.has_same_hosts(&own.hosts)) {
         tracing::warn!("host {host} lists the hosts {hosts} instead of {}; update the outdated list", own.hosts);
     }
 
     let client = host.client().await?;
+    let held = HeldNodes::read(&disks, &contents, &plan).await?;
+    held.refuse_copies(&client, &possible_copies(&host, &plan, &peers)).await?;
     match step {
-        Start::Create(layout) => record.chosen_layout = host.config.layout.is_none().then_some(layout),
-        Start::Join => {
-            let status = client.status().await?;
-            check_host_is_new(&host, &contents, &status)?;
-            record.cluster = Some(cluster_id(&status)?);
-        }
+        Start::Create(layout) => plan.record.chosen_layout = host.config.layout.is_none().then_some(layout),
+        Start::Join => arrival::join(&host, &client, &contents, &held, &mut plan).await?,
         Start::Resume | Start::Wait => {}
     }
+    let DiskPlan { stored, mut record, mut new, moved } = plan;
     let disks: BTreeMap<u16, Disk> = record.disks.iter().map(|known| known.number).zip(disks).collect();
-    initialize(&disks, &new, &record, stored.as_ref()).await?;
+    initialize(&disks, &new, &moved, &record, stored.as_ref()).await?;
+    new.extend(moved);
     let responsive = record.disks.iter().zip(&contents);
     let responsive =
         responsive.filter(|(known, contents)| new.contains(&known.number) || matches!(contents, Contents::Labelled(_)));
@@ -76,25 +71,54 @@ pub(super) async fn start(config: ServerConfig) -> Result<ServerState, Failure> 
     Ok(ServerState { host, disks, new_disks: new, record: shared, client, started, _greeter: greeter })
 }
 
-/// Fails if the cluster has nodes on this host, although none of its disks has a label or is a marked replacement.
-fn check_host_is_new(host: &Host, contents: &[Contents], status: &GetStatusResponse) -> Result<(), ServerFailure> {
-    let unmarked = host.config.disks.iter().zip(contents).filter(|(_, contents)| **contents != Contents::Replacement);
-    let unmarked = unmarked.map(|(path, _)| path.display().to_string()).collect::<Vec<_>>().join(" ");
-    if unmarked.is_empty() || status.nodes.iter().all(|node| host_of(node) != host.name) {
-        return Ok(());
-    }
-    Err(ServerFailure::Disk(format!(
-        "the cluster has nodes on {}, but all directories are empty, so their disks are missing; mount the disks, or \
-         mount new ones and run: cairn server replace-disk {unmarked}",
-        host.name
-    )))
+/// Runs the checks of a start without changing anything. This host's server may be running.
+pub(super) async fn rehearse(host: &Host, disks: &[Disk], contents: &[Contents]) -> Result<DiskPlan, Failure> {
+    let Survey { plan, .. } = survey(host, contents).await?;
+    HeldNodes::read(disks, contents, &plan).await?.refuse_copies(&host.client().await?, &plan.moved).await?;
+    Ok(plan)
 }
 
-/// Labels the `new` disks in order. The labels do not list the new disks yet, so that after an interruption the
+/// The conclusions from the labels and from the greetings of the other hosts.
+struct Survey {
+    plan: DiskPlan,
+    step: Start,
+    peers: Vec<Greeting>,
+    /// The error of each listed host that did not respond.
+    errors: Vec<String>,
+}
+
+async fn survey(host: &Host, contents: &[Contents]) -> Result<Survey, ServerFailure> {
+    let records: Vec<&HostRecord> = contents.iter().filter_map(label_in).map(|label| &label.host).collect();
+    let ((mut peers, errors), unlisted) =
+        tokio::join!(greeting::fetch_all(host), greeting::fetch_unlisted(host, &records));
+    peers.extend(unlisted);
+    let plan = plan(host, contents, &peers)?;
+    let former_name = plan.stored.as_ref().map(|stored| stored.name.as_str());
+    if former_name.is_some_and(|name| name != host.name) {
+        // `--host` may name another machine by mistake.
+        peers.extend(greeting::fetch_remote(host, &host.name).await);
+    }
+    let step = decide(&Greeting::new(&plan.record, host.config.layout), former_name, &peers)?;
+    Ok(Survey { plan, step, peers, errors })
+}
+
+/// Returns the disks whose originals may run elsewhere. A host that binds its previous address has the originals, and
+/// one without `peers` must not wait for masters that only it can start.
+fn possible_copies(host: &Host, plan: &DiskPlan, peers: &[Greeting]) -> Vec<u16> {
+    let is_in_place = !host.ip.is_unspecified() && plan.stored.as_ref().is_some_and(|stored| stored.name == host.name);
+    if is_in_place || peers.is_empty() {
+        plan.moved.clone()
+    } else {
+        plan.record.disks.iter().map(|known| known.number).collect()
+    }
+}
+
+/// Labels the `new` and `moved` disks. The labels do not list these disks yet, so that after an interruption the
 /// remaining ones are still new instead of missing.
 async fn initialize(
     disks: &BTreeMap<u16, Disk>,
     new: &[u16],
+    moved: &[u16],
     record: &HostRecord,
     stored: Option<&HostRecord>,
 ) -> Result<(), ServerFailure> {
@@ -108,6 +132,9 @@ async fn initialize(
         }
         disk.initialize(before.label(*number)).await?;
         tracing::info!("initialized {disk} as disk {number}");
+    }
+    for number in moved {
+        arrival::adopt(&disks[number], before.label(*number)).await?;
     }
     Ok(())
 }

@@ -8,10 +8,10 @@ use tokio::sync::{Notify, watch};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::disk::{Contents, Disk};
-use super::disk_plan::check_owner;
 use super::failure::ServerFailure;
 use super::host::Host;
 use super::label::HostRecord;
+use super::ownership::check_owner;
 use crate::output::Failure;
 
 /// The state that the tasks of a running server share.
@@ -52,7 +52,7 @@ impl ServerState {
         };
         match contents {
             Contents::Labelled(label) => {
-                check_owner(&disk.path, &label, &record.name, record.cluster.as_deref())?;
+                check_owner(&disk.path, &label, &record)?;
                 if label.number != number {
                     let why = format!("{disk} now holds disk {} instead of {number}; restart the server", label.number);
                     return Err(ServerFailure::Disk(why));

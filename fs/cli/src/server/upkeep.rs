@@ -11,7 +11,7 @@ use super::greeting;
 use super::retry::ProblemLog;
 use super::state::ServerState;
 use super::summary::ClusterShape;
-use crate::layout::{ChunkCounts, disks_by_host, host_of};
+use crate::layout::{ChunkCounts, disks_by_host};
 use crate::output::{Failure, console};
 
 /// Interval between status requests while the cluster's shape changes.
@@ -71,7 +71,7 @@ pub(super) async fn run(state: &ServerState) {
 
 fn has_replaced_node(state: &ServerState, status: &GetStatusResponse, disk: u16) -> bool {
     let name = state.record.borrow().node_name(disk);
-    status.nodes.iter().filter(|node| node.name == name && host_of(node) == state.host.name).count() > 1
+    status.nodes.iter().filter(|node| node.name == name).count() > 1
 }
 
 /// Removes each node of this host whose disk was replaced, once its chunks are rebuilt. The masters refuse a removal
@@ -79,7 +79,7 @@ fn has_replaced_node(state: &ServerState, status: &GetStatusResponse, disk: u16)
 async fn remove_replaced_nodes(state: &ServerState, status: &GetStatusResponse) -> Result<(), Failure> {
     for (number, disk) in &state.disks {
         let name = state.record.borrow().node_name(*number);
-        let is_namesake = |node: &&cairn_proto::wire::NodeInfo| node.name == name && host_of(node) == state.host.name;
+        let is_namesake = |node: &&cairn_proto::wire::NodeInfo| node.name == name;
         if !has_replaced_node(state, status, *number) {
             continue;
         }

@@ -3,6 +3,7 @@
 mod declared;
 mod disks;
 mod hosts;
+mod identity;
 mod tolerance;
 
 use std::time::Duration;
@@ -85,6 +86,9 @@ fn invalid_settings_are_refused_before_a_disk_is_changed() {
             ("--hosts h1 --security /mnt/disk4", 2, "master.pem"),
             ("--hosts h1,localhost", 2, "select its entry with --host"),
             ("--hosts h2,h3 --insecure", 1, "this host is not in the list"),
+            ("--insecure --hosts h1, h2, h3", 2, "looks like a host"),
+            ("--insecure --hosts h{1..3}", 2, "looks like a host"),
+            ("/mnt/dsik4", 1, "/mnt/dsik4 does not exist"),
             ("--layout 4+2", 2, "one disk per chunk"),
             ("--config /tmp/typo", 2, "unknown field `memry`"),
             ("--config /tmp/id", 2, "derives `id`"),
@@ -93,7 +97,8 @@ fn invalid_settings_are_refused_before_a_disk_is_changed() {
         ] {
             hosts.refuses(1, &format!("/mnt/disk1 {arguments}"), code, cause);
         }
-        hosts.run(1, "rmdir /mnt/disk{1,3}");
+        hosts.refuses(1, "--insecure --hosts {h1,b,c}", 2, "looks like a host");
+        hosts.run(1, "rmdir /mnt/disk{1,3}; [ ! -e /mnt/dsik4 ]");
     });
 }
 

@@ -57,7 +57,6 @@ fn hosts_must_agree_at_first_and_later_start_alone() {
         hosts.run(1, PUT);
 
         hosts.run(2, "stop");
-        hosts.refuses(2, "--insecure --hosts 10.0.0.32 /mnt/disk1", 2, "stored on the disks");
         hosts.run(2, "mv /mnt/disk1 /mnt/away; mkdir /mnt/disk1");
         hosts.refuses(2, ARGUMENTS, 1, "their disks are missing");
         hosts.run(2, "rmdir /mnt/disk1");

@@ -118,6 +118,29 @@ test "$(count "$(<failed-node)" node_ids c-disk1)" = 0
 test "$(count ' voter' cairn master list)" = 3
 is_intact env
 
+# On b:
+systemctl stop cairn-server
+rm -r /etc/cairn/{server.toml,security}
+chown -R 1234 /mnt/disk{1..4}
+# Run fs/docs/hardware.md: Reinstall a host
+test "$(count . node_ids '.-disk.')" = 12
+node_ids c-disk4 >moved-node
+
+# On c:
+systemctl stop cairn-server
+mv /mnt/disk4 /srv/moved
+# On a:
+mount --bind /srv/moved /mnt/disk5
+# Run fs/docs/hardware.md: Move a disk to another host
+node_ids a-disk5 | cmp - moved-node
+
+# Run fs/docs/hardware.md: Change the addresses
+is_intact env
+# On a, b and c:
+cairn server install --hosts a,b,c
+# On the client:
+settle
+
 # Run fs/docs/hardware.md: Add a disk
 node_ids b-disk5
 
