@@ -1,6 +1,6 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, Once};
 
 use bytes::Bytes;
 use cairn_codec::{Digest, Layout, MAX_CELL_BYTES, Piece, row_digest};
@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-use super::cell_fetch::{BlobView, CellFetch, Wanted};
+use super::cell_fetch::{BlobView, CellFetch, Wanted, avoid_node};
 use super::chunk_state::ChunkState;
 use super::found_blob::FoundBlob;
 use super::read_ahead::ReadAhead;
@@ -31,6 +31,7 @@ static ZERO_CELL: LazyLock<Bytes> = LazyLock::new(|| vec![0; MAX_CELL_BYTES as u
 pub struct BlobReader {
     connection: Arc<Connection>,
     view: Arc<BlobView>,
+    first_read: Once,
     ahead: Mutex<ReadAhead>,
     slices: Mutex<SlicePolicy>,
     /// Read-ahead cells by row and chunk, retained until the reader has passed them.
@@ -70,7 +71,14 @@ impl Client {
     pub fn reader_until(&self, blob: Arc<FoundBlob>, end: u64) -> BlobReader {
         let (connection, view) = (Arc::clone(&self.connection), Arc::new(BlobView::new(blob)));
         let ahead = Mutex::new(ReadAhead::new(end));
-        BlobReader { connection, view, ahead, slices: Mutex::default(), held: Mutex::default() }
+        BlobReader {
+            connection,
+            view,
+            first_read: Once::new(),
+            ahead,
+            slices: Mutex::default(),
+            held: Mutex::default(),
+        }
     }
 }
 
@@ -142,6 +150,10 @@ impl BlobReader {
         if range.is_empty() {
             return Ok(Vec::new());
         }
+        // A host without power refuses no connection, so a new client would wait until each of its nodes is late.
+        self.first_read.call_once(|| {
+            found.dead_nodes().for_each(|node| avoid_node(&self.connection, &self.connection.nodes.slow, node));
+        });
         // A blob that is one hole has no layout, and any layout reads it as zeros.
         let layout = found.layout().copied().unwrap_or_default();
         let free_bytes = self.connection.read_ahead_budget.free_bytes() as u64;
@@ -151,14 +163,13 @@ impl BlobReader {
         let deadline = self.connection.deadline();
         let pieces: Vec<Piece> = layout.pieces(size, range).collect();
         let first_kept = cell_at(&layout, plan.keep_from);
-        if let [piece] = &pieces[..]
-            && !plan.sequential
-            && self.prefers_slice(size, &layout, piece)
-            && let Some(data) = slice_read::read(&self.connection, &found, &layout, piece).await
+        if !plan.sequential
+            && self.prefers_slices(size, &layout, &pieces)
+            && let Some(slices) = slice_read::read(&self.connection, &found, &layout, &pieces).await
         {
             self.forget(first_kept);
             self.connection.spend(bytes).await;
-            return Ok(vec![data]);
+            return Ok(slices);
         }
         let purpose = Purpose::Waiting { sequential: plan.sequential, deadline };
         let (sources, fetch) = self.claim(&found, &layout, pieces.iter().map(cell_of), purpose);
@@ -180,11 +191,11 @@ impl BlobReader {
         VerifiedRows { reader: self, offset: 0, digest: Digest::ZERO }
     }
 
-    /// Returns true if a random read should not fetch its whole cell. A blob that can be cached is read in whole cells.
-    fn prefers_slice(&self, blob_bytes: u64, layout: &Layout, piece: &Piece) -> bool {
+    /// Returns true if a random read should not fetch whole cells. A blob that can be cached is read in whole cells.
+    fn prefers_slices(&self, blob_bytes: u64, layout: &Layout, pieces: &[Piece]) -> bool {
         blob_bytes > self.connection.options.cache_bytes as u64
             && self.connection.disk_cache.get().is_none()
-            && self.slices.lock().admits(layout, piece)
+            && pieces.iter().all(|piece| self.slices.lock().admits(layout, piece))
     }
 
     /// Starts fetching `range` in the background, or postpones it if the read-ahead budget is exhausted.

@@ -5,6 +5,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use cairn_codec::{Coder, Layout};
 use cairn_proto::ids::SegmentId;
+use cairn_proto::records::Node;
 use cairn_proto::transport::stalled;
 use cairn_proto::wire::Label;
 use cairn_proto::wire::get_chunk_request::Version;
@@ -17,7 +18,7 @@ use tokio::time::{Instant, sleep_until};
 use super::cell_request::{CellEvent, CellRequest};
 use super::found_blob::{FoundBlob, RowPlace};
 use super::row_gather::{ChunkHealth, GatherStep, RowGather};
-use crate::cache::{Admission, CellAddress, SlotFiller};
+use crate::cache::{Admission, CellAddress, CellKey, SlotFiller};
 use crate::connection::Connection;
 use crate::error::ClientError;
 use crate::node_connections::{ChunkFailure, ExpectedCell, FailedNodes, chunk_request};
@@ -205,20 +206,26 @@ impl CellFetch {
     }
 
     fn finish(&mut self, number: u64) {
-        let Some(row) = self.rows.remove(&number) else { return };
+        let Some(mut row) = self.rows.remove(&number) else { return };
         self.stuck.remove(&number);
+        // Otherwise each unavailable cell of the row would fetch the same N cells again.
+        row.gather.want_decodable_cells();
         let cells: BTreeMap<usize, Bytes> = row.gather.finish(&self.coder).into_iter().collect();
-        for filler in row.fillers {
-            let key = filler.key();
-            let chunk = usize::from(key.chunk);
-            // Dropping an unfilled slot makes its waiters fetch the cell again.
-            let Some(payload) = cells.get(&chunk) else { continue };
+        let segment = self.found.segments()[row.place.segment].id;
+        for (&chunk, payload) in &cells {
+            let index = u8::try_from(chunk).expect("a layout has at most 255 chunks");
+            let key = CellKey { segment, row: row.place.row, chunk: index };
             let pinned_bytes = row.pinned_bytes.get(&chunk).copied().unwrap_or(payload.len());
             self.connection.cache.insert(key, payload, pinned_bytes, self.admission);
             if let Some(disk) = self.connection.disk_cache.get() {
                 disk.insert(self.disk_address(&row.place, chunk), payload);
             }
-            filler.fill(payload.clone());
+        }
+        for filler in row.fillers {
+            // Dropping an unfilled slot makes its waiters fetch the cell again.
+            if let Some(payload) = cells.get(&usize::from(filler.key().chunk)) {
+                filler.fill(payload.clone());
+            }
         }
     }
 
@@ -267,7 +274,9 @@ impl CellFetch {
 
     fn late(&mut self, rows: &[u64], chunk: usize) {
         let Some(segment) = rows.iter().find_map(|row| Some(self.rows.get(row)?.place.segment)) else { return };
-        avoid_node(&self.connection, &self.connection.nodes.slow, &self.found, segment, chunk);
+        if let Some(node) = self.found.chunk_node(segment, chunk) {
+            avoid_node(&self.connection, &self.connection.nodes.slow, node);
+        }
         self.failures.entry((segment, chunk)).or_insert_with(|| "slow response".to_owned());
         for row in rows {
             if let Some(fetch) = self.rows.get_mut(row) {
@@ -301,8 +310,10 @@ impl CellFetch {
             }
         }
         self.fail(segment, chunk, &rows, failure.to_string());
-        if failure.is_node_failure() {
-            avoid_node(&self.connection, &self.connection.nodes.unreachable, &self.found, segment, chunk);
+        if failure.is_node_failure()
+            && let Some(node) = self.found.chunk_node(segment, chunk)
+        {
+            avoid_node(&self.connection, &self.connection.nodes.unreachable, node);
         } else if failure.is_misplaced() {
             self.misplaced(id, chunk);
         }
@@ -420,18 +431,11 @@ fn pending(mut request: CellRequest) -> Pending {
     .boxed()
 }
 
-/// Adds the node of a chunk to `failed`.
-pub(super) fn avoid_node(
-    connection: &Connection,
-    failed: &FailedNodes,
-    found: &FoundBlob,
-    segment: usize,
-    chunk: usize,
-) {
-    if let Some(node) = found.chunk_node(segment, chunk)
-            // The boot id of an old lookup must not replace the one that a writer has recorded.
-            && !failed.contains(&node.id, Instant::now())
-            && let Ok(connections) = connection.nodes.at(&node.address)
+/// Adds `node` to `failed`, until it responds again.
+pub(super) fn avoid_node(connection: &Connection, failed: &FailedNodes, node: &Node) {
+    // The boot id of an old lookup must not replace the one that a writer has recorded.
+    if !failed.contains(&node.id, Instant::now())
+        && let Ok(connections) = connection.nodes.at(&node.address)
     {
         failed.add(node.id, node.boot.to_wire(), connections.until_responsive());
     }

@@ -229,6 +229,11 @@ impl FoundBlob {
         self.slow_nodes.contains(&node)
     }
 
+    /// Returns the nodes that were dead at the time of the lookup.
+    pub(super) fn dead_nodes(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.values().filter(|node| node.state == wire::NodeState::Dead)
+    }
+
     /// Returns the node that stores a chunk, if there is one.
     pub(crate) fn chunk_node(&self, segment: usize, chunk: usize) -> Option<&Node> {
         let place = self.segments[segment].chunks[chunk].place?;

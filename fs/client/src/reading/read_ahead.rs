@@ -1,12 +1,18 @@
 use std::ops::Range;
 
-/// Initial size of the read-ahead window, which doubles with each sequential read.
+/// Initial size of the read-ahead window.
 const FIRST_WINDOW_BYTES: u64 = 256 << 10;
 /// Maximum size of the read-ahead window.
 pub(crate) const LARGEST_WINDOW_BYTES: u64 = 8 << 20;
 /// With the largest window, a fetch has one to [`LARGEST_FETCH_STEPS`] times this size.
 const FETCH_STEP_BYTES: u64 = LARGEST_WINDOW_BYTES / 2;
 const LARGEST_FETCH_STEPS: u64 = 4;
+/// A run that began inside the blob is often one column or record, so its window is only this fraction of its length.
+const INNER_RUN_DIVISOR: u64 = 4;
+/// A run of this length has the largest window and the largest fetches.
+const LONG_RUN_BYTES: u64 = INNER_RUN_DIVISOR * LARGEST_WINDOW_BYTES;
+/// Skipping this much does not shorten a run, because a request for each read would cost more than the skipped bytes.
+const SHORT_GAP_BYTES: u64 = 64 << 10;
 /// A blob up to this size is fetched whole if its first read has at least [`BULK_READ_BYTES`].
 const WHOLE_BLOB_BYTES: u64 = 4 << 20;
 /// A shorter first read may only inspect a header. This is the kernel's default read-ahead.
@@ -27,12 +33,17 @@ pub(crate) struct ReadPlan {
     pub(crate) keep_from: u64,
 }
 
-/// Read-ahead policy of one reader: a window that doubles while reads are sequential, and resets on a random read.
+/// Read-ahead policy of one reader: the window is proportional to the current *run* of sequential reads, so the bytes
+/// that are fetched in vain are proportional to those that were read.
 #[derive(Debug)]
 pub(crate) struct ReadAhead {
     size_bytes: u64,
     expected: u64,
     window: u64,
+    /// Bytes that the run has read, less those that it has skipped; at most [`LONG_RUN_BYTES`].
+    run_bytes: u64,
+    /// Whether the run began at offset 0. Such a run usually reads the whole blob, so its window grows faster.
+    is_from_start: bool,
     fetched_to: u64,
     /// Bytes left to read, assuming that no byte is read twice.
     unread_bytes: u64,
@@ -42,14 +53,23 @@ pub(crate) struct ReadAhead {
 
 impl ReadAhead {
     pub(crate) fn new(size_bytes: u64) -> Self {
-        Self { size_bytes, expected: 0, window: 0, fetched_to: 0, unread_bytes: size_bytes, is_stream: false }
+        Self {
+            size_bytes,
+            expected: 0,
+            window: 0,
+            run_bytes: 0,
+            is_from_start: true,
+            fetched_to: 0,
+            unread_bytes: size_bytes,
+            is_stream: false,
+        }
     }
 
     /// Expects sequential reads from `offset` to the end.
     pub(crate) fn stream_from(&mut self, offset: u64) {
         (self.expected, self.fetched_to, self.window) = (offset, offset, LARGEST_WINDOW_BYTES);
         self.unread_bytes = self.size_bytes.saturating_sub(offset);
-        self.is_stream = true;
+        (self.run_bytes, self.is_stream) = (LONG_RUN_BYTES, true);
     }
 
     /// Records a read and returns the read-ahead plan. With the largest window, a fetch uses half of `free_bytes`, the
@@ -59,7 +79,7 @@ impl ReadAhead {
         if self.window == LARGEST_WINDOW_BYTES
             && let Some(ahead) = &mut plan.ahead
         {
-            let steps = (free_bytes / 2 / FETCH_STEP_BYTES).clamp(1, LARGEST_FETCH_STEPS);
+            let steps = (self.run_bytes.min(free_bytes / 2) / FETCH_STEP_BYTES).clamp(1, LARGEST_FETCH_STEPS);
             ahead.end = ahead.start.saturating_add(steps * FETCH_STEP_BYTES).min(self.size_bytes);
             self.fetched_to = ahead.end;
         }
@@ -70,18 +90,16 @@ impl ReadAhead {
     fn on_read(&mut self, read: &Range<u64>) -> ReadPlan {
         let length = read.end - read.start;
         let tolerance = length.saturating_mul(2).clamp(REORDER_TOLERANCE_BYTES, LARGEST_REORDER_TOLERANCE_BYTES);
-        if !self.is_sequential(read, tolerance) {
+        let Some(run_bytes) = self.run_bytes_after(read, tolerance) else {
             (self.expected, self.fetched_to, self.window) = (read.end, read.end, 0);
             self.unread_bytes = self.size_bytes.saturating_sub(read.end);
-            self.is_stream = false;
+            (self.run_bytes, self.is_from_start, self.is_stream) = (0, read.start == 0, false);
             return ReadPlan { sequential: false, ahead: None, keep_from: u64::MAX };
-        }
-        if read.start == 0 && length >= BULK_READ_BYTES && self.size_bytes <= WHOLE_BLOB_BYTES {
-            self.window = WHOLE_BLOB_BYTES;
-        }
-        // A window smaller than a read would split each of the next reads into two requests per node.
-        let previous = if read.start == 0 { self.window.max(length) } else { self.window };
-        self.window = previous.saturating_mul(2).clamp(FIRST_WINDOW_BYTES, LARGEST_WINDOW_BYTES);
+        };
+        let is_fetched_whole = read.start == 0 && length >= BULK_READ_BYTES && self.size_bytes <= WHOLE_BLOB_BYTES;
+        self.run_bytes = if is_fetched_whole { LONG_RUN_BYTES } else { run_bytes.min(LONG_RUN_BYTES) };
+        let window = if self.is_from_start { self.run_bytes * 2 } else { self.run_bytes / INNER_RUN_DIVISOR };
+        self.window = window.clamp(FIRST_WINDOW_BYTES, LARGEST_WINDOW_BYTES);
         // Retained cells use read-ahead memory, so retain more only for a read that has been overtaken.
         let usually_retained = if self.is_stream { 0 } else { REORDER_TOLERANCE_BYTES };
         let retained = if read.start > self.expected { tolerance } else { usually_retained };
@@ -107,11 +125,14 @@ impl ReadAhead {
         self.fetched_to = self.fetched_to.min(start);
     }
 
-    fn is_sequential(&self, read: &Range<u64>, tolerance: u64) -> bool {
-        if self.window == 0 {
-            return read.start == self.expected;
+    /// Returns the length of the run with `read`, or `None` if the read does not continue it.
+    fn run_bytes_after(&self, read: &Range<u64>, tolerance: u64) -> Option<u64> {
+        let tolerance = if self.window == 0 { 0 } else { tolerance };
+        if read.start.abs_diff(self.expected) > tolerance {
+            return None;
         }
-        read.start.abs_diff(self.expected) <= tolerance
+        let skipped = read.start.saturating_sub(self.expected).saturating_sub(SHORT_GAP_BYTES);
+        self.run_bytes.saturating_add(read.end - read.start).checked_sub(skipped)
     }
 }
 
@@ -133,8 +154,39 @@ mod tests {
         assert_eq!(keeps(&mut ahead, 2), u64::MAX);
     }
 
+    /// Reads `length` bytes at each offset, and returns the bytes that are fetched ahead.
+    fn prefetched(ahead: &mut ReadAhead, offsets: impl Iterator<Item = u64>, length: u64) -> u64 {
+        offsets.filter_map(|at| ahead.plan(&(at..at + length), SIZE).ahead).map(|range| range.end - range.start).sum()
+    }
+
     #[test]
-    fn the_window_doubles_up_to_its_limit() {
+    fn strided_reads_end_even_a_long_run() {
+        let mut ahead = ReadAhead::new(SIZE);
+        prefetched(&mut ahead, (0..100).map(|number| number * LARGE_READ), LARGE_READ);
+        let strided = prefetched(&mut ahead, (100..1000).map(|number| number * LARGE_READ), READ);
+        assert!(strided <= 2 * super::LONG_RUN_BYTES, "{strided}");
+    }
+
+    #[test]
+    fn short_gaps_stay_sequential() {
+        let mut ahead = ReadAhead::new(SIZE);
+        assert!((0..1000).all(|number| ahead.on_read(&(number * 16384..number * 16384 + 4096)).sequential));
+    }
+
+    #[test]
+    fn unread_bytes_are_proportional_to_the_run() {
+        for (start, factor) in [(0, 3), (SIZE / 2, 1)] {
+            let mut ahead = ReadAhead::new(SIZE);
+            for length in (1..400).map(|number| number * READ) {
+                ahead.plan(&(start + length - READ..start + length), SIZE);
+                assert!(ahead.fetched_to - start - length <= factor * length, "{start} + {length}");
+            }
+            assert_eq!(ahead.window, LARGEST_WINDOW_BYTES);
+        }
+    }
+
+    #[test]
+    fn the_window_grows_up_to_its_limit() {
         let mut ahead = ReadAhead::new(SIZE);
         assert_eq!(ahead.on_read(&(0..READ)).ahead, Some(READ..READ + FIRST_WINDOW_BYTES));
         let mut furthest = 0;

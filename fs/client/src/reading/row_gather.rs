@@ -119,6 +119,14 @@ impl RowGather {
         }
     }
 
+    /// Wants all data cells if enough cells have arrived to decode them.
+    pub(crate) fn want_decodable_cells(&mut self) {
+        if self.available() >= self.layout.data() {
+            self.wanted.clear();
+            self.wanted.extend(0..self.layout.data_cells(self.row_length));
+        }
+    }
+
     /// Returns the wanted cells, decoding those that have not arrived. Call this only after [`GatherStep::Finish`].
     pub(crate) fn finish(&self, coder: &Coder) -> Vec<(usize, Bytes)> {
         let (mut found, mut lost) = (Vec::new(), Vec::new());

@@ -1,15 +1,17 @@
 //! Short random reads, which fetch only the requested bytes of a cell.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use bytes::Bytes;
 use cairn_codec::{Layout, Piece};
 use cairn_proto::wire::get_chunk_request::Version;
+use futures_util::future::join_all;
 use tokio::time::{Instant, timeout};
 
 use super::cell_fetch::{avoid_node, health};
-use super::found_blob::FoundBlob;
-use super::row_gather::ChunkHealth;
+use super::found_blob::{FoundBlob, RowPlace};
+use super::row_gather::{ChunkHealth, GatherStep, RowGather};
 use crate::cache::CellKey;
 use crate::connection::Connection;
 use crate::node_connections::{ExpectedCell, chunk_request};
@@ -39,30 +41,78 @@ impl SlicePolicy {
     }
 }
 
-/// Reads `piece` from the cache, or with one request. After `None` the caller must read the whole cell, which handles
-/// holes, inline data and all failures.
-pub(super) async fn read(connection: &Connection, found: &FoundBlob, layout: &Layout, piece: &Piece) -> Option<Bytes> {
+/// Reads `pieces` from the cache, or with one round of requests. After `None` the caller must read the whole cells,
+/// which handles holes, inline data and all failures.
+pub(super) async fn read(
+    connection: &Connection,
+    found: &FoundBlob,
+    layout: &Layout,
+    pieces: &[Piece],
+) -> Option<Vec<Bytes>> {
+    let mut reads = Vec::with_capacity(pieces.len());
+    for piece in pieces {
+        reads.push(read_piece(connection, found, layout, piece));
+    }
+    join_all(reads).await.into_iter().collect()
+}
+
+/// Reads a slice of one cell, or decodes it from the same range of other cells if its node is unavailable.
+async fn read_piece(connection: &Connection, found: &FoundBlob, layout: &Layout, piece: &Piece) -> Option<Bytes> {
     if found.is_hole(piece.row) {
         return None;
     }
-    let (place, chunk) = (found.place(layout, piece.row), piece.chunk);
+    let (place, range) = (found.place(layout, piece.row), &piece.within);
     let segment = &found.segments()[place.segment];
-    if segment.contents.is_some()
-        || !matches!(health(connection, found, place.segment, chunk), ChunkHealth::Good { .. })
-    {
+    if segment.contents.is_some() {
         return None;
     }
-    let cell = ExpectedCell::new(layout, segment.id, place.row, place.length, chunk);
-    if let Some(payload) =
-        connection.cache.get(&CellKey { segment: segment.id, row: place.row, chunk: cell.id().chunk })
-    {
-        return Some(payload.slice(piece.within.clone()));
+    let key = CellKey { segment: segment.id, row: place.row, chunk: u8::try_from(piece.chunk).ok()? };
+    if let Some(payload) = connection.cache.get(&key) {
+        return Some(payload.slice(range.clone()));
     }
+    let health_of = |chunk| health(connection, found, place.segment, chunk);
+    let mut gather = RowGather::new(*layout, place.length, vec![piece.chunk]);
+    let GatherStep::Request(chunks) = gather.step(health_of) else { return None };
+    let mut fetches = Vec::with_capacity(chunks.len());
+    for &chunk in &chunks {
+        if !matches!(health_of(chunk), ChunkHealth::Good { .. }) || layout.cell_length(place.length, chunk) < range.end
+        {
+            return None;
+        }
+        fetches.push(fetch(connection, found, layout, &place, chunk, range.clone()));
+    }
+    for (chunk, slice) in chunks.into_iter().zip(join_all(fetches).await) {
+        if chunk == piece.chunk {
+            return slice;
+        }
+        // Each offset of a row is coded separately, so the zeros do not affect the range.
+        let mut cell = vec![0; layout.cell_length(place.length, chunk)];
+        cell[range.clone()].copy_from_slice(&slice?);
+        gather.arrived(chunk, cell.into());
+    }
+    if gather.step(health_of) != GatherStep::Finish {
+        return None;
+    }
+    let (_, cell) = gather.finish(&connection.coder(*layout)).pop()?;
+    Some(Bytes::copy_from_slice(&cell[range.clone()]))
+}
+
+/// Requests `range` of one cell from its node. Returns `None` if the response fails, is damaged or is late.
+async fn fetch(
+    connection: &Connection,
+    found: &FoundBlob,
+    layout: &Layout,
+    place: &RowPlace,
+    chunk: usize,
+    range: Range<usize>,
+) -> Option<Bytes> {
+    let segment = &found.segments()[place.segment];
+    let cell = ExpectedCell::new(layout, segment.id, place.row, place.length, chunk);
     let node = found.chunk_node(place.segment, chunk)?;
     let connections = connection.nodes.at(&node.address).ok()?;
     let version = Version::Digest(Bytes::copy_from_slice(&segment.chunks[chunk].digest));
     let request = chunk_request(segment.id, chunk, version, found.token(segment.id));
-    let (requested, slice) = (Instant::now(), Box::pin(cell.read_slice(&connections, request, piece.within.clone())));
+    let (requested, slice) = (Instant::now(), Box::pin(cell.read_slice(&connections, request, range)));
     match timeout(connections.latency.hedge_delay(), slice).await {
         Ok(Ok(Ok(data))) => {
             connections.latency.record(requested.elapsed());
@@ -70,7 +120,7 @@ pub(super) async fn read(connection: &Connection, found: &FoundBlob, layout: &La
         }
         Ok(Ok(Err(why))) => tracing::warn!(node = node.name, cell = %cell.id(), why, "damaged slice; reading its cell"),
         Ok(Err(failure)) => tracing::debug!(node = node.name, cell = %cell.id(), %failure, "cannot read a slice"),
-        Err(_) => avoid_node(connection, &connection.nodes.slow, found, place.segment, chunk),
+        Err(_) => avoid_node(connection, &connection.nodes.slow, node),
     }
     None
 }

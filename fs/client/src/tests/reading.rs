@@ -55,6 +55,38 @@ async fn short_random_read_fetches_cells_only_if_its_slice_fails() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn short_reads_decode_any_range_while_nodes_are_dead() {
+    for layout in [small_layout(), Layout::new(1, 2, 4096, 1 << 20).unwrap()] {
+        // The last row has a full cell and a short one.
+        let content = bytes(16_384 + 6000);
+        let (cluster, client, found) = cluster_with_blob(layout, content.len()).await;
+        for node in [0, 2] {
+            cluster.nodes[node].fail(NodeFault::Dead);
+        }
+        for start in (1..content.len()).step_by(500) {
+            let read = client.reader(Arc::clone(&found)).read(start as u64, 700).await.unwrap();
+            assert_eq!(read, content[start..content.len().min(start + 700)], "offset {start}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn node_that_the_masters_report_as_dead_is_read_only_if_needed() {
+    let (cluster, _, _) = cluster_with_blob(small_layout(), 16_384).await;
+    cluster.master.state.lock().nodes[0].state = cairn_proto::wire::NodeState::Dead.into();
+    let reads_from_it = async || {
+        cluster.nodes[0].stored.lock().requests.clear();
+        let client = cluster.client().await;
+        assert_eq!(read_all(&client.reader(find(&client, "key").await)).await.unwrap(), bytes(16_384));
+        cluster.nodes[0].requests().contains(&"get")
+    };
+    // On an overloaded machine, the other nodes may be late.
+    tokio::time::timeout(TEST_TIMEOUT, async { while reads_from_it().await {} }).await.unwrap();
+    cluster.nodes[4..].iter().for_each(|node| node.fail(NodeFault::Dead));
+    assert!(reads_from_it().await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn any_two_nodes_may_be_dead() {
     let content = bytes(300_000);
     for first in 0..6 {

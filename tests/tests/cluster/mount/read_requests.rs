@@ -1,4 +1,4 @@
-//! Counts the requests that reads send to the nodes.
+//! Counts the requests that reads send to the nodes, and the bytes that the nodes return.
 
 use cairn_tests::TwoMounts;
 
@@ -38,36 +38,79 @@ fn cold_reads_need_few_requests() {
     run_counting(&mounts, READS);
 }
 
-const SLICES: &str = r#"
+const LARGE_FILE: &str = r#"
 import urllib.request
 
-data = os.urandom(2 << 20)
+KIB, MIB = 1 << 10, 1 << 20
+data = os.urandom(6 * MIB)
 with mounted("-o", "layout=2+1") as path, open(f"{path}/file", "wb") as file:
     file.write(data)
     # The file is larger than the cell cache.
-    file.truncate(128 << 20)
+    file.truncate(128 * MIB)
 
 def sent_bytes():
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     text = "".join(opener.open(f"http://{node}/metrics").read().decode() for node in nodes)
     return sum(map(int, re.findall(r"^cairn_node_read_bytes_total.* (\d+)$", text, re.M)))
 
-def fetched_kib(file, offset):
+def fetched_kib(file, offsets: list[int] | range, length: int = 4096) -> int:
     before = sent_bytes()
-    assert os.pread(file.fileno(), 4096, offset) == data[offset : offset + 4096].ljust(4096, b"\0")
-    return (sent_bytes() - before) >> 10
+    for offset in offsets:
+        assert os.pread(file.fileno(), length, offset) == data[offset : offset + length].ljust(length, b"\0")
+    return (sent_bytes() - before) // KIB
 
-# A slice, then its whole cell, then the cached cell, then a hole. Late responses cause further requests.
-seen = []
-while [4, 64, 0, 0] not in seen:
-    assert len(seen) < 10, seen
-    with mounted() as path, open(f"{path}/file", "rb") as file:
-        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_RANDOM)
-        seen.append([fetched_kib(file, kib << 10) for kib in (1032, 1048, 1064, 65536)])
+def expect_cold(measure, holds) -> None:
+    """Measures on new mounts until the result holds, because late responses cause further requests."""
+    seen = []
+    while not (seen and holds(seen[-1])):
+        assert len(seen) < 10, seen
+        with mounted() as path, open(f"{path}/file", "rb") as file:
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_RANDOM)
+            seen.append(measure(file))
 "#;
+
+const SLICES: &str = r"
+# A slice, then its whole cell, then the cached cell, then a hole, then a page of each of two cells.
+offsets = [kib * KIB for kib in (1032, 1048, 1064, 65536, 2046)]
+expect_cold(lambda file: [fetched_kib(file, [offset]) for offset in offsets], lambda kib: kib == [4, 64, 0, 0, 8])
+";
 
 #[test]
 fn random_read_of_a_large_file_fetches_only_its_bytes() {
     let Some(mounts) = TwoMounts::start() else { return };
-    run_counting(&mounts, SLICES);
+    run_counting(&mounts, &format!("{LARGE_FILE}{SLICES}"));
+}
+
+const PARTS: &str = r"
+# The first cell, the first window, and 11 slices.
+expect_cold(lambda file: fetched_kib(file, range(0, len(data), 512 * KIB)), lambda kib: kib <= 64 + 256 + 11 * 4)
+expect_cold(lambda file: fetched_kib(file, range(0, 512 * KIB, 16 * KIB), 16 * KIB), lambda kib: kib <= 3 * 512)
+expect_cold(lambda file: fetched_kib(file, range(MIB, 2 * MIB, 64 * KIB), 64 * KIB), lambda kib: kib <= 1024 + 256)
+";
+
+#[test]
+fn strided_and_partial_reads_do_not_fetch_the_whole_file() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    run_counting(&mounts, &format!("{LARGE_FILE}{PARTS}"));
+}
+
+const DEGRADED: &str = r#"
+name = json.loads(run("stat", "file", "--json"))["chunks"][0]["node"]
+run("dev", "kill", name, "--dir", cluster_dir)
+del nodes[int(name.removeprefix("node-")) - 1]
+
+def measure(file) -> list[int]:
+    # The first read finds that the node is down.
+    fetched_kib(file, [5 * MIB])
+    lost_cell, next_cell = (fetched_kib(file, [MIB + at], 32 * KIB) for at in (0, 64 * KIB))
+    return [lost_cell, next_cell, fetched_kib(file, [2 * MIB + 8 * KIB])]
+
+expect_cold(measure, lambda kib: kib == [2 * 64, 0, 2 * 4])
+"#;
+
+#[test]
+fn reads_without_a_node_decode_slices_and_fetch_a_row_once() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    let dir = mounts.cluster().dir();
+    run_counting(&mounts, &format!("cluster_dir = '{}'{LARGE_FILE}{DEGRADED}", dir.display()));
 }
