@@ -25,7 +25,12 @@ pub(crate) fn disks_by_host(status: &wire::GetStatusResponse) -> BTreeMap<&str, 
 
 /// Returns the host part of a node's address, which is its server's entry in the list.
 pub(crate) fn host_of(node: &wire::NodeInfo) -> &str {
-    node.address.rsplit_once(':').map_or(&node.address, |(host, _)| host)
+    host_in(&node.address)
+}
+
+/// Returns the host part of a daemon's address.
+pub(crate) fn host_in(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host)
 }
 
 /// The N+M of a layout.

@@ -20,6 +20,7 @@ mod layout;
 mod leading_options;
 mod logging;
 mod master;
+mod master_plan;
 mod monitoring;
 mod mount;
 mod mount_description;
@@ -32,6 +33,7 @@ mod repair;
 mod s3;
 mod security;
 mod server;
+mod server_disks;
 mod settings;
 mod startup_checks;
 mod status;
@@ -73,8 +75,8 @@ enum Command {
     Dev(dev::DevArguments),
     /// Run this host's part of a production cluster
     ///
-    /// Run the same command on every host. It starts one storage node per disk and, on the first three hosts, a master
-    /// with the status page. With fewer than three hosts, only the first has a master. Daemons that exit are restarted.
+    /// Run the same command on every host. It starts one storage node per disk. Three disks of the cluster also run a
+    /// master with the status page, on different hosts where possible. Daemons that exit are restarted.
     Server(server::ServerArguments),
     /// Run a master, or manage the cluster's masters
     Master(master::MasterArguments),

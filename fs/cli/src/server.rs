@@ -7,6 +7,7 @@ mod daemon;
 mod daemon_config;
 mod disk;
 mod disk_plan;
+mod drives;
 mod failure;
 mod greeting;
 mod host;
@@ -14,8 +15,12 @@ mod host_list;
 mod install;
 mod label;
 mod master;
+mod master_directory;
+mod master_ports;
+mod membership;
 mod ownership;
 mod replacement;
+mod retirement;
 mod retry;
 mod startup;
 mod state;
@@ -69,6 +74,12 @@ enum ServerCommand {
     #[command(after_help = "Example:\n  \
         cairn server install --hosts a,b,c --security ./cairn-security /mnt/disk{1..4}")]
     Install(ConfigFlags),
+    /// Move all data and masters off hosts or disks, and permanently remove them from the cluster
+    ///
+    /// Runs on any client, and returns once the hardware can be switched off. It also retires failed hardware, and
+    /// refuses if data would be lost. Run it again to resume, or cancel it with `cairn node undrain`.
+    #[command(after_help = "Examples:\n  cairn server retire a --yes\n  cairn server retire b-disk1 --yes")]
+    Retire(retirement::RetireArguments),
     /// Allow an empty disk to replace the lost disk that was mounted at the same path
     ///
     /// The server needs no restart. The lost disk's chunks, and its master if it had one, are rebuilt from the rest of
@@ -90,6 +101,7 @@ impl ServerArguments {
         match self.command {
             None => Invocation::new("server", self.serve()).daemon(),
             Some(ServerCommand::Install(flags)) => Invocation::new("server install", install::run(flags)),
+            Some(ServerCommand::Retire(arguments)) => Invocation::new("server retire", arguments.run()),
             Some(ServerCommand::ReplaceDisk { disks, force }) => {
                 Invocation::new("server replace-disk", replacement::run(disks, force))
             }

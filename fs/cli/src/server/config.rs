@@ -25,7 +25,7 @@ const MAX_BASE_PORT: u16 = 65_000;
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ServerConfig {
-    /// Names or IP addresses of all hosts, in the same order on each. The first three run the masters. By default, the
+    /// Names or IP addresses of all hosts, in the same order on each. By default, the
     /// cluster has one host and listens only on loopback.
     #[serde(default)]
     #[schemars(with = "Vec<String>")]

@@ -12,7 +12,9 @@ use super::host::{Host, Port};
 #[cfg(feature = "s3")]
 use crate::config_file::{apply_variables, gateway::GatewayFile};
 use crate::layout::ChunkCounts;
+use crate::master_plan::MASTERS;
 use crate::output::Failure;
+use crate::server_disks::DRIVE_LABEL;
 use crate::startup_checks::{check_master_plaintext, check_node_plaintext};
 
 /// Default time for which a cleanly stopped host may be down before its chunks are rebuilt.
@@ -44,6 +46,15 @@ pub(super) enum Group {
     Existing,
 }
 
+/// The settings in which the masters of a host differ.
+#[derive(Debug)]
+pub(super) struct MasterSettings {
+    pub(super) id: u64,
+    pub(super) name: String,
+    pub(super) slot: u16,
+    pub(super) group: Group,
+}
+
 fn set(table: &mut Table, key: &str, value: impl Into<Value>) {
     table.insert(key.to_owned(), value.into());
 }
@@ -65,40 +76,33 @@ fn base(host: &Host, settings: &Table, http: Port) -> Table {
     table
 }
 
-pub(super) fn master(host: &Host, disk: &Path, id: u64, group: Group, backups: Option<&Path>) -> Table {
-    let mut table = base(host, &host.config.master, Port::MasterHttp);
-    set(&mut table, "id", id.cast_signed());
-    set(&mut table, "name", host.name.as_str());
+pub(super) fn master(host: &Host, disk: &Path, settings: &MasterSettings) -> Table {
+    let mut member = Table::new();
+    set(&mut member, "id", settings.id.cast_signed());
+    set(&mut member, "name", settings.name.as_str());
+    let address = host.address(&host.name, Port::Master(settings.slot));
+    let mut table = base(host, &host.config.master, Port::MasterHttp(settings.slot));
+    table.extend(member.clone());
     set(&mut table, "dir", text(&disk.join(MASTER_DIR)));
-    set(&mut table, "listen", host.listen(Port::Master).to_string());
-    let masters = i64::try_from(host.config.hosts.masters().len()).expect("at most three hosts run a master");
-    set(&mut table, "expected_masters", masters);
+    set(&mut table, "listen", host.listen(Port::Master(settings.slot)).to_string());
+    // The plan for the masters covers the registered disks. This covers hosts that have yet to start.
+    let masters = if host.config.hosts.all().len() < MASTERS { 1 } else { MASTERS };
+    set(&mut table, "expected_masters", i64::try_from(masters).expect("there are at most three"));
     if let Some(credentials) = host.credentials() {
         set(&mut table, "credentials", text(&credentials.master()));
     }
-    if let Group::New(layout) = group {
-        let members = host.config.hosts.masters().iter().zip(1_i64..).map(|(name, id)| {
-            let mut member = Table::new();
-            set(&mut member, "id", id);
-            set(&mut member, "name", name.as_str());
-            set(&mut member, "address", host.address(name, Port::Master));
-            member
-        });
-        set(&mut table, "members", members.collect::<Vec<_>>());
+    if let Group::New(layout) = settings.group {
+        set(&mut member, "address", address);
+        set(&mut table, "members", vec![member]);
         table.extend(layout.map(|layout| ("layout".to_owned(), layout.to_string().into())));
     } else {
-        set(&mut table, "join", host.master_addresses());
-        set(&mut table, "address", host.address(&host.name, Port::Master));
-    }
-    if let Some(directory) = backups
-        && let Value::Table(backup) = table.entry("backup").or_insert(Table::new().into())
-    {
-        set_default(backup, "dir", text(directory));
+        set(&mut table, "address", address);
+        set(&mut table, "join", host.possible_master_addresses());
     }
     table
 }
 
-pub(super) fn node(host: &Host, disk: &Path, number: u16, name: &str) -> Table {
+pub(super) fn node(host: &Host, disk: &Path, number: u16, name: &str, drive: Option<u16>) -> Table {
     let mut table = base(host, &host.config.node, Port::NodeHttp(number));
     set(&mut table, "name", name);
     set(&mut table, "dir", text(&disk.join(NODE_DIR)));
@@ -114,6 +118,7 @@ pub(super) fn node(host: &Host, disk: &Path, number: u16, name: &str) -> Table {
         labels => labels.into_iter().collect(),
     };
     labels.push(format!("host={}", host.name).into());
+    labels.extend(drive.map(|drive| format!("{DRIVE_LABEL}=disk{drive}").into()));
     set(&mut table, "locality", labels);
     table
 }
@@ -141,12 +146,12 @@ pub(super) fn check(host: &Host) -> Result<(), Failure> {
         }
     }
     let disk = &host.config.disks[0];
-    let cairn_master::ConfigFile { config: master, .. } =
-        parse("master", master(host, disk, 1, Group::New(host.config.layout), None))?;
+    let settings = MasterSettings { id: 1, name: host.name.clone(), slot: 0, group: Group::New(host.config.layout) };
+    let cairn_master::ConfigFile { config: master, .. } = parse("master", master(host, disk, &settings))?;
     check_master_plaintext(&master).map_err(|why| invalid("master", why))?;
     master.check().map_err(|error| invalid("master", error))?;
     master.protection()?;
-    let node: cairn_node::Config = parse("node", node(host, disk, 1, &host.name))?;
+    let node: cairn_node::Config = parse("node", node(host, disk, 1, &host.name, None))?;
     check_node_plaintext(&node).map_err(|why| invalid("node", why))?;
     node.check().map_err(|error| invalid("node", error))?;
     node.protection()?;

@@ -18,14 +18,16 @@ use crate::security::CredentialsDirectory;
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout of the server's own requests to the masters.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Number of a host's ports for masters: three, and one for a successor.
+pub(super) const MASTER_SLOTS: u16 = 4;
 
-/// A port of a host. Nodes are identified by their disk's number.
+/// A port of a host. Nodes are identified by their disk's number, and masters by their slot.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Port {
     Greeting,
-    Master,
+    Master(u16),
     Node(u16),
-    MasterHttp,
+    MasterHttp(u16),
     GatewayHttp,
     NodeHttp(u16),
 }
@@ -71,9 +73,10 @@ impl Host {
     fn port(&self, port: Port) -> u16 {
         let offset = match port {
             Port::Greeting => 0,
-            Port::Master => 1,
+            Port::Master(slot) => 1 + slot,
             Port::Node(disk) => 10 + disk,
-            Port::MasterHttp => 91,
+            Port::MasterHttp(0) => 91,
+            Port::MasterHttp(slot) => 92 + slot,
             Port::GatewayHttp => 92,
             Port::NodeHttp(disk) => 100 + disk,
         };
@@ -82,7 +85,7 @@ impl Host {
 
     /// Returns the socket address on which this host serves `port`.
     pub(super) fn listen(&self, port: Port) -> SocketAddr {
-        let is_http = matches!(port, Port::MasterHttp | Port::GatewayHttp | Port::NodeHttp(_));
+        let is_http = matches!(port, Port::MasterHttp(_) | Port::GatewayHttp | Port::NodeHttp(_));
         let ip = if is_http && self.config.private_http { Ipv4Addr::LOCALHOST.into() } else { self.ip };
         SocketAddr::new(ip, self.port(port))
     }
@@ -92,13 +95,15 @@ impl Host {
         format!("{name}:{}", self.port(port))
     }
 
+    /// Returns the addresses from which nodes and gateways learn those of the masters.
     pub(super) fn master_addresses(&self) -> Vec<String> {
-        self.config.hosts.masters().iter().map(|name| self.address(name, Port::Master)).collect()
+        self.config.hosts.all().iter().map(|name| self.address(name, Port::Master(0))).collect()
     }
 
-    /// Returns the id of this host's master in a new cluster, or `None` if this host runs no master.
-    pub(super) fn initial_master_id(&self) -> Option<u64> {
-        self.config.hosts.masters().iter().zip(1..).find_map(|(name, id)| (*name == self.name).then_some(id))
+    /// Returns every address at which a master may listen.
+    pub(super) fn possible_master_addresses(&self) -> Vec<String> {
+        let of_slot = |slot| self.config.hosts.all().iter().map(move |name| self.address(name, Port::Master(slot)));
+        (0..MASTER_SLOTS).flat_map(of_slot).collect()
     }
 
     pub(super) fn credentials(&self) -> Option<CredentialsDirectory> {
@@ -113,10 +118,13 @@ impl Host {
     /// Creates a client with the masters' credentials, without contacting the cluster.
     pub(super) async fn client(&self) -> Result<Client, Failure> {
         let file = self.credentials().map(|directory| directory.master());
+        // A client without a session learns no addresses, and the master at the first port may hang.
+        let mut masters = self.master_addresses();
+        masters.extend((1..MASTER_SLOTS).map(|slot| self.address(&self.name, Port::Master(slot))));
         let options = ClientOptions {
             protection: Protection::of_daemon(file.as_deref(), Peer::Master, self.allows_plaintext())?,
             deadline: REQUEST_TIMEOUT,
-            ..ClientOptions::new(self.master_addresses(), format!("server {}", self.name))
+            ..ClientOptions::new(masters, format!("server {}", self.name))
         };
         Ok(Client::open(options).await?)
     }

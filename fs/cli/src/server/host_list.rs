@@ -7,8 +7,6 @@ use serde::{Deserialize, Serialize};
 
 /// The only host of a server that is started without a list.
 pub(super) const LOOPBACK_HOST: &str = "127.0.0.1";
-/// Number of masters in a cluster with at least as many hosts.
-const MASTERS: usize = 3;
 /// Maximum length of the list. A starting server contacts all hosts concurrently.
 const MAX_HOSTS: usize = 256;
 
@@ -27,11 +25,6 @@ enum Entries {
 impl HostList {
     pub(super) fn all(&self) -> &[String] {
         &self.0
-    }
-
-    /// Returns the hosts that run a master. Two masters would tolerate no failure, so two hosts have one.
-    pub(super) fn masters(&self) -> &[String] {
-        &self.0[..if self.0.len() < MASTERS { 1 } else { MASTERS }]
     }
 
     /// Returns true if both lists have the same hosts, in any order.

@@ -9,8 +9,6 @@ use crate::layout::ChunkCounts;
 
 /// Version of the label. Increase it whenever an earlier release could misread the contents.
 pub(super) const FORMAT: u32 = 1;
-/// Number of the disk that holds the master.
-pub(super) const MASTER_DISK: u16 = 1;
 
 /// The contents of `cairn-disk.toml`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

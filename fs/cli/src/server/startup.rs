@@ -14,6 +14,7 @@ use super::config::ServerConfig;
 use super::daemon_config;
 use super::disk::{Contents, Disk};
 use super::disk_plan::{DiskPlan, label_in, plan};
+use super::drives::Drives;
 use super::failure::ServerFailure;
 use super::greeting::{self, Greeting};
 use super::host::Host;
@@ -65,10 +66,10 @@ pub(super) async fn start(config: ServerConfig) -> Result<ServerState, Failure> 
     let responsive = record.disks.iter().zip(&contents);
     let responsive =
         responsive.filter(|(known, contents)| new.contains(&known.number) || matches!(contents, Contents::Labelled(_)));
-    warn_about_shared_devices(responsive.map(|(known, _)| &disks[&known.number]).collect()).await;
+    let drives = Drives::survey(responsive.map(|(known, _)| (known.number, &disks[&known.number])).collect()).await;
     record.version += u64::from(stored.as_ref() != Some(&record));
     shared.send_replace(record);
-    Ok(ServerState { host, disks, new_disks: new, record: shared, client, started, _greeter: greeter })
+    Ok(ServerState { host, disks, new_disks: new, drives, record: shared, client, started, _greeter: greeter })
 }
 
 /// Runs the checks of a start without changing anything. This host's server may be running.
@@ -137,21 +138,4 @@ async fn initialize(
         arrival::adopt(&disks[number], before.label(*number)).await?;
     }
     Ok(())
-}
-
-async fn warn_about_shared_devices(disks: Vec<&Disk>) {
-    let mut sharing: BTreeMap<_, Vec<String>> = BTreeMap::new();
-    for (disk, device) in disks.iter().zip(join_all(disks.iter().map(|disk| disk.device())).await) {
-        match device {
-            Ok(device) => sharing.entry(device).or_default().push(disk.to_string()),
-            Err(failure) => tracing::warn!("{failure}"),
-        }
-    }
-    for paths in sharing.values().filter(|paths| paths.len() > 1) {
-        tracing::warn!(
-            "{} are on the same disk, so they fail together and the usable space may be overstated; list one \
-             directory per disk",
-            paths.join(" and ")
-        );
-    }
 }

@@ -8,6 +8,7 @@ use tokio::sync::{Notify, watch};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::disk::{Contents, Disk};
+use super::drives::Drives;
 use super::failure::ServerFailure;
 use super::host::Host;
 use super::label::HostRecord;
@@ -22,6 +23,7 @@ pub(super) struct ServerState {
     pub(super) disks: BTreeMap<u16, Disk>,
     /// The numbers of the disks that this start has added.
     pub(super) new_disks: Vec<u16>,
+    pub(super) drives: Drives,
     pub(super) record: watch::Sender<HostRecord>,
     pub(super) client: Client,
     /// Notified when another host or a new node starts, either of which may change the cluster's disks.

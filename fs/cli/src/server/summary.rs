@@ -3,9 +3,10 @@
 use cairn_proto::wire::GetStatusResponse;
 
 use super::daemon_config;
-use super::host::{Host, Port};
+use super::host::{Host, MASTER_SLOTS, Port};
 use super::host_list::LOOPBACK_HOST;
 use crate::layout::{ChunkCounts, disks_by_host};
+use crate::master_plan::MASTERS;
 use crate::output::{plural, size};
 use crate::status::{Health, MayFail};
 
@@ -15,7 +16,8 @@ pub(super) struct ClusterShape {
     pub(super) layout: ChunkCounts,
     /// The number of registered disks of each host.
     pub(super) disks: Vec<usize>,
-    masters: usize,
+    /// The voters' addresses.
+    masters: Vec<String>,
     may_fail: MayFail,
 }
 
@@ -24,22 +26,23 @@ impl ClusterShape {
         Some(Self {
             layout: status.default_layout?.into(),
             disks: disks_by_host(status).into_values().collect(),
-            masters: status.masters.iter().filter(|master| master.voter).count(),
+            masters: status.masters.iter().filter(|master| master.voter).map(|it| it.address.clone()).collect(),
             may_fail: Health::of(status).may_fail(status),
         })
     }
 
     pub(super) fn summary(&self, host: &Host, usable_bytes: u64) -> String {
-        let counts = [(self.disks.len(), "host"), (self.disks.iter().sum(), "disk"), (self.masters, "master")];
-        let masters = host.master_addresses().join(",");
+        let counts = [(self.disks.len(), "host"), (self.disks.iter().sum(), "disk"), (self.masters.len(), "master")];
+        let masters = host.master_addresses().into_iter().take(MASTERS).collect::<Vec<_>>().join(",");
         let page_host = if host.config.private_http { LOOPBACK_HOST } else { &host.name };
         let mut lines = vec![
             format!(" Cluster    {}", counts.map(|(count, noun)| plural(count as u64, noun)).join(", ")),
             format!(" Layout     {}, {} usable", self.layout, size(usable_bytes)),
             format!(" May fail   {}", self.may_fail.text("\n            ")),
         ];
-        if host.initial_master_id().is_some() {
-            lines.push(format!(" Status     http://{}", host.address(page_host, Port::MasterHttp)));
+        let has_master = |slot: &u16| self.masters.contains(&host.address(&host.name, Port::Master(*slot)));
+        if let Some(slot) = (0..MASTER_SLOTS).find(has_master) {
+            lines.push(format!(" Status     http://{}", host.address(page_host, Port::MasterHttp(slot))));
         }
         if host.config.s3 {
             let gateway = daemon_config::gateway(host);

@@ -13,6 +13,8 @@ use super::disk::{NODE_DIR, read_identity};
 use super::failure::ServerFailure;
 use super::host::Port;
 use super::master::Master;
+use super::master_ports::MasterPorts;
+use super::membership::{self, Views};
 use super::retry::ProblemLog;
 use super::state::ServerState;
 use super::{daemon_config, upkeep};
@@ -32,10 +34,13 @@ pub(super) async fn run(
     stop: impl Future<Output = ()>,
 ) -> Result<(), Failure> {
     let [gateway_started, stop_gateway, stop_nodes, stop_master] = std::array::from_fn(|_| CancellationToken::new());
+    let views = Views::default();
+    let ports = MasterPorts::new(&state.host, &views);
     let background = async {
         let labels = join_all(state.disks.keys().map(|number| keep_label_current(state, *number)));
         tokio::select! {
             () = stop => {}
+            ((), ()) = Box::pin(join(membership::run(state, &views), ports.forward())) => {}
             _ = labels => {}
             ((), ()) = join(Box::pin(report_start(state, &gateway_started)), upkeep::run(state)) => {}
         }
@@ -54,9 +59,9 @@ pub(super) async fn run(
         stop_master.cancel();
         results
     };
-    let master = state.host.initial_master_id().map(|initial_id| Master { state, initial_id });
+    let masters = state.disks.keys().map(|number| Master::new(state, &views, &ports, *number));
     let ((), gateway, nodes, master) =
-        tokio::join!(background, gateway, nodes, supervise_all(launcher, master, &stop_master));
+        tokio::join!(background, gateway, nodes, supervise_all(launcher, masters, &stop_master));
     let errors = [gateway, nodes, master].concat();
     if errors.is_empty() { Ok(()) } else { Err(ServerFailure::Daemon(errors.join("; ")).into()) }
 }
@@ -134,7 +139,8 @@ impl Daemon for Node<'_> {
             self.state.started.notify_one();
         }
         let name = self.state.record.borrow().node_name(self.number);
-        let config = daemon_config::node(&self.state.host, &disk.path, self.number, &name);
+        let drive = self.state.drives.record(self.number, disk.device().await?);
+        let config = daemon_config::node(&self.state.host, &disk.path, self.number, &name, drive);
         Ok(disk.write_config(Self::COMMAND, config.to_string()).await?)
     }
 

@@ -13,6 +13,7 @@ use super::state::ServerState;
 use super::summary::ClusterShape;
 use crate::layout::{ChunkCounts, disks_by_host};
 use crate::output::{Failure, console};
+use crate::server_disks::ServerDisk;
 
 /// Interval between status requests while the cluster's shape changes.
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
@@ -40,7 +41,9 @@ pub(super) async fn run(state: &ServerState) {
             Ok(status) => status,
             Err(failure) => {
                 if std::mem::take(&mut is_reachable) {
-                    tracing::warn!("waiting for the masters: {failure}");
+                    tracing::warn!(
+                        "waiting for the masters: {failure}; if most are lost, see cairn server recover --help"
+                    );
                 }
                 last_event = Instant::now();
                 continue;
@@ -103,7 +106,8 @@ async fn remove_replaced_nodes(state: &ServerState, status: &GetStatusResponse) 
     Ok(())
 }
 
-/// Changes a layout that the server chose once it no longer fits the disks. Only the first host does this.
+/// Changes a layout that the server chose once it no longer fits the disks. Only the first listed host that is
+/// not being retired does this.
 ///
 /// It waits until all listed disks have registered. A removed disk never does, so a layout that exposes new files is
 /// also changed once the registered disks `are_settled`.
@@ -114,7 +118,9 @@ async fn adapt_layout(
     are_settled: bool,
 ) -> Result<(), Failure> {
     let host = &state.host;
-    let Some(tolerance) = status.tolerance.as_ref().filter(|_| host.initial_master_id() == Some(1)) else {
+    let staying = disks_by_host(status);
+    let first = host.config.hosts.all().iter().find(|name| staying.contains_key(name.as_str()));
+    let Some(tolerance) = status.tolerance.as_ref().filter(|_| first == Some(&host.name)) else {
         return Ok(());
     };
     let was_chosen_here = state.record.borrow().chosen_layout == Some(layout);
@@ -134,11 +140,11 @@ async fn adapt_layout(
     Ok(())
 }
 
-async fn have_all_disks_registered(state: &ServerState, status: &GetStatusResponse) -> bool {
-    let ((peers, errors), registered) = (greeting::fetch_all(&state.host).await, disks_by_host(status));
+pub(super) async fn have_all_disks_registered(state: &ServerState, status: &GetStatusResponse) -> bool {
+    let ((peers, errors), registered) = (greeting::fetch_all(&state.host).await, ServerDisk::all(status));
     let own = (&state.host.name, state.disks.len());
     let mut listed = peers.iter().map(|peer| (&peer.host, peer.disks.into())).chain([own]);
-    errors.is_empty() && listed.all(|(name, disks)| registered.get(name.as_str()) == Some(&disks))
+    errors.is_empty() && listed.all(|(name, disks)| registered.iter().filter(|disk| disk.host == name).count() == disks)
 }
 
 async fn change_settings(state: &ServerState, change: ClusterSettings) -> Result<(), Failure> {

@@ -24,6 +24,7 @@ fn disks_backup_and_cache_are_readable() {
         let backup = fs::read_dir(host.join("disk2/backups")).unwrap().next().unwrap().unwrap().path();
         cairn(&["master", "verify", backup.to_str().unwrap()]).expect_success();
         with_server(host, &cairn_binary(), || {
+            assert_eq!(cairn(&["master", "list"]).text().matches(" voter").count(), 3);
             assert_totals("server", cairn);
             let mount = mount(host);
             fs::read(mount.path().join(CACHED_FILE)).unwrap();
@@ -75,6 +76,13 @@ fn with_server(host: &Path, program: &Path, test: impl FnOnce()) {
     let mut command = Command::new(program);
     command.args(["server", "--config", "server.toml"]).current_dir(host);
     let mut server = ForegroundDaemon::spawn_command(&mut command, &host.join("server.log"));
+    // A server of 0.4.0 starts only the master of the first disk.
+    let version = CommandOutput::run(Command::new(program).arg("--version"), COMMAND_DEADLINE).text();
+    let start_master = |disk: &str| {
+        let (config, log) = (host.join(disk).join("run/master.toml"), host.join(disk).with_extension("log"));
+        ForegroundDaemon::spawn_command(Command::new(program).args(["master", "--config"]).arg(config), &log)
+    };
+    let _masters = version.contains(" 0.4.").then(|| ["disk2", "disk3"].map(start_master));
     let ready = cairn(&["ready", "--wait", "--redundant", "--timeout", "60s"]);
     assert!(ready.succeeded(), "{ready}\n{}", server.read_log());
     test();

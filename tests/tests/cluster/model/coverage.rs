@@ -35,7 +35,7 @@ const EXEMPT: [(&str, &str); 13] = [
     (
         "moves or rebuilds chunks, and changes no key; see `nodes/` and the seeded recovery test",
         "node drain, node undrain, node maintenance, node rebalance, node remove, server replace-disk, heal start, \
-         scrub start",
+         server retire, scrub start",
     ),
     ("changes the group of masters, and no key; see `masters/`", "master add, master remove, master transfer-leader"),
     ("needs several masters, and leads to the same recovery as `master restore`", "master recover"),

@@ -4,6 +4,8 @@ mod declared;
 mod disks;
 mod hosts;
 mod identity;
+mod life;
+mod masters;
 mod tolerance;
 
 use std::time::Duration;
@@ -19,6 +21,7 @@ start() {
 }
 stop() { kill -${1:-TERM} $(</tmp/pid); until [ -s /tmp/exit ]; do sleep 0.05; done; }
 active() { [ "$(cairn node list | grep -cw active)" = $1 ]; }
+voters() { cairn master list | grep -w voter | tr -s ' ' | sed 's/^ //' | cut -d' ' -f2 | sort | xargs; }
 "#;
 const REDUNDANT: &str = "cairn ready --wait --redundant --timeout 150s";
 const PUT: &str = "head -c 1M /dev/urandom >/srv/file; cairn put /srv/file file";

@@ -7,6 +7,7 @@ use cairn_proto::wire::{ClockStatus, Device, GetStatusResponse, MasterState, Nod
 
 use super::problem::{Problem, ProblemKind, Requirement};
 use crate::connection::active_and_needed_nodes;
+use crate::master_plan::{Step, next_step};
 use crate::output::{duration, escape, plural, size, sort_by_name};
 use crate::status::warnings::{low_disk_warnings, outdated_master_warnings, recovery_warnings, shortage};
 
@@ -15,7 +16,7 @@ const NEARLY_FULL_PERCENT: u64 = 10;
 /// Maximum number of daemon names in one message.
 const MAX_LISTED_NAMES: usize = 8;
 /// Advice for a group of fewer than three masters. `cairn server` adds its masters itself.
-const MORE_MASTERS: &str = "run cairn server on three hosts, or add separate daemons with cairn master add";
+const MORE_MASTERS: &str = "give cairn server three disks, or add separate daemons with cairn master add";
 
 pub(super) fn problems(status: &GetStatusResponse) -> Vec<Problem> {
     let recovery = recovery_warnings(status).map(|message| Problem::new(ProblemKind::RecoveryUnfinished, message));
@@ -247,7 +248,8 @@ fn daemon_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> 
             ProblemKind::MastersDown,
             masters.map(|master| master.name.as_str()),
             "unreachable masters",
-            "start them before quorum is lost, or replace them with cairn master remove and cairn master add",
+            "start them before quorum is lost, or replace them with cairn server replace-disk or retire (separate \
+             daemons: cairn master remove and cairn master add)",
         ),
     ]
     .into_iter()
@@ -354,7 +356,11 @@ fn master_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> 
     let missing = u64::from(status.expected_masters).saturating_sub(status.masters.len() as u64);
     let advice = "start their hosts, and wait until cairn master list shows them";
     let absent = problem_with_count(ProblemKind::MastersJoining, missing, "masters that have not joined yet", advice);
-    low.chain(outdated).chain(single).chain(two).chain(joining).chain(absent)
+    let planned = next_step(status).filter(|step| !matches!(step, Step::RemoveFailed(_))).map(|step| {
+        let message = format!("cairn server is about to {step}; if this lasts, its log has the cause");
+        Problem::new(ProblemKind::MastersJoining, message)
+    });
+    low.chain(outdated).chain(single).chain(two).chain(joining).chain(absent.or(planned))
 }
 
 /// Node counts that decide whether a write in the default layout is accepted.

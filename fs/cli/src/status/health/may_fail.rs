@@ -1,11 +1,14 @@
 //! The "may fail" sentence of `cairn status`, `cairn server` and the status page.
 
+use std::collections::BTreeMap;
+
 use cairn_proto::wire::{GetStatusResponse, Tolerance};
 use serde::Serialize;
 
 use super::problem::{Problem, ProblemKind};
-use crate::layout::{ChunkCounts, disks_by_host};
+use crate::layout::{ChunkCounts, disks_by_host, host_in};
 use crate::output::{escape, plural};
+use crate::server_disks::{DRIVE_LABEL, ServerDisk, is_server_master};
 
 /// The problems that block readiness, but leave the tolerance that the master reports valid.
 const ACCOUNTED_FOR: [ProblemKind; 5] = [
@@ -35,13 +38,16 @@ impl MayFail {
         if problems.iter().any(|problem| problem.kind.blocks().is_some() && !ACCOUNTED_FOR.contains(&problem.kind)) {
             return nothing("unknown until the cluster is fully redundant");
         }
+        let by_drive = by_drive(status, tolerance);
+        let tolerance = by_drive.as_ref().unwrap_or(tolerance);
+        let shared = by_drive.is_some().then(|| "limited by directories that are on the same disk".to_owned());
         let whole = tolerance.domains.iter().filter(|domain| domain.includes_masters && tolerance.nodes > 0);
         Self {
-            summary: summary(tolerance),
+            summary: summary(tolerance, essential_host(status)),
             domains: whole.map(|domain| domain.label.clone()).collect(),
             disks: tolerance.nodes,
             masters: tolerance.masters.min(tolerance.nodes),
-            notes: notes(status, tolerance),
+            notes: shared.into_iter().chain(notes(status, tolerance)).collect(),
         }
     }
 
@@ -51,7 +57,43 @@ impl MayFail {
     }
 }
 
-fn summary(tolerance: &Tolerance) -> String {
+/// Restates the tolerance in physical disks. Returns `None` unless a server has several directories on one.
+fn by_drive(status: &GetStatusResponse, tolerance: &Tolerance) -> Option<Tolerance> {
+    let (disks, mut drives) = (ServerDisk::all(status), BTreeMap::<_, (u32, u32)>::new());
+    for disk in &disks {
+        let (nodes, masters) = drives.entry((disk.host, disk.drive)).or_default();
+        *nodes += 1;
+        *masters += u32::from(status.masters.iter().any(|master| master.voter && disk.holds(master)));
+    }
+    let (nodes, masters) = drives.values().copied().unzip();
+    (drives.len() < disks.len()).then(|| Tolerance {
+        // Every drive is within one domain of each level.
+        nodes: tolerated(nodes, tolerance.nodes).max(u32::from(tolerance.nodes > 0 && !tolerance.domains.is_empty())),
+        masters: tolerated(masters, tolerance.masters).min(tolerance.masters),
+        domains: tolerance.domains.iter().filter(|domain| domain.label != DRIVE_LABEL).cloned().collect(),
+        ..tolerance.clone()
+    })
+}
+
+/// Returns how many of the largest `shares` add up to at most `spare`.
+fn tolerated(mut shares: Vec<u32>, mut spare: u32) -> u32 {
+    shares.sort_unstable();
+    let mut count = 0;
+    while let Some(left) = shares.pop().and_then(|share| spare.checked_sub(share)) {
+        (spare, count) = (left, count + 1);
+    }
+    count
+}
+
+/// Returns the host that has a majority of several masters, if any.
+fn essential_host(status: &GetStatusResponse) -> Option<&str> {
+    let hosts: Vec<&str> = status.masters.iter().filter(|it| it.voter).map(|it| host_in(&it.address)).collect();
+    let has_majority = |host: &&str| 2 * hosts.iter().filter(|other| *other == host).count() > hosts.len();
+    // Only servers spell each host in one way.
+    hosts.iter().copied().find(has_majority).filter(|_| hosts.len() > 1 && status.masters.iter().all(is_server_master))
+}
+
+fn summary(tolerance: &Tolerance, essential_host: Option<&str>) -> String {
     if tolerance.nodes == 0 {
         return "nothing: the loss of a disk loses data".to_owned();
     }
@@ -66,7 +108,11 @@ fn summary(tolerance: &Tolerance) -> String {
     }
     let domains = tolerance.domains.iter().map(|domain| {
         let label = &domain.label;
-        if domain.includes_masters { format!("any one {label}") } else { format!("one {label} without a master") }
+        match essential_host {
+            _ if domain.includes_masters => format!("any one {label}"),
+            Some(host) if label == "host" => format!("one host other than {host}"),
+            _ => format!("one {label} without a master"),
+        }
     });
     format!("{}, or {disks}", domains.collect::<Vec<_>>().join(", "))
 }
@@ -91,6 +137,9 @@ fn notes(status: &GetStatusResponse, tolerance: &Tolerance) -> Vec<String> {
         || !(tolerance.domains.is_empty() || layout.is_writable_without_a_host(&disks));
     if tolerance.nodes > 0 && stops_writes {
         notes.push(format!("writes need {} working disks", layout.data + 1));
+    }
+    if let Some(host) = essential_host(status).filter(|_| disks.len() > 1) {
+        notes.push(format!("{host} has most of the masters; if it is lost, run cairn server recover on another host"));
     }
     if status.masters.len() == 1 {
         notes.push("if the master's disk is lost, the metadata must be restored from a backup".to_owned());

@@ -5,6 +5,7 @@ use cairn_proto::wire::{
 
 use super::Requirement::{FullRedundancy, OpenFilesRestored, Writes};
 use super::{Health, Level, ProblemKind, Requirement};
+use crate::master_plan::tests::cluster;
 
 const GIB: u64 = 1 << 30;
 
@@ -207,6 +208,31 @@ fn may_fail_promises_no_more_than_files_and_masters_survive() {
 }
 
 #[test]
+fn may_fail_accounts_for_shared_hosts_and_drives() {
+    for (disks, level, expected) in [
+        ("a1* a2* a3* a4 a5 a6", None, "2 disks (at most 1 with a master), but no host"),
+        ("a1* a2* a3 b1* b2 b3", Some("host"), "one host other than a, or 2 disks (at most 1 with a master)"),
+        ("a1* a2*= a3*= a4= a5= a6=", None, "nothing: the loss of a disk loses data; limited by directories"),
+        ("a1* a2= a3* a4* a5 a6", Some("drive"), "1 disk, but no host; limited by directories"),
+        ("a1* a2*= a3= b1* b2= b3=", Some("host"), "one host other than a, or 1 disk without a master"),
+    ] {
+        let domain = level.map(|label| ToleratedDomain { label: label.to_owned(), includes_masters: false });
+        let tolerance = Tolerance { nodes: 2, masters: 1, domains: Vec::from_iter(domain), ..Tolerance::default() };
+        let GetStatusResponse { masters, nodes, .. } = cluster(disks);
+        let status = GetStatusResponse { masters, nodes, tolerance: Some(tolerance), ..healthy() };
+        let text = Health::of(&status).may_fail(&status).text("; ");
+        assert!(text.starts_with(expected), "{disks}: {text}");
+    }
+}
+
+#[test]
+fn cluster_is_not_redundant_until_its_masters_have_spread() {
+    let GetStatusResponse { masters, nodes, .. } = cluster("a1* a2* b1* b2 c1 c2");
+    let blocker = Health::of(&GetStatusResponse { masters, nodes, ..healthy() }).blocker(FullRedundancy);
+    assert!(blocker.unwrap().contains("start a master on c-disk1"));
+}
+
+#[test]
 fn moves_without_space_get_no_advice_to_wait() {
     let limiting_domains = vec!["host c".to_owned()];
     let status = GetStatusResponse { poorly_spread_segments: 2, unmovable_segments: 1, limiting_domains, ..healthy() };
@@ -244,6 +270,6 @@ fn advice_for_too_few_masters_covers_cairn_server() {
     for count in [1, 2] {
         let mut status = healthy();
         status.masters.truncate(count);
-        assert!(Health::of(&status).messages().any(|message| message.contains("cairn server on three hosts")));
+        assert!(Health::of(&status).messages().any(|message| message.contains("cairn server three disks")));
     }
 }

@@ -6,7 +6,8 @@ fn with_four_disks(test: impl FnOnce(&Hosts) + Send) {
     Hosts::with(1, |hosts| {
         hosts.set_masters(1, "127.0.0.1:7001");
         hosts.run(1, "start /mnt/disk{1..4}");
-        hosts.wait_for_log(1, "1 host, 4 disks, 1 master");
+        hosts.wait_for_log(1, "1 host, 4 disks, 3 masters");
+        hosts.wait_for_log(1, "limited by directories that are on the same disk");
         hosts.run(1, "grep -q 'Layout     2+2' $LOG; grep -q 'are on the same disk' $LOG");
         hosts.run(1, PUT);
         test(hosts);
@@ -19,14 +20,14 @@ fn missing_and_hung_disks_do_not_keep_the_others_down() {
     with_four_disks(|hosts| {
         hosts.run(1, "stop; grep -x 0 /tmp/exit; mv /mnt/disk2 /mnt/away; mkdir /mnt/disk2");
         // Opening a FIFO blocks like a read from a hung disk.
-        hosts.run(1, "rm /mnt/disk3/cairn-disk.toml; mkfifo /mnt/disk3/cairn-disk.toml; start /mnt/disk{4..1}");
+        hosts.run(1, "rm /mnt/disk4/cairn-disk.toml; mkfifo /mnt/disk4/cairn-disk.toml; start /mnt/disk{4..1}");
         hosts.wait_for_log(1, "refusing /mnt/disk2: it is empty, so disk 2 of this host is missing");
         hosts.wait_until(1, "active 2");
         hosts.run(1, "[ $(cairn node list | grep -c maintenance) = 2 ]");
         hosts.run(1, COMPARE);
         hosts.run(1, "rmdir /mnt/disk2; mv /mnt/away /mnt/disk2");
         hosts.wait_until(1, "active 3");
-        hosts.wait_for_log(1, "cannot read /mnt/disk3: timed out");
+        hosts.wait_for_log(1, "cannot read /mnt/disk4: timed out");
         hosts.run(1, "stop; grep -x 0 /tmp/exit");
     });
 }
@@ -43,20 +44,5 @@ fn disk_is_replaced_by_an_empty_one_but_not_by_a_foreign_one() {
         hosts.wait_for_log(1, "which disk2 has replaced");
         hosts.run(1, REDUNDANT);
         hosts.run(1, COMPARE);
-    });
-}
-
-#[test]
-#[ignore = "extends pages_work_on_one_host"]
-fn only_master_is_restored_from_the_second_disk() {
-    with_four_disks(|hosts| {
-        hosts.wait_until(1, "ls /mnt/disk2/backups/*.backup");
-        hosts.run(1, "mv /mnt/disk1 /mnt/failed; mkdir /mnt/disk1");
-        hosts.refuses(1, "replace-disk /mnt/disk1", 1, "is not a mount point");
-        hosts.run(1, "[ -z \"$(ls /mnt/disk1)\" ]; cairn server replace-disk --force /mnt/disk1");
-        hosts.wait_for_log(1, "has no metadata");
-        hosts.run(1, "stop; cairn master restore --config /mnt/disk1/run/master.toml /mnt/disk2/backups/*.backup");
-        hosts.run(1, "start /mnt/disk{1..4}");
-        hosts.wait_until(1, &format!("cairn orphans adopt --all; {COMPARE}"));
     });
 }

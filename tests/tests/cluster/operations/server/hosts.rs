@@ -79,7 +79,7 @@ fn one_host_grows_to_three_and_replaces_the_disk_of_a_master() {
         hosts.set_masters(3, MASTERS);
         hosts.run(3, start);
         hosts.run(1, start);
-        hosts.wait_until(3, "cairn ready --redundant --json | grep 'masters that have not joined yet: 1'");
+        hosts.wait_for_log(3, "2 hosts, 4 disks, 3 masters");
         hosts.run(2, start);
         hosts.run(3, &format!("{REDUNDANT}; {THREE_VOTERS}"));
         hosts.wait_for_log(1, "3 hosts, 6 disks, 3 masters");
@@ -87,7 +87,7 @@ fn one_host_grows_to_three_and_replaces_the_disk_of_a_master() {
         hosts.run(3, REDUNDANT);
 
         hosts.run(1, "mv /mnt/disk1 /mnt/failed; mkdir /mnt/disk1");
-        hosts.wait_for_log(1, "cannot start master: refusing /mnt/disk1");
+        hosts.wait_for_log(1, "cannot start disk1: refusing /mnt/disk1");
         hosts.run(1, "[ -z \"$(ls /mnt/disk1)\" ]; cairn server replace-disk --force /mnt/disk1");
         hosts.run(3, &format!("{REDUNDANT}; {THREE_VOTERS}"));
         hosts.wait_for_log(1, "removed master 1,");

@@ -156,7 +156,8 @@ test "$(count 2+2 cairn stat photos/env)" -gt 0
 is_intact photos/env
 settle
 
-# Run fs/docs/hardware.md: Remove a disk or host
+# Run fs/docs/hardware.md: Retire a disk or host
 # On the client:
 test "$(count b-disk5 cairn node list)" = 0
+test "$(count d-disk cairn node list)" = 0
 is_intact env

@@ -1,0 +1,161 @@
+//! The ports of this host's masters. Clients list only the first, so the server forwards it while no master has it.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::time::Duration;
+
+use cairn_proto::transport::AcceptRetry;
+use cairn_proto::wire::MasterState;
+use tokio::io::copy_bidirectional;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Mutex, watch};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::failure::ServerFailure;
+use super::host::{Host, MASTER_SLOTS, Port};
+use super::membership::Views;
+use super::retry::ProblemLog;
+use crate::layout::host_in;
+
+/// Maximum number of forwarded connections. It also ends a loop between two servers with outdated views.
+const MAX_CONNECTIONS: usize = 1024;
+/// Timeout for connecting to one master. A client gives up after twice as long.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Interval between attempts to listen on a port that a killed master still holds.
+const LISTEN_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Assigns the host's master ports, which are numbered as slots from 0.
+pub(super) struct MasterPorts<'a> {
+    host: &'a Host,
+    views: &'a Views,
+    claimed: watch::Sender<BTreeSet<u16>>,
+    /// Held while the server listens on the port of slot 0.
+    forwarding: Mutex<()>,
+}
+
+/// Reserves a slot until it is dropped.
+pub(super) struct Claim<'a> {
+    claimed: &'a watch::Sender<BTreeSet<u16>>,
+    pub(super) slot: u16,
+}
+
+impl Drop for Claim<'_> {
+    fn drop(&mut self) {
+        self.claimed.send_if_modified(|claimed| claimed.remove(&self.slot));
+    }
+}
+
+impl<'a> MasterPorts<'a> {
+    pub(super) fn new(host: &'a Host, views: &'a Views) -> Self {
+        Self { host, views, claimed: watch::Sender::default(), forwarding: Mutex::default() }
+    }
+
+    /// Claims a master's `last_port`, or else the lowest port that no process and no member of the group has.
+    pub(super) async fn claim(&self, last_port: Option<u16>) -> Result<Claim<'_>, ServerFailure> {
+        let listen = |slot| self.host.listen(Port::Master(slot));
+        if let Some(slot) = (0..MASTER_SLOTS).find(|slot| Some(listen(*slot).port()) == last_port)
+            && let Some(claim) = self.claim_slot(slot).await
+        {
+            return Ok(claim);
+        }
+        let view = self.views.borrow().clone();
+        for slot in 0..MASTER_SLOTS {
+            if view.iter().flat_map(|view| &view.status.masters).all(|member| member.address != self.address(slot))
+                && let Some(claim) = self.claim_slot(slot).await
+                && TcpListener::bind(listen(slot)).await.is_ok()
+            {
+                return Ok(claim);
+            }
+        }
+        let (first, last) = (listen(0), listen(MASTER_SLOTS - 1));
+        Err(ServerFailure::Hosts(format!("no port from {first} to {last} is free; stop the programs that use them")))
+    }
+
+    async fn claim_slot(&self, slot: u16) -> Option<Claim<'_>> {
+        let is_free = self.claimed.send_if_modified(|claimed| claimed.insert(slot));
+        let claim = is_free.then(|| Claim { claimed: &self.claimed, slot })?;
+        if slot == 0 {
+            drop(self.forwarding.lock().await);
+        }
+        Some(claim)
+    }
+
+    pub(super) fn address(&self, slot: u16) -> String {
+        self.host.address(&self.host.name, Port::Master(slot))
+    }
+
+    /// Forwards the port of slot 0 whenever it is free and a master is known. Never returns.
+    pub(super) async fn forward(&self) {
+        loop {
+            self.wait_for_targets(true).await;
+            let _forwarding = self.forwarding.lock().await;
+            tokio::select! {
+                () = self.wait_for_targets(false) => {}
+                () = self.serve() => {}
+            }
+        }
+    }
+
+    async fn wait_for_targets(&self, exist: bool) {
+        let (mut claimed, mut views) = (self.claimed.subscribe(), self.views.subscribe());
+        while self.targets().is_empty() == exist {
+            tokio::select! {
+                _ = claimed.changed() => {}
+                _ = views.changed() => {}
+            }
+        }
+    }
+
+    /// Returns the masters to forward to, best first, or none if a master has the port itself.
+    fn targets(&self) -> Vec<String> {
+        let (claimed, view) = (self.claimed.borrow(), self.views.borrow());
+        if claimed.contains(&0) {
+            return Vec::new();
+        }
+        let mut members: Vec<_> = view.iter().flat_map(|view| &view.status.masters).collect();
+        members.retain(|it| it.voter && it.state() == MasterState::Active && it.address != self.address(0));
+        // A follower redirects the client, which then no longer depends on this server.
+        members.sort_by_key(|member| (host_in(&member.address) != self.host.name, member.elected));
+        let local = claimed.iter().map(|slot| self.address(*slot));
+        members.iter().map(|member| member.address.clone()).chain(local).collect()
+    }
+
+    async fn serve(&self) {
+        let (address, mut problems) = (self.host.listen(Port::Master(0)), ProblemLog::default());
+        let listener = loop {
+            match TcpListener::bind(address).await {
+                Ok(listener) => break listener,
+                Err(error) => problems.warn(format_args!("cannot forward {address} to a master yet: {error}")),
+            }
+            sleep(LISTEN_INTERVAL).await;
+        };
+        let (mut retry, mut connections) = (AcceptRetry::new("master port"), JoinSet::new());
+        loop {
+            let (client, _) = retry.accept(|| listener.accept()).await;
+            while connections.try_join_next().is_some() {}
+            if connections.len() >= MAX_CONNECTIONS {
+                problems.warn(format_args!("{address} has too many clients; give them the masters' own addresses"));
+                continue;
+            }
+            let targets = self.targets();
+            connections.spawn(async move {
+                if let Err(error) = relay(client, targets).await {
+                    tracing::debug!(%error, "a forwarded connection to a master failed");
+                }
+            });
+        }
+    }
+}
+
+/// Copies bytes between `client` and the first target that accepts a connection. TLS stays end to end.
+async fn relay(mut client: TcpStream, targets: Vec<String>) -> io::Result<()> {
+    for target in targets {
+        if let Ok(Ok(mut master)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(target)).await {
+            client.set_nodelay(true)?;
+            master.set_nodelay(true)?;
+            return copy_bidirectional(&mut client, &mut master).await.map(drop);
+        }
+    }
+    Err(io::Error::other("no master accepts connections"))
+}

@@ -1,0 +1,258 @@
+//! `cairn server retire`: drains disks, waits until the servers have moved their masters, and removes their nodes.
+//!
+//! The only state is the nodes' intent to drain, so a repeated command resumes.
+
+use std::time::Duration;
+
+use cairn_client::{Client, ClientError};
+use cairn_proto::ids::NodeId;
+use cairn_proto::wire::{GetStatusResponse, MasterStatus, NodeInfo, NodeState, Tolerance};
+use clap::Args;
+use serde::Serialize;
+use tokio::time::sleep;
+
+use super::host_list::parse_host;
+use crate::connection::QueryArguments;
+use crate::layout::{ChunkCounts, host_of};
+use crate::master_plan::next_step;
+use crate::output::{ExitStatus, Failure, Progress, console, plural, size};
+use crate::server_disks::ServerDisk;
+
+/// Interval between checks of the progress.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Arguments of `cairn server retire`.
+#[derive(Debug, Args)]
+pub(super) struct RetireArguments {
+    /// A host's entry in --hosts, or a disk's node as shown by `cairn node list`
+    #[arg(value_name = "HOST_OR_NODE", required = true)]
+    names: Vec<String>,
+
+    /// Move the data and permanently remove the disks; without this option they are only listed
+    #[arg(long)]
+    yes: bool,
+
+    #[command(flatten)]
+    query: QueryArguments,
+}
+
+/// JSON output of `cairn server retire`.
+#[derive(Debug, Serialize)]
+struct RetirementReport {
+    nodes: Vec<String>,
+    masters: Vec<String>,
+    /// Total size of the chunks on the nodes when the command started.
+    bytes: u64,
+    /// The new default layout, if too few disks remain for the current one.
+    layout: Option<ChunkCounts>,
+    retired: bool,
+}
+
+impl RetireArguments {
+    pub(super) async fn run(self) -> Result<ExitStatus, Failure> {
+        let retire = async |client: &Client| Box::pin(self.retire(client)).await;
+        let report = self.query.cluster.with_client("server retire", retire).await?;
+        self.query.print(&report, || report.text())
+    }
+
+    async fn retire(&self, client: &Client) -> Result<RetirementReport, Failure> {
+        let status = client.status().await?;
+        let nodes = select(&self.names, &status)?;
+        let layout = narrower_layout(&nodes, &status)?;
+        check_no_loss(&status)?;
+        let mut listed = client.nodes().await?;
+        listed.retain(|listed| listed.node.as_ref().is_some_and(|node| is_among(node, &nodes)));
+        let masters = nodes.iter().filter_map(|node| master_on(node, &status)).map(|master| master.name.clone());
+        let report = RetirementReport {
+            nodes: nodes.iter().map(|node| node.name.clone()).collect(),
+            masters: masters.collect(),
+            bytes: listed.iter().map(|listed| listed.chunk_bytes).sum(),
+            layout,
+            retired: self.yes,
+        };
+        if self.yes {
+            if let Err(failure) = start_drains(client, &nodes, layout).await {
+                cancel_drains(client, &nodes, layout.and(status.default_layout).map(Into::into)).await?;
+                return Err(failure);
+            }
+            finish(client, &nodes).await?;
+        } else if layout.is_none() {
+            check_drains(client, &nodes).await?;
+        }
+        Ok(report)
+    }
+}
+
+impl RetirementReport {
+    fn text(&self) -> String {
+        let (nodes, bytes) = (self.nodes.join(", "), size(self.bytes));
+        if self.retired {
+            return format!("retired {nodes}; now drop the disks or hosts from the servers' lists");
+        }
+        let masters = plural(self.masters.len() as u64, "master");
+        let layout = self.layout.map(|layout| format!(", and give new files the layout {layout}")).unwrap_or_default();
+        format!("retiring {nodes} would move {bytes} and {masters}{layout}; nothing was changed; to start, add --yes")
+    }
+}
+
+/// Returns the nodes that `names` refer to.
+fn select<'a>(names: &[String], status: &'a GetStatusResponse) -> Result<Vec<&'a NodeInfo>, Failure> {
+    let matches =
+        |name: &str, node: &NodeInfo| node.name == name || parse_host(name).is_ok_and(|it| it == host_of(node));
+    if let Some(name) = names.iter().find(|name| !status.nodes.iter().any(|node| matches(name, node))) {
+        let why =
+            format!("the cluster has no host or node {name:?}; unless it is already retired, see cairn node list");
+        return Err(Failure::new(ExitStatus::NotFound, why));
+    }
+    Ok(status.nodes.iter().filter(|node| names.iter().any(|name| matches(name, node))).collect())
+}
+
+fn is_among(node: &NodeInfo, nodes: &[&NodeInfo]) -> bool {
+    nodes.iter().any(|other| other.id == node.id)
+}
+
+/// Returns the layout for the disks other than `nodes`, if the default layout needs more. Fails rather than override a
+/// user's choice or give up a code chunk.
+fn narrower_layout(nodes: &[&NodeInfo], status: &GetStatusResponse) -> Result<Option<ChunkCounts>, Failure> {
+    let mut rest = status.clone();
+    rest.nodes.retain(|node| node.state() == NodeState::Active && !is_among(node, nodes));
+    let layout = ChunkCounts::from(status.default_layout.unwrap_or_default());
+    let fits = |layout: ChunkCounts| layout.data + layout.code <= rest.nodes.len();
+    if fits(layout) {
+        return Ok(None);
+    }
+    let fitting = ChunkCounts::fitting_cluster(&rest);
+    if status.tolerance.as_ref().is_some_and(Tolerance::automatic_layout)
+        && fits(fitting)
+        && fitting.code >= layout.code
+    {
+        return Ok(Some(fitting));
+    }
+    Err(refused(format!(
+        "{} would remain, too few for the layout {layout}; add disks first, or change the layout with cairn settings \
+         set --layout and cairn recode",
+        plural(rest.nodes.len() as u64, "working disk")
+    )))
+}
+
+fn check_no_loss(status: &GetStatusResponse) -> Result<(), Failure> {
+    if status.lost_blobs == 0 {
+        return Ok(());
+    }
+    Err(refused(format!(
+        "{} cannot be read, and may need these disks; start the missing nodes, or delete the files that cairn fsck \
+         lists, and run this command again",
+        plural(status.lost_blobs, "file")
+    )))
+}
+
+/// Fails if a node's chunks do not fit on the other writable nodes.
+async fn check_drains(client: &Client, nodes: &[&NodeInfo]) -> Result<(), Failure> {
+    let mut bytes = 0;
+    for node in nodes {
+        let plan = client.plan_drain(id_of(node)?).await?;
+        bytes += plan.bytes;
+        if !plan.hindrance.is_empty() {
+            return Err(refused(format!("cannot retire {}: {}", node.name, plan.hindrance)));
+        }
+        if bytes > plan.free_bytes {
+            let (bytes, free) = (size(bytes), size(plan.free_bytes));
+            return Err(refused(format!("at least {bytes} must move, but {free} are free; add disks or delete files")));
+        }
+    }
+    Ok(())
+}
+
+async fn start_drains(client: &Client, nodes: &[&NodeInfo], layout: Option<ChunkCounts>) -> Result<(), Failure> {
+    for node in nodes.iter().filter(|node| node.intended_state() != NodeState::Draining) {
+        // Until all nodes drain, a server may fit the layout to the present disks again.
+        if let Some(layout) = layout {
+            client.change_cluster_settings(layout.automatic_setting()).await?;
+        }
+        client.set_node_intent(id_of(node)?, NodeState::Draining, Duration::ZERO).await?;
+    }
+    // The plan of each drain counted on the nodes after it.
+    if nodes.len() > 1 { check_drains(client, nodes).await } else { Ok(()) }
+}
+
+/// Cancels the drains that this command has started, and restores the `layout`.
+async fn cancel_drains(client: &Client, nodes: &[&NodeInfo], layout: Option<ChunkCounts>) -> Result<(), Failure> {
+    let mut draining = client.status().await?.nodes;
+    draining.retain(|node| node.intended_state() == NodeState::Draining);
+    for node in nodes.iter().filter(|node| node.intended_state() != NodeState::Draining) {
+        if draining.iter().any(|other| other.id == node.id) {
+            client.set_node_intent(id_of(node)?, NodeState::Active, Duration::ZERO).await?;
+        }
+    }
+    if let Some(layout) = layout {
+        client.change_cluster_settings(layout.automatic_setting()).await?;
+    }
+    Ok(())
+}
+
+/// Removes each node once it has neither chunks nor a master, and returns when all are gone.
+async fn finish(client: &Client, nodes: &[&NodeInfo]) -> Result<(), Failure> {
+    let (mut progress, mut reported) = (Progress::text(), String::new());
+    loop {
+        let (status, mut waits, mut bytes) = (client.status().await?, Vec::new(), 0);
+        for listed in client.nodes().await? {
+            let Some(node) = listed.node.filter(|node| is_among(node, nodes)) else { continue };
+            if node.intended_state() != NodeState::Draining {
+                return Err(refused(format!("the drain of {} was cancelled; to resume, run this again", node.name)));
+            }
+            bytes += listed.chunk_bytes;
+            if listed.chunks > 0 || listed.counting {
+                if node.state() == NodeState::Dead {
+                    check_no_loss(&status)?;
+                }
+                waits.push("the chunks to move; see cairn heal status");
+            } else {
+                waits.extend(remove_empty(client, &node, &status).await?);
+            }
+        }
+        let Some(wait) = waits.into_iter().min() else { return Ok(()) };
+        progress.set_subject(format!("{} left; waiting for {wait}", size(bytes)));
+        if wait != reported && !console::can_draw_progress() {
+            console::message(format_args!("waiting for {wait}"));
+            wait.clone_into(&mut reported);
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Removes a node without chunks, or returns what its removal waits for.
+async fn remove_empty(
+    client: &Client,
+    node: &NodeInfo,
+    status: &GetStatusResponse,
+) -> Result<Option<&'static str>, Failure> {
+    if master_on(node, status).is_some() {
+        return Ok(Some(if next_step(status).is_some() || status.masters.iter().any(|master| !master.voter) {
+            "the masters to move; see cairn master list"
+        } else {
+            "the other masters and disks, which must be running and upgraded; see cairn status"
+        }));
+    }
+    match client.remove_node(id_of(node)?, false).await {
+        Ok(_) => Ok(None),
+        // Only the operator can resolve the refusal for a dead node.
+        Err(ClientError::NodeRefused { .. }) if node.state() != NodeState::Dead => {
+            Ok(Some("the writers of open files; see cairn node list"))
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn master_on<'a>(node: &NodeInfo, status: &'a GetStatusResponse) -> Option<&'a MasterStatus> {
+    let disk = ServerDisk::of(node)?;
+    status.masters.iter().find(|master| disk.holds(master))
+}
+
+fn id_of(node: &NodeInfo) -> Result<NodeId, Failure> {
+    let invalid = |error| Failure::new(ExitStatus::Failed, format!("the masters sent an invalid node id: {error}"));
+    NodeId::from_wire(&node.id).map_err(invalid)
+}
+
+fn refused(why: String) -> Failure {
+    ClientError::NodeRefused { why }.into()
+}

@@ -1,0 +1,43 @@
+//! The masters of one host follow its disks.
+
+use super::{COMPARE, Hosts, PUT, REDUNDANT};
+
+/// Runs `test` on a healthy host with four file systems. Its client lists only the first port.
+fn with_three_masters(test: impl FnOnce(&Hosts) + Send) {
+    Hosts::with(1, |hosts| {
+        hosts.set_masters(1, "127.0.0.1:7001");
+        hosts.run(1, "for disk in /mnt/disk?; do mount -t tmpfs disk $disk; done; start /mnt/disk{1..4}");
+        hosts.run(1, &format!("{REDUNDANT}; [ \"$(voters)\" = '127.0.0.1 disk2 disk3' ]"));
+        hosts.wait_until(1, "cairn status | grep -z ' healthy.*May fail   2 disks (at most 1 with a master)'");
+        test(hosts);
+    });
+}
+
+#[test]
+fn first_disk_is_retired_despite_an_interruption() {
+    with_three_masters(|hosts| {
+        hosts.refuses(1, "retire disk9 --yes", 3, "no host or node");
+        hosts.refuses(1, "retire 127.0.0.1 --yes", 5, "0 working disks would remain");
+        hosts.run(1, &format!("{PUT} --layout 1+2; cairn server retire disk1 | grep '1 master.*nothing was changed'"));
+        hosts.wait_until(1, "active 4");
+        hosts.run(1, "exec 3< <(exec cairn server retire disk1 --yes 2>&1); grep -m1 'waiting for' <&3; kill $!");
+        hosts.run(1, "cairn server retire disk1 --yes; [ \"$(voters)\" = 'disk2 disk3 disk4' ]");
+        hosts.wait_until(1, "[ -e /mnt/disk1/master.removed ]");
+        hosts.run(1, &format!("stop; grep -x 0 /tmp/exit; start /mnt/disk{{2..4}}; {REDUNDANT}; {COMPARE}"));
+    });
+}
+
+#[test]
+#[ignore = "extends cluster_outlives_its_hardware"]
+fn failed_disk_loses_its_master_to_a_spare_disk() {
+    with_three_masters(|hosts| {
+        hosts.run(1, &format!("{PUT}; {REDUNDANT}"));
+        hosts.refuses(1, "retire disk1 --yes", 5, "a chunk on every other node");
+        hosts.wait_until(1, "active 4 && cairn status | grep 'layout 2+2'");
+        hosts.run(1, "mount -t tmpfs empty /mnt/disk1");
+        hosts.wait_until(1, "[ \"$(voters)\" = 'disk2 disk3 disk4' ]");
+        hosts.run(1, &format!("{PUT}; umount /mnt/disk1"));
+        hosts.wait_until(1, "[ -e /mnt/disk1/master.removed ]");
+        hosts.run(1, &format!("{REDUNDANT}; {COMPARE}; [ \"$(voters)\" = 'disk2 disk3 disk4' ]"));
+    });
+}
