@@ -2,6 +2,7 @@
 
 pub(crate) mod cluster_settings;
 pub(crate) mod context;
+pub(crate) mod encryption;
 pub(crate) mod nodes;
 pub(crate) mod scheduler;
 pub(crate) mod sessions;

@@ -152,4 +152,10 @@ pub trait Store: Send + Sync {
     fn member_formats(&self) -> Vec<Option<u32>> {
         vec![Some(STATE_FORMAT.into())]
     }
+
+    /// Returns the name and the reported encryption of each master that has a disk.
+    #[doc(hidden)]
+    fn member_encryption(&self) -> Vec<(String, cairn_proto::wire::Encryption)> {
+        Vec::new()
+    }
 }

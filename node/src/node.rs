@@ -136,7 +136,13 @@ impl Node {
             maintenance: None,
             drained_from_bytes: 0,
         };
-        Ok(wire::NodeInfo { program: build_version().to_owned(), offline_devices, ..wire::NodeInfo::from(&record) })
+        let encryption = wire::Encryption::weakest(self.devices.require_online()?.iter().map(|disk| disk.encryption));
+        Ok(wire::NodeInfo {
+            program: build_version().to_owned(),
+            offline_devices,
+            encryption: encryption.into(),
+            ..wire::NodeInfo::from(&record)
+        })
     }
 
     /// Returns the complete statistics for a heartbeat response, with the damaged chunks that follow `damaged_after`.

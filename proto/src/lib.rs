@@ -3,6 +3,7 @@
 mod backoff;
 mod compat;
 mod dial;
+mod encryption;
 mod erased;
 pub mod ids;
 mod rate_limit;

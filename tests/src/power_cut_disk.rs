@@ -28,6 +28,16 @@ const SHUT_DOWN: libc::c_ulong = 0x8004_587d;
 /// The shutdown flag that skips flushing the journal.
 const NO_LOG_FLUSH: u32 = 2;
 
+/// Returns true if the kernel can encrypt ext4. Otherwise prints a notice that the test is skipped.
+#[must_use]
+pub fn has_fscrypt() -> bool {
+    let is_supported = Path::new("/sys/fs/ext4/features/encryption").exists();
+    if !is_supported {
+        notice("skipped: the kernel has no fscrypt");
+    }
+    is_supported
+}
+
 /// The state of the processes at the time of a power cut.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProcessState {

@@ -5,9 +5,11 @@ mod arrival;
 mod config;
 mod daemon;
 mod daemon_config;
+mod device;
 mod disk;
 mod disk_plan;
 mod drives;
+mod encryption;
 mod failure;
 mod greeting;
 mod host;
@@ -70,7 +72,8 @@ enum ServerCommand {
     /// Run the server as the systemd service `cairn-server`, or change the service's settings and restart it
     ///
     /// Saves the arguments in /etc/cairn/server.toml, whose other settings stay. Copies the daemons' credentials to
-    /// /etc/cairn/security, and makes the user `cairn` the owner of the disks. Needs root.
+    /// /etc/cairn/security, and makes the user `cairn` the owner of the disks. Copies an encryption key to /etc/cairn,
+    /// unless that user owns it. Needs root.
     #[command(after_help = "Example:\n  \
         cairn server install --hosts a,b,c --security ./cairn-security /mnt/disk{1..4}")]
     Install(ConfigFlags),
@@ -124,5 +127,7 @@ impl ServerArguments {
 
 /// Fails if a server cannot start with `config` on this host. Does not access the disks or the other hosts.
 pub(crate) async fn check(config: ServerConfig) -> Result<(), Failure> {
-    daemon_config::check(&Host::resolve(config).await?)
+    let host = Host::resolve(config).await?;
+    host.disks()?;
+    daemon_config::check(&host)
 }

@@ -6,7 +6,7 @@ use cairn_codec::Layout;
 use cairn_master::setting_texts;
 use cairn_proto::values;
 use cairn_proto::wire::{self, ClusterSettings};
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 use serde::Serialize;
 
 use crate::config_file::dev_section::OverwritePolicy;
@@ -96,6 +96,19 @@ struct SettingValues {
     /// Let S3 gateways serve what policies and ACLs make public; off also refuses new public policies and ACLs
     #[arg(long, value_name = "on|off", value_parser = values::switch)]
     public_access: Option<bool>,
+
+    /// Policy for daemons whose disks are not encrypted
+    #[arg(long, value_enum, ignore_case = true, value_name = "POLICY")]
+    encryption: Option<EncryptionPolicy>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+enum EncryptionPolicy {
+    /// Accept any disk
+    Optional,
+    /// Refuse unencrypted disks, and let S3 gateways accept AES256
+    Required,
 }
 
 /// JSON output of `cairn settings`.
@@ -110,6 +123,7 @@ struct SettingsOutput {
     log_deletions: bool,
     history_ms: u64,
     public_access: bool,
+    encryption: EncryptionPolicy,
 }
 
 impl SettingsArguments {
@@ -135,6 +149,7 @@ impl SettingsArguments {
                     (change.log_deletions() && !changed.log_deletions(), "log deletions"),
                     (change.history_ms() > 0 && changed.history_ms() == 0, "keep a history"),
                     (change.public_access == Some(false) && changed.public_access.is_none(), "forbid public access"),
+                    (change.requires_encryption() && !changed.requires_encryption(), "require encryption"),
                 ];
                 if let Some((_, what)) = ignored.into_iter().find(|(is_ignored, _)| *is_ignored) {
                     let why = "the elected master is too old to support it, and applied only the other settings; \
@@ -178,9 +193,9 @@ impl ShowArguments {
             let mut table = plain_table(&["SETTING", "VALUE"]);
             let (log_deletions, history_ms) = (Some(settings.log_deletions()), Some(settings.history_ms()));
             let public_access = settings.public_access.or(Some(true));
-            for (name, text) in
-                setting_texts(&ClusterSettings { log_deletions, history_ms, public_access, ..*settings })
-            {
+            let requires_encryption = Some(settings.requires_encryption());
+            let all = ClusterSettings { log_deletions, history_ms, public_access, requires_encryption, ..*settings };
+            for (name, text) in setting_texts(&all) {
                 table.add_row([name, &setting_value(&text)]);
             }
             table.trim_fmt()
@@ -209,6 +224,7 @@ impl From<&SettingValues> for ClusterSettings {
             log_deletions: change.log_deletions,
             history_ms: change.history.map(whole_ms),
             public_access: change.public_access,
+            requires_encryption: change.encryption.map(|policy| policy == EncryptionPolicy::Required),
             automatic_layout: None,
         }
     }
@@ -231,6 +247,11 @@ impl From<&ClusterSettings> for SettingsOutput {
             log_deletions: settings.log_deletions(),
             history_ms: settings.history_ms(),
             public_access: settings.public_access.unwrap_or(true),
+            encryption: if settings.requires_encryption() {
+                EncryptionPolicy::Required
+            } else {
+                EncryptionPolicy::Optional
+            },
         }
     }
 }
@@ -252,6 +273,7 @@ mod tests {
             repair_grace_ms: Some(600_000),
             log_deletions: None,
             public_access: None,
+            requires_encryption: None,
             automatic_layout: None,
             history_ms: None,
         };
@@ -260,7 +282,7 @@ mod tests {
             concat!(
                 r#"{"layout":"4+2","cell_size_bytes":65536,"stripe_size_bytes":67108864,"overwrite":"worm","#,
                 r#""collection_grace_ms":30000,"repair_grace_ms":600000,"log_deletions":false,"#,
-                r#""history_ms":0,"public_access":true}"#
+                r#""history_ms":0,"public_access":true,"encryption":"optional"}"#
             )
         );
     }

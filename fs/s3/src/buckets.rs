@@ -2,6 +2,7 @@
 
 pub(super) mod absent;
 pub(super) mod access;
+pub(super) mod encryption;
 pub(super) mod expiry;
 pub(super) mod lifecycle;
 pub(super) mod tags;

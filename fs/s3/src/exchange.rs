@@ -13,10 +13,13 @@ use s3s::auth::SimpleAuth;
 use s3s::service::S3ServiceBuilder;
 use s3s::{Body, S3, S3Error, S3Request, S3Response, S3Result, dto, s3_error};
 
-use super::buckets::{absent, access, lifecycle, tags};
+use super::buckets::{absent, access, encryption, lifecycle, tags};
 use super::error::no_elected_master;
 use super::outage::wait_for_outage;
-use super::request::{Encoding, Head, Signature, check_features, has_document, known_operation, read_document};
+use super::request::{
+    Encoding, Head, Signature, check_encryption, check_features, has_document, known_operation, read_document,
+    report_encryption,
+};
 use super::response::unquote_etag;
 use super::store::{Caller, Frames, Store, UnreadBody};
 use super::{buckets, cors, forms, objects, uploads};
@@ -147,7 +150,11 @@ impl Exchange {
         service.set_auth(SimpleAuth::new());
         service.set_access(self.clone());
         let response = self.requester().attribute(service.build().call(request)).await;
-        let response = response.map_err(|error| s3_error!(InternalError, "cannot write the response: {error:?}"))?;
+        let mut response =
+            response.map_err(|error| s3_error!(InternalError, "cannot write the response: {error:?}"))?;
+        if let Some((caller, operation)) = self.caller().zip(self.operation()) {
+            report_encryption(caller, operation, &mut response);
+        }
         Ok(if self.operation() == Some("GetObjectAttributes") { unquote_etag(response) } else { response })
     }
 
@@ -177,7 +184,8 @@ impl S3Access for Exchange {
             self.0.operation.get_or_init(|| known);
         }
         self.admitted_caller()?.require_valid()?;
-        check_features(operation, &head.headers, &head.parameters)
+        check_features(operation, &head.headers, &head.parameters)?;
+        check_encryption(self.admitted_caller()?, &head.headers, &head.parameters)
     }
 }
 
@@ -229,7 +237,9 @@ operations! {
     get_bucket_notification_configuration(GetBucketNotificationConfigurationInput)
         -> GetBucketNotificationConfigurationOutput = absent::notification;
     get_bucket_request_payment(GetBucketRequestPaymentInput) -> GetBucketRequestPaymentOutput = absent::payment;
-    get_bucket_encryption(GetBucketEncryptionInput) -> GetBucketEncryptionOutput = absent::encryption;
+    get_bucket_encryption(GetBucketEncryptionInput) -> GetBucketEncryptionOutput = encryption::get;
+    put_bucket_encryption(PutBucketEncryptionInput) -> PutBucketEncryptionOutput = encryption::put;
+    delete_bucket_encryption(DeleteBucketEncryptionInput) -> DeleteBucketEncryptionOutput = encryption::delete;
     get_bucket_replication(GetBucketReplicationInput) -> GetBucketReplicationOutput = absent::replication;
     get_bucket_website(GetBucketWebsiteInput) -> GetBucketWebsiteOutput = absent::website;
     get_object_lock_configuration(GetObjectLockConfigurationInput) -> GetObjectLockConfigurationOutput =

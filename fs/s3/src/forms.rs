@@ -18,7 +18,10 @@ use crate::model::stored_headers::CONTENT_HEADERS;
 use crate::model::tags::{OBJECT_TAGS_LIMIT, TAGGING_HEADER, Tags};
 use crate::model::xml;
 use crate::objects::write::write;
-use crate::request::{ALGORITHM, Credential, Head, SigningKey, check_features, encode_component, object_url};
+use crate::request::{
+    ALGORITHM, Credential, Head, SigningKey, check_encryption, check_features, encode_component, object_url,
+    report_encryption,
+};
 use crate::response::XML_DECLARATION;
 use crate::store::{Caller, Frames, RequestBody, Store};
 use multipart::{Fields, Form, insert_file_name};
@@ -81,11 +84,16 @@ pub(super) async fn post(
     let key = field(&fields, "key")?;
     policy.check(&fields, Utc::now())?;
     let headers = headers_of(&fields)?;
-    check_features(OPERATION, &head.headers, &head.parameters)?;
-    check_features(OPERATION, &headers, &head.parameters)?;
+    for headers in [&head.headers, &headers] {
+        check_features(OPERATION, headers, &head.parameters)?;
+        check_encryption(caller, headers, &head.parameters)?;
+    }
     let body = RequestBody::of_form(file, policy.sizes, &headers)?;
     let hashes = write(store, caller, &ObjectName::new(bucket, key)?, &headers, body).await?;
-    success(&fields, [&object_url(&store.options, &head.headers, bucket, key), bucket, key], &hashes)
+    let mut response =
+        success(&fields, [&object_url(&store.options, &head.headers, bucket, key), bucket, key], &hashes)?;
+    report_encryption(caller, OPERATION, &mut response);
+    Ok(response)
 }
 
 fn field<'a>(fields: &'a Fields, name: &str) -> S3Result<&'a str> {

@@ -3,6 +3,7 @@
 mod aws_chunks;
 mod body;
 mod document;
+mod encryption;
 mod features;
 mod head;
 mod query;
@@ -11,6 +12,7 @@ mod signing_key;
 
 pub(super) use body::{Encoding, receive};
 pub(super) use document::{has_document, read_document};
+pub(super) use encryption::{check_encryption, report_encryption};
 pub(super) use features::{check_features, known_operation};
 pub(super) use head::{Head, object_url};
 pub(super) use query::{Parameters, encode_component};

@@ -44,6 +44,7 @@ pub(crate) fn settings() -> Settings {
             repair_grace_ms: Some(60_000),
             log_deletions: None,
             public_access: None,
+            requires_encryption: None,
             automatic_layout: None,
             history_ms: Some(0),
         },

@@ -219,6 +219,7 @@ impl Config {
             repair_grace_ms: self.timing.repair_grace.map(whole_ms),
             log_deletions: None,
             public_access: None,
+            requires_encryption: None,
             automatic_layout: None,
             history_ms: self.history.map(whole_ms),
         })

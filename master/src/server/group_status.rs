@@ -42,11 +42,22 @@ async fn confirm_master(group: &dyn Group, listed: &mut wire::MasterStatus) {
     }
 }
 
+impl ReplicatedStore {
+    /// Returns the masters as `cairn status` lists them.
+    #[doc(hidden)]
+    pub fn listed_masters(&self) -> Vec<wire::MasterStatus> {
+        self.masters()
+    }
+}
+
 #[async_trait]
 impl Group for ReplicatedStore {
     fn masters(&self) -> Vec<wire::MasterStatus> {
-        let listed =
-            |status: MemberStatus| wire::MasterStatus { damaged: self.is_damaged(status.member.id), ..status.into() };
+        let listed = |status: MemberStatus| wire::MasterStatus {
+            damaged: self.is_damaged(status.member.id),
+            encryption: self.encryption_of(status.member.id).into(),
+            ..status.into()
+        };
         self.members_status().into_iter().map(listed).collect()
     }
 
@@ -82,6 +93,7 @@ impl From<MemberStatus> for wire::MasterStatus {
             program: status.program,
             lapsed: status.lapsed,
             damaged: false,
+            encryption: wire::Encryption::Unspecified.into(),
         }
     }
 }

@@ -137,6 +137,11 @@ impl Ledger {
         self.store.member_formats()
     }
 
+    /// Returns the name and the reported encryption of each master.
+    pub(crate) fn member_encryption(&self) -> Vec<(String, cairn_proto::wire::Encryption)> {
+        self.store.member_encryption()
+    }
+
     /// Returns a view of the currently applied state.
     pub(crate) fn view(&self) -> Result<Box<dyn View>, ReadError> {
         self.store.view()

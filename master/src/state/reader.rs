@@ -157,6 +157,12 @@ impl State<'_> {
         Ok(found.ok_or_else(|| damaged(keys::SETTINGS, &"the record is missing"))?.record)
     }
 
+    /// Returns true if the setting `encryption` is `required`.
+    pub(crate) fn requires_encryption(&self) -> Result<bool, StateError> {
+        let settings = self.message::<wire::ClusterSettings>(keys::SETTINGS)?;
+        Ok(settings.is_some_and(|found| found.record.requires_encryption()))
+    }
+
     /// Reads the counter at `key`.
     pub fn number(&self, key: &[u8]) -> Result<Option<Stored<u64>>, StateError> {
         let found = self.message::<NumberRecord>(key)?;

@@ -68,6 +68,7 @@ impl From<ClusterSettings> for wire::ClusterSettings {
             repair_grace_ms: Some(whole_ms(settings.repair_grace)),
             log_deletions: None,
             public_access: None,
+            requires_encryption: None,
             automatic_layout: None,
             history_ms: None,
         }

@@ -50,6 +50,15 @@ impl ReplicatedStore {
     /// Adds the master at `address` as a learner and returns its Raft id. It is promoted to voter once it has caught
     /// up.
     pub async fn add_master(&self, address: &str) -> Result<u64, AdministrationError> {
+        self.add_checked_master(address, false).await
+    }
+
+    /// Like [`Self::add_master`], but refuses a new master on an unencrypted disk if the cluster `requires_encryption`.
+    pub(crate) async fn add_checked_master(
+        &self,
+        address: &str,
+        requires_encryption: bool,
+    ) -> Result<u64, AdministrationError> {
         self.require_raft_leader()?;
         let newcomer =
             self.peers().introduce(address, &self.introduction()).await.map_err(|error| {
@@ -57,6 +66,14 @@ impl ReplicatedStore {
             })?;
         let newcomer = newcomer.introduction;
         self.refuse_copy(&newcomer).await?;
+        let is_member = self.members_status().iter().any(|status| status.disk == newcomer.disk);
+        if requires_encryption && !is_member && !newcomer.encryption.is_encrypted() {
+            let why = format!(
+                "the cluster requires encryption, but the master at {address} does not report an encrypted disk; run \
+                 the current version on an empty disk with --encryption-key, or on LUKS"
+            );
+            return Err(ChangeError::Refused { why }.into());
+        }
         let highest = self.state().masters().borrow().highest();
         self.group().add(&newcomer, highest).await?;
         Ok(newcomer.member.id)

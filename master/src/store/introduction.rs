@@ -17,6 +17,8 @@ pub(crate) struct Introduction {
     pub(crate) founders: Vec<u64>,
     /// Whether this data directory has ever belonged to a group.
     pub(crate) grouped: bool,
+    /// The encryption of the data directory.
+    pub(crate) encryption: wire::Encryption,
 }
 
 /// A peer's response to the `Introduce` RPC.
@@ -52,6 +54,7 @@ impl Introduction {
             return Err(InvalidIntroduction::Field);
         }
         Ok(Self {
+            encryption: message.encryption(),
             member: Member { id: message.master, name: message.name, address: message.address },
             disk: MasterId::from_wire(&message.disk)?,
             cluster: ClusterId::from_wire_opt(&message.cluster)?,
@@ -69,6 +72,7 @@ impl Introduction {
             cluster: self.cluster.map(ClusterId::to_wire).unwrap_or_default(),
             founders: self.founders.clone(),
             grouped: self.grouped,
+            encryption: self.encryption.into(),
         }
     }
 }
@@ -96,6 +100,7 @@ mod tests {
             cluster: None,
             founders: vec![1, 4],
             grouped: true,
+            encryption: wire::Encryption::Fscrypt,
         };
         let good = introduction.to_wire();
         assert_eq!(Introduction::from_wire(Some(good.clone())), Ok(introduction));

@@ -103,6 +103,11 @@ impl ReplicatedStore {
         self.group.is_damaged(id)
     }
 
+    /// Returns the encryption that the master `id` last reported.
+    pub(crate) fn encryption_of(&self, id: u64) -> wire::Encryption {
+        self.peers.encryption_of(id)
+    }
+
     /// Returns true if opening the store again may repair the damage that it has found.
     pub(crate) fn restart_helps(&self) -> bool {
         self.state.damage().restart_helps()
@@ -307,5 +312,10 @@ impl Store for ReplicatedStore {
 
     fn member_formats(&self) -> Vec<Option<u32>> {
         self.group.member_formats()
+    }
+
+    fn member_encryption(&self) -> Vec<(String, wire::Encryption)> {
+        let members = self.members_status().into_iter().map(|status| status.member);
+        members.map(|member| (member.name, self.encryption_of(member.id))).collect()
     }
 }

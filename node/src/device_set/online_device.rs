@@ -26,6 +26,7 @@ pub(crate) struct DeviceThreads {
 /// A handle to the store of a device, valid until the device goes offline. It does not keep the store open.
 pub(crate) struct OnlineDevice {
     pub(crate) name: String,
+    pub(crate) encryption: wire::Encryption,
     /// Cancelled once the device has left its `DeviceSet`.
     pub(crate) offline: CancellationToken,
     /// Limits the device's share of the node's read streams.
@@ -49,6 +50,7 @@ impl OnlineDevice {
     pub(crate) fn new(name: &str, store: &Arc<Store>, threads: Option<DeviceThreads>, read_streams: usize) -> Self {
         Self {
             name: name.to_owned(),
+            encryption: wire::Encryption::Unspecified,
             offline: CancellationToken::new(),
             reads: Arc::new(Semaphore::new(read_streams)),
             system_record_lock: tokio::sync::Mutex::default(),

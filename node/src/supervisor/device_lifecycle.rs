@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::Backoff;
+use cairn_proto::wire::Encryption;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -131,9 +132,10 @@ impl DeviceLifecycle {
             DeviceThreads { runtime: runtime.handle().clone(), probe: Arc::downgrade(&probe), fatal: fatal.clone() };
         // A disk that hangs must leave read streams for the others.
         let read_streams = if *device_count > 1 { shares.read_streams * 3 / 4 } else { shares.read_streams };
-        let handle = Arc::new(OnlineDevice::new(&self.name, &store, Some(threads), read_streams));
+        let mut handle = OnlineDevice::new(&self.name, &store, Some(threads), read_streams);
+        handle.encryption = Encryption::weakest([&*options.database, &*options.staging].map(Encryption::of_directory));
         handle.measure_space(&store)?;
-        Ok(OpenDevice { store, handle, probe, fatal, runtime })
+        Ok(OpenDevice { store, handle: Arc::new(handle), probe, fatal, runtime })
     }
 
     /// Keeps the device online until it fails or the node stops.

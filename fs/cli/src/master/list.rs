@@ -78,6 +78,7 @@ mod tests {
             program: String::new(),
             lapsed: false,
             damaged: false,
+            encryption: 0,
         })
     }
 

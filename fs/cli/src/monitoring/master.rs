@@ -112,7 +112,7 @@ impl MasterMonitor {
         let (report, listings) = join(report, Box::pin(self.listings())).await;
         let local = LocalState {
             name: &self.name,
-            masters: self.store.members_status().into_iter().map(wire::MasterStatus::from).collect(),
+            masters: self.store.listed_masters(),
             lease: self.store.lease(),
             term: self.store.raft_progress().term,
         };

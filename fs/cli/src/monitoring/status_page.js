@@ -9,7 +9,10 @@ const NEARLY_FULL = 0.9;
 
 /** @typedef {Record<string, any>} Json A part of the response to `/status`; see `cluster_view.rs`. */
 /** @typedef {Element | string | null} Part */
-/** @typedef {{name: string, state: string, tone: string, used_bytes: number, limit_bytes: number}} Disk */
+/**
+ * @typedef {{name: string, state: string, tone: string, used_bytes: number, limit_bytes: number, encryption: string}}
+ *   Disk
+ */
 
 // Creates an element. Strings are added as text nodes, never as HTML, because names and messages are untrusted.
 function el(tag, attributes, ...children) {
@@ -150,16 +153,20 @@ function disks_of(node, devices) {
       name: names.length > 1 ? `${node.name} · ${name}` : node.name,
       state: is_offline && is_up(node) ? "offline" : state,
       tone: is_offline || node.state === "dead" ? "bad" : needs_attention ? "warn" : "",
-      used_bytes, limit_bytes,
+      used_bytes, limit_bytes, encryption: device ? node.encryption : "unknown",
     };
   });
 }
 
+/** @type {(encryption: string) => string} */
+const encryption_note = encryption => ["none", "unknown"].includes(encryption) ? "" : " · encrypted";
+
 /** @type {(disk: Disk) => Element} */
-function disk_item({name, state, tone, used_bytes, limit_bytes}) {
+function disk_item({name, state, tone, used_bytes, limit_bytes, encryption}) {
   const usage = limit_bytes > 0 ? `${size(used_bytes)} of ${size(limit_bytes)}` : "usage unknown";
   return el("li", {},
-    pair(el("span", {}, user_text(name), " ", el("span", {class: tone}, state)), el("small", {}, usage)),
+    pair(el("span", {}, user_text(name), " ", el("span", {class: tone}, state)),
+      el("small", {}, usage + encryption_note(encryption))),
     meter(used_bytes / limit_bytes, tone));
 }
 
@@ -194,10 +201,11 @@ function host_card({name, nodes, disks, tone}, starts_open) {
 /** @type {(view: Json) => Part[]} */
 function hosts(view) {
   if (!view.cluster) return [];
-  const {nodes} = view.cluster, all = hosts_of(view);
+  const {nodes, encryption} = view.cluster, all = hosts_of(view);
   const is_small = all.flatMap(host => host.disks).length <= VISIBLE_DISKS;
   const grid = hosts => el("ul", {class: "hosts"}, ...hosts.map(host => host_card(host, is_small)));
-  return [heading("Hosts", `${nodes.filter(is_up).length} of ${plural(nodes.length, "node")} up`),
+  const policy = encryption.required ? " · encryption required" : "";
+  return [heading("Hosts", `${nodes.filter(is_up).length} of ${plural(nodes.length, "node")} up${policy}`),
     grid(all.slice(0, VISIBLE_HOSTS)), more("hosts", all.length - VISIBLE_HOSTS, grid(all.slice(VISIBLE_HOSTS)))];
 }
 
@@ -326,7 +334,7 @@ function masters(view) {
   const row = master => el("tr", {},
     el("td", {}, el("b", {}, master.name)),
     el("td", {class: master.state === "unreachable" ? "bad" : "soft"}, master.state),
-    el("td", {class: "soft"}, master.address),
+    el("td", {class: "soft"}, master.address + encryption_note(master.encryption)),
     el("td", {class: "wide"}, master.elected ? elected + (master.raft_leader ? "" : ", not Raft leader") : master.raft_leader ? "Raft leader" : ""));
   const lease = view.lease ? `lease epoch ${count(view.lease.epoch)}, Raft term ${count(view.lease.term)}` : "no lease";
   return [heading("Masters", lease),

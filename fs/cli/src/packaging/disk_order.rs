@@ -22,13 +22,14 @@ pub(crate) struct DiskOrderArguments {
     output: PathBuf,
 }
 
-/// The settings of a server, master, node or device that name data directories.
+/// The settings of a server, master, node or device that name data directories or their key.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct DataDirectories {
     dir: Option<PathBuf>,
     disks: Vec<PathBuf>,
     devices: Vec<Self>,
+    encryption_key: Option<PathBuf>,
 }
 
 impl DiskOrderArguments {
@@ -52,7 +53,7 @@ impl DiskOrderArguments {
     /// Uses `After` instead of `RequiresMountsFor`, so that a failed disk does not keep the other disks down.
     fn write_drop_in(&self, service: &str, settings: DataDirectories) -> Result<(), Failure> {
         let devices = settings.devices.into_iter().filter_map(|device| device.dir);
-        let paths = settings.dir.into_iter().chain(settings.disks).chain(devices);
+        let paths = settings.dir.into_iter().chain(settings.disks).chain(devices).chain(settings.encryption_key);
         let units: BTreeSet<String> = paths.flat_map(|path| mount_units(&self.configurations.join(path))).collect();
         let text = format!("[Unit]\nAfter={}\n", Vec::from_iter(units).join(" "));
         let directory = self.output.join(format!("{service}.service.d"));

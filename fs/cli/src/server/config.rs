@@ -41,6 +41,8 @@ pub(crate) struct ServerConfig {
     /// Allows a cluster without `security` outside loopback. Anyone who reaches it can read and delete all data.
     #[serde(default)]
     pub(super) insecure: bool,
+    /// File with the key that encrypts new disks and unlocks encrypted ones. It must not be on any of them.
+    pub(super) encryption_key: Option<PathBuf>,
     /// Layout of a new cluster, such as `6+3`. By default, the layout follows the numbers of hosts and disks.
     #[schemars(with = "Option<String>")]
     pub(super) layout: Option<ChunkCounts>,
@@ -95,6 +97,10 @@ pub(super) struct ConfigFlags {
     #[arg(long)]
     insecure: bool,
 
+    /// Encrypt new disks with the key in this file, from `openssl rand -hex 64`. Losing the key loses their data
+    #[arg(long, value_name = "FILE")]
+    encryption_key: Option<PathBuf>,
+
     /// Data and code chunks of a new cluster [default: chosen to fit the hosts and disks]
     #[arg(long, value_name = "N+M")]
     layout: Option<ChunkCounts>,
@@ -121,6 +127,7 @@ impl ConfigFlags {
             host: self.host.or(file.host),
             security: self.security.or(file.security),
             insecure: self.insecure || file.insecure,
+            encryption_key: self.encryption_key.or(file.encryption_key),
             layout: self.layout.or(file.layout),
             s3: self.s3 || file.s3,
             base_port: self.base_port.unwrap_or(file.base_port),
@@ -145,7 +152,7 @@ impl ServerConfig {
     }
 
     fn relative_to(mut self, directory: &Path) -> Result<Self, Failure> {
-        for path in self.disks.iter_mut().chain(&mut self.security) {
+        for path in self.disks.iter_mut().chain(&mut self.security).chain(&mut self.encryption_key) {
             *path = absolute(&directory.join(&*path))?;
         }
         for key in ["access_key", "tls_certificate", "tls_key", "cache_dir"] {

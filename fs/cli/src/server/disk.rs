@@ -3,18 +3,22 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{fmt, fs, io};
 
 use cairn_disk::{create_data_dir, if_exists, parent_of, replace_file, sync_dir};
 use cairn_mount::fuse::{mount_points, mounted_at};
 use cairn_proto::Erased;
+use futures_util::future::join_all;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::{Mutex, oneshot};
 use tokio::time::timeout;
 
 use super::config::MAX_DISKS;
+use super::device::device_of;
+use super::encryption::{self, ENCRYPTED_DIR, Keys, NEW_ENCRYPTED_DIR};
 use super::failure::ServerFailure;
 use super::label::{DiskLabel, FORMAT};
 
@@ -28,7 +32,8 @@ const LABEL_FILE: &str = "cairn-disk.toml";
 /// Marker by which `replace-disk` allows an empty directory to be initialized.
 const REPLACEMENT_FILE: &str = "cairn-replacement";
 /// The entries of a new file system and of an interrupted initialization.
-const ENTRIES_OF_EMPTY_DISK: [&str; 5] = ["lost+found", "cairn-disk.toml.new", REPLACEMENT_FILE, RUN_DIR, BACKUP_DIR];
+const ENTRIES_OF_EMPTY_DISK: [&str; 6] =
+    ["lost+found", "cairn-disk.toml.new", REPLACEMENT_FILE, RUN_DIR, BACKUP_DIR, NEW_ENCRYPTED_DIR];
 /// Timeout of one access. A hung disk delays the start of its host by this much.
 const ACCESS_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -47,7 +52,11 @@ pub(super) enum Contents {
 /// A directory that is listed as a disk. No file on it is kept open, so it can be unmounted once its daemons exit.
 #[derive(Debug)]
 pub(super) struct Disk {
+    /// The listed path. Files belong below [`Self::root`].
     pub(super) path: PathBuf,
+    keys: Keys,
+    /// Whether the last access found the disk encrypted.
+    is_encrypted: Arc<AtomicBool>,
     /// Held during each access, so that a hung disk blocks at most one thread.
     busy: Arc<Mutex<()>>,
 }
@@ -61,11 +70,22 @@ struct StoredCluster {
 type DiskWork = Box<dyn FnOnce(&Path) -> io::Result<Erased> + Send>;
 
 impl Disk {
+    /// Returns a disk that cannot be unlocked or initialized.
     pub(super) fn at(path: PathBuf) -> Self {
-        Self { path, busy: Arc::default() }
+        Self::with_keys(path, Keys::Unknown)
     }
 
-    /// Runs `work` on the disk's path. `action` is the verb for the error message.
+    pub(super) fn with_keys(path: PathBuf, keys: Keys) -> Self {
+        let is_encrypted = Arc::new(matches!(keys, Keys::File(_)).into());
+        Self { path, keys, is_encrypted, busy: Arc::default() }
+    }
+
+    /// Returns the directory of the label and all data, as of the last access.
+    pub(super) fn root(&self) -> PathBuf {
+        if self.is_encrypted.load(Ordering::Relaxed) { self.path.join(ENCRYPTED_DIR) } else { self.path.clone() }
+    }
+
+    /// Unlocks the disk and runs `work` on its [root](Self::root). `action` is the verb for the error message.
     pub(super) async fn access<T: Send + 'static>(
         &self,
         action: &str,
@@ -77,16 +97,21 @@ impl Disk {
     async fn access_erased(&self, action: &str, work: DiskWork) -> Result<Erased, ServerFailure> {
         let finished = timeout(ACCESS_TIMEOUT, async {
             let (busy, path) = (Arc::clone(&self.busy).lock_owned().await, self.path.clone());
+            let (keys, is_encrypted) = (self.keys.clone(), Arc::clone(&self.is_encrypted));
             let (sender, result) = oneshot::channel();
             // The runtime would wait for a blocking task when the process exits.
             std::thread::Builder::new().spawn(move || {
                 // The receiver is gone after the timeout.
-                sender.send(work(&path)).ok();
+                sender.send(find_root(path, &keys, &is_encrypted).and_then(|root| work(&root))).ok();
                 drop(busy);
             })?;
             result.await.map_err(io::Error::other)?
         });
         finished.await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(|error| {
+            let error = match error.downcast::<ServerFailure>() {
+                Ok(failure) => return failure,
+                Err(error) => error,
+            };
             let step = match error.kind() {
                 io::ErrorKind::PermissionDenied => "check that the disk is mounted and that the server's user owns it",
                 _ => "check the disk",
@@ -97,6 +122,24 @@ impl Disk {
 
     pub(super) async fn contents(&self) -> Contents {
         self.access("read", read_contents).await.unwrap_or_else(Contents::Unusable)
+    }
+
+    /// Reads all `disks` for a start. Fails if a key is missing, because the cluster would treat that disk as failed.
+    pub(super) async fn contents_of_all(disks: &[Self]) -> Result<Vec<Contents>, ServerFailure> {
+        let check = |contents| match contents {
+            Contents::Unusable(failure @ ServerFailure::Settings(_)) => Err(failure),
+            contents => Ok(contents),
+        };
+        join_all(disks.iter().map(Self::contents)).await.into_iter().map(check).collect()
+    }
+
+    /// Fails if the disk is to be encrypted but cannot be. Its directory need not exist yet.
+    pub(super) async fn check_encryptable(&self) -> Result<(), ServerFailure> {
+        let keys = self.keys.clone();
+        self.access("encrypt", move |path| {
+            encryption::prepare(if path.try_exists()? { path } else { parent_of(path) }, &keys).map(drop)
+        })
+        .await
     }
 
     /// Creates the directory if it is absent. Its parent must exist.
@@ -110,7 +153,9 @@ impl Disk {
 
     /// Labels an empty disk durably. Keeps a label that another task has written meanwhile.
     pub(super) async fn initialize(&self, label: DiskLabel) -> Result<(), ServerFailure> {
+        let keys = self.keys.clone();
         self.access("initialize", move |path| {
+            let path = &encrypt_if_new(path, &keys)?;
             create_data_dir(&path.join(RUN_DIR))?;
             create_data_dir(&path.join(BACKUP_DIR))?;
             if !path.join(LABEL_FILE).try_exists()? {
@@ -118,7 +163,9 @@ impl Disk {
             }
             if_exists(fs::remove_file(path.join(REPLACEMENT_FILE))).map(drop)
         })
-        .await
+        .await?;
+        // Another access updates the root.
+        self.access("read", |_| Ok(())).await
     }
 
     /// Replaces the label durably if it differs. Fails if the disk has none, so an empty mount point stays empty.
@@ -172,17 +219,13 @@ impl Disk {
     }
 
     async fn is_mount_point(&self) -> Result<bool, ServerFailure> {
-        self.access("read", |path| Ok(fs::metadata(path)?.dev() != fs::metadata(path.join(".."))?.dev())).await
+        let path = self.path.clone();
+        self.access("read", move |_| Ok(fs::metadata(&path)?.dev() != fs::metadata(path.join(".."))?.dev())).await
     }
 
     /// Returns a value that is equal for directories on one file system, or on partitions of one block device.
     pub(super) async fn device(&self) -> Result<PathBuf, ServerFailure> {
-        self.access("read", |path| {
-            let number = fs::metadata(path)?.dev();
-            let device = PathBuf::from(format!("/sys/dev/block/{}:{}", libc::major(number), libc::minor(number)));
-            if device.join("partition").exists() { device.join("..").canonicalize() } else { Ok(device) }
-        })
-        .await
+        self.access("read", device_of).await
     }
 }
 
@@ -190,6 +233,32 @@ impl fmt::Display for Disk {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.path.display().fmt(formatter)
     }
+}
+
+/// Unlocks the disk at `path` and returns its root. Updates `is_encrypted`; with a key, a disk that is absent or empty
+/// counts as encrypted, so that no path for it leads outside the encrypted directory.
+fn find_root(path: PathBuf, keys: &Keys, is_encrypted: &AtomicBool) -> io::Result<PathBuf> {
+    let is_plain = path.join(LABEL_FILE).try_exists()?;
+    let encrypted = if is_plain { None } else { encryption::unlock(&path, keys)? };
+    is_encrypted.store(encrypted.is_some() || (!is_plain && matches!(keys, Keys::File(_))), Ordering::Relaxed);
+    Ok(encrypted.unwrap_or(path))
+}
+
+/// Encrypts a disk without a label if the host has a key. Returns the disk's new root.
+fn encrypt_if_new(root: &Path, keys: &Keys) -> io::Result<PathBuf> {
+    if root.ends_with(ENCRYPTED_DIR) || root.join(LABEL_FILE).try_exists()? {
+        return Ok(root.to_owned());
+    }
+    let Some(key) = encryption::prepare(root, keys)? else { return Ok(root.to_owned()) };
+    if if_exists(fs::read_dir(root.join(BACKUP_DIR)))?.is_some_and(|mut backups| backups.next().is_some()) {
+        return Err(io::Error::other(format!("it still has unencrypted files in {BACKUP_DIR}")));
+    }
+    let marker = root.join(REPLACEMENT_FILE);
+    let keep_marker =
+        |new: &Path| if marker.try_exists()? { fs::write(new.join(REPLACEMENT_FILE), "") } else { Ok(()) };
+    encryption::encrypt(root, key, keep_marker)?;
+    if_exists(fs::remove_file(marker))?;
+    Ok(root.join(ENCRYPTED_DIR))
 }
 
 fn read_contents(path: &Path) -> io::Result<Contents> {

@@ -10,6 +10,8 @@ use tokio::net::lookup_host;
 use tokio::time::timeout;
 
 use super::config::ServerConfig;
+use super::disk::Disk;
+use super::encryption::{KeyFile, Keys};
 use super::failure::ServerFailure;
 use super::host_list::parse_host;
 use crate::output::Failure;
@@ -108,6 +110,16 @@ impl Host {
 
     pub(super) fn credentials(&self) -> Option<CredentialsDirectory> {
         self.config.security.as_ref().map(CredentialsDirectory::at)
+    }
+
+    /// Reads the encryption key, if any, and returns the listed disks without accessing them.
+    pub(super) fn disks(&self) -> Result<Vec<Disk>, ServerFailure> {
+        Ok(self.disks_with(self.config.encryption_key.as_deref().map(KeyFile::read).transpose()?))
+    }
+
+    pub(super) fn disks_with(&self, key: Option<KeyFile>) -> Vec<Disk> {
+        let keys = key.map_or(Keys::None, |file| Keys::File(file.into()));
+        self.config.disks.iter().map(|path| Disk::with_keys(path.clone(), keys.clone())).collect()
     }
 
     /// Returns true if the masters also accept connections without credentials.

@@ -3,15 +3,17 @@
 use std::fs::{self, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
+use std::os::unix::process::CommandExt;
 use std::path::Path;
 
 use cairn_disk::{if_exists, parent_of, sync_dir};
-use futures_util::future::join_all;
 use nix::unistd::{Uid, User};
 use tokio::process::Command;
 
 use super::config::{ConfigFlags, ServerConfig};
+use super::device::device_of;
 use super::disk::{Contents, Disk};
+use super::encryption::KeyFile;
 use super::failure::ServerFailure;
 use super::host::Host;
 use super::{daemon_config, startup};
@@ -20,10 +22,13 @@ use crate::security::CredentialsDirectory;
 
 const CONFIG_FILE: &str = "/etc/cairn/server.toml";
 const SECURITY_DIR: &str = "/etc/cairn/security";
+const KEY_FILE: &str = "/etc/cairn/encryption.key";
 const UNIT: &str = "cairn-server";
 const USER: &str = "cairn";
 /// Directories that the unit hides from the service or makes read-only.
 const PROTECTED_DIRS: [&str; 7] = ["/home", "/root", "/tmp", "/var/tmp", "/usr", "/etc", "/boot"];
+/// Directories in which the service cannot read a key.
+const HIDDEN_DIRS: [&str; 5] = ["/home", "/root", "/run/user", "/tmp", "/var/tmp"];
 
 /// Runs the server's startup checks first, so that a mistake does not stop a running service.
 pub(super) async fn run(flags: ConfigFlags) -> Result<ExitStatus, Failure> {
@@ -32,17 +37,21 @@ pub(super) async fn run(flags: ConfigFlags) -> Result<ExitStatus, Failure> {
     let previous = if_exists(fs::read(file)).map_err(Failure::file("read", file))?;
     let mut host = Host::resolve(flags.apply(ServerConfig::load(previous.as_ref().map(|_| file))?)?).await?;
     daemon_config::check(&host)?;
-    let disks: Vec<Disk> = host.config.disks.iter().cloned().map(Disk::at).collect();
+    let key = host.config.encryption_key.as_deref().map(|path| service_key(path, &user)).transpose()?;
+    let disks = host.disks_with(key.clone());
     if let Some(disk) = disks.iter().find(|disk| PROTECTED_DIRS.iter().any(|dir| disk.path.starts_with(dir))) {
         let why = format!("the service may not write to {disk}; mount the disk below /mnt, /srv or /var/lib");
         return Err(ServerFailure::Settings(why).into());
     }
-    let contents = join_all(disks.iter().map(Disk::contents)).await;
+    let contents = Disk::contents_of_all(&disks).await?;
     let plan = startup::rehearse(&host, &disks, &contents).await?;
 
     for ((disk, contents), known) in disks.iter().zip(&contents).zip(&plan.record.disks) {
         // The empty mount point of a missing disk keeps its owner.
         if plan.new.contains(&known.number) || matches!(contents, Contents::Labelled(_) | Contents::Replacement) {
+            if !matches!(contents, Contents::Labelled(_)) {
+                disk.check_encryptable().await?;
+            }
             disk.create().await?;
             if disk.access("read", |path| fs::metadata(path)).await?.uid() != user.uid.as_raw() {
                 let owner = format!("{}:{}", user.uid, user.gid);
@@ -51,6 +60,10 @@ pub(super) async fn run(flags: ConfigFlags) -> Result<ExitStatus, Failure> {
         }
     }
     create_public_dir(parent_of(file))?;
+    if let Some(key) = key.filter(|key| key.path == Path::new(KEY_FILE)) {
+        write(&key.path, &key.contents, Some(&user))?;
+        host.config.encryption_key = Some(key.path);
+    }
     copy_credentials(&mut host, &user)?;
     let text = host.config.to_toml();
     if let Some(previous) = previous.filter(|previous| previous != text.as_bytes()) {
@@ -72,6 +85,29 @@ fn service_user() -> Result<User, Failure> {
     let missing =
         || ServerFailure::Settings(format!("the user {USER} does not exist; install the package, or run make install"));
     Ok(user.ok_or_else(missing)?)
+}
+
+/// Reads the key at `path`, and returns it with the location at which the service will read it. A key that `user` owns
+/// stays in place, so that it need never be on the system disk.
+fn service_key(path: &Path, user: &User) -> Result<KeyFile, Failure> {
+    let (key, copy, name) = (KeyFile::read(path)?, Path::new(KEY_FILE), path.display());
+    if fs::metadata(path).map_err(Failure::file("read", path))?.uid() == user.uid.as_raw() {
+        let mut test = std::process::Command::new("test");
+        let test = test.arg("-r").arg(path).uid(user.uid.as_raw()).gid(user.gid.as_raw()).status();
+        let is_readable = test.map_err(Failure::file("check", path))?.success();
+        if is_readable && !HIDDEN_DIRS.iter().any(|dir| path.starts_with(dir)) {
+            return Ok(key);
+        }
+        let why = format!("the service cannot reach {name}; move it to a directory that {USER} may enter, as in /run");
+        return Err(ServerFailure::Settings(why).into());
+    }
+    if copy.try_exists().map_err(Failure::file("read", copy))? && !key.includes(&KeyFile::read(copy)?) {
+        let why = format!("{KEY_FILE} has a key that {name} lacks; add that key, or delete it if no disk needs it");
+        return Err(ServerFailure::Settings(why).into());
+    }
+    create_public_dir(parent_of(copy))?;
+    let device = device_of(parent_of(copy)).map_err(Failure::file("read", parent_of(copy)))?;
+    Ok(key.stored_at(copy, device))
 }
 
 /// Copies the credentials that the daemons need, and never the authority. Points the configuration at the copies.

@@ -181,7 +181,7 @@ impl<'a> Master<'a> {
         };
         let claim = self.ports.claim(last_port).await?;
         let settings = MasterSettings { id, name: self.member_name(), slot: claim.slot, group };
-        let config = daemon_config::master(host, &disk.path, &settings);
+        let config = daemon_config::master(host, &disk.root(), &settings);
         let path = disk.write_config(Self::COMMAND, config.to_string()).await?;
         *self.claim.lock() = Some(claim);
         Ok(path)

@@ -14,6 +14,7 @@ use tokio::time::timeout;
 
 use super::config::absolute;
 use super::disk::{Disk, RUN_DIR};
+use super::encryption::ENCRYPTED_DIR;
 use super::failure::ServerFailure;
 use crate::output::{ExitStatus, Failure, console};
 use crate::process::Process;
@@ -72,7 +73,8 @@ fn disk_in(command_line: &[u8]) -> Option<&Path> {
     let mut words = command_line.split(|byte| *byte == 0).skip(1).map(OsStr::from_bytes);
     let (command, flag, directory) = (words.next()?, words.next()?, Path::new(words.next()?).parent()?);
     let is_daemon = (command == "node" || command == "master") && flag == "--config" && directory.ends_with(RUN_DIR);
-    directory.parent().filter(|_| is_daemon)
+    let root = directory.parent().filter(|_| is_daemon)?;
+    if root.ends_with(ENCRYPTED_DIR) { root.parent() } else { Some(root) }
 }
 
 /// Returns whether the process `pid`, which may be in a container, reaches `directory` at `path`.
@@ -90,5 +92,6 @@ fn only_nodes_and_masters_of_a_server_have_a_disk() {
     assert_eq!(disk_in(b"cairn\0node\0--config\0/mnt/a b/run/node.toml\0--log\0"), Some(Path::new("/mnt/a b")));
     assert_eq!(disk_in(b"cairn\0s3\0--config\0/mnt/a/run/s3.toml\0"), None);
     assert_eq!(disk_in(b"cairn\0master\0--config\0/etc/cairn/master.toml\0"), None);
+    assert_eq!(disk_in(b"cairn\0node\0--config\0/a/cairn-encrypted/run/node.toml\0"), Some(Path::new("/a")));
     assert_eq!(disk_in(b""), None);
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::try_join_all;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -31,8 +31,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 pub(super) async fn start(config: ServerConfig) -> Result<ServerState, Failure> {
     let host = Host::resolve(config).await?;
     daemon_config::check(&host)?;
-    let disks: Vec<Disk> = host.config.disks.iter().cloned().map(Disk::at).collect();
-    let contents = join_all(disks.iter().map(Disk::contents)).await;
+    let disks = host.disks()?;
+    let contents = Disk::contents_of_all(&disks).await?;
     // Compare before greeting, so that a host with a wrong list does not stop the hosts that are waiting for it.
     let Survey { mut plan, mut step, mut peers, mut errors } = survey(&host, &contents).await?;
     let own = Greeting::new(&plan.record, host.config.layout);
@@ -123,6 +123,7 @@ async fn initialize(
     record: &HostRecord,
     stored: Option<&HostRecord>,
 ) -> Result<(), ServerFailure> {
+    try_join_all(new.iter().map(|number| disks[number].check_encryptable())).await?;
     try_join_all(new.iter().map(|number| disks[number].create())).await?;
     let before = stored.cloned().unwrap_or_else(|| HostRecord { last_number: 0, disks: Vec::new(), ..record.clone() });
     for number in new {

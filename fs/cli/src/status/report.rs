@@ -12,7 +12,7 @@ use tokio::time::{Instant, interval};
 
 use super::health::{Health, MayFail, ProblemKind, space_limit};
 use super::public::PublicAccess;
-use super::sections::{HistoryLine, LostWritesLine, NodeSummary, SpaceLine};
+use super::sections::{EncryptionLine, HistoryLine, LostWritesLine, NodeSummary, SpaceLine};
 use super::warnings::{host_limitation, recovery_warnings, shortage, warnings};
 use crate::connection::QueryArguments;
 use crate::invocation::Invocation;
@@ -63,6 +63,7 @@ pub(crate) struct ClusterStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     history: Option<HistoryLine>,
     lost_writes: Vec<LostWritesLine>,
+    encryption: EncryptionLine,
     /// Null if the elected master is too old to report it.
     space: Option<SpaceLine>,
     /// The age of the oldest count; null unless a count may be out of date.
@@ -89,6 +90,7 @@ pub(crate) struct MasterLine {
     disk_floor_bytes: Option<u64>,
     /// Software version; empty if the master has not reported it.
     version: String,
+    encryption: &'static str,
 }
 
 #[derive(Debug, Serialize)]
@@ -101,6 +103,7 @@ struct NodeLine {
     host: String,
     slow: bool,
     offline_devices: Vec<String>,
+    encryption: &'static str,
 }
 
 /// Returns `cairn status`, which prints the elected master's view of the cluster.
@@ -144,6 +147,7 @@ impl From<GetStatusResponse> for ClusterStatus {
             free_space_limited_by: space_limit(&status),
             host_limitation: host_limitation(&status),
             history: status.history.map(HistoryLine::from),
+            encryption: EncryptionLine::from(&status),
             shortage: shortage(&status),
             warnings: warnings(&status.masters).into_iter().chain(recovery_warnings(&status)).collect(),
             redundancy: counts.filter(|_| !redundancy).collect(),
@@ -191,6 +195,7 @@ impl From<MasterStatus> for MasterLine {
     fn from(master: MasterStatus) -> Self {
         Self {
             state: master_state(master.state()),
+            encryption: master.encryption().name(),
             name: master.name,
             address: master.address,
             elected: master.elected,
@@ -212,6 +217,7 @@ impl From<NodeInfo> for NodeLine {
     fn from(node: NodeInfo) -> Self {
         Self {
             summary: NodeSummary::from(&node),
+            encryption: node.encryption().name(),
             locality: locality(&node.locality),
             version: node.program,
             host: node.host,
@@ -255,7 +261,7 @@ impl ClusterStatus {
             Some(format!("Still counting: {}", self.counting.join(", ").replace('_', " ")))
         };
         let details = [self.space.as_ref().map(SpaceLine::text), self.history.as_ref().map(HistoryLine::text), age];
-        let summary = summary.into_iter().chain(details.into_iter().flatten());
+        let summary = summary.into_iter().chain(details.into_iter().flatten()).chain(self.encryption.text());
         let lines = [
             String::new(),
             self.master_table(),
@@ -313,8 +319,12 @@ impl ClusterStatus {
         names.chain((unnamed > 0).then(|| format!("... and {unnamed} more")))
     }
 
+    fn daemon_table(&self, columns: &[&str]) -> comfy_table::Table {
+        plain_table(&[columns, self.encryption.if_used("ENCRYPTION").as_slice()].concat())
+    }
+
     fn master_table(&self) -> String {
-        let mut table = plain_table(&["MASTER", "STATE", "ADDRESS", "VERSION", "ROLE"]);
+        let mut table = self.daemon_table(&["MASTER", "STATE", "ADDRESS", "VERSION", "ROLE"]);
         for master in &self.masters {
             let role = match (master.elected, master.raft_leader) {
                 (true, true) => "elected",
@@ -322,15 +332,16 @@ impl ClusterStatus {
                 (false, true) => "Raft leader, not elected",
                 (false, false) => "",
             };
-            table.add_row([master.name.as_str(), master.state, &master.address, &master.version, role]);
+            let cells = [master.name.as_str(), master.state, &master.address, &master.version, role];
+            table.add_row(cells.into_iter().chain(self.encryption.if_used(master.encryption)));
         }
         table.trim_fmt()
     }
 
     fn node_table(&self) -> String {
-        let mut table = plain_table(&["NODE", "STATE", "ADDRESS", "VERSION", "USED", "LIMIT", "LOCALITY"]);
-        for NodeLine { summary: node, version, locality, .. } in &self.nodes {
-            table.add_row([
+        let mut table = self.daemon_table(&["NODE", "STATE", "ADDRESS", "VERSION", "USED", "LIMIT", "LOCALITY"]);
+        for NodeLine { summary: node, version, locality, encryption, .. } in &self.nodes {
+            let cells = [
                 node.name.as_str().into(),
                 node.state_text().into(),
                 node.address.as_str().into(),
@@ -338,7 +349,8 @@ impl ClusterStatus {
                 number(size(node.used_bytes)),
                 number(size(node.limit_bytes)),
                 locality.as_str().into(),
-            ]);
+            ];
+            table.add_row(cells.into_iter().chain(self.encryption.if_used((*encryption).into())));
         }
         table.trim_fmt()
     }
@@ -440,10 +452,10 @@ mod tests {
             concat!(
                 r#"{"cluster":"01010101-0101-0101-0101-010101010101","layout":"4+2","#,
                 r#""masters":[{"name":"master-1","address":"127.0.0.1:7001","state":"active","elected":true,"raft_leader":true,"#,
-                r#""disk_free_bytes":null,"disk_floor_bytes":null,"version":""}],"#,
+                r#""disk_free_bytes":null,"disk_floor_bytes":null,"version":"","encryption":"unknown"}],"#,
                 r#""nodes":[{"name":"node-1","id":"02020202-0202-0202-0202-020202020202","address":"127.0.0.1:7011","#,
                 r#""state":"dead","intended":"active","used_bytes":14,"limit_bytes":200,"locality":"rack=r1","version":"","#,
-                r#""host":"","slow":false,"offline_devices":[]}],"#,
+                r#""host":"","slow":false,"offline_devices":[],"encryption":"unknown"}],"#,
                 r#""redundancy":{"0":0,"1":3,"2":4,"lost":1},"lost_keys":["a b"],"#,
                 r#""failure_domains":[{"level":"dc","domains":3,"endangered_blobs":2}],"pending_repairs":3,"keys":8,"stored_bytes":0,"free_bytes":0,"#,
                 r#""total_bytes":0,"sessions":0,"open_transactions":0,"older_state":{"node":"node-1","told_index":9,"#,

@@ -1,7 +1,9 @@
-//! Sections of the status: nodes, history, node events, lost writes and the use of space.
+//! Sections of the status: nodes, encryption, history, node events, lost writes and the use of space.
 
 use cairn_proto::ids::NodeId;
-use cairn_proto::wire::{HistoryStatus, MountLosses, NodeEvent, NodeInfo, SpaceAccounts};
+use cairn_proto::wire::{
+    GetStatusResponse, HistoryStatus, MasterStatus, MountLosses, NodeEvent, NodeInfo, SpaceAccounts,
+};
 use serde::{Serialize, Serializer};
 
 use crate::output::{duration, escape, id_text, node_state, plural, precise_time, size};
@@ -41,6 +43,40 @@ impl NodeSummary {
         } else {
             format!("{state} ({intended})")
         }
+    }
+}
+
+/// The field `encryption` of `cairn status --json`.
+#[derive(Debug, Serialize)]
+pub(super) struct EncryptionLine {
+    required: bool,
+    /// The number of masters and nodes, and of those that report encrypted disks.
+    daemons: usize,
+    encrypted_daemons: usize,
+}
+
+impl From<&GetStatusResponse> for EncryptionLine {
+    fn from(status: &GetStatusResponse) -> Self {
+        let all =
+            status.masters.iter().map(MasterStatus::encryption).chain(status.nodes.iter().map(NodeInfo::encryption));
+        Self {
+            required: status.requires_encryption,
+            daemons: status.masters.len() + status.nodes.len(),
+            encrypted_daemons: all.filter(|found| found.is_encrypted()).count(),
+        }
+    }
+}
+
+impl EncryptionLine {
+    /// Returns `part` of the text output, unless the cluster does not use encryption.
+    pub(super) fn if_used<T>(&self, part: T) -> Option<T> {
+        (self.required || self.encrypted_daemons > 0).then_some(part)
+    }
+
+    pub(super) fn text(&self) -> Option<String> {
+        let Self { required, daemons, encrypted_daemons } = *self;
+        let policy = if required { "required" } else { "optional" };
+        self.if_used(format!("Encryption {policy}; {encrypted_daemons} of {daemons} daemons report encrypted disks"))
     }
 }
 

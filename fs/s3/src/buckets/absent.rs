@@ -28,8 +28,6 @@ answers! {
     notification(GetBucketNotificationConfigurationInput) -> GetBucketNotificationConfigurationOutput = Ok(empty());
     payment(GetBucketRequestPaymentInput) -> GetBucketRequestPaymentOutput =
         Ok(dto::GetBucketRequestPaymentOutput { payer: Some(Payer::from_static(Payer::BUCKET_OWNER)) });
-    encryption(GetBucketEncryptionInput) -> GetBucketEncryptionOutput =
-        missing("ServerSideEncryptionConfigurationNotFoundError");
     replication(GetBucketReplicationInput) -> GetBucketReplicationOutput =
         missing("ReplicationConfigurationNotFoundError");
     website(GetBucketWebsiteInput) -> GetBucketWebsiteOutput = missing("NoSuchWebsiteConfiguration");

@@ -34,7 +34,8 @@ pub(crate) async fn copy(
     let (source_name, source) = open_source(store, caller, &input.copy_source, &headers).await?;
     let (file, mut other_attributes) = (source.stamped_entry(), UserAttributes::default());
     if source_name == name {
-        if new_headers.is_none() && new_tags.is_none() && algorithm.is_none() && input.storage_class.is_none() {
+        let sets_storage = input.storage_class.is_some() || input.server_side_encryption.is_some();
+        if new_headers.is_none() && new_tags.is_none() && algorithm.is_none() && !sets_storage {
             return Err(s3_error!(InvalidRequest, "a copy of an object onto itself must replace its metadata"));
         }
         // Only the metadata changes, so the file keeps its owner, and a concurrent write must not be undone.

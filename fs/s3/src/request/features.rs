@@ -15,6 +15,7 @@ const OPERATIONS: &[(&str, &str)] = &[
     ("CreateMultipartUpload", "uploads"),
     ("DeleteBucket", ""),
     ("DeleteBucketCors", "cors"),
+    ("DeleteBucketEncryption", "encryption"),
     ("DeleteBucketLifecycle", "lifecycle"),
     ("DeleteBucketOwnershipControls", "ownershipControls"),
     ("DeleteBucketPolicy", "policy"),
@@ -57,6 +58,7 @@ const OPERATIONS: &[(&str, &str)] = &[
     ("PostObject", ""),
     ("PutBucketAcl", "acl"),
     ("PutBucketCors", "cors"),
+    ("PutBucketEncryption", "encryption"),
     ("PutBucketLifecycleConfiguration", "lifecycle"),
     ("PutBucketPolicy", "policy"),
     ("PutBucketTagging", "tagging"),
@@ -106,6 +108,8 @@ const HEADERS: &[(&str, &str)] = &[
     ("sdk-checksum-algorithm", "*"),
     // A session may have fewer rights than its access key.
     ("security-token", ""),
+    // `check_encryption` refuses it unless the cluster is encrypted.
+    ("server-side-encryption", "AES256"),
     ("server-side-encryption-bucket-key-enabled", "false"),
     ("server-side-encryption*", ""),
     ("source-expected-bucket-owner", OWNER),

@@ -21,6 +21,7 @@ pub(crate) struct Caller {
     key: Arc<AccessKey>,
     is_valid: bool,
     secret_version: u64,
+    has_encryption: bool,
 }
 
 impl Caller {
@@ -35,13 +36,14 @@ impl Caller {
         let found = client.s3_secret_of_signer(id).await.map_err(unavailable)?;
         let key = Arc::new(found.key.ok_or_else(unknown)?);
         let id = Some(AccessKeyId::from_wire(&key.id).map_err(S3Error::internal_error)?);
-        Ok((Self { id, key, is_valid: found.is_valid, secret_version: found.secret_version }, found.secret.into()))
+        let (secret_version, has_encryption) = (found.secret_version, found.is_encrypted_at_rest);
+        Ok((Self { id, key, is_valid: found.is_valid, secret_version, has_encryption }, found.secret.into()))
     }
 
     /// Returns the sender of an unsigned request, who has no rights.
     pub(crate) fn anonymous() -> Self {
         let key = Arc::new(AccessKey { name: "anonymous".to_owned(), ..AccessKey::default() });
-        Self { id: None, key, is_valid: true, secret_version: 0 }
+        Self { id: None, key, is_valid: true, secret_version: 0, has_encryption: false }
     }
 
     pub(crate) fn peer(&self) -> Peer {
@@ -54,6 +56,21 @@ impl Caller {
 
     pub(super) fn signer(&self) -> Option<S3Signer> {
         self.id.map(|id| S3Signer { key_id: id.to_wire(), secret_version: self.secret_version })
+    }
+
+    /// Returns true if the request is signed, and the cluster was encrypted at rest when it arrived.
+    pub(crate) fn has_encryption(&self) -> bool {
+        self.has_encryption
+    }
+
+    pub(crate) fn require_encryption(&self) -> S3Result {
+        if self.has_encryption {
+            return Ok(());
+        }
+        Err(s3_error!(
+            NotImplemented,
+            "server-side encryption needs encrypted disks and the setting encryption = required; see cairn status"
+        ))
     }
 
     /// Fails if the access key is disabled or has expired.

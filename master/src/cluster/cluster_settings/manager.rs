@@ -5,6 +5,7 @@ use cairn_proto::{Refusal, wire};
 use super::{describe, merge_settings};
 use crate::clock::WallClock;
 use crate::cluster::context::Context;
+use crate::cluster::encryption::check_all_encrypted;
 use crate::cluster::scheduler::PlacementError;
 use crate::state::default_layouts::DefaultLayouts;
 use crate::state::failure::{Failure, StateError};
@@ -73,6 +74,7 @@ impl SettingsManager {
         let id = RequestId::try_from(request.request)?;
         let change = request.change.unwrap_or_default();
         self.context.nodes.wait_for_first_round().await;
+        let _joins = if change.requires_encryption() { Some(self.context.nodes.pause_joins().await) } else { None };
         let changed = self
             .context
             .ledger
@@ -106,6 +108,10 @@ impl SettingsManager {
         if change.public_access == Some(false) {
             // An older master would erase the setting.
             Format::Buckets.plan_use(session, "limits on public access")?;
+        }
+        if change.requires_encryption() {
+            check_all_encrypted(&self.context)?;
+            Format::REQUIRED_ENCRYPTION.plan_use(session, "checks of encryption")?;
         }
         let mut grace = Duration::ZERO;
         if let Some(period) = change.history_ms.map(Duration::from_millis) {

@@ -17,6 +17,7 @@ pub(crate) fn merge_settings(first: &wire::ClusterSettings, second: &wire::Clust
         log_deletions: first.log_deletions.or(second.log_deletions),
         history_ms: first.history_ms.or(second.history_ms),
         public_access: first.public_access.or(second.public_access),
+        requires_encryption: first.requires_encryption.or(second.requires_encryption),
         automatic_layout: first.automatic_layout.or(second.automatic_layout),
     }
 }
@@ -41,6 +42,10 @@ pub fn setting_texts(settings: &wire::ClusterSettings) -> Vec<(&'static str, Str
         ("log_deletions", settings.log_deletions.map(switch)),
         ("history", settings.history_ms.map(|ms| if ms == 0 { "off".to_owned() } else { format_duration(ms) })),
         ("public_access", settings.public_access.map(switch)),
+        (
+            "encryption",
+            settings.requires_encryption.map(|is_on| if is_on { "required" } else { "optional" }.to_owned()),
+        ),
     ];
     all.into_iter().filter_map(|(name, text)| Some((name, text?))).collect()
 }

@@ -40,6 +40,7 @@ pub(crate) struct Health {
 pub(crate) struct Stats {
     /// The node's software version.
     pub program: String,
+    pub encryption: wire::Encryption,
     /// The node's storage devices.
     pub devices: Vec<Device>,
     /// The devices that have failed. They are not in `devices`.
@@ -100,6 +101,11 @@ impl Health {
         self.device_offline_since =
             self.device_offline_since.or(Some(now)).filter(|_| !stats.offline_devices.is_empty());
         self.stats = Some(stats);
+    }
+
+    /// Returns the encryption in the node's latest stats.
+    pub(crate) fn encryption(&self) -> wire::Encryption {
+        self.stats.as_ref().map(|stats| stats.encryption).unwrap_or_default()
     }
 
     /// Returns the offline devices in the node's latest stats.
@@ -242,6 +248,7 @@ mod tests {
         let volatile = VolatileStats::default();
         Stats {
             program: String::new(),
+            encryption: cairn_proto::wire::Encryption::None,
             devices: Vec::new(),
             offline_devices: Vec::new(),
             refusing_writes,

@@ -75,6 +75,7 @@ impl Member {
         let scrub = self.health.stats().map(|stats| &stats.volatile.scrub);
         wire::NodeInfo {
             program,
+            encryption: self.health.encryption().into(),
             scrub_failing: scrub.is_some_and(|scrub| !scrub.damaged_records.is_empty() || !scrub.failure.is_empty()),
             offline_devices: self.health.offline_devices().to_vec(),
             slow: self.slow.clone().unwrap_or_default(),

@@ -67,7 +67,9 @@ impl Nodes {
                 return Err(Refusal::NotReady { why }.into());
             }
             let before = recorded.as_ref().map(|recorded| &recorded.record);
-            let node = match decide_join(self.orders.cluster(), cluster, before, joining.clone())? {
+            let decision = decide_join(self.orders.cluster(), cluster, before, joining.clone())?;
+            self.check_encryption(&joining)?;
+            let node = match decision {
                 JoinDecision::AlreadyRegistered(node) => return Ok(self.complete_join(node)),
                 JoinDecision::Register(node) => node,
                 JoinDecision::RegisterUnlessAlive(node) => {
@@ -216,7 +218,11 @@ impl Nodes {
             }
             Err(_) => {}
         }
-        let reply = response.map_err(|error| error.to_string()).and_then(|response| validate_reply(&node, response));
+        let mut reply =
+            response.map_err(|error| error.to_string()).and_then(|response| validate_reply(&node, response));
+        if let Ok(HeartbeatReply::Full(_, stats, _)) = &mut reply {
+            self.restrict_unencrypted(stats);
+        }
         if let Ok(HeartbeatReply::Full(_, stats, _)) = &reply
             && device_names(&stats.offline_devices) != device_names(health.offline_devices())
         {
@@ -379,10 +385,11 @@ fn validate_reply(node: &Node, response: wire::GetStatsResponse) -> Result<Heart
         return Err("a different node or incarnation responded at this address".to_owned());
     }
     let boot = BootId::from_wire(&info.boot).map_err(|error| error.to_string())?;
+    let encryption = info.encryption();
     let wire::NodeInfo { program, devices, offline_devices, .. } = info;
     Ok(HeartbeatReply::Full(
         boot,
-        Stats { program, devices, offline_devices, refusing_writes, volatile, version },
+        Stats { program, encryption, devices, offline_devices, refusing_writes, volatile, version },
         damage,
     ))
 }

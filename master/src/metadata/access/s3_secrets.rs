@@ -102,6 +102,7 @@ pub(super) fn find_secret(
         secret: stored.record.secret,
         is_valid,
         secret_version: stored.version,
+        is_encrypted_at_rest: false,
     })
 }
 

@@ -39,6 +39,7 @@ fn optional_settings_are_parsed() {
         repair_grace_ms: Some(3_600_000),
         log_deletions: None,
         public_access: None,
+        requires_encryption: None,
         automatic_layout: None,
         history_ms: None,
     };

@@ -7,6 +7,7 @@ use cairn_proto::wire;
 use super::LeaderState;
 use crate::clock::Clock;
 use crate::cluster::cluster_settings::contradictions;
+use crate::cluster::encryption::is_encrypted_at_rest;
 use crate::cluster::scheduler::{DomainLimit, domain_limit, placeable_bytes};
 use crate::cluster::status::{Hardware, retain_exposed};
 use crate::cluster::transactions::RedundancyCheck;
@@ -31,6 +32,12 @@ impl LeaderState {
     #[cfg(test)]
     pub(crate) async fn status(&self) -> Result<wire::GetStatusResponse, Failure> {
         self.status_for(wire::StatusScope::All, Vec::new()).await
+    }
+
+    /// Returns an S3 secret with the state of the encryption, which saves a gateway a second call for each request.
+    pub(crate) fn s3_secret(&self, request: &wire::GetS3SecretRequest) -> Result<wire::GetS3SecretResponse, Failure> {
+        let is_encrypted_at_rest = is_encrypted_at_rest(&self.context)?;
+        Ok(wire::GetS3SecretResponse { is_encrypted_at_rest, ..self.access_keys.s3_secret(request)? })
     }
 
     /// Lists one page of keys, or of the keys of exposed files.
@@ -157,6 +164,7 @@ impl LeaderState {
             space: figures.space.map(|space| space.accounts()),
             counting,
             counts_age_s,
+            requires_encryption: state.requires_encryption()?,
         })
     }
 }

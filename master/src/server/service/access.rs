@@ -17,7 +17,7 @@ impl Access for LeaderService {
         list_access_keys(ListAccessKeysRequest) -> ListAccessKeysResponse:
             read |leader, _| leader.access_keys.list().await;
         get_s3_secret(GetS3SecretRequest) -> GetS3SecretResponse:
-            read |leader, request| leader.access_keys.s3_secret(&request);
+            read |leader, request| leader.s3_secret(&request);
     }
 
     async fn put_access_key(

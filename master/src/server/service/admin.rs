@@ -10,7 +10,9 @@ use tonic::{Request, Response, Status, async_trait};
 
 use super::sender::Sender;
 use crate::server::group_status::Group;
-use crate::store::{AdministrationError, ChangeError, ReplicatedStore};
+use crate::state::State;
+use crate::state::failure::Failure;
+use crate::store::{AdministrationError, ChangeError, ReplicatedStore, Store};
 
 /// Timeout for one call. The operation continues afterwards, and a retry returns its outcome.
 const CALL_TIMEOUT: Duration = Duration::from_secs(8);
@@ -29,6 +31,10 @@ impl AdminService {
     /// Wraps the service in its gRPC server type.
     pub(crate) fn into_server(self) -> AdminServer<Self> {
         AdminServer::new(self)
+    }
+
+    fn requires_encryption(&self) -> Result<bool, Failure> {
+        Ok(State(self.store.view()?.as_ref()).requires_encryption()?)
     }
 
     /// Runs `work` in its own task, so that a client disconnect does not leave a membership change half done.
@@ -66,7 +72,8 @@ impl Admin for AdminService {
         let caller = Sender::of(&request);
         let address = request.into_inner().address;
         caller.log_command("add master", &address);
-        let master = self.run(|store| async move { store.add_master(&address).await }).await?;
+        let encrypted = self.requires_encryption().map_err(|error| Refusal::NotReady { why: error.to_string() })?;
+        let master = self.run(|store| async move { store.add_checked_master(&address, encrypted).await }).await?;
         Ok(Response::new(wire::AddMasterResponse { master }))
     }
 

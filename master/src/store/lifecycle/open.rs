@@ -245,6 +245,7 @@ async fn start(
     let peers = Arc::new(peers.with_damage(Arc::clone(state.damage())));
     let (group, watch_roles) = Group::start(options.master, limits, Arc::clone(&peers), log, state_machine).await?;
     let own = introduction(&options, &identity);
+    peers.record_encryption(options.master, own.encryption);
 
     let (failure_sender, failure) = watch::channel(None);
     let (status_sender, leader_status) = watch::channel(LeaderStatus::Following { elected: None });
@@ -333,6 +334,7 @@ pub(super) fn introduction(options: &StoreOptions, identity: &Identity) -> Intro
         cluster: identity.cluster,
         founders,
         grouped: false,
+        encryption: cairn_proto::wire::Encryption::of_directory(&options.dir),
     }
 }
 

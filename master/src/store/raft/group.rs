@@ -345,9 +345,17 @@ impl Group {
         let room = if request.entries.is_empty() { self.peers.disk_space_of(self.me) } else { None };
         let response = self.raft.append_entries(append_from_wire(request)?).await.map_err(stopped)?;
         let program = if room.is_some() { build_version().to_owned() } else { String::new() };
+        let encryption = if room.is_some() { self.peers.encryption_of(self.me).into() } else { 0 };
         let state_format = STATE_FORMAT.into();
         let damaged = self.is_damaged(self.me);
-        Ok(wire::AppendEntriesResponse { room, program, state_format, damaged, ..append_response_to_wire(&response) })
+        Ok(wire::AppendEntriesResponse {
+            room,
+            program,
+            state_format,
+            damaged,
+            encryption,
+            ..append_response_to_wire(&response)
+        })
     }
 
     pub(crate) async fn vote(&self, request: wire::VoteRequest) -> Result<wire::VoteResponse, RequestError> {

@@ -299,6 +299,7 @@ mod tests {
 
     fn newcomer(id: u64, address: &str) -> Introduction {
         Introduction {
+            encryption: cairn_proto::wire::Encryption::None,
             member: Member { id, name: "new".to_owned(), address: address.to_owned() },
             disk: MasterId::generate(),
             cluster: None,

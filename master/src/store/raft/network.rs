@@ -253,6 +253,7 @@ impl RaftNetworkV2<Types> for PeerClient {
             self.peers.record_damage(self.target, response.damaged);
             if let Some(room) = response.room.take() {
                 self.peers.record_disk_space(self.target, room);
+                self.peers.record_encryption(self.target, response.encryption());
                 self.peers.record_version(self.target, std::mem::take(&mut response.program));
             }
             Ok(append_response_from_wire(&response)?)

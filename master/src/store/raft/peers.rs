@@ -41,6 +41,8 @@ pub(crate) struct Peers {
     /// Last reported software version of each peer.
     versions: Mutex<HashMap<u64, String>>,
     state_formats: Mutex<HashMap<u64, u32>>,
+    /// Last reported encryption of each master, including this one.
+    encryption: Mutex<HashMap<u64, wire::Encryption>>,
     /// Masters that have lost entries which they had acknowledged.
     lapsed: Mutex<HashSet<u64>>,
     /// Peers whose last heartbeat response reported damage.
@@ -108,6 +110,7 @@ impl Peers {
             disk_space: Mutex::default(),
             versions: Mutex::default(),
             state_formats: Mutex::default(),
+            encryption: Mutex::default(),
             lapsed: Mutex::default(),
             damaged: Mutex::default(),
             own_damage: Arc::default(),
@@ -189,6 +192,14 @@ impl Peers {
     /// Returns a master's software version, or an empty string if it has not reported one.
     pub(super) fn version_of(&self, master: u64) -> String {
         self.versions.lock().get(&master).cloned().unwrap_or_default()
+    }
+
+    pub(crate) fn record_encryption(&self, master: u64, encryption: wire::Encryption) {
+        self.encryption.lock().insert(master, encryption);
+    }
+
+    pub(crate) fn encryption_of(&self, master: u64) -> wire::Encryption {
+        self.encryption.lock().get(&master).copied().unwrap_or_default()
     }
 
     /// Records the newest state format that a master supports.

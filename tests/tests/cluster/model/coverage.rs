@@ -47,6 +47,7 @@ const EXEMPT: [(&str, &str); 13] = [
          GetBucketReplication, GetBucketWebsite, GetObjectLockConfiguration, GetObjectRetention, GetObjectLegalHold",
     ),
     ("removes a setting in the same way as `DeleteBucketTagging`", "DeleteBucketOwnershipControls"),
+    ("stores nothing", "PutBucketEncryption, DeleteBucketEncryption"),
     ("lists or ends client sessions, and changes no key; see `mount/eviction.rs`", "client list, client evict"),
     (
         "decides when snapshots are created and deleted, and changes no key; see `history/snapshots.rs`",

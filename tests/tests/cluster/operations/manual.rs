@@ -18,6 +18,7 @@ use scenario::{CLIENT, RUN, Step};
 /// Time limit for one step on a busy machine.
 const DEADLINE: Duration = Duration::from_mins(4);
 const ONE_HOST: &str = "one_host";
+const ENCRYPTION: &str = "encryption";
 const THREE_HOSTS: &str = "three_hosts";
 const SEPARATE_DAEMONS: &str = "separate_daemons";
 /// Pages without a scenario. The first two describe no task on a cluster. `make release-check` tests the container
@@ -42,8 +43,16 @@ fn pages_work_with_separate_daemons() {
 }
 
 #[test]
+#[ignore = "extends image_of_an_encrypted_disk_reveals_nothing_and_needs_its_key"]
+fn pages_work_with_encryption() {
+    if cairn_tests::power_cut_disk::has_fscrypt() {
+        run_scenario(ENCRYPTION);
+    }
+}
+
+#[test]
 fn opening_block_of_every_task_page_is_in_a_scenario() {
-    let scenarios = [ONE_HOST, THREE_HOSTS, SEPARATE_DAEMONS].map(read_script).concat();
+    let scenarios = [ONE_HOST, THREE_HOSTS, SEPARATE_DAEMONS, ENCRYPTION].map(read_script).concat();
     for path in page::list("fs/docs") {
         let name = path.rsplit('/').next().unwrap();
         let directive = format!("{RUN}{path}");

@@ -2,6 +2,7 @@
 
 mod declared;
 mod disks;
+mod encryption;
 mod hosts;
 mod identity;
 mod life;

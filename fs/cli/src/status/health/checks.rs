@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use cairn_proto::ids::NodeId;
-use cairn_proto::wire::{ClockStatus, Device, GetStatusResponse, MasterState, NodeInfo, NodeState};
+use cairn_proto::wire::{ClockStatus, Device, Encryption, GetStatusResponse, MasterState, NodeInfo, NodeState};
 
 use super::problem::{Problem, ProblemKind, Requirement};
 use crate::connection::active_and_needed_nodes;
@@ -25,6 +25,7 @@ pub(super) fn problems(status: &GetStatusResponse) -> Vec<Problem> {
     let mut found: Vec<Problem> = found.chain(recovery).chain(master_problems(status)).collect();
     found.extend(status.clocks.iter().flat_map(clock_problems));
     found.extend(damaged_masters(status));
+    found.extend(unencrypted_daemons(status));
     found.extend(status.failing_jobs.iter().map(|failing| {
         let (job, time, next_step) = (&failing.job, duration(failing.failing_s), &failing.next_step);
         let message = format!("the job \"{job}\" has failed for {time} (cairn status shows the error); {next_step}");
@@ -52,6 +53,17 @@ pub(super) fn problems(status: &GetStatusResponse) -> Vec<Problem> {
         found.push(Problem::new(ProblemKind::RedundancyUnknown, message.to_owned()));
     }
     found
+}
+
+fn unencrypted_daemons(status: &GetStatusResponse) -> Option<Problem> {
+    let masters = status.masters.iter().map(|master| (master.name.as_str(), master.encryption()));
+    let daemons = masters.chain(status.nodes.iter().map(|node| (node.name.as_str(), node.encryption())));
+    problem_with_names(
+        ProblemKind::Unencrypted,
+        daemons.filter(|(_, found)| status.requires_encryption && *found == Encryption::None).map(|(name, _)| name),
+        "daemons that lack the required encryption",
+        "replace their disks with encrypted ones, or run cairn settings set --encryption optional",
+    )
 }
 
 /// Returns a problem whose message states `count`, or `None` if `count` is zero.

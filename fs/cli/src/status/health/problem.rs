@@ -67,11 +67,12 @@ pub(crate) enum ProblemKind {
     TwoMasters,
     MastersJoining,
     JobFailing,
+    Unencrypted,
     ScrubFailing,
 }
 
 impl ProblemKind {
-    pub(crate) const ALL: [Self; 34] = [
+    pub(crate) const ALL: [Self; 35] = [
         Self::NoMaster,
         Self::OlderState,
         Self::MastersFull,
@@ -105,6 +106,7 @@ impl ProblemKind {
         Self::TwoMasters,
         Self::MastersJoining,
         Self::JobFailing,
+        Self::Unencrypted,
         Self::ScrubFailing,
     ];
 
@@ -145,6 +147,7 @@ impl ProblemKind {
             Self::DevicesOffline => ("devices_offline", Degraded, Some(FullRedundancy)),
             Self::ScrubFailing => ("scrub_failing", Degraded, Some(FullRedundancy)),
             Self::SnapshotMissed => ("snapshot_missed", Degraded, None),
+            Self::Unencrypted => ("unencrypted", Degraded, None),
             Self::SlowNodes => ("slow_nodes", Degraded, None),
             Self::JobFailing => ("job_failing", Degraded, None),
             Self::TwoMasters => ("two_masters", Degraded, None),

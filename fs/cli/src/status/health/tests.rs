@@ -115,6 +115,14 @@ fn degraded_states_accept_writes() {
             (|status| status.tolerance.get_or_insert_default().counting = true, &["redundancy_unknown"], REDUNDANCY),
             (|status| status.counting_repairs = true, &["redundancy_unknown"], REDUNDANCY),
             (|status| status.nodes[0].offline_devices.push(OfflineDevice::default()), &["devices_offline"], REDUNDANCY),
+            (
+                |status| {
+                    status.requires_encryption = true;
+                    status.masters[0].set_encryption(cairn_proto::wire::Encryption::None);
+                },
+                &["unencrypted"],
+                None,
+            ),
             (|status| status.nodes[0].scrub_failing = true, &["scrub_failing"], REDUNDANCY),
             (|status| status.nodes[0].slow = "200 ms".to_owned(), &["slow_nodes"], None),
             (|status| status.snapshots.get_or_insert_default().missed.push("full".into()), &["snapshot_missed"], None),

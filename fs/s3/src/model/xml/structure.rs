@@ -23,7 +23,7 @@ impl Contents {
         match element {
             "Days" | "DaysAfterInitiation" | "ObjectSizeGreaterThan" | "ObjectSizeLessThan" => Self::Number,
             "Filter" | "And" | "Tag" | "NoncurrentVersionExpiration" => Self::Elements,
-            "LifecycleConfiguration" => Self::Only(&["Rule"]),
+            "LifecycleConfiguration" | "ServerSideEncryptionConfiguration" => Self::Only(&["Rule"]),
             "Delete" => Self::Only(&["Object", "Quiet"]),
             "AccessControlPolicy" => Self::Only(&["AccessControlList", "Owner"]),
             "AccessControlList" => Self::Only(&["Grant"]),

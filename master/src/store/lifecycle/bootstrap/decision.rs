@@ -111,6 +111,7 @@ mod tests {
 
     fn introduction(id: u64, founders: &[u64]) -> Introduction {
         Introduction {
+            encryption: cairn_proto::wire::Encryption::None,
             member: Member { id, name: format!("master-{id}"), address: format!("a:{id}") },
             disk: MasterId::generate(),
             cluster: None,

@@ -58,6 +58,8 @@ class Callers(BucketTest):
             ("PutBucketCors", "write delete", {"CORSConfiguration": cors}),
             ("PutBucketLifecycleConfiguration", "write delete", {"LifecycleConfiguration": rules}),
             ("DeleteBucketTagging DeleteBucketCors DeleteBucketLifecycle", "write delete", {}),
+            ("PutBucketEncryption", "write delete", {"ServerSideEncryptionConfiguration": {"Rules": [{}]}}),
+            ("DeleteBucketEncryption", "write delete", {}),
             ("DeleteBucketPolicy DeleteBucketOwnershipControls", "publish", {}),
             ("PutObjectAcl", "publish read", old | public),
             ("PutBucketAcl", "publish list", public),
@@ -83,7 +85,8 @@ class Callers(BucketTest):
         except ClientError as error:
             if error.response["ResponseMetadata"]["HTTPStatusCode"] == 403:
                 return False
-            self.assertRegex(error.response["Error"]["Code"], ANSWERS)
+            answers = "^NotImplemented$" if operation == "PutBucketEncryption" else ANSWERS
+            self.assertRegex(error.response["Error"]["Code"], answers)
             return True
         if "Body" in response:
             response["Body"].read()

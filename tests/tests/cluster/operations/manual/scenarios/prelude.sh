@@ -24,6 +24,17 @@ swap_first_disk() {
     mount -t tmpfs disk /mnt/disk1
 }
 
+# mount_image DIRECTORY [OPTION...]: mounts a new ext4 file system, made with these options.
+mount_image() {
+    local image
+    image=$(mktemp)
+    truncate -s 1G "$image"
+    mkfs.ext4 -q "${@:2}" "$image"
+    mkdir -p "$1"
+    mount -o loop "$image" "$1"
+    rm "$image"
+}
+
 # node_ids PATTERN: prints the full ids of the nodes with a matching name. The table abbreviates ids to varying lengths.
 node_ids() { cairn node list --json | grep -oP "\"name\":\"$1\",\"id\":\"\K[^\"]+"; }
 
