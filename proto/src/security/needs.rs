@@ -31,7 +31,7 @@ use crate::wire::{
     ListSnapshotsRequest, ListVersionsRequest, PurgeRequest, ResolvePointRequest, RestoreVersionRequest,
     SetQuotaRequest,
 };
-use crate::wire::{EvictClientRequest, ListClientsRequest};
+use crate::wire::{EvictClientRequest, ListClientsRequest, ReportBackupsRequest};
 use crate::wire::{FollowKeyRequest, GetS3SecretRequest, ProbeNodesRequest, SetS3SecretRequest};
 use crate::wire::{GetChunksRequest, ListKeyChangesRequest, ListLostSettingsRequest, RebuildChunksRequest};
 use crate::wire::{
@@ -161,7 +161,7 @@ require_role!(Node: JoinRequest, LeaveRequest, LocateRequest);
 require_role!(Master:
     AppendEntriesRequest, VoteRequest, SnapshotPiece, TransferLeaderRequest, ProposeRequest, IntroduceRequest,
     GetStatsRequest, CreateBlobRequest, RevokeSessionRequest, DeleteBlobRequest, ListBlobsRequest,
-    RebuildChunkRequest, RebuildChunksRequest, StartScrubRequest, ProbeNodesRequest,
+    RebuildChunkRequest, RebuildChunksRequest, StartScrubRequest, ProbeNodesRequest, ReportBackupsRequest,
 );
 // The service checks the token of each chunk.
 require_role!(Member: GetChunksRequest);

@@ -161,6 +161,7 @@ impl LeaderState {
             poorly_spread_segments: backlog.poorly_spread,
             unmovable_segments: backlog.unmovable,
             failing_jobs: self.jobs().failing(),
+            backups: Vec::new(),
             space: figures.space.map(|space| space.accounts()),
             counting,
             counts_age_s,
