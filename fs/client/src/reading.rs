@@ -14,3 +14,4 @@ pub use blob_reader::{BlobReader, VerifiedRows};
 pub use chunk_state::ChunkState;
 pub use found_blob::FoundBlob;
 pub(crate) use row_gather::{ChunkHealth, GatherStep, RowGather};
+pub(crate) use slice_read::SlicePolicy;

@@ -35,6 +35,7 @@ mod read_requests;
 mod renames;
 mod request_counts;
 mod request_deadline;
+mod scattered_writes;
 mod settling;
 mod shell;
 mod sparse_files;

@@ -12,7 +12,7 @@ const LARGEST_SHARE: usize = 8;
 /// A payload is copied if the buffer that it is a slice of is more than this many times its size.
 const PINNING_LIMIT: usize = 2;
 
-/// LRU cache of cell payloads with a fixed size in bytes. Cells are immutable, so entries never become stale.
+/// LRU cache of cell payloads with a fixed size in bytes. Only the writer of an unsealed cell can change it.
 #[derive(Debug)]
 pub struct CellCache {
     shards: Vec<Mutex<Shard>>,
@@ -52,6 +52,11 @@ impl CellCache {
         // Freeing the evicted payloads is slow, so it happens outside the lock.
         let victims = shard.lock().insert(key, owned, weight, admission);
         drop(victims);
+    }
+
+    /// Drops a cell that is being rewritten.
+    pub(crate) fn remove(&self, key: &CellKey) {
+        self.shard(key).lock().remove(key);
     }
 
     /// Returns the bytes that currently count against the limit.

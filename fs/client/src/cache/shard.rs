@@ -39,6 +39,10 @@ impl Shard {
         Self { entries: WeightedLru::default(), limit_bytes }
     }
 
+    pub(super) fn remove(&mut self, key: &CellKey) {
+        self.entries.pop(key);
+    }
+
     pub(super) fn get(&mut self, key: &CellKey) -> Option<Bytes> {
         self.entries.promote(key).cloned()
     }

@@ -23,14 +23,14 @@ const REMEMBERED_CELLS: usize = 64;
 
 /// Decides which random reads of one reader fetch a slice. A whole cell pays only if it is read again from the cache.
 #[derive(Debug, Default)]
-pub(super) struct SlicePolicy {
+pub(crate) struct SlicePolicy {
     /// The row and chunk of the latest slices.
     recent: VecDeque<(u64, usize)>,
 }
 
 impl SlicePolicy {
     /// Records a read. Returns true if it is short, and the first in its cell for some time.
-    pub(super) fn admits(&mut self, layout: &Layout, piece: &Piece) -> bool {
+    pub(crate) fn admits(&mut self, layout: &Layout, piece: &Piece) -> bool {
         let cell = (piece.row, piece.chunk);
         if piece.within.len() > layout.cell_size_bytes() / LARGEST_SHARE || self.recent.contains(&cell) {
             return false;

@@ -1,5 +1,6 @@
 //! A write that continues in a new segment when a node of its current one is full.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use futures_util::future::{join_all, try_join_all};
 use tokio::time::Instant;
 
 use super::segment_writer::SegmentWriter;
+use super::unsealed_segment::read_back::Caching;
 use crate::commit::{BlobCommit, CommitCopy};
 use crate::error::ClientError;
 
@@ -132,11 +134,11 @@ impl SegmentChain {
         Ok(())
     }
 
-    /// Like [`SegmentWriter::read_row`].
-    pub async fn read_row(&mut self, row: u64, length: usize) -> Result<Bytes, ClientError> {
+    /// Reads back `range` of a row written before. Fetches only the cells that it needs, and caches them.
+    pub async fn read_range(&mut self, row: u64, range: Range<usize>) -> Result<Bytes, ClientError> {
         let index = self.links.partition_point(|(first_row, _)| *first_row <= row) - 1;
         let (first_row, writer) = &mut self.links[index];
-        writer.read_row(row - *first_row, length).await
+        writer.read_range(row - *first_row, range, Caching::Use).await
     }
 
     /// Replaces the chain's rows in `extents` with those of its segments. That adds at most one extent per segment.

@@ -1,3 +1,4 @@
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -9,7 +10,7 @@ use cairn_proto::wire;
 use tokio::sync::{Mutex, watch};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::unsealed_segment::read_back::{self, IfUnreachable};
+use super::unsealed_segment::read_back::{self, Caching, IfUnreachable};
 use super::unsealed_segment::{ROWS_READ_BACK, UnsealedSegment};
 use crate::commit::{BlobCommit, CommitCopy};
 use crate::connection::Connection;
@@ -135,18 +136,32 @@ impl SegmentWriter {
 
     /// Reads back the first `row_length` bytes of a row written before.
     pub async fn read_row(&mut self, row: u64, row_length: usize) -> Result<Bytes, ClientError> {
+        self.read_range(row, 0..row_length, Caching::Bypass).await
+    }
+
+    pub(super) async fn read_range(
+        &mut self,
+        row: u64,
+        range: Range<usize>,
+        caching: Caching,
+    ) -> Result<Bytes, ClientError> {
         self.check()?;
-        let unsealed = self.unsealed.lock().await;
+        let (mut unsealed, row_length) = (self.unsealed.lock().await, range.end);
         let missing = || ClientError::InvalidRequest {
             why: format!("cannot read back {row_length} bytes of row {row}: they were not written"),
         };
         if let Some(bytes) = unsealed.unsent.as_ref().filter(|bytes| row == 0 && row_length <= bytes.len()) {
-            return Ok(bytes.slice(..row_length));
+            return Ok(bytes.slice(range));
         }
         let length = unsealed.rows.length(row).filter(|length| row_length <= *length).ok_or_else(missing)?;
-        let bytes = read_back::read(&unsealed, row, length, IfUnreachable::Wait).await;
+        let bytes = match caching {
+            Caching::Use => read_back::read_range(&mut unsealed, row, length, range).await,
+            Caching::Bypass => {
+                read_back::read(&unsealed, row, length, IfUnreachable::Wait).await.map(|bytes| bytes.slice(range))
+            }
+        };
         drop(unsealed);
-        self.record_error(bytes).await.map(|bytes| bytes.slice(..row_length))
+        self.record_error(bytes).await
     }
 
     /// Makes the rows durable on their nodes. The transaction stays open until [`crate::Client::commit`] or

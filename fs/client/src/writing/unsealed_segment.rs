@@ -33,7 +33,7 @@ use crate::commit::CommitCopy;
 use crate::connection::Connection;
 use crate::error::ClientError;
 use crate::node_connections::{PlannedTarget, TargetFailure, WriteTarget};
-use crate::reading::ChunkHealth;
+use crate::reading::{ChunkHealth, SlicePolicy};
 use crate::session::{ClientSession, OpenTransaction};
 
 /// The free space without which a node starts no chunk.
@@ -60,6 +60,7 @@ pub(crate) struct UnsealedSegment {
     /// No chunk is moved before this time, because the last move failed.
     moves_paused_until: Option<Instant>,
     pub(crate) remembered: LruCache<u64, Vec<CellMark>>,
+    slices: SlicePolicy,
     /// Row 0, held back while it is the only row and small enough to be stored inline.
     pub(crate) unsent: Option<Bytes>,
     /// Maximum length of `unsent`.
@@ -122,6 +123,7 @@ impl UnsealedSegment {
             replacement: None,
             moves_paused_until: None,
             remembered,
+            slices: SlicePolicy::default(),
             unsent: None,
             inline_limit_bytes,
             granted_bytes: vec![0; layout.chunks()],
@@ -266,6 +268,7 @@ impl UnsealedSegment {
         let cells = encode_row(&self.coder, self.transaction.segment, row, &data);
         for mark in &replaced {
             self.tallies[usize::from(mark.id.chunk)].remove(mark);
+            self.connection.cache.remove(&read_back::cell_key(self, row, usize::from(mark.id.chunk)));
         }
         for cell in &cells {
             self.tallies[cell.chunk()].add(&cell.mark);
@@ -293,7 +296,7 @@ impl UnsealedSegment {
         if let Some(marks) = self.remembered.get(&row) {
             return Ok(marks.clone());
         }
-        let data = read_back::read(self, row, length, read_back::IfUnreachable::Wait).await?;
+        let data = read_back::read_range(self, row, length, 0..length).await?;
         Ok(encode_row(&self.coder, self.transaction.segment, row, &data).iter().map(|cell| cell.mark).collect())
     }
 

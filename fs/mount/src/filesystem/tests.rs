@@ -1,6 +1,7 @@
 //! Tests of the file system on an in-memory store.
 
 mod appends;
+mod buffered_rows;
 mod cluster_locks;
 mod commands;
 mod copies;

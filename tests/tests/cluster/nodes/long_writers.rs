@@ -198,7 +198,7 @@ fn s47_node_that_returns_from_a_pause_replaces_another_node() {
     let mut program = Program::start(mount.path());
     program.run("log = open('log', 'w+b', 0); append(log, LONG)");
     // A node that stops before it acknowledges its cells loses its chunk. An uncached read waits for the data nodes.
-    program.run("os.posix_fadvise(log.fileno(), 0, 0, os.POSIX_FADV_DONTNEED); os.pread(log.fileno(), 9, 4 * ROW)");
+    program.run("os.posix_fadvise(log.fileno(), 0, 0, os.POSIX_FADV_DONTNEED); os.pread(log.fileno(), ROW, 4 * ROW)");
     cluster.restart_daemons(&["node-4"]);
     for node in ["node-1", "node-2", "node-3"] {
         wait_ready(&cluster);
@@ -222,13 +222,14 @@ fn s47_reading_an_open_file_waits_for_unreachable_nodes() {
     let mut program = Program::start(&cluster.mount_path());
     program.run("log = open('log', 'w+b', 0); append(log, LONG)");
     // A node that stops before it acknowledges its cells loses its chunk. An uncached read waits for the data nodes.
-    program.run("os.posix_fadvise(log.fileno(), 0, 0, os.POSIX_FADV_DONTNEED); os.pread(log.fileno(), 9, 4 * ROW)");
+    program.run("os.posix_fadvise(log.fileno(), 0, 0, os.POSIX_FADV_DONTNEED); os.pread(log.fileno(), ROW, 4 * ROW)");
     let paused = ["node-1", "node-2", "node-3"];
     for node in paused {
         cluster.freeze(node);
     }
     program.run("os.posix_fadvise(log.fileno(), 0, 0, os.POSIX_FADV_DONTNEED); read = []");
-    program.run("reader = threading.Thread(target=lambda: read.append(os.pread(log.fileno(), 9, 0))); reader.start()");
+    program.run("reader = threading.Thread(target=lambda: read.append(os.pread(log.fileno(), ROW, 0)))");
+    program.run("reader.start()");
     wait::until_true("the mount detects the failures", COMMAND_DEADLINE, || {
         let log = cluster.log("mount");
         log.contains("(does not respond to pings") || log.contains("writes are waiting for storage nodes")
@@ -236,7 +237,7 @@ fn s47_reading_an_open_file_waits_for_unreachable_nodes() {
     for node in paused {
         cluster.thaw(node);
     }
-    program.run("reader.join(); assert read == [written[log][0][:9]]");
+    program.run("reader.join(); assert read == [written[log][0][:ROW]]");
     cluster.wait_nodes(COMMAND_DEADLINE, "active", &paused);
     let second = cluster.mount("second");
     program.run(&format!("finish(log, '{}')", second.path().display()));

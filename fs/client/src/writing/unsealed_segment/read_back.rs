@@ -1,9 +1,11 @@
 //! Reads back a row that was sent to the nodes but is not committed yet.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
+use cairn_codec::Piece;
 use cairn_proto::Backoff;
 use cairn_proto::wire::get_chunk_request::Version;
 use futures_util::future::join_all;
@@ -11,9 +13,10 @@ use tokio::time::Instant;
 
 use super::UnsealedSegment;
 use super::target_state::TargetState;
+use crate::cache::{Admission, CellKey};
 use crate::error::ClientError;
 use crate::node_connections::{ChunkFailure, ChunkStream, ExpectedCell, chunk_request};
-use crate::reading::{GatherStep, RowGather};
+use crate::reading::{ChunkHealth, GatherStep, RowGather};
 use crate::retry::RetryLog;
 
 /// The reason why a cell could not be read.
@@ -38,6 +41,76 @@ pub(crate) enum IfUnreachable {
     Fail,
 }
 
+/// Whether a read uses the cell cache, or fetches its whole row.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Caching {
+    Use,
+    Bypass,
+}
+
+/// Reads `range` of a written row of `length` bytes through the cell cache. The exclusive borrow ensures that the row
+/// is not rewritten before its cells are cached.
+pub(crate) async fn read_range(
+    unsealed: &mut UnsealedSegment,
+    row: u64,
+    length: usize,
+    range: Range<usize>,
+) -> Result<Bytes, ClientError> {
+    if let Some(copy) = unsealed.copies.as_ref().and_then(|copies| copies.get(row)) {
+        return Ok(copy.slice(range));
+    }
+    let layout = *unsealed.coder.layout();
+    let offset = |within: usize| row * layout.row_size_bytes() as u64 + within as u64;
+    let pieces: Vec<Piece> = layout.pieces(offset(length), offset(range.start)..offset(range.end)).collect();
+    let cached = |chunk| Some((chunk, unsealed.connection.cache.get(&cell_key(unsealed, row, chunk))?));
+    let mut cells: BTreeMap<usize, Bytes> = pieces.iter().map(|piece| piece.chunk).filter_map(cached).collect();
+    if let [piece] = &pieces[..]
+        && cells.is_empty()
+        && let Some(slice) = read_slice(unsealed, length, piece).await
+    {
+        return Ok(slice);
+    }
+    let missing: Vec<_> = pieces.iter().map(|piece| piece.chunk).filter(|chunk| !cells.contains_key(chunk)).collect();
+    if !missing.is_empty() {
+        for (chunk, received) in read_cells(unsealed, row, length, missing, IfUnreachable::Wait).await? {
+            // The received cell would keep its whole receive buffer alive.
+            let payload = Bytes::copy_from_slice(&received);
+            unsealed.connection.cache.insert(cell_key(unsealed, row, chunk), &payload, payload.len(), Admission::Warm);
+            cells.insert(chunk, payload);
+        }
+    }
+    let parts: Vec<&[u8]> = pieces.iter().map(|piece| &cells[&piece.chunk][piece.within.clone()]).collect();
+    Ok(parts.concat().into())
+}
+
+pub(super) fn cell_key(unsealed: &UnsealedSegment, row: u64, chunk: usize) -> CellKey {
+    let chunk = u8::try_from(chunk).expect("a layout has at most 255 chunks");
+    CellKey { segment: unsealed.transaction.segment, row, chunk }
+}
+
+/// Fetches only `piece` if it is a short random read of a segment that is larger than the cache. After `None` the
+/// caller must read the whole cell, which handles all failures.
+async fn read_slice(unsealed: &mut UnsealedSegment, length: usize, piece: &Piece) -> Option<Bytes> {
+    let (segment, layout) = (unsealed.transaction.segment, *unsealed.coder.layout());
+    let segment_bytes: u64 = unsealed.tallies[..layout.data()].iter().map(|tally| tally.length_bytes).sum();
+    let TargetState::Started(target, stream) = &unsealed.targets[piece.chunk] else { return None };
+    let is_worthwhile = segment_bytes > unsealed.connection.options.cache_bytes as u64
+        && matches!(unsealed.health(piece.chunk), ChunkHealth::Good { .. })
+        && unsealed.slices.admits(&layout, piece);
+    if !is_worthwhile || !stream.flush().await {
+        return None;
+    }
+    let request = chunk_request(segment, piece.chunk, Version::Unsealed(target.chunk.clone()), Bytes::new());
+    let cell = ExpectedCell::new(&layout, segment, piece.row, length, piece.chunk);
+    let slice = Box::pin(cell.read_slice(&target.connections, request, piece.within.clone()));
+    match target.connections.unless_gone(slice).await {
+        Ok(Ok(Ok(data))) => return Some(data),
+        Ok(failure) => tracing::debug!(node = target.name, cell = %cell.id(), ?failure, "cannot read back a slice"),
+        Err(_) => target.mark_unreachable(&unsealed.connection.nodes),
+    }
+    None
+}
+
 /// Reads the `length` bytes of a written row, decoding them if a node has failed.
 pub(crate) async fn read(
     unsealed: &UnsealedSegment,
@@ -48,8 +121,20 @@ pub(crate) async fn read(
     if let Some(copy) = unsealed.copies.as_ref().and_then(|copies| copies.get(row)) {
         return Ok(copy);
     }
+    let wanted = (0..unsealed.coder.layout().data_cells(length)).collect();
+    let cells: Vec<Bytes> = read_cells(unsealed, row, length, wanted, if_unreachable).await?.into_values().collect();
+    Ok(cells.concat().into())
+}
+
+/// Fetches or decodes the cells of the `wanted` chunks.
+async fn read_cells(
+    unsealed: &UnsealedSegment,
+    row: u64,
+    length: usize,
+    wanted: Vec<usize>,
+    if_unreachable: IfUnreachable,
+) -> Result<BTreeMap<usize, Bytes>, ClientError> {
     let (segment, layout) = (unsealed.transaction.segment, *unsealed.coder.layout());
-    let wanted: Vec<usize> = (0..layout.data_cells(length)).collect();
     let mut gather = RowGather::new(layout, length, wanted);
     let mut failures: BTreeMap<usize, FetchFailure> = BTreeMap::new();
     let connection = &unsealed.connection;
@@ -94,13 +179,7 @@ pub(crate) async fn read(
             }
         }
     }
-    let mut cells = gather.finish(&unsealed.coder);
-    cells.sort_unstable_by_key(|(chunk, _)| *chunk);
-    let mut bytes = BytesMut::with_capacity(length);
-    for (_, payload) in &cells {
-        bytes.extend_from_slice(payload);
-    }
-    Ok(bytes.freeze())
+    Ok(gather.finish(&unsealed.coder).into_iter().collect())
 }
 
 /// Returns the segment token from any seal. It is valid for all chunks, and a repeated seal returns none.

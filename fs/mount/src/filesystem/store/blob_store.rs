@@ -466,6 +466,11 @@ pub trait OpenSegment: Send + 'static {
     fn write_row(&mut self, row: u64, data: Bytes) -> impl Future<Output = Result<(), ClientError>> + Send;
     /// Reads back the first `length` bytes of a row that was written earlier.
     fn read_row(&mut self, row: u64, length: usize) -> impl Future<Output = Result<Bytes, ClientError>> + Send;
+    /// Reads back `range` of a row that was written earlier.
+    #[doc(hidden)]
+    fn read_range(&mut self, row: u64, range: Range<usize>) -> impl Future<Output = Result<Bytes, ClientError>> + Send {
+        async move { Ok(self.read_row(row, range.end).await?.slice(range)) }
+    }
     /// Returns true if the store might lack space for the written rows, or for `row_length` more bytes of rows.
     fn may_lack_space(&mut self, _row_length: usize) -> impl Future<Output = bool> + Send {
         ready(false)

@@ -496,8 +496,12 @@ impl OpenSegment for ClientSegment {
     }
 
     async fn read_row(&mut self, row: u64, length: usize) -> Result<Bytes, ClientError> {
+        self.read_range(row, 0..length).await
+    }
+
+    async fn read_range(&mut self, row: u64, range: Range<usize>) -> Result<Bytes, ClientError> {
         let _transfer = Transfer::begin();
-        self.writer.read_row(row, length).await
+        self.writer.read_range(row, range).await
     }
 
     async fn may_lack_space(&mut self, row_length: usize) -> bool {

@@ -149,7 +149,7 @@ dyn_trait! {
     async(&'a mut Self) {
         fn make_room(length: usize) -> Result<()>;
         fn write_row(row: u64, data: Bytes) -> Result<()>;
-        fn read_row(row: u64, length: usize) -> Result<Bytes>;
+        fn read_range(row: u64, range: Range<usize>) -> Result<Bytes>;
         fn may_lack_space(row_length: usize) -> bool;
         fn confirm_rows() -> Result<()>;
         fn seal_readable(commit: &'a BlobCommit) -> Result<Option<Segment>>;

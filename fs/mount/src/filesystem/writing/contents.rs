@@ -1,11 +1,13 @@
-//! The data of a file that is being written: the location of each row, the buffered row, and the extents for the next
+//! The data of a file that is being written: the location of each row, the buffered rows, and the extents for the next
 //! commit.
 
-mod current_row;
+mod buffering;
 mod holes;
 mod length;
 mod merge_plan;
 mod open_segment;
+mod patches;
+mod row_buffers;
 mod row_map;
 mod rows;
 
@@ -13,7 +15,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use cairn_client::{Anchor, BlobCommit, ClientError, Precondition, SegmentChain};
-use cairn_codec::{Digest, Layout, row_digest};
+use cairn_codec::{Digest, Layout};
 use cairn_proto::ids::BlobId;
 use cairn_proto::records::{EXTENTS_LIMIT, Extent, ExtentPage, Key, KeyEntry, PAGED_EXTENTS_LIMIT};
 use tokio::time::Instant;
@@ -21,8 +23,10 @@ use tokio::time::Instant;
 use super::row_budget::RowBudget;
 use crate::filesystem::posix::FsError;
 use crate::filesystem::store::{Blob, NewSegment, Store};
-use current_row::CurrentRow;
+use buffering::KEPT_ROWS;
 use merge_plan::plan_merges;
+use open_segment::PartialRow;
+use row_buffers::RowBuffers;
 use row_map::RowMap;
 
 /// The most zeros that one operation stores in place of holes, unless `fallocate` has reserved the range.
@@ -100,10 +104,10 @@ pub(crate) struct FrozenContents {
 /// The data of a file that is being written. It must not be used after an error.
 ///
 /// Invariants between calls:
-/// - The first `filled_bytes` are in rows, which are stored or are holes. The rest of the file is implicit zeros.
-/// - Rows have locations without gaps. Only the last row may lack a location, and then it is `current`.
-/// - Every row except the last is full.
-/// - `digest` is the sum over all rows except holes and `current`.
+/// - The first `filled_bytes` are in rows, and each row has a location. The rest of the file is implicit zeros.
+/// - Every row except the last is full. Only the stored version of a dirty row may have another length.
+/// - A buffered row is not a hole. If it is dirty and needs sealed bytes, `source` is open.
+/// - `digest` is the sum over the stored versions of the rows.
 /// - In the open segment, only the row `partial` is not full. At the seal it must be the last row.
 pub(crate) struct Contents {
     pub(super) store: Arc<dyn Store>,
@@ -114,13 +118,17 @@ pub(crate) struct Contents {
     /// The file size reserved by `fallocate`.
     reserved_bytes: u64,
     rows: RowMap,
-    current: Option<CurrentRow>,
+    buffers: RowBuffers,
     digest: Digest,
     segment: Option<Box<dyn NewSegment>>,
     /// The time at which the segment was opened, if it was opened before its first row was written.
     begun: Instant,
     next_open_row: u64,
-    partial: Option<u64>,
+    /// The row of the file after the one that the open segment received last.
+    next_in_order: Option<u64>,
+    /// Whether a full row of the open segment was changed again. Complete rows then wait like all others.
+    revisits_rows: bool,
+    partial: Option<PartialRow>,
     /// The blob from which sealed rows are read: the last commit, or the source of a copy.
     source: Option<Arc<dyn Blob>>,
     /// The previous `source` if it has extent pages, which the next `source` need not fetch again.
@@ -139,17 +147,19 @@ impl Contents {
     fn without_segment(store: Arc<dyn Store>, budget: Arc<RowBudget>, layout: Layout) -> Self {
         Self {
             store,
+            buffers: RowBuffers::new(Arc::clone(&budget)),
             budget,
             layout,
             size_bytes: 0,
             filled_bytes: 0,
             reserved_bytes: 0,
             rows: RowMap::default(),
-            current: None,
             digest: Digest::ZERO,
             segment: None,
             begun: Instant::now(),
             next_open_row: 0,
+            next_in_order: None,
+            revisits_rows: false,
             partial: None,
             source: None,
             earlier_source: None,
@@ -196,9 +206,9 @@ impl Contents {
         self.size_bytes
     }
 
-    /// Returns true if a row is buffered in memory.
-    pub(super) const fn holds_memory(&self) -> bool {
-        self.current.is_some()
+    /// Returns the file's part of the row budget.
+    pub(super) const fn buffered_bytes(&self) -> usize {
+        self.buffers.charged_bytes()
     }
 
     /// Writes `data` at `offset`, and turns any gap before it into zeros or a hole.
@@ -211,14 +221,8 @@ impl Contents {
         while !data.is_empty() {
             let (row, within) = self.split(at);
             let taken = data.len().min(self.row_size() - within);
-            let piece = data.split_to(taken);
-            if taken == self.row_size() {
-                self.replace_row(target, row, piece).await?;
-            } else {
-                self.patch_row(target, row, within, &piece).await?;
-            }
+            self.write_in_row(target, row, within, data.split_to(taken)).await?;
             at += taken as u64;
-            self.filled_bytes = self.filled_bytes.max(at);
         }
         self.size_bytes = self.size_bytes.max(at);
         Ok(())
@@ -244,7 +248,7 @@ impl Contents {
     }
 
     /// Appends the bytes of `other` from offset `from` on, one row at a time. These bytes must be in the open segment
-    /// or the buffered row of `other`.
+    /// or the buffered rows of `other`.
     pub(super) async fn append_from(
         &mut self,
         target: &CommitTarget,
@@ -252,7 +256,7 @@ impl Contents {
         from: u64,
     ) -> Result<(), FsError> {
         // A writer that waits for row memory must hold none.
-        other.evict_row(target).await?;
+        other.evict_rows(target, usize::MAX).await?;
         let mut at = from;
         while at < other.size_bytes {
             let piece = other.read(target, at, other.row_size() - other.split(at).1).await?;
@@ -262,28 +266,10 @@ impl Contents {
         Ok(())
     }
 
-    /// Writes the buffered row to the open segment if it is dirty, and releases its memory.
-    pub(super) async fn evict_row(&mut self, target: &CommitTarget) -> Result<(), FsError> {
-        self.begin_for_buffered_row(target, target.only_appends).await?;
-        let Some(mut current) = self.current.take() else { return Ok(()) };
-        self.digest.add(&row_digest(current.row(), current.bytes()));
-        if current.is_dirty() {
-            let bytes = current.send();
-            // From here on the bytes count against the client's own memory limit.
-            let row = current.row();
-            drop(current);
-            self.send(target, row, bytes).await?;
-        }
-        Ok(())
-    }
-
-    /// Drops the buffered row. The file must have no uncommitted changes.
+    /// Drops the buffered rows. The file must have no uncommitted changes.
     pub(crate) fn release_buffers(&mut self) {
         self.earlier_source = None;
-        if let Some(current) = self.current.take() {
-            debug_assert!(!current.is_dirty(), "buffers are released only after a commit");
-            self.digest.add(&row_digest(current.row(), current.bytes()));
-        }
+        self.buffers.keep_latest(0);
     }
 
     /// Writes all remaining data to the open segment and returns the description for the commit. [`Contents::seal`]
@@ -291,7 +277,7 @@ impl Contents {
     pub(crate) async fn freeze(&mut self, target: &CommitTarget) -> Result<FrozenContents, FsError> {
         self.check_hole(self.size_bytes)?;
         self.zero_fill_to_size(target).await?;
-        self.send_buffered_row(target).await?;
+        self.send_dirty_rows(target).await?;
         if self.rows.hole_rows() == self.rows.rows() {
             (self.rows, self.filled_bytes) = (RowMap::default(), 0);
         }
@@ -306,14 +292,10 @@ impl Contents {
         } else {
             self.abort_segment().await;
         }
-        let mut digest = self.digest;
-        if let Some(current) = &self.current {
-            digest.add(&row_digest(current.row(), current.bytes()));
-        }
         let open = self.segment.as_deref().map(NewSegment::id);
         let extents = self.rows.extents(self.size_bytes, self.row_size() as u64, open);
         let extents = if let Some(segment) = &self.segment { segment.locate(extents) } else { extents };
-        Ok(FrozenContents { extents, size_bytes: self.size_bytes, digest })
+        Ok(FrozenContents { extents, size_bytes: self.size_bytes, digest: self.digest })
     }
 
     /// Returns the ID of the blob that contains the previously sealed rows.
@@ -325,8 +307,9 @@ impl Contents {
     pub(crate) fn mark_committed(&mut self, entry: KeyEntry, commit: &BlobCommit) {
         if commit.sealed.is_some() {
             self.rows = RowMap::from_extents(&commit.extents);
-            (self.segment, self.next_open_row, self.partial) = (None, 0, None);
+            self.take_segment();
         }
+        self.buffers.keep_latest(KEPT_ROWS);
         self.committed = Some(entry);
         if let Some(source) = self.source.take() {
             self.earlier_source = ExtentPage::are_needed_for(&source.extents()).then_some(source);
@@ -363,12 +346,13 @@ impl Contents {
 
     /// Returns the layout of the existing rows, if there are any. Later segments must use the same layout.
     pub(crate) fn fixed_layout(&self) -> Option<Layout> {
-        (self.rows.rows() > 0 || self.current.is_some()).then_some(self.layout)
+        (self.rows.rows() > 0).then_some(self.layout)
     }
 
     /// Discards everything written since the last commit.
     pub(super) async fn abandon(&mut self) {
-        (self.current, self.source, self.earlier_source) = (None, None, None);
+        (self.source, self.earlier_source) = (None, None);
+        self.buffers.clear();
         self.abort_segment().await;
     }
 
@@ -383,9 +367,9 @@ impl Contents {
         (offset / row_size, within)
     }
 
-    /// Returns the buffer size for `length` bytes of a row, rounded up to whole cells.
-    fn buffer_size(&self, length: usize) -> usize {
-        length.max(1).next_multiple_of(self.layout.cell_size_bytes()).min(self.row_size())
+    /// Returns the current length of `row`, or 0 if it is after the last row.
+    fn row_length(&self, row: u64) -> usize {
+        self.layout.row_length(self.filled_bytes, row)
     }
 }
 

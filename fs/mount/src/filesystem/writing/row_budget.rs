@@ -5,8 +5,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
-/// The accounting unit. Buffers grow by whole cells, and cell sizes are multiples of this unit.
+/// The accounting unit.
 const UNIT_BYTES: usize = 4096;
+/// A file may hold this many times the memory that is still free. One file thus gets 80 % of the budget, several get
+/// equal shares, and some memory remains for the next.
+const SHARE_PER_FREE_BYTE: usize = 4;
+/// A file may hold this much as long as any memory is free.
+const LEAST_SHARE_BYTES: usize = 1 << 20;
 
 /// The memory budget that all write sessions share. A task that waits for memory must hold none, so that other tasks
 /// can always make progress.
@@ -18,9 +23,12 @@ pub(crate) struct RowBudget {
     short: Notify,
 }
 
-/// A reservation from the row budget, released on drop.
+/// One file's reservation from the row budget, released on drop.
 #[derive(Debug)]
-pub(crate) struct RowMemory(OwnedSemaphorePermit);
+pub(super) struct RowMemory {
+    budget: Arc<RowBudget>,
+    units: OwnedSemaphorePermit,
+}
 
 impl RowBudget {
     pub(crate) fn new(limit_bytes: usize) -> Self {
@@ -33,35 +41,27 @@ impl RowBudget {
         }
     }
 
-    /// Reserves `bytes` without waiting. Returns `None` if the memory is not available or another task is waiting.
-    pub(super) fn try_take(&self, bytes: usize) -> Option<RowMemory> {
-        if self.has_waiters() {
-            return None;
-        }
-        self.units.clone().try_acquire_many_owned(self.units_of(bytes)).ok().map(RowMemory)
+    /// Returns true if a file that holds `bytes` should release some for other files.
+    pub(super) fn reclaims_from(&self, bytes: usize) -> bool {
+        bytes > self.share_bytes() || (bytes > 0 && self.has_waiters())
     }
 
-    /// Reserves `bytes`, waiting if necessary. The caller must not hold a reservation.
-    pub(crate) async fn take(&self, bytes: usize) -> RowMemory {
-        if let Some(memory) = self.try_take(bytes) {
-            return memory;
-        }
-        let _waiting = WaiterGuard::enter(self);
-        let permit = self.units.clone().acquire_many_owned(self.units_of(bytes)).await;
-        RowMemory(permit.expect("the semaphore is never closed"))
+    fn share_bytes(&self) -> usize {
+        let share = self.units.available_permits() * UNIT_BYTES * SHARE_PER_FREE_BYTE;
+        share.max(LEAST_SHARE_BYTES).min(self.limit_units * UNIT_BYTES)
     }
 
     /// Returns true if a task is waiting for memory.
-    pub(crate) fn has_waiters(&self) -> bool {
+    fn has_waiters(&self) -> bool {
         self.waiting.load(Ordering::Acquire) > 0
     }
 
-    /// Waits until a task starts waiting for memory, or a file becomes idle while a task is waiting.
+    /// Waits until a file is refused memory, or a file becomes idle while a task is waiting.
     pub(super) async fn wait_for_shortage(&self) {
         self.short.notified().await;
     }
 
-    /// Signals that a file has become idle, so that its buffered row can be evicted.
+    /// Signals that a file has become idle, so that its buffered rows can be evicted.
     pub(crate) fn notify_idle(&self) {
         if self.has_waiters() {
             self.short.notify_one();
@@ -75,8 +75,48 @@ impl RowBudget {
 }
 
 impl RowMemory {
-    pub(crate) fn add(&mut self, more: Self) {
-        self.0.merge(more.0);
+    /// Creates an empty reservation.
+    pub(super) fn new(budget: Arc<RowBudget>) -> Self {
+        let units = Arc::clone(&budget.units).try_acquire_many_owned(0).expect("the semaphore is never closed");
+        Self { budget, units }
+    }
+
+    /// Grows to at least `bytes` without waiting. Returns false if the memory is not free, or if several rows would
+    /// exceed the file's share. No memory is free while a task waits.
+    pub(super) fn try_grow_to(&mut self, bytes: usize, is_one_row: bool) -> bool {
+        let held_bytes = self.units.num_permits() * UNIT_BYTES;
+        if bytes <= held_bytes {
+            return true;
+        }
+        let missing = self.budget.units_of(bytes) - self.budget.units_of(held_bytes);
+        if (is_one_row || bytes <= self.budget.share_bytes())
+            && let Ok(more) = Arc::clone(&self.budget.units).try_acquire_many_owned(missing)
+        {
+            self.units.merge(more);
+            return true;
+        }
+        self.budget.short.notify_one();
+        false
+    }
+
+    /// Releases the reservation, and waits for one of `bytes`.
+    pub(super) async fn wait_for(&mut self, bytes: usize) {
+        self.shrink_to(0);
+        let _waiting = WaiterGuard::enter(&self.budget);
+        let units = Arc::clone(&self.budget.units).acquire_many_owned(self.budget.units_of(bytes)).await;
+        self.units = units.expect("the semaphore is never closed");
+    }
+
+    /// Releases all memory beyond `bytes`.
+    pub(super) fn shrink_to(&mut self, bytes: usize) {
+        let needed = self.budget.units_of(bytes) as usize;
+        debug_assert!(needed <= self.units.num_permits(), "memory must be reserved before it is used");
+        drop(self.units.split(self.units.num_permits().saturating_sub(needed)));
+    }
+
+    /// Returns the memory that all other files hold.
+    pub(super) fn bytes_of_others(&self) -> usize {
+        (self.budget.limit_units - self.budget.units.available_permits() - self.units.num_permits()) * UNIT_BYTES
     }
 }
 
@@ -99,28 +139,34 @@ impl Drop for WaiterGuard<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::RowBudget;
+    use super::{Arc, RowBudget, RowMemory};
 
-    #[tokio::test]
-    async fn released_memory_goes_to_a_waiter() {
-        let budget = RowBudget::new(8 << 10);
-        let all = budget.take(8 << 10).await;
-        assert!(budget.try_take(1).is_none());
-        let waiter = budget.take(4 << 10);
-        tokio::pin!(waiter);
-        assert!(futures_util::poll!(waiter.as_mut()).is_pending());
-        assert!(budget.has_waiters());
-        drop(all);
-        waiter.await;
-        assert!(!budget.has_waiters());
+    fn two_files(limit_bytes: usize) -> [RowMemory; 2] {
+        let budget = Arc::new(RowBudget::new(limit_bytes));
+        [Arc::clone(&budget), budget].map(RowMemory::new)
     }
 
     #[tokio::test]
-    async fn a_row_larger_than_the_budget_takes_all_of_it() {
-        let budget = RowBudget::new(8 << 10);
-        let all = budget.take(1 << 20).await;
-        assert!(budget.try_take(1).is_none());
-        drop(all);
-        assert!(budget.try_take(8 << 10).is_some());
+    async fn released_memory_goes_to_a_waiter() {
+        let [mut first, mut second] = two_files(8 << 10);
+        assert!(first.try_grow_to(8 << 10, true));
+        let mut waiter = std::pin::pin!(second.wait_for(8 << 10));
+        assert!(futures_util::poll!(waiter.as_mut()).is_pending());
+        assert!(first.budget.reclaims_from(1));
+        first.shrink_to(4 << 10);
+        assert!(!first.try_grow_to(8 << 10, true));
+        first.shrink_to(0);
+        waiter.await;
+        assert!(!first.budget.reclaims_from(1));
+    }
+
+    #[test]
+    fn a_row_larger_than_the_budget_takes_all_of_it() {
+        let [mut first, mut second] = two_files(8 << 10);
+        assert!(first.try_grow_to(16 << 10, true));
+        assert!(!first.try_grow_to(32 << 10, false));
+        assert!(!second.try_grow_to(1, true));
+        drop(first);
+        assert!(second.try_grow_to(8 << 10, true));
     }
 }

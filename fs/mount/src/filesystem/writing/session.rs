@@ -52,6 +52,7 @@ pub(crate) struct WriteSession {
 struct StatSnapshot {
     size_bytes: u64,
     hole_bytes: u64,
+    buffered_bytes: usize,
     attributes: Attributes,
     changed: ChangeTime,
     anchor: Option<Anchor>,
@@ -335,6 +336,11 @@ impl WriteSession {
         self.snapshot.lock().has_appends_to_keep
     }
 
+    /// Returns the file's part of the row budget after its last operation.
+    pub(super) fn buffered_bytes(&self) -> usize {
+        self.snapshot.lock().buffered_bytes
+    }
+
     pub(crate) fn compared_at(&self) -> Option<ChangeStamp> {
         *self.compared_at.lock()
     }
@@ -417,6 +423,7 @@ impl SessionState {
         StatSnapshot {
             size_bytes: self.contents.size_bytes(),
             hole_bytes: self.hole_bytes(),
+            buffered_bytes: self.contents.buffered_bytes(),
             attributes: self.attributes,
             changed: self.changed,
             anchor: self.target.anchor,

@@ -1,5 +1,6 @@
 //! The write sessions of a mount, indexed by key.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
 use std::sync::Arc;
@@ -174,19 +175,19 @@ impl SessionTable {
         below.map(|(_, session)| session.clone()).filter(|session| !session.has_failed()).collect()
     }
 
-    /// Evicts the buffered rows of idle files while writers wait for memory. Runs until dropped.
+    /// Evicts the buffered rows of idle files while memory is short, from the largest holder on. Runs until dropped.
     pub(crate) async fn reclaim_memory(self: Arc<Self>, budget: Arc<RowBudget>) {
         let mut evictions = JoinSet::new();
         loop {
             budget.wait_for_shortage().await;
-            for session in self.live() {
-                if !budget.has_waiters() {
-                    break;
-                }
-                if session.try_lock().is_some_and(|state| state.holds_memory()) {
+            let mut holders = self.live();
+            holders.retain(|session| budget.reclaims_from(session.buffered_bytes()));
+            holders.sort_by_cached_key(|session| Reverse(session.buffered_bytes()));
+            for session in holders {
+                while budget.reclaims_from(session.buffered_bytes()) && session.try_lock().is_some() {
                     // A file has at most one eviction in the set, because that holds its lock.
                     while evictions.try_join_next().is_some() {}
-                    evictions.spawn(evict_row(session));
+                    evictions.spawn(evict_row(Arc::clone(&session)));
                     if timeout(EVICTION_TURN, evictions.join_next()).await.is_err() {
                         tracing::debug!("a buffered row waits for its nodes; evicting those of other files");
                     }
@@ -198,7 +199,7 @@ impl SessionTable {
 
 async fn evict_row(session: Arc<WriteSession>) {
     if let Some(mut state) = session.try_lock()
-        && let Err(error) = state.evict_row().await
+        && let Err(error) = state.evict_rows(1).await
     {
         tracing::warn!(key = %session.key(), inode = %session.inode(), %error, "cannot write out a buffered row; the file's uncommitted data is lost");
     }

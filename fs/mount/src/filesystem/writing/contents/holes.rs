@@ -1,7 +1,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use cairn_codec::{Digest, row_digest};
+use cairn_codec::Digest;
 
 use super::row_map::RowLocation;
 use super::{CommitTarget, Contents};
@@ -23,21 +23,15 @@ impl Contents {
     /// Returns the part of the file's size that is not stored.
     pub(crate) fn hole_bytes(&self) -> u64 {
         let row_size = self.row_size() as u64;
-        let is_mapped_hole = |row: &u64| self.rows.place(*row) == Some(RowLocation::Hole);
-        let last = self.rows.rows().checked_sub(1).filter(is_mapped_hole);
+        let last = self.rows.rows().checked_sub(1).filter(|row| self.is_hole(*row));
         let beyond_end = last.map_or(0, |last| ((last + 1) * row_size).saturating_sub(self.filled_bytes));
-        let buffered = self.current_row().filter(is_mapped_hole);
-        let buffered = buffered.map_or(0, |row| self.layout.row_length(self.filled_bytes, row) as u64);
-        self.rows.hole_rows() * row_size - beyond_end - buffered + (self.size_bytes - self.filled_bytes)
+        self.rows.hole_rows() * row_size - beyond_end + (self.size_bytes - self.filled_bytes)
     }
 
     /// Returns the first range of data that ends after `offset`, or `None` if only a hole follows.
     pub(crate) fn next_data(&self, offset: u64) -> Option<Range<u64>> {
         let from = self.split(offset).0;
-        let first_data = |from: u64| {
-            let buffered = self.current_row().filter(|row| *row >= from).map(|row| row..row + 1);
-            self.rows.data_in(from..u64::MAX).next().into_iter().chain(buffered).min_by_key(|rows| rows.start)
-        };
+        let first_data = |from: u64| self.rows.data_in(from..u64::MAX).next();
         let mut rows = first_data(from)?;
         while let Some(next) = first_data(rows.end).filter(|next| next.start == rows.end) {
             rows.end = next.end;
@@ -79,7 +73,7 @@ impl Contents {
         row: u64,
         range: &Range<u64>,
     ) -> Result<Option<Range<u64>>, FsError> {
-        let (start, length) = (row * self.row_size() as u64, self.layout.row_length(self.filled_bytes, row));
+        let (start, length) = (row * self.row_size() as u64, self.row_length(row));
         let edge = range.start.max(start)..range.end.min(start + length as u64);
         if edge.end - edge.start == length as u64 || self.is_hole(row) {
             return Ok(None);
@@ -91,8 +85,8 @@ impl Contents {
 
     /// Applies a plan of [`Contents::plan_punch`]. The file must not have changed since.
     pub(crate) async fn punch(&mut self, target: &CommitTarget, punch: Punch) -> Result<(), FsError> {
-        self.current.take_if(|current| punch.rows.contains(&current.row()));
         if !punch.rows.is_empty() {
+            self.buffers.remove(punch.rows.clone());
             self.rows.replace(punch.rows, RowLocation::Hole);
         }
         self.digest = punch.digest;
@@ -118,10 +112,8 @@ impl Contents {
         } else {
             (self.digest, self.rows.data_in(removed).collect())
         };
-        let buffered = self.current_row();
-        for row in read.into_iter().flatten().filter(|row| Some(*row) != buffered) {
-            let length = self.layout.row_length(self.filled_bytes, row);
-            let summand = row_digest(row, &self.read_row_range(target, row, 0, length).await?);
+        for row in read.into_iter().flatten() {
+            let (_, summand) = self.read_base(target, row).await?;
             if adds { digest.add(&summand) } else { digest.remove(&summand) }
         }
         Ok(digest)
@@ -132,12 +124,8 @@ impl Contents {
         self.rows.data_in(rows).map(|data| data.end - data.start).sum()
     }
 
-    /// Returns true if `row` is in a hole and has not been written since.
+    /// Returns true if `row` is in a hole.
     pub(super) fn is_hole(&self, row: u64) -> bool {
-        self.rows.place(row) == Some(RowLocation::Hole) && self.current_row() != Some(row)
-    }
-
-    fn current_row(&self) -> Option<u64> {
-        self.current.as_ref().map(super::CurrentRow::row)
+        self.rows.place(row) == Some(RowLocation::Hole)
     }
 }

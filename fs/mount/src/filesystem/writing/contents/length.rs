@@ -2,6 +2,7 @@ use bytes::Bytes;
 use cairn_codec::Digest;
 use cairn_proto::records::HOLES_LIMIT_BYTES;
 
+use super::row_buffers::{Base, RowState};
 use super::row_map::{RowLocation, RowMap};
 use super::{CommitTarget, Contents, ZERO_FILL_LIMIT_BYTES};
 use crate::filesystem::posix::FsError;
@@ -74,13 +75,11 @@ impl Contents {
 
     /// Drops all data. Returns the open segment if it contained any, so that the caller can abort it.
     pub(crate) fn drop_all(&mut self) -> Option<Box<dyn NewSegment>> {
-        self.current = None;
+        self.buffers.clear();
         self.rows = RowMap::default();
         self.digest = Digest::ZERO;
         (self.size_bytes, self.filled_bytes, self.reserved_bytes) = (0, 0, 0);
-        self.partial = None;
-        let was_used = std::mem::take(&mut self.next_open_row) > 0;
-        self.segment.take_if(|_| was_used)
+        if self.next_open_row > 0 { self.take_segment() } else { None }
     }
 
     /// Returns the bytes that a commit would store after an extension to `size_bytes`, including the zeros that
@@ -102,7 +101,7 @@ impl Contents {
     pub(crate) fn stored_bytes_after_write(&self, offset: u64, end: u64) -> u64 {
         let (first, within) = self.split(offset);
         let growth = |row| {
-            let stored = if self.is_hole(row) { 0 } else { self.layout.row_length(self.filled_bytes, row) };
+            let stored = if self.is_hole(row) { 0 } else { self.row_length(row) };
             (self.layout.row_length(self.filled_bytes.max(end), row) - stored) as u64
         };
         self.bytes_to_store(offset - within as u64) + (first..self.layout.row_count(end)).map(growth).sum::<u64>()
@@ -123,17 +122,17 @@ impl Contents {
             let extends_hole =
                 self.layout.row_count(self.filled_bytes).checked_sub(1).is_some_and(|last| self.is_hole(last));
             if (starts_hole || extends_hole) && self.store.allows_extent_pages() {
-                // A buffered last row needs its location before the hole follows it.
-                self.evict_row(target).await?;
                 self.rows.replace(row..self.layout.row_count(end), RowLocation::Hole);
                 self.filled_bytes = end;
                 break;
             }
             let row_end = ((row + 1) * self.row_size() as u64).min(end);
-            let length = self.layout.row_length(row_end, row);
-            let mut bytes = self.read_row_range(target, row, 0, within).await?.to_vec();
-            bytes.resize(length, 0);
-            self.replace_row(target, row, Bytes::from(bytes)).await?;
+            // The zeros at the end of a buffered row need no memory.
+            if !self.buffers.update(row, |buffered| buffered.state = RowState::Dirty) {
+                let mut bytes = self.read_row_range(target, row, 0, within).await?.to_vec();
+                bytes.resize(self.layout.row_length(row_end, row), 0);
+                self.replace_row(target, row, Bytes::from(bytes)).await?;
+            }
             self.filled_bytes = row_end;
         }
         Ok(())
@@ -141,17 +140,19 @@ impl Contents {
 
     async fn shrink(&mut self, target: &CommitTarget, size_bytes: u64, digest: Digest) -> Result<(), FsError> {
         let kept = self.layout.row_count(size_bytes);
-        self.current.take_if(|current| current.row() >= kept);
+        self.buffers.remove(kept..u64::MAX);
         self.digest = digest;
         self.rows.truncate(kept);
         // Now `kept` rows remain, and the last one still has its old length.
         self.filled_bytes = self.filled_bytes.min(kept * self.row_size() as u64);
         let length = self.layout.row_length(size_bytes, kept - 1);
         if size_bytes < self.filled_bytes && !self.is_hole(kept - 1) {
-            self.load(target, kept - 1, length).await?.resize(length);
+            self.load(target, kept - 1, length).await?;
             // A row of the open segment cannot shrink, so a tiny file would hold a whole row.
-            if kept == 1 && self.rows.uses_open_segment() {
-                self.rows = RowMap::default();
+            if kept == 1 && self.next_open_row > 0 {
+                self.rows.set(0, RowLocation::Buffered);
+                self.buffers.update(0, |buffered| buffered.base = Base::NONE);
+                self.digest = Digest::ZERO;
                 self.abort_segment().await;
             }
         }

@@ -9,7 +9,7 @@ use cairn_codec::{Digest, row_digest};
 use cairn_proto::records::Segment;
 use tokio::time::Instant;
 
-use super::current_row::CurrentRow;
+use super::row_buffers::{Base, RowState};
 use super::row_map::{RowLocation, RowMap};
 use super::{CommitTarget, Contents, ZERO_FILL_LIMIT_BYTES};
 use crate::filesystem::posix::FsError;
@@ -23,6 +23,14 @@ const EMPTY_SEGMENT_LIFETIME: Duration = Duration::from_secs(5);
 pub(crate) struct Checkpoint {
     rows: RowMap,
     digest: Digest,
+    dirty_rows: Vec<(u64, Base)>,
+}
+
+/// The row of the open segment that is not full.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct PartialRow {
+    pub(super) row: u64,
+    length: usize,
 }
 
 impl Contents {
@@ -31,10 +39,16 @@ impl Contents {
         if self.fixed_layout().is_none() {
             self.layout = segment.layout();
         }
+        self.take_segment();
         self.segment = Some(segment);
         self.begun = Instant::now();
-        self.next_open_row = 0;
-        self.partial = None;
+    }
+
+    /// Removes the open segment. Dropping it aborts it in the background, unless it was committed.
+    pub(super) fn take_segment(&mut self) -> Option<Box<dyn NewSegment>> {
+        (self.next_open_row, self.next_in_order, self.partial) = (0, None, None);
+        self.revisits_rows = false;
+        self.segment.take()
     }
 
     /// Returns true if a segment is open for writing.
@@ -44,24 +58,22 @@ impl Contents {
 
     /// Aborts the open segment. The file must not use any of its rows.
     pub(crate) async fn abort_segment(&mut self) {
-        if let Some(segment) = self.segment.take() {
+        if let Some(segment) = self.take_segment() {
             segment.abort().await;
         }
-        self.next_open_row = 0;
-        self.partial = None;
     }
 
     /// Writes a row to the open segment and records its location.
     pub(super) async fn send(&mut self, target: &CommitTarget, row: u64, bytes: Bytes) -> Result<(), FsError> {
         let open_row = match self.rows.place(row) {
             Some(RowLocation::Open { row: open_row }) => open_row,
-            Some(RowLocation::Sealed { .. } | RowLocation::Hole) | None => self.allocate(),
+            Some(RowLocation::Sealed { .. } | RowLocation::Buffered | RowLocation::Hole) | None => self.allocate(),
         };
         self.send_to(target, row, open_row, bytes).await
     }
 
     async fn send_to(&mut self, target: &CommitTarget, row: u64, open_row: u64, bytes: Bytes) -> Result<(), FsError> {
-        let is_full = bytes.len() == self.row_size();
+        let (length, is_full) = (bytes.len(), bytes.len() == self.row_size());
         let is_old = self.next_open_row == 0 && self.begun.elapsed() > EMPTY_SEGMENT_LIFETIME;
         // A write that has a segment need not wait for an outage.
         if self.segment.is_none() || (is_old && self.has_masters()) {
@@ -80,14 +92,17 @@ impl Contents {
         let segment = self.segment.as_mut().expect("a segment was opened above");
         segment.make_room(bytes.len()).await?;
         let first_writable = segment.first_writable_row();
-        self.partial.take_if(|partial| *partial < first_writable);
+        self.partial.take_if(|partial| partial.row < first_writable);
         let open_row = if open_row < first_writable { self.allocate() } else { open_row };
-        self.segment.as_mut().ok_or(FsError::Unfinished)?.write_row(open_row, bytes).await?;
-        if is_full && self.partial == Some(open_row) {
-            self.partial = None;
-        } else if !is_full && open_row >= self.next_open_row {
-            self.partial = Some(open_row);
+        let adds_partial = !is_full && open_row >= self.next_open_row;
+        if adds_partial {
+            self.pad_partial_row(u64::MAX).await?;
         }
+        self.segment.as_mut().ok_or(FsError::Unfinished)?.write_row(open_row, bytes).await?;
+        if adds_partial || self.partial.is_some_and(|partial| partial.row == open_row) {
+            self.partial = (!is_full).then_some(PartialRow { row: open_row, length });
+        }
+        self.next_in_order = Some(row + 1);
         self.next_open_row = self.next_open_row.max(open_row + 1);
         self.rows.set(row, RowLocation::Open { row: open_row });
         Ok(())
@@ -95,8 +110,7 @@ impl Contents {
 
     /// Returns true unless the nodes are known to have space for the data written so far and `more_bytes` after it.
     pub(crate) async fn may_lack_space(&mut self, more_bytes: usize) -> Result<bool, FsError> {
-        let unsent = self.current.as_ref().filter(|current| current.is_dirty() || more_bytes > 0);
-        let length = unsent.map_or(0, |current| current.bytes().len()) + more_bytes;
+        let length = self.unsent_bytes(more_bytes);
         let Some(segment) = &mut self.segment else { return Ok(true) };
         // Each copy of an unfinished row uses space, so first renew the figures with the rows that were already sent.
         if segment.may_lack_space(length).await {
@@ -105,42 +119,31 @@ impl Contents {
         Ok(segment.may_lack_space(length).await)
     }
 
+    /// Returns the bytes of rows for which the nodes still need space after `more_bytes` are appended.
+    fn unsent_bytes(&self, more_bytes: usize) -> usize {
+        let (last, dirty) = (self.rows.rows().saturating_sub(1), self.buffers.dirty_count());
+        let full_rows = dirty - usize::from(self.buffers.is_dirty(last));
+        let sends_last = self.buffers.is_dirty(last) || (more_bytes > 0 && self.buffers.get(last).is_some());
+        // Files that buffer many rows must not all count on the same free space.
+        let others = if dirty > 1 { self.buffers.unsent_bytes_of_others() } else { 0 };
+        full_rows * self.row_size() + if sends_last { self.row_length(last) } else { 0 } + more_bytes + others
+    }
+
     /// Fails if the nodes have no space for the data written so far. Waits for them only if they are nearly full.
     pub(crate) async fn confirm_space(&mut self, target: &CommitTarget) -> Result<(), FsError> {
         if !self.store.cluster().is_low_on_space() || !self.may_lack_space(0).await? {
             return Ok(());
         }
-        Box::pin(self.send_buffered_row(target)).await?;
+        Box::pin(self.send_dirty_rows(target)).await?;
         let Some(segment) = &mut self.segment else { return Ok(()) };
         Ok(segment.confirm_rows().await?)
-    }
-
-    /// Writes the buffered row to the open segment if it is dirty, and keeps the buffer. Leaves a conflict to the commit,
-    /// which can then keep the contents.
-    pub(super) async fn send_buffered_row(&mut self, target: &CommitTarget) -> Result<(), FsError> {
-        self.begin_for_buffered_row(target, true).await?;
-        let Some(current) = self.current.as_mut().filter(|current| current.is_dirty()) else { return Ok(()) };
-        let (row, bytes) = (current.row(), current.send());
-        self.send(target, row, bytes).await
-    }
-
-    /// Opens a segment if the buffered row needs one. After a refusal, the row is still readable.
-    pub(super) async fn begin_for_buffered_row(
-        &mut self,
-        target: &CommitTarget,
-        defers_conflict: bool,
-    ) -> Result<(), FsError> {
-        if self.segment.is_none() && self.current.as_ref().is_some_and(CurrentRow::is_dirty) {
-            let segment = Box::pin(target.begin_for_rows(&*self.store, self.layout, defers_conflict)).await?;
-            self.adopt(segment);
-        }
-        Ok(())
     }
 
     /// Chooses a row of the open segment for a new file row. Reuses the partial row if the file no longer refers to it,
     /// because only the last row of a segment may be partial.
     fn allocate(&self) -> u64 {
-        self.partial.filter(|partial| !self.rows.uses_open_row(*partial)).unwrap_or(self.next_open_row)
+        let unused = self.partial.filter(|partial| !self.rows.uses_open_row(partial.row));
+        unused.map_or(self.next_open_row, |partial| partial.row)
     }
 
     /// Seals the open segment, if the file uses it, in preparation for `commit`. The segment outlives a conflict, so
@@ -166,19 +169,13 @@ impl Contents {
     /// Pads the open segment's partial row with zeros unless it is the last of `open_rows`. The extent still ends
     /// where the file ends.
     pub(super) async fn pad_partial_row(&mut self, open_rows: u64) -> Result<(), FsError> {
-        let Some(open_row) = self.partial.filter(|row| row + 1 < open_rows) else { return Ok(()) };
-        let row_size = self.row_size();
-        let last = self.rows.rows().saturating_sub(1);
-        let length = match self.rows.place(last) {
-            Some(RowLocation::Open { row }) if row == open_row => self.layout.row_length(self.filled_bytes, last),
-            _ => 0,
-        };
+        let Some(partial) = self.partial.filter(|partial| partial.row + 1 < open_rows) else { return Ok(()) };
+        let mut bytes = BytesMut::zeroed(self.row_size());
         let segment = self.segment.as_mut().ok_or(FsError::Unfinished)?;
-        let mut bytes = BytesMut::zeroed(row_size);
-        if length > 0 {
-            bytes[..length].copy_from_slice(&segment.read_row(open_row, length).await?);
+        if self.rows.uses_open_row(partial.row) {
+            bytes[..partial.length].copy_from_slice(&segment.read_range(partial.row, 0..partial.length).await?);
         }
-        segment.write_row(open_row, bytes.freeze()).await?;
+        segment.write_row(partial.row, bytes.freeze()).await?;
         self.partial = None;
         Ok(())
     }
@@ -197,7 +194,7 @@ impl Contents {
         }
         self.pad_partial_row(u64::MAX).await?;
         for row in ranges.into_iter().flatten() {
-            let bytes = self.read_row_range(target, row, 0, self.layout.row_length(self.filled_bytes, row)).await?;
+            let bytes = self.read_row_range(target, row, 0, self.row_length(row)).await?;
             if self.is_hole(row) {
                 self.digest.add(&row_digest(row, &bytes));
             }
@@ -216,19 +213,27 @@ impl Contents {
         self.rows.uses_open_segment()
     }
 
-    /// Returns the state before a commit, or `None` if the file has changes outside the buffered row.
+    /// Returns the state before a commit, or `None` if the file has changes outside the buffered rows.
     pub(crate) fn checkpoint(&self) -> Option<Checkpoint> {
         let is_in_memory = !self.has_sent_rows() && self.filled_bytes == self.size_bytes;
-        is_in_memory.then(|| Checkpoint { rows: self.rows.clone(), digest: self.digest })
+        is_in_memory.then(|| Checkpoint {
+            rows: self.rows.clone(),
+            digest: self.digest,
+            dirty_rows: self.buffers.dirty_rows(),
+        })
     }
 
-    /// Returns to `checkpoint` after a commit that was not applied. Returns false if no row is buffered.
+    /// Returns to `checkpoint` after a commit that was not applied. Returns false if its rows are not buffered.
     pub(crate) fn roll_back(&mut self, checkpoint: Checkpoint) -> bool {
-        let Some(current) = &mut self.current else { return false };
-        current.mark_unsent();
+        let mut dirty_rows = checkpoint.dirty_rows.iter();
+        if self.buffered_bytes() == 0 || dirty_rows.any(|(row, _)| self.buffers.get(*row).is_none()) {
+            return false;
+        }
+        for (row, base) in checkpoint.dirty_rows {
+            self.buffers.update(row, |buffered| (buffered.base, buffered.state) = (base, RowState::Dirty));
+        }
         (self.rows, self.digest, self.filled_bytes) = (checkpoint.rows, checkpoint.digest, self.size_bytes);
-        // Dropping the segment aborts it in the background.
-        (self.segment, self.next_open_row, self.partial) = (None, 0, None);
+        self.take_segment();
         true
     }
 }

@@ -1,4 +1,4 @@
-//! Maps each row of a file being written to its location: a sealed segment, the open segment or a hole.
+//! Maps each row of a file being written to its location: a sealed segment, the open segment, memory or a hole.
 
 use std::ops::Range;
 
@@ -20,6 +20,8 @@ pub(super) enum RowLocation {
         /// The row number within the segment.
         row: u64,
     },
+    /// A row that is only in memory.
+    Buffered,
     /// A row of zeros that is not stored.
     Hole,
 }
@@ -29,7 +31,7 @@ impl RowLocation {
         match self {
             Self::Sealed { segment, row } => Self::Sealed { segment, row: row + rows },
             Self::Open { row } => Self::Open { row: row + rows },
-            Self::Hole => Self::Hole,
+            Self::Buffered | Self::Hole => self,
         }
     }
 }
@@ -113,7 +115,7 @@ impl RowMap {
     pub(super) fn uses_open_row(&self, open_row: u64) -> bool {
         self.runs.iter().any(|run| match run.place {
             RowLocation::Open { row } => (row..row + run.rows).contains(&open_row),
-            RowLocation::Sealed { .. } | RowLocation::Hole => false,
+            RowLocation::Sealed { .. } | RowLocation::Buffered | RowLocation::Hole => false,
         })
     }
 
@@ -153,6 +155,7 @@ impl RowMap {
             let (segment, first_row) = match run.place {
                 RowLocation::Sealed { segment, row } => (segment, row),
                 RowLocation::Open { row } => (open?, row),
+                RowLocation::Buffered => unreachable!("a commit first sends the buffered rows"),
                 RowLocation::Hole => return Some(Extent::hole(run.rows, length_bytes)),
             };
             Some(Extent { segment, first_row, rows: run.rows, length_bytes })

@@ -148,7 +148,7 @@ impl SessionState {
         Some((entry, self.is_clean() && !self.has_overwritten))
     }
 
-    /// Releases the row buffer and the open segment after the last writer has closed. Keeps the description of the last
+    /// Releases the row buffers and the open segment after the last writer has closed. Keeps the description of the last
     /// commit.
     pub(crate) async fn release_buffers(&mut self) {
         self.claim.release();

@@ -141,7 +141,7 @@ impl SessionState {
             if !self.contents.has_segment() {
                 self.contents.adopt(target.begin(&*self.store, Some(self.contents.layout()), true).await?);
             }
-            self.evict_row().await?;
+            self.evict_rows(usize::MAX).await?;
             moved.append_from(&target, &mut self.contents, self.unchanged_bytes).await?;
         } else {
             self.is_dirty &= self.own_attributes != AttributeMask::NONE || self.user_attributes.is_some();

@@ -194,20 +194,15 @@ impl SessionState {
         Err(self.fail(FsError::WriterKilled { signal }).await)
     }
 
-    /// Writes out the buffered row to free its memory for other files.
-    pub(crate) async fn evict_row(&mut self) -> Result<(), FsError> {
+    /// Writes out up to `count` buffered rows to free their memory for other files.
+    pub(crate) async fn evict_rows(&mut self, count: usize) -> Result<(), FsError> {
         if let Err(error) = self.check() {
             return Err(self.fail(error).await);
         }
         // The data does not change, but an interrupted eviction would still leave the state unusable.
         self.is_changing = true;
-        let shed = OnOutage::Wait.apply_to(self.contents.evict_row(&self.target)).await;
+        let shed = OnOutage::Wait.apply_to(self.contents.evict_rows(&self.target, count)).await;
         self.finish_operation(shed).await
-    }
-
-    /// Returns true if evicting the buffered row would free memory.
-    pub(crate) fn holds_memory(&self) -> bool {
-        self.contents.holds_memory()
     }
 
     /// Returns the session's first error, if it has failed.

@@ -58,7 +58,7 @@ impl SessionState {
 
     async fn copy_from(&mut self, source: &mut Self, mut offset: u64) -> Result<(), FsError> {
         // A writer that waits for row memory must hold none.
-        source.evict_row().await?;
+        source.evict_rows(usize::MAX).await?;
         self.resize(offset).await?;
         let size_bytes = source.contents.size_bytes();
         while let Some(range) = source.contents.next_data(offset).filter(|_| offset < size_bytes) {
