@@ -78,7 +78,7 @@ fn cluster_outlives_its_hardware() {
         install(hosts, 4, &format!("{list},h4,10.0.0.35"), "/mnt/disk{1,2}");
         install(hosts, 5, &format!("{list},h4,10.0.0.35"), "/mnt/disk1");
         hosts.wait_until(CLIENT, "active 8");
-        hosts.wait_until(CLIENT, "cairn ready --masters h4:7001");
+        hosts.wait_until(CLIENT, "cairn ready --masters h4:7001 --access-key /srv/security/administrator.pem");
         point_client_at(hosts, "h4");
         for host in 1..=3 {
             hosts.run(CLIENT, &format!("{REDUNDANT}; cairn server retire 10.0.0.4{host} --yes"));
