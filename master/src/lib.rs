@@ -22,12 +22,16 @@ pub use compat::{jobs, run};
 pub use maintenance::jobs::RepairSettings;
 pub use metadata::blobs::Pattern;
 pub use server::backups::{BackupContents, BackupStatus, verify_backup};
+#[doc(hidden)]
+pub use server::backups::{file_name as backup_file_name, time_of as backup_time_of};
 pub use server::config::{
     BackupConfig, Config, ConfigFile, InvalidConfig, LogConfig, MemberConfig, MemoryBudget, TimingConfig,
 };
 pub use server::daemon::{
     ListeningMaster, Master, RunError, plan_recovery, recover, restore, restore_and_list_s3_keys, run_in,
 };
+#[doc(hidden)]
+pub use server::daemon::{inspect_survivor, recover_survivor};
 pub use server::environment::Environment;
 pub use server::leader_state::Settings;
 pub use state::keys;

@@ -1,6 +1,7 @@
 //! The master process: configuration, startup, leadership, gRPC services and scheduled backups.
 
 pub(crate) mod access_guard;
+mod backup_reports;
 pub(crate) mod backups;
 mod clock_probe;
 pub(crate) mod config;

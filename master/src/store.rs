@@ -44,6 +44,8 @@ pub(crate) use lifecycle::recover::SKIPPED_INDEXES;
 pub use lifecycle::recover::{plan_recovery, recover};
 pub use lifecycle::recover_error::RecoverError;
 pub use lifecycle::recovery_plan::RecoveryPlan;
+#[doc(hidden)]
+pub use lifecycle::survivor::Survivor;
 pub use memory::MemoryStore;
 pub use options::{LeaseOptions, LogOptions, LogWriting, Member, MemberRole, MemberState, MemberStatus, StoreOptions};
 pub use queue::{Claims, CommandQueue, KeyLockGuard};
@@ -62,6 +64,7 @@ pub(crate) use commands::recent_commands::RecentCommands;
 pub(crate) use disk::damage::IF_DAMAGE_LASTS;
 pub(crate) use introduction::Introduction;
 pub(crate) use lifecycle::restore::restore_backup;
+pub(crate) use lifecycle::survivor::{inspect_survivor, recover_survivor};
 pub(crate) use raft::{Admission, Group, ReceiveError, RequestError, SnapshotFiles, SnapshotReceiver};
 pub use raft::{ChangeError, LogLimits, LogSize, RaftProgress, StartError};
 pub(crate) use raft_service::RaftService;

@@ -31,6 +31,9 @@ use recover::RecoverArguments;
 use restore::RestoreArguments;
 use verify::VerifyArguments;
 
+pub(crate) use restore::RestoredBackup;
+pub(crate) use verify::open_failure;
+
 /// Arguments of `cairn master`.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]

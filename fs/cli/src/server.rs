@@ -2,6 +2,7 @@
 
 mod agreement;
 mod arrival;
+mod backups;
 mod config;
 mod daemon;
 mod daemon_config;
@@ -11,6 +12,7 @@ mod disk_plan;
 mod drives;
 mod encryption;
 mod failure;
+mod generation;
 mod greeting;
 mod host;
 mod host_list;
@@ -21,6 +23,7 @@ mod master_directory;
 mod master_ports;
 mod membership;
 mod ownership;
+mod recovery;
 mod replacement;
 mod retirement;
 mod retry;
@@ -83,6 +86,11 @@ enum ServerCommand {
     /// refuses if data would be lost. Run it again to resume, or cancel it with `cairn node undrain`.
     #[command(after_help = "Examples:\n  cairn server retire a --yes\n  cairn server retire b-disk1 --yes")]
     Retire(retirement::RetireArguments),
+    /// Recover the metadata after most or all masters are lost
+    ///
+    /// Creates a master from the newest metadata on this host: a surviving master, or else an automatic backup. Stop
+    /// this host's server first. Unless it is installed as a service, pass the arguments with which it runs.
+    Recover(recovery::RecoverArguments),
     /// Allow an empty disk to replace the lost disk that was mounted at the same path
     ///
     /// The server needs no restart. The lost disk's chunks, and its master if it had one, are rebuilt from the rest of
@@ -105,6 +113,7 @@ impl ServerArguments {
             None => Invocation::new("server", self.serve()).daemon(),
             Some(ServerCommand::Install(flags)) => Invocation::new("server install", install::run(flags)),
             Some(ServerCommand::Retire(arguments)) => Invocation::new("server retire", arguments.run()),
+            Some(ServerCommand::Recover(arguments)) => Invocation::new("server recover", arguments.run()),
             Some(ServerCommand::ReplaceDisk { disks, force }) => {
                 Invocation::new("server replace-disk", replacement::run(disks, force))
             }

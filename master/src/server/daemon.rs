@@ -27,10 +27,11 @@ use crate::server::leader_state::{Dependencies, Settings};
 use crate::server::leadership::Leadership;
 use crate::server::node_probe::NodeProbe;
 use crate::server::service::{AdminService, ConnectivityService, services};
+use crate::state::keys;
 use crate::state::lineage::mark_state_older;
 use crate::store::{
     self, FatalError, LeaseOptions, LogLimits, Member, OpenError, RecoverError, RecoveryPlan, ReplicatedStore, Store,
-    StoreOptions, open_with,
+    StoreOptions, Survivor, open_with,
 };
 
 /// Maximum number of concurrent requests per connection.
@@ -317,8 +318,25 @@ pub async fn recover(config: &Config) -> Result<RecoveryPlan, RunError> {
     let environment = Environment::default();
     let options = recovery_options(config, &environment)?;
     let unix_ms = environment.clock.unix_ms();
-    let cause = format!("{} was recovered as the only master after the others were lost", config.name);
-    Ok(store::recover(&options, |view| mark_state_older(view, cause, None, unix_ms)).await?)
+    Ok(store::recover(&options, |view| mark_state_older(view, recovery_cause(config), None, unix_ms)).await?)
+}
+
+fn recovery_cause(config: &Config) -> String {
+    format!("{} was recovered as the only master after the others were lost", config.name)
+}
+
+/// Verifies the copy of a stopped master in `config.dir`, whatever its id.
+pub async fn inspect_survivor(config: &Config) -> Result<Survivor, RunError> {
+    let options = store_options(config, &Environment::default())?;
+    Ok(store::inspect_survivor(&options, |view| Ok(view.get(keys::OLDER_STATE)?.is_some())).await?)
+}
+
+/// Makes an inspected copy the only member of a group, under the id `config.id`. An interruption ruins the copy.
+pub async fn recover_survivor(config: &Config, survivor: &Survivor) -> Result<(), RunError> {
+    let environment = Environment::default();
+    let options = store_options(config, &environment)?;
+    let (cause, unix_ms) = (recovery_cause(config), environment.clock.unix_ms());
+    Ok(store::recover_survivor(&options, survivor, |view| mark_state_older(view, cause, None, unix_ms)).await?)
 }
 
 /// Verifies a backup and installs it in a master's empty directory. That master becomes the only member of its group.

@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::clock::WallClock;
 use crate::cluster::cluster_settings::{initialize_settings, log_config_conflicts};
+use crate::server::backup_reports::BackupReports;
 use crate::server::clock_probe::ClockProbe;
 use crate::server::leader_state::{Dependencies, LeaderState, Settings};
 use crate::state::cluster_clock::ClusterClock;
@@ -34,6 +35,7 @@ pub(crate) struct Leadership {
     clock_probe: ClockProbe,
     /// The number of voters that the status requires for full redundancy.
     pub(super) expected_masters: AtomicU32,
+    pub(super) backup_reports: BackupReports,
 }
 
 /// The epoch and background jobs of one period as the elected master.
@@ -53,6 +55,7 @@ impl Leadership {
             leader: ArcSwapOption::empty(),
             clock_probe: ClockProbe::default(),
             expected_masters: AtomicU32::new(0),
+            backup_reports: BackupReports::default(),
         }
     }
 

@@ -3,6 +3,7 @@
 
 mod access;
 mod admin;
+mod backups;
 mod buckets;
 mod client_admin;
 mod connectivity;
@@ -51,6 +52,7 @@ pub(crate) fn services(leadership: &Arc<Leadership>, group: Arc<dyn Group>, memo
         .with(wire::registry_server::RegistryServer::new(service()))
         .with(wire::node_admin_server::NodeAdminServer::new(service()))
         .with(wire::client_admin_server::ClientAdminServer::new(service()))
+        .with(wire::backups_server::BackupsServer::new(service()))
         .with(wire::directories_server::DirectoriesServer::new(service()))
         .with(wire::history_server::HistoryServer::new(service()))
         .with(wire::buckets_server::BucketsServer::new(service()))

@@ -12,3 +12,4 @@ pub(super) mod recover_error;
 pub(super) mod recovery_plan;
 mod removal;
 pub(super) mod restore;
+pub(super) mod survivor;

@@ -62,7 +62,7 @@ pub(crate) use snapshot::SnapshotFiles;
 pub(crate) use snapshot_receiver::{ReceiveError, SnapshotReceiver};
 pub(crate) use snapshot_sender::pieces;
 pub(crate) use state_machine::StateMachine;
-pub(crate) use stored_group::StoredGroup;
+pub(crate) use stored_group::{StoredGroup, last_log_index};
 
 use super::Outcome;
 

@@ -85,7 +85,7 @@ impl RecoveryReport {
                  Start {master}. It may lack the latest changes, so writes and deletions on the nodes are suspended \
                  until you review the orphans: cairn orphans list, cairn orphans adopt --all, cairn orphans delete \
                  --yes.\n\
-                 Then replace the lost masters: cairn server replace-disk, or for separate daemons cairn master add\n\n\
+                 Then replace the lost masters with cairn master add; cairn server does that itself.\n\n\
                  {LOST_CHANGES}\n\
                  Recently revoked access keys and S3 secrets may be valid again. Check cairn access-key list, and \
                  repeat the latest cairn access-key disable and cairn access-key s3-secret commands."

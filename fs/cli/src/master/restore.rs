@@ -1,6 +1,8 @@
 use std::path::PathBuf;
 
+use cairn_master::BackupContents;
 use cairn_master::store::BackupReader;
+use cairn_proto::ids::AccessKeyId;
 use clap::Args;
 use serde::Serialize;
 
@@ -32,6 +34,13 @@ pub(crate) struct RestoreArguments {
 struct RestoreOutput {
     master: String,
     #[serde(flatten)]
+    backup: RestoredBackup,
+}
+
+/// The contents of a backup that a restore brings back.
+#[derive(Debug, Serialize)]
+pub(crate) struct RestoredBackup {
+    #[serde(flatten)]
     backup: BackupSummary,
     /// Ids of the access keys that have the S3 secret of the backup again.
     access_keys_with_s3_secret: Vec<String>,
@@ -44,17 +53,24 @@ impl RestoreArguments {
         let backup = BackupReader::open(&self.backup).map_err(|error| open_failure(&self.backup, error))?;
         become_directory_owner(&config.dir)?;
         let (contents, s3_keys) = cairn_master::restore_and_list_s3_keys(&config, backup).await?;
-        let access_keys_with_s3_secret = s3_keys.iter().map(ToString::to_string).collect();
-        let restored = RestoreOutput { master: config.name, backup: contents.into(), access_keys_with_s3_secret };
+        let restored = RestoreOutput { master: config.name, backup: RestoredBackup::new(contents, &s3_keys) };
         if self.json {
-            console::message(restored.warnings());
+            console::message(restored.backup.warnings());
         }
         console::print_result(self.json, &restored, || restored.text())
     }
 }
 
-impl RestoreOutput {
-    fn warnings(&self) -> String {
+impl RestoredBackup {
+    pub(crate) fn new(contents: BackupContents, s3_keys: &[AccessKeyId]) -> Self {
+        Self { backup: contents.into(), access_keys_with_s3_secret: s3_keys.iter().map(ToString::to_string).collect() }
+    }
+
+    pub(crate) fn description(&self) -> String {
+        self.backup.description()
+    }
+
+    pub(crate) fn warnings(&self) -> String {
         let mut warnings = vec![LOST_CHANGES.to_owned(), self.backup.access_key_warning()];
         if !self.access_keys_with_s3_secret.is_empty() {
             warnings.push(format!(
@@ -70,16 +86,18 @@ impl RestoreOutput {
         }
         warnings.join("\n\n")
     }
+}
 
+impl RestoreOutput {
     fn text(&self) -> String {
-        let (master, backup, warnings) = (&self.master, self.backup.description(), self.warnings());
+        let (master, backup, warnings) = (&self.master, self.backup.description(), self.backup.warnings());
         format!(
             "{master} was restored from the {backup}, and is the only master of the group.\n\
              Start it and every node, including those that joined after the backup.\n\
              Newer files and S3 objects are still on the nodes:\n\
              list them with cairn orphans list, and recover them with cairn orphans adopt --all.\n\
              Then accept the metadata with cairn orphans delete --yes.\n\
-             Replace any other masters: cairn server replace-disk, or for separate daemons cairn master add\n\n\
+             Replace any other masters with cairn master add; cairn server does that itself.\n\n\
              {warnings}"
         )
     }

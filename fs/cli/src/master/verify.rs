@@ -104,7 +104,7 @@ pub(super) async fn verify(
 }
 
 /// Converts an error from opening the backup at `path` into a `Failure`.
-pub(super) fn open_failure(path: &Path, error: BackupFileError) -> Failure {
+pub(crate) fn open_failure(path: &Path, error: BackupFileError) -> Failure {
     VerifyError::Open(error).into_failure(path, "use another backup")
 }
 

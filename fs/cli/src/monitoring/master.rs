@@ -3,6 +3,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_client::{Client, ClientOptions};
+use cairn_master::clock::{SystemClock, WallClock};
 use cairn_master::store::{MemberStatus, ReplicatedStore, Store};
 use cairn_master::{BackupStatus, Config, session_clients};
 use cairn_proto::{spawn_blocking, wire};
@@ -81,11 +82,18 @@ impl MasterMonitor {
         self.store.members_status().into_iter().find(|status| status.elected)
     }
 
-    fn add_backup_metrics(&self, snapshot: &MetricsSnapshot) {
+    /// Describes the backups in `backup.dir`, or without that setting those that the servers have `reported`.
+    fn add_backup_metrics(&self, snapshot: &MetricsSnapshot, reported: &[wire::HostBackups]) {
+        let newest = reported.iter().min_by_key(|host| (host.disks == 0, host.age_s));
+        let (interval_s, unix_seconds) = match newest.filter(|_| self.backup_interval.is_zero()) {
+            Some(host) if host.disks == 0 => (host.interval_s, 0),
+            Some(host) => (host.interval_s, (SystemClock.unix_ms() / 1000).saturating_sub(host.age_s)),
+            None => (self.backup_interval.as_secs(), self.backups.latest_unix_seconds()),
+        };
         let interval = "Configured time between rotating backups; 0 if this master writes none";
-        snapshot.gauge("cairn_master_backup_interval_seconds", interval, self.backup_interval.as_secs());
+        snapshot.gauge("cairn_master_backup_interval_seconds", interval, interval_s);
         let latest = "Time of the latest rotating backup that this master wrote or found while elected; 0 if none";
-        snapshot.gauge("cairn_master_backup_timestamp_seconds", latest, self.backups.latest_unix_seconds());
+        snapshot.gauge("cairn_master_backup_timestamp_seconds", latest, unix_seconds);
         snapshot.counter(
             "cairn_master_backup_failures_total",
             "Number of failed rotating backups",
@@ -168,14 +176,18 @@ impl MonitoredDaemon for MasterMonitor {
         let epoch = self.store.lease().map_or(0, |lease| lease.epoch);
         snapshot.gauge("cairn_lease_epoch", "Number of times that the leader lease was acquired", epoch);
         snapshot.gauge("cairn_master_elected", "1 if this master is the elected master", is_elected.into());
-        self.add_backup_metrics(&snapshot);
+        let mut backups = Vec::new();
         // Only the elected master exports cluster metrics, so that sums over masters count them once.
         if is_elected {
             match try_join(self.client.status(), self.client.heal_status()).await {
-                Ok((status, heal)) => add_cluster_metrics(&snapshot, &status, &heal),
+                Ok((status, heal)) => {
+                    add_cluster_metrics(&snapshot, &status, &heal);
+                    backups = status.backups;
+                }
                 Err(error) => tracing::warn!(%error, "cannot collect cluster metrics"),
             }
         }
+        self.add_backup_metrics(&snapshot, &backups);
         snapshot
     }
 

@@ -116,6 +116,10 @@ pub(super) struct ConfigFlags {
 }
 
 impl ConfigFlags {
+    pub(super) fn has_disks(&self) -> bool {
+        !self.disks.is_empty()
+    }
+
     /// Returns `file` with the given flags in place of its settings.
     pub(super) fn apply(self, file: ServerConfig) -> Result<ServerConfig, Failure> {
         if let Some(hosts) = &self.hosts {

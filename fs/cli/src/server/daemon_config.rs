@@ -174,7 +174,7 @@ fn check_gateway(_: &Host) -> Result<(), Failure> {
     Err(Failure::BuiltWithoutS3)
 }
 
-fn parse<T: DeserializeOwned>(section: &str, table: Table) -> Result<T, Failure> {
+pub(super) fn parse<T: DeserializeOwned>(section: &str, table: Table) -> Result<T, Failure> {
     table.try_into().map_err(|error: toml::de::Error| invalid(section, error.to_string().trim_end().replace('\n', " ")))
 }
 

@@ -26,7 +26,7 @@ pub(super) const NODE_DIR: &str = "node";
 pub(super) const MASTER_DIR: &str = "master";
 /// Directory for the daemons' generated configuration files.
 pub(super) const RUN_DIR: &str = "run";
-/// Directory for the metadata backups of a cluster's only master.
+/// Directory for the automatic backups of the metadata.
 pub(super) const BACKUP_DIR: &str = "backups";
 const LABEL_FILE: &str = "cairn-disk.toml";
 /// Marker by which `replace-disk` allows an empty directory to be initialized.

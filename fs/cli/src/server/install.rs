@@ -20,7 +20,7 @@ use super::{daemon_config, startup};
 use crate::output::{ExitStatus, Failure, console};
 use crate::security::CredentialsDirectory;
 
-const CONFIG_FILE: &str = "/etc/cairn/server.toml";
+pub(super) const CONFIG_FILE: &str = "/etc/cairn/server.toml";
 const SECURITY_DIR: &str = "/etc/cairn/security";
 const KEY_FILE: &str = "/etc/cairn/encryption.key";
 const UNIT: &str = "cairn-server";

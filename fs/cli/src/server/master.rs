@@ -12,6 +12,7 @@ use super::daemon::{DISK_POLL_INTERVAL, Daemon, wait_until_unmounted};
 use super::daemon_config::{self, Group, MasterSettings};
 use super::disk::Disk;
 use super::failure::ServerFailure;
+use super::generation::{is_superseded, wait_until_superseded};
 use super::greeting::{self, Greeting};
 use super::master_directory::{self, Identity};
 use super::master_ports::{Claim, MasterPorts};
@@ -79,6 +80,7 @@ impl Daemon for Master<'_> {
         let address = self.ports.address(claim.slot);
         tokio::select! {
             failure = wait_until_unmounted(disk, config) => failure,
+            failure = Box::pin(wait_until_superseded(self.state, disk)) => failure.into(),
             failure = Box::pin(self.follow_group(disk, &address)) => failure,
         }
     }
@@ -144,7 +146,8 @@ impl<'a> Master<'a> {
     /// Returns true if the stored master may be a member. Otherwise frees its directory.
     async fn keep_or_discard(&self, disk: &Disk, identity: &Identity) -> Result<bool, ServerFailure> {
         let is_expelled = self.expelled.lock().as_ref() == Some(&identity.id);
-        if is_expelled || master_directory::is_removed(disk).await? {
+        if is_expelled || master_directory::is_removed(disk).await? || is_superseded(self.state, identity.master).await
+        {
             return master_directory::set_aside(disk).await.map(|()| false);
         }
         // A new master exits if its id is taken. Without a status, the election may need this master's vote.

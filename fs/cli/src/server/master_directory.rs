@@ -13,7 +13,7 @@ use super::disk::{Disk, MASTER_DIR, RUN_DIR, read_identity};
 use super::failure::ServerFailure;
 
 /// The directory of the disk's latest former master.
-const REMOVED_DIR: &str = "master.removed";
+pub(super) const REMOVED_DIR: &str = "master.removed";
 /// The file in which a master records that it was removed from its group.
 const REMOVED_MARKER: &str = "removed";
 /// Time for which a former master's directory is kept. After a recovery, it may have newer metadata than the cluster.

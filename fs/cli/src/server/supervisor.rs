@@ -17,7 +17,7 @@ use super::master_ports::MasterPorts;
 use super::membership::{self, Views};
 use super::retry::ProblemLog;
 use super::state::ServerState;
-use super::{daemon_config, upkeep};
+use super::{backups, daemon_config, upkeep};
 use crate::output::Failure;
 use crate::process::notify_ready;
 
@@ -42,6 +42,7 @@ pub(super) async fn run(
             () = stop => {}
             ((), ()) = Box::pin(join(membership::run(state, &views), ports.forward())) => {}
             _ = labels => {}
+            () = Box::pin(backups::run(state)) => {}
             ((), ()) = join(Box::pin(report_start(state, &gateway_started)), upkeep::run(state)) => {}
         }
         tracing::info!("stopping the daemons");

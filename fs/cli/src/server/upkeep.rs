@@ -98,7 +98,9 @@ async fn remove_replaced_nodes(state: &ServerState, status: &GetStatusResponse) 
                 // The disk was replaced during a planned stop, so the node will not return.
                 state.client.set_node_intent(id, NodeState::Active, Duration::ZERO).await?;
             } else if listed.chunks == 0 && node.state() == NodeState::Dead {
-                state.client.remove_node(id, false).await?;
+                // After a recovery, the masters wait for the orphans of every node, but this disk is gone.
+                let is_unreviewed = status.older_state.is_none() && status.unreviewed_nodes.contains(&name);
+                state.client.remove_node(id, is_unreviewed).await?;
                 tracing::info!("removed the node {id}, which {name} has replaced");
             }
         }

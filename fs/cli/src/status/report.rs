@@ -12,7 +12,7 @@ use tokio::time::{Instant, interval};
 
 use super::health::{Health, MayFail, ProblemKind, space_limit};
 use super::public::PublicAccess;
-use super::sections::{EncryptionLine, HistoryLine, LostWritesLine, NodeSummary, SpaceLine};
+use super::sections::{BackupLine, EncryptionLine, HistoryLine, LostWritesLine, NodeSummary, SpaceLine};
 use super::warnings::{host_limitation, recovery_warnings, shortage, warnings};
 use crate::connection::QueryArguments;
 use crate::invocation::Invocation;
@@ -70,6 +70,7 @@ pub(crate) struct ClusterStatus {
     counts_age_s: Option<u64>,
     /// The figures that are unknown, because the masters are still counting them.
     counting: Vec<&'static str>,
+    metadata_backups: Vec<BackupLine>,
     failing_jobs: Vec<FailingJob>,
     /// Omitted on the status page, and if the elected master is too old for public access.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -157,6 +158,7 @@ impl From<GetStatusResponse> for ClusterStatus {
             public: None,
             space: status.space.map(SpaceLine::from),
             counts_age_s: status.counts_age_s,
+            metadata_backups: status.backups.into_iter().map(BackupLine::from).collect(),
             failing_jobs: status.failing_jobs,
             lost_writes: status.lost_writes.into_iter().map(LostWritesLine::from).collect(),
             failure_domains: status.domain_levels,
@@ -262,6 +264,7 @@ impl ClusterStatus {
         };
         let details = [self.space.as_ref().map(SpaceLine::text), self.history.as_ref().map(HistoryLine::text), age];
         let summary = summary.into_iter().chain(details.into_iter().flatten()).chain(self.encryption.text());
+        let summary = summary.chain(BackupLine::text(&self.metadata_backups));
         let lines = [
             String::new(),
             self.master_table(),

@@ -1,12 +1,39 @@
-//! Sections of the status: nodes, encryption, history, node events, lost writes and the use of space.
+//! Sections of the status: backups, nodes, encryption, history, node events, lost writes and the use of space.
 
 use cairn_proto::ids::NodeId;
 use cairn_proto::wire::{
-    GetStatusResponse, HistoryStatus, MasterStatus, MountLosses, NodeEvent, NodeInfo, SpaceAccounts,
+    GetStatusResponse, HistoryStatus, HostBackups, MasterStatus, MountLosses, NodeEvent, NodeInfo, SpaceAccounts,
 };
 use serde::{Serialize, Serializer};
 
 use crate::output::{duration, escape, id_text, node_state, plural, precise_time, size};
+
+/// The automatic backups of the metadata on one host.
+#[derive(Debug, Serialize)]
+pub(super) struct BackupLine {
+    host: String,
+    /// The number of disks that hold a backup.
+    disks: u32,
+    /// Each of these disks has a backup of at most this age; null without a backup.
+    age_s: Option<u64>,
+}
+
+impl From<HostBackups> for BackupLine {
+    fn from(HostBackups { host, disks, age_s, .. }: HostBackups) -> Self {
+        Self { host, disks, age_s: (disks > 0).then_some(age_s) }
+    }
+}
+
+impl BackupLine {
+    /// Returns one line for all `hosts`, or `None` if no server has reported.
+    pub(super) fn text(hosts: &[Self]) -> Option<String> {
+        let parts = hosts.iter().map(|Self { host, disks, age_s }| {
+            let copies = age_s.map(|age| format!("{}, {} old", plural((*disks).into(), "disk"), duration(age)));
+            format!("{} ({})", escape(host, &[]), copies.as_deref().unwrap_or("none"))
+        });
+        (!hosts.is_empty()).then(|| format!("Metadata backups: {}", parts.collect::<Vec<_>>().join(", ")))
+    }
+}
 
 /// The fields of a node that `cairn status` and `cairn node list` share.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

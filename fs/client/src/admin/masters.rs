@@ -1,8 +1,11 @@
 //! Listing, adding and removing masters, and transferring leadership.
 
+use cairn_proto::ids::MasterId;
 use cairn_proto::wire;
 use cairn_proto::wire::admin_client::AdminClient;
+use cairn_proto::wire::backups_client::BackupsClient;
 use cairn_proto::wire::metadata_client::MetadataClient;
+use cairn_proto::wire::raft_client::RaftClient;
 
 use crate::client::Client;
 use crate::error::ClientError;
@@ -57,5 +60,31 @@ impl Client {
         let call = self.connection.call(CallKind::Overview, "find the elected master");
         let masters = &self.connection.masters;
         masters.send_to_any(call, MetadataClient::GET_LEADER, wire::GetLeaderRequest {}).await
+    }
+}
+
+/// The calls of `cairn server`, which need the credentials of a master.
+#[doc(hidden)]
+impl Client {
+    /// Returns the identity of the master at `address`, even if it has no quorum. Makes one attempt.
+    pub async fn identify_master(&self, address: &str) -> Result<wire::Introduction, ClientError> {
+        let (call, addresses) = (self.connection.call(CallKind::Overview, "identify a master"), [address.to_owned()]);
+        // The caller must introduce itself, but is not a member.
+        let own = wire::Introduction {
+            master: u64::MAX,
+            disk: MasterId::generate().to_wire(),
+            address: address.to_owned(),
+            ..wire::Introduction::default()
+        };
+        let request = wire::IntroduceRequest { introduction: Some(own) };
+        let response = self.connection.masters.send_in_turn(call, &addresses, RaftClient::INTRODUCE, request).await?;
+        response.introduction.ok_or_else(|| ClientError::invalid_response("the master's introduction is missing"))
+    }
+
+    /// Reports a host's backups of the metadata for the status. Does nothing if the elected master is too old for that.
+    pub async fn report_backups(&self, backups: wire::HostBackups) -> Result<(), ClientError> {
+        let call = self.connection.call(CallKind::Overview, "report the backups");
+        let request = wire::ReportBackupsRequest { backups: Some(backups) };
+        self.connection.masters.call_if_implemented(call, BackupsClient::REPORT_BACKUPS, request).await.map(drop)
     }
 }

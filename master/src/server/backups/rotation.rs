@@ -8,13 +8,15 @@ const SUFFIX: &str = ".backup";
 
 /// Returns a name such as `masters-<cluster>-20261226T094523Z.backup`. The names of one cluster sort by time. They
 /// contain no colon, which some network shares forbid.
-pub(super) fn file_name(cluster: ClusterId, time: u64) -> String {
+#[must_use]
+pub fn file_name(cluster: ClusterId, time: u64) -> String {
     let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(time)).to_string();
     format!("masters-{cluster}-{}{SUFFIX}", time.replace(['-', ':'], ""))
 }
 
 /// Parses the time from a name that [`file_name`] produced for `cluster`. Returns `None` for any other name.
-pub(super) fn time_of(cluster: ClusterId, name: &str) -> Option<u64> {
+#[must_use]
+pub fn time_of(cluster: ClusterId, name: &str) -> Option<u64> {
     let time = name.strip_prefix(&format!("masters-{cluster}-"))?.strip_suffix(SUFFIX)?;
     let (year, month, day_and_hour) = (time.get(..4)?, time.get(4..6)?, time.get(6..11)?);
     let text = format!("{year}-{month}-{day_and_hour}:{}:{}", time.get(11..13)?, time.get(13..)?);

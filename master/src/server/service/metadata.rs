@@ -173,6 +173,7 @@ impl Metadata for LeaderService {
             if scope == wire::StatusScope::ConfirmedHealth {
                 confirm_daemons(&mut status, self.group.as_ref(), &leader.nodes).await;
             }
+            self.gate.leadership().backup_reports.add_to(&mut status, tokio::time::Instant::now());
             if has_key {
                 // The access key may not be allowed to list these keys.
                 status.lost_keys.clear();

@@ -71,7 +71,7 @@ fn peers(options: &StoreOptions, stored: &OpenedStore) -> Peers {
 }
 
 /// Closes the databases like a clean shutdown, which lowers the directory format and keeps a downgrade possible.
-async fn close_unchanged(stored: OpenedStore) -> Result<(), RecoverError> {
+pub(super) async fn close_unchanged(stored: OpenedStore) -> Result<(), RecoverError> {
     let OpenedStore { directory, log, state, state_machine, .. } = stored;
     let closed = [log.closed(), state.current().closed()];
     drop((log, state, state_machine));

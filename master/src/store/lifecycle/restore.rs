@@ -1,6 +1,7 @@
 //! Restore: creates a single-master group from a backup.
 
 use std::io;
+use std::path::Path;
 
 use crate::store::BackupReader;
 use cairn_disk::sync_dir;
@@ -35,25 +36,54 @@ pub(crate) async fn restore_backup<T: Send + 'static>(
         let options = options.clone();
         run_cancellable(move |cancel| unpack_and_install(&options, backup, cancel, inspect))
     };
-    let (InstalledBackup { identity, mut log, term }, directory, contents) = installing.await??;
-    let closed = log.closed();
-    initialize_vote(&mut log, term, options.master).await?;
-    drop(log);
-    wait_closed([closed]).await;
-    identity.write(directory.root())?;
-    drop(directory);
+    let (group, directory, contents) = installing.await??;
+    group.finish(directory).await?;
     let stored = OpenedStore::load(options, Some(Marker::Restoring)).await?;
+    Identity { cluster: *stored.state.cluster().borrow(), ..stored.identity }.write(stored.directory.root())?;
     let directory = run_as_sole_member(options, stored, build_command).await?;
     Marker::Restoring.clear(directory.root()).map_err(|source| directory.unusable(source))?;
     Ok(contents)
 }
 
-/// A restored state that is installed, with an empty log and an identity that is not yet written.
-struct InstalledBackup {
-    identity: Identity,
+/// A single-master group with a state, an empty log and an identity that is not yet written.
+pub(super) struct NewGroup {
+    pub(super) identity: Identity,
     log: LogStore,
     /// Term of the last entry that the state contains.
     term: u64,
+}
+
+impl NewGroup {
+    /// Makes this master the only member in the closed database `state`, and creates the log.
+    pub(super) fn prepare(
+        options: &StoreOptions,
+        directory: &StoreDirectory,
+        state: &Path,
+    ) -> Result<Self, RecoverError> {
+        let identity = Identity::generate(options.master);
+        let only = wire::Member {
+            master: options.master,
+            name: options.name.clone(),
+            address: options.address.clone(),
+            disk: identity.id.to_wire(),
+        };
+        let restored = StateDatabase::open(state, false)?;
+        restored.reset_membership(only)?;
+        let term = restored.position()?.last_log_id.map_or(0, |last| last.term);
+        drop(restored);
+        let log = LogStore::open(&directory.log(), true, options.log_writing)?;
+        Ok(Self { identity, log, term })
+    }
+
+    /// Writes the vote and the identity durably, and unlocks the directory.
+    pub(super) async fn finish(self, directory: StoreDirectory) -> Result<(), RecoverError> {
+        let Self { identity, mut log, term } = self;
+        let closed = log.closed();
+        initialize_vote(&mut log, term, identity.master).await?;
+        drop(log);
+        wait_closed([closed]).await;
+        Ok(identity.write(directory.root())?)
+    }
 }
 
 fn unpack_and_install<T>(
@@ -61,7 +91,7 @@ fn unpack_and_install<T>(
     backup: BackupReader,
     cancel: &CancellationToken,
     inspect: impl FnOnce(&dyn View) -> Result<T, ReadError>,
-) -> Result<(InstalledBackup, StoreDirectory, (u64, T)), RecoverError> {
+) -> Result<(NewGroup, StoreDirectory, (u64, T)), RecoverError> {
     let directory = StoreDirectory::lock(&options.dir)?;
     let (root, unusable) = (directory.root(), |source| directory.unusable(source));
     if Marker::Restoring.read(root).map_err(unusable)?.is_some() {
@@ -91,23 +121,12 @@ fn install(
     options: &StoreOptions,
     directory: &StoreDirectory,
     snapshot: &SnapshotFiles,
-) -> Result<InstalledBackup, RecoverError> {
+) -> Result<NewGroup, RecoverError> {
     let unusable = |source| directory.unusable(source);
     let states = StateDirectory::new(directory.state());
     let staging = states.staging().map_err(unusable)?;
     snapshot.copy_to(&staging).map_err(unusable)?;
-    let identity = Identity::generate(options.master);
-    let only = wire::Member {
-        master: options.master,
-        name: options.name.clone(),
-        address: options.address.clone(),
-        disk: identity.id.to_wire(),
-    };
-    let restored = StateDatabase::open(&staging, false)?;
-    restored.reset_membership(only)?;
-    let term = restored.position()?.last_log_id.map_or(0, |last| last.term);
-    drop(restored);
-    let log = LogStore::open(&directory.log(), true, options.log_writing)?;
+    let group = NewGroup::prepare(options, directory, &staging)?;
     states.install(&staging).map_err(unusable)?;
-    Ok(InstalledBackup { identity, log, term })
+    Ok(group)
 }

@@ -42,3 +42,8 @@ impl StoredGroup {
         self.voters.iter().all(|voters| voters.intersection(ids).count() * 2 > voters.len())
     }
 }
+
+/// Returns the index of the last entry that a stopped master has stored, or 0.
+pub(crate) async fn last_log_index(log: &mut LogStore) -> io::Result<u64> {
+    Ok(log.get_log_state().await?.last_log_id.map_or(0, |last| last.index))
+}

@@ -38,7 +38,7 @@ const EXEMPT: [(&str, &str); 13] = [
          server retire, scrub start",
     ),
     ("changes the group of masters, and no key; see `masters/`", "master add, master remove, master transfer-leader"),
-    ("needs several masters, and leads to the same recovery as `master restore`", "master recover"),
+    ("needs several masters, and leads to the same recovery as `master restore`", "master recover, server recover"),
     (
         "only reads",
         "GetBucketAcl, GetObjectAcl, GetBucketPolicy, GetBucketPolicyStatus, GetPublicAccessBlock, GetBucketTagging, \

@@ -51,6 +51,16 @@ fn pages_work_with_encryption() {
 }
 
 #[test]
+fn two_hosts_survive_the_loss_of_the_first() {
+    run_script(&(read_script("two_hosts").replace("$HOSTS", "a,b") + &read_script("two_hosts_without_quorum")));
+}
+
+#[test]
+fn two_hosts_survive_the_loss_of_the_second() {
+    run_script(&(read_script("two_hosts").replace("$HOSTS", "b,a") + &read_script("two_hosts_with_quorum")));
+}
+
+#[test]
 fn opening_block_of_every_task_page_is_in_a_scenario() {
     let scenarios = [ONE_HOST, THREE_HOSTS, SEPARATE_DAEMONS, ENCRYPTION].map(read_script).concat();
     for path in page::list("fs/docs") {
@@ -78,7 +88,11 @@ fn address(machine: &str) -> String {
 }
 
 fn run_scenario(name: &str) {
-    let steps = scenario::steps(&scenario::insert_blocks(&read_script(name), page::read));
+    run_script(&read_script(name));
+}
+
+fn run_script(script: &str) {
+    let steps = scenario::steps(&scenario::insert_blocks(script, page::read));
     if !fuse::is_usable() {
         return;
     }

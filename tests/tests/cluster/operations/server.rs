@@ -7,6 +7,7 @@ mod hosts;
 mod identity;
 mod life;
 mod masters;
+mod recovery;
 mod tolerance;
 
 use std::time::Duration;

@@ -160,6 +160,7 @@ const CALLS: [(Audience, &[&str]); 8] = [
             "Raft/Propose",
             "Raft/Introduce",
             "Connectivity/ProbeNodes",
+            "Backups/ReportBackups",
         ],
     ),
     (Audience::ClientsOfNodes, &["Chunks/PutChunk", "Chunks/SealBlob", "Chunks/GetChunk", "ChunkBatches/GetChunks"]),

@@ -124,7 +124,8 @@ fn damaged_masters(status: &GetStatusResponse) -> Option<Problem> {
     let (kind, advice) = if status.masters.iter().all(|master| master.damaged) {
         let advice = "no intact master is left; first copy the readable files out through a mount, because a restore \
                       loses changes since its backup. Then try cairn master backup, and restart them. If the damage \
-                      remains, move their directories aside and run cairn master restore with the latest backup";
+                      remains, stop them and run cairn server recover (separate daemons: move their directories aside \
+                      and run cairn master restore with the latest backup)";
         (ProblemKind::MetadataDamaged, advice)
     } else {
         let advice = "they are copying it from another master. If this lasts, their log has the cause; replace them \

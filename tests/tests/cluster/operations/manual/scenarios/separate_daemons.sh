@@ -41,5 +41,6 @@ until cairn node remove n2 --yes --force; do sleep 0.5; done
 until [ "$(count ' active ' cairn node list)" = 5 ]; do sleep 0.2; done
 
 # Run fs/docs/backup.md: Recover newer files
+cairn ready --wait
 is_intact env
 is_intact after-backup

@@ -1,0 +1,77 @@
+//! The servers' reports about the backups on their disks. They are not replicated, because the servers repeat them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use cairn_proto::Refusal;
+use cairn_proto::wire::{FailingJob, GetStatusResponse, HostBackups};
+use parking_lot::Mutex;
+use prost::Message;
+use tokio::time::Instant;
+
+/// Time after which a silent host's backups are no longer listed. Servers report every 10 s.
+const REPORT_LIFETIME: Duration = Duration::from_secs(35);
+/// Limits of the number of reports, and of the size of each.
+const MAX_REPORTS: usize = 256;
+const REPORT_LIMIT_BYTES: usize = 8 << 10;
+
+struct Report {
+    backups: HostBackups,
+    received: Instant,
+    failing_since: Option<Instant>,
+}
+
+/// The latest report of each host.
+#[derive(Default)]
+pub(crate) struct BackupReports(Mutex<BTreeMap<String, Report>>);
+
+impl BackupReports {
+    /// Replaces the report of a host. Fails if that exceeds a limit.
+    pub(crate) fn record(&self, backups: HostBackups, now: Instant) -> Result<(), Refusal> {
+        let mut reports = self.0.lock();
+        reports.retain(|_, report| now - report.received < REPORT_LIFETIME);
+        let previous = reports.remove(&backups.host);
+        if backups.host.is_empty() || backups.encoded_len() > REPORT_LIMIT_BYTES || reports.len() >= MAX_REPORTS {
+            return Err(Refusal::invalid(format!(
+                "cannot record the report: it needs a host and at most {REPORT_LIMIT_BYTES} bytes, and at most \
+                 {MAX_REPORTS} hosts may report"
+            )));
+        }
+        let since = previous.and_then(|report| report.failing_since).unwrap_or(now);
+        let failing_since = (!backups.error.is_empty()).then_some(since);
+        reports.insert(backups.host.clone(), Report { backups, received: now, failing_since });
+        Ok(())
+    }
+
+    /// Adds the recent reports to `status`, and their errors to its failing jobs.
+    pub(crate) fn add_to(&self, status: &mut GetStatusResponse, now: Instant) {
+        for report in self.0.lock().values().filter(|report| now - report.received < REPORT_LIFETIME) {
+            let mut backups = report.backups.clone();
+            backups.age_s = backups.age_s.saturating_add((now - report.received).as_secs());
+            let cause = std::mem::take(&mut backups.error);
+            status.failing_jobs.extend(report.failing_since.map(|since| FailingJob {
+                job: format!("automatic backup on {}", backups.host),
+                cause,
+                next_step: "check that the host's disks are writable and have free space".to_owned(),
+                failing_s: (now - since).as_secs(),
+            }));
+            status.backups.push(backups);
+        }
+    }
+}
+
+#[test]
+fn reports_age_and_expire() {
+    let (reports, start) = (BackupReports::default(), Instant::now());
+    let status_after = |time| {
+        let mut status = GetStatusResponse::default();
+        reports.add_to(&mut status, start + time);
+        status
+    };
+    reports.record(HostBackups::default(), start).unwrap_err();
+    let failed = HostBackups { host: "a".to_owned(), age_s: 5, error: "full".to_owned(), ..HostBackups::default() };
+    reports.record(failed, start).unwrap();
+    let status = status_after(Duration::from_secs(2));
+    assert_eq!((status.backups[0].age_s, &*status.backups[0].error, &*status.failing_jobs[0].cause), (7, "", "full"));
+    assert_eq!(status_after(REPORT_LIFETIME), GetStatusResponse::default());
+}
