@@ -133,6 +133,12 @@ pub trait Store: Send + Sync {
     /// Subscribes to this master's leader status.
     fn leader_status(&self) -> watch::Receiver<LeaderStatus>;
 
+    /// Returns another voter's address while this master's disk hangs, which keeps it from learning of elections.
+    #[doc(hidden)]
+    fn referral(&self) -> Option<String> {
+        None
+    }
+
     /// Returns the history of recently applied changes to watched records.
     fn changes(&self) -> Arc<ChangeHistory>;
 

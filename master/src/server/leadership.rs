@@ -70,7 +70,9 @@ impl Leadership {
         let now = self.dependencies.clock.now();
         let leader_status = self.leader_status.borrow().clone();
         let Some(epoch) = leader_status.epoch_at(now) else {
-            return Err(Refusal::NotElected { elected: other_elected_address(&leader_status).unwrap_or_default() });
+            // A client may know only this master.
+            let elected = other_elected_address(&leader_status).or_else(|| self.dependencies.store.referral());
+            return Err(Refusal::NotElected { elected: elected.unwrap_or_default() });
         };
         match self.leader.load_full() {
             Some(leader) if leader.epoch() == epoch => Ok(leader),
@@ -78,9 +80,10 @@ impl Leadership {
         }
     }
 
-    /// Returns the address of the elected master, unless this master is elected or the address is unknown.
+    /// Returns the address of the elected master if that is another one, or else of a master that may know it.
     pub(crate) fn other_elected_master(&self) -> Option<String> {
-        other_elected_address(&self.leader_status.borrow())
+        let elected = other_elected_address(&self.leader_status.borrow());
+        elected.or_else(|| self.dependencies.store.referral())
     }
 
     /// Returns the cluster's date if this master is elected, and otherwise its own wall clock.

@@ -298,6 +298,10 @@ impl Store for ReplicatedStore {
         self.leader_status.clone()
     }
 
+    fn referral(&self) -> Option<String> {
+        self.group.referral()
+    }
+
     fn changes(&self) -> Arc<ChangeHistory> {
         self.state.changes()
     }

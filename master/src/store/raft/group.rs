@@ -19,6 +19,7 @@ use super::rpc_convert::{
 };
 use super::settings::{LogLimits, config};
 use super::snapshot::SnapshotFiles;
+use super::write_timer::WriteTimer;
 use super::{InvalidMessage, LogStore, Network, NoFollowers, Peer, Peers, QuorumLossGate, Raft, StateMachine, Types};
 
 /// Maximum wait for the successor after a leadership transfer.
@@ -35,6 +36,7 @@ pub(crate) struct Group {
     pub(super) peers: Arc<Peers>,
     pub(super) change_lock: Arc<tokio::sync::Mutex<()>>,
     leader_watch: LeaderWatch,
+    pub(super) log_write: WriteTimer,
 }
 
 /// Watch channels for the current Raft leader, and for whether it is this master.
@@ -126,7 +128,7 @@ impl Group {
         N: RaftNetworkFactory<Types, Network: NetSnapshot<Types, SnapshotData = Arc<SnapshotFiles>>>,
     {
         let config = config(limits).map_err(|error| StartError::storage(&error))?;
-        let no_followers = log.no_followers();
+        let (no_followers, log_write) = (log.no_followers(), log.write_timer());
         let raft =
             Raft::new(me, Arc::new(config), network, log, state).await.map_err(|error| StartError::storage(&error))?;
         // openraft takes a snapshot at the start and counts the next interval from it, but does not purge the log. The
@@ -137,7 +139,7 @@ impl Group {
             raft.trigger().purge_log(upto).await.map_err(|error| StartError::storage(&error))?;
         }
         let (leader_watch, watching) = LeaderWatch::watch(&raft, me, no_followers);
-        Ok((Self { raft, me, peers, change_lock: Arc::default(), leader_watch }, watching))
+        Ok((Self { raft, me, peers, change_lock: Arc::default(), leader_watch, log_write }, watching))
     }
 
     /// Returns true if this master's log or vote shows that it has belonged to a group.

@@ -58,6 +58,13 @@ impl Group {
         self.membership().get_node(&leader).map(|peer| peer.address.clone())
     }
 
+    /// Returns another voter's address while a write to this master's log hangs.
+    pub(crate) fn referral(&self) -> Option<String> {
+        let membership = self.log_write.is_overdue(std::time::Instant::now()).then(|| self.membership())?;
+        let other = membership.voter_ids().find(|id| *id != self.me)?;
+        membership.get_node(&other).map(|peer| peer.address.clone())
+    }
+
     /// Adds a master as a learner, to be promoted once it has caught up. For an existing member, updates its name and
     /// address instead. `highest` is the highest Raft id ever used.
     pub(crate) async fn add(&self, newcomer: &Introduction, highest: u64) -> Result<(), ChangeError> {

@@ -21,6 +21,8 @@ fn elected_master_with_a_frozen_disk_is_replaced_and_rejoins() {
     with_elected_victim(|cluster, disk, load| {
         disk.freeze();
         wait_for_failover(cluster, load);
+        // A client that lists only the frozen master finds the elected one.
+        cluster.run(&["ls", "--masters", &cluster.addresses()[0]]).expect_success();
         disk.thaw();
         elect_victim(cluster);
     });
