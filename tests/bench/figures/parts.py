@@ -6,14 +6,16 @@ from dataclasses import dataclass
 import tables
 
 # `cairn-bench run` repeats noisy rows until its time limit, and skips a round that would exceed it.
-MAX_MINUTES_PER_ROUND = 9
+MAX_MINUTES_PER_ROUND = 12
 PEERS = "--peers gluster,moosefs,seaweedfs,minio --no-baselines --rounds {rounds} --minutes {minutes}"
 SIZES = [size + threads for size in ("16k", "300k", "2m", "8m") for threads in ("", "-threads")]
 MOUNT_ROWS = [
     *(f"write-{size}" for size in SIZES),
-    *("write", "write-synced", "create-empty-threads"),
+    *("write-3m", "write", "write-synced"),
+    *("write-ranges", "write-random", "read-while-writing", "append-synced", "sqlite"),
+    *("create-synced", "create-synced-threads", "create-empty-threads"),
     *(f"read-{size}" for size in SIZES),
-    *("read-cold", "read-random", "read-random-small"),
+    *("read-cold", "read-random", "read-random-small", "list-names"),
 ]
 
 
@@ -32,7 +34,7 @@ class Part:
 
 PARTS = {
     "mount": Part(f"run --suite file-sizes --rows {','.join(MOUNT_ROWS)} {PEERS}", tables.mount, default_rounds=2),
-    "trees": Part(f"run --suite trees --rows unpack-tree,walk-tree {PEERS}", tables.mount),
+    "trees": Part(f"run --suite trees --rows unpack-tree,walk-tree,remove-tree {PEERS}", tables.mount),
     "s3": Part("s3 --seconds 2 --rounds {rounds}", tables.s3),
     "round-trips": Part("round-trips", tables.round_trips),
     "disk-cache": Part("disk-cache", tables.disk_cache),

@@ -133,7 +133,8 @@ end_action() {
 }
 
 unmount() {
-  mountpoint -q "$directory/mnt" || return 0
+  # `mountpoint` fails on a mount whose process has died.
+  findmnt --nocanonicalize --mountpoint "$directory/mnt" > /dev/null || return 0
   umount "$directory/mnt" || umount -l "$directory/mnt"
 }
 

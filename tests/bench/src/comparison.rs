@@ -1,8 +1,8 @@
 //! The mount benchmark, which runs the same workload on several file systems in turn, and the S3 benchmark, which
 //! shares its peers, sync traces and working directory.
 
+mod access_patterns;
 mod big_file;
-mod cairn_cluster;
 mod costs;
 mod deadline;
 mod disk_cache;
@@ -21,6 +21,7 @@ mod row;
 mod rsync_workload;
 mod s3;
 mod size_class;
+mod sqlite_workload;
 mod suite;
 mod summary;
 mod sync_proof;
@@ -41,14 +42,13 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use big_file::Durability;
-use cairn_cluster::CairnCluster;
 pub use costs::ResourceUsage;
 pub use disk_cache::measure_disk_cache;
 pub use figures::{RowResult, RowResults};
 use io_counters::BlockDevice;
 pub use machine::Machine;
 use memory_baseline::MemoryBaseline;
-use peer::Peer;
+use peer::{Access, MountedCluster};
 pub use report::Report;
 use round::Round;
 pub use round_error::RoundError;
@@ -224,11 +224,10 @@ impl<'options> Comparison<'options> {
         Ok(match system {
             System::Disk => Box::new(DiskBaseline::new_in(work_directory)?),
             System::Memory => Box::new(MemoryBaseline::mount(work_directory)?),
-            System::Cairn => {
-                Box::new(CairnCluster::start(work_directory, steps.iter().any(|row| row.needs_directories())))
-            }
-            System::Gluster | System::MooseFs | System::SeaweedFs | System::JuiceFsOnMinio => {
-                Box::new(Peer::start(system, work_directory)?)
+            System::Cairn | System::Gluster | System::MooseFs | System::SeaweedFs | System::JuiceFsOnMinio => {
+                let needs_directories = steps.iter().any(|row| row.needs_directories());
+                let access = if needs_directories { Access::Directories } else { Access::Flat };
+                Box::new(MountedCluster::start(system, access, work_directory)?)
             }
         })
     }

@@ -35,7 +35,7 @@ impl RowResult {
         let (done, seconds) = (count(done), took.as_secs_f64());
         let (value, amount) = match row.unit() {
             Unit::Mib => (mib(done) / seconds, mib(done) / 1024.0),
-            Unit::Files | Unit::Stored | Unit::Sent => (done / seconds, done / 1000.0),
+            Unit::Files | Unit::Calls | Unit::Stored | Unit::Sent => (done / seconds, done / 1000.0),
         };
         Self { row, system, round, value, seconds, amount, costs }
     }

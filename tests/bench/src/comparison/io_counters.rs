@@ -1,4 +1,4 @@
-//! The kernel's byte counters of a block device and of the loopback interface. Both count all processes of the machine.
+//! The kernel's byte counters of a block device and of the loopback interface.
 
 use std::fs;
 use std::io;
@@ -22,7 +22,6 @@ const IDLE_PERIOD: Duration = Duration::from_millis(200);
 const IDLE_LIMIT_BYTES: u64 = 512 << 10;
 /// Timeout for background work such as compaction to finish.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
-const LOOPBACK_SENT_BYTES: &str = "/sys/class/net/lo/statistics/tx_bytes";
 
 /// The bytes that a block device has read and written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -99,9 +98,10 @@ impl IdleDetector {
     }
 }
 
-/// Returns the bytes sent over the loopback interface, which carries all traffic of a local Cairn cluster.
-pub(super) fn loopback_bytes() -> Result<u64, SystemError> {
-    read_counter(Path::new(LOOPBACK_SENT_BYTES), |text| text.trim().parse().ok())
+/// Returns the bytes that passed the loopback interface in the network namespace of the process `pid`.
+pub(super) fn loopback_bytes(pid: u32) -> Result<u64, SystemError> {
+    let received = |text: &str| text.split_once(" lo:")?.1.split_whitespace().next()?.parse().ok();
+    read_counter(Path::new(&format!("/proc/{pid}/net/dev")), received)
 }
 
 fn read_counter<T>(file: &Path, parse: impl FnOnce(&str) -> Option<T>) -> Result<T, SystemError> {

@@ -1,10 +1,11 @@
-//! Control of a peer's local cluster through its script in `bench/peers/`.
+//! Control of a local cluster of Cairn or a peer, through its script in `bench/peers/`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use cairn_tests::binary::cairn_binary;
 use cairn_tests::command_output::CommandOutput;
 use cairn_tests::disk_usage::allocated_bytes;
 use cairn_tests::fuse;
@@ -20,7 +21,8 @@ use super::system_under_test::{Daemon, SystemUnderTest};
 const SCRIPT_TIMEOUT: Duration = Duration::from_mins(10);
 
 // The scripts are embedded so that the binary also works outside the checkout.
-const SCRIPTS: [(&str, &str); 8] = [
+const SCRIPTS: [(&str, &str); 9] = [
+    ("cairn.sh", include_str!("../../peers/cairn.sh")),
     ("namespace.sh", include_str!("../../peers/namespace.sh")),
     ("gluster.sh", include_str!("../../peers/gluster.sh")),
     ("moosefs.sh", include_str!("../../peers/moosefs.sh")),
@@ -31,7 +33,15 @@ const SCRIPTS: [(&str, &str); 8] = [
     ("minio.sh", include_str!("../../peers/minio.sh")),
 ];
 
-/// A peer's control script and data directory.
+/// The way in which the workload reaches a cluster. The script of a peer offers only one.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Access {
+    Flat,
+    Directories,
+    S3,
+}
+
+/// A cluster's control script and data directory.
 #[derive(Debug, Clone)]
 pub(super) struct PeerScript {
     name: String,
@@ -49,7 +59,17 @@ impl PeerScript {
         Self { name: name.to_owned(), directory: work_directory.join(name) }
     }
 
-    /// Returns the peer's running processes.
+    /// Starts an empty cluster.
+    pub(super) fn start(&self, access: Access) -> Result<(), SystemError> {
+        let access = match access {
+            Access::Flat => "flat",
+            Access::Directories => "directories",
+            Access::S3 => "s3",
+        };
+        self.run_with("up", &[access]).map(drop)
+    }
+
+    /// Returns the cluster's running processes.
     pub(super) fn daemons(&self) -> Result<Vec<Daemon>, SystemError> {
         let text = self.run("processes")?;
         text.lines()
@@ -57,7 +77,7 @@ impl PeerScript {
             .collect()
     }
 
-    /// Stops the peer and removes its data. Prints any error, because callers are destructors.
+    /// Stops the cluster and removes its data. Prints any error, because callers are destructors.
     pub(super) fn shut_down(&self) {
         if let Err(error) = self.run("down") {
             fuse::notice(&format!("cannot shut down {}: {error}", self.name));
@@ -66,6 +86,10 @@ impl PeerScript {
 
     /// Runs one action of the script and returns its output.
     pub(super) fn run(&self, action: &str) -> Result<String, SystemError> {
+        self.run_with(action, &[])
+    }
+
+    fn run_with(&self, action: &str, arguments: &[&str]) -> Result<String, SystemError> {
         let scripts = self.directory.with_extension("scripts");
         let script = scripts.join(format!("{}.sh", self.name));
         let write = || {
@@ -73,33 +97,34 @@ impl PeerScript {
             SCRIPTS.iter().try_for_each(|(name, text)| fs::write(scripts.join(name), text))
         };
         write().map_err(|error| SystemError::failed(format!("cannot write {}", scripts.display()), &error))?;
-        let finished =
-            CommandOutput::run(Command::new("bash").arg(&script).arg(action).arg(&self.directory), SCRIPT_TIMEOUT);
+        let mut command = Command::new("bash");
+        command.arg(&script).arg(action).arg(&self.directory).args(arguments).env("CAIRN_PROGRAM", cairn_binary());
+        let finished = CommandOutput::run(&mut command, SCRIPT_TIMEOUT);
         if finished.succeeded() {
             Ok(finished.text())
         } else {
-            Err(SystemError::failed("the peer's script failed", &finished))
+            Err(SystemError::failed(format!("{}.sh failed", self.name), &finished))
         }
     }
 }
 
-/// A running peer cluster, which is shut down on drop.
+/// A running cluster with a mount, which is shut down on drop.
 #[derive(Debug)]
-pub(super) struct Peer {
+pub(super) struct MountedCluster {
     system: System,
     script: PeerScript,
 }
 
-impl Peer {
+impl MountedCluster {
     /// Starts an empty cluster.
-    pub(super) fn start(system: System, work_directory: &Path) -> Result<Self, SystemError> {
-        let peer = Self { system, script: PeerScript::new(system, work_directory) };
-        peer.script.run("up")?;
-        Ok(peer)
+    pub(super) fn start(system: System, access: Access, work_directory: &Path) -> Result<Self, SystemError> {
+        let cluster = Self { system, script: PeerScript::new(system, work_directory) };
+        cluster.script.start(access)?;
+        Ok(cluster)
     }
 }
 
-impl SystemUnderTest for Peer {
+impl SystemUnderTest for MountedCluster {
     fn system(&self) -> System {
         self.system
     }
@@ -115,6 +140,14 @@ impl SystemUnderTest for Peer {
     fn prepare_writes(&mut self, durability: Durability) -> Result<(), SystemError> {
         if self.system.needs_sync_attribute() {
             self.script.run(if durability == Durability::Fsync { "synced-writes" } else { "unsynced-writes" })?;
+        }
+        Ok(())
+    }
+
+    /// Restarts Cairn, because a node writes its logged cells to a table when it opens its store.
+    fn flush_write_buffers(&mut self) -> Result<(), SystemError> {
+        if self.system == System::Cairn {
+            self.script.run("restart")?;
         }
         Ok(())
     }
@@ -144,7 +177,7 @@ fn daemon(line: &str) -> Option<Daemon> {
     Some(Daemon { name: name.to_owned(), process: Process::new(pid) })
 }
 
-impl Drop for Peer {
+impl Drop for MountedCluster {
     fn drop(&mut self) {
         self.script.shut_down();
     }

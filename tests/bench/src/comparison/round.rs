@@ -6,6 +6,7 @@ use std::mem;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+use super::access_patterns::PatternFile;
 use super::big_file::{BigFile, Durability, RandomReads};
 use super::costs::{UsageMeter, count};
 use super::deadline::Deadline;
@@ -16,6 +17,7 @@ use super::round_error::RoundError;
 use super::row::{Phase, Row, Unit};
 use super::rsync_workload::RsyncWorkload;
 use super::size_class::{self, SizeClass};
+use super::sqlite_workload::Database;
 use super::system_under_test::SystemUnderTest;
 use super::test_data::TestData;
 use super::tree_workload::{TreeArchives, UnpackedTree};
@@ -35,6 +37,8 @@ enum RowInput {
     Archives(TreeArchives),
     Random(RandomReads),
     Buffers(ReadBuffers),
+    Pattern(PatternFile),
+    Database(Database),
 }
 
 /// The work that a row completed, and the data that remains to be verified.
@@ -54,6 +58,10 @@ enum Verification {
     Copied,
     /// A tree that `tar` unpacked. The archives are kept, so that their removal is not timed.
     Unpacked(TreeArchives),
+    /// A file, and the offset and length of each call on it.
+    Pattern(PatternFile, Vec<(usize, usize)>),
+    /// A database, and its number of transactions.
+    Database(Database, u64),
 }
 
 impl RowOutput {
@@ -165,7 +173,10 @@ impl<'subject> Round<'subject> {
         let device = self.device.filter(|_| row.counts_device_bytes());
         let device_before = device.map(|device| self.final_device_bytes(device)).transpose()?;
         let daemons = self.subject.daemons()?;
-        let sent_before = (row.unit() == Unit::Sent).then(loopback_bytes).transpose()?;
+        let sent = || {
+            loopback_bytes(daemons.first().map_or_else(std::process::id, |daemon| daemon.process.id().unsigned_abs()))
+        };
+        let sent_before = (row.unit() == Unit::Sent).then(sent).transpose()?;
 
         let meter = UsageMeter::start(&daemons);
         let start = Instant::now();
@@ -177,7 +188,7 @@ impl<'subject> Round<'subject> {
         let mut figure = RowResult::new(row, self.subject.system(), self.number, done.amount, took, costs);
 
         if let Some(before) = sent_before {
-            figure.value = count(loopback_bytes()?.saturating_sub(before)) / 1024.0 / count(done.amount.max(1));
+            figure.value = count(sent()?.saturating_sub(before)) / 1024.0 / count(done.amount.max(1));
         }
         if let Some((device, before)) = device.zip(device_before) {
             figure.costs.set_device_bytes(self.final_device_bytes(device)?.since(before), user_bytes);
@@ -209,7 +220,7 @@ impl<'subject> Round<'subject> {
             Unit::Mib => amount,
             Unit::Files if row == Row::CreateEmptyThreads => 0,
             Unit::Files if row.needs_directories() => self.trees.get(&row).map_or(0, UnpackedTree::bytes),
-            Unit::Files | Unit::Sent => amount * SMALL_FILE_BYTES as u64,
+            Unit::Files | Unit::Calls | Unit::Sent => amount * SMALL_FILE_BYTES as u64,
             Unit::Stored => amount * self.sets.medium.length(),
         }
     }
@@ -227,6 +238,11 @@ impl<'subject> Round<'subject> {
                 let (mib, deadline) = (self.amount.file_mib(row), Deadline::after(self.amount.time_limit(row)));
                 big_file(&self.directory, row, 0).write(self.data, mib, Durability::Fsync, deadline)?;
                 RowInput::Nothing
+            }
+            Row::Sqlite => RowInput::Database(Database::create(self.directory.join(row.id()))?),
+            _ if row.is_access_pattern() => {
+                let path = self.directory.join(row.id());
+                RowInput::Pattern(PatternFile::prepare(row, path, self.data, self.amount.file_mib(row))?)
             }
             _ => self.read_set(row).map_or(RowInput::Nothing, |(set, _)| RowInput::Buffers(set.read_buffers())),
         })
@@ -246,11 +262,20 @@ impl<'subject> Round<'subject> {
                 self.trees.insert(row, tree);
                 Ok(RowOutput { amount, verification: Verification::Unpacked(archives) })
             }
+            (RowInput::Pattern(file), _, unit) => {
+                let calls = file.run(row, deadline)?;
+                let amount = calls.iter().map(|(_, length)| if unit == Unit::Mib { *length as u64 } else { 1 }).sum();
+                Ok(RowOutput { amount, verification: Verification::Pattern(file, calls) })
+            }
+            (RowInput::Database(database), ..) => {
+                let amount = database.update(self.amount.small_files, deadline)?;
+                Ok(RowOutput { amount, verification: Verification::Database(database, amount) })
+            }
             (RowInput::Random(reads), ..) => self.read_randomly(row, reads, deadline),
             (RowInput::Buffers(buffers), ..) => self.read_files(row, &buffers, deadline),
             (RowInput::Nothing, Some(class), _) => self.write_class(class, deadline),
             (RowInput::Nothing, None, Unit::Mib | Unit::Sent) => self.bytes(row, deadline),
-            (RowInput::Nothing, None, Unit::Files | Unit::Stored) => self.files(row, deadline).map(RowOutput::plain),
+            (RowInput::Nothing, None, _) => self.files(row, deadline).map(RowOutput::plain),
         }
     }
 
@@ -327,6 +352,7 @@ impl<'subject> Round<'subject> {
             Row::ListStat => list(&self.directory, true, known(), deadline),
             Row::StatStorm => stat_storm(&[&sets.synced, &sets.synced_threads], self.amount.stats, THREADS, deadline),
             Row::WalkTree => self.trees[&Row::UnpackTree].walk(deadline),
+            Row::RemoveTree => self.trees.remove(&Row::UnpackTree).expect("the tree was unpacked").remove(),
             _ => unreachable!("{row:?} has prepared input or another unit"),
         }
     }
@@ -365,30 +391,24 @@ impl<'subject> Round<'subject> {
             Verification::Set(contents) => self.read_set(row).expect("the row read a set").0.check(self.data, contents),
             Verification::Copied => RsyncWorkload::check(self.data, &self.directory, self.copied),
             Verification::Unpacked(archives) => archives.check(&self.trees[&row]),
+            Verification::Pattern(file, calls) => file.check(row, calls),
+            Verification::Database(database, transactions) => database.check(*transactions),
         }
     }
 
     /// Removes all files that this round created, but not the directory.
     pub(super) fn clear(&self) -> Result<(), RoundError> {
         let Sets { medium, plain, threads, synced, synced_threads, empty, sized } = &self.sets;
-        let big = [
-            Row::Write,
-            Row::WriteSynced,
-            Row::WriteHuge,
-            Row::WritePages,
-            Row::Record,
-            Row::ScatterSmall,
-            Row::ScatterLarge,
-        ]
-        .map(|row| big_file(&self.directory, row, 0).0);
+        let big = Row::all().iter().filter(|row| self.amount.file_mib(**row) > 0 || row.is_access_pattern());
+        let big = big.map(|row| big_file(&self.directory, *row, 0).0);
         let streams = (0..STREAMS).map(|number| big_file(&self.directory, Row::WriteStreams, number).0);
         let sets = [medium, plain, threads, synced, synced_threads, empty].into_iter().chain(sized.values());
         let small = sets.flat_map(|set| (0..set.count()).map(|number| set.path(number)));
         let copied = RsyncWorkload::paths(&self.directory, self.copied);
-        for path in big.into_iter().chain(streams).chain(small).chain(copied).filter(|path| path.exists()) {
+        for path in big.chain(streams).chain(small).chain(copied).filter(|path| path.exists()) {
             fs::remove_file(&path).map_err(RoundError::at(&path))?;
         }
-        self.trees.values().try_for_each(UnpackedTree::remove)
+        self.trees.values().try_for_each(|tree| tree.remove().map(drop))
     }
 }
 

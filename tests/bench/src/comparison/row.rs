@@ -22,6 +22,8 @@ pub enum Row {
     Write2m,
     #[value(name = "write-2m-threads")]
     Write2mThreads,
+    #[value(name = "write-3m")]
+    Write3m,
     #[value(name = "write-8m")]
     Write8m,
     #[value(name = "write-8m-threads")]
@@ -36,6 +38,11 @@ pub enum Row {
     WritePages,
     WriteStreams,
     WriteHuge,
+    WriteRanges,
+    WriteRandom,
+    ReadWhileWriting,
+    AppendSynced,
+    Sqlite,
     Rsync,
     UnpackTree,
     UnpackTreeSynced,
@@ -73,6 +80,7 @@ pub enum Row {
     ListStat,
     StatStorm,
     WalkTree,
+    RemoveTree,
     ReadTwoLost,
 }
 
@@ -82,9 +90,12 @@ pub enum Unit {
     /// Throughput in MiB per second.
     #[serde(rename = "MiB/s")]
     Mib,
-    /// Files, directory entries or calls per second.
+    /// Files or directory entries per second.
     #[serde(rename = "files/s")]
     Files,
+    /// Reads, writes or transactions per second.
+    #[serde(rename = "calls/s")]
+    Calls,
     /// Disk space used per byte written. Lower is better.
     #[serde(rename = "stored/byte")]
     Stored,
@@ -125,6 +136,7 @@ impl Row {
             Self::Write300kThreads => "write 300 KiB files, synced, 8 threads",
             Self::Write2m => "write 2 MiB files, synced, 1 thread",
             Self::Write2mThreads => "write 2 MiB files, synced, 8 threads",
+            Self::Write3m => "write 3 MiB files, synced, 1 thread",
             Self::Write8m => "write 8 MiB files, synced, 1 thread",
             Self::Write8mThreads => "write 8 MiB files, synced, 8 threads",
             Self::Write2mBulk => "write 2 MiB files in bulk, synced, 8 threads, once",
@@ -136,6 +148,11 @@ impl Row {
             Self::WritePages => "write in pieces of 4 KiB, synced",
             Self::WriteStreams => "write 4 streams, synced",
             Self::WriteHuge => "write huge file, synced, once",
+            Self::WriteRanges => "write 4 ranges of one file, synced",
+            Self::WriteRandom => "write random 4 KiB, synced at the end",
+            Self::ReadWhileWriting => "read random 4 KiB before the sync",
+            Self::AppendSynced => "append 4 KiB and sync",
+            Self::Sqlite => "SQLite transactions, synced",
             Self::Rsync => "rsync files of up to 9 kB",
             Self::UnpackTree => "unpack a tree with tar",
             Self::UnpackTreeSynced => "unpack a tree with tar, synced",
@@ -165,6 +182,7 @@ impl Row {
             Self::ListStat => "list with stat",
             Self::StatStorm => "stat storm, 16 threads",
             Self::WalkTree => "walk a tree cold, with stat",
+            Self::RemoveTree => "remove a tree",
             Self::ReadTwoLost => "read cold, two nodes dead",
         }
     }
@@ -175,6 +193,7 @@ impl Row {
             Self::MediumStored => Unit::Stored,
             Self::ScatterSmall | Self::ScatterLarge => Unit::Sent,
             Self::Record
+            | Self::WriteRanges
             | Self::Write
             | Self::WriteSynced
             | Self::WritePages
@@ -187,6 +206,7 @@ impl Row {
             | Self::ReadRandomSmall
             | Self::ReadTwoLost => Unit::Mib,
             _ if SizeClass::of(self).is_some() => Unit::Mib,
+            _ if self.is_access_pattern() => Unit::Calls,
             _ => Unit::Files,
         }
     }
@@ -208,7 +228,7 @@ impl Row {
             Self::ReadWarm | Self::ReadTwoLost => &[Self::WriteSynced, Self::ReadCold],
             Self::ReadStreams => &[Self::WriteStreams],
             Self::ReadRandom | Self::ReadRandomSmall => &[Self::Write],
-            Self::WalkTree => &[Self::UnpackTree],
+            Self::WalkTree | Self::RemoveTree => &[Self::UnpackTree],
             Self::ReadSmall => &[Self::CreateSynced],
             Self::ReadSmallThreads => &[Self::CreateSyncedThreads],
             Self::ListNames | Self::ListStat | Self::StatStorm => &[Self::CreateSynced, Self::CreateSyncedThreads],
@@ -230,6 +250,7 @@ impl Row {
             | Self::ScatterLarge
             | Self::UnpackTreeSynced => Some(1 << 20),
             Self::CreateSynced | Self::CreateSyncedThreads => Some(4096),
+            _ if self.is_access_pattern() => Some(1 << 20),
             _ => SizeClass::of(self).filter(|class| class.write == self).map(|class| class.file_bytes as u64),
         }
     }
@@ -241,7 +262,15 @@ impl Row {
 
     /// Returns true if the row uses subdirectories.
     pub(super) fn needs_directories(self) -> bool {
-        matches!(self, Self::UnpackTree | Self::UnpackTreeSynced | Self::WalkTree)
+        matches!(self, Self::UnpackTree | Self::UnpackTreeSynced | Self::WalkTree | Self::RemoveTree)
+    }
+
+    /// Returns true if the row uses one file in another way than from start to end with one sync.
+    pub(super) fn is_access_pattern(self) -> bool {
+        matches!(
+            self,
+            Self::WriteRanges | Self::WriteRandom | Self::ReadWhileWriting | Self::AppendSynced | Self::Sqlite
+        )
     }
 
     /// Returns true if the row runs only in the first round.
@@ -252,6 +281,7 @@ impl Row {
     /// Returns true if the row reports device bytes. Only some rows do, because each must wait for an idle disk.
     pub(super) fn counts_device_bytes(self) -> bool {
         matches!(self, Self::Record | Self::WriteSynced | Self::ReadCold | Self::ReadRandom | Self::ReadRandomSmall)
+            || matches!(self, Self::WriteRanges | Self::AppendSynced)
             || SizeClass::of(self).is_some()
     }
 }
@@ -268,6 +298,7 @@ impl Unit {
         match self {
             Self::Mib => "MiB/s",
             Self::Files => "files/s",
+            Self::Calls => "calls/s",
             Self::Stored => "bytes",
             Self::Sent => "KiB/write",
         }

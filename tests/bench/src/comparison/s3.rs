@@ -50,7 +50,8 @@ pub fn compare_s3(
     }
     let work_directory = WorkDirectory::create(REQUIRED_GIB)?;
     let directory = work_directory.directory();
-    let scripts: Vec<_> = options.systems.iter().filter_map(|system| system.script(directory)).collect();
+    let peers = options.systems.iter().filter(|system| S3System::PEERS.contains(system));
+    let scripts: Vec<_> = peers.map(|system| system.script(directory)).collect();
     for script in &scripts {
         script.run("install")?;
     }

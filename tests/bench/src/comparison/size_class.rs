@@ -19,7 +19,7 @@ const fn class(write: Row, read: Row, file_bytes: usize, threads: usize) -> Size
 }
 
 /// Each read row has its own files, so that one restart makes all of them cold.
-static SIZE_CLASSES: [SizeClass; 9] = [
+static SIZE_CLASSES: [SizeClass; 10] = [
     class(Row::Write16k, Row::Read16k, 16 << 10, 1),
     class(Row::Write16kThreads, Row::Read16kThreads, 16 << 10, THREADS),
     class(Row::Write300k, Row::Read300k, 300 << 10, 1),
@@ -28,6 +28,7 @@ static SIZE_CLASSES: [SizeClass; 9] = [
     class(Row::Write2mThreads, Row::Read2mThreads, 2 << 20, THREADS),
     class(Row::Write8m, Row::Read8m, 8 << 20, 1),
     class(Row::Write8mThreads, Row::Read8mThreads, 8 << 20, THREADS),
+    SizeClass { write: Row::Write3m, read: None, file_bytes: 3 << 20, threads: 1 },
     SizeClass { write: Row::Write2mBulk, read: None, file_bytes: 2 << 20, threads: THREADS },
 ];
 

@@ -13,7 +13,7 @@ pub enum Suite {
     FileSizes,
     /// 8 GiB of 2 MiB files, a recording with frequent syncs, and scattered writes; meant for Cairn alone
     Amplification,
-    /// Unpacking and walking a source tree; Cairn is mounted with `-o directories`
+    /// Unpacking, walking and removing a source tree; Cairn is mounted with `-o directories`
     Trees,
 }
 

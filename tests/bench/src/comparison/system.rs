@@ -12,7 +12,7 @@ pub enum System {
     Disk,
     /// An in-memory FUSE mount, which shows the upper bound that FUSE allows.
     Memory,
-    /// Cairn with three masters, six nodes and layout 4+2.
+    /// `cairn server` on three hosts of two disks, with TLS and layout 4+2.
     Cairn,
     /// `GlusterFS` with six bricks in a 4+2 dispersed volume.
     Gluster,
@@ -39,7 +39,7 @@ impl System {
         match self {
             Self::Disk => "the local disk without redundancy",
             Self::Memory => "an in-memory FUSE mount",
-            Self::Cairn => "Cairn with three masters, six nodes and layout 4+2",
+            Self::Cairn => "`cairn server` on three hosts of two disks, with TLS and layout 4+2",
             Self::Gluster => "GlusterFS with six bricks and disperse 4+2",
             Self::MooseFs => "MooseFS with three copies and syncs enabled",
             Self::SeaweedFs => "SeaweedFS with three copies, and with `chattr +S` on its files in synced rows",
@@ -64,12 +64,11 @@ impl System {
     /// Returns true if the system supports `row`.
     pub(super) fn supports(self, row: Row) -> bool {
         match row {
-            // The traffic of the peers stays in their network namespaces, where it is not counted.
-            Row::ScatterSmall | Row::ScatterLarge => self == Self::Cairn,
+            Row::ScatterSmall | Row::ScatterLarge => self == Self::Cairn || self.is_peer(),
             Row::MediumStored | Row::Write2mBulk | Row::WriteHuge | Row::Rsync | Row::ReadTwoLost => {
                 self != Self::Memory
             }
-            _ => self != Self::Memory || !row.needs_directories(),
+            _ => self != Self::Memory || !(row.needs_directories() || row.is_access_pattern()),
         }
     }
 

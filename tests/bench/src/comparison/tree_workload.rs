@@ -179,8 +179,10 @@ impl UnpackedTree {
         walk().map_err(RoundError::at(&self.root))
     }
 
-    pub(super) fn remove(&self) -> Result<(), RoundError> {
-        fs::remove_dir_all(&self.root).map_err(RoundError::at(&self.root))
+    /// Removes the tree as `rm -r` does, and returns its number of files.
+    pub(super) fn remove(&self) -> Result<u64, RoundError> {
+        fs::remove_dir_all(&self.root).map_err(RoundError::at(&self.root))?;
+        Ok(self.file_count())
     }
 }
 

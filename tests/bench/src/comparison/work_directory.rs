@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use cairn_tests::binary::{cairn_binary, profile_directory};
 use cairn_tests::process::Process;
-use cairn_tests::{fuse, wait, watchdog};
+use cairn_tests::{fuse, wait};
 use nix::sys::statvfs::statvfs;
 
 use super::memory_baseline::MemoryBaseline;
@@ -94,17 +94,7 @@ fn clean_up(directory: &Path) -> Result<(), SystemError> {
     let failed = |error: io::Error| SystemError::failed(directory.display().to_string(), &error);
     kill_cairn_processes(directory);
     fuse::detach(&MemoryBaseline::path_in(directory));
-    for entry in fs::read_dir(directory).map_err(failed)? {
-        let cluster = entry.map_err(failed)?.path();
-        if cluster.join("dev").is_dir() {
-            watchdog::kill_cluster(&cluster.join("dev"), &cluster.join("mount"));
-            // Detach any additional mounts, whose processes were killed above.
-            for further in fs::read_dir(&cluster).map_err(failed)? {
-                fuse::detach(&further.map_err(failed)?.path());
-            }
-        }
-    }
-    for peer in System::PEERS.iter().map(System::to_string).chain(S3System::PEERS.map(|peer| peer.to_string())) {
+    for peer in System::PEERS.iter().map(System::to_string).chain(S3System::ALL.map(|peer| peer.to_string())) {
         if directory.join(&peer).is_dir() {
             PeerScript::named(&peer, directory).run("down")?;
         }

@@ -6,6 +6,8 @@ use super::system::System;
 
 /// Number of large files that are written or read concurrently.
 pub(super) const STREAMS: u32 = 4;
+/// Size of the files that are written in ranges or at random.
+const PATTERN_FILE_MIB: u32 = 64;
 /// Disk space to reserve for logs, metadata and the rows with files of a few KiB.
 const OVERHEAD_GIB: u64 = 2;
 
@@ -18,7 +20,7 @@ pub struct WorkloadSize {
     pub huge_mib: u32,
     /// Size of each file in the rows with concurrent streams.
     pub stream_mib: u32,
-    /// Number of files in each set of 4 KiB files or empty files.
+    /// Number of files in each set of 4 KiB files or empty files, and number of database transactions.
     pub small_files: u32,
     /// Number of files that `rsync` copies.
     pub copied_files: u32,
@@ -46,7 +48,8 @@ pub struct WorkloadSize {
     pub row_limit: Duration,
     /// Time limit of the `write-huge` row.
     pub huge_limit: Duration,
-    /// Time limit of the rows with empty files or with files of 16 KiB to 8 MiB, except `write-8m-threads`.
+    /// Time limit of the rows with empty files or with files of 16 KiB to 8 MiB, except `write-8m-threads`. The
+    /// access patterns have twice this time.
     pub set_limit: Duration,
     /// Time limit of the rows of the amplification suite, whose results are meaningful only at their full size.
     pub amplification_limit: Duration,
@@ -114,6 +117,7 @@ impl WorkloadSize {
             // This row is compared with a large file, so it gets as much time to reach its size.
             Row::Write8mThreads => self.row_limit,
             _ if row == Row::CreateEmptyThreads || SizeClass::of(row).is_some() => self.set_limit,
+            _ if row.is_access_pattern() => 2 * self.set_limit,
             _ => self.row_limit,
         }
     }
@@ -134,6 +138,8 @@ impl WorkloadSize {
             Row::Write | Row::WriteSynced | Row::Record => self.big_mib,
             Row::WritePages | Row::WriteStreams => self.stream_mib,
             Row::WriteHuge => self.huge_mib,
+            Row::WriteRanges | Row::WriteRandom => self.stream_mib.min(PATTERN_FILE_MIB),
+            Row::ReadWhileWriting | Row::AppendSynced => self.stream_mib.min(PATTERN_FILE_MIB / 4),
             Row::ScatterSmall => self.scatter_mib.0,
             Row::ScatterLarge => self.scatter_mib.1,
             _ => 0,

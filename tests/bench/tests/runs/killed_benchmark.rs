@@ -25,13 +25,15 @@ fn kill_while_mounted(arguments: &[&str]) {
     let mut benchmark =
         Command::new(env!("CARGO_BIN_EXE_cairn-bench")).args(arguments).stdout(Stdio::null()).spawn().unwrap();
     let mount = wait::until("the benchmark mounts a cluster", DEADLINE, || mount(&work_dir));
-    let pid_file = mount.with_file_name("dev").join("run/node-1.pid");
-    let node = Process::from_pid_file(&pid_file).expect("a mounted cluster has nodes");
+    let processes =
+        CommandOutput::run(Command::new("ip").args(["netns", "pids", "cairn-bench-cairn"]), DEADLINE).text();
+    let processes: Vec<_> = processes.lines().map(|pid| Process::new(pid.parse().unwrap())).collect();
+    assert!(!processes.is_empty(), "a mounted cluster has daemons");
 
     Process::new(benchmark.id()).kill();
     benchmark.wait().unwrap();
     wait::until_true("the benchmark's directory is removed", DEADLINE, || !work_dir.exists());
-    assert!(!node.is_alive(), "a node outlived the benchmark");
+    assert!(!processes.into_iter().any(Process::is_alive), "a daemon outlived the benchmark");
     assert!(!fuse::is_mounted(&mount), "{} is still mounted", mount.display());
 }
 

@@ -5,21 +5,17 @@ use std::path::Path;
 
 use cairn_tests::private_network::in_existing_network;
 use cairn_tests::s3_client::S3Endpoint;
-use cairn_tests::{ClusterOptions, DevCluster, watchdog};
 use serde::Serialize;
 
-use crate::comparison::peer::PeerScript;
+use crate::comparison::peer::{Access, PeerScript};
 use crate::comparison::system_error::SystemError;
 use crate::comparison::system_under_test::Daemon;
-
-/// The network namespace that `minio.sh` creates.
-const MINIO_NAMESPACE: &str = "/run/netns/cairn-bench-minio";
 
 /// A system that the S3 benchmark measures.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum S3System {
-    /// Cairn with one gateway, three masters, six nodes and layout 4+2, like three hosts with two disks each
+    /// `cairn server` on three hosts of two disks, with one gateway, TLS between the daemons and layout 4+2
     Cairn,
     /// MinIO with one server, six drives and erasure coding 4+2
     Minio,
@@ -32,9 +28,8 @@ impl S3System {
     pub const ALL: [Self; 3] = [Self::Cairn, Self::Minio, Self::MinioCluster];
     pub(crate) const PEERS: [Self; 2] = [Self::Minio, Self::MinioCluster];
 
-    /// Returns the control script of a peer.
-    pub(super) fn script(self, work_directory: &Path) -> Option<PeerScript> {
-        (self != Self::Cairn).then(|| PeerScript::named(&self.to_string(), work_directory))
+    pub(super) fn script(self, work_directory: &Path) -> PeerScript {
+        PeerScript::named(&self.to_string(), work_directory)
     }
 
     /// Returns each kind of server process, with the text that begins the names of its daemons.
@@ -65,13 +60,12 @@ pub(super) struct Server {
     pub(super) system: S3System,
     pub(super) endpoint: S3Endpoint,
     pub(super) daemons: Vec<Daemon>,
-    _cluster: Option<DevCluster>,
-    peer: Option<RunningPeer>,
+    _cluster: RunningCluster,
 }
 
-struct RunningPeer(PeerScript);
+struct RunningCluster(PeerScript);
 
-impl Drop for RunningPeer {
+impl Drop for RunningCluster {
     fn drop(&mut self) {
         self.0.shut_down();
     }
@@ -80,16 +74,10 @@ impl Drop for RunningPeer {
 impl Server {
     /// Starts an empty system with its data under `work_directory`.
     pub(super) fn start(system: S3System, work_directory: &Path) -> Result<Self, SystemError> {
-        if let Some(peer) = system.script(work_directory).map(RunningPeer) {
-            peer.0.run("up")?;
-            let endpoint = S3Endpoint::from_env_file(&work_directory.join(system.to_string()).join("s3.env"));
-            return Ok(Self { system, endpoint, daemons: peer.0.daemons()?, _cluster: None, peer: Some(peer) });
-        }
-        let cluster = DevCluster::start(ClusterOptions::default().s3().inside(work_directory));
-        let endpoint = S3Endpoint::from_env_file(&cluster.dir().join("s3.env"));
-        let processes = watchdog::named_processes_of(&cluster.dir()).into_iter();
-        let daemons = processes.map(|(name, process)| Daemon { name, process }).collect();
-        Ok(Self { system, endpoint, daemons, _cluster: Some(cluster), peer: None })
+        let cluster = RunningCluster(system.script(work_directory));
+        cluster.0.start(Access::S3)?;
+        let endpoint = S3Endpoint::from_env_file(&work_directory.join(system.to_string()).join("s3.env"));
+        Ok(Self { system, endpoint, daemons: cluster.0.daemons()?, _cluster: cluster })
     }
 
     /// Runs `work` in the network namespace in which the endpoint is reachable.
@@ -97,11 +85,11 @@ impl Server {
         &self,
         work: impl FnOnce() -> Result<(), SystemError> + Send,
     ) -> Result<(), SystemError> {
-        if self.peer.is_none() {
-            return work();
-        }
-        in_existing_network(Path::new(MINIO_NAMESPACE), work).map_err(|error| {
-            SystemError::failed(format!("cannot join the network namespace {MINIO_NAMESPACE}"), &error)
-        })?
+        let namespace = match self.system {
+            S3System::Cairn => "/run/netns/cairn-bench-cairn",
+            S3System::Minio | S3System::MinioCluster => "/run/netns/cairn-bench-minio",
+        };
+        in_existing_network(Path::new(namespace), work)
+            .map_err(|error| SystemError::failed(format!("cannot join the network namespace {namespace}"), &error))?
     }
 }
