@@ -20,7 +20,7 @@ use super::rpc_convert::{
 use super::settings::{LogLimits, config};
 use super::snapshot::SnapshotFiles;
 use super::write_timer::WriteTimer;
-use super::{InvalidMessage, LogStore, Network, NoFollowers, Peer, Peers, QuorumLossGate, Raft, StateMachine, Types};
+use super::{InvalidMessage, LogStore, Network, Peer, Peers, QuorumLossGate, Raft, StateMachine, Types};
 
 /// Maximum wait for the successor after a leadership transfer.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -128,7 +128,7 @@ impl Group {
         N: RaftNetworkFactory<Types, Network: NetSnapshot<Types, SnapshotData = Arc<SnapshotFiles>>>,
     {
         let config = config(limits).map_err(|error| StartError::storage(&error))?;
-        let (no_followers, log_write) = (log.no_followers(), log.write_timer());
+        let log_write = log.write_timer();
         let raft =
             Raft::new(me, Arc::new(config), network, log, state).await.map_err(|error| StartError::storage(&error))?;
         // openraft takes a snapshot at the start and counts the next interval from it, but does not purge the log. The
@@ -138,7 +138,7 @@ impl Group {
         if let Some(upto) = snapshot.and_then(|last| last.index.checked_sub(limits.kept_log)) {
             raft.trigger().purge_log(upto).await.map_err(|error| StartError::storage(&error))?;
         }
-        let (leader_watch, watching) = LeaderWatch::watch(&raft, me, no_followers);
+        let (leader_watch, watching) = LeaderWatch::watch(&raft);
         Ok((Self { raft, me, peers, change_lock: Arc::default(), leader_watch, log_write }, watching))
     }
 
@@ -390,7 +390,7 @@ impl Group {
 }
 
 impl LeaderWatch {
-    fn watch(raft: &Raft, me: u64, no_followers: NoFollowers) -> (Self, JoinHandle<()>) {
+    fn watch(raft: &Raft) -> (Self, JoinHandle<()>) {
         let mut metrics = raft.server_metrics();
         let (leads_sender, leads) = watch::channel(false);
         let (leader_sender, leader) = watch::channel(None);
@@ -398,9 +398,7 @@ impl LeaderWatch {
             loop {
                 let (now_leads, now_leader) = {
                     let metrics = metrics.borrow_and_update();
-                    let leads = metrics.state == ServerState::Leader;
-                    no_followers.update(me, leads, metrics.membership_config.nodes().map(|(id, _)| *id));
-                    (leads, metrics.current_leader)
+                    (metrics.state == ServerState::Leader, metrics.current_leader)
                 };
                 leads_sender.send_if_modified(|known| std::mem::replace(known, now_leads) != now_leads);
                 leader_sender.send_if_modified(|known| std::mem::replace(known, now_leader) != now_leader);

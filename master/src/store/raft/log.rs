@@ -18,7 +18,6 @@ use super::log_records::{
 };
 use super::log_tail::LogTail;
 use super::log_writer::{Completion, LogWrite, LogWriter};
-use super::no_followers::NoFollowers;
 use super::write_timer::WriteTimer;
 use super::{DiskFullRetry, Entry, LogId, LogTables, Types, Vote};
 
@@ -39,7 +38,6 @@ const REPEAT_MARKS_WRITES: u64 = 16;
 pub(crate) struct LogStore {
     log: LogReader,
     writer: LogWriter,
-    no_followers: NoFollowers,
     full_disk: DiskFullRetry,
     timer: WriteTimer,
     writes: u64,
@@ -57,32 +55,20 @@ impl LogStore {
         let committed = read_log_id(db, COMMITTED_KEY)?;
         let purged = read_log_id(db, PURGED_KEY)?;
         let CheckedLog { start, last, leftovers } = check_entries(db, purged)?;
-        let (no_followers, full_disk) = (NoFollowers::default(), DiskFullRetry::default());
+        let full_disk = DiskFullRetry::default();
         if !leftovers.is_empty() {
             journaled.write(vec![leftovers], true, &full_disk)?;
         }
         let tail = Arc::new(Mutex::new(LogTail::new(purged, start, last)));
         let timer = WriteTimer::default();
-        let writer = LogWriter::start(
-            journaled,
-            Arc::clone(&tail),
-            writing,
-            no_followers.clone(),
-            full_disk.clone(),
-            timer.clone(),
-        )?;
+        let writer = LogWriter::start(journaled, Arc::clone(&tail), writing, full_disk.clone(), timer.clone())?;
         let log = LogReader { database, tail, vote: Arc::new(Mutex::new(vote)) };
-        Ok(Self { log, writer, no_followers, full_disk, timer, writes: 0, committed, committed_is_written: true })
+        Ok(Self { log, writer, full_disk, timer, writes: 0, committed, committed_is_written: true })
     }
 
     /// Returns true if the log has never had an entry or a vote.
     pub(crate) fn is_empty(&self) -> bool {
         self.log.tail.lock().last().is_none() && self.log.vote.lock().is_none()
-    }
-
-    /// Returns the flag from which the log writer reads whether this master has followers.
-    pub(super) fn no_followers(&self) -> NoFollowers {
-        self.no_followers.clone()
     }
 
     /// Returns the timer of the write in progress.
@@ -98,12 +84,6 @@ impl LogStore {
     /// Returns a handle for flushing and compacting the log's tables.
     pub(crate) fn tables(&self) -> LogTables {
         LogTables::new(Arc::downgrade(&self.log.database))
-    }
-
-    /// Returns true if the entry is in the database and not only in the in-memory tail.
-    #[cfg(test)]
-    pub(super) fn is_written(&self, index: u64) -> bool {
-        self.log.database.db().get_pinned(entry_key(index)).unwrap().is_some()
     }
 
     /// Waits for background flushes and compactions to finish.

@@ -6,7 +6,6 @@ use std::{fs, io};
 use bytes::Bytes;
 use cairn_proto::ids::{CommandId, MasterId};
 use cairn_proto::wire;
-use futures_util::FutureExt;
 use openraft::EntryPayload;
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
@@ -168,44 +167,6 @@ async fn long_purge_survives_a_crash() {
     let crashed = crash_image(&log, dir.path());
     let mut log = LogStore::open(crashed.path(), false, LogWriting::Thread).unwrap();
     assert_eq!(indexes(&mut log).await, [last]);
-}
-
-/// Appends an entry, and returns true if it was durable when `append` returned.
-async fn append_and_check_in_place(log: &mut LogStore, index: u64) -> bool {
-    let (sender, mut durable) = <Types as TypeConfigExt>::oneshot();
-    log.append([entry(index)], IOFlushed::signal(sender)).await.unwrap();
-    if let Some(reported) = (&mut durable).now_or_never() {
-        reported.unwrap().unwrap();
-        return true;
-    }
-    durable.await.unwrap().unwrap();
-    false
-}
-
-#[tokio::test]
-async fn master_without_followers_writes_in_place() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut log = LogStore::open(dir.path(), true, LogWriting::Thread).unwrap();
-    log.no_followers().set(true);
-    assert!(append_and_check_in_place(&mut log, 0).await, "the first write must be made in place");
-}
-
-#[tokio::test]
-async fn in_place_write_does_not_overtake_queued_writes() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut log = LogStore::open(dir.path(), true, LogWriting::Thread).unwrap();
-    for round in 0..50 {
-        log.no_followers().set(false);
-        // Queue two writes without waiting for them.
-        log.append([entry(3 * round)], IOFlushed::noop()).await.unwrap();
-        log.append([entry(3 * round + 1)], IOFlushed::noop()).await.unwrap();
-        log.no_followers().set(true);
-        append_and_check_in_place(&mut log, 3 * round + 2).await;
-        assert!((0..3).all(|before| log.is_written(3 * round + before)), "earlier entries must be written first");
-    }
-    drop(log);
-    let mut log = LogStore::open(dir.path(), false, LogWriting::Thread).unwrap();
-    assert_eq!(indexes(&mut log).await, (0..150).collect::<Vec<_>>());
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use fail::fail_point;
 use openraft::storage::IOFlushed;
@@ -12,7 +12,6 @@ use tokio::sync::{mpsc, oneshot};
 use super::super::LogWriting;
 use super::journaled_database::JournaledDatabase;
 use super::log_tail::LogTail;
-use super::no_followers::NoFollowers;
 use super::write_timer::WriteTimer;
 use super::{DiskFullRetry, Types};
 
@@ -20,11 +19,6 @@ use super::{DiskFullRetry, Types};
 const QUEUE_LIMIT: usize = 1024;
 /// Size at which the writer stops adding writes to one sync.
 const GROUP_COMMIT_BYTES: usize = 16 << 20;
-/// Only appends of this many entries are written in place. Larger appends indicate concurrent clients, whose requests
-/// should be accepted during the sync.
-const IN_PLACE_ENTRIES: usize = 1;
-/// Maximum latency of the previous write for the next to be made in place, since that blocks the Raft core.
-const IN_PLACE_MAX_LATENCY: Duration = Duration::from_millis(1);
 
 /// One write to the log.
 pub(super) struct LogWrite {
@@ -51,9 +45,9 @@ pub(super) enum Completion {
 /// A write completes only after the sync that covers it and all earlier writes. After a failed write or sync, nothing
 /// more is written: the disk contents are unknown, and the process must exit.
 pub(super) enum LogWriter {
-    /// Writes on a dedicated thread, or in place on the caller's thread when that is faster.
+    /// Writes on a dedicated thread, so that a master whose disk hangs still redirects its clients.
     Thread(WriterThread),
-    /// Always writes on the caller's thread.
+    /// Writes on the caller's thread.
     Inline(Mutex<Worker>),
 }
 
@@ -63,9 +57,6 @@ pub(super) struct WriterThread {
     queue: Option<mpsc::Sender<LogWrite>>,
     /// Joined on drop.
     thread: Option<JoinHandle<()>>,
-    /// Locked by the thread that is currently writing.
-    worker: Arc<Mutex<Worker>>,
-    no_followers: NoFollowers,
     full_disk: DiskFullRetry,
 }
 
@@ -74,43 +65,24 @@ impl LogWriter {
         log: JournaledDatabase,
         tail: Arc<Mutex<LogTail>>,
         writing: LogWriting,
-        no_followers: NoFollowers,
         full_disk: DiskFullRetry,
         timer: WriteTimer,
     ) -> io::Result<Self> {
         let synced = writing != LogWriting::Unsynced;
         let full = full_disk.clone();
-        let worker = Worker {
-            log,
-            tail,
-            synced,
-            full_disk: full,
-            timer,
-            written: 0,
-            last_latency: Duration::ZERO,
-            failure: None,
-        };
-        let worker = Mutex::new(worker);
+        let worker = Worker { log, tail, synced, full_disk: full, timer, failure: None };
         if writing == LogWriting::Inline {
-            return Ok(Self::Inline(worker));
+            return Ok(Self::Inline(Mutex::new(worker)));
         }
         let (queue, writes) = mpsc::channel(QUEUE_LIMIT);
-        let worker = Arc::new(worker);
-        let work = Arc::clone(&worker);
-        let thread = std::thread::Builder::new().name("raft-log".to_owned()).spawn(move || run(&work, writes))?;
-        Ok(Self::Thread(WriterThread { queue: Some(queue), thread: Some(thread), worker, no_followers, full_disk }))
+        let thread = std::thread::Builder::new().name("raft-log".to_owned()).spawn(move || run(worker, writes))?;
+        Ok(Self::Thread(WriterThread { queue: Some(queue), thread: Some(thread), full_disk }))
     }
 
     /// Performs or queues a write, and waits while the queue is full. Must not be called concurrently.
     pub(super) async fn write(&self, write: LogWrite) -> io::Result<()> {
         match self {
-            Self::Thread(thread) => match thread.write_in_place(write) {
-                None => Ok(()),
-                Some(write) => {
-                    let queue = thread.queue.as_ref().ok_or_else(stopped)?;
-                    queue.send(write).await.map_err(|_| stopped())
-                }
-            },
+            Self::Thread(thread) => thread.queue.as_ref().ok_or_else(stopped)?.send(write).await.map_err(|_| stopped()),
             Self::Inline(worker) => {
                 worker.lock().write_all(vec![write]);
                 Ok(())
@@ -131,24 +103,6 @@ impl LogWriter {
     }
 }
 
-impl WriterThread {
-    /// Writes on the calling thread if that is faster, and otherwise returns the write. For a single client, the two
-    /// thread wakeups cost more than the rest of the write, and there is no other work to overlap.
-    fn write_in_place(&self, write: LogWrite) -> Option<LogWrite> {
-        if !self.no_followers.get() || write.entries != IN_PLACE_ENTRIES || self.full_disk.get() {
-            return Some(write);
-        }
-        match self.worker.try_lock() {
-            // All earlier writes are complete, so the queue is empty and the thread is idle.
-            Some(mut worker) if worker.written + 1 == write.number && worker.last_latency <= IN_PLACE_MAX_LATENCY => {
-                worker.write_all(vec![write]);
-                None
-            }
-            _ => Some(write),
-        }
-    }
-}
-
 impl Drop for WriterThread {
     /// Waits for the queued writes, so that the database is closed when its owner is dropped.
     fn drop(&mut self) {
@@ -162,7 +116,7 @@ impl Drop for WriterThread {
     }
 }
 
-fn run(worker: &Mutex<Worker>, mut writes: mpsc::Receiver<LogWrite>) {
+fn run(mut worker: Worker, mut writes: mpsc::Receiver<LogWrite>) {
     while let Some(first) = writes.blocking_recv() {
         let mut size_bytes = first.batch.size_in_bytes();
         let mut drained = vec![first];
@@ -173,7 +127,7 @@ fn run(worker: &Mutex<Worker>, mut writes: mpsc::Receiver<LogWrite>) {
             size_bytes += next.batch.size_in_bytes();
             drained.push(next);
         }
-        worker.lock().write_all(drained);
+        worker.write_all(drained);
     }
 }
 
@@ -183,10 +137,6 @@ pub(super) struct Worker {
     synced: bool,
     full_disk: DiskFullRetry,
     timer: WriteTimer,
-    /// Number of the last completed write.
-    written: u64,
-    /// Duration of the last group of writes.
-    last_latency: Duration,
     failure: Option<String>,
 }
 
@@ -204,8 +154,7 @@ impl Worker {
             batches.push(write.batch);
             waiting.push((write.number, write.done));
         }
-        let begun = Instant::now();
-        self.timer.start(begun);
+        self.timer.start(Instant::now());
         // Release journal segments only after awaited writes, which are rare and include all purges.
         let awaited = waiting.iter().any(|(_, done)| matches!(done, Completion::Waiting(_)));
         if self.failure.is_none()
@@ -215,13 +164,11 @@ impl Worker {
             self.failure = Some(error.to_string());
         }
         self.timer.stop();
-        self.last_latency = begun.elapsed();
         fail_point!("log-synced");
         if let (None, true, Some((number, _))) = (&self.failure, sync, waiting.last()) {
             self.tail.lock().set_durable(*number);
         }
-        for (number, done) in waiting {
-            self.written = number;
+        for (_, done) in waiting {
             done.report(self.failure.as_deref());
         }
     }

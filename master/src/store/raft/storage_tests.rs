@@ -13,7 +13,6 @@ use crate::store::state::state_store::StateStore;
 
 struct Builder {
     writing: LogWriting,
-    in_place: bool,
 }
 
 impl StoreBuilder<Types, LogStore, StateMachine, TempDir> for Builder {
@@ -23,30 +22,23 @@ impl StoreBuilder<Types, LogStore, StateMachine, TempDir> for Builder {
             std::fs::create_dir(dir.path().join(name)).unwrap();
         }
         let log = LogStore::open(&dir.path().join("log"), true, self.writing).unwrap();
-        log.no_followers().set(self.in_place);
         let state = Arc::new(StateStore::open(&dir.path().join("state"), true).unwrap());
         let machine = StateMachine::new(state, dir.path().join("snapshots")).unwrap();
         Ok((dir, log, machine))
     }
 }
 
-fn test_all(writing: LogWriting, in_place: bool) {
-    Types::run(async { Suite::test_all(Builder { writing, in_place }).await }).unwrap();
+fn test_all(writing: LogWriting) {
+    Types::run(async { Suite::test_all(Builder { writing }).await }).unwrap();
 }
 
 #[test]
 fn storage_suite_passes_with_writer_thread() {
-    test_all(LogWriting::Thread, false);
-}
-
-#[test]
-#[ignore = "extends storage_suite_passes_with_writer_thread"]
-fn storage_suite_passes_with_in_place_writes() {
-    test_all(LogWriting::Thread, true);
+    test_all(LogWriting::Thread);
 }
 
 #[test]
 #[ignore = "extends storage_suite_passes_with_writer_thread"]
 fn storage_suite_passes_with_inline_writes() {
-    test_all(LogWriting::Inline, false);
+    test_all(LogWriting::Inline);
 }

@@ -1,5 +1,7 @@
 //! The masters of one host follow its disks.
 
+use cairn_tests::power_cut_disk::PowerCutDisk;
+
 use super::{COMPARE, Hosts, PUT, REDUNDANT};
 
 /// Runs `test` on a healthy host with four file systems. Its client lists only the first port.
@@ -39,5 +41,21 @@ fn failed_disk_loses_its_master_to_a_spare_disk() {
         hosts.run(1, &format!("{PUT}; umount /mnt/disk1"));
         hosts.wait_until(1, "[ -e /mnt/disk1/master.removed ]");
         hosts.run(1, &format!("{REDUNDANT}; {COMPARE}; [ \"$(voters)\" = 'disk2 disk3 disk4' ]"));
+    });
+}
+
+#[test]
+#[ignore = "extends cluster_outlives_its_hardware"]
+fn follower_whose_disk_hangs_redirects_clients() {
+    if !PowerCutDisk::is_usable() {
+        return;
+    }
+    Hosts::with(1, |hosts| {
+        hosts.set_masters(1, "127.0.0.1:7001");
+        hosts.run(1, "truncate -s 8G /tmp/image; mkfs.ext4 -q /tmp/image; mount -o loop /tmp/image /mnt/disk1");
+        hosts.run(1, &format!("start /mnt/disk{{1..3}}; {REDUNDANT}; {PUT}; cairn master transfer-leader 2"));
+        let freeze = "trap 'fsfreeze --unfreeze /mnt/disk1' EXIT; fsfreeze --freeze /mnt/disk1";
+        let change = "for key in 1 2 3; do timeout 30 cairn put /etc/hosts $key; done";
+        hosts.run(1, &format!("{freeze}; {change}; timeout 60 {COMPARE}"));
     });
 }
