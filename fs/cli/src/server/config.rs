@@ -76,7 +76,7 @@ fn default_base_port() -> u16 {
 /// The settings that can be given on the command line.
 #[derive(Debug, Args)]
 pub(super) struct ConfigFlags {
-    /// One directory for each disk; at the first start they must be empty, and the first also stores the master's data
+    /// One directory for each disk; at the first start they must be empty. Masters prefer the first ones
     #[arg(value_name = "DISK")]
     disks: Vec<PathBuf>,
 
