@@ -6,14 +6,14 @@ use super::{Hosts, REDUNDANT};
 const CLIENT: u8 = 6;
 /// Writes files until `/tmp/end` exists, and after each reads an earlier one. Each command starts from `cairn.toml`.
 /// Only `/tmp/outage` excuses a failed command, and nothing excuses wrong bytes.
-const VERIFIER: &str = r#"mkdir /tmp/files; cd /tmp/files; count=0
+const VERIFIER: &str = r"mkdir /tmp/files; cd /tmp/files; count=0
 round() {
     head -c 100K /dev/urandom >../new; cairn put ../new $count || return
     mv ../new $((count++)); key=$((RANDOM % count)); cairn cat $key >../read || return
     cmp ../read $key || exit
 }
 (trap 'touch /tmp/ended' EXIT; until [ -e /tmp/end ]; do round || [ -e /tmp/outage ] || exit; sleep 1; done) \
-    >/var/lib/verifier.log 2>&1 </dev/null &"#;
+    >/var/lib/verifier.log 2>&1 </dev/null &";
 
 fn install(hosts: &Hosts, host: u8, list: &str, disks: &str) {
     hosts.run(host, &format!("cairn server install --hosts {list} --security /srv/security --layout 1+2 {disks}"));
