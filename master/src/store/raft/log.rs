@@ -121,7 +121,7 @@ impl LogStore {
     async fn write_and_wait(&mut self, batch: WriteBatch) -> io::Result<()> {
         let (waiter, written) = oneshot::channel();
         let (batch, number) = self.next_batch(batch);
-        self.writer.write(LogWrite { batch, entries: 0, number, done: Completion::Waiting(waiter) }).await?;
+        self.writer.write(LogWrite { batch, number, done: Completion::Waiting(waiter) }).await?;
         written.await.map_err(|_| io::Error::other("the Raft log writer has stopped"))?
     }
 
@@ -180,7 +180,6 @@ impl RaftLogStorage<Types> for LogStore {
         if number % REPEAT_MARKS_WRITES == 1 {
             self.repeat_marks(&mut batch);
         }
-        let mut appended = 0;
         {
             let mut tail = self.log.tail.lock();
             for entry in entries {
@@ -193,10 +192,9 @@ impl RaftLogStorage<Types> for LogStore {
                 let value = encode_entry(&entry);
                 batch.put(entry_key(index), &value);
                 tail.push(entry, value.len(), number);
-                appended += 1;
             }
         }
-        self.writer.write(LogWrite { batch, entries: appended, number, done: Completion::Appended(callback) }).await
+        self.writer.write(LogWrite { batch, number, done: Completion::Appended(callback) }).await
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
@@ -238,7 +236,7 @@ impl Drop for LogStore {
     fn drop(&mut self) {
         if !self.committed_is_written {
             let (batch, number) = self.next_batch(WriteBatch::default());
-            self.writer.write_last(LogWrite { batch, entries: 0, number, done: Completion::Ignored });
+            self.writer.write_last(LogWrite { batch, number, done: Completion::Ignored });
         }
     }
 }

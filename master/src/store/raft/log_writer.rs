@@ -23,8 +23,6 @@ const GROUP_COMMIT_BYTES: usize = 16 << 20;
 /// One write to the log.
 pub(super) struct LogWrite {
     pub(super) batch: WriteBatch,
-    /// Number of entries that the write appends.
-    pub(super) entries: usize,
     /// Sequence number, reported to the [`LogTail`] once the write is durable.
     pub(super) number: u64,
     pub(super) done: Completion,
