@@ -91,7 +91,16 @@ impl RetirementReport {
         }
         let masters = plural(self.masters.len() as u64, "master");
         let layout = self.layout.map(|layout| format!(", and give new files the layout {layout}")).unwrap_or_default();
-        format!("retiring {nodes} would move {bytes} and {masters}{layout}; nothing was changed; to start, add --yes")
+        // The masters plan one drain at a time, and only for the current layout.
+        let unchecked = if self.layout.is_some() || self.nodes.len() > 1 {
+            "\nnot checked yet: files with more chunks than the remaining disks; --yes refuses until they are recoded"
+        } else {
+            ""
+        };
+        format!(
+            "retiring {nodes} would move {bytes} and {masters}{layout}; nothing was changed; to start, add \
+             --yes{unchecked}"
+        )
     }
 }
 
@@ -103,6 +112,17 @@ fn select<'a>(names: &[String], status: &'a GetStatusResponse) -> Result<Vec<&'a
         let why =
             format!("the cluster has no host or node {name:?}; unless it is already retired, see cairn node list");
         return Err(Failure::new(ExitStatus::NotFound, why));
+    }
+    // Nodes keep their names when hosts exchange their addresses.
+    for name in names {
+        let prefix = format!("{name}-disk");
+        if let Some(node) = status.nodes.iter().find(|node| node.name.starts_with(&prefix) && !matches(name, node)) {
+            return Err(refused(format!(
+                "{name} is ambiguous, because the node {} is now on the host {}; name the nodes from cairn node list",
+                node.name,
+                host_of(node)
+            )));
+        }
     }
     Ok(status.nodes.iter().filter(|node| names.iter().any(|name| matches(name, node))).collect())
 }
@@ -255,4 +275,17 @@ fn id_of(node: &NodeInfo) -> Result<NodeId, Failure> {
 
 fn refused(why: String) -> Failure {
     ClientError::NodeRefused { why }.into()
+}
+
+#[test]
+fn former_name_of_another_host_is_ambiguous() {
+    let node = |name: &str, host: &str| NodeInfo {
+        name: name.to_owned(),
+        address: format!("{host}:7011"),
+        ..NodeInfo::default()
+    };
+    let status = GetStatusResponse { nodes: vec![node("a-disk1", "c"), node("b-disk1", "a")], ..Default::default() };
+    let selected = |name: &str| select(&[name.to_owned()], &status).map(|nodes| nodes[0].name.as_str());
+    assert!(selected("a").unwrap_err().to_string().contains("a-disk1 is now on the host c"));
+    assert_eq!((selected("c").unwrap(), selected("b-disk1").unwrap()), ("a-disk1", "b-disk1"));
 }

@@ -15,8 +15,8 @@ use crate::status::warnings::{low_disk_warnings, outdated_master_warnings, recov
 const NEARLY_FULL_PERCENT: u64 = 10;
 /// Maximum number of daemon names in one message.
 const MAX_LISTED_NAMES: usize = 8;
-/// Advice for a group of fewer than three masters. `cairn server` adds its masters itself.
-const MORE_MASTERS: &str = "give cairn server three disks, or add separate daemons with cairn master add";
+/// Advice for a group of fewer than three masters.
+const MORE_MASTERS: &str = "cairn server adds masters once it has three disks; separate daemons need cairn master add";
 
 pub(super) fn problems(status: &GetStatusResponse) -> Vec<Problem> {
     let recovery = recovery_warnings(status).map(|message| Problem::new(ProblemKind::RecoveryUnfinished, message));
