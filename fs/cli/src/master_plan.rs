@@ -125,11 +125,13 @@ impl Group<'_> {
             ..MASTERS => 1,
             _ => MASTERS,
         };
-        if count < wanted && (count == 0 || count + self.free.len() >= wanted) {
+        // Masters are replaced one at a time, because a host has a port for only one surplus master.
+        let has_surplus = count + self.leaving.len() > wanted.max(MASTERS);
+        if count < wanted && !has_surplus && (count == 0 || count + self.free.len() >= wanted) {
             return self.best_free(None).map(add);
         }
         if let Some(member) = self.leaving.first() {
-            return (count >= wanted).then_some(Step::Remove(member.status.id));
+            return (count >= wanted || has_surplus).then_some(Step::Remove(member.status.id));
         }
         if has_separate {
             return None;

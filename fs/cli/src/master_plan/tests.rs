@@ -81,6 +81,8 @@ fn masters_follow_the_disks() {
         ("planned stop", "a1*!~ b1* c1* d1", ""),
         ("retired host", "a1*- a2- b1* b2 c1*", "+b2 -a1"),
         ("retired dead host", "a1*!- b1* b2 c1*", "-a1 +b2"),
+        ("two retired disks", "a1*- a2*- a3* a4 a5", "+a4 -a1 +a5 -a2"),
+        ("three retired disks", "a1*- a2*- a3*- a4 a5 a6", "+a4 -a1 +a5 -a2 +a6 -a3"),
         ("retired only master", "a1*- b1", "+b1 -a1"),
         ("retirement during an outage", "a1*- b1*!~ c1* d1", ""),
         ("unfinished upgrade", "a1* a2 a3 b1<", ""),

@@ -59,3 +59,14 @@ fn follower_whose_disk_hangs_redirects_clients() {
         hosts.run(1, &format!("{freeze}; {change}; timeout 60 {COMPARE}"));
     });
 }
+
+#[test]
+#[ignore = "extends first_disk_is_retired_despite_an_interruption"]
+fn all_disks_with_masters_are_retired_together() {
+    Hosts::with(1, |hosts| {
+        hosts.set_masters(1, "127.0.0.1:7001");
+        hosts.run(1, &format!("mkdir /mnt/disk{{5,6}}; start --layout 1+2 /mnt/disk{{1..6}}; {REDUNDANT}; {PUT}"));
+        hosts.run(1, "cairn server retire disk{1..3} --yes; [ \"$(voters)\" = 'disk4 disk5 disk6' ]");
+        hosts.run(1, COMPARE);
+    });
+}
