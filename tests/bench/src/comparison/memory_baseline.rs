@@ -108,10 +108,16 @@ mod tests {
                 Row::ScatterSmall,
                 Row::ScatterLarge,
                 Row::WriteHuge,
+                Row::WriteRanges,
+                Row::WriteRandom,
+                Row::ReadWhileWriting,
+                Row::AppendSynced,
+                Row::Sqlite,
                 Row::Rsync,
                 Row::UnpackTree,
                 Row::UnpackTreeSynced,
                 Row::WalkTree,
+                Row::RemoveTree,
                 Row::ReadTwoLost
             ]
         );

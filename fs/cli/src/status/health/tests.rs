@@ -278,6 +278,6 @@ fn advice_for_too_few_masters_covers_cairn_server() {
     for count in [1, 2] {
         let mut status = healthy();
         status.masters.truncate(count);
-        assert!(Health::of(&status).messages().any(|message| message.contains("cairn server three disks")));
+        assert!(Health::of(&status).messages().any(|message| message.contains("cairn server adds masters")));
     }
 }
