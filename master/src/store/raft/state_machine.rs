@@ -8,6 +8,8 @@ use futures_util::{Stream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, Snapshot};
 use parking_lot::Mutex;
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::task::block_in_place;
 use uuid::Uuid;
 
 use super::super::apply::{Applied, Overlay, Write, apply};
@@ -118,8 +120,10 @@ impl StateMachine {
             self.progress = spawn_blocking(apply).await?.map_err(io::Error::other)?;
             return Ok(());
         }
-        let mut pending = PendingBatch::new(&self.store, &mut self.progress, batch).map_err(io::Error::other)?;
-        self.full_disk.retry_async(|| pending.write(&self.store, &self.progress)).await.map_err(io::Error::other)?;
+        let mut pending =
+            use_disk(|| PendingBatch::new(&self.store, &mut self.progress, batch)).map_err(io::Error::other)?;
+        let write = || use_disk(|| pending.write(&self.store, &self.progress));
+        self.full_disk.retry_async(write).await.map_err(io::Error::other)?;
         pending.respond();
         Ok(())
     }
@@ -214,6 +218,12 @@ impl PendingBatch {
             }
         }
     }
+}
+
+/// Runs `work` while another thread takes over this one's tasks and sockets, so that a master whose disk hangs still
+/// redirects its clients. The runtime of a simulation has no other thread.
+fn use_disk<T>(work: impl FnOnce() -> T) -> T {
+    if Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread { block_in_place(work) } else { work() }
 }
 
 /// Returns whether applying an entry may take long enough to delay heartbeats. A condition on a prefix scans it.
