@@ -105,8 +105,8 @@ impl StateMachine {
         state_bytes.min(free_bytes(&self.snapshots).unwrap_or(0) / 2)
     }
 
-    /// Applies a batch. Unless it is slow, that happens on the calling task, because an unsynced memtable write is
-    /// cheaper than a thread handoff. After an error, nothing more is applied.
+    /// Applies a batch. Unless it is slow, that happens on the calling task, which then waits for no other
+    /// thread and copies no metadata. After an error, nothing more is applied.
     async fn apply_batch(&mut self, batch: Vec<ApplyItem>) -> io::Result<()> {
         if batch.iter().any(|(entry, _)| is_slow(entry)) {
             let (store, mut progress, full_disk) =
