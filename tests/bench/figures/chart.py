@@ -64,7 +64,7 @@ def draw(page: str) -> str:
                 y += ROW_HEIGHT
                 shapes += bar(row, y)
     height = y + 2 * ROW_HEIGHT + MARGIN
-    note = "All processes share one machine. Headings name the commit. Thin lines span the rounds, if several ran."
+    note = "One machine runs all processes. Only Cairn uses TLS. Headings name the commit; thin lines span rounds."
     elements = [
         f'<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{height}" viewBox="0 0 {WIDTH} {height}"',
         f'  role="img" font-family="Helvetica, Arial, sans-serif" font-size="12" fill="{INK}">',

@@ -108,7 +108,8 @@ def caption(output: str) -> str:
     if versions := re.search(r"; cairn [^,\n]+, (.+)", output):
         sentences.append(f"Peers: {versions[1]}.")
     if rounds := re.findall(r"^cairn +#(\d+) ", output, re.MULTILINE):
-        sentences.append(f"Rounds: {max(map(int, rounds))}.")
+        count = max(map(int, rounds))
+        sentences.append("One round." if count == 1 else f"{count} rounds.")
     return " ".join(sentences)
 
 

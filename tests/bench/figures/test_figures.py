@@ -54,7 +54,7 @@ class Figures(unittest.TestCase):
             page, image = (root / PAGE).read_text(), (root / CHART).read_text()
             before, section, after = tables.split_page(page, "mount")
             self.assertEqual((before, after), tables.split_page(original, "mount")[::2])
-            for expected in ("`abc1234`", "moosefs 3.0. Rounds: 1.", "| 0.25 | MooseFS |", "| 1.50 / 0.00 |"):
+            for expected in ("`abc1234`", "moosefs 3.0. One round.", "| 0.25 | MooseFS |", "| 1.50 / 0.00 |"):
                 self.assertIn(expected, section.replace("\n", " "))
             slower_bar = f'H{chart.position(0.25)}" stroke="{chart.SLOWER}"'
             for expected in ("read &lt;cold&gt;", slower_bar, "not comparable"):

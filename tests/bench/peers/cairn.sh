@@ -60,6 +60,8 @@ up() {
   echo "$access" > "$directory/access"
   cairn security init "$directory/security"
   start_daemons
+  # The check of the syncs expects one for each chunk of this layout.
+  wait_for "the servers report layout 3+2" grep -q 'Layout  *3+2,' "$directory/host-1.log"
   if [ "$access" = s3 ]; then
     {
       cairn access-key create bench --all '' --s3

@@ -101,9 +101,9 @@ mod tests {
 
     #[test]
     fn sync_proof_needs_a_master_majority_and_every_required_node() {
-        assert!(cairn(8 << 20, 2, 6, true).holds());
+        assert!(cairn(8 << 20, 2, 5, true).holds());
         assert!(!cairn(8 << 20, 1, 6, true).holds());
-        assert!(!cairn(8 << 20, 3, 5, true).holds());
+        assert!(!cairn(8 << 20, 3, 4, true).holds());
         assert!(!cairn(8 << 20, 3, 6, false).holds());
         assert!(cairn(4096, 2, 0, true).holds(), "small files are stored inline by the masters");
         let bricks = SyncProof::new(System::Gluster, 4096, &names(0, 6), &names(0, 6), true);

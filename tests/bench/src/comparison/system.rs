@@ -12,7 +12,7 @@ pub enum System {
     Disk,
     /// An in-memory FUSE mount, which shows the upper bound that FUSE allows.
     Memory,
-    /// `cairn server` on three hosts of two disks, with TLS and layout 4+2.
+    /// `cairn server` on three hosts of two disks, with TLS and layout 3+2.
     Cairn,
     /// `GlusterFS` with six bricks in a 4+2 dispersed volume.
     Gluster,
@@ -39,7 +39,7 @@ impl System {
         match self {
             Self::Disk => "the local disk without redundancy",
             Self::Memory => "an in-memory FUSE mount",
-            Self::Cairn => "`cairn server` on three hosts of two disks, with TLS and layout 4+2",
+            Self::Cairn => "`cairn server` on three hosts of two disks, with TLS and layout 3+2",
             Self::Gluster => "GlusterFS with six bricks and disperse 4+2",
             Self::MooseFs => "MooseFS with three copies and syncs enabled",
             Self::SeaweedFs => "SeaweedFS with three copies, and with `chattr +S` on its files in synced rows",
@@ -79,7 +79,8 @@ impl System {
         match self {
             Self::Disk | Self::Memory => 0,
             Self::Cairn if bytes <= INLINE_LIMIT_BYTES => 0,
-            Self::Cairn | Self::Gluster => 6,
+            Self::Cairn => 5,
+            Self::Gluster => 6,
             Self::MooseFs | Self::SeaweedFs => 3,
             Self::JuiceFsOnMinio => 1,
         }

@@ -15,7 +15,7 @@ use crate::comparison::system_under_test::Daemon;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum S3System {
-    /// `cairn server` on three hosts of two disks, with one gateway, TLS between the daemons and layout 4+2
+    /// `cairn server` on three hosts of two disks, with one gateway, TLS between the daemons and layout 3+2
     Cairn,
     /// MinIO with one server, six drives and erasure coding 4+2
     Minio,
