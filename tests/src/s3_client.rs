@@ -9,6 +9,7 @@ mod operations;
 mod request;
 mod response;
 mod signature;
+mod versions;
 
 use std::io;
 
@@ -18,6 +19,7 @@ pub use operations::{Condition, ObjectPart, Upload};
 use request::Request;
 use response::Response;
 use signature::Signer;
+pub use versions::{ListedVersion, Reply};
 
 /// The reason why a request did not succeed.
 #[derive(Debug, thiserror::Error)]

@@ -8,7 +8,7 @@ use super::response::{element, elements};
 use super::{S3Client, S3Error};
 
 /// Maximum number of pages of a listing, so that tokens that do not advance cause an error.
-const MAX_PAGES: usize = 10_000;
+pub(super) const MAX_PAGES: usize = 10_000;
 
 /// The condition under which a write takes effect. Otherwise it fails with status 412.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -21,3 +21,4 @@ mod s3;
 mod s3_daemon;
 mod security;
 mod timing;
+mod versioning;

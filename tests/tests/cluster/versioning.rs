@@ -1,0 +1,3 @@
+//! Versioning and object lock, through every interface.
+
+mod fixture;
