@@ -136,7 +136,8 @@ impl Adoption {
         self.hold_excess_segments(&file, &context).await?;
         let plan = |session: &mut StoreSession| {
             self.context.ledger.check_free_space()?;
-            plan_adoption(session, &file, &CommitContext { now_ms: self.context.clock.unix_ms(), ..context.clone() })
+            let context = CommitContext { now_ms: self.context.clock.unix_ms(), ..context.clone() };
+            plan_adoption(session, &file, &context, &self.context.clock)
         };
         let adopted = self.context.ledger.transact(plan).await?.result;
         self.context.nodes.count_relocation();
@@ -148,14 +149,14 @@ impl Adoption {
     async fn hold_excess_segments(&self, file: &AdoptedFile, context: &CommitContext) -> Result<(), Failure> {
         // Recorded segments are no longer listed, so record none for a file that cannot be adopted.
         if file.earlier.len() > SEGMENTS_PER_COMMAND {
-            plan_adoption(&mut StoreSession::new(self.context.ledger.view()?), file, context)?;
+            plan_adoption(&mut StoreSession::new(self.context.ledger.view()?), file, context, &self.context.clock)?;
         }
         for batch in file.earlier.chunks(SEGMENTS_PER_COMMAND).skip(1) {
             let serial = self.context.serials.range(batch.len() as u64).await?.start;
             let plan = |session: &mut StoreSession| {
                 self.context.ledger.check_free_space()?;
                 let context = CommitContext { serial, now_ms: self.context.clock.unix_ms(), ..context.clone() };
-                plan_held_segments(session, &file.commit, batch, &context)
+                plan_held_segments(session, &file.commit, batch, &context, &self.context.clock)
             };
             self.context.ledger.transact(plan).await?;
         }

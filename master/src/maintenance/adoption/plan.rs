@@ -5,6 +5,7 @@
 //! only if it is provably obsolete. Otherwise the older of the two files is kept under a recovery key.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use cairn_codec::Layout;
 use cairn_proto::ids::{BlobId, SegmentId};
@@ -20,6 +21,7 @@ use crate::metadata::blobs::{
     CommitContext, CommitRequest, KeyChanges, KeyUpdate, RenameRequest, plan_commit, plan_rename, plan_unused_segment,
 };
 use crate::state::State;
+use crate::state::cluster_clock::ClusterClock;
 use crate::state::failure::Failure;
 use crate::state::garbage::read_garbage_places;
 use crate::state::keys;
@@ -74,6 +76,7 @@ pub(super) fn plan_adoption(
     session: &mut StoreSession,
     file: &AdoptedFile,
     context: &CommitContext,
+    clock: &Arc<ClusterClock>,
 ) -> Result<wire::AdoptOrphanResponse, Failure> {
     let mut commit = file.commit.clone();
     if let Some(adopted) = State(session).blob(commit.blob)? {
@@ -91,7 +94,7 @@ pub(super) fn plan_adoption(
     for earlier in &file.earlier {
         plan_earlier_segment(session, earlier, &commit.key, context)?;
     }
-    KeyChanges::collect(session, context.now_ms, |session, key_changes| {
+    KeyChanges::collect(session, clock, |session, key_changes| {
         // The files were within their quota when they were written, and a refusal would lose them.
         key_changes.ignore_quota_limits();
         let (mut displaced_to, mut closed_directories) = (String::new(), Vec::new());
@@ -143,11 +146,12 @@ pub(super) fn plan_held_segments(
     commit: &CommitRequest,
     segments: &[FoundSegment],
     context: &CommitContext,
+    clock: &Arc<ClusterClock>,
 ) -> Result<(), Failure> {
     let extents = commit.sent_pages.values().flat_map(ExtentPage::extents).chain(&commit.extents);
     let extents: HashMap<_, _> = extents.map(|extent| (extent.segment, *extent)).collect();
     let key = recovery_key(&commit.key, BlobId::generate())?;
-    KeyChanges::collect(session, context.now_ms, |session, key_changes| {
+    KeyChanges::collect(session, clock, |session, key_changes| {
         key_changes.ignore_quota_limits();
         for (serial, found) in (context.serial..).zip(segments) {
             plan_earlier_segment(session, found, &commit.key, context)?;

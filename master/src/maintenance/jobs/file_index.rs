@@ -11,7 +11,6 @@ use cairn_proto::ids::SessionId;
 
 use self::correction::{FaultyFile, plan_indexing, plan_renumbering};
 use super::walk::{RECORDS_PER_COMMAND, Walk, delete_all, sweep};
-use crate::clock::WallClock;
 use crate::cluster::context::Context;
 use crate::state::derived::Derived;
 use crate::state::failure::{Failure, StateError};
@@ -54,7 +53,7 @@ async fn correct_keys(context: &Context, shared: &mut HashSet<u64>) -> Result<bo
         for twin in twins {
             shared.insert(twin.file);
             let number = context.serials.next().await?;
-            let plan = |session: &mut StoreSession| plan_renumbering(session, &twin, number, context.clock.unix_ms());
+            let plan = |session: &mut StoreSession| plan_renumbering(session, &twin, number, &context.clock);
             if context.ledger.transact(plan).await?.result {
                 let (key, old) = (twin.key.as_str(), twin.file);
                 tracing::warn!(key, old, number, "gave a new number to a file that shared its number with another");

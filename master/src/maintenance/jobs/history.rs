@@ -25,7 +25,7 @@ use thinning::{DROPS_PER_COMMAND, RECENT_PERIOD, RECENT_VERSIONS_LIMIT, plan_thi
 use uploads::UploadCleanup;
 
 use super::Repair;
-use crate::clock::{Clock, WallClock};
+use crate::clock::Clock;
 use crate::cluster::context::Context;
 use crate::cluster::status::{FigureReader, Hardware};
 use crate::metadata::history::HistoryTimes;
@@ -102,7 +102,7 @@ impl HistoryUpkeep {
         self.sweep(SweepLimit::expired(self.period()?)).await?;
         self.free_space().await?;
         self.thin().await?;
-        self.uploads.round(&self.context.ledger, self.context.clock.unix_ms()).await?;
+        self.uploads.round(&self.context.ledger, &self.context.clock).await?;
         self.lost.round().await;
         Ok(())
     }

@@ -3,6 +3,7 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
 
 use cairn_proto::Refusal;
 use cairn_proto::ids::{BlobId, SessionId};
@@ -10,10 +11,11 @@ use cairn_proto::records::{BlobState, Key, KeyEntry, StampedEntry, UploadKey, Us
 use cairn_proto::wire::{self, VersionEnd};
 
 use super::user_attributes::inherited_user_attributes;
+use crate::clock::WallClock;
 use crate::metadata::access::{RemovalCause, RemovedBlob};
 use crate::state::blob_record::BlobRecord;
 use crate::state::buckets::end_settings;
-use crate::state::cluster_clock::{ARRIVAL_LIMIT_BYTES, Moment, arrival_at, with_arrival};
+use crate::state::cluster_clock::{ARRIVAL_LIMIT_BYTES, ClusterClock, Moment, arrival_at, with_arrival};
 use crate::state::failure::{Failure, StateError};
 use crate::state::file_index::put_key_of_file;
 use crate::state::history::{FormerKey, TimelineRecord, Version, backdated};
@@ -67,14 +69,13 @@ pub(crate) struct KeyChanges {
 }
 
 impl KeyChanges {
-    /// Runs `plan`, and adds the records that follow from its changes. `now_ms` is the time in milliseconds since 1970,
-    /// and must have been read after the session's view was opened.
+    /// Runs `plan`, and adds the records that follow from its changes.
     pub(crate) fn collect<R>(
         session: &mut StoreSession,
-        now_ms: u64,
+        clock: &Arc<ClusterClock>,
         plan: impl FnOnce(&mut StoreSession, &mut Self) -> Result<R, Failure>,
     ) -> Result<R, Failure> {
-        let rules = KeyRules::read(&State(session))?;
+        let (rules, now_ms) = (KeyRules::read(&State(session))?, clock.unix_ms());
         let pending_rename = PendingRename::read(&State(session.view()))?;
         let arrival = arrival_at(&State(session.view()), now_ms)?;
         let mut changes = Self { now_ms, arrival, rules, pending_rename, ..Self::default() };

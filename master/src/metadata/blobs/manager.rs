@@ -72,7 +72,7 @@ impl Blobs {
         let mut removals = Vec::new();
         let retiring = |session: &mut StoreSession| {
             removals.clear();
-            KeyChanges::collect(session, self.context.clock.unix_ms(), |session, key_changes| {
+            KeyChanges::collect(session, &self.context.clock, |session, key_changes| {
                 key_changes.set_client(id.client);
                 plan(session, key_changes).inspect(|_| removals.extend_from_slice(key_changes.removals()))
             })

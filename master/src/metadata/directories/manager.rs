@@ -105,7 +105,7 @@ impl Directories {
         let id = RequestId::try_from(request.request)?;
         let touches = Touch::parse_all(&request.touches)?;
         let plan = |session: &mut StoreSession| {
-            KeyChanges::collect(session, self.context.clock.unix_ms(), |session, key_changes| {
+            KeyChanges::collect(session, &self.context.clock, |session, key_changes| {
                 // No client is named, so that the list of changes omits these commands.
                 touches.iter().try_for_each(|touch| touch.plan(session, key_changes))
             })?;
@@ -128,11 +128,10 @@ impl Directories {
         let (Context { ledger, clock, .. }, planned_removals) = (self.context.clone(), Arc::clone(&removals));
         let plan_command = move |session: &mut StoreSession| {
             planned_removals.lock().clear();
-            let (outcome, removed, index_bytes) =
-                KeyChanges::collect(session, clock.unix_ms(), |session, key_changes| {
-                    key_changes.set_client(id.client);
-                    Ok((plan(session, key_changes)?, key_changes.removals().to_vec(), key_changes.index_bytes()))
-                })?;
+            let (outcome, removed, index_bytes) = KeyChanges::collect(session, &clock, |session, key_changes| {
+                key_changes.set_client(id.client);
+                Ok((plan(session, key_changes)?, key_changes.removals().to_vec(), key_changes.index_bytes()))
+            })?;
             let written_bytes = session.written_bytes();
             let fits_older = written_bytes <= OLDER_WRITES_LIMIT_BYTES;
             let fits = written_bytes <= WRITES_LIMIT_BYTES + index_bytes

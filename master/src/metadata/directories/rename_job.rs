@@ -160,7 +160,7 @@ impl RenameJob {
         };
         let moved_through = decode_key(last).map_err(StateError::from)?.to_owned();
         PendingRename { moved_through, ..pending.clone() }.write(session);
-        KeyChanges::collect(session, now_ms, |session, key_changes| {
+        KeyChanges::collect(session, &self.context.clock, |session, key_changes| {
             key_changes.set_client(SessionId(pending.request.request.unwrap_or_default().client));
             key_changes.continue_rename();
             if !pending.has_taken_effect() && !rename.clear_target(session, key_changes)? {

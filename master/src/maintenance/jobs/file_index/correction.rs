@@ -1,14 +1,17 @@
 //! Plans the commands that correct the file index.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_proto::records::{ChangeTime, Key, KeyEntry, StampedEntry};
 use cairn_proto::wire;
 
+use crate::clock::WallClock;
 use crate::metadata::access::RemovalCause;
 use crate::metadata::blobs::{KeyChanges, KeyUpdate};
 use crate::state::blob_record::BlobRecord;
+use crate::state::cluster_clock::ClusterClock;
 use crate::state::failure::{Failure, StateError};
 use crate::state::file_index::{IndexFault, put_key_of_file};
 use crate::state::{State, damaged, decode_key, decode_stamped_entry, encode, keys};
@@ -70,13 +73,13 @@ pub(super) fn plan_renumbering(
     session: &mut StoreSession,
     twin: &FaultyFile,
     number: u64,
-    now_ms: u64,
+    clock: &Arc<ClusterClock>,
 ) -> Result<bool, Failure> {
     let Some((key, old)) = twin.find(&State(session))? else { return Ok(false) };
     let entry = KeyEntry { file: number, ..old.entry };
-    let new = StampedEntry { entry, changed: ChangeTime::at(now_ms).after(old.changed), ..old };
+    let new = StampedEntry { entry, changed: ChangeTime::at(clock.unix_ms()).after(old.changed), ..old };
     let update = KeyUpdate { key: &key, old: Some(old), new: Some(new) };
-    KeyChanges::collect(session, now_ms, |session, changes| changes.apply(session, &[update], RemovalCause::Rename))?;
+    KeyChanges::collect(session, clock, |session, changes| changes.apply(session, &[update], RemovalCause::Rename))?;
     put_file_of_blob(session, &entry)?;
     let at = keys::file(twin.file);
     if session.get(&at)?.is_some_and(|found| found.value == key.as_str().as_bytes()) {

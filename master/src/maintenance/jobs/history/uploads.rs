@@ -2,12 +2,15 @@
 //!
 //! Both share their data with the completed object, so they would outlast its purge.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use cairn_proto::Refusal;
 use cairn_proto::records::{Key, Precondition, UploadKey};
 
 use crate::metadata::blobs::{KeyChanges, plan_delete};
 use crate::state::backlog::FirstRecord;
+use crate::state::cluster_clock::ClusterClock;
 use crate::state::failure::{Failure, StateError};
 use crate::state::history::Version;
 use crate::state::ledger::Ledger;
@@ -31,9 +34,9 @@ impl UploadCleanup {
         Self { next_version: Some(Bytes::new()), ended: FirstRecord::new(ledger, keys::ENDED_UPLOADS) }
     }
 
-    pub(super) async fn round(&mut self, ledger: &Ledger, now_ms: u64) -> Result<(), Failure> {
+    pub(super) async fn round(&mut self, ledger: &Ledger, clock: &Arc<ClusterClock>) -> Result<(), Failure> {
         for _ in 0..COMMANDS_PER_ROUND {
-            let plan = |session: &mut StoreSession, limit| plan_part_deletions(session, now_ms, limit);
+            let plan = |session: &mut StoreSession, limit| plan_part_deletions(session, clock, limit);
             if !self.ended.exists()? || !ledger.transact_bounded(DELETIONS_PER_COMMAND, plan).await?.result {
                 break;
             }
@@ -48,7 +51,7 @@ impl UploadCleanup {
 }
 
 /// Deletes some parts of an ended upload, or its account if it has none left. Returns false if there is no such upload.
-fn plan_part_deletions(session: &mut StoreSession, now_ms: u64, limit: usize) -> Result<bool, Failure> {
+fn plan_part_deletions(session: &mut StoreSession, clock: &Arc<ClusterClock>, limit: usize) -> Result<bool, Failure> {
     let Some((marker, _)) = State(session).page(keys::ENDED_UPLOADS, &[], 1)?.pop() else { return Ok(false) };
     let id = std::str::from_utf8(&marker[keys::ENDED_UPLOADS.len()..]);
     let id = id.map_err(|error| StateError::from(damaged(&marker, &error)))?;
@@ -70,7 +73,7 @@ fn plan_part_deletions(session: &mut StoreSession, now_ms: u64, limit: usize) ->
             }
         }
     }
-    KeyChanges::collect(session, now_ms, |session, changes| {
+    KeyChanges::collect(session, clock, |session, changes| {
         parts.iter().try_for_each(|key| plan_delete(session, key, Precondition::None, changes).map(drop))
     })?;
     Ok(true)
