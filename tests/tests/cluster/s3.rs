@@ -47,7 +47,7 @@ fn uploads_are_safe_beside_general_commands() {
 
 #[test]
 fn rights_quotas_and_worm_apply() {
-    ScriptRunner::start(ClusterOptions::small().secure()).run(&["rights", "callers", "bucket_settings"]);
+    ScriptRunner::start(ClusterOptions::small().secure()).run(&["rights", "repetitions", "callers", "bucket_settings"]);
 }
 
 #[test]

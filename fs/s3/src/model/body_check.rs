@@ -13,6 +13,7 @@ use super::checksum::{Algorithm, Checksum, Hasher};
 pub(crate) struct Hashes {
     pub etag: ETag,
     pub checksum: Option<Checksum>,
+    pub fingerprint: Option<blake3::Hash>,
 }
 
 /// The source of the checksum that a body must have.
@@ -28,12 +29,19 @@ pub(crate) struct BodyCheck {
     claimed_md5: Option<Vec<u8>>,
     hasher: Option<Hasher>,
     claim: Claim,
+    fingerprint: Option<Box<blake3::Hasher>>,
 }
 
 impl BodyCheck {
     /// Returns a check without claims, which only computes the hashes.
     pub(crate) fn hashing(algorithm: Option<Algorithm>) -> Self {
-        Self { md5: Md5::new(), claimed_md5: None, hasher: algorithm.map(Hasher::new), claim: Claim::None }
+        let hasher = algorithm.map(Hasher::new);
+        Self { md5: Md5::new(), claimed_md5: None, hasher, claim: Claim::None, fingerprint: None }
+    }
+
+    /// Also computes a hash that identifies the body. Different bodies can have the same MD5.
+    pub(crate) fn add_fingerprint(&mut self) {
+        self.fingerprint = Some(Box::default());
     }
 
     /// Reads the claims in `headers`. If `required` is set, that checksum is computed and no other may be claimed.
@@ -65,6 +73,9 @@ impl BodyCheck {
 
     pub(crate) fn update(&mut self, bytes: &[u8]) {
         self.md5.update(bytes);
+        if let Some(fingerprint) = &mut self.fingerprint {
+            fingerprint.update(bytes);
+        }
         if let Some(hasher) = &mut self.hasher {
             hasher.update(bytes);
         }
@@ -90,7 +101,8 @@ impl BodyCheck {
                 return Err(s3_error!(BadDigest, "the body does not match {name}"));
             }
         }
-        Ok(Hashes { etag: ETag { hash, parts: 0 }, checksum })
+        let fingerprint = self.fingerprint.as_deref().map(blake3::Hasher::finalize);
+        Ok(Hashes { etag: ETag { hash, parts: 0 }, checksum, fingerprint })
     }
 }
 

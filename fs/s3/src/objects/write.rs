@@ -1,6 +1,6 @@
 //! `PutObject`.
 
-use cairn_client::{Precondition, UserAttributes};
+use cairn_client::{KeyEntry, Precondition, UserAttributes};
 use http::HeaderMap;
 use s3s::dto::{PutObjectInput, PutObjectOutput};
 use s3s::{S3Request, S3Response, S3Result};
@@ -11,7 +11,7 @@ use crate::model::conditions::WriteCondition;
 use crate::model::names::ObjectName;
 use crate::model::object::to_s3_etag;
 use crate::model::properties::{CHECKSUM_BYTES, Properties};
-use crate::store::{Caller, Contents, RequestBody, Store, WritePlan};
+use crate::store::{Caller, Contents, RepetitionCheck, RequestBody, Store, WritePlan};
 
 pub(crate) async fn put(
     store: &Store,
@@ -33,17 +33,44 @@ pub(crate) async fn write(
     caller: &Caller,
     name: &ObjectName,
     headers: &HeaderMap,
-    body: RequestBody,
+    mut body: RequestBody,
 ) -> S3Result<Hashes> {
     let mut properties = Properties::of_request(headers, CHECKSUM_BYTES)?;
-    let plan = WritePlan::object(store, caller, name, &WriteCondition::of_request(headers)?).await?;
-    let plan = plan.publishing(store, caller, name, acl::is_public(headers)?).await?;
+    let (condition, is_public) = (WriteCondition::of_request(headers)?, acl::is_public(headers)?);
+    let repetition = RepetitionCheck::new(store, caller, &name.key, &condition, &mut body).await?;
+    let (hashes, committed) = match WritePlan::object(store, caller, name, &condition).await {
+        Ok(plan) => {
+            let plan = plan.publishing(store, caller, name, is_public).await?;
+            upload(store, name, &plan, properties.clone(), body).await?
+        }
+        Err(refusal) if repetition.needs_body(&refusal).await? => (body.receive(store, None).await?.0, Err(refusal)),
+        Err(refusal) => return Err(refusal),
+    };
+    // The first attempt may also have been committed while this one was in flight.
+    if let Err(refusal) = committed {
+        properties.checksum.clone_from(&hashes.checksum);
+        Box::pin(repetition.confirm(refusal, &hashes, &properties, is_public)).await?;
+    }
+    Ok(hashes)
+}
+
+/// Writes and commits `body`. Returns its hashes even if the commit fails.
+async fn upload(
+    store: &Store,
+    name: &ObjectName,
+    plan: &WritePlan,
+    mut properties: Properties,
+    body: RequestBody,
+) -> S3Result<(Hashes, S3Result<KeyEntry>)> {
     store.client.check_quotas(&name.key, body.min_bytes()).await?;
     // A writer with a precondition would reserve the key, even after the gateway has died. The commit has it instead.
     let mut writer = Box::new(store.client.writer(name.key.clone(), Precondition::None, None));
-    let hashes = body.write_to(&mut writer, store, &plan).await?;
+    let (hashes, written) = body.receive(store, Some((&mut *writer, plan))).await?;
+    if let Err(refusal) = written {
+        return Ok((hashes, Err(refusal)));
+    }
     properties.checksum.clone_from(&hashes.checksum);
     let user_attributes = properties.encode_into(&UserAttributes::default())?;
-    plan.commit(store, Contents::Written(writer), Some(hashes.etag), user_attributes).await?;
-    Ok(hashes)
+    let committed = plan.commit(store, Contents::Written(writer), Some(hashes.etag), user_attributes).await;
+    Ok((hashes, committed))
 }

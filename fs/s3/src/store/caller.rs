@@ -22,6 +22,7 @@ pub(crate) struct Caller {
     is_valid: bool,
     secret_version: u64,
     has_encryption: bool,
+    is_write_once: bool,
 }
 
 impl Caller {
@@ -37,13 +38,14 @@ impl Caller {
         let key = Arc::new(found.key.ok_or_else(unknown)?);
         let id = Some(AccessKeyId::from_wire(&key.id).map_err(S3Error::internal_error)?);
         let (secret_version, has_encryption) = (found.secret_version, found.is_encrypted_at_rest);
-        Ok((Self { id, key, is_valid: found.is_valid, secret_version, has_encryption }, found.secret.into()))
+        let (is_valid, is_write_once) = (found.is_valid, found.is_write_once);
+        Ok((Self { id, key, is_valid, secret_version, has_encryption, is_write_once }, found.secret.into()))
     }
 
     /// Returns the sender of an unsigned request, who has no rights.
     pub(crate) fn anonymous() -> Self {
         let key = Arc::new(AccessKey { name: "anonymous".to_owned(), ..AccessKey::default() });
-        Self { id: None, key, is_valid: true, secret_version: 0, has_encryption: false }
+        Self { id: None, key, is_valid: true, secret_version: 0, has_encryption: false, is_write_once: false }
     }
 
     pub(crate) fn peer(&self) -> Peer {
@@ -71,6 +73,12 @@ impl Caller {
             NotImplemented,
             "server-side encryption needs encrypted disks and the setting encryption = required; see cairn status"
         ))
+    }
+
+    /// Returns whether `overwrite = worm` was set when the request arrived, or at the last heartbeat. An older master
+    /// reports it only there.
+    pub(super) async fn was_write_once(&self, client: &Client) -> S3Result<bool> {
+        Ok(self.is_write_once || client.is_write_once().await?)
     }
 
     /// Fails if the access key is disabled or has expired.

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use s3s::{S3Error, S3Request, S3Result, s3_error};
 
 use super::shared::Store;
-use super::write_plan::WritePlan;
+use super::write_plan::{WritePlan, is_refused_replacement};
 use crate::model::body_check::{BodyCheck, Hashes};
 use crate::model::checksum::Algorithm;
 
@@ -48,6 +48,7 @@ pub(crate) struct RequestBody {
     /// The declared size, or the sizes that the policy of a form allows.
     sizes: RangeInclusive<u64>,
     is_form: bool,
+    may_repeat: bool,
     frames: Frames,
     check: BodyCheck,
 }
@@ -62,12 +63,13 @@ impl RequestBody {
         }
         let frames = request.extensions.get::<UnreadBody>().and_then(|body| body.0.lock().take());
         let frames = frames.ok_or_else(|| s3_error!(InternalError, "the body was already read"))?;
-        Ok(Self { sizes: size..=size, is_form: false, frames, check: BodyCheck::new(&request.headers, required)? })
+        let check = BodyCheck::new(&request.headers, required)?;
+        Ok(Self { sizes: size..=size, is_form: false, may_repeat: false, frames, check })
     }
 
     /// Returns the file of a form, whose size is not known before its end.
     pub(crate) fn of_form(frames: Frames, sizes: RangeInclusive<u64>, headers: &HeaderMap) -> S3Result<Self> {
-        Ok(Self { sizes, is_form: true, frames, check: BodyCheck::new(headers, None)? })
+        Ok(Self { sizes, is_form: true, may_repeat: false, frames, check: BodyCheck::new(headers, None)? })
     }
 
     /// Returns the declared size, or the smallest that a form allows.
@@ -75,9 +77,30 @@ impl RequestBody {
         *self.sizes.start()
     }
 
+    pub(super) fn sizes(&self) -> RangeInclusive<u64> {
+        self.sizes.clone()
+    }
+
+    /// Prepares the body for a comparison with an object that it may not replace.
+    pub(super) fn allow_repetition(&mut self) {
+        self.may_repeat = true;
+        self.check.add_fingerprint();
+    }
+
     /// Writes the body. Succeeds only if it was complete and matched all its checksums.
     pub(crate) async fn write_to(self, writer: &mut BlobWriter, store: &Store, plan: &WritePlan) -> S3Result<Hashes> {
-        let Self { sizes, is_form, mut frames, check } = self;
+        let (hashes, written) = self.receive(store, Some((writer, plan))).await?;
+        written.map(|()| hashes)
+    }
+
+    /// Verifies the body, and writes it to `target`, if there is one. A possible repetition is read to its end even if
+    /// the masters refuse the replacement meanwhile. That refusal is returned beside the hashes.
+    pub(crate) async fn receive(
+        self,
+        store: &Store,
+        mut target: Option<(&mut BlobWriter, &WritePlan)>,
+    ) -> S3Result<(Hashes, S3Result)> {
+        let (Self { sizes, is_form, may_repeat, mut frames, check }, mut written) = (self, Ok(()));
         let (min, max) = sizes.into_inner();
         let is_large = max >= PARALLEL_HASHING_BYTES;
         let memory = if is_large { store.buffers.try_take(BATCHES_MEMORY_BYTES) } else { None };
@@ -105,12 +128,17 @@ impl RequestBody {
                 let task = tokio::task::spawn_blocking(move || hash(check, &pieces));
                 hashing = task.map(|hashed| hashed.map_err(S3Error::internal_error)).boxed();
             }
-            writer.write(piece).await.map_err(|error| plan.explain(error))?;
+            let Some((writer, plan)) = &mut target else { continue };
+            let result = writer.write(piece).await.map_err(|error| plan.explain(error));
+            match result {
+                Err(error) if may_repeat && is_refused_replacement(&error) => (target, written) = (None, Err(error)),
+                result => result?,
+            }
         }
         if received < min {
             return Err(wrong_length(received));
         }
-        hash(hashing.await?, &batch).finish(trailers.as_ref())
+        Ok((hash(hashing.await?, &batch).finish(trailers.as_ref())?, written))
     }
 }
 

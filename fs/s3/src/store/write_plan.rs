@@ -18,6 +18,9 @@ use crate::model::conditions::WriteCondition;
 use crate::model::names::{ObjectName, UPLOADS};
 use crate::model::object::new_attributes;
 
+/// The start of the message of a refused replacement.
+const EXISTS: &str = "the object exists";
+
 /// The data of a new blob.
 pub(crate) enum Contents {
     Written(Box<BlobWriter>),
@@ -65,8 +68,8 @@ impl WritePlan {
         caller.require(Right::Write, name.key.as_str())?;
         caller.require_for(condition, &name.key)?;
         let may_replace = caller.may(Right::Delete, name.key.as_str());
-        // This is the setting as of the last heartbeat, so only the masters' answer refuses a write.
-        let was_write_once = store.client.is_write_once().await?;
+        // This setting may be outdated, so only the masters' answer refuses a write.
+        let was_write_once = caller.was_write_once(&store.client).await?;
         let conflict_fails_condition = matches!(condition, WriteCondition::Absent | WriteCondition::Matches(_));
         let needs_entry = *condition != WriteCondition::None || !may_replace || was_write_once;
         let find = async { Ok(if needs_entry { store.client.view().entry(&name.key).await? } else { None }) };
@@ -170,10 +173,15 @@ impl WritePlan {
     }
 }
 
+/// Returns whether a write failed because the existing object may not be replaced.
+pub(super) fn is_refused_replacement(error: &S3Error) -> bool {
+    error.message().is_some_and(|message| message.starts_with(EXISTS))
+}
+
 fn needs_delete_right() -> S3Error {
-    s3_error!(AccessDenied, "the object exists, and replacing it needs the delete right")
+    s3_error!(AccessDenied, "{EXISTS}, and replacing it needs the delete right")
 }
 
 fn write_once() -> S3Error {
-    s3_error!(AccessDenied, "the object exists, and the setting overwrite = worm forbids replacing it")
+    s3_error!(AccessDenied, "{EXISTS}, and the setting overwrite = worm forbids replacing it")
 }

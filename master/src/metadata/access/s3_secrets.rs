@@ -9,6 +9,7 @@ use cairn_proto::{Refusal, wire};
 use super::validity::{access_key_record, check_valid};
 use crate::state::failure::{Failure, StateError};
 use crate::state::format::Format;
+use crate::state::overwrite::Overwrite;
 use crate::state::records::S3SecretRecord;
 use crate::state::{State, decode, encode, keys};
 use crate::store::StoreSession;
@@ -103,6 +104,7 @@ pub(super) fn find_secret(
         is_valid,
         secret_version: stored.version,
         is_encrypted_at_rest: false,
+        is_write_once: state.cluster_settings()?.overwrite == Overwrite::Worm,
     })
 }
 

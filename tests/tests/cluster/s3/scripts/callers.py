@@ -92,6 +92,9 @@ class Callers(BucketTest):
             response["Body"].read()
         if operation in ["PutObject", "CopyObject"]:
             self.s3.delete_object(**self.at("new"))
+        if (operation, arguments.get("Key")) == ("PutObject", "object"):
+            # The next caller's put would be a repetition, which needs no right to delete.
+            self.put("object")
         return not response.get("Errors")
 
     def test_each_operation_needs_exactly_its_rights(self):
