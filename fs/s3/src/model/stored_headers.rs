@@ -65,10 +65,14 @@ fn is_stored(name: &HeaderName) -> bool {
     name.as_str().starts_with(METADATA_PREFIX) || CONTENT_HEADERS.contains(&name.as_str())
 }
 
+pub(crate) fn is_aws_chunked(coding: &[u8]) -> bool {
+    coding.trim_ascii().eq_ignore_ascii_case(b"aws-chunked")
+}
+
 /// Removes `aws-chunked`, which describes the request and not the object. Returns `None` if no coding remains.
 fn without_aws_chunked(value: &HeaderValue) -> Option<HeaderValue> {
     let codings = value.as_bytes().split(|byte| *byte == b',');
-    let kept: Vec<&[u8]> = codings.filter(|coding| !coding.trim_ascii().eq_ignore_ascii_case(b"aws-chunked")).collect();
+    let kept: Vec<&[u8]> = codings.filter(|coding| !is_aws_chunked(coding)).collect();
     HeaderValue::from_bytes(kept.join(&b',').trim_ascii()).ok().filter(|value| !value.is_empty())
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::HeaderMap;
-use http::header::CONTENT_LENGTH;
+use http::header::{CONTENT_ENCODING, CONTENT_LENGTH};
 use http_body::{Body as _, Frame};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -18,9 +18,11 @@ use super::aws_chunks::ChunkDecoder;
 use super::head::Head;
 use super::signing_key::{SignatureChain, hex};
 use crate::error::payload_mismatch;
+use crate::model::stored_headers::is_aws_chunked;
 use crate::store::Frames;
 
 pub(super) const PAYLOAD_HASH: &str = "x-amz-content-sha256";
+pub(super) const DECODED_LENGTH: &str = "x-amz-decoded-content-length";
 pub(super) const UNSIGNED_PAYLOAD: &str = "UNSIGNED-PAYLOAD";
 
 /// Returns the data of a body, which fails if the client pauses for `timeout`. Sets `was_read` when the body is
@@ -51,15 +53,24 @@ enum Decoder {
 
 impl Encoding {
     /// Reads `x-amz-content-sha256`. `chain` is `None` unless the signature covers that header.
-    pub(super) fn new(head: &Head, chain: Option<SignatureChain>) -> S3Result<Self> {
-        match (head.text(PAYLOAD_HASH).unwrap_or(UNSIGNED_PAYLOAD), chain) {
-            (UNSIGNED_PAYLOAD, _) => Ok(Self::default()),
+    /// `has_signed_length` says whether it covers [`DECODED_LENGTH`].
+    pub(super) fn new(head: &Head, chain: Option<SignatureChain>, has_signed_length: bool) -> S3Result<Self> {
+        let payload = head.text(PAYLOAD_HASH).unwrap_or(UNSIGNED_PAYLOAD);
+        match (payload, chain) {
+            (UNSIGNED_PAYLOAD, _) if !has_framing(head, payload) => Ok(Self::default()),
+            (UNSIGNED_PAYLOAD, _) if has_signed_length => Ok(Self::unsigned_chunks()),
+            (UNSIGNED_PAYLOAD, _) => {
+                Err(s3_error!(InvalidRequest, "an aws-chunked body needs a signed {DECODED_LENGTH}"))
+            }
             ("STREAMING-UNSIGNED-PAYLOAD-TRAILER", Some(_)) => Ok(Self::unsigned_chunks()),
             ("STREAMING-AWS4-HMAC-SHA256-PAYLOAD" | "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER", Some(chain)) => {
                 Ok(Self(Some(Decoder::Chunked(ChunkDecoder::new(Some(chain)).into()))))
             }
             (other, _) if other.starts_with("STREAMING-") => {
                 Err(s3_error!(NotImplemented, "a chunked body needs signature version 4 in the Authorization header"))
+            }
+            _ if has_framing(head, payload) => {
+                Err(s3_error!(InvalidRequest, "an aws-chunked body needs a STREAMING value in {PAYLOAD_HASH}"))
             }
             (claimed, _) => {
                 Ok(Self(Some(Decoder::Hashed { hash: Context::new(&SHA256).into(), claimed: claimed.to_owned() })))
@@ -75,9 +86,8 @@ impl Encoding {
     pub(crate) fn decode(self, frames: Frames, headers: &mut HeaderMap) -> S3Result<Frames> {
         let Some(decoder) = self.0 else { return Ok(frames) };
         if matches!(decoder, Decoder::Chunked(_)) {
-            let name = "x-amz-decoded-content-length";
-            let length =
-                headers.remove(name).ok_or_else(|| s3_error!(MissingContentLength, "the request needs {name}"))?;
+            let missing = || s3_error!(MissingContentLength, "the request needs {DECODED_LENGTH}");
+            let length = headers.remove(DECODED_LENGTH).ok_or_else(missing)?;
             headers.insert(CONTENT_LENGTH, length);
         }
         let output = stream::try_unfold(Some((decoder, frames, Bytes::new())), |state| async move {
@@ -92,6 +102,18 @@ impl Encoding {
         });
         Ok(output.boxed())
     }
+}
+
+/// Returns whether the headers declare an aws-chunked body, although `payload` does not.
+fn has_framing(head: &Head, payload: &str) -> bool {
+    let length = head.text(CONTENT_LENGTH.as_str()).unwrap_or("0");
+    if let Some(decoded_length) = head.text(DECODED_LENGTH) {
+        return decoded_length != length;
+    }
+    // SDKs pass on this coding from an object's metadata, with a plain body. A signed hash identifies those bytes.
+    let values = head.headers.get_all(CONTENT_ENCODING);
+    let mut codings = values.iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
+    payload == UNSIGNED_PAYLOAD && length != "0" && codings.any(is_aws_chunked)
 }
 
 impl Decoder {

@@ -7,7 +7,7 @@ use percent_encoding::percent_decode_str;
 use s3s::auth::SecretKey;
 use s3s::{S3Error, S3Result, s3_error};
 
-use super::body::{Encoding, PAYLOAD_HASH, UNSIGNED_PAYLOAD};
+use super::body::{DECODED_LENGTH, Encoding, PAYLOAD_HASH, UNSIGNED_PAYLOAD};
 use super::features::is_ignored;
 use super::head::Head;
 use super::query::{encode_component, encode_path};
@@ -112,7 +112,7 @@ impl<'a> Signature<'a> {
                 // An ignored header may come from the client, which signs it, or from a proxy.
                 let texts = [true, false].map(|with_ignored| version_2_text(head, &headers, expires, with_ignored));
                 key.verify(texts, &percent_decode_str(self.value).decode_utf8_lossy())?;
-                return Encoding::new(head, None);
+                return Encoding::new(head, None, false);
             }
         };
         let scope = self.credential.scope.unwrap_or_default();
@@ -132,10 +132,9 @@ impl<'a> Signature<'a> {
             }
         }
         // Chunks could otherwise carry another length than the signed one.
-        if payload == UNSIGNED_PAYLOAD {
-            return Encoding::new(head, None);
-        }
-        Encoding::new(head, Some(SignatureChain { key, context, previous: self.value.to_owned() }))
+        let chain =
+            (payload != UNSIGNED_PAYLOAD).then(|| SignatureChain { key, context, previous: self.value.to_owned() });
+        Encoding::new(head, chain, names.contains(&DECODED_LENGTH))
     }
 }
 

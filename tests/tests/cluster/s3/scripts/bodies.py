@@ -116,6 +116,19 @@ class Bodies(BucketTest):
             self.assert_object("signed", data)
             self.assert_object("unsigned", data)
 
+    def test_framing_is_never_stored_as_data(self) -> None:
+        def put(headers: dict[str, str] | None = None) -> Request:
+            return Request("PUT", f"/{self.bucket}/object", headers=headers)
+
+        body = unsigned_chunks([b"da", b"ta"], None)
+        without_length = put({"content-encoding": "gzip, aws-chunked"}).sign()
+        for request in [without_length, chunked(put().sign(), 4), chunked(put(), 4).sign(sha256(body))]:
+            self.assert_response(request.send(body), 400, "InvalidRequest")
+        self.assert_absent("object")
+        for sent in [body, b"data"]:
+            self.assert_response(chunked(put(), 4).sign().send(sent), 200)
+            self.assert_object("object", b"data")
+
     def test_one_large_signed_chunk(self):
         data = content(2 * MIB)
         request = chunked(Request("PUT", f"/{self.bucket}/object"), len(data)).sign(SIGNED_CHUNKS)
