@@ -36,8 +36,9 @@ pub(crate) fn normalize(document: &[u8]) -> S3Result<Vec<u8>> {
             },
             other => other,
         };
-        structure.check(&event).map_err(malformed)?;
-        writer.write_event(event).map_err(S3Error::internal_error)?;
+        if structure.check(&event).map_err(malformed)? {
+            writer.write_event(event).map_err(S3Error::internal_error)?;
+        }
     }
 }
 

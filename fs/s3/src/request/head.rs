@@ -3,7 +3,7 @@
 use http::header::HOST;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri};
-use percent_encoding::percent_decode_str;
+use percent_encoding::{CONTROLS, percent_decode_str, percent_encode};
 use s3s::dto::Range;
 use s3s::path::{ParseS3PathError, S3Path, parse_virtual_hosted_style};
 use s3s::{Body, S3Result, s3_error};
@@ -101,6 +101,11 @@ impl Head {
             }
             _ => name.starts_with("x-amz-") && !name.starts_with(METADATA_PREFIX) && name != "x-amz-tagging",
         });
+        // Some clients send the source as raw UTF-8.
+        if let Some(source) = request.headers_mut().get_mut("x-amz-copy-source") {
+            let encoded = percent_encode(source.as_bytes(), CONTROLS).to_string();
+            *source = HeaderValue::try_from(encoded).expect("percent-encoded text is a valid header value");
+        }
         Ok(request)
     }
 }

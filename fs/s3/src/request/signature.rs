@@ -167,7 +167,11 @@ fn canonical_requests(head: &Head, names: &[&str], payload: &str) -> impl Iterat
         let path = if is_raw { head.uri.path().to_owned() } else { encode_path(&head.decoded_path) };
         let mut text = format!("{}\n{path}\n{query}\n", head.method).into_bytes();
         for name in names {
-            let values = joined_values(&head.headers, name, |value| collapse_spaces(value, is_unicode));
+            let mut values = joined_values(&head.headers, name, |value| collapse_spaces(value, is_unicode));
+            // A proxy handles and removes this header, which has only one valid value.
+            if *name == "expect" && !head.headers.contains_key(*name) {
+                values = b"100-continue".to_vec();
+            }
             text.extend([name.as_bytes(), b":", &values, b"\n"].concat());
         }
         text.extend(format!("\n{}\n{payload}", names.join(";")).bytes());

@@ -16,6 +16,10 @@ enum Contents {
     /// Elements whose names `s3s` checks.
     Elements,
     Only(&'static [&'static str]),
+    /// The elements of a part in a completion.
+    Part,
+    /// Text that clients copy from a listing of parts. The ETag already identifies the part, and `s3s` refuses it.
+    Redundant,
 }
 
 impl Contents {
@@ -29,6 +33,7 @@ impl Contents {
             "AccessControlList" => Self::Only(&["Grant"]),
             "CORSConfiguration" => Self::Only(&["CORSRule"]),
             "CompleteMultipartUpload" => Self::Only(&["Part"]),
+            "Part" => Self::Part,
             "Tagging" => Self::Only(&["TagSet"]),
             "TagSet" => Self::Only(&["Tag"]),
             _ => Self::Either,
@@ -46,15 +51,18 @@ pub(super) struct StructureCheck {
 }
 
 impl StructureCheck {
-    /// Fails with the cause if `event` is misplaced.
-    pub(super) fn check(&mut self, event: &Event<'_>) -> Result<(), String> {
+    /// Fails with the cause if `event` is misplaced. Returns false if it is redundant.
+    pub(super) fn check(&mut self, event: &Event<'_>) -> Result<bool, String> {
         match event {
-            Event::Start(element) => self.enter(element)?,
-            Event::Empty(element) => self.enter(element).map(|()| self.leave())?,
-            Event::End(_) => self.leave(),
+            Event::Start(element) | Event::Empty(element) => self.enter(element)?,
+            Event::End(_) => {}
             text => self.add_text(text)?,
         }
-        Ok(())
+        let is_redundant = matches!(self.current, Contents::Redundant);
+        if matches!(event, Event::Empty(_) | Event::End(_)) {
+            self.leave();
+        }
+        Ok(!is_redundant)
     }
 
     fn enter(&mut self, element: &BytesStart<'_>) -> Result<(), String> {
@@ -73,9 +81,14 @@ impl StructureCheck {
         self.parents.push(match self.current {
             Contents::Only(names) if names.contains(&&*name) => self.current,
             Contents::Only(names) => return Err(format!("expected {}, but found {name}", names.join(" or "))),
+            Contents::Redundant => return Err(format!("expected text, but found {name}")),
+            Contents::Part => Contents::Part,
             _ => Contents::Elements,
         });
-        self.current = Contents::of(&name);
+        self.current = match (self.current, &*name) {
+            (Contents::Part, "Size" | "LastModified") => Contents::Redundant,
+            _ => Contents::of(&name),
+        };
         Ok(())
     }
 
@@ -90,7 +103,7 @@ impl StructureCheck {
             Contents::Number if !unsigned.iter().all(u8::is_ascii_digit) => {
                 Err("a number may contain only digits".to_owned())
             }
-            Contents::Elements | Contents::Only(_) if self.has_text => {
+            Contents::Elements | Contents::Only(_) | Contents::Part if self.has_text => {
                 Err(format!("expected an element, but found the text {:.40}", String::from_utf8_lossy(text).trim()))
             }
             _ => Ok(()),

@@ -63,3 +63,21 @@ class Tolerance(BucketTest):
             body = f"<Delete><Object><Key>{text}</Key></Object></Delete>".encode()
             self.assert_response(Request("POST", f"/{self.bucket}", {"delete": ""}).sign().send(body), 200)
             self.assertEqual(self.keys(), ["report"])
+
+    def test_proxy_may_remove_a_signed_expect_header(self) -> None:
+        request = self.request("PUT", headers={"expect": "100-continue"})
+        del request.headers["expect"]
+        self.assert_response(request.send(b"data"), 200)
+
+    def test_copy_source_may_be_raw_utf8(self) -> None:
+        self.put("Résumé 1")
+        copy = self.request("PUT", headers={"x-amz-copy-source": f"{self.bucket}/Résumé%201"})
+        self.assert_response(copy.send(), 200)
+        self.assert_object("object", b"data")
+
+    def test_completion_may_repeat_the_listing_of_parts(self) -> None:
+        upload = self.upload("object").put_all([b"data"])
+        part = f"<PartNumber>1</PartNumber><Size>4</Size><LastModified/><ETag>{upload.etags[1]}</ETag>"
+        body = f"<CompleteMultipartUpload><Part>{part}</Part></CompleteMultipartUpload>"
+        self.assert_response(self.request("POST", {"uploadId": upload.id}).send(body.encode()), 200)
+        self.assert_object("object", b"data")
