@@ -22,7 +22,7 @@ use super::request::{
 };
 use super::response::unquote_etag;
 use super::store::{Caller, Frames, Store, UnreadBody};
-use super::{buckets, cors, forms, objects, uploads};
+use super::{buckets, cors, forms, health, objects, uploads};
 
 /// The operations that public access can allow without a signature.
 const PUBLIC_OPERATIONS: [&str; 6] =
@@ -106,6 +106,10 @@ impl Exchange {
         if head.method == Method::OPTIONS {
             self.0.operation.get_or_init(|| "Preflight");
             return cors::preflight(store, &head).await;
+        }
+        if let Some(probe) = health::Probe::of(&head) {
+            self.0.operation.get_or_init(|| health::OPERATION);
+            return Box::pin(probe.respond(&store.client, &head)).await;
         }
         if let Some(headers) = cors::response_headers(store, &head).await? {
             self.0.cors_headers.get_or_init(|| headers);

@@ -7,7 +7,7 @@
 //! | `daemon` | the configuration, TLS, connections, metrics, startup and shutdown |
 //! | `gateway` | responds to an HTTP request in time, and logs it |
 //! | `exchange` | one request: its authentication, its admission, and its way through `s3s` to an operation |
-//! | `cors`, `forms`, `buckets`, `uploads`, `objects` | the operations |
+//! | `cors`, `forms`, `buckets`, `uploads`, `objects`, `health` | the operations |
 //! | `digest_repair` | `cairn fsck --repair-digest` |
 //! | `request`, `response` | signatures, bodies, unsupported features, and corrections to the output of `s3s` |
 //! | `store` | the client, the caller's rights, bucket settings, and the transfer and listing of objects |
@@ -27,6 +27,7 @@ mod forms;
 #[cfg(any(test, fuzzing))]
 mod fuzz_target;
 mod gateway;
+mod health;
 mod model;
 mod objects;
 mod outage;

@@ -81,3 +81,10 @@ class Tolerance(BucketTest):
         body = f"<CompleteMultipartUpload><Part>{part}</Part></CompleteMultipartUpload>"
         self.assert_response(self.request("POST", {"uploadId": upload.id}).send(body.encode()), 200)
         self.assert_object("object", b"data")
+
+    def test_health_probes_of_minio(self) -> None:
+        for probe in ["live", "ready", "cluster", "cluster/read"]:
+            for method in ["GET", "HEAD"]:
+                self.assert_response(Request(method, f"/minio/health/{probe}").send(), 200)
+        self.assert_response(Request("GET", "/minio/health/cluster", {"maintenance": "true"}).send(), 501)
+        self.assert_response(Request("GET", "/minio/health/live").sign().send(), 404, "NoSuchBucket")
