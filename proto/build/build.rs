@@ -21,6 +21,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             "metadata",
             "node",
             "node_admin",
+            "object_versions",
             "quota",
             "raft",
             "registry",

@@ -22,6 +22,7 @@ mod stamped_entry;
 mod trim;
 mod upload_key;
 mod user_attributes;
+mod versioning;
 
 pub use attribute_mask::{AttributeMask, AttributeMerge};
 pub use blob::{Blob, BlobState, EXTENTS_LIMIT, Extent};
@@ -51,6 +52,10 @@ pub use upload_key::UploadKey;
 pub use user_attributes::{
     USER_ATTRIBUTE_NAME_LIMIT_BYTES, USER_ATTRIBUTE_PREFIX, USER_ATTRIBUTES_LIMIT_BYTES, UserAttributeChange,
     UserAttributeFault, UserAttributeName, UserAttributes,
+};
+#[doc(hidden)]
+pub use versioning::{
+    DefaultRetention, LockSetting, OBJECT_DELETIONS_LIMIT, RetentionPeriod, VersionId, VersioningMode,
 };
 
 use crate::Refusal;

@@ -220,6 +220,18 @@ pub enum RefusalCause {
     /// `NotReady`: the request must wait for the rename of a large directory. The reason changes while the masters make
     /// progress. The request had no effect.
     Renaming,
+    /// `GroupRefused`: a retention or a legal hold protects the version.
+    VersionLocked,
+    /// `GroupRefused`: the request has a lock, but its bucket has no object lock.
+    NoObjectLock,
+    /// `GroupRefused`: the bucket would have object lock without enabled versioning.
+    LockNeedsVersioning,
+    /// `GroupRefused`: the request needs contents, but the version is a delete marker.
+    DeleteMarker,
+    /// `GroupRefused`: the request would delete or rename a bucket that has versions.
+    BucketHasVersions,
+    /// `AccessDenied`: the sender, or the caller of a gateway, may not manage versions.
+    MayNotManageVersions,
 }
 
 impl RefusalCause {
@@ -230,6 +242,12 @@ impl RefusalCause {
             Self::FreeingSpace => "the nodes are full until deleted data has been freed; try again later",
             Self::Planning => "the plan is still being computed",
             Self::Renaming => "a large directory is being renamed",
+            Self::VersionLocked => "the version is locked",
+            Self::NoObjectLock => "the bucket has no object lock",
+            Self::LockNeedsVersioning => "object lock needs versioning to be enabled",
+            Self::DeleteMarker => "the version is a delete marker",
+            Self::BucketHasVersions => "the bucket still has versions",
+            Self::MayNotManageVersions => "the access key may not manage the versions",
         }
     }
 
@@ -240,11 +258,19 @@ impl RefusalCause {
     }
 
     /// Returns the refusal with this cause. `details` continues the label.
-    pub(crate) fn refusal(self, details: &str) -> Refusal {
+    #[must_use]
+    #[doc(hidden)]
+    pub fn refusal(self, details: &str) -> Refusal {
         let why = format!("{}{details}", self.label());
         match self {
             Self::QuotaExceeded => Refusal::NoSpace { what: why },
             Self::KeyReserved | Self::FreeingSpace | Self::Planning | Self::Renaming => Refusal::NotReady { why },
+            Self::VersionLocked
+            | Self::NoObjectLock
+            | Self::LockNeedsVersioning
+            | Self::DeleteMarker
+            | Self::BucketHasVersions => Refusal::GroupRefused { why },
+            Self::MayNotManageVersions => Refusal::AccessDenied { why },
         }
     }
 }
@@ -295,6 +321,17 @@ impl Refusal {
                 ][..],
                 why,
             ),
+            Self::GroupRefused { why } => (
+                &[
+                    RefusalCause::VersionLocked,
+                    RefusalCause::NoObjectLock,
+                    RefusalCause::LockNeedsVersioning,
+                    RefusalCause::DeleteMarker,
+                    RefusalCause::BucketHasVersions,
+                ][..],
+                why,
+            ),
+            Self::AccessDenied { why } => (&[RefusalCause::MayNotManageVersions][..], why),
             _ => return None,
         };
         causes.iter().copied().find(|cause| cause.labels(reason))

@@ -32,6 +32,8 @@ pub use authority_error::AuthorityError;
 pub use caller::{Caller, Guard};
 pub use credentials::{Credentials, CredentialsError};
 pub use credentials_file::CredentialsFile;
+#[doc(hidden)]
+pub use grants::{MANAGE_VERSIONS, may_manage_versions};
 pub use grants::{Right, is_granted, may_publish};
 pub(crate) use needs::AuthorizedRequest;
 pub use needs::{Needs, Role};

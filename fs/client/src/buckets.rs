@@ -1,13 +1,22 @@
 //! Bucket settings, public objects and lifecycle passes. `buckets.proto` describes the calls.
 
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::Key;
+use cairn_proto::records::{Key, LockSetting, VersioningMode};
 use cairn_proto::wire::buckets_client::BucketsClient;
 use cairn_proto::wire::{self, BucketSetting, BucketSettingKind, S3Signer};
 
+use crate::capabilities::Feature;
 use crate::client::Client;
 use crate::error::ClientError;
 use crate::master_calls::CallKind;
+
+/// The versioning and the object lock of a bucket. Each is `None` until it is first set.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct BucketVersioning {
+    pub mode: Option<VersioningMode>,
+    pub lock: Option<LockSetting>,
+}
 
 #[doc(hidden)]
 impl Client {
@@ -23,6 +32,17 @@ impl Client {
         self.connection.masters.call_if_implemented(call, BucketsClient::GET_BUCKET_SETTINGS, request).await
     }
 
+    /// Returns the versioning and the object lock of the bucket with `marker`.
+    pub async fn bucket_versioning(&self, marker: &Key) -> Result<BucketVersioning, ClientError> {
+        let kinds = [BucketSettingKind::Versioning, BucketSettingKind::ObjectLock];
+        let settings = self.bucket_settings(marker, &kinds).await?.unwrap_or_default().settings;
+        let [mode, lock] = kinds.map(|kind| Some(settings.iter().find(|it| it.kind() == kind)?.document.as_str()));
+        Ok(BucketVersioning {
+            mode: mode.map(VersioningMode::parse).transpose().map_err(ClientError::invalid_response)?,
+            lock: lock.map(LockSetting::parse).transpose().map_err(ClientError::invalid_response)?,
+        })
+    }
+
     /// Replaces or removes a setting of the bucket with `marker`.
     pub async fn set_bucket_setting(
         &self,
@@ -30,16 +50,17 @@ impl Client {
         setting: &BucketSetting,
         on_behalf_of: Option<S3Signer>,
     ) -> Result<(), ClientError> {
+        const OPERATION: &str = "change the bucket's settings";
+        if setting.needs_format_9() {
+            self.connection.require(Feature::Versions, OPERATION).await?;
+        }
         let request = |id| wire::SetBucketSettingRequest {
             request: Some(id),
             marker: marker.to_string(),
             setting: Some(setting.clone()),
             on_behalf_of: on_behalf_of.clone(),
         };
-        self.connection
-            .mutate("change the bucket's settings", BucketsClient::SET_BUCKET_SETTING, request)
-            .await
-            .map(drop)
+        self.connection.mutate(OPERATION, BucketsClient::SET_BUCKET_SETTING, request).await.map(drop)
     }
 
     /// Makes an object public or private, if `key` still points at `blob`.
@@ -89,16 +110,18 @@ impl Client {
         self.connection.masters.call_if_implemented(call, BucketsClient::GET_KEY_AGES, request).await
     }
 
-    /// Deletes the `expired` keys whose entries are unchanged, and records `pass`. Returns its new version.
+    /// Deletes the unchanged `expired` keys and the unlocked versions, and records `pass`. Returns its new version.
     pub async fn advance_lifecycle_pass(
         &self,
         pass: &wire::LifecyclePass,
         expired: &[wire::ListedKey],
+        expired_versions: &[wire::ExpiredVersion],
     ) -> Result<u64, ClientError> {
         let request = |id| wire::AdvanceLifecyclePassRequest {
             request: Some(id),
             pass: Some(pass.clone()),
             expired: expired.to_vec(),
+            expired_versions: expired_versions.to_vec(),
         };
         let response = self.connection.mutate("delete expired objects", BucketsClient::ADVANCE_LIFECYCLE_PASS, request);
         Ok(response.await?.applied_index)

@@ -24,6 +24,8 @@ pub(crate) enum Feature {
     SpecialFiles,
     /// Finding a file by its number.
     FileIdentity,
+    /// The right and the bucket settings for object versions.
+    Versions,
 }
 
 impl Connection {
@@ -32,6 +34,7 @@ impl Connection {
         let cluster = self.session().await?.cluster();
         Ok(match feature {
             Feature::History => cluster.serves_history,
+            Feature::Versions => cluster.serves_versions,
             Feature::Directories | Feature::Locks | Feature::SymbolicLinks | Feature::UserAttributes => {
                 cluster.allows_file_tree
             }
@@ -42,7 +45,7 @@ impl Connection {
     /// Refuses the operation `what` unless the masters support `feature`.
     pub(crate) async fn require(&self, feature: Feature, what: &'static str) -> Result<(), ClientError> {
         let why = match feature {
-            Feature::History | Feature::Locks | Feature::FileIdentity => MASTER_TOO_OLD,
+            Feature::History | Feature::Locks | Feature::FileIdentity | Feature::Versions => MASTER_TOO_OLD,
             Feature::Directories => "they need support from all masters; start and upgrade the masters",
             Feature::SymbolicLinks => "symbolic links need support from all masters; start and upgrade them",
             Feature::UserAttributes => "extended attributes need support from all masters; start and upgrade them",

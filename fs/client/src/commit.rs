@@ -13,8 +13,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_proto::ids::{BlobId, TransactionId};
-use cairn_proto::records::{Attributes, ExtentPage, Key, KeyEntry, Precondition, Segment, UserAttributes};
+use cairn_proto::records::{Attributes, ExtentPage, Key, KeyEntry, Precondition, Segment, UserAttributes, VersionId};
+use cairn_proto::transport::Method;
 use cairn_proto::wire::metadata_client::MetadataClient;
+use cairn_proto::wire::object_versions_client::ObjectVersionsClient;
 use cairn_proto::{Refusal, wire};
 use prost::Message;
 use tokio::time::Instant;
@@ -27,12 +29,21 @@ use crate::directories::Anchor;
 use crate::error::ClientError;
 use crate::keys::NameChange;
 use crate::master_calls::{CallError, CallKind, decode};
-use crate::responses::optional_key;
+use crate::responses::{checked_entry, optional_key};
 use crate::session::ClientSession;
 
 const OPERATION: &str = "commit the blob";
 /// Timeout of the first attempt to abort a transaction. A failed abort is retried after the next heartbeat.
 const ABORT_DEADLINE: Duration = Duration::from_secs(3);
+
+/// The result of a commit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct Committed {
+    pub entry: KeyEntry,
+    /// `None` in a bucket without versioning.
+    pub version: Option<VersionId>,
+}
 
 /// The way in which a new blob's contents came about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,6 +77,8 @@ impl<'a> CommitCopy<'a> {
         request.pages =
             if self.is_composed { pages.iter().map(Into::into).collect() } else { pages_for_nodes(&pages, sealed.id) };
         if let Some(options) = self.options {
+            request.lock = options.lock;
+            request.imports.clone_from(&options.imports);
             request.etag = options.etag.map(Into::into);
             request.user_attributes = options.user_attributes.as_ref().map(Into::into);
             request.required_keys = options.required_keys.iter().map(Key::to_string).collect();
@@ -83,7 +96,8 @@ impl Client {
         file: FileChange,
         options: &CommitOptions,
     ) -> Result<(KeyEntry, Vec<Result<(), ClientError>>), ClientError> {
-        self.connection.commit(commit, file, Origin::Written, options).await
+        let (committed, results) = self.connection.commit(commit, file, Origin::Written, options).await?;
+        Ok((committed.entry, results))
     }
 
     /// Aborts a sealed segment that will not be committed, so that its chunks are deleted.
@@ -121,7 +135,7 @@ impl Connection {
         file: FileChange,
         origin: Origin<'_>,
         options: &CommitOptions,
-    ) -> Result<(KeyEntry, Vec<Result<(), ClientError>>), ClientError> {
+    ) -> Result<(Committed, Vec<Result<(), ClientError>>), ClientError> {
         let (changes, user_attributes) = (&options.before, options.user_attributes.as_ref());
         if let Some(feature) = required_feature(commit.attributes, user_attributes) {
             self.discard_on_error(&commit, self.require(feature, OPERATION).await).await?;
@@ -141,6 +155,8 @@ impl Connection {
             required_keys: options.required_keys.iter().map(Key::to_string).collect(),
             on_behalf_of: options.on_behalf_of.clone(),
             publishes: options.publishes,
+            lock: options.lock,
+            imports: options.imports.clone(),
             anchor: options.anchoring.anchor.map(Into::into),
             excludes_namesake: options.anchoring.excludes_namesake,
             marks_existing_directory: options.anchoring.marks_existing_directory,
@@ -151,16 +167,25 @@ impl Connection {
             self.sessions.limits.mark_masters_full();
         }
         let response = self.invalidate_on_error(&[&commit.key], response)?;
+        let version = VersionId::from_wire(response.version_id);
+        if options.imports.is_some() {
+            // An imported version need not be the current one, so its entry is not cached.
+            self.changed_keys(&[&commit.key], response.applied_index);
+            let entry = checked_entry(commit.key.as_str(), response.entry)?.1.entry;
+            return Ok((Committed { entry, version }, Vec::new()));
+        }
         let moved_to = optional_key(response.moved_to)?;
         if moved_to.is_some() || options.anchoring.is_displaced {
             debug_assert!(changes.is_empty(), "an anchored commit has no other changes");
             self.key_cache.invalidate(&commit.key);
             self.open_segments.observe_index(response.applied_index);
             let key = moved_to.unwrap_or(commit.key);
-            return Ok((self.cache_entry(&key, response.applied_index, response.entry)?.entry, Vec::new()));
+            let entry = self.cache_entry(&key, response.applied_index, response.entry)?.entry;
+            return Ok((Committed { entry, version }, Vec::new()));
         }
         let results = self.changed_names(changes, response.before, response.applied_index);
-        Ok((self.changed_to(&commit.key, response.applied_index, response.entry)?.entry, results))
+        let entry = self.changed_to(&commit.key, response.applied_index, response.entry)?.entry;
+        Ok((Committed { entry, version }, results))
     }
 
     /// Returns `result`. If it is an error, first aborts the transaction of `commit`.
@@ -194,7 +219,7 @@ impl Connection {
         let sealed = commit.sealed.as_ref().map(|segment| segment.transaction);
         let Some(transaction) = sealed else {
             let with_id = |id| wire::CommitBlobRequest { request: Some(id), ..request.clone() };
-            return self.mutate(OPERATION, MetadataClient::COMMIT_BLOB, with_id).await;
+            return self.mutate(OPERATION, method_for(&request), with_id).await;
         };
         let session = self.sessions.of(transaction).await?;
         let also_sealed = session.also_sealed(transaction);
@@ -229,11 +254,11 @@ impl Connection {
         session: &ClientSession,
         request: wire::CommitBlobRequest,
     ) -> Result<wire::CommitBlobResponse, ClientError> {
-        let call = self.call(CallKind::Mutation, OPERATION);
+        let (call, path) = (self.call(CallKind::Mutation, OPERATION), method_for(&request).path());
         let response = loop {
             self.sessions.lock_fence.check(OPERATION)?;
             let request = |id| Arc::new(wire::CommitBlobRequest { request: Some(id), ..request.clone() }) as _;
-            match self.send_in_slot(session, call, MetadataClient::COMMIT_BLOB.path(), &request).await {
+            match self.send_in_slot(session, call, path, &request).await {
                 Err(error) if error.awaits_reserved_key(call) => {}
                 response => break response.and_then(|response| decode(response).map_err(CallError::GaveUp)),
             }
@@ -290,6 +315,15 @@ fn commit_request(commit: &BlobCommit, file: FileChange) -> wire::CommitBlobRequ
         appends: file.appends,
         source: file.source.map(BlobId::to_wire).unwrap_or_default(),
         ..wire::CommitBlobRequest::default()
+    }
+}
+
+/// Returns the call for `request`. A master that would ignore its lock or its import lacks that call.
+fn method_for(request: &wire::CommitBlobRequest) -> Method<wire::CommitBlobRequest, wire::CommitBlobResponse> {
+    if request.lock.is_some_and(|lock| lock != wire::ObjectLock::default()) || request.imports.is_some() {
+        ObjectVersionsClient::COMMIT_VERSION
+    } else {
+        MetadataClient::COMMIT_BLOB
     }
 }
 

@@ -248,6 +248,14 @@ impl Connection {
         self.open_segments.observe_index(applied_index);
     }
 
+    /// Like [`Self::changed`], if the new entries of `keys` are unknown.
+    pub(crate) fn changed_keys(&self, keys: &[&Key], applied_index: u64) {
+        self.changed(applied_index);
+        for key in keys {
+            self.key_cache.mark_changed(key, applied_index);
+        }
+    }
+
     /// Checks and caches the entry of `key` in a response.
     pub(crate) fn cache_entry(
         &self,

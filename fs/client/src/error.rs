@@ -203,6 +203,15 @@ impl ClientError {
         matches!(self, Self::NoSpace { why } if RefusalCause::QuotaExceeded.labels(why))
     }
 
+    /// Returns whether the masters refused the request with `cause`.
+    #[doc(hidden)]
+    pub fn has_cause(&self, cause: RefusalCause) -> bool {
+        match self {
+            Self::Refused { why, .. } | Self::AccessDenied { why, .. } | Self::NoSpace { why } => cause.labels(why),
+            _ => false,
+        }
+    }
+
     /// Returns whether the cause is temporary and the operation had no effect, so that it is safe and useful to repeat
     /// it later. A write must be repeated from its first byte, with a new writer.
     ///

@@ -20,6 +20,7 @@ mod keys;
 mod locks;
 mod master_calls;
 mod node_connections;
+mod object_versions;
 mod options;
 mod outage_wait;
 mod quotas;
@@ -68,10 +69,13 @@ pub use writing::{BlobWriter, Part, Recoded, SegmentWriter};
 // Only for the other crates of `cairn-fs`.
 #[doc(hidden)]
 pub use {
-    commit::{CommitOptions, CommitTarget},
+    buckets::BucketVersioning,
+    commit::{CommitOptions, CommitTarget, Committed},
     history::{ChangedKey, Scope},
     locks::{Acquired, ReleaseError},
+    object_versions::{DeletedObject, ListedVersion, LockChange, ObjectDeletion, VersionAuthority, VersionListing},
     outage_wait::OnOutage,
+    reading::VersionLookup,
     session::{LockLease, OpenWriteSource, SessionFence, locks_lost},
     writing::{Composition, OffsetDigests, SegmentChain},
 };

@@ -9,9 +9,11 @@ mod lookup;
 mod read_ahead;
 mod row_gather;
 mod slice_read;
+mod version_lookup;
 
 pub use blob_reader::{BlobReader, VerifiedRows};
 pub use chunk_state::ChunkState;
 pub use found_blob::FoundBlob;
 pub(crate) use row_gather::{ChunkHealth, GatherStep, RowGather};
 pub(crate) use slice_read::SlicePolicy;
+pub use version_lookup::VersionLookup;

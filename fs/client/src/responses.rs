@@ -2,9 +2,10 @@
 
 use std::error::Error;
 
+use bytes::Bytes;
 use cairn_codec::Layout;
-use cairn_proto::records::{Key, StampedEntry};
-use cairn_proto::wire;
+use cairn_proto::records::{Key, StampedEntry, UserAttributes};
+use cairn_proto::{Refusal, wire};
 use tonic::Status;
 
 use crate::error::ClientError;
@@ -44,6 +45,24 @@ pub(crate) fn none_if_not_found<T>(response: Result<T, ClientError>) -> Result<O
         Err(ClientError::KeyNotFound { .. }) => Ok(None),
         Err(error) => Err(error),
     }
+}
+
+/// Decodes the refusal of one change in a batch of the operation `what`.
+pub(crate) fn refusal_in_batch(what: &'static str, details: Bytes) -> ClientError {
+    match Refusal::from_details(details) {
+        Some(refusal) => ClientError::from_refusal(what, refusal),
+        None => ClientError::invalid_response("a refused change has no reason"),
+    }
+}
+
+/// Validates an entry with extended attributes.
+pub(crate) fn entry_with_attributes(
+    key: &Key,
+    mut entry: Option<wire::KeyEntry>,
+) -> Result<(StampedEntry, UserAttributes), ClientError> {
+    let attributes = entry.as_mut().map(UserAttributes::take_from).transpose();
+    let attributes = attributes.map_err(ClientError::invalid_response)?.unwrap_or_default();
+    Ok((checked_entry(key.as_str(), entry)?.1, attributes))
 }
 
 /// Validates a layout.

@@ -1,13 +1,27 @@
 //! The S3 error for a failed call. The conversion is public, and only the crate of [`ClientError`] can implement it.
 
+use cairn_proto::RefusalCause;
 use http::StatusCode;
 use s3s::{S3Error, S3ErrorCode, s3_error};
 
 use crate::error::ClientError;
 
+/// The refusals that the caller can correct, whose messages name no daemon.
+const VERSIONING_CODES: [(RefusalCause, S3ErrorCode); 6] = [
+    (RefusalCause::VersionLocked, S3ErrorCode::AccessDenied),
+    (RefusalCause::NoObjectLock, S3ErrorCode::InvalidRequest),
+    (RefusalCause::LockNeedsVersioning, S3ErrorCode::InvalidBucketState),
+    (RefusalCause::DeleteMarker, S3ErrorCode::MethodNotAllowed),
+    (RefusalCause::BucketHasVersions, S3ErrorCode::BucketNotEmpty),
+    (RefusalCause::MayNotManageVersions, S3ErrorCode::AccessDenied),
+];
+
 impl From<ClientError> for S3Error {
     fn from(error: ClientError) -> Self {
         let message = error.to_string();
+        if let Some((_, code)) = VERSIONING_CODES.into_iter().find(|(cause, _)| error.has_cause(*cause)) {
+            return Self::with_message(code, message);
+        }
         // The cause may name daemons and their addresses, so the caller does not get it.
         let concealed = |code, message: &'static str| {
             let mut concealed = Self::with_message(code, message);

@@ -13,7 +13,7 @@ use cairn_proto::{Refusal, wire};
 
 use crate::clock::WallClock;
 use crate::cluster::context::Context;
-use crate::metadata::access::{check_s3_signer, permits};
+use crate::metadata::access::{check_manages_versions, check_s3_signer, permits};
 use crate::metadata::blobs::plan_public_access;
 use crate::state::buckets::{restart_pass, setting_key, write_setting};
 use crate::state::cluster_clock::CLIENT_TOLERANCE_MS;
@@ -74,6 +74,9 @@ impl BucketManager {
         let plan = |session: &mut StoreSession| {
             if let Some(signer) = &request.on_behalf_of {
                 check_s3_signer(&State(session), signer, self.context.clock.unix_ms())?;
+            }
+            if setting.manages_versions() {
+                check_manages_versions(&State(session), rights, request.on_behalf_of.as_ref(), marker)?;
             }
             file_of_marker(&State(session), marker)?;
             if !setting.document.is_empty() {

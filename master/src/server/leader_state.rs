@@ -284,6 +284,7 @@ impl LeaderState {
             allows_file_tree: Format::FileTree.is_allowed(&state)?,
             allows_file_identity: Format::FileIdentity.is_allowed(&state)?,
             allows_tree_leases: Format::FileIdentity.is_allowed(&state)?,
+            serves_versions: true,
             serves_history: true,
             has_quotas: !KeyRules::read(&state)?.quota_lengths.is_empty(),
         })
@@ -326,6 +327,7 @@ impl LeaderState {
             allows_file_tree: Format::FileTree.is_allowed(&State(view.as_ref()))?,
             allows_file_identity: Format::FileIdentity.is_allowed(&State(view.as_ref()))?,
             allows_tree_leases: Format::FileIdentity.is_allowed(&State(view.as_ref()))?,
+            serves_versions: true,
             serves_history: true,
             has_quotas: !KeyRules::read(&State(view.as_ref()))?.quota_lengths.is_empty(),
             wants_reservations,

@@ -2,9 +2,9 @@
 
 use prost::Message;
 
-use super::DELIMITER;
+use super::{DELIMITER, LockSetting, VersioningMode};
 use crate::Refusal;
-use crate::security::{Right, is_granted, may_publish};
+use crate::security::{MANAGE_VERSIONS, Right, is_granted, may_manage_versions, may_publish};
 use crate::wire::{BucketSetting, BucketSettingKind, Grant, PublicAction, PublicGrant};
 
 /// Maximum size of one encoded setting.
@@ -20,8 +20,17 @@ pub fn bucket_of(key: &str) -> Option<&str> {
 
 impl BucketSettingKind {
     /// All kinds, in order.
-    pub const ALL: &'static [Self] =
-        &[Self::Acl, Self::Policy, Self::Cors, Self::Tags, Self::Lifecycle, Self::Ownership];
+    pub const ALL: &'static [Self] = &[
+        Self::Acl,
+        Self::Policy,
+        Self::Cors,
+        Self::Tags,
+        Self::Lifecycle,
+        Self::Ownership,
+        Self::PublicAccessBlock,
+        Self::Versioning,
+        Self::ObjectLock,
+    ];
     /// The kinds that have grants.
     pub const PUBLIC: &'static [Self] = &[Self::Acl, Self::Policy];
 
@@ -36,6 +45,9 @@ impl BucketSettingKind {
             Self::Tags => "tags",
             Self::Lifecycle => "lifecycle",
             Self::Ownership => "ownership",
+            Self::PublicAccessBlock => "public-access-block",
+            Self::Versioning => "versioning",
+            Self::ObjectLock => "object-lock",
         }
     }
 }
@@ -65,7 +77,7 @@ impl BucketSetting {
     /// Returns a setting without grants. An empty `document` removes the setting.
     #[must_use]
     pub fn new(kind: BucketSettingKind, document: String) -> Self {
-        Self { kind: kind.into(), document, grants: Vec::new() }
+        Self { kind: kind.into(), document, ..Self::default() }
     }
 
     /// Fails unless the setting can be stored for the bucket with `marker`.
@@ -81,14 +93,37 @@ impl BucketSetting {
         } else if self.encoded_len() > BUCKET_SETTING_LIMIT_BYTES {
             Err(Refusal::invalid(format!("a bucket setting may have at most {BUCKET_SETTING_LIMIT_BYTES} bytes")))
         } else {
-            Ok(())
+            match self.kind() {
+                BucketSettingKind::Versioning => VersioningMode::parse(&self.document).map(drop),
+                BucketSettingKind::ObjectLock => LockSetting::parse(&self.document).map(drop),
+                _ => Ok(()),
+            }
         }
+    }
+
+    /// Returns whether a master before state format 9 would refuse the setting, or ignore a part of it.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn needs_format_9(&self) -> bool {
+        self.expires_versions || self.kind() > BucketSettingKind::Ownership
+    }
+
+    /// Returns whether storing the setting needs the right to manage versions.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn manages_versions(&self) -> bool {
+        self.expires_versions
+            || self.kind() == BucketSettingKind::ObjectLock
+            || (self.kind() == BucketSettingKind::Versioning && self.document != VersioningMode::Enabled.name())
     }
 
     /// Returns the name and the prefix of a right that `grants` lack to store the setting in the bucket with `marker`.
     /// Nobody can give the public a right that they do not have.
     #[must_use]
     pub fn missing_right<'a>(&'a self, grants: &[Grant], marker: &'a str) -> Option<(&'static str, &'a str)> {
+        if self.manages_versions() && !may_manage_versions(grants, marker) {
+            return Some((MANAGE_VERSIONS, marker));
+        }
         let lacks = |right: Right, start: &'a str| (!is_granted(grants, right, start)).then_some((right.name(), start));
         let passes_on = |grant: &'a PublicGrant| match grant.action() {
             PublicAction::Read => lacks(Right::Read, &grant.prefix),
@@ -97,9 +132,11 @@ impl BucketSetting {
         };
         match self.kind() {
             BucketSettingKind::Ownership if !self.document.is_empty() => lacks(Right::Write, marker),
-            BucketSettingKind::Cors | BucketSettingKind::Tags | BucketSettingKind::Lifecycle => {
-                lacks(Right::Write, marker).or_else(|| lacks(Right::Delete, marker))
-            }
+            BucketSettingKind::Cors
+            | BucketSettingKind::Tags
+            | BucketSettingKind::Lifecycle
+            | BucketSettingKind::Versioning
+            | BucketSettingKind::ObjectLock => lacks(Right::Write, marker).or_else(|| lacks(Right::Delete, marker)),
             _ if may_publish(grants, marker) => self.grants.iter().find_map(passes_on),
             _ => Some(("publish", marker)),
         }

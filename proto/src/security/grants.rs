@@ -2,6 +2,9 @@ use super::Peer;
 use super::peer::ADMINISTRATOR;
 use crate::wire::{AccessKey, Grant};
 
+/// The name of the right to destroy object versions and to change what protects them.
+pub const MANAGE_VERSIONS: &str = "manage-versions";
+
 /// A permission on a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Right {
@@ -49,13 +52,20 @@ pub fn may_publish(grants: &[Grant], start: &str) -> bool {
     grants.iter().any(|grant| grant.publish && start.starts_with(&grant.prefix))
 }
 
+/// Returns whether any of `grants` allows managing the versions of all keys that begin with `start`.
+#[must_use]
+pub fn may_manage_versions(grants: &[Grant], start: &str) -> bool {
+    grants.iter().any(|grant| grant.manage_versions && start.starts_with(&grant.prefix))
+}
+
 impl Grant {
     /// Returns the names of the granted rights, separated by commas.
     #[must_use]
     pub fn rights_text(&self) -> String {
         let rights = [Right::Read, Right::Write, Right::Delete, Right::List].into_iter();
         let names = rights.filter(|right| right.is_in(self)).map(Right::name);
-        names.chain(self.publish.then_some("publish")).collect::<Vec<_>>().join(",")
+        let names = names.chain(self.publish.then_some("publish"));
+        names.chain(self.manage_versions.then_some(MANAGE_VERSIONS)).collect::<Vec<_>>().join(",")
     }
 }
 

@@ -31,6 +31,7 @@ use crate::wire::{
     ListSnapshotsRequest, ListVersionsRequest, PurgeRequest, ResolvePointRequest, RestoreVersionRequest,
     SetQuotaRequest,
 };
+use crate::wire::{DeleteObjectsRequest, ImportDeleteMarkerRequest, ListObjectVersionsRequest, SetObjectLockRequest};
 use crate::wire::{EvictClientRequest, ListClientsRequest, ReportBackupsRequest};
 use crate::wire::{FollowKeyRequest, GetS3SecretRequest, ProbeNodesRequest, SetS3SecretRequest};
 use crate::wire::{GetChunksRequest, ListKeyChangesRequest, ListLostSettingsRequest, RebuildChunksRequest};
@@ -201,7 +202,9 @@ needs! {
         Needs { blobs, ..needs }.in_request_session(it.request.as_ref())
     };
     LookUpRequest: |it| match &it.target {
-        Some(look_up_request::Target::Key(key)) if it.entry_only && it.at_index == 0 && !it.with_user_attributes => {
+        Some(look_up_request::Target::Key(key))
+            if it.entry_only && it.at_index == 0 && it.version_id == 0 && !it.with_user_attributes =>
+        {
             Needs::keys([(Right::List, key.as_str())])
         }
         Some(look_up_request::Target::Key(key)) => Needs::keys([(Right::Read, key.as_str())]),
@@ -273,6 +276,17 @@ needs! {
     SetBucketSettingRequest: |it| Needs::of(Role::Client).in_request_session(it.request.as_ref());
     SetPublicRequest: |it| Needs::of(Role::Client).in_request_session(it.request.as_ref());
     AdvanceLifecyclePassRequest: |it| Needs::of(Role::Administrator).in_request_session(it.request.as_ref());
+    ListObjectVersionsRequest: |it| Needs::keys([(Right::List, it.prefix.as_str())]);
+    // The service checks the right to manage versions for these three.
+    DeleteObjectsRequest: |it| {
+        let keys: Vec<_> = it.deletions.iter().map(|deletion| (Right::Delete, deletion.key.as_str())).collect();
+        Needs::keys(keys).in_request_session(it.request.as_ref())
+    };
+    SetObjectLockRequest: |it| Needs::keys([(Right::Write, it.key.as_str())]).in_request_session(it.request.as_ref());
+    ImportDeleteMarkerRequest: |it| {
+        let key = it.key.as_str();
+        Needs::keys([(Right::Write, key), (Right::Delete, key)]).in_request_session(it.request.as_ref())
+    };
     AcquireLockRequest: |it| {
         let watched = it.watch.as_ref().map(|watch| (Right::List, watch.prefix.as_str()));
         let keys: Vec<_> = [right_for_lock(it.target.as_ref(), it.lock.as_ref())].into_iter().chain(watched).collect();

@@ -48,8 +48,15 @@ async fn issue_unless_saved(client: &Client, saved: Option<AccessKeyId>) -> Resu
     // Access keys cannot be deleted, so reuse the one from an earlier start.
     let earlier = listing.keys.iter().find(|key| key.name == KEY_NAME && !key.disabled);
     let id = earlier.and_then(|key| AccessKeyId::from_wire(&key.id).ok()).unwrap_or_else(AccessKeyId::generate);
-    let grants =
-        vec![Grant { prefix: String::new(), read: true, write: true, delete: true, list: true, publish: true }];
+    let grants = vec![Grant {
+        prefix: String::new(),
+        read: true,
+        write: true,
+        delete: true,
+        list: true,
+        publish: true,
+        manage_versions: true,
+    }];
     client
         .put_access_key(AccessKey { id: id.to_wire(), name: KEY_NAME.to_owned(), grants, ..AccessKey::default() })
         .await?;

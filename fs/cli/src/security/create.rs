@@ -103,6 +103,10 @@ pub(super) struct RightsArguments {
     #[arg(long, value_name = "PREFIX")]
     publish: Vec<KeyPrefix>,
 
+    /// Allow destroying versions and managing object lock with this prefix; --all does not include this
+    #[arg(long, value_name = "PREFIX")]
+    manage_versions: Vec<KeyPrefix>,
+
     /// Allow full access to all keys, and administrative commands
     #[arg(long)]
     administrator: bool,
@@ -116,7 +120,8 @@ impl RightsArguments {
 
     /// Warns once about each prefix that may grant other keys than intended.
     pub(super) fn warn(&self) {
-        let prefixes = [&self.read, &self.write, &self.delete, &self.list, &self.all, &self.publish];
+        let prefixes =
+            [&self.read, &self.write, &self.delete, &self.list, &self.all, &self.publish, &self.manage_versions];
         let mut seen = HashSet::new();
         prefixes.into_iter().flatten().filter(|prefix| seen.insert(prefix.as_str())).for_each(KeyPrefix::warn);
     }
@@ -138,6 +143,7 @@ impl RightsArguments {
         give(&self.delete, |grant| grant.delete = true);
         give(&self.list, |grant| grant.list = true);
         give(&self.publish, |grant| grant.publish = true);
+        give(&self.manage_versions, |grant| grant.manage_versions = true);
         give(&self.all, |grant| (grant.read, grant.write, grant.delete, grant.list) = (true, true, true, true));
         grants
     }
@@ -310,6 +316,7 @@ mod tests {
             list: Vec::new(),
             all: prefixes(&["mine/"]),
             publish: Vec::new(),
+            manage_versions: Vec::new(),
             administrator: false,
         };
         let grant = |prefix: &str, read, write, delete, list| Grant {
@@ -318,7 +325,7 @@ mod tests {
             write,
             delete,
             list,
-            publish: false,
+            ..Grant::default()
         };
         let expected = [
             grant("photos/", true, true, false, false),

@@ -6,7 +6,7 @@ use cairn_proto::wire;
 use cairn_proto::wire::access_client::AccessClient;
 use cairn_proto::wire::buckets_client::BucketsClient;
 
-use crate::capabilities::MASTER_TOO_OLD;
+use crate::capabilities::{Feature, MASTER_TOO_OLD};
 use crate::client::Client;
 use crate::error::ClientError;
 
@@ -45,11 +45,20 @@ impl Client {
         if (key.disabled && is_initial_administrator) || (!key.disabled && key.expiry_ms().is_some()) {
             self.access_clock_ms().await?;
         }
+        self.require_known_rights(&key).await?;
+        let request = wire::PutAccessKeyRequest { key: Some(key) };
+        self.connection.send_idempotent("change the access key", AccessClient::PUT_ACCESS_KEY, request).await?;
+        Ok(())
+    }
+
+    /// Fails if the elected master would store `key` without one of its rights.
+    async fn require_known_rights(&self, key: &wire::AccessKey) -> Result<(), ClientError> {
         if key.grants.iter().any(|grant| grant.publish) && self.list_public().await?.is_none() {
             return Err(ClientError::Refused { what: "grant the publish right", why: MASTER_TOO_OLD.to_owned() });
         }
-        let request = wire::PutAccessKeyRequest { key: Some(key) };
-        self.connection.send_idempotent("change the access key", AccessClient::PUT_ACCESS_KEY, request).await?;
+        if key.grants.iter().any(|grant| grant.manage_versions) {
+            self.connection.require(Feature::Versions, "grant the right to manage versions").await?;
+        }
         Ok(())
     }
 
@@ -67,6 +76,9 @@ impl Client {
     /// Creates an access key with the S3 id and secret that it had in another system.
     #[doc(hidden)]
     pub async fn import_s3_key(&self, request: wire::ImportS3KeyRequest) -> Result<(), ClientError> {
+        if let Some(key) = &request.key {
+            self.require_known_rights(key).await?;
+        }
         self.connection.send_idempotent("import the access key", BucketsClient::IMPORT_S3_KEY, request).await.map(drop)
     }
 

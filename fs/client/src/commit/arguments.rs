@@ -5,7 +5,7 @@ use cairn_proto::ids::BlobId;
 use cairn_proto::records::{
     AttributeMerge, Attributes, ETag, Extent, ExtentPage, Key, Precondition, Segment, UserAttributes,
 };
-use cairn_proto::wire::S3Signer;
+use cairn_proto::wire::{ObjectLock, S3Signer, VersionImport};
 
 use crate::directories::Anchor;
 use crate::keys::NameChange;
@@ -134,4 +134,7 @@ pub struct CommitOptions {
     /// Whether the new contents are public. Masters before state format 8 ignore it.
     pub publishes: bool,
     pub anchoring: Anchoring,
+    /// The lock of the new version. Without a retention, the bucket's default applies.
+    pub lock: Option<ObjectLock>,
+    pub imports: Option<VersionImport>,
 }

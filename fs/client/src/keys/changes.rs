@@ -3,14 +3,16 @@
 use cairn_proto::ids::BlobId;
 use cairn_proto::records::{
     AttributeMask, Attributes, Key, Precondition, StampedEntry, USER_ATTRIBUTES_LIMIT_BYTES, UserAttributeChange,
-    UserAttributeFault,
+    UserAttributeFault, VersionId,
 };
 use cairn_proto::wire::metadata_client::MetadataClient;
+use cairn_proto::wire::object_versions_client::ObjectVersionsClient;
 use cairn_proto::wire::{self, UserAttributeOutcome};
 
 use crate::capabilities::Feature;
 use crate::client::Client;
 use crate::error::ClientError;
+use crate::master_calls::UNKNOWN_CALL;
 
 /// Error of [`Client::change_user_attributes`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -31,8 +33,7 @@ impl Client {
             |id| wire::DeleteRequest { request: Some(id), key: key.to_string(), precondition: precondition.to_wire() };
         let response = self.connection.mutate("delete the key", MetadataClient::DELETE, request);
         let applied_index = self.connection.invalidate_on_error(&[key], response.await)?.applied_index;
-        self.connection.changed(applied_index);
-        self.connection.key_cache.mark_changed(key, applied_index);
+        self.connection.changed_keys(&[key], applied_index);
         Ok(())
     }
 
@@ -94,8 +95,7 @@ impl Client {
         let response = response.inspect_err(|_| self.connection.key_cache.invalidate_parent(to));
         let wire::RenameResponse { applied_index, entry } =
             self.connection.invalidate_on_error(&[from, to], response)?;
-        self.connection.changed(applied_index);
-        self.connection.key_cache.mark_changed(from, applied_index);
+        self.connection.changed_keys(&[from], applied_index);
         if entry.is_some() {
             self.connection.key_cache.invalidate(to);
             self.connection.cache_entry(to, applied_index, entry)?;
@@ -134,6 +134,40 @@ impl Client {
         file: u64,
         change: &UserAttributeChange,
     ) -> Result<StampedEntry, UserAttributeError> {
+        let response = self.send_attribute_change(key, None, file, change).await?;
+        Ok(self.connection.changed_to(key, response.applied_index, response.entry)?)
+    }
+
+    /// Like [`Self::change_user_attributes`], for `version` or the current one. Returns the version's id, if its bucket
+    /// has versioning.
+    #[doc(hidden)]
+    pub async fn change_version_attributes(
+        &self,
+        key: &Key,
+        version: Option<VersionId>,
+        file: u64,
+        change: &UserAttributeChange,
+    ) -> Result<Option<VersionId>, UserAttributeError> {
+        let response = match self.send_attribute_change(key, version, file, change).await {
+            // Every object of an older master is a null version.
+            Err(UserAttributeError::Client(ClientError::Refused { why, .. }))
+                if why == UNKNOWN_CALL && version == Some(VersionId::Null) =>
+            {
+                self.send_attribute_change(key, None, file, change).await?
+            }
+            response => response?,
+        };
+        self.connection.changed_keys(&[key], response.applied_index);
+        Ok(VersionId::from_wire(response.version_id))
+    }
+
+    async fn send_attribute_change(
+        &self,
+        key: &Key,
+        version: Option<VersionId>,
+        file: u64,
+        change: &UserAttributeChange,
+    ) -> Result<wire::ChangeUserAttributesResponse, UserAttributeError> {
         const OPERATION: &str = "change the extended attributes";
         use UserAttributeChange::{Create, Replace, Set};
         // A request over the message limit could never be sent, and would be retried until the deadline.
@@ -148,13 +182,16 @@ impl Client {
             key: key.to_string(),
             file,
             change: Some(change.into()),
+            version_id: version.map_or(0, VersionId::to_wire),
         };
-        let response = connection.mutate(OPERATION, MetadataClient::CHANGE_USER_ATTRIBUTES, request).await;
+        let method = match version {
+            Some(_) => ObjectVersionsClient::CHANGE_VERSION_ATTRIBUTES,
+            None => MetadataClient::CHANGE_USER_ATTRIBUTES,
+        };
+        let response = connection.mutate(OPERATION, method, request).await;
         let response = connection.invalidate_on_error(&[key], response)?;
         let fault = match response.outcome() {
-            UserAttributeOutcome::Applied => {
-                return Ok(connection.changed_to(key, response.applied_index, response.entry)?);
-            }
+            UserAttributeOutcome::Applied => return Ok(response),
             UserAttributeOutcome::Exists => UserAttributeFault::Exists,
             UserAttributeOutcome::Missing => UserAttributeFault::Missing,
             UserAttributeOutcome::TooLarge => UserAttributeFault::TooLarge,

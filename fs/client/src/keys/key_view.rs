@@ -11,7 +11,7 @@ use crate::client::Client;
 use crate::connection::Connection;
 use crate::error::ClientError;
 use crate::reading::FoundBlob;
-use crate::responses::{checked_entry, none_if_not_found, optional_key};
+use crate::responses::{checked_entry, entry_with_attributes, none_if_not_found, optional_key};
 
 /// One page of a listing, in key order, with the change time of each file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -75,12 +75,8 @@ impl KeyView {
     /// Returns the entry of `key` with its extended attributes, or `None` if the key does not exist. Needs the read
     /// right.
     pub async fn user_attributes(&self, key: &Key) -> Result<Option<(StampedEntry, UserAttributes)>, ClientError> {
-        let Some(mut response) = self.look_up_entry("read the extended attributes", key, true).await? else {
-            return Ok(None);
-        };
-        let attributes = response.entry.as_mut().map(UserAttributes::take_from).transpose();
-        let attributes = attributes.map_err(ClientError::invalid_response)?.unwrap_or_default();
-        Ok(Some((checked_entry(key.as_str(), response.entry)?.1, attributes)))
+        let response = self.look_up_entry("read the extended attributes", key, true).await?;
+        response.map(|response| entry_with_attributes(key, response.entry)).transpose()
     }
 
     /// Like [`Client::look_up`].

@@ -15,6 +15,7 @@ use crate::client::Client;
 use crate::connection::Connection;
 use crate::error::ClientError;
 use crate::master_calls::{CallError, CallKind};
+use crate::responses::refusal_in_batch;
 use crate::retry::RetryLog;
 
 /// Maximum number of name changes that the masters apply in one command.
@@ -208,8 +209,11 @@ impl Connection {
         for key in changes.iter().flat_map(NameChange::keys) {
             self.key_cache.mark_changed(key, applied_index);
         }
-        let mut refused: HashMap<u32, ClientError> =
-            response.refused.into_iter().map(|refused| (refused.position, reason(refused))).collect();
+        let mut refused: HashMap<u32, ClientError> = response
+            .refused
+            .into_iter()
+            .map(|refused| (refused.position, refusal_in_batch(OPERATION, refused.details)))
+            .collect();
         (0..).zip(changes).map(|(position, _)| refused.remove(&position).map_or(Ok(()), Err)).collect()
     }
 
@@ -242,12 +246,5 @@ impl Connection {
                 sleep(RETRY_PAUSE).await;
             }
         }
-    }
-}
-
-fn reason(refused: wire::RefusedChange) -> ClientError {
-    match Refusal::from_details(refused.details) {
-        Some(refusal) => ClientError::from_refusal(OPERATION, refusal),
-        None => ClientError::invalid_response("a refused change has no reason"),
     }
 }

@@ -43,13 +43,20 @@ pub(crate) const UNSUPPORTED: &str = "the elected master does not support direct
 /// The end of the gRPC paths of the calls for S3, which need support from every master.
 const S3_CALLS: &str = "S3Secret";
 /// The starts of the paths of the calls that need state format 8 or 9.
-const RECENT_CALLS: [&str; 5] = [
+const RECENT_CALLS: [&str; 10] = [
     "/cairn.v1.Buckets/Set",
     "/cairn.v1.Buckets/Import",
     "/cairn.v1.History/LockSnapshot",
     "/cairn.v1.History/SetSnapshotSchedule",
     "/cairn.v1.History/ListSnapshotSchedules",
+    "/cairn.v1.ObjectVersions/Change",
+    "/cairn.v1.ObjectVersions/Commit",
+    "/cairn.v1.ObjectVersions/Delete",
+    "/cairn.v1.ObjectVersions/Import",
+    "/cairn.v1.ObjectVersions/Set",
 ];
+/// The reason why a master refuses one of [`RECENT_CALLS`] that it lacks.
+pub(crate) const UNKNOWN_CALL: &str = "a master does not support it; upgrade all masters";
 
 /// Outcome of one attempt of a call.
 enum Attempt<T> {
@@ -376,7 +383,7 @@ async fn send(channel: DirectChannel, path: &'static str, request: AnyMessage) -
             Refusal::GroupRefused { why: UNSUPPORTED.to_owned() }.into()
         }
         Code::Unimplemented if RECENT_CALLS.iter().any(|start| path.starts_with(start)) => {
-            Refusal::GroupRefused { why: "a master does not support it; upgrade all masters".to_owned() }.into()
+            Refusal::GroupRefused { why: UNKNOWN_CALL.to_owned() }.into()
         }
         Code::Unimplemented if path.ends_with(S3_CALLS) => {
             Refusal::GroupRefused { why: "a master does not support S3; upgrade all masters".to_owned() }.into()

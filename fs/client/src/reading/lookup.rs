@@ -1,16 +1,17 @@
 use std::collections::HashSet;
 
 use cairn_proto::ids::{BlobId, PageId, SegmentId};
-use cairn_proto::records::{BlobState, Key, KeyEntry, PAGES_LIMIT, StampedEntry, Trim};
+use cairn_proto::records::{BlobState, Key, KeyEntry, PAGES_LIMIT, StampedEntry, Trim, UserAttributes, VersionId};
 use cairn_proto::wire;
 use cairn_proto::wire::metadata_client::MetadataClient;
 
 use super::blob_reader::BlobReader;
 use super::found_blob::{FetchedMetadata, FoundBlob};
+use super::version_lookup::VersionLookup;
 use crate::client::Client;
 use crate::connection::Connection;
 use crate::error::ClientError;
-use crate::responses::none_if_not_found;
+use crate::responses::{entry_with_attributes, none_if_not_found};
 
 /// Maximum number of requests in one lookup. Each response has at least one new page, and the rest of the limit is for
 /// a key that changes meanwhile.
@@ -44,6 +45,37 @@ impl Client {
             Err(error) => Err(error),
         }
     }
+
+    /// Like [`Client::look_up`], for `version` or else the latest one.
+    #[doc(hidden)]
+    pub async fn look_up_object_version(
+        &self,
+        key: &Key,
+        version: Option<VersionId>,
+    ) -> Result<VersionLookup<FoundBlob>, ClientError> {
+        let request = self.connection.version_request(key, version);
+        let found = self.connection.look_up_blob_or_marker(request, None, FetchedMetadata::default()).await;
+        Ok(none_if_not_found(found)?.map_or(VersionLookup::Missing, |(found, _)| found.matching(version)))
+    }
+
+    /// Returns the entry and the extended attributes of `version`, or else of the latest one.
+    #[doc(hidden)]
+    pub async fn version_attributes(
+        &self,
+        key: &Key,
+        version: Option<VersionId>,
+    ) -> Result<VersionLookup<(StampedEntry, UserAttributes)>, ClientError> {
+        let request = self.connection.version_request(key, version);
+        let request = wire::LookUpRequest { entry_only: true, with_user_attributes: true, ..request };
+        let response = self.connection.send_idempotent("look up the version", MetadataClient::LOOK_UP, request).await;
+        let Some(response) = none_if_not_found(response)? else { return Ok(VersionLookup::Missing) };
+        self.connection.open_segments.observe_index(response.applied_index);
+        let found = match response.version {
+            Some(marker) if marker.is_delete_marker => VersionLookup::DeleteMarker(marker),
+            found => VersionLookup::Found(entry_with_attributes(key, response.entry)?, found),
+        };
+        Ok(found.matching(version))
+    }
 }
 
 impl Connection {
@@ -63,14 +95,24 @@ impl Connection {
         Ok(none_if_not_found(self.look_up(request, None, FetchedMetadata::default()).await)?.map(|(found, _)| found))
     }
 
-    /// Looks up a blob and returns it with the log index of the response. A session is opened first, so that its next
-    /// heartbeat reports the blob's segments.
+    /// Looks up a blob and returns it with the log index of the response.
     async fn look_up(
         &self,
         request: wire::LookUpRequest,
         known: Option<StampedEntry>,
-        mut fetched: FetchedMetadata,
+        fetched: FetchedMetadata,
     ) -> Result<(FoundBlob, u64), ClientError> {
+        let (found, applied_index) = self.look_up_blob_or_marker(request, known, fetched).await?;
+        Ok((found.into_contents()?, applied_index))
+    }
+
+    /// Sends the requests of a lookup. A session is opened first, so that its next heartbeat reports the blob.
+    async fn look_up_blob_or_marker(
+        &self,
+        request: wire::LookUpRequest,
+        known: Option<StampedEntry>,
+        mut fetched: FetchedMetadata,
+    ) -> Result<(VersionLookup<FoundBlob>, u64), ClientError> {
         // Register the lookup first, so that a session that expires from now on is replaced.
         let _in_flight = self.open_segments.start_lookup();
         self.session().await?;
@@ -80,11 +122,15 @@ impl Connection {
             let (known_pages, min_applied_index) = (fetched.known_pages(), self.open_segments.applied_index());
             let request = wire::LookUpRequest { known_pages, min_applied_index, ..request.clone() };
             let mut response = self.send_idempotent("look up the blob", MetadataClient::LOOK_UP, request).await?;
-            let applied_index = response.applied_index;
+            let (applied_index, version) = (response.applied_index, response.version);
             self.open_segments.observe_index(applied_index);
+            if let Some(marker) = version.filter(|version| version.is_delete_marker) {
+                return Ok((VersionLookup::DeleteMarker(marker), applied_index));
+            }
             fetched.add(&mut response).map_err(ClientError::invalid_response)?;
             if response.blob.as_ref().is_none_or(|blob| fetched.has_pages_of(blob)) {
-                return Ok((FoundBlob::from_wire(response, fetched, known, &self.open_segments)?, applied_index));
+                let found = FoundBlob::from_wire(response, fetched, known, &self.open_segments)?;
+                return Ok((VersionLookup::Found(found, version), applied_index));
             }
         }
         Err(ClientError::invalid_response(format!("{LOOKUP_REQUESTS_LIMIT} responses did not complete the lookup")))
@@ -102,6 +148,11 @@ impl Connection {
     fn lookup_request(&self, target: wire::look_up_request::Target) -> wire::LookUpRequest {
         let min_applied_index = self.open_segments.applied_index();
         wire::LookUpRequest { target: Some(target), min_applied_index, reads_pages: true, ..Default::default() }
+    }
+
+    fn version_request(&self, key: &Key, version: Option<VersionId>) -> wire::LookUpRequest {
+        let request = self.lookup_request(wire::look_up_request::Target::Key(key.to_string()));
+        wire::LookUpRequest { version_id: version.map_or(0, VersionId::to_wire), with_version: true, ..request }
     }
 
     /// Returns the ids of a blob's extent pages, or none if the blob is gone or this client may not read it.

@@ -35,6 +35,7 @@ pub(crate) struct ClusterProperties {
     pub(crate) allows_file_identity: bool,
     /// Whether the masters lease trees, and let a rename wait for attribute changes.
     pub(crate) allows_tree_leases: bool,
+    pub(crate) serves_versions: bool,
 }
 
 /// A client's registration with the masters.
@@ -76,6 +77,7 @@ impl ClientSession {
                 allows_file_tree: response.allows_file_tree,
                 allows_file_identity: response.allows_file_identity,
                 allows_tree_leases: response.allows_tree_leases,
+                serves_versions: response.serves_versions,
             }),
             own_prefixes: response.own_prefixes.clone(),
             rights: Mutex::new(response.rights.clone()),
@@ -114,6 +116,7 @@ impl ClientSession {
         cluster.allows_file_tree = response.allows_file_tree;
         cluster.allows_file_identity = response.allows_file_identity;
         cluster.allows_tree_leases = response.allows_tree_leases;
+        cluster.serves_versions = response.serves_versions;
         self.rights.lock().clone_from(&response.rights);
         Ok(())
     }

@@ -236,6 +236,7 @@ impl FakeMasterState {
             nodes: self.nodes.clone(),
             applied_index: self.index,
             tokens: blob.extents.iter().map(|_| self.token.clone()).collect(),
+            version: None,
         })
     }
 }
@@ -259,6 +260,7 @@ impl Metadata for Service {
             allows_file_tree: false,
             allows_file_identity: false,
             allows_tree_leases: false,
+            serves_versions: false,
             session,
             cluster: ClusterId::generate().to_wire(),
             timeout_ms: 1000,
@@ -289,6 +291,7 @@ impl Metadata for Service {
             allows_file_tree: false,
             allows_file_identity: false,
             allows_tree_leases: false,
+            serves_versions: false,
             applied_index: state.index,
             default_layout: Some(wire_layout(&state.layout)),
             write_once: Some(state.write_once),

@@ -4,11 +4,12 @@ use cairn_proto::ids::BlobId;
 use cairn_proto::records::{
     Attributes, ETag, Extent, HOLES_LIMIT_BYTES, Key, KeyEntry, PAGED_EXTENTS_LIMIT, Precondition, UserAttributes,
 };
+use cairn_proto::wire::{ObjectLock, VersionImport};
 
 use super::compose::Part;
 use super::segment_chain::SegmentChain;
 use crate::client::Client;
-use crate::commit::{BlobCommit, CommitCopy, CommitOptions, CommitTarget, FileChange, Origin};
+use crate::commit::{BlobCommit, CommitCopy, CommitOptions, CommitTarget, Committed, FileChange, Origin};
 use crate::error::ClientError;
 
 /// Sequential writer of one blob. The transaction opens at the first byte, so an empty blob uses no node. Dropping the
@@ -140,6 +141,12 @@ impl BlobWriter {
         self.options.etag = Some(etag);
     }
 
+    /// Makes the commit add a version from a backup, with exactly `lock`.
+    #[doc(hidden)]
+    pub fn set_import(&mut self, import: VersionImport, lock: Option<ObjectLock>) {
+        (self.options.imports, self.options.lock) = (Some(import), lock);
+    }
+
     /// Returns the number of bytes written so far.
     pub fn size_bytes(&self) -> u64 {
         self.size_bytes
@@ -147,7 +154,7 @@ impl BlobWriter {
 
     /// Makes the data durable and the blob visible under its key.
     pub async fn commit(self, attributes: Attributes) -> Result<KeyEntry, ClientError> {
-        self.commit_as(Origin::Written, attributes, 0).await
+        Ok(self.commit_as(Origin::Written, attributes, 0).await?.entry)
     }
 
     /// Like [`Self::commit`], with the fields that only a copy of another blob needs.
@@ -156,7 +163,7 @@ impl BlobWriter {
         origin: Origin<'_>,
         attributes: Attributes,
         writer_killed_by_signal: u32,
-    ) -> Result<KeyEntry, ClientError> {
+    ) -> Result<Committed, ClientError> {
         self.send_last_row().await?;
         let mut segment = self.segment.take();
         if let Some(unused) = segment.take_if(|_| self.sent_rows == 0) {
@@ -200,9 +207,9 @@ impl BlobWriter {
 
     /// Like [`Self::commit`], with `target` instead of the writer's own key, precondition and options.
     #[doc(hidden)]
-    pub async fn commit_to(self, target: CommitTarget) -> Result<KeyEntry, ClientError> {
+    pub async fn commit_to(self, target: CommitTarget) -> Result<Committed, ClientError> {
         let CommitTarget { key, precondition, attributes, options } = target;
-        Self { key, precondition, options, ..self }.commit(attributes).await
+        Self { key, precondition, options, ..self }.commit_as(Origin::Written, attributes, 0).await
     }
 
     /// Like [`Self::commit`], with `precondition` instead of the writer's own.

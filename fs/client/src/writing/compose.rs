@@ -9,7 +9,7 @@ use cairn_proto::records::{Attributes, Extent, Key, KeyEntry, PAGED_EXTENTS_LIMI
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use crate::client::Client;
-use crate::commit::{BlobCommit, CommitCopy, CommitOptions, CommitTarget, FileChange, Origin};
+use crate::commit::{BlobCommit, CommitCopy, CommitOptions, CommitTarget, Committed, FileChange, Origin};
 use crate::error::ClientError;
 use crate::reading::FoundBlob;
 
@@ -98,7 +98,7 @@ impl Client {
             found.push(part);
         }
         let target = CommitTarget { key, precondition, attributes, options: CommitOptions::default() };
-        self.commit_composition(self.concatenation(parts, &found).await?, target).await
+        Ok(self.commit_composition(self.concatenation(parts, &found).await?, target).await?.entry)
     }
 
     /// Returns the concatenation of `parts`, whose blobs are `found`. Fails with [`ClientError::InvalidRequest`] if
@@ -128,7 +128,7 @@ impl Client {
         &self,
         Composition { extents, size_bytes, digest, sources, transaction }: Composition,
         CommitTarget { key, precondition, attributes, options }: CommitTarget,
-    ) -> Result<KeyEntry, ClientError> {
+    ) -> Result<Committed, ClientError> {
         let mut commit =
             BlobCommit { precondition, extents, size_bytes, digest, ..BlobCommit::of_new_empty_key(key, attributes) };
         if let Some(transaction) = transaction {

@@ -69,7 +69,7 @@ async fn run_pass(store: &Store, pass: &mut LifecyclePass, today: u64) -> Result
         ),
     }
     (pass.after, pass.finished_day) = (String::new(), today);
-    store.client.advance_lifecycle_pass(pass, &[]).await.map(drop)
+    store.client.advance_lifecycle_pass(pass, &[], &[]).await.map(drop)
 }
 
 /// Examines the next keys under `prefix`, and deletes the expired ones. Returns whether more follow.
@@ -95,7 +95,7 @@ async fn step(
     }
     let Some(last) = page.next.as_ref().or(expired.last().map(|last| &last.key)) else { return Ok(false) };
     (pass.after, pass.finished_day) = (last.clone(), 0);
-    pass.version = store.client.advance_lifecycle_pass(pass, &expired).await?;
+    pass.version = store.client.advance_lifecycle_pass(pass, &expired, &[]).await?;
     // Leave the masters at least half of their time.
     sleep(started.elapsed()).await;
     Ok(page.next.is_some())

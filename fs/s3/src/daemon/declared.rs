@@ -30,7 +30,7 @@ pub struct Declarations {
     buckets: Vec<String>,
     /// S3 access keys that the gateway creates or updates before it listens, such as
     /// `[{ id = "app", secret_file = "app.secret", all = ["photos/"] }]`. The other rights are `read`, `write`,
-    /// `delete`, `list` and `publish`. The path is relative to the configuration file.
+    /// `delete`, `list`, `publish` and `manage_versions`. The path is relative to the configuration file.
     #[serde(default)]
     keys: Vec<DeclaredKey>,
 }

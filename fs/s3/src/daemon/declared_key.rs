@@ -36,6 +36,8 @@ pub(super) struct DeclaredKey {
     list: Vec<String>,
     #[serde(default)]
     publish: Vec<String>,
+    #[serde(default)]
+    manage_versions: Vec<String>,
 }
 
 impl DeclaredKey {
@@ -63,14 +65,18 @@ impl DeclaredKey {
     }
 
     fn prefixes(&self) -> BTreeSet<&String> {
-        [&self.all, &self.read, &self.write, &self.delete, &self.list, &self.publish].into_iter().flatten().collect()
+        [&self.all, &self.read, &self.write, &self.delete, &self.list, &self.publish, &self.manage_versions]
+            .into_iter()
+            .flatten()
+            .collect()
     }
 
     pub(super) fn grants(&self) -> Vec<Grant> {
         let grant = |prefix: &String| {
             let [read, write, delete, list] = [&self.read, &self.write, &self.delete, &self.list]
                 .map(|prefixes| prefixes.contains(prefix) || self.all.contains(prefix));
-            Grant { prefix: prefix.clone(), read, write, delete, list, publish: self.publish.contains(prefix) }
+            let (publish, manage_versions) = (self.publish.contains(prefix), self.manage_versions.contains(prefix));
+            Grant { prefix: prefix.clone(), read, write, delete, list, publish, manage_versions }
         };
         self.prefixes().into_iter().map(grant).collect()
     }

@@ -150,7 +150,7 @@ impl WritePlan {
             Contents::Written(writer) => writer.commit_to(target).await,
             Contents::Shared(composition) => store.client.commit_composition(composition, target).await,
         };
-        committed.map_err(|error| self.explain(error))
+        committed.map(|committed| committed.entry).map_err(|error| self.explain(error))
     }
 
     /// Converts an error of this write.

@@ -62,7 +62,14 @@ impl SpaceUsage {
     pub(crate) fn accounts(&self) -> wire::SpaceAccounts {
         let [files_bytes, uploads_bytes, snapshots_bytes, history_bytes] = self.by_account;
         let reclaimable_bytes = self.by_account.into_iter().fold(self.segment_bytes, u64::saturating_sub);
-        wire::SpaceAccounts { files_bytes, uploads_bytes, snapshots_bytes, history_bytes, reclaimable_bytes }
+        wire::SpaceAccounts {
+            files_bytes,
+            uploads_bytes,
+            snapshots_bytes,
+            history_bytes,
+            reclaimable_bytes,
+            noncurrent_bytes: 0,
+        }
     }
 
     /// Takes back what the totals have for one unpaged blob in `segment`, and returns those bytes.

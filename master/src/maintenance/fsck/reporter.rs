@@ -116,6 +116,7 @@ impl From<Problem> for wire::FsckProblem {
             node: problem.node.unwrap_or_default(),
             detail: problem.detail,
             former_version: problem.is_former_version,
+            version_id: String::new(),
         }
     }
 }

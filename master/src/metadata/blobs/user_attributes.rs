@@ -47,6 +47,7 @@ pub(super) fn plan_change_user_attributes(
         outcome: outcome.into(),
         entry,
         applied_index: 0,
+        version_id: 0,
     };
     let before = State(session).user_attributes(key)?;
     let after = match before.with_change(change) {

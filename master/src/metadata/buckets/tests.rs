@@ -25,8 +25,12 @@ async fn set_rules(client: &KeyClient) -> wire::LifecyclePass {
 }
 
 async fn advance(client: &KeyClient, pass: &wire::LifecyclePass, expired: &[wire::ListedKey]) -> Result<(), Failure> {
-    let request =
-        wire::AdvanceLifecyclePassRequest { request: client.id(), pass: Some(pass.clone()), expired: expired.to_vec() };
+    let request = wire::AdvanceLifecyclePassRequest {
+        request: client.id(),
+        pass: Some(pass.clone()),
+        expired: expired.to_vec(),
+        ..Default::default()
+    };
     client.world.leader.blobs.advance_pass(&request).await.map(drop)
 }
 

@@ -166,6 +166,7 @@ impl LeaderState {
             counting,
             counts_age_s,
             requires_encryption: state.requires_encryption()?,
+            versioning: None,
         })
     }
 }

@@ -183,6 +183,7 @@ fn name_and_next_step(kind: FsckProblemKind) -> (&'static str, &'static str) {
         FsckProblemKind::WrongExtents => ("extents", REPORT_BUG),
         FsckProblemKind::Garbage => ("garbage", "restart the node, or remove it"),
         FsckProblemKind::WrongHistory => ("history", REPORT_BUG),
+        FsckProblemKind::WrongObjectVersion => ("object-version", REPORT_BUG),
         FsckProblemKind::WrongTotals => ("totals", "cairn heal start"),
         FsckProblemKind::WrongUsage => ("quota", "cairn quota set"),
         FsckProblemKind::WrongFileNumber => ("file-number", "cairn heal start"),

@@ -42,7 +42,7 @@ async fn anchor_gives_no_right_and_reveals_no_key() {
         write: true,
         list: true,
         delete,
-        publish: false,
+        ..Default::default()
     };
     let rights = wire::Rights { grants: vec![grant("team/", true), grant("archive/", false)] };
     let blobs = client.world.leader.blobs.clone().with_rights(Some(rights));

@@ -22,7 +22,12 @@ fn only(value: &'static str) -> UserAttributes {
 }
 
 fn request(client: &KeyClient, key: &str, change: &UserAttributeChange) -> wire::ChangeUserAttributesRequest {
-    wire::ChangeUserAttributesRequest { request: client.id(), key: key.into(), file: 0, change: Some(change.into()) }
+    wire::ChangeUserAttributesRequest {
+        request: client.id(),
+        key: key.into(),
+        change: Some(change.into()),
+        ..Default::default()
+    }
 }
 
 async fn send(client: &KeyClient, request: wire::ChangeUserAttributesRequest) -> Result<UserAttributeOutcome, Failure> {
