@@ -80,6 +80,8 @@ impl QuotaManager {
                 quotas,
                 key_bytes: entry.map_or(0, |entry| entry.stored_bytes()) + upload_bytes,
                 key_exists: entry.is_some(),
+                kept_by_overwrite: None,
+                kept_by_append: None,
                 shortage: self.ledger.shortage().unwrap_or_default(),
             })
         })

@@ -1,6 +1,7 @@
 //! The errors of operations, and their errno values. The matches are exhaustive, so each new error must choose one.
 
 use cairn_client::ClientError;
+use cairn_proto::RefusalCause::{BucketHasVersions, VersionLocked};
 use nix::errno::Errno;
 
 /// An error from a file system operation. [`FsError::errno`] maps it to the errno that programs receive.
@@ -206,6 +207,10 @@ fn store_errno(error: &ClientError) -> Errno {
         ClientError::AccessDenied { .. } | ClientError::NotAuthenticated { .. } => Errno::EACCES,
         // Not EEXIST, because the caller would not find the name.
         ClientError::Refused { .. } if error.is_key_reserved() => Errno::EBUSY,
+        // As for an immutable file, no right would help.
+        ClientError::Refused { .. } if error.has_cause(VersionLocked) || error.has_cause(BucketHasVersions) => {
+            Errno::EPERM
+        }
         ClientError::TargetsLost { .. }
         | ClientError::TooFewChunks { .. }
         | ClientError::Corrupt { .. }

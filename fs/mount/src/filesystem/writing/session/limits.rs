@@ -133,6 +133,7 @@ impl SessionState {
     }
 
     fn claim_growth(&mut self, figures: LimitFigures, size: PlannedSize) -> Result<(), ClientError> {
+        let appends = matches!(size, PlannedSize::Appended(_)) || self.has_only_appended();
         let LimitFigures { limits, committed_before, .. } = self.figures.insert(figures);
         if !limits.shortage.is_empty() && !self.is_unlinked {
             return Err(ClientError::NoSpace { why: limits.shortage.clone() });
@@ -146,7 +147,10 @@ impl SessionState {
             PlannedSize::Stored(bytes) => (bytes, limits.key_bytes),
         };
         let creates_key = self.stored.is_none() && !limits.key_exists && !self.is_unlinked;
+        let kept = if appends { limits.kept_by_append } else { limits.kept_by_overwrite };
+        let kept = kept.filter(|_| !self.is_unlinked).unwrap_or_default();
         let growth = Usage { bytes: saturated(new_bytes) - saturated(old_bytes), keys: creates_key.into() };
+        let growth = growth.plus(Usage { bytes: kept.bytes, keys: kept.keys });
         let claimed = self.claim.set(growth, &limits.quotas, *committed_before);
         claimed.map_err(|refusal| ClientError::from_refusal("write the file", refusal))
     }
