@@ -6,11 +6,12 @@ pub(super) mod encryption;
 pub(super) mod expiry;
 pub(super) mod lifecycle;
 pub(super) mod tags;
+pub(super) mod versioning;
 
-use cairn_client::{ClientError, DirectoryChange, Precondition, UserAttributes};
-use cairn_proto::records::{ChangeTime, DELIMITER, KEY_LIMIT_BYTES};
+use cairn_client::{ClientError, DirectoryChange, Key, Precondition, UserAttributes};
+use cairn_proto::records::{ChangeTime, DELIMITER, KEY_LIMIT_BYTES, LockSetting, VersioningMode};
 use cairn_proto::security::Right;
-use cairn_proto::wire::PublicAction;
+use cairn_proto::wire::{BucketSetting, PublicAction};
 use s3s::dto::{
     Bucket, CreateBucketInput, CreateBucketOutput, DeleteBucketInput, DeleteBucketOutput, GetBucketLocationInput,
     GetBucketLocationOutput, HeadBucketInput, HeadBucketOutput, ListBucketsInput, ListBucketsOutput,
@@ -34,7 +35,7 @@ pub(super) async fn create(
     caller: &Caller,
     request: S3Request<CreateBucketInput>,
 ) -> S3Result<S3Response<CreateBucketOutput>> {
-    let CreateBucketInput { bucket, create_bucket_configuration, .. } = request.input;
+    let CreateBucketInput { bucket, create_bucket_configuration, object_lock_enabled_for_bucket, .. } = request.input;
     let (marker, region) = (bucket_marker(&bucket)?, store.options.region.as_str());
     let configuration = create_bucket_configuration.unwrap_or_default();
     if configuration.bucket.is_some() || configuration.location.is_some() {
@@ -42,11 +43,16 @@ pub(super) async fn create(
     }
     let setting = access::initial_setting(&marker, &request.headers)?;
     let public_acl = setting.as_ref().filter(|setting| !setting.grants.is_empty());
+    let lock_settings: Vec<BucketSetting> = match object_lock_enabled_for_bucket {
+        Some(true) => vec![VersioningMode::Enabled.into(), LockSetting::default().into()],
+        _ => Vec::new(),
+    };
     // Some clients create the bucket before every upload, even with rights on only a part of it.
     caller.require_to_see(marker.as_str())?;
     let mut is_new = store.client.entry(&marker).await?.is_none();
     if is_new {
         caller.require(Right::Write, marker.as_str())?;
+        lock_settings.iter().try_for_each(|setting| caller.require_to_set(setting, marker.as_str()))?;
         if let Some(acl) = public_acl {
             caller.require_to_set(acl, marker.as_str())?;
             store.require_public_access().await?;
@@ -57,6 +63,15 @@ pub(super) async fn create(
             Err(error) if *error.code() == S3ErrorCode::OperationAborted => is_new = false,
             committed => drop(committed?),
         }
+    }
+    if is_new {
+        enable_lock(store, caller, &marker, &lock_settings).await?;
+    } else if !lock_settings.is_empty() && store.versioning(&marker).await?.lock.is_none() {
+        // This may be the retry of an interrupted creation, and clients treat `BucketAlreadyOwnedByYou` as success.
+        return Err(s3_error!(
+            InvalidBucketState,
+            "the bucket exists without object lock; enable versioning, and then object lock"
+        ));
     }
     if let Some(setting) = setting.as_ref().filter(|_| is_new) {
         match store.change_setting(caller, &marker, setting).await {
@@ -71,7 +86,19 @@ pub(super) async fn create(
     Ok(S3Response::new(CreateBucketOutput { location: Some(format!("/{bucket}")) }))
 }
 
-/// Deletes a bucket if it has no objects, and aborts its uploads.
+/// Stores the `settings` of object lock in a new bucket. Removes the bucket again if the masters are too old for them.
+async fn enable_lock(store: &Store, caller: &Caller, marker: &Key, settings: &[BucketSetting]) -> S3Result {
+    for setting in settings {
+        let Err(error) = store.change_setting(caller, marker, setting).await else { continue };
+        if *error.code() == S3ErrorCode::NotImplemented {
+            let _: DirectoryChange = store.client.remove_directory(marker).await?;
+        }
+        return Err(error);
+    }
+    Ok(())
+}
+
+/// Deletes a bucket if it has no objects or versions, and aborts its uploads.
 pub(super) async fn delete(
     store: &Store,
     caller: &Caller,
@@ -85,7 +112,9 @@ pub(super) async fn delete(
             abort_uploads_of(store, &request.input.bucket).await;
             Ok(S3Response::new(DeleteBucketOutput {}))
         }
-        Ok(_) => Err(s3_error!(BucketNotEmpty, "the bucket has objects; delete them first")),
+        Ok(_) => {
+            Err(s3_error!(BucketNotEmpty, "the bucket has objects, versions or delete markers; delete them first"))
+        }
         Err(ClientError::KeyNotFound { .. }) => Err(no_such_bucket()),
         Err(error) => Err(error.into()),
     }

@@ -30,6 +30,10 @@ pub(super) fn precondition_failed() -> S3Error {
     s3_error!(PreconditionFailed, "a condition of the request does not hold")
 }
 
+pub(super) fn past_date() -> S3Error {
+    s3_error!(InvalidArgument, "the retention must end in the future")
+}
+
 pub(super) fn payload_mismatch() -> S3Error {
     let message = "the body does not match x-amz-content-sha256";
     custom("XAmzContentSHA256Mismatch", StatusCode::BAD_REQUEST, message)

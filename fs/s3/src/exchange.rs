@@ -13,14 +13,14 @@ use s3s::auth::SimpleAuth;
 use s3s::service::S3ServiceBuilder;
 use s3s::{Body, S3, S3Error, S3Request, S3Response, S3Result, dto, s3_error};
 
-use super::buckets::{absent, access, encryption, lifecycle, tags};
+use super::buckets::{absent, access, encryption, lifecycle, tags, versioning};
 use super::error::no_elected_master;
 use super::outage::wait_for_outage;
 use super::request::{
     Encoding, Head, Signature, check_encryption, check_features, has_document, known_operation, read_document,
     report_encryption,
 };
-use super::response::unquote_etag;
+use super::response::{append_last_elements, unquote_etag};
 use super::store::{Caller, Frames, Store, UnreadBody};
 use super::{buckets, cors, forms, health, objects, uploads};
 
@@ -154,8 +154,8 @@ impl Exchange {
         service.set_auth(SimpleAuth::new());
         service.set_access(self.clone());
         let response = self.requester().attribute(service.build().call(request)).await;
-        let mut response =
-            response.map_err(|error| s3_error!(InternalError, "cannot write the response: {error:?}"))?;
+        let response = response.map_err(|error| s3_error!(InternalError, "cannot write the response: {error:?}"))?;
+        let mut response = append_last_elements(response);
         if let Some((caller, operation)) = self.caller().zip(self.operation()) {
             report_encryption(caller, operation, &mut response);
         }
@@ -212,7 +212,8 @@ operations! {
     head_bucket(HeadBucketInput) -> HeadBucketOutput = buckets::head;
     list_buckets(ListBucketsInput) -> ListBucketsOutput = buckets::list;
     get_bucket_location(GetBucketLocationInput) -> GetBucketLocationOutput = buckets::location;
-    get_bucket_versioning(GetBucketVersioningInput) -> GetBucketVersioningOutput = absent::versioning;
+    get_bucket_versioning(GetBucketVersioningInput) -> GetBucketVersioningOutput = versioning::get;
+    put_bucket_versioning(PutBucketVersioningInput) -> PutBucketVersioningOutput = versioning::put;
     get_bucket_cors(GetBucketCorsInput) -> GetBucketCorsOutput = cors::get;
     put_bucket_cors(PutBucketCorsInput) -> PutBucketCorsOutput = cors::put;
     delete_bucket_cors(DeleteBucketCorsInput) -> DeleteBucketCorsOutput = cors::delete;
@@ -247,9 +248,9 @@ operations! {
     get_bucket_replication(GetBucketReplicationInput) -> GetBucketReplicationOutput = absent::replication;
     get_bucket_website(GetBucketWebsiteInput) -> GetBucketWebsiteOutput = absent::website;
     get_object_lock_configuration(GetObjectLockConfigurationInput) -> GetObjectLockConfigurationOutput =
-        absent::object_lock;
-    get_object_retention(GetObjectRetentionInput) -> GetObjectRetentionOutput = absent::retention;
-    get_object_legal_hold(GetObjectLegalHoldInput) -> GetObjectLegalHoldOutput = absent::legal_hold;
+        versioning::get_lock;
+    put_object_lock_configuration(PutObjectLockConfigurationInput) -> PutObjectLockConfigurationOutput =
+        versioning::put_lock;
 
     put_object(PutObjectInput) -> PutObjectOutput = objects::write::put;
     get_object(GetObjectInput) -> GetObjectOutput = objects::read::get;
@@ -260,12 +261,16 @@ operations! {
     get_object_attributes(GetObjectAttributesInput) -> GetObjectAttributesOutput = objects::attributes::get;
     get_object_acl(GetObjectAclInput) -> GetObjectAclOutput = objects::acl::get;
     put_object_acl(PutObjectAclInput) -> PutObjectAclOutput = objects::acl::put;
+    get_object_retention(GetObjectRetentionInput) -> GetObjectRetentionOutput = objects::lock::get_retention;
+    put_object_retention(PutObjectRetentionInput) -> PutObjectRetentionOutput = objects::lock::put_retention;
+    get_object_legal_hold(GetObjectLegalHoldInput) -> GetObjectLegalHoldOutput = objects::lock::get_hold;
+    put_object_legal_hold(PutObjectLegalHoldInput) -> PutObjectLegalHoldOutput = objects::lock::put_hold;
     copy_object(CopyObjectInput) -> CopyObjectOutput = objects::copy::copy;
     delete_object(DeleteObjectInput) -> DeleteObjectOutput = objects::delete::delete_one;
     delete_objects(DeleteObjectsInput) -> DeleteObjectsOutput = objects::delete::delete_many;
     list_objects(ListObjectsInput) -> ListObjectsOutput = objects::list::version_1;
     list_objects_v2(ListObjectsV2Input) -> ListObjectsV2Output = objects::list::version_2;
-    list_object_versions(ListObjectVersionsInput) -> ListObjectVersionsOutput = objects::list::versions;
+    list_object_versions(ListObjectVersionsInput) -> ListObjectVersionsOutput = objects::list_versions::list;
 
     create_multipart_upload(CreateMultipartUploadInput) -> CreateMultipartUploadOutput = uploads::lifecycle::create;
     upload_part(UploadPartInput) -> UploadPartOutput = uploads::parts::upload;

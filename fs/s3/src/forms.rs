@@ -16,7 +16,8 @@ use crate::model::body_check::Hashes;
 use crate::model::names::ObjectName;
 use crate::model::stored_headers::CONTENT_HEADERS;
 use crate::model::tags::{OBJECT_TAGS_LIMIT, TAGGING_HEADER, Tags};
-use crate::model::xml;
+use crate::model::version::{add_id, written_id};
+use crate::model::{lock, xml};
 use crate::objects::write::write;
 use crate::request::{
     ALGORITHM, Credential, Head, SigningKey, check_encryption, check_features, encode_component, object_url,
@@ -88,10 +89,14 @@ pub(super) async fn post(
         check_features(OPERATION, headers, &head.parameters)?;
         check_encryption(caller, headers, &head.parameters)?;
     }
+    if !lock::covers(lock::of_request(&headers)?, lock::of_request(&head.headers)?) {
+        return Err(s3_error!(InvalidArgument, "a form must have its lock in fields, not in headers"));
+    }
     let body = RequestBody::of_form(file, policy.sizes, &headers)?;
-    let hashes = write(store, caller, &ObjectName::new(bucket, key)?, &headers, body).await?;
+    let (hashes, version) = write(store, caller, &ObjectName::new(bucket, key)?, &headers, body).await?;
     let mut response =
         success(&fields, [&object_url(&store.options, &head.headers, bucket, key), bucket, key], &hashes)?;
+    add_id(response.headers_mut(), written_id(version));
     report_encryption(caller, OPERATION, &mut response);
     Ok(response)
 }

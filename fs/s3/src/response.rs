@@ -50,6 +50,18 @@ pub(super) fn unquote_etag(response: Response<Body>) -> Response<Body> {
     response.map(|_| document.into())
 }
 
+/// An extension of a response: XML that follows the other children of its document's root.
+#[derive(Clone)]
+pub(super) struct LastElements(pub Vec<u8>);
+
+/// Moves the [`LastElements`] of a response, if it has any, into its document.
+pub(super) fn append_last_elements(mut response: Response<Body>) -> Response<Body> {
+    let Some(LastElements(elements)) = response.extensions_mut().remove::<LastElements>() else { return response };
+    let document = document_of(&response).unwrap_or_default();
+    let (start, end_tag) = document.split_at(memchr::memrchr(b'<', &document).unwrap_or(0));
+    response.map(|_| [start, elements.as_slice(), end_tag].concat().into())
+}
+
 /// Appends an element to an error. Other documents stay as they are. `text` must need no escaping.
 fn with_element(document: Bytes, name: &str, text: &str) -> Bytes {
     match document.strip_suffix(b"</Error>") {

@@ -9,6 +9,7 @@ mod repetition;
 mod settings;
 mod shared;
 mod upload;
+mod versions;
 mod write_plan;
 
 pub(super) use caller::Caller;
@@ -18,4 +19,5 @@ pub(super) use repetition::RepetitionCheck;
 pub(crate) use shared::GatewayOptions;
 pub(super) use shared::{REQUEST_DOCUMENTS_LIMIT_BYTES, SMALL_DOCUMENT_BYTES, Store};
 pub(super) use upload::{Frames, RequestBody, SIZE_LIMIT_BYTES, UnreadBody};
+pub(super) use versions::explain_version_change;
 pub(super) use write_plan::{Contents, WritePlan};

@@ -6,9 +6,9 @@ use crate::SourceTree;
 /// The forbidden call, split so that this file does not match it.
 const WALL_CLOCK: &str = concat!("SystemTime::", "now");
 
-/// Paths that may read the wall clock, for displayed times, file modification times, certificates, signatures and
-/// comparisons with the times of `strace`.
-const ALLOWED_PATHS: [&str; 14] = [
+/// Paths that may read the wall clock, for displayed times, file modification times, certificates, signatures, the
+/// early refusal of a past date, and comparisons with the times of `strace`.
+const ALLOWED_PATHS: [&str; 15] = [
     "fs/client/src/blobs/put_options.rs",
     "fs/client/src/history/timeline.rs",
     "master/src/clock.rs",
@@ -20,6 +20,7 @@ const ALLOWED_PATHS: [&str; 14] = [
     "fs/s3/src/daemon/tls.rs",
     "fs/s3/src/objects/copy.rs",
     "fs/s3/src/store/write_plan.rs",
+    "fs/s3/src/uploads/lifecycle.rs",
     "proto/src/security/authority.rs",
     "tests/bench/src/comparison/s3/durability.rs",
     "tests/src/s3_client/signature.rs",

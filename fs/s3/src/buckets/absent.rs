@@ -2,7 +2,7 @@
 
 use http::StatusCode;
 use s3s::dto::{self, Payer};
-use s3s::{S3Request, S3Response, S3Result, s3_error};
+use s3s::{S3Request, S3Response, S3Result};
 
 use crate::error::custom;
 use crate::store::{Caller, Store};
@@ -22,7 +22,6 @@ macro_rules! answers {
 }
 
 answers! {
-    versioning(GetBucketVersioningInput) -> GetBucketVersioningOutput = Ok(empty());
     acceleration(GetBucketAccelerateConfigurationInput) -> GetBucketAccelerateConfigurationOutput = Ok(empty());
     logging(GetBucketLoggingInput) -> GetBucketLoggingOutput = Ok(empty());
     notification(GetBucketNotificationConfigurationInput) -> GetBucketNotificationConfigurationOutput = Ok(empty());
@@ -31,10 +30,6 @@ answers! {
     replication(GetBucketReplicationInput) -> GetBucketReplicationOutput =
         missing("ReplicationConfigurationNotFoundError");
     website(GetBucketWebsiteInput) -> GetBucketWebsiteOutput = missing("NoSuchWebsiteConfiguration");
-    object_lock(GetObjectLockConfigurationInput) -> GetObjectLockConfigurationOutput =
-        missing("ObjectLockConfigurationNotFoundError");
-    retention(GetObjectRetentionInput) -> GetObjectRetentionOutput = no_object_lock();
-    legal_hold(GetObjectLegalHoldInput) -> GetObjectLegalHoldOutput = no_object_lock();
 }
 
 fn empty<T: Default>() -> T {
@@ -43,8 +38,4 @@ fn empty<T: Default>() -> T {
 
 fn missing<T>(code: &'static str) -> S3Result<T> {
     Err(custom(code, StatusCode::NOT_FOUND, "the bucket has no such configuration"))
-}
-
-fn no_object_lock<T>() -> S3Result<T> {
-    Err(s3_error!(InvalidRequest, "the bucket has no object lock configuration"))
 }

@@ -11,7 +11,7 @@
 
 use std::fmt;
 
-use cairn_proto::records::{DELIMITER, InvalidKey, KEY_LIMIT_BYTES, Key, UploadKey};
+use cairn_proto::records::{DELIMITER, InvalidKey, KEY_LIMIT_BYTES, Key, UploadKey, VersionId};
 use s3s::{S3Result, s3_error};
 use uuid::Uuid;
 
@@ -41,6 +41,8 @@ pub(crate) fn uploads_of(bucket: &str) -> String {
 pub(crate) struct ObjectName {
     pub marker: Key,
     pub key: Key,
+    /// The version that the request selects. `None` is the latest.
+    pub version: Option<VersionId>,
 }
 
 impl ObjectName {
@@ -49,7 +51,11 @@ impl ObjectName {
             return Err(s3_error!(InvalidArgument, "the key must not be empty"));
         }
         let marker = bucket_marker(bucket)?;
-        Ok(Self { key: checked_key(format!("{marker}{name}"), name.len())?, marker })
+        Ok(Self { key: checked_key(format!("{marker}{name}"), name.len())?, marker, version: None })
+    }
+
+    pub(crate) fn of_version(bucket: &str, name: &str, id: Option<&str>) -> S3Result<Self> {
+        Ok(Self { version: id.map(version_id).transpose()?, ..Self::new(bucket, name)? })
     }
 
     /// Returns the key of the record of an upload to this object.
@@ -57,6 +63,10 @@ impl ObjectName {
         let name_bytes = self.key.as_str().len() - self.marker.as_str().len();
         checked_key(format!("{UPLOADS}{}{ID_SEPARATOR}{id}", self.key), name_bytes)
     }
+}
+
+pub(crate) fn version_id(text: &str) -> S3Result<VersionId> {
+    text.parse::<VersionId>().map_err(|why| s3_error!(InvalidArgument, "{why}"))
 }
 
 /// Validates a key that contains an object name of `name_bytes`.

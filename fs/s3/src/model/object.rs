@@ -4,12 +4,13 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use cairn_client::{ETag, Key, UserAttributes};
 use cairn_proto::records::{Attributes, DEFAULT_OWNER, DELIMITER, StampedEntry};
-use s3s::dto;
+use http::HeaderValue;
+use s3s::{S3Error, S3Result, dto};
 
 use super::properties::{Properties, tags_of};
 
 /// The last second of the year 9999, the latest time that S3 can express.
-const LATEST_TIME_SECONDS: u64 = 253_402_300_799;
+pub(super) const LATEST_TIME_SECONDS: u64 = 253_402_300_799;
 /// Buckets and objects belong to the cluster, so all have this owner.
 pub(crate) const OWNER: &str = "cairn";
 
@@ -39,6 +40,12 @@ pub(crate) fn last_modified(attributes: &Attributes) -> dto::Timestamp {
 
 pub(crate) fn timestamp(unix_seconds: u64) -> dto::Timestamp {
     (UNIX_EPOCH + Duration::from_secs(unix_seconds.min(LATEST_TIME_SECONDS))).into()
+}
+
+pub(crate) fn date_header(date: &dto::Timestamp, format: dto::TimestampFormat) -> S3Result<HeaderValue> {
+    let mut text = Vec::new();
+    date.format(format, &mut text).map_err(S3Error::internal_error)?;
+    HeaderValue::try_from(text).map_err(S3Error::internal_error)
 }
 
 /// Converts a size to the signed type of S3's messages.

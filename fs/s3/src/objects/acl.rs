@@ -13,9 +13,11 @@ pub(crate) async fn get(
     caller: &Caller,
     request: S3Request<dto::GetObjectAclInput>,
 ) -> S3Result<S3Response<dto::GetObjectAclOutput>> {
-    let name = ObjectName::new(&request.input.bucket, &request.input.key)?;
+    let input = request.input;
+    let name = ObjectName::of_version(&input.bucket, &input.key, input.version_id.as_deref())?;
     caller.require(Right::Read, name.key.as_str())?;
-    let grants = Some(acl::grants(store.open(&name).await?.is_public()));
+    let (blob, _) = store.open(&name).await?;
+    let grants = Some(acl::grants(blob.is_public()));
     Ok(S3Response::new(dto::GetObjectAclOutput { grants, owner: Some(owner()), request_charged: None }))
 }
 
@@ -24,9 +26,8 @@ pub(crate) async fn put(
     caller: &Caller,
     request: S3Request<dto::PutObjectAclInput>,
 ) -> S3Result<S3Response<dto::PutObjectAclOutput>> {
-    let name = ObjectName::new(&request.input.bucket, &request.input.key)?;
-    store
-        .set_public(caller, &name, acl::is_public_with(&request.headers, request.input.access_control_policy)?)
-        .await?;
+    let S3Request { input, headers, .. } = request;
+    let name = ObjectName::of_version(&input.bucket, &input.key, input.version_id.as_deref())?;
+    store.set_public(caller, &name, acl::is_public_with(&headers, input.access_control_policy)?).await?;
     Ok(S3Response::new(dto::PutObjectAclOutput::default()))
 }

@@ -10,9 +10,11 @@ use super::read::find;
 use crate::error::precondition_failed;
 use crate::model::checksum::{Checksum, checksum_fields};
 use crate::model::conditions::{Verdict, check_read};
+use crate::model::names::ObjectName;
 use crate::model::object::{etag_of, last_modified, properties_of, signed, to_s3_etag};
 use crate::model::page_format::PageFormat;
 use crate::model::part_sizes::PartSizes;
+use crate::model::version::read_id;
 use crate::store::{Caller, Store};
 
 pub(crate) async fn get(
@@ -21,14 +23,16 @@ pub(crate) async fn get(
     request: S3Request<GetObjectAttributesInput>,
 ) -> S3Result<S3Response<GetObjectAttributesOutput>> {
     let S3Request { input, headers, .. } = request;
-    let (file, attributes) = find(store, caller, &input.bucket, &input.key).await?;
+    let name = ObjectName::of_version(&input.bucket, &input.key, input.version_id.as_deref())?;
+    let ((file, attributes), version) = find(store, caller, &name).await?;
     let (properties, modified) = (properties_of(&file, &attributes), last_modified(&file.entry.attributes));
     match check_read(&headers, "", etag_of(&file), &modified) {
         Verdict::Proceed => {}
         Verdict::Failed => return Err(precondition_failed()),
         Verdict::NotModified => return Err(s3_error!(NotModified)),
     }
-    let mut output = GetObjectAttributesOutput { last_modified: Some(modified), ..Default::default() };
+    let mut output =
+        GetObjectAttributesOutput { last_modified: Some(modified), version_id: read_id(version), ..Default::default() };
     for name in input.object_attributes.iter().flat_map(|names| names.as_str().split(',')) {
         match name.trim() {
             "Checksum" => output.checksum = properties.checksum.clone().map(checksum),

@@ -7,16 +7,17 @@ use cairn_client::{Composition, FoundBlob, Precondition, UserAttributes};
 use cairn_proto::security::Right;
 use http::{HeaderMap, HeaderValue};
 use s3s::dto::{CopyObjectInput, CopyObjectOutput, CopyObjectResult, CopySource};
-use s3s::{S3Request, S3Response, S3Result, s3_error};
+use s3s::{S3ErrorCode, S3Request, S3Response, S3Result, s3_error};
 
 use crate::error::precondition_failed;
-use crate::model::acl;
 use crate::model::checksum::{Algorithm, Checksum, Hasher, checksum_fields};
 use crate::model::conditions::{Verdict, WriteCondition, check_read};
 use crate::model::names::ObjectName;
 use crate::model::object::{etag_of, last_modified, modified_at, properties_of, to_s3_etag};
 use crate::model::stored_headers::StoredHeaders;
 use crate::model::tags::Tags;
+use crate::model::version::{Versioned, read_id, written_id};
+use crate::model::{acl, lock};
 use crate::store::{Caller, Contents, SIZE_LIMIT_BYTES, Store, WritePlan};
 
 pub(crate) async fn copy(
@@ -29,12 +30,15 @@ pub(crate) async fn copy(
     let new_headers = replacement(&headers, "x-amz-metadata-directive", StoredHeaders::of_request)?;
     let new_tags = replacement(&headers, "x-amz-tagging-directive", Tags::of_request)?;
     let algorithm = input.checksum_algorithm.map(|name| Algorithm::parse(name.as_str())).transpose()?;
-    let mut plan = WritePlan::object(store, caller, &name, &WriteCondition::of_request(&headers)?).await?;
+    let (condition, lock) = (WriteCondition::of_request(&headers)?, lock::of_request(&headers)?);
+    let mut plan = WritePlan::object(store, caller, &name, &condition, lock).await?;
     plan = plan.publishing(store, caller, &name, acl::is_public(&headers)?).await?;
-    let (source_name, source) = open_source(store, caller, &input.copy_source, &headers).await?;
+    let (source_name, (source, source_version)) = open_source(store, caller, &input.copy_source, &headers).await?;
     let (file, mut other_attributes) = (source.stamped_entry(), UserAttributes::default());
-    if source_name == name {
-        let sets_storage = input.storage_class.is_some() || input.server_side_encryption.is_some();
+    // A copy that names a version restores it, like a copy from another object.
+    if source_name.key == name.key && source_name.version.and(source_version).is_none() {
+        let sets_storage =
+            input.storage_class.is_some() || input.server_side_encryption.is_some() || plan.lock().is_some();
         if new_headers.is_none() && new_tags.is_none() && algorithm.is_none() && !sets_storage {
             return Err(s3_error!(InvalidRequest, "a copy of an object onto itself must replace its metadata"));
         }
@@ -53,16 +57,21 @@ pub(crate) async fn copy(
     let copy = Composition::of_blob(source);
     let copy = if is_inline { copy } else { copy.adoptable(name.key.clone(), Precondition::None) };
     let (contents, etag) = (Contents::Shared(copy), etag_of(&file));
-    let entry = plan.commit(store, contents, Some(etag), properties.encode_into(&other_attributes)?).await?;
+    let committed = plan.commit(store, contents, Some(etag), properties.encode_into(&other_attributes)?).await?;
     let mut result = CopyObjectResult {
         e_tag: Some(to_s3_etag(etag)),
-        last_modified: Some(last_modified(&entry.attributes)),
+        last_modified: Some(last_modified(&committed.entry.attributes)),
         ..Default::default()
     };
     if let Some(checksum) = properties.checksum {
         checksum.write_to(checksum_fields!(result));
     }
-    Ok(S3Response::new(CopyObjectOutput { copy_object_result: Some(result), ..Default::default() }))
+    Ok(S3Response::new(CopyObjectOutput {
+        copy_object_result: Some(result),
+        version_id: written_id(committed.version),
+        copy_source_version_id: read_id(source_version),
+        ..Default::default()
+    }))
 }
 
 /// Returns the result of `read` if the header `directive` says that it replaces the property of the source.
@@ -80,18 +89,19 @@ pub(crate) async fn open_source(
     caller: &Caller,
     source: &CopySource,
     headers: &HeaderMap,
-) -> S3Result<(ObjectName, Arc<FoundBlob>)> {
-    let name = match source {
-        CopySource::Bucket { bucket, key, version_id } if version_id.as_deref().is_none_or(|id| id == "null") => {
-            ObjectName::new(bucket, key)?
-        }
-        _ => return Err(s3_error!(NotImplemented, "the source of a copy must be bucket/key, without a version")),
+) -> S3Result<(ObjectName, Versioned<Arc<FoundBlob>>)> {
+    let CopySource::Bucket { bucket, key, version_id } = source else {
+        return Err(s3_error!(NotImplemented, "the source of a copy must be bucket/key"));
     };
+    let name = ObjectName::of_version(bucket, key, version_id.as_deref())?;
     caller.require(Right::Read, name.key.as_str())?;
-    let blob = store.open(&name).await?;
+    let (blob, version) = store.open(&name).await.map_err(|error| match error.code() {
+        S3ErrorCode::MethodNotAllowed => s3_error!(InvalidRequest, "the source of a copy must not be a delete marker"),
+        _ => error,
+    })?;
     let (etag, modified) = (etag_of(&blob.stamped_entry()), last_modified(&blob.entry().attributes));
     match check_read(headers, "x-amz-copy-source-", etag, &modified) {
-        Verdict::Proceed => Ok((name, blob)),
+        Verdict::Proceed => Ok((name, (blob, version))),
         Verdict::NotModified | Verdict::Failed => Err(precondition_failed()),
     }
 }

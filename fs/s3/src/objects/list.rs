@@ -1,11 +1,10 @@
-//! The three listings of objects.
+//! The two listings of current objects.
 
 use base64_simd::URL_SAFE_NO_PAD;
 use cairn_proto::security::Right;
 use cairn_proto::wire::PublicAction;
 use s3s::dto::{
-    ListObjectVersionsInput, ListObjectVersionsOutput, ListObjectsInput, ListObjectsOutput, ListObjectsV2Input,
-    ListObjectsV2Output, Object, ObjectStorageClass, ObjectVersion, ObjectVersionStorageClass,
+    ListObjectsInput, ListObjectsOutput, ListObjectsV2Input, ListObjectsV2Output, Object, ObjectStorageClass,
 };
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
@@ -13,9 +12,6 @@ use crate::model::names::bucket_marker;
 use crate::model::object::{etag_of, last_modified, owner, signed, to_s3_etag};
 use crate::model::page_format::PageFormat;
 use crate::store::{Caller, Page, Query, Store};
-
-/// The version id of an object in a bucket without versioning.
-const ONLY_VERSION: &str = "null";
 
 pub(crate) async fn version_1(
     store: &Store,
@@ -67,46 +63,6 @@ pub(crate) async fn version_2(
         continuation_token: input.continuation_token,
         encoding_type: input.encoding_type,
         request_charged: None,
-    }))
-}
-
-/// Lists each object as its only version, as S3 does without versioning. Tools that empty a bucket use this listing.
-pub(crate) async fn versions(
-    store: &Store,
-    caller: &Caller,
-    request: S3Request<ListObjectVersionsInput>,
-) -> S3Result<S3Response<ListObjectVersionsOutput>> {
-    let input = request.input;
-    let format = PageFormat::new(input.max_keys, input.encoding_type.as_ref())?;
-    let query = query(format, [&input.prefix, &input.delimiter, &input.key_marker]);
-    // Public access does not include this listing.
-    caller.require(Right::List, &[bucket_marker(&input.bucket)?.as_str(), query.prefix].concat())?;
-    let page = list(store, caller, &input.bucket, query).await?;
-    let version = |Object { e_tag, key, last_modified, owner, size, .. }| ObjectVersion {
-        e_tag,
-        key,
-        last_modified,
-        owner,
-        size,
-        is_latest: Some(true),
-        storage_class: Some(ObjectVersionStorageClass::from_static(ObjectVersionStorageClass::STANDARD)),
-        version_id: Some(ONLY_VERSION.to_owned()),
-        ..Default::default()
-    };
-    Ok(S3Response::new(ListObjectVersionsOutput {
-        prefix: Some(format.encode(query.prefix)),
-        delimiter: format.encode_some(query.delimiter),
-        key_marker: Some(format.encode(query.after)),
-        max_keys: Some(format.limit.into()),
-        is_truncated: Some(page.next.is_some()),
-        next_key_marker: page.next.as_deref().map(|name| format.encode(name)),
-        next_version_id_marker: page.next.is_some().then(|| ONLY_VERSION.to_owned()),
-        versions: Some(objects(&page, format, true).into_iter().map(version).collect()),
-        common_prefixes: Some(format.common_prefixes(&page.groups)),
-        name: Some(input.bucket),
-        version_id_marker: Some(input.version_id_marker.unwrap_or_default()),
-        encoding_type: input.encoding_type,
-        ..Default::default()
     }))
 }
 

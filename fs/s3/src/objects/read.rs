@@ -5,6 +5,7 @@ use std::ops::Range;
 use cairn_client::UserAttributes;
 use cairn_proto::records::StampedEntry;
 use cairn_proto::security::Right;
+use cairn_proto::wire::ObjectVersion;
 use http::header::{
     ACCEPT_RANGES, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, ETAG, EXPIRES, LAST_MODIFIED,
 };
@@ -12,14 +13,16 @@ use http::{HeaderMap, HeaderValue, Uri};
 use s3s::dto::{self, GetObjectInput, GetObjectOutput, HeadObjectInput, HeadObjectOutput, TimestampFormat};
 use s3s::{S3Error, S3Request, S3Response, S3Result, s3_error};
 
-use crate::error::{no_such_key, precondition_failed};
+use crate::error::precondition_failed;
 use crate::model::conditions::{Verdict, allows_range, check_read};
+use crate::model::lock;
 use crate::model::names::{ObjectName, part_number};
-use crate::model::object::{etag_of, last_modified, properties_of};
+use crate::model::object::{date_header, etag_of, last_modified, properties_of};
 use crate::model::part_sizes::PartSizes;
 use crate::model::properties::tags_of;
 use crate::model::stored_headers::CONTENT_HEADERS;
 use crate::model::tags::TAGGING_HEADER;
+use crate::model::version::{Versioned, add_id, read_id, require_found};
 use crate::request::Parameters;
 use crate::store::{Caller, Store};
 
@@ -28,13 +31,14 @@ pub(crate) async fn get(
     caller: &Caller,
     request: S3Request<GetObjectInput>,
 ) -> S3Result<S3Response<GetObjectOutput>> {
-    let GetObjectInput { bucket, key, range, part_number, .. } = &request.input;
-    let name = ObjectName::new(bucket, key)?;
-    let blob = store.open_for(caller, &name).await?;
+    let GetObjectInput { bucket, key, range, part_number, version_id, .. } = &request.input;
+    let name = ObjectName::of_version(bucket, key, version_id.as_deref())?;
+    let (blob, version) = store.open_for(caller, &name).await?;
     check_overrides(caller, &name, &request.uri)?;
     let selection = Selection::new(*range, *part_number)?;
     let (mut headers, range) = describe(&request, selection, &blob.stamped_entry(), blob.user_attributes())?;
     headers.extend(tag_headers(caller, &name, &request.headers, blob.user_attributes())?);
+    headers.extend(version_headers(caller, &name, version)?);
     let body = store.download(caller, name, blob, range).await?;
     Ok(S3Response::with_headers(GetObjectOutput { body: Some(body.into()), ..Default::default() }, headers))
 }
@@ -44,17 +48,18 @@ pub(crate) async fn head(
     caller: &Caller,
     request: S3Request<HeadObjectInput>,
 ) -> S3Result<S3Response<HeadObjectOutput>> {
-    let HeadObjectInput { bucket, key, range, part_number, .. } = &request.input;
-    let name = ObjectName::new(bucket, key)?;
-    let (file, attributes) = if caller.may(Right::Read, name.key.as_str()) {
-        find(store, caller, bucket, key).await?
+    let HeadObjectInput { bucket, key, range, part_number, version_id, .. } = &request.input;
+    let name = ObjectName::of_version(bucket, key, version_id.as_deref())?;
+    let ((file, attributes), version) = if caller.may(Right::Read, name.key.as_str()) {
+        find(store, caller, &name).await?
     } else {
-        let blob = store.open_for(caller, &name).await?;
-        (blob.stamped_entry(), blob.user_attributes().clone())
+        let (blob, version) = store.open_for(caller, &name).await?;
+        ((blob.stamped_entry(), blob.user_attributes().clone()), version)
     };
     check_overrides(caller, &name, &request.uri)?;
     let (mut headers, _) = describe(&request, Selection::new(*range, *part_number)?, &file, &attributes)?;
     headers.extend(tag_headers(caller, &name, &request.headers, &attributes)?);
+    headers.extend(version_headers(caller, &name, version)?);
     Ok(S3Response::with_headers(HeadObjectOutput::default(), headers))
 }
 
@@ -85,15 +90,21 @@ fn tag_headers(
     Ok(headers)
 }
 
+/// Returns the id and the lock of a version. The lock is never public.
+fn version_headers(caller: &Caller, name: &ObjectName, version: Option<ObjectVersion>) -> S3Result<HeaderMap> {
+    let lock = version.and_then(|version| version.lock).filter(|_| caller.may(Right::Read, name.key.as_str()));
+    let mut headers = lock::to_headers(lock.unwrap_or_default())?;
+    add_id(&mut headers, read_id(version));
+    Ok(headers)
+}
+
 pub(super) async fn find(
     store: &Store,
     caller: &Caller,
-    bucket: &str,
-    key: &str,
-) -> S3Result<(StampedEntry, UserAttributes)> {
-    let name = ObjectName::new(bucket, key)?;
+    name: &ObjectName,
+) -> S3Result<Versioned<(StampedEntry, UserAttributes)>> {
     caller.require(Right::Read, name.key.as_str())?;
-    let find = async { store.client.user_attributes(&name.key).await?.ok_or_else(no_such_key) };
+    let find = async { require_found(store.client.version_attributes(&name.key, name.version).await?, name.version) };
     store.in_bucket(&name.marker, find).await
 }
 
@@ -128,9 +139,7 @@ fn describe<T>(
     let (properties, size) = (properties_of(file, attributes), file.entry.size_bytes);
     let (etag, modified) = (etag_of(file), last_modified(&file.entry.attributes));
     let mut headers = properties.headers.into_headers();
-    let mut date = Vec::new();
-    modified.format(TimestampFormat::HttpDate, &mut date).map_err(S3Error::internal_error)?;
-    headers.insert(LAST_MODIFIED, header_value(date)?);
+    headers.insert(LAST_MODIFIED, date_header(&modified, TimestampFormat::HttpDate)?);
     headers.insert(ETAG, header_value(format!("\"{etag}\""))?);
     match check_read(&request.headers, "", etag, &modified) {
         Verdict::Proceed => {}

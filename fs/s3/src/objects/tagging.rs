@@ -13,15 +13,18 @@ use super::read::find;
 use crate::model::names::ObjectName;
 use crate::model::properties::{TAGS, attribute_name, tags_of};
 use crate::model::tags::{OBJECT_TAGS_LIMIT, Tags};
-use crate::store::{Caller, Store};
+use crate::model::version::read_id;
+use crate::store::{Caller, Store, explain_version_change};
 
 pub(crate) async fn get(
     store: &Store,
     caller: &Caller,
     request: S3Request<GetObjectTaggingInput>,
 ) -> S3Result<S3Response<GetObjectTaggingOutput>> {
-    let (_, attributes) = find(store, caller, &request.input.bucket, &request.input.key).await?;
-    Ok(S3Response::new(GetObjectTaggingOutput { tag_set: tags_of(&attributes).to_s3(), version_id: None }))
+    let input = request.input;
+    let name = ObjectName::of_version(&input.bucket, &input.key, input.version_id.as_deref())?;
+    let ((_, attributes), version) = find(store, caller, &name).await?;
+    Ok(S3Response::new(GetObjectTaggingOutput { tag_set: tags_of(&attributes).to_s3(), version_id: read_id(version) }))
 }
 
 pub(crate) async fn put(
@@ -29,12 +32,13 @@ pub(crate) async fn put(
     caller: &Caller,
     request: S3Request<PutObjectTaggingInput>,
 ) -> S3Result<S3Response<PutObjectTaggingOutput>> {
-    let PutObjectTaggingInput { bucket, key, tagging, .. } = request.input;
-    let tags = Tags::new(tagging.tag_set, OBJECT_TAGS_LIMIT)?;
+    let input = request.input;
+    let name = ObjectName::of_version(&input.bucket, &input.key, input.version_id.as_deref())?;
+    let tags = Tags::new(input.tagging.tag_set, OBJECT_TAGS_LIMIT)?;
     // The tags may have taken long to arrive.
     caller.revalidate(&store.client).await?;
-    replace(store, caller, &ObjectName::new(&bucket, &key)?, &tags).await?;
-    Ok(S3Response::new(PutObjectTaggingOutput::default()))
+    let version_id = replace(store, caller, &name, &tags).await?;
+    Ok(S3Response::new(PutObjectTaggingOutput { version_id }))
 }
 
 pub(crate) async fn delete(
@@ -42,20 +46,24 @@ pub(crate) async fn delete(
     caller: &Caller,
     request: S3Request<DeleteObjectTaggingInput>,
 ) -> S3Result<S3Response<DeleteObjectTaggingOutput>> {
-    replace(store, caller, &ObjectName::new(&request.input.bucket, &request.input.key)?, &Tags::default()).await?;
-    Ok(S3Response::new(DeleteObjectTaggingOutput::default()))
+    let input = request.input;
+    let name = ObjectName::of_version(&input.bucket, &input.key, input.version_id.as_deref())?;
+    let version_id = replace(store, caller, &name, &Tags::default()).await?;
+    Ok(S3Response::new(DeleteObjectTaggingOutput { version_id }))
 }
 
-async fn replace(store: &Store, caller: &Caller, name: &ObjectName, tags: &Tags) -> S3Result {
+/// Replaces the tags of a version, and returns its id.
+async fn replace(store: &Store, caller: &Caller, name: &ObjectName, tags: &Tags) -> S3Result<Option<String>> {
     caller.require(Right::Write, name.key.as_str())?;
     store.require_bucket(&name.marker).await?;
     let change = match tags.count() {
         0 => UserAttributeChange::Remove(attribute_name(TAGS)),
         _ => UserAttributeChange::Set(attribute_name(TAGS), tags.encode().into()),
     };
-    match store.client.change_user_attributes(&name.key, 0, &change).await {
-        Ok(_) | Err(UserAttributeError::Fault(UserAttributeFault::Missing)) => Ok(()),
-        Err(UserAttributeError::Client(error)) => Err(error.into()),
+    match store.client.change_version_attributes(&name.key, name.version, 0, &change).await {
+        Ok(version) => Ok(version.map(|id| id.to_string())),
+        Err(UserAttributeError::Fault(UserAttributeFault::Missing)) => Ok(name.version.map(|id| id.to_string())),
+        Err(UserAttributeError::Client(error)) => Err(explain_version_change(error, name.version)),
         Err(fault) => Err(s3_error!(MetadataTooLarge, "cannot store the tags: {fault}")),
     }
 }

@@ -19,7 +19,9 @@ const DOCUMENT_LIMIT_BYTES: usize = 4 << 20;
 pub(crate) fn has_document(head: &Head) -> bool {
     let has = |name| head.parameters.get(name).is_some();
     match head.method {
-        Method::PUT => head.target.as_object().is_none() || ["acl", "tagging"].into_iter().any(has),
+        Method::PUT => {
+            head.target.as_object().is_none() || ["acl", "legal-hold", "retention", "tagging"].into_iter().any(has)
+        }
         Method::POST => !has("uploads"),
         _ => false,
     }

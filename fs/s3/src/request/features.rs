@@ -62,8 +62,12 @@ const OPERATIONS: &[(&str, &str)] = &[
     ("PutBucketLifecycleConfiguration", "lifecycle"),
     ("PutBucketPolicy", "policy"),
     ("PutBucketTagging", "tagging"),
+    ("PutBucketVersioning", "versioning"),
     ("PutObject", ""),
     ("PutObjectAcl", "acl versionId"),
+    ("PutObjectLegalHold", "legal-hold versionId"),
+    ("PutObjectLockConfiguration", "object-lock"),
+    ("PutObjectRetention", "retention versionId"),
     ("PutObjectTagging", "tagging versionId"),
     ("UploadPart", "partNumber uploadId"),
     ("UploadPartCopy", "partNumber uploadId"),
@@ -74,7 +78,8 @@ const COMMON_PARAMETERS: &str = "x-id awsaccesskeyid expires signature content-m
 /// is always supported, and `*` stands for any text. The first match applies. No operation sees any other such header.
 const HEADERS: &[(&str, &str)] = &[
     ("acl", "*"),
-    ("bucket-object-lock-enabled", "false"),
+    ("bucket-object-lock-enabled", "*"),
+    ("bypass-governance-retention", "*"),
     ("checksum-algorithm", "*"),
     ("checksum-crc32", "*"),
     ("checksum-crc32c", "*"),
@@ -99,7 +104,9 @@ const HEADERS: &[(&str, &str)] = &[
     ("metadata-directive", "*"),
     ("mp-object-size", "*"),
     ("object-attributes", "*"),
-    ("object-lock-legal-hold", "OFF"),
+    ("object-lock-legal-hold", "*"),
+    ("object-lock-mode", "*"),
+    ("object-lock-retain-until-date", "*"),
     ("object-lock-*", ""),
     // All objects belong to the owner of their bucket.
     ("object-ownership", "BucketOwnerEnforced BucketOwnerPreferred ObjectWriter"),
@@ -139,7 +146,8 @@ pub(crate) fn check_features(operation: &str, headers: &HeaderMap, parameters: &
     for (name, value) in headers {
         let is_stray = name.as_str().starts_with("x-amz-copy-source") && !operation.contains("Copy")
             || name == "x-amz-copy-source-range" && operation == "CopyObject"
-            || name.as_str().starts_with("if-") && (operation.ends_with("Tagging") || operation.ends_with("Acl"));
+            || name.as_str().starts_with("if-")
+                && ["Tagging", "Acl", "Retention", "Hold"].iter().any(|end| operation.ends_with(end));
         if is_write && (is_stray || UNSUPPORTED_ON_WRITES.contains(&name.as_str())) {
             return Err(s3_error!(NotImplemented, "{operation} does not support the header {name}"));
         }
@@ -147,9 +155,6 @@ pub(crate) fn check_features(operation: &str, headers: &HeaderMap, parameters: &
     }
     for (name, value) in parameters.iter() {
         let lower_case = name.to_ascii_lowercase();
-        if name == "versionId" && value != "null" {
-            return Err(s3_error!(NotImplemented, "objects have no versions other than null"));
-        }
         if allows(COMMON_PARAMETERS, &lower_case) {
             continue;
         }
@@ -223,7 +228,7 @@ mod tests {
         }
         assert!(!is_supported("PutBucketWebsite", "/b?website", &[]));
         assert!(!is_supported("DeleteBucket", "/b?metadataConfiguration", &[]));
-        assert!(!is_supported("DeleteObject", "/b/k?versionId=3", &[]));
+        assert!(!is_supported("PutObject", "/b/k?versionId=null", &[]));
         assert!(!is_supported("PutObject", "/b/k?x-amz-copy-source=b/other", &[]));
         for (name, value) in
             [("x-amz-grant-read", "id=a"), ("x-amz-if-match-size", "1"), ("x-amz-checksum-sha512", "a")]

@@ -11,6 +11,7 @@ use s3s::{Body, S3Result, s3_error};
 use super::features::is_ignored;
 use super::query::{Parameters, encode_path};
 use crate::model::conditions::parse_date;
+use crate::model::lock;
 use crate::model::stored_headers::METADATA_PREFIX;
 use crate::store::GatewayOptions;
 
@@ -18,7 +19,15 @@ use crate::store::GatewayOptions;
 const HEAD_LIMIT_BYTES: usize = 16 << 10;
 /// Prefixes of the headers that SDKs move into the query of a presigned URL. Checksums are omitted, because SDKs
 /// compute those before the body is known.
-const HEADERS_IN_QUERY: [&str; 4] = [METADATA_PREFIX, "x-amz-acl", "x-amz-tagging", "x-amz-metadata-directive"];
+const HEADERS_IN_QUERY: [&str; 7] = [
+    METADATA_PREFIX,
+    "x-amz-acl",
+    "x-amz-tagging",
+    "x-amz-metadata-directive",
+    lock::HEADER_PREFIX,
+    "x-amz-bucket-object-lock-enabled",
+    "x-amz-bypass-governance-retention",
+];
 
 #[derive(Debug)]
 pub(crate) struct Head {
@@ -99,6 +108,7 @@ impl Head {
             "x-amz-copy-source-if-modified-since" | "x-amz-copy-source-if-unmodified-since" => {
                 parse_date(value).is_none()
             }
+            _ if name.starts_with(lock::HEADER_PREFIX) => false,
             _ => name.starts_with("x-amz-") && !name.starts_with(METADATA_PREFIX) && name != "x-amz-tagging",
         });
         // Some clients send the source as raw UTF-8.

@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use cairn_client::{Client, ClientError, Key};
+use cairn_client::{Client, ClientError, Key, VersionAuthority};
 use cairn_proto::ids::AccessKeyId;
-use cairn_proto::security::{Peer, Right, is_granted, may_publish};
+use cairn_proto::security::{MANAGE_VERSIONS, Peer, Right, is_granted, may_manage_versions, may_publish};
 use cairn_proto::wire::{AccessKey, BucketSetting, S3Signer};
 use s3s::auth::SecretKey;
 use s3s::{S3Error, S3Result, s3_error};
@@ -120,6 +120,22 @@ impl Caller {
             return Ok(());
         }
         Err(self.refusal(&format!("may not publish {start:?}")))
+    }
+
+    pub(crate) fn may_manage_versions(&self, key: &Key) -> bool {
+        self.key.administrator || may_manage_versions(&self.key.grants, key.as_str())
+    }
+
+    pub(crate) fn require_to_manage_versions(&self, key: &Key) -> S3Result {
+        if self.may_manage_versions(key) {
+            return Ok(());
+        }
+        Err(self.refusal(&format!("needs the right {MANAGE_VERSIONS} on {:?}", key.as_str())))
+    }
+
+    /// Makes the masters check the caller's right to manage versions, instead of the gateway's.
+    pub(crate) fn authority(&self, bypasses_governance: bool) -> VersionAuthority {
+        VersionAuthority { bypasses_governance, on_behalf_of: self.signer() }
     }
 
     /// Fails unless the caller may store `setting` in the bucket with `marker`.

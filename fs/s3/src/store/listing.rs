@@ -1,5 +1,7 @@
 //! Lists keys by S3's rules for prefixes, delimiters and markers.
 
+mod versions;
+
 use cairn_client::{ClientError, Key};
 use cairn_proto::records::{DELIMITER, KEY_LIMIT_BYTES, StampedEntry, prefix_pattern};
 

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use cairn_client::{FoundBlob, Key};
+use cairn_client::{FoundBlob, Key, VersionLookup};
+use cairn_proto::records::VersionId;
 use cairn_proto::security::Right;
 use cairn_proto::wire::{BucketSettingKind, PublicAction, PublicGrant};
 use s3s::{S3ErrorCode, S3Result, s3_error};
@@ -12,6 +13,7 @@ use super::settings::{explain, needs_newer_masters};
 use super::shared::Store;
 use crate::error::no_such_key;
 use crate::model::names::ObjectName;
+use crate::model::version::Versioned;
 
 impl Store {
     /// Returns the public grants of a bucket, or `None` if it does not exist or nothing may be public.
@@ -32,14 +34,21 @@ impl Store {
     }
 
     /// Looks up an object that the caller or everyone may read. A refusal does not reveal whether it exists.
-    pub(crate) async fn open_for(&self, caller: &Caller, name: &ObjectName) -> S3Result<Arc<FoundBlob>> {
+    pub(crate) async fn open_for(&self, caller: &Caller, name: &ObjectName) -> S3Result<Versioned<Arc<FoundBlob>>> {
         let Err(refusal) = caller.require(Right::Read, name.key.as_str()) else { return self.open(name).await };
         // The grants are read last, so that a withdrawn one never applies to a later write.
-        let found = self.client.look_up(&name.key).await?;
+        let (found, version) = match self.client.look_up_object_version(&name.key, None).await? {
+            VersionLookup::Found(blob, version) => (Some(blob), version),
+            VersionLookup::DeleteMarker(_) | VersionLookup::Missing => (None, None),
+        };
+        // The public cannot select a version, except the only one in a bucket without versioning.
+        if name.version.is_some_and(|id| id != VersionId::Null || version.is_some()) {
+            return Err(refusal);
+        }
         let Some(grants) = self.public_grants(&name.marker).await? else { return Err(refusal) };
         let allows = |action| grants.iter().any(|grant| grant.allows(action, name.key.as_str()));
         match found {
-            Some(blob) if blob.is_public() || allows(PublicAction::Read) => Ok(Arc::new(blob)),
+            Some(blob) if blob.is_public() || allows(PublicAction::Read) => Ok((Arc::new(blob), version)),
             None if allows(PublicAction::Read) || allows(PublicAction::List) => Err(no_such_key()),
             _ => Err(refusal),
         }
@@ -78,11 +87,14 @@ impl Store {
         if is_public {
             self.require_public_acls(&name.marker).await?;
         }
-        let blob = self.open(name).await?;
+        let (blob, version) = self.open(name).await?;
         if blob.is_public() == is_public {
             return Ok(());
         }
         may_change()?;
+        if version.is_some_and(|version| !version.is_latest) {
+            return Err(s3_error!(NotImplemented, "only the current version can be public; use a presigned URL"));
+        }
         self.client.set_public(&name.key, blob.entry().blob, is_public, caller.signer()).await.map_err(explain)
     }
 }

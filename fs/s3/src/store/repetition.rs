@@ -4,8 +4,10 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use cairn_client::{FoundBlob, Key};
+use cairn_client::{FoundBlob, Key, VersionLookup};
+use cairn_proto::records::VersionId;
 use cairn_proto::security::Right;
+use cairn_proto::wire::ObjectLock;
 use s3s::{S3Error, S3Result};
 
 use super::caller::Caller;
@@ -14,7 +16,9 @@ use super::upload::RequestBody;
 use super::write_plan::is_refused_replacement;
 use crate::model::body_check::Hashes;
 use crate::model::conditions::WriteCondition;
+use crate::model::lock::covers;
 use crate::model::properties::Properties;
+use crate::model::version::Versioned;
 
 /// Compares a refused put with the stored object.
 pub(crate) struct RepetitionCheck<'a> {
@@ -47,33 +51,38 @@ impl<'a> RepetitionCheck<'a> {
 
     /// Returns whether the body of a put that failed with `refusal` is worth receiving.
     pub(crate) async fn needs_body(&self, refusal: &S3Error) -> S3Result<bool> {
-        Ok(self.find(refusal).await?.is_some_and(|stored| self.sizes.contains(&stored.blob().size_bytes)))
+        Ok(self.find(refusal).await?.is_some_and(|(stored, _)| self.sizes.contains(&stored.blob().size_bytes)))
     }
 
-    /// Returns the stored object if the put repeats it. Otherwise fails with `refusal`.
+    /// Returns the version of the stored object if the put repeats it. Otherwise fails with `refusal`.
     pub(crate) async fn confirm(
         &self,
         refusal: S3Error,
         hashes: &Hashes,
         properties: &Properties,
         is_public: bool,
-    ) -> S3Result<Arc<FoundBlob>> {
-        let Some(stored) = self.find(&refusal).await? else { return Err(refusal) };
+        lock: Option<ObjectLock>,
+    ) -> S3Result<Option<VersionId>> {
+        let Some((stored, version)) = self.find(&refusal).await? else { return Err(refusal) };
         let has_same_metadata = stored.stamped_entry().etag == Some(hashes.etag)
             && stored.is_public() == is_public
+            && covers(version.and_then(|version| version.lock), lock)
             && Properties::decode(stored.user_attributes()) == *properties;
         if !has_same_metadata || Some(self.fingerprint(&stored).await?) != hashes.fingerprint {
             return Err(refusal);
         }
         self.caller.revalidate(&self.store.client).await?;
-        Ok(stored)
+        Ok(version.map(|version| version.id()))
     }
 
-    async fn find(&self, refusal: &S3Error) -> S3Result<Option<Arc<FoundBlob>>> {
+    async fn find(&self, refusal: &S3Error) -> S3Result<Option<Versioned<Arc<FoundBlob>>>> {
         if !self.may_repeat || !is_refused_replacement(refusal) {
             return Ok(None);
         }
-        Ok(self.store.client.look_up(self.key).await?.map(Arc::new))
+        Ok(match self.store.client.look_up_object_version(self.key, None).await? {
+            VersionLookup::Found(stored, version) => Some((Arc::new(stored), version)),
+            VersionLookup::DeleteMarker(_) | VersionLookup::Missing => None,
+        })
     }
 
     /// Reads the whole object, so that a put never succeeds on lost data.

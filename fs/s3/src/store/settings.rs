@@ -1,6 +1,7 @@
 //! Reads and changes the settings of buckets. Nothing is cached, so a change applies to every gateway's next request.
 
 use cairn_client::{ClientError, Key};
+use cairn_proto::RefusalCause;
 use cairn_proto::wire::{BucketSetting, BucketSettingKind, GetBucketSettingsResponse};
 use s3s::{S3Error, S3Result, s3_error};
 
@@ -65,6 +66,7 @@ impl Store {
         setting.check(marker.as_str()).map_err(|refusal| s3_error!(InvalidRequest, "{refusal}"))?;
         self.client.set_bucket_setting(marker, setting, caller.signer()).await.map_err(|error| match error {
             ClientError::KeyNotFound { .. } => no_such_bucket(),
+            error if error.has_cause(RefusalCause::LockNeedsVersioning) => error.into(),
             error => explain(error),
         })
     }

@@ -6,8 +6,9 @@ use futures_util::future::join;
 use s3s::S3Result;
 
 use super::memory::Budget;
-use crate::error::{no_such_bucket, no_such_key};
+use crate::error::no_such_bucket;
 use crate::model::names::ObjectName;
+use crate::model::version::{Versioned, require_found};
 
 const BUFFERS_LIMIT_BYTES: usize = 64 << 20;
 /// The limit of the documents that are arriving, and that of the parsed ones.
@@ -76,9 +77,11 @@ impl Store {
     }
 
     /// Looks up an object for reading.
-    pub(crate) async fn open(&self, name: &ObjectName) -> S3Result<Arc<FoundBlob>> {
-        let find = async { self.client.look_up(&name.key).await?.map(Arc::new).ok_or_else(no_such_key) };
-        self.in_bucket(&name.marker, find).await
+    pub(crate) async fn open(&self, name: &ObjectName) -> S3Result<Versioned<Arc<FoundBlob>>> {
+        let find =
+            async { require_found(self.client.look_up_object_version(&name.key, name.version).await?, name.version) };
+        let (blob, version) = self.in_bucket(&name.marker, find).await?;
+        Ok((Arc::new(blob), version))
     }
 
     /// Deletes `keys` in batches, and returns the result of each. A key that does not exist counts as deleted.

@@ -3,11 +3,12 @@
 use std::time::SystemTime;
 
 use cairn_client::{
-    Attributes, BlobWriter, ClientError, CommitOptions, CommitTarget, Composition, ETag, Key, KeyEntry, Precondition,
-    UserAttributes,
+    Attributes, BlobWriter, ClientError, CommitOptions, CommitTarget, Committed, Composition, ETag, Key, KeyEntry,
+    Precondition, UserAttributes,
 };
 use cairn_proto::security::Right;
-use cairn_proto::wire::OverwritePolicy;
+use cairn_proto::wire::{ObjectLock, OverwritePolicy};
+use futures_util::future::join;
 use s3s::{S3Error, S3Result, s3_error};
 
 use super::caller::Caller;
@@ -64,16 +65,21 @@ impl WritePlan {
         caller: &Caller,
         name: &ObjectName,
         condition: &WriteCondition,
+        lock: Option<ObjectLock>,
     ) -> S3Result<Self> {
         caller.require(Right::Write, name.key.as_str())?;
         caller.require_for(condition, &name.key)?;
+        if lock.is_some_and(|lock| lock.legal_hold()) {
+            caller.require_to_manage_versions(&name.key)?;
+        }
         let may_replace = caller.may(Right::Delete, name.key.as_str());
         // This setting may be outdated, so only the masters' answer refuses a write.
         let was_write_once = caller.was_write_once(&store.client).await?;
         let conflict_fails_condition = matches!(condition, WriteCondition::Absent | WriteCondition::Matches(_));
         let needs_entry = *condition != WriteCondition::None || !may_replace || was_write_once;
-        let find = async { Ok(if needs_entry { store.client.view().entry(&name.key).await? } else { None }) };
-        let current = store.in_bucket(&name.marker, find).await?;
+        let find = async { if needs_entry { store.client.view().entry(&name.key).await } else { Ok(None) } };
+        let (lock, current) = join(store.check_lock(&name.marker, lock), find).await;
+        let (lock, current) = (lock?, current?);
         condition.check(current.as_ref())?;
         if current.is_some() {
             if !may_replace {
@@ -85,6 +91,7 @@ impl WritePlan {
         }
         let mut plan =
             Self { conflict_fails_condition, may_replace, ..Self::internal(caller, &name.marker, name.key.clone()) };
+        plan.options.lock = lock;
         plan.precondition = match (condition, current) {
             (WriteCondition::Matches(_) | WriteCondition::Differs(_), Some(current)) => {
                 Precondition::Blob(current.entry.blob)
@@ -94,6 +101,11 @@ impl WritePlan {
             _ => Precondition::None,
         };
         Ok(if *condition == WriteCondition::Exists { plan.requiring(name.key.clone()) } else { plan })
+    }
+
+    /// Returns the explicit lock of the new version.
+    pub(crate) const fn lock(&self) -> Option<ObjectLock> {
+        self.options.lock
     }
 
     /// Makes the new contents public if `is_public` is set. Fails unless the caller may publish the object `name`.
@@ -139,7 +151,7 @@ impl WritePlan {
         contents: Contents,
         etag: Option<ETag>,
         user_attributes: UserAttributes,
-    ) -> S3Result<KeyEntry> {
+    ) -> S3Result<Committed> {
         let target = CommitTarget {
             key: self.key.clone(),
             precondition: self.precondition,
@@ -150,7 +162,7 @@ impl WritePlan {
             Contents::Written(writer) => writer.commit_to(target).await,
             Contents::Shared(composition) => store.client.commit_composition(composition, target).await,
         };
-        committed.map(|committed| committed.entry).map_err(|error| self.explain(error))
+        committed.map_err(|error| self.explain(error))
     }
 
     /// Converts an error of this write.
@@ -164,6 +176,7 @@ impl WritePlan {
                 precondition_failed()
             }
             ClientError::KeyExists { .. } if !self.may_replace => needs_delete_right(),
+            ClientError::InvalidRequest { why } if self.options.lock.is_some() => s3_error!(InvalidArgument, "{why}"),
             ClientError::NotAuthenticated { why, .. } => s3_error!(AccessDenied, "{why}"),
             ClientError::AccessDenied { .. } | ClientError::Refused { .. } if self.options.publishes => {
                 settings::explain(error)

@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
-use cairn_client::{ClientError, ETag, FoundBlob, Layout, Part, Precondition, UserAttributes};
+use cairn_client::{ClientError, ETag, FoundBlob, Layout, Part, Precondition, UserAttributes, VersionLookup};
+use cairn_proto::records::VersionId;
 use cairn_proto::security::Requester;
+use cairn_proto::wire::ObjectLock;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use s3s::crypto::{Checksum as _, Md5};
 use s3s::dto::{ChecksumType, CompleteMultipartUploadInput, CompleteMultipartUploadOutput, CompletedPart};
@@ -14,10 +16,12 @@ use super::part_record::PartRecord;
 use super::upload::{Upload, UploadRecord};
 use crate::model::checksum::{Algorithm, Checksum, checksum_fields, take_claims};
 use crate::model::conditions::WriteCondition;
+use crate::model::lock;
 use crate::model::names::part_number;
 use crate::model::object::{properties_of, signed, to_s3_etag};
 use crate::model::part_sizes::PartSizes;
 use crate::model::properties::Properties;
+use crate::model::version::written_id;
 use crate::request::object_url;
 use crate::store::{Caller, Contents, Store, WritePlan};
 
@@ -47,6 +51,14 @@ struct Completion {
     checksums: Vec<(Algorithm, String)>,
     checksum_type: Option<ChecksumType>,
     size_bytes: Option<i64>,
+    /// Some clients repeat the lock with which they created the upload.
+    lock: Option<ObjectLock>,
+}
+
+/// The object that an upload has become.
+struct Completed {
+    checksum: Option<Checksum>,
+    version: Option<VersionId>,
 }
 
 pub(crate) async fn complete(
@@ -73,6 +85,7 @@ pub(crate) async fn complete(
         checksums: take_claims(checksum_fields!(input)),
         checksum_type: input.checksum_type,
         size_bytes: input.mpu_object_size,
+        lock: lock::of_request(&headers)?,
     };
     let mut output = CompleteMultipartUploadOutput {
         location: Some(object_url(&store.options, &headers, &input.bucket, &input.key)),
@@ -83,7 +96,9 @@ pub(crate) async fn complete(
     };
     // A task of its own, so that the parts are also deleted if the client disconnects.
     let task = cairn_proto::spawn(requester.attribute(async move { completion.run().await }));
-    if let Some(checksum) = task.await.map_err(S3Error::internal_error)?? {
+    let completed = task.await.map_err(S3Error::internal_error)??;
+    output.version_id = written_id(completed.version);
+    if let Some(checksum) = completed.checksum {
         checksum.write_to(checksum_fields!(output));
         output.checksum_type = Some(ChecksumType::from_static(checksum.scheme().kind()));
     }
@@ -122,34 +137,41 @@ fn all_match(claims: &[(Algorithm, String)], checksum: Option<&Checksum>) -> boo
 }
 
 impl Completion {
-    /// Completes the upload, and returns the object's checksum. Also succeeds if an equal request already has.
-    async fn run(&self) -> S3Result<Option<Checksum>> {
+    /// Completes the upload. Also succeeds if an equal request already has.
+    async fn run(&self) -> S3Result<Completed> {
         match self.commit().await {
-            Ok(checksum) => {
+            Ok(completed) => {
                 clean_up(&self.store, self.upload.id).await;
-                Ok(checksum)
+                Ok(completed)
             }
             Err(error) if error.status_code().is_some_and(|status| status.is_server_error()) => Err(error),
-            Err(error) => Ok(self.earlier_result().await?.ok_or(error)?.checksum),
+            Err(error) => self.earlier_result().await?.ok_or(error),
         }
     }
 
-    /// Returns the object's properties if this upload created it from the same parts. The caller can edit them, so
+    /// Returns the object if this upload created it from the same parts. The caller can edit its properties, so
     /// they may decide the response, but never a change.
-    async fn earlier_result(&self) -> S3Result<Option<Properties>> {
+    async fn earlier_result(&self) -> S3Result<Option<Completed>> {
         if self.store.client.entry(&self.upload.key).await?.is_some() {
             return Ok(None);
         }
-        let found = self.store.client.user_attributes(&self.upload.name.key).await?;
-        let found = found.filter(|(file, _)| file.etag == Some(self.etag));
-        let properties = found.map(|(file, attributes)| properties_of(&file, &attributes));
-        Ok(properties.filter(|properties| properties.upload == Some(self.upload.id)))
+        let found = self.store.client.version_attributes(&self.upload.name.key, None).await?;
+        let VersionLookup::Found((file, attributes), version) = found else { return Ok(None) };
+        let Properties { checksum, upload, .. } = properties_of(&file, &attributes);
+        let is_own = file.etag == Some(self.etag) && upload == Some(self.upload.id);
+        Ok(is_own.then_some(Completed { checksum, version: version.map(|version| version.id()) }))
     }
 
-    async fn commit(&self) -> S3Result<Option<Checksum>> {
+    async fn commit(&self) -> S3Result<Completed> {
         let Self { store, upload, .. } = self;
         let record = upload.record(store).await?;
-        let plan = WritePlan::object(store, &self.caller, &upload.name, &self.condition).await?;
+        if !lock::covers(record.lock, self.lock) {
+            return Err(s3_error!(
+                InvalidRequest,
+                "the upload was created without this lock; set it in CreateMultipartUpload"
+            ));
+        }
+        let plan = WritePlan::object(store, &self.caller, &upload.name, &self.condition, record.lock).await?;
         let is_public = store.client.look_up(&upload.key).await?.is_some_and(|record| record.is_public());
         let plan = plan.publishing(store, &self.caller, &upload.name, is_public).await?;
         let plan = plan.requiring(upload.key.clone()).deleting(upload.key.clone());
@@ -168,8 +190,9 @@ impl Completion {
             part_sizes: PartSizes::new(&sizes),
         };
         let contents = self.join(&blobs, &records, record.layout).await.map_err(|error| plan.explain(error))?;
-        plan.commit(store, contents, Some(self.etag), properties.encode_into(&UserAttributes::default())?).await?;
-        Ok(properties.checksum)
+        let user_attributes = properties.encode_into(&UserAttributes::default())?;
+        let committed = plan.commit(store, contents, Some(self.etag), user_attributes).await?;
+        Ok(Completed { checksum: properties.checksum, version: committed.version })
     }
 
     async fn find_part(&self, index: usize) -> S3Result<(Arc<FoundBlob>, PartRecord)> {

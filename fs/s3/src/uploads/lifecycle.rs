@@ -1,19 +1,21 @@
 //! `CreateMultipartUpload` and `AbortMultipartUpload`.
 
+use std::time::SystemTime;
+
 use cairn_client::{ClientError, Precondition};
 use s3s::dto::{
     AbortMultipartUploadInput, AbortMultipartUploadOutput, ChecksumType, CreateMultipartUploadInput,
-    CreateMultipartUploadOutput,
+    CreateMultipartUploadOutput, Timestamp,
 };
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
 use super::upload::{Upload, UploadRecord, delete_parts, layout_for_parts};
-use crate::error::no_such_upload;
-use crate::model::acl;
+use crate::error::{no_such_upload, past_date};
 use crate::model::checksum::ChecksumScheme;
 use crate::model::conditions::WriteCondition;
 use crate::model::names::{ObjectName, UploadId};
 use crate::model::properties::{COMPLETION_BYTES, Properties};
+use crate::model::{acl, lock};
 use crate::store::{Caller, Contents, Store, WritePlan};
 
 pub(crate) async fn create(
@@ -30,10 +32,15 @@ pub(crate) async fn create(
         (None, None) => None,
     };
     // Refuse an upload that could not be completed before its parts are sent.
-    WritePlan::object(store, caller, &name, &WriteCondition::of_request(&headers)?).await?;
+    let (condition, lock) = (WriteCondition::of_request(&headers)?, lock::of_request(&headers)?);
+    let lock = WritePlan::object(store, caller, &name, &condition, lock).await?.lock();
+    let end = lock.and_then(|lock| lock.retention).map(lock::end_of);
+    if end.is_some_and(|end| end <= Timestamp::from(SystemTime::now())) {
+        return Err(past_date());
+    }
     let layout = layout_for_parts(store.client.default_layout().await?);
     let properties = Properties::of_request(&headers, COMPLETION_BYTES)?;
-    let record = UploadRecord { headers: properties.headers, tags: properties.tags, checksum, layout };
+    let record = UploadRecord { headers: properties.headers, tags: properties.tags, checksum, layout, lock };
     let empty = Contents::Written(store.client.writer(key.clone(), Precondition::None, None).into());
     // The record carries the ACL of the future object, because a mount could edit an attribute.
     let plan = WritePlan::internal(caller, &name.marker, key);

@@ -14,6 +14,7 @@ use crate::model::body_check::{BodyCheck, Hashes};
 use crate::model::checksum::checksum_fields;
 use crate::model::names::part_number;
 use crate::model::object::{last_modified, to_s3_etag};
+use crate::model::version::read_id;
 use crate::objects::copy::open_source;
 use crate::store::{Caller, Contents, RequestBody, SIZE_LIMIT_BYTES, Store, WritePlan};
 
@@ -46,7 +47,7 @@ pub(crate) async fn copy(
     let S3Request { input, headers, .. } = request;
     let upload = Upload::new(caller, &input.bucket, &input.key, &input.upload_id)?;
     let (number, record) = (part_number(input.part_number)?, upload.record(store).await?);
-    let (_, source) = open_source(store, caller, &input.copy_source, &headers).await?;
+    let (_, (source, source_version)) = open_source(store, caller, &input.copy_source, &headers).await?;
     let range = source_range(input.copy_source_range.as_deref(), source.blob().size_bytes)?;
     let part = NewPart::plan(store, caller, &upload, number, range.end - range.start).await?;
     let (contents, hashes, digests) = part.copy(&record, source, &range).await?;
@@ -59,7 +60,11 @@ pub(crate) async fn copy(
     if let Some(checksum) = hashes.checksum {
         checksum.write_to(checksum_fields!(result));
     }
-    Ok(S3Response::new(UploadPartCopyOutput { copy_part_result: Some(result), ..Default::default() }))
+    Ok(S3Response::new(UploadPartCopyOutput {
+        copy_part_result: Some(result),
+        copy_source_version_id: read_id(source_version),
+        ..Default::default()
+    }))
 }
 
 /// Validates `x-amz-copy-source-range`. Unlike that of a read, it must have both ends and lie within the object.
@@ -150,7 +155,7 @@ impl<'a> NewPart<'a> {
 
     async fn commit(&self, contents: Contents, hashes: &Hashes, digests: OffsetDigests) -> S3Result<KeyEntry> {
         let record = PartRecord { checksum: hashes.checksum.clone(), digests };
-        self.plan.commit(self.store, contents, Some(hashes.etag), record.encode()?).await
+        Ok(self.plan.commit(self.store, contents, Some(hashes.etag), record.encode()?).await?.entry)
     }
 }
 

@@ -3,10 +3,12 @@
 use cairn_client::{ClientError, Key, Layout, UserAttributes};
 use cairn_proto::records::StampedEntry;
 use cairn_proto::security::Right;
+use cairn_proto::wire::ObjectLock;
 use s3s::{S3Result, s3_error};
 
 use crate::error::no_such_upload;
 use crate::model::checksum::{Algorithm, ChecksumScheme};
+use crate::model::lock;
 use crate::model::names::{ObjectName, PARTS_LIMIT, UploadId};
 use crate::model::properties::{CHECKSUM, HEADERS, TAGS, read, read_text, tags_of, write};
 use crate::model::stored_headers::StoredHeaders;
@@ -34,6 +36,7 @@ pub(super) struct UploadRecord {
     pub checksum: Option<ChecksumScheme>,
     /// The layout of all parts.
     pub layout: Layout,
+    pub lock: Option<ObjectLock>,
 }
 
 impl Upload {
@@ -55,9 +58,11 @@ impl Upload {
 
 impl UploadRecord {
     pub(super) fn encode(&self) -> S3Result<UserAttributes> {
-        let Self { headers, tags, checksum, layout } = self;
+        let Self { headers, tags, checksum, layout, lock } = self;
         let checksum = checksum.map(|scheme| format!("{} {}", scheme.algorithm.name(), scheme.kind()));
         let layout = format!("{layout} {} {}", layout.cell_size_bytes(), layout.stripe_size_bytes());
+        // The lock follows the layout, so that an older gateway refuses the upload instead of completing it unlocked.
+        let layout = layout + lock::encode(*lock)?.as_str();
         let values = [
             (HEADERS, headers.encode()),
             (TAGS, tags.encode()),
@@ -68,7 +73,8 @@ impl UploadRecord {
     }
 
     fn decode(attributes: &UserAttributes) -> Option<Self> {
-        let fields: Vec<&str> = read_text(attributes, LAYOUT).split(['+', ' ']).collect();
+        let mut lines = read_text(attributes, LAYOUT).lines();
+        let fields: Vec<&str> = lines.next()?.split(['+', ' ']).collect();
         let [data, code, cell, stripe] = fields[..] else { return None };
         let layout =
             Layout::new(data.parse().ok()?, code.parse().ok()?, cell.parse().ok()?, stripe.parse().ok()?).ok()?;
@@ -79,6 +85,7 @@ impl UploadRecord {
             tags: tags_of(attributes),
             checksum,
             layout,
+            lock: lock::decode(lines).ok()?,
         })
     }
 
@@ -131,7 +138,7 @@ pub(super) async fn delete_parts(store: &Store, id: UploadId) -> Result<(), Clie
 
 #[cfg(test)]
 mod tests {
-    use super::{ChecksumScheme, Layout, StoredHeaders, Tags, UploadRecord, layout_for_parts};
+    use super::{ChecksumScheme, Layout, ObjectLock, StoredHeaders, Tags, UploadRecord, layout_for_parts};
 
     #[test]
     fn parts_of_whole_mebibytes_have_whole_rows_and_the_same_tolerance() {
@@ -145,9 +152,10 @@ mod tests {
     #[test]
     fn record_round_trips() {
         for checksum in [None, ChecksumScheme::new("CRC32", Some("FULL_OBJECT")).ok()] {
+            let lock = checksum.map(|_| ObjectLock { retention: None, legal_hold: Some(true) });
             let headers = StoredHeaders::decode(b"content-type: text/plain");
             let record =
-                UploadRecord { headers, tags: Tags::decode(b"a\tb"), checksum, layout: "2+1".parse().unwrap() };
+                UploadRecord { headers, tags: Tags::decode(b"a\tb"), checksum, layout: "2+1".parse().unwrap(), lock };
             assert_eq!(UploadRecord::decode(&record.encode().unwrap()), Some(record));
         }
     }

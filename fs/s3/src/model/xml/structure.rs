@@ -25,7 +25,7 @@ enum Contents {
 impl Contents {
     fn of(element: &str) -> Self {
         match element {
-            "Days" | "DaysAfterInitiation" | "ObjectSizeGreaterThan" | "ObjectSizeLessThan" => Self::Number,
+            "Days" | "Years" | "DaysAfterInitiation" | "ObjectSizeGreaterThan" | "ObjectSizeLessThan" => Self::Number,
             "Filter" | "And" | "Tag" | "NoncurrentVersionExpiration" => Self::Elements,
             "LifecycleConfiguration" | "ServerSideEncryptionConfiguration" => Self::Only(&["Rule"]),
             "Delete" => Self::Only(&["Object", "Quiet"]),
@@ -34,6 +34,10 @@ impl Contents {
             "CORSConfiguration" => Self::Only(&["CORSRule"]),
             "CompleteMultipartUpload" => Self::Only(&["Part"]),
             "Part" => Self::Part,
+            "VersioningConfiguration" => Self::Only(&["Status", "MfaDelete"]),
+            "ObjectLockConfiguration" => Self::Only(&["ObjectLockEnabled", "Rule"]),
+            "Retention" => Self::Only(&["Mode", "RetainUntilDate"]),
+            "LegalHold" => Self::Only(&["Status"]),
             "Tagging" => Self::Only(&["TagSet"]),
             "TagSet" => Self::Only(&["Tag"]),
             _ => Self::Either,
