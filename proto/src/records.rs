@@ -14,6 +14,7 @@ mod key_sample;
 mod lock_set;
 mod node;
 mod precondition;
+mod public_block;
 mod quota;
 mod segment;
 mod snapshot_name;
@@ -42,6 +43,8 @@ pub use key_change::{KeyChange, KeyEvent};
 pub use lock_set::LockSet;
 pub use node::{NODE_LIST_LIMIT, NODE_TEXT_LIMIT_BYTES, Node};
 pub use precondition::Precondition;
+#[doc(hidden)]
+pub use public_block::{PublicBlock, disables_acls};
 pub use quota::{Usage, saturated};
 pub use segment::{Chunk, ChunkPlace, INLINE_DATA_LIMIT_BYTES, InlineData, Segment, checked_layout, wire_layout};
 pub use snapshot_name::check_snapshot_name;

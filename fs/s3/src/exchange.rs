@@ -13,7 +13,7 @@ use s3s::auth::SimpleAuth;
 use s3s::service::S3ServiceBuilder;
 use s3s::{Body, S3, S3Error, S3Request, S3Response, S3Result, dto, s3_error};
 
-use super::buckets::{absent, access, encryption, lifecycle, tags, versioning};
+use super::buckets::{absent, access, encryption, lifecycle, public_block, tags, versioning};
 use super::error::no_elected_master;
 use super::outage::wait_for_outage;
 use super::request::{
@@ -223,7 +223,11 @@ operations! {
     put_bucket_policy(PutBucketPolicyInput) -> PutBucketPolicyOutput = access::put_policy;
     delete_bucket_policy(DeleteBucketPolicyInput) -> DeleteBucketPolicyOutput = access::delete_policy;
     get_bucket_policy_status(GetBucketPolicyStatusInput) -> GetBucketPolicyStatusOutput = access::policy_status;
-    get_public_access_block(GetPublicAccessBlockInput) -> GetPublicAccessBlockOutput = access::public_access_block;
+    get_public_access_block(GetPublicAccessBlockInput) -> GetPublicAccessBlockOutput = public_block::get;
+    put_public_access_block(PutPublicAccessBlockInput) -> PutPublicAccessBlockOutput = public_block::put;
+    delete_public_access_block(DeletePublicAccessBlockInput) -> DeletePublicAccessBlockOutput = public_block::delete;
+    put_bucket_ownership_controls(PutBucketOwnershipControlsInput) -> PutBucketOwnershipControlsOutput =
+        access::put_ownership;
     get_bucket_ownership_controls(GetBucketOwnershipControlsInput) -> GetBucketOwnershipControlsOutput =
         access::get_ownership;
     delete_bucket_ownership_controls(DeleteBucketOwnershipControlsInput) -> DeleteBucketOwnershipControlsOutput =

@@ -6,7 +6,7 @@ mod tests;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_proto::records::{EXPIRED_KEYS_LIMIT, Key, UploadKey, bucket_of};
+use cairn_proto::records::{EXPIRED_KEYS_LIMIT, Key, PublicBlock, UploadKey, bucket_of};
 use cairn_proto::security::Right;
 use cairn_proto::wire::{BucketSettingKind, PublicAction};
 use cairn_proto::{Refusal, wire};
@@ -54,7 +54,8 @@ impl BucketManager {
             let found = state.message::<wire::BucketSetting>(&setting_key(*kind, &request.marker))?;
             settings.extend(found.map(|found| found.record));
         }
-        Ok(wire::GetBucketSettingsResponse { settings, file, allows_public_access: state.allows_public_access()? })
+        let allows_public_access = state.allows_public_access()? && !overlooks_block(&state, request)?;
+        Ok(wire::GetBucketSettingsResponse { settings, file, allows_public_access })
     }
 
     /// Replaces or removes a setting, if the sender's `rights` allow it.
@@ -164,6 +165,16 @@ fn file_of_marker(state: &State<'_>, marker: &str) -> Result<u64, Failure> {
     Ok(found.ok_or_else(|| Refusal::KeyNotFound { key: marker.to_owned() })?.record.file)
 }
 
+/// Returns whether `request` omits a public access block that has an effect. An older gateway would not enforce it.
+fn overlooks_block(state: &State<'_>, request: &wire::GetBucketSettingsRequest) -> Result<bool, StateError> {
+    let kind = BucketSettingKind::PublicAccessBlock;
+    if request.kinds().any(|wanted| wanted == kind) {
+        return Ok(false);
+    }
+    let block = state.message::<wire::BucketSetting>(&setting_key(kind, &request.marker))?;
+    Ok(block.is_some_and(|block| block.record != PublicBlock::setting(std::iter::empty())))
+}
+
 fn public_grants(state: &State<'_>, rights: Option<&wire::Rights>) -> Result<Vec<wire::PublicGrant>, StateError> {
     let is_listed = |grant: &wire::PublicGrant| {
         grant.action() != PublicAction::Locate && permits(rights, Right::List, &grant.prefix)
@@ -174,7 +185,10 @@ fn public_grants(state: &State<'_>, rights: Option<&wire::Rights>) -> Result<Vec
         while grants.len() <= LISTED_GRANTS_LIMIT
             && let Some((at, found)) = state.page(&setting_key(*kind, ""), &start, 1)?.pop()
         {
-            grants.extend(decode::<wire::BucketSetting>(&at, &found.record)?.grants.into_iter().filter(is_listed));
+            let marker = String::from_utf8_lossy(&at[setting_key(*kind, "").len()..]);
+            if !PublicBlock::suspends(&state.public_limits(&marker)?, *kind) {
+                grants.extend(decode::<wire::BucketSetting>(&at, &found.record)?.grants.into_iter().filter(is_listed));
+            }
             start = keys::successor(&at);
         }
     }
@@ -194,7 +208,8 @@ fn public_objects(state: &State<'_>, rights: Option<&wire::Rights>) -> Result<Ve
         names.retain(|key| key.starts_with(&marker));
         let has_more = names.len() > LISTED_KEYS_LIMIT;
         names.truncate(LISTED_KEYS_LIMIT);
-        if marker != UploadKey::ROOT && permits(rights, Right::List, &marker) {
+        let is_suspended = PublicBlock::Acls.applies(&state.public_limits(&marker)?);
+        if marker != UploadKey::ROOT && !is_suspended && permits(rights, Right::List, &marker) {
             buckets.push(wire::PublicObjects { marker, keys: names, has_more });
         }
     }

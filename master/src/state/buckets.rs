@@ -4,7 +4,7 @@
 //! the entry covers that record.
 
 use bytes::Bytes;
-use cairn_proto::records::{Key, KeyEntry, bucket_of};
+use cairn_proto::records::{Key, KeyEntry, PublicBlock, bucket_of};
 use cairn_proto::wire::{self, BucketSettingKind};
 
 use crate::state::failure::StateError;
@@ -102,6 +102,15 @@ impl State<'_> {
             return self.is_public(key);
         }
         Ok(self.version_at(key.as_str(), index)?.is_some_and(|version| version.was_public))
+    }
+
+    /// Returns the settings that limit public access to the bucket with `marker`.
+    pub(crate) fn public_limits(&self, marker: &str) -> Result<Vec<wire::BucketSetting>, StateError> {
+        let mut settings = Vec::new();
+        for kind in PublicBlock::KINDS {
+            settings.extend(self.message::<wire::BucketSetting>(&setting_key(kind, marker))?.map(|found| found.record));
+        }
+        Ok(settings)
     }
 
     /// Returns the setting `public_access`.

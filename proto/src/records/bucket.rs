@@ -2,7 +2,7 @@
 
 use prost::Message;
 
-use super::{DELIMITER, LockSetting, VersioningMode};
+use super::{DELIMITER, LockSetting, VersioningMode, disables_acls};
 use crate::Refusal;
 use crate::security::{MANAGE_VERSIONS, Right, is_granted, may_manage_versions, may_publish};
 use crate::wire::{BucketSetting, BucketSettingKind, Grant, PublicAction, PublicGrant};
@@ -131,7 +131,7 @@ impl BucketSetting {
             PublicAction::Locate | PublicAction::Unspecified => None,
         };
         match self.kind() {
-            BucketSettingKind::Ownership if !self.document.is_empty() => lacks(Right::Write, marker),
+            BucketSettingKind::Ownership if disables_acls(self) => lacks(Right::Write, marker),
             BucketSettingKind::Cors
             | BucketSettingKind::Tags
             | BucketSettingKind::Lifecycle

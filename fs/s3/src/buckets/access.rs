@@ -1,18 +1,21 @@
 //! The operations on a bucket's ACL, policy and ownership.
 
 use cairn_client::Key;
+use cairn_proto::records::disables_acls;
 use cairn_proto::security::Right;
 use cairn_proto::wire::{BucketSetting, BucketSettingKind, PublicAction, PublicGrant};
-use http::{HeaderMap, StatusCode};
+use http::HeaderMap;
 use s3s::dto::{self, ObjectOwnership};
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
-use crate::error::custom;
 use crate::model::acl;
 use crate::model::names::bucket_marker;
 use crate::model::object::owner;
 use crate::model::policy::public_grants;
 use crate::store::{Caller, Store};
+
+const OWNERSHIPS: [&str; 3] =
+    [ObjectOwnership::BUCKET_OWNER_ENFORCED, ObjectOwnership::BUCKET_OWNER_PREFERRED, ObjectOwnership::OBJECT_WRITER];
 
 /// Returns the ACL `public-read`. As in S3, it allows listing the bucket, but not reading its objects.
 fn public_acl(marker: &Key) -> BucketSetting {
@@ -84,6 +87,9 @@ pub(crate) async fn put_policy(
     let marker = bucket_marker(&request.input.bucket)?;
     caller.require_to_publish(marker.as_str())?;
     let grants = public_grants(&request.input.policy, marker.as_str())?;
+    if !grants.is_empty() {
+        store.require_public_policy(&marker).await?;
+    }
     let setting = BucketSetting { grants, ..BucketSetting::new(BucketSettingKind::Policy, request.input.policy) };
     store.change_setting(caller, &marker, &setting).await?;
     Ok(S3Response::new(dto::PutBucketPolicyOutput::default()))
@@ -104,31 +110,8 @@ pub(crate) async fn policy_status(
     request: S3Request<dto::GetBucketPolicyStatusInput>,
 ) -> S3Result<S3Response<dto::GetBucketPolicyStatusOutput>> {
     let marker = store.require_visible(caller, &request.input.bucket).await?;
-    let is_public = Some(store.public_grants(&marker).await?.is_some_and(|grants| !grants.is_empty()));
+    let is_public = Some(store.public_access(&marker).await?.is_some_and(|public| !public.grants.is_empty()));
     Ok(S3Response::new(dto::GetBucketPolicyStatusOutput { policy_status: Some(dto::PolicyStatus { is_public }) }))
-}
-
-/// Reports the cluster setting `public_access`.
-pub(crate) async fn public_access_block(
-    store: &Store,
-    caller: &Caller,
-    request: S3Request<dto::GetPublicAccessBlockInput>,
-) -> S3Result<S3Response<dto::GetPublicAccessBlockOutput>> {
-    let marker = store.require_visible(caller, &request.input.bucket).await?;
-    if store.public_grants(&marker).await?.is_some() {
-        return Err(custom(
-            "NoSuchPublicAccessBlockConfiguration",
-            StatusCode::NOT_FOUND,
-            "public access is not blocked",
-        ));
-    }
-    let block = dto::PublicAccessBlockConfiguration {
-        block_public_acls: Some(true),
-        block_public_policy: Some(true),
-        ignore_public_acls: Some(true),
-        restrict_public_buckets: Some(true),
-    };
-    Ok(S3Response::new(dto::GetPublicAccessBlockOutput { public_access_block_configuration: Some(block) }))
 }
 
 pub(crate) async fn get_ownership(
@@ -142,6 +125,29 @@ pub(crate) async fn get_ownership(
     Ok(S3Response::new(dto::GetBucketOwnershipControlsOutput {
         ownership_controls: Some(dto::OwnershipControls { rules }),
     }))
+}
+
+/// All objects have one owner, so the ownership decides only whether ACLs apply.
+pub(crate) async fn put_ownership(
+    store: &Store,
+    caller: &Caller,
+    request: S3Request<dto::PutBucketOwnershipControlsInput>,
+) -> S3Result<S3Response<dto::PutBucketOwnershipControlsOutput>> {
+    let marker = bucket_marker(&request.input.bucket)?;
+    caller.require_to_publish(marker.as_str())?;
+    let name = match request.input.ownership_controls.rules.as_slice() {
+        [rule] if OWNERSHIPS.contains(&rule.object_ownership.as_str()) => rule.object_ownership.as_str(),
+        _ => return Err(s3_error!(MalformedXML, "the controls need one rule with {}", OWNERSHIPS.join(" or "))),
+    };
+    let setting = BucketSetting::new(BucketSettingKind::Ownership, name.to_owned());
+    if disables_acls(&setting) && store.setting(&marker, BucketSettingKind::Acl).await?.is_some() {
+        return Err(s3_error!(
+            InvalidBucketAclWithObjectOwnership,
+            "the bucket's ACL is public; make it private first"
+        ));
+    }
+    store.change_setting(caller, &marker, &setting).await?;
+    Ok(S3Response::new(dto::PutBucketOwnershipControlsOutput::default()))
 }
 
 pub(crate) async fn delete_ownership(

@@ -23,6 +23,7 @@ const OPERATIONS: &[(&str, &str)] = &[
     ("DeleteObject", "versionId"),
     ("DeleteObjectTagging", "tagging versionId"),
     ("DeleteObjects", "delete"),
+    ("DeletePublicAccessBlock", "publicAccessBlock"),
     ("GetBucketAccelerateConfiguration", "accelerate"),
     ("GetBucketAcl", "acl"),
     ("GetBucketCors", "cors"),
@@ -60,6 +61,7 @@ const OPERATIONS: &[(&str, &str)] = &[
     ("PutBucketCors", "cors"),
     ("PutBucketEncryption", "encryption"),
     ("PutBucketLifecycleConfiguration", "lifecycle"),
+    ("PutBucketOwnershipControls", "ownershipControls"),
     ("PutBucketPolicy", "policy"),
     ("PutBucketTagging", "tagging"),
     ("PutBucketVersioning", "versioning"),
@@ -69,6 +71,7 @@ const OPERATIONS: &[(&str, &str)] = &[
     ("PutObjectLockConfiguration", "object-lock"),
     ("PutObjectRetention", "retention versionId"),
     ("PutObjectTagging", "tagging versionId"),
+    ("PutPublicAccessBlock", "publicAccessBlock"),
     ("UploadPart", "partNumber uploadId"),
     ("UploadPartCopy", "partNumber uploadId"),
 ];

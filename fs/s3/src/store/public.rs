@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use cairn_client::{FoundBlob, Key, VersionLookup};
 use cairn_proto::records::VersionId;
+use cairn_proto::records::{PublicBlock, disables_acls};
 use cairn_proto::security::Right;
-use cairn_proto::wire::{BucketSettingKind, PublicAction, PublicGrant};
+use cairn_proto::wire::{BucketSetting, BucketSettingKind, PublicAction, PublicGrant};
 use s3s::{S3ErrorCode, S3Result, s3_error};
 
 use super::caller::Caller;
@@ -15,19 +16,38 @@ use crate::error::no_such_key;
 use crate::model::names::ObjectName;
 use crate::model::version::Versioned;
 
+/// The public access to a bucket that is not suspended.
+pub(crate) struct PublicAccess {
+    pub grants: Vec<PublicGrant>,
+    applies_acls: bool,
+}
+
+impl PublicAccess {
+    fn of(settings: &[BucketSetting]) -> Self {
+        let active = settings.iter().filter(|setting| !PublicBlock::suspends(settings, setting.kind()));
+        let grants = active.flat_map(|setting| &setting.grants).cloned().collect();
+        Self { grants, applies_acls: !PublicBlock::Acls.applies(settings) }
+    }
+
+    fn allows(&self, action: PublicAction, key: &str) -> bool {
+        self.grants.iter().any(|grant| grant.allows(action, key))
+    }
+}
+
 impl Store {
-    /// Returns the public grants of a bucket, or `None` if it does not exist or nothing may be public.
-    pub(crate) async fn public_grants(&self, marker: &Key) -> S3Result<Option<Vec<PublicGrant>>> {
-        let found = match self.settings(marker, BucketSettingKind::PUBLIC).await {
+    /// Returns the public access to a bucket, or `None` if it does not exist or nothing may be public.
+    pub(crate) async fn public_access(&self, marker: &Key) -> S3Result<Option<PublicAccess>> {
+        let kinds = [BucketSettingKind::PUBLIC, PublicBlock::KINDS.as_slice()].concat();
+        let found = match self.settings(marker, &kinds).await {
             Err(error) if *error.code() == S3ErrorCode::NoSuchBucket => None,
             found => found?.filter(|found| found.allows_public_access),
         };
-        Ok(found.map(|found| found.settings.into_iter().flat_map(|setting| setting.grants).collect()))
+        Ok(found.map(|found| PublicAccess::of(&found.settings)))
     }
 
     /// Returns `own`, the check of a caller's own rights, unless everyone may do `action` on `key`.
     pub(crate) async fn unless_public(&self, own: S3Result, marker: &Key, action: PublicAction, key: &str) -> S3Result {
-        if own.is_err() && self.public_grants(marker).await?.iter().flatten().any(|grant| grant.allows(action, key)) {
+        if own.is_err() && self.public_access(marker).await?.is_some_and(|public| public.allows(action, key)) {
             return Ok(());
         }
         own
@@ -45,10 +65,12 @@ impl Store {
         if name.version.is_some_and(|id| id != VersionId::Null || version.is_some()) {
             return Err(refusal);
         }
-        let Some(grants) = self.public_grants(&name.marker).await? else { return Err(refusal) };
-        let allows = |action| grants.iter().any(|grant| grant.allows(action, name.key.as_str()));
+        let Some(public) = self.public_access(&name.marker).await? else { return Err(refusal) };
+        let allows = |action| public.allows(action, name.key.as_str());
         match found {
-            Some(blob) if blob.is_public() || allows(PublicAction::Read) => Ok((Arc::new(blob), version)),
+            Some(blob) if blob.is_public() && public.applies_acls || allows(PublicAction::Read) => {
+                Ok((Arc::new(blob), version))
+            }
             None if allows(PublicAction::Read) || allows(PublicAction::List) => Err(no_such_key()),
             _ => Err(refusal),
         }
@@ -65,11 +87,23 @@ impl Store {
 
     /// Fails unless the cluster and the bucket with `marker` accept public ACLs.
     pub(crate) async fn require_public_acls(&self, marker: &Key) -> S3Result {
-        let found = self.settings(marker, &[BucketSettingKind::Ownership]).await?.ok_or_else(needs_newer_masters)?;
-        if !found.settings.is_empty() {
+        let found = self.settings(marker, &PublicBlock::KINDS).await?.ok_or_else(needs_newer_masters)?;
+        if found.settings.iter().any(disables_acls) {
             return Err(s3_error!(AccessControlListNotSupported, "the bucket has BucketOwnerEnforced; use a policy"));
         }
+        if PublicBlock::NewAcls.applies(&found.settings) {
+            return Err(s3_error!(AccessDenied, "the bucket has BlockPublicAcls; change its public access block"));
+        }
         require_allowed(found.allows_public_access)
+    }
+
+    /// Fails if the bucket with `marker` refuses a new public policy.
+    pub(crate) async fn require_public_policy(&self, marker: &Key) -> S3Result {
+        let found = self.settings(marker, &PublicBlock::KINDS).await?.unwrap_or_default();
+        if PublicBlock::NewPolicy.applies(&found.settings) {
+            return Err(s3_error!(AccessDenied, "the bucket has BlockPublicPolicy; change its public access block"));
+        }
+        Ok(())
     }
 
     /// Fails unless the cluster allows public access.

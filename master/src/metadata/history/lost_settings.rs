@@ -1,7 +1,6 @@
 //! Finds the public ACLs and bucket settings that keys had in the past and lack now.
 
-use cairn_proto::records::{Key, KeyEntry, bucket_of};
-use cairn_proto::wire::BucketSettingKind;
+use cairn_proto::records::{Key, KeyEntry, PublicBlock, bucket_of};
 use cairn_proto::{Refusal, wire};
 
 use crate::state::State;
@@ -42,6 +41,8 @@ fn lost_by(state: &State<'_>, past: &wire::PastKey) -> Result<Option<wire::LostS
             }
         }
     }
+    // Clients restore the settings in this order, and a suspended policy must not apply in between.
+    bucket_settings.sort_by_key(|setting| !PublicBlock::KINDS.contains(&setting.kind()));
     if !version.was_public && bucket_settings.is_empty() {
         return Ok(None);
     }
@@ -57,7 +58,7 @@ fn lost_by(state: &State<'_>, past: &wire::PastKey) -> Result<Option<wire::LostS
         at_index: past.at_index,
         current: current.map(Into::into),
         bucket_settings,
-        refuses_acls: state.exists(&setting_key(BucketSettingKind::Ownership, bucket))?,
+        refuses_acls: PublicBlock::NewAcls.applies(&state.public_limits(bucket)?),
     }))
 }
 

@@ -46,7 +46,10 @@ const EXEMPT: [(&str, &str); 14] = [
          GetBucketLogging, GetBucketNotificationConfiguration, GetBucketRequestPayment, GetBucketEncryption, \
          GetBucketReplication, GetBucketWebsite, GetObjectLockConfiguration, GetObjectRetention, GetObjectLegalHold",
     ),
-    ("removes a setting in the same way as `DeleteBucketTagging`", "DeleteBucketOwnershipControls"),
+    (
+        "changes a setting in the same way as `PutBucketTagging`; see `s3/scripts/bucket_settings.py`",
+        "PutBucketOwnershipControls, DeleteBucketOwnershipControls, PutPublicAccessBlock, DeletePublicAccessBlock",
+    ),
     ("stores nothing", "PutBucketEncryption, DeleteBucketEncryption"),
     ("lists or ends client sessions, and changes no key; see `mount/eviction.rs`", "client list, client evict"),
     (

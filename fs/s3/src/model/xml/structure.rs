@@ -27,12 +27,17 @@ impl Contents {
         match element {
             "Days" | "Years" | "DaysAfterInitiation" | "ObjectSizeGreaterThan" | "ObjectSizeLessThan" => Self::Number,
             "Filter" | "And" | "Tag" | "NoncurrentVersionExpiration" => Self::Elements,
-            "LifecycleConfiguration" | "ServerSideEncryptionConfiguration" => Self::Only(&["Rule"]),
+            "LifecycleConfiguration" | "OwnershipControls" | "ServerSideEncryptionConfiguration" => {
+                Self::Only(&["Rule"])
+            }
             "Delete" => Self::Only(&["Object", "Quiet"]),
             "AccessControlPolicy" => Self::Only(&["AccessControlList", "Owner"]),
             "AccessControlList" => Self::Only(&["Grant"]),
             "CORSConfiguration" => Self::Only(&["CORSRule"]),
             "CompleteMultipartUpload" => Self::Only(&["Part"]),
+            "PublicAccessBlockConfiguration" => {
+                Self::Only(&["BlockPublicAcls", "BlockPublicPolicy", "IgnorePublicAcls", "RestrictPublicBuckets"])
+            }
             "Part" => Self::Part,
             "VersioningConfiguration" => Self::Only(&["Status", "MfaDelete"]),
             "ObjectLockConfiguration" => Self::Only(&["ObjectLockEnabled", "Rule"]),

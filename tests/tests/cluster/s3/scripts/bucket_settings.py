@@ -2,6 +2,7 @@
 
 import json
 import os
+from contextlib import nullcontext
 from datetime import datetime, timezone
 
 from botocore import UNSIGNED
@@ -155,6 +156,33 @@ class BucketSettings(RightsTest):
             self.put("object", **PUBLIC)
         self.s3.delete_bucket_ownership_controls(Bucket=self.bucket)
         self.put("object", **PUBLIC)
+
+    def test_only_enforced_ownership_suspends_acls(self) -> None:
+        self.put("own", **PUBLIC)
+        for name, public in [("BucketOwnerEnforced", []), ("BucketOwnerPreferred", ["own"]), ("ObjectWriter", ["own"])]:
+            controls = {"Rules": [{"ObjectOwnership": name}]}
+            self.s3.put_bucket_ownership_controls(Bucket=self.bucket, OwnershipControls=controls)
+            self.assertEqual(self.s3.get_bucket_ownership_controls(Bucket=self.bucket)["OwnershipControls"], controls)
+            self.assertEqual(self.public_keys(), public, name)
+        self.put("new", **PUBLIC)
+
+    def test_each_switch_of_the_public_access_block_is_enforced(self) -> None:
+        self.put("open")
+        calls = {"BlockPublicAcls": lambda: self.put("own", **PUBLIC)}
+        calls["BlockPublicPolicy"] = lambda: self.publish("open")
+        hidden = {"RestrictPublicBuckets": "open", "IgnorePublicAcls": "own"}
+        for switch in [None, *calls, *hidden]:
+            block = {"PublicAccessBlockConfiguration": {name: name == switch for name in [*calls, *hidden]}}
+            self.s3.put_public_access_block(Bucket=self.bucket, **block)
+            self.assertLessEqual(block.items(), self.s3.get_public_access_block(Bucket=self.bucket).items())
+            for name, call in calls.items():
+                with self.refused(403, "AccessDenied") if name == switch else nullcontext():
+                    call()
+            public, status = [key for name, key in hidden.items() if name != switch], cairn("status")
+            self.assertEqual(self.public_keys(), public, switch)
+            self.assertEqual([key for key in hidden.values() if f"read {self.bucket}/{key}" in status], public)
+        self.s3.delete_public_access_block(Bucket=self.bucket)
+        self.assertEqual(self.public_keys(), ["open", "own"])
 
     def test_settings_end_with_the_bucket_and_only_a_publisher_restores_public_access(self):
         for key, options in [("open", {}), ("own", PUBLIC), ("private", {})]:

@@ -29,6 +29,7 @@ class Callers(BucketTest):
         old, new, public = {"Key": "object"}, {"Key": "new"}, {"ACL": "public-read"}
         source, upload = {"CopySource": self.at("object")}, new | {"UploadId": "0" * 32}
         tags = {"Tagging": {"TagSet": [{"Key": "a", "Value": "b"}]}}
+        ownership = {"Rules": [{"ObjectOwnership": "ObjectWriter"}]}
         cors = {"CORSRules": [{"AllowedMethods": ["GET"], "AllowedOrigins": ["*"]}]}
         rules = {"Rules": [{"Status": "Enabled", "Filter": {}, "Expiration": {"Days": 1}}]}
         return [
@@ -60,7 +61,9 @@ class Callers(BucketTest):
             ("DeleteBucketTagging DeleteBucketCors DeleteBucketLifecycle", "write delete", {}),
             ("PutBucketEncryption", "write delete", {"ServerSideEncryptionConfiguration": {"Rules": [{}]}}),
             ("DeleteBucketEncryption", "write delete", {}),
-            ("DeleteBucketPolicy DeleteBucketOwnershipControls", "publish", {}),
+            ("PutPublicAccessBlock", "publish", {"PublicAccessBlockConfiguration": {"BlockPublicAcls": True}}),
+            ("PutBucketOwnershipControls", "publish", {"OwnershipControls": ownership}),
+            ("DeleteBucketPolicy DeleteBucketOwnershipControls DeletePublicAccessBlock", "publish", {}),
             ("PutObjectAcl", "publish read", old | public),
             ("PutBucketAcl", "publish list", public),
             ("PutBucketPolicy", "publish read", {"Policy": self.open_policy()}),
