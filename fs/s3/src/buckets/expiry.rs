@@ -2,20 +2,19 @@
 //!
 //! The masters store the progress, and accept each step from only one gateway. The others leave the pass to that one.
 
+mod scan;
+
 use std::time::Duration;
 
 use cairn_client::{ClientError, Key};
-use cairn_proto::records::{EXPIRED_KEYS_LIMIT, StampedEntry};
-use cairn_proto::wire::{BucketSettingKind, GetKeyAgesRequest, LifecyclePass, ListedKey};
-use chrono::Utc;
+use cairn_proto::wire::{BucketSettingKind, LifecyclePass};
 use s3s::dto::BucketLifecycleConfiguration;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
-use crate::model::lifecycle::{Action, Age, DAY_SECONDS, Rules};
-use crate::model::properties::tags_of;
-use crate::model::tags::Tags;
+use crate::model::lifecycle::{DAY_SECONDS, Rules};
 use crate::model::xml;
-use crate::store::{Query, Store};
+use crate::store::Store;
+use scan::Scan;
 
 /// Interval at which a gateway asks for passes that are due.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -53,13 +52,23 @@ async fn run_due_passes(store: &Store) -> Result<(), ClientError> {
 
 async fn run_pass(store: &Store, pass: &mut LifecyclePass, today: u64) -> Result<(), ClientError> {
     let marker = Key::try_from(pass.marker.as_str())?;
-    let found = store.client.bucket_settings(&marker, &[BucketSettingKind::Lifecycle]).await?;
-    let Some(setting) = found.and_then(|mut found| found.settings.pop()) else { return Ok(()) };
+    let kinds = [BucketSettingKind::Lifecycle, BucketSettingKind::Versioning];
+    let settings = store.client.bucket_settings(&marker, &kinds).await?.unwrap_or_default().settings;
+    let [setting, versioning] = kinds.map(|kind| settings.iter().find(|setting| setting.kind() == kind));
+    let (Some(setting), is_versioned) = (setting, versioning.is_some()) else { return Ok(()) };
     let configuration = xml::decode::<BucketLifecycleConfiguration>(setting.document.as_bytes());
     match configuration.and_then(|configuration| Rules::new(&configuration.rules, marker.as_str())) {
-        Ok(rules) => {
+        Ok(mut rules) => {
+            let is_paused = pass.versions_paused || !setting.expires_versions;
+            if is_versioned && is_paused && rules.expire_versions() {
+                tracing::warn!(bucket = pass.marker, "no version expires until the lifecycle rules are set again");
+            }
+            if is_paused || !is_versioned {
+                rules.spare_versions();
+            }
             for prefix in rules.prefixes(today) {
-                while step(store, pass, &rules, prefix, today).await? {}
+                let has_versions = is_versioned && prefix.starts_with(marker.as_str());
+                Scan { store, rules: &rules, prefix, today }.run(pass, has_versions).await?;
             }
         }
         Err(error) => tracing::warn!(
@@ -68,46 +77,6 @@ async fn run_pass(store: &Store, pass: &mut LifecyclePass, today: u64) -> Result
             "the lifecycle rules are invalid; set them again"
         ),
     }
-    (pass.after, pass.finished_day) = (String::new(), today);
+    (pass.after, pass.after_version, pass.finished_day) = (String::new(), 0, today);
     store.client.advance_lifecycle_pass(pass, &[], &[]).await.map(drop)
-}
-
-/// Examines the next keys under `prefix`, and deletes the expired ones. Returns whether more follow.
-async fn step(
-    store: &Store,
-    pass: &mut LifecyclePass,
-    rules: &Rules,
-    prefix: &str,
-    today: u64,
-) -> Result<bool, ClientError> {
-    let (started, mut expired) = (Instant::now(), Vec::new());
-    let page = store.list(Query { prefix, after: &pass.after, limit: EXPIRED_KEYS_LIMIT, ..Query::default() }).await?;
-    let keys = page.files.iter().map(|(key, _)| key.clone()).collect();
-    let client_ms = Utc::now().timestamp_millis().try_into().unwrap_or(0);
-    // An older master knows no ages, so only the rules with a date apply.
-    let found = store.client.key_ages(GetKeyAgesRequest { keys, marker: pass.marker.clone(), client_ms }).await?;
-    let found = found.unwrap_or_default();
-    for (position, (key, file)) in page.files.iter().enumerate().filter(|(_, (key, _))| *key != pass.marker) {
-        let age = Age { now_ms: found.now_ms, age_ms: found.ages_ms.get(position).copied().unwrap_or(0) };
-        if any_matches(store, &rules.due(key, file, age, today), key, file).await? {
-            expired.push(ListedKey { key: key.clone(), entry: Some((*file).into()) });
-        }
-    }
-    let Some(last) = page.next.as_ref().or(expired.last().map(|last| &last.key)) else { return Ok(false) };
-    (pass.after, pass.finished_day) = (last.clone(), 0);
-    pass.version = store.client.advance_lifecycle_pass(pass, &expired, &[]).await?;
-    // Leave the masters at least half of their time.
-    sleep(started.elapsed()).await;
-    Ok(page.next.is_some())
-}
-
-/// Returns whether `file` has the tags of one of the `actions`. Reads its tags only if they decide that.
-async fn any_matches(store: &Store, actions: &[&Action], key: &str, file: &StampedEntry) -> Result<bool, ClientError> {
-    let matches = |tags: &Tags| actions.iter().any(|action| action.matches(tags));
-    let without_tags = matches(&Tags::default());
-    if without_tags || actions.is_empty() || !file.has_user_attributes {
-        return Ok(without_tags);
-    }
-    let found = store.client.user_attributes(&Key::try_from(key)?).await?;
-    Ok(found.is_some_and(|(current, attributes)| current == *file && matches(&tags_of(&attributes))))
 }

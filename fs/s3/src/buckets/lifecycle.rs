@@ -1,11 +1,12 @@
 //! The operations on a bucket's lifecycle rules.
 
-use cairn_proto::wire::BucketSettingKind;
+use cairn_client::Key;
+use cairn_proto::wire::{BucketSetting, BucketSettingKind};
 use s3s::dto::{self, BucketLifecycleConfiguration};
-use s3s::{S3Request, S3Response, S3Result, s3_error};
+use s3s::{S3ErrorCode, S3Request, S3Response, S3Result, s3_error};
 use uuid::Uuid;
 
-use crate::model::lifecycle::Rules;
+use crate::model::lifecycle::{Rules, check_noncurrent_action};
 use crate::model::names::bucket_marker;
 use crate::model::xml;
 use crate::store::{Caller, Store};
@@ -31,14 +32,32 @@ pub(crate) async fn put(
     for rule in configuration.rules.iter_mut().filter(|rule| rule.id.as_ref().is_none_or(String::is_empty)) {
         rule.id = Some(Uuid::now_v7().to_string());
     }
-    Rules::new(&configuration.rules, bucket_marker(&bucket)?.as_str())?;
+    let marker = bucket_marker(&bucket)?;
+    let expires_versions = Rules::new(&configuration.rules, marker.as_str())?.expire_versions();
+    configuration.rules.iter().try_for_each(check_noncurrent_action)?;
     configuration.rules.iter().try_for_each(require_selection)?;
     let document = xml::encode(&configuration)?;
     if xml::decode::<BucketLifecycleConfiguration>(document.as_bytes())? != configuration {
         return Err(s3_error!(InvalidArgument, "a rule has a control character, or a Date that is not in UTC"));
     }
-    store.write_setting(caller, &bucket, BucketSettingKind::Lifecycle, Some(document)).await?;
+    let setting = BucketSetting { expires_versions, ..BucketSetting::new(BucketSettingKind::Lifecycle, document) };
+    store_rules(store, caller, &marker, setting).await?;
     Ok(S3Response::new(dto::PutBucketLifecycleConfigurationOutput::default()))
+}
+
+/// Applications send actions on versions to buckets without versioning too. There, a missing right or an older master
+/// only leaves those actions without effect.
+async fn store_rules(store: &Store, caller: &Caller, marker: &Key, setting: BucketSetting) -> S3Result {
+    let Err(refusal) = store.change_setting(caller, marker, &setting).await else { return Ok(()) };
+    if !setting.expires_versions || !matches!(refusal.code(), S3ErrorCode::AccessDenied | S3ErrorCode::NotImplemented) {
+        return Err(refusal);
+    }
+    let setting = BucketSetting { expires_versions: false, ..setting };
+    caller.require_to_set(&setting, marker.as_str())?;
+    if store.setting(marker, BucketSettingKind::Versioning).await?.is_some() {
+        return Err(refusal);
+    }
+    store.change_setting(caller, marker, &setting).await
 }
 
 /// Fails if a new rule selects all objects only by omission. Stored rules of that kind stay in effect.

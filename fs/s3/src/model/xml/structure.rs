@@ -25,7 +25,13 @@ enum Contents {
 impl Contents {
     fn of(element: &str) -> Self {
         match element {
-            "Days" | "Years" | "DaysAfterInitiation" | "ObjectSizeGreaterThan" | "ObjectSizeLessThan" => Self::Number,
+            "Days"
+            | "Years"
+            | "DaysAfterInitiation"
+            | "NoncurrentDays"
+            | "NewerNoncurrentVersions"
+            | "ObjectSizeGreaterThan"
+            | "ObjectSizeLessThan" => Self::Number,
             "Filter" | "And" | "Tag" | "NoncurrentVersionExpiration" => Self::Elements,
             "LifecycleConfiguration" | "OwnershipControls" | "ServerSideEncryptionConfiguration" => {
                 Self::Only(&["Rule"])
