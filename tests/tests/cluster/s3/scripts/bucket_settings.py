@@ -234,6 +234,18 @@ class BucketSettings(RightsTest):
         cairn("undelete", f"{self.bucket}/tagged/match")
         self.assert_object("tagged/match", b"data")
 
+    def test_rule_on_versions_needs_its_right_only_with_versioning(self) -> None:
+        rule = {"Status": "Enabled", "Filter": {}, "NoncurrentVersionExpiration": {"NoncurrentDays": 1}}
+        for invalid in [{}, {"NoncurrentDays": 0}, {"NoncurrentDays": 1, "NewerNoncurrentVersions": -1}]:
+            with self.refused(400, "InvalidArgument"):
+                self.set_rules(rule | {"NoncurrentVersionExpiration": invalid})
+        self.s3 = client(HTTP, self.create_key(all=""))
+        self.set_rules(rule)
+        client().put_bucket_versioning(Bucket=self.bucket, VersioningConfiguration={"Status": "Enabled"})
+        with self.refused(403, "AccessDenied"):
+            self.set_rules(rule)
+        self.set_rules(EXPIRED | {"Filter": {}})
+
     def test_imported_key_signs_with_its_own_rights(self):
         key, file = AccessKey("minio-app", "an old+/s"), self.scratch / "key.env"
         file.write_text(f"AWS_ACCESS_KEY_ID={key.id}\nAWS_SECRET_ACCESS_KEY={key.secret}\n", encoding="utf-8-sig")
