@@ -1,7 +1,7 @@
 use cairn_client::{Client, ClientError, Recoded};
 use cairn_codec::Layout;
 use cairn_proto::records::{Key, KeyEntry, checked_layout, wire_layout};
-use cairn_proto::wire;
+use cairn_proto::{RefusalCause, wire};
 use clap::Args;
 use futures_util::stream;
 use serde::Serialize;
@@ -58,6 +58,8 @@ struct RecodeReport {
     /// Files that were deleted or renamed after they were listed.
     vanished_files: u64,
     failed_files: u64,
+    /// The failed files whose current version is locked.
+    locked_files: u64,
 }
 
 impl RecodeArguments {
@@ -90,8 +92,9 @@ impl RecodeArguments {
     async fn recode_all(&self, client: &Client) -> Result<ExitStatus, Failure> {
         let (layout, total_bytes) = self.prepare(client).await?;
         let progress = Progress::new("recode", total_bytes);
-        let mut key_loop = KeyLoop::new("recode", CONCURRENT_FILES)
-            .also_stopping_at(|error| stops_uploads(error) || matches!(error, ClientError::Refused { .. }));
+        let mut key_loop = KeyLoop::new("recode", CONCURRENT_FILES).also_stopping_at(|error| {
+            stops_uploads(error) || (matches!(error, ClientError::Refused { .. }) && !is_locked(error))
+        });
         let (mut report, mut after) = (RecodeReport::default(), None);
         let (mut passes, mut handled_before) = (1, 0);
         loop {
@@ -122,6 +125,10 @@ impl RecodeArguments {
         drop(progress);
         console::print_result(self.json, &report, || report.text(layout)).map(|_| key_loop.status())
     }
+}
+
+fn is_locked(error: &ClientError) -> bool {
+    error.has_cause(RefusalCause::VersionLocked)
 }
 
 /// Returns the default layout, after changing an automatic one that would expose the recoded files too.
@@ -179,7 +186,10 @@ impl RecodeReport {
             }
             Ok(_) => self.skipped_files += 1,
             Err(ClientError::KeyNotFound { .. }) => self.vanished_files += 1,
-            Err(error) => return Err(error.into()),
+            Err(error) => {
+                self.locked_files += u64::from(is_locked(&error));
+                return Err(error.into());
+            }
         }
         Ok(())
     }
@@ -187,9 +197,11 @@ impl RecodeReport {
     fn text(&self, layout: Layout) -> String {
         let done = format!("{} ({}) recoded to {layout}", plural(self.recoded_files, "file"), size(self.recoded_bytes));
         let skipped = (self.skipped_files > 0).then(|| format!("{} needed no change", self.skipped_files));
-        let failed = (self.failed_files > 0).then(|| format!("{} failed; run the command again", self.failed_files));
+        let failed = self.failed_files - self.locked_files;
+        let failed = (failed > 0).then(|| format!("{failed} failed; run the command again"));
+        let locked = (self.locked_files > 0).then(|| format!("{} cannot be recoded while locked", self.locked_files));
         let vanished =
             (self.vanished_files > 0).then(|| format!("{} were deleted or renamed meanwhile", self.vanished_files));
-        [Some(done), skipped, vanished, failed].into_iter().flatten().collect::<Vec<_>>().join("; ")
+        [Some(done), skipped, vanished, locked, failed].into_iter().flatten().collect::<Vec<_>>().join("; ")
     }
 }

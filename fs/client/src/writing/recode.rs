@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use cairn_codec::Layout;
+use cairn_proto::RefusalCause;
 use cairn_proto::records::{Key, Precondition};
 
 use super::blob_writer::BlobWriter;
@@ -10,7 +11,7 @@ use crate::capabilities::Feature;
 use crate::client::Client;
 use crate::commit::Origin;
 use crate::error::ClientError;
-use crate::reading::FoundBlob;
+use crate::reading::{FoundBlob, VersionLookup};
 
 const OPERATION: &str = "recode the file";
 
@@ -31,10 +32,17 @@ impl Client {
     /// its old layout. Fails with [`ClientError::KeyChanged`], and changes nothing, if the file was written meanwhile.
     pub async fn recode(&self, key: &Key, layout: Layout, progress: impl FnMut(u64)) -> Result<Recoded, ClientError> {
         self.connection.require(Feature::History, OPERATION).await?;
-        let found =
-            Arc::new(self.look_up(key).await?.ok_or_else(|| ClientError::KeyNotFound { key: key.to_string() })?);
+        let VersionLookup::Found(found, version) = self.look_up_object_version(key, None).await? else {
+            return Err(ClientError::KeyNotFound { key: key.to_string() });
+        };
+        let found = Arc::new(found);
         if found.layout().is_none_or(|old| (old.data(), old.code()) == (layout.data(), layout.code())) {
             return Ok(Recoded::Unchanged);
+        }
+        // The masters would refuse only the commit, after the whole file was copied.
+        if version.is_some_and(|version| version.is_locked) {
+            let refusal = RefusalCause::VersionLocked.refusal("; recode it once its lock has ended");
+            return Err(ClientError::from_refusal(OPERATION, refusal));
         }
         self.check_replace(key, OPERATION).await?;
         let mut writer = self.writer(key.clone(), Precondition::Blob(found.blob().id), Some(layout));
