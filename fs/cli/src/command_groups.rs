@@ -3,10 +3,11 @@
 use clap::Command;
 
 /// Headings and their commands, in the order of the help.
-const GROUPS: [(&str, &[&str]); 9] = [
+const GROUPS: [(&str, &[&str]); 10] = [
     ("Run a cluster", &["dev", "server", "master", "node", "s3"]),
     ("Work with files", &["mount", "umount", "put", "get", "cat", "ls", "stat", "mv", "rm", "watch"]),
     ("Undo and back up", &["undo", "changes", "versions", "undelete", "revert", "snapshot", "backup"]),
+    ("Keep and lock versions", &["versioning", "retain"]),
     ("Manage space", &["du", "quota", "recode"]),
     ("Control access", &["security", "access-key", "client"]),
     ("Monitor", &["status", "ready", "debug"]),

@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_client::{Client, ClientError, FoundBlob, KeyVersion, KeyView, Point, Scope};
-use cairn_proto::records::{Key, check_snapshot_name};
+use cairn_proto::records::{Key, VersionId, check_snapshot_name};
 use cairn_proto::values;
 use cairn_proto::wire::GapCause;
 use chrono::{DateTime, Local, TimeZone};
 use clap::Args;
 
+use crate::object_versions::find_version;
 use crate::output::{Failure, console, plural};
 use crate::time_parser::parse_time;
 
@@ -57,6 +58,27 @@ impl AtArguments {
             found
         };
         Ok(Arc::new(found.ok_or_else(|| ClientError::KeyNotFound { key: key.to_string() })?))
+    }
+}
+
+/// The options that select the version of a file to read.
+#[derive(Debug, Args)]
+pub(crate) struct SourceArguments {
+    #[command(flatten)]
+    pub(crate) at: AtArguments,
+
+    /// Read this version of a key in a bucket with versioning; `cairn versions` lists the ids
+    #[arg(long, value_name = "ID", conflicts_with = "at")]
+    version_id: Option<VersionId>,
+}
+
+impl SourceArguments {
+    /// Looks up the selected blob of `key`. `view` is the result of [`AtArguments::view`].
+    pub(crate) async fn find(&self, view: &KeyView, key: &Key) -> Result<Arc<FoundBlob>, Failure> {
+        match self.version_id {
+            Some(id) => find_version(view.client(), key, id).await,
+            None => self.at.find(view, key).await,
+        }
     }
 }
 

@@ -25,6 +25,7 @@ mod monitoring;
 mod mount;
 mod mount_description;
 mod node;
+mod object_versions;
 mod output;
 mod packaging;
 mod process;
@@ -40,6 +41,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 mod time_parser;
+mod versioning;
 
 #[cfg(fuzzing)]
 pub use cairn_backup::fuzz_backup_list;
@@ -111,7 +113,8 @@ enum Command {
     Stat(files::StatArguments),
     /// Delete keys
     ///
-    /// `cairn undo` restores deleted files while they are in the history.
+    /// `cairn undo` restores deleted files while they are in the history. A bucket with versioning also keeps them as
+    /// versions.
     Rm(files::RmArguments),
     /// Rename a key or a directory
     Mv(files::MvArguments),
@@ -128,6 +131,9 @@ enum Command {
     /// Changes are shown in groups, newest first. Each group has the point just before it, for `cairn revert --at`.
     Changes(history::ChangesArguments),
     /// List the current and former versions of a key, newest first
+    ///
+    /// The first table is the history, for `--at`. In a bucket with versioning, a second one has the ids for
+    /// `--version-id`, the delete markers and the locks.
     Versions(history::VersionsArguments),
     /// Return a file or a tree to an earlier state
     ///
@@ -135,6 +141,15 @@ enum Command {
     Revert(history::RevertArguments),
     /// Create, schedule, lock or delete named states of all files
     Snapshot(history::SnapshotArguments),
+    /// Show or set the versioning and object lock of a bucket
+    ///
+    /// Unlike the history, versions stay until they are deleted, and count as used space. The settings bind mounts,
+    /// commands and S3 clients.
+    Versioning(versioning::VersioningArguments),
+    /// Lock a version until a date, or place a legal hold on it
+    ///
+    /// A locked version cannot be destroyed. Its key can still be overwritten or deleted, which adds a version.
+    Retain(versioning::RetainArguments),
     /// Show the number and size of the files under a prefix
     Du(files::DuArguments),
     /// Limit the size and number of the files under a prefix
@@ -255,6 +270,8 @@ impl Command {
                 Invocation { key: Some(revert.key.clone()), ..Invocation::new(revert.subject(), revert.run()) }
             }
             Self::Snapshot(snapshot) => snapshot.invocation(),
+            Self::Versioning(versioning) => Invocation::new(versioning.subject(), versioning.run()),
+            Self::Retain(retain) => Invocation::new(retain.subject(), retain.run()),
             Self::Client(client) => client.invocation(),
             Self::Quota(quota) => quota.invocation(),
             Self::Recode(recode) => Invocation::new(recode.subject(), recode.run()),

@@ -53,11 +53,11 @@ struct SetArguments {
     /// Key prefix, not a pattern; '' for all keys
     prefix: KeyPrefix,
 
-    /// Maximum total size of the files, without their holes, code chunks and history
+    /// Maximum total size of the files and noncurrent versions, without their holes, code chunks and history
     #[arg(long, value_name = "SIZE", value_parser = values::capacity, group = "limits")]
     bytes: Option<ByteSize>,
 
-    /// Maximum number of keys, such as 5000, 100k or 1.5M
+    /// Maximum number of keys and noncurrent versions, such as 5000, 100k or 1.5M
     #[arg(long, value_name = "N", value_parser = parse_count, group = "limits")]
     keys: Option<u64>,
 

@@ -3,8 +3,9 @@
 mod fields;
 mod zone_name;
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
+use cairn_proto::values;
 use chrono::{DateTime, Datelike, NaiveDate, TimeDelta, TimeZone};
 
 use fields::{Fields, GivenZone};
@@ -26,6 +27,15 @@ pub(crate) fn parse_future_time<Zone: TimeZone>(
     now: &DateTime<Zone>,
 ) -> Result<Option<SystemTime>, String> {
     parse(text, now, |month_and_day, today| today.year() + i32::from(month_and_day < (today.month(), today.day())))
+}
+
+/// Parses the length of a lock. Refuses `3m`, which protects nothing if it is meant as months.
+pub(crate) fn parse_lock_span(text: &str) -> Result<Duration, String> {
+    let span = values::duration(text).map_err(|error| error.to_string())?;
+    if text.split(|character: char| !character.is_alphabetic()).any(|unit| unit == "m") {
+        return Err("the unit m is ambiguous here; write min or months".to_owned());
+    }
+    Ok(span)
 }
 
 /// Returns the year for a month and day, given today's date.

@@ -5,7 +5,7 @@ use cairn_proto::values;
 use clap::Args;
 
 use crate::connection::ClusterArguments;
-use crate::history_point::AtArguments;
+use crate::history_point::SourceArguments;
 use crate::output::{ExitStatus, Failure, console};
 
 /// Number of bytes per read request.
@@ -30,7 +30,7 @@ pub(crate) struct CatArguments {
     length: Option<ByteSize>,
 
     #[command(flatten)]
-    at: AtArguments,
+    source: SourceArguments,
 
     #[command(flatten)]
     cluster: ClusterArguments,
@@ -43,7 +43,7 @@ impl CatArguments {
     }
 
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        self.cluster.with_client("cat", async |client| self.copy_all(&self.at.view(client).await?).await).await
+        self.cluster.with_client("cat", async |client| self.copy_all(&self.source.at.view(client).await?).await).await
     }
 
     async fn copy_all(&self, view: &KeyView) -> Result<ExitStatus, Failure> {
@@ -61,7 +61,7 @@ impl CatArguments {
 
     async fn copy(&self, view: &KeyView, text: &str) -> Result<(), Failure> {
         let key = Key::try_from(text)?;
-        let reader = view.client().reader(self.at.find(view, &key).await?);
+        let reader = view.client().reader(self.source.find(view, &key).await?);
         let length = self.length.map_or(u64::MAX, |length| length.as_u64());
         let (mut at, end) = range(reader.size_bytes(), self.offset.as_u64(), length);
         while at < end {

@@ -1,8 +1,10 @@
 //! The listing of deleted files, shared by `cairn ls --deleted` and `cairn undelete`.
 
 use cairn_client::{Client, HistoryError, KeyVersion, Point};
+use cairn_proto::records::literal_start;
 
 use super::key_streams::{Keys, paged};
+use crate::object_versions::VersionsOf;
 use crate::output::Failure;
 
 /// The deleted files that match a pattern.
@@ -36,7 +38,16 @@ impl<'a> DeletedFiles<'a> {
 }
 
 /// Returns the error for a pattern that matches no deleted file.
-pub(crate) async fn nothing_deleted(client: &Client) -> Failure {
+pub(crate) async fn nothing_deleted(client: &Client, pattern: &str) -> Failure {
+    match VersionsOf::Prefix(literal_start(pattern)).exist(client).await {
+        Ok(true) => {
+            let why = "no deleted file in the history matches, but a bucket with versioning may keep it; see cairn \
+                       versions -r BUCKET and cairn revert --version-id";
+            return Failure::NotFound(why.to_owned());
+        }
+        Ok(false) => {}
+        Err(error) => return error.into(),
+    }
     match client.cluster_settings().await {
         Ok(settings) if settings.history_ms() == 0 => HistoryError::Off.into(),
         Ok(_) => Failure::NotFound(

@@ -6,6 +6,7 @@ use serde::Serialize;
 use crate::connection::ClusterArguments;
 use crate::history_point::{AtArguments, warn_if_inexact};
 use crate::key_prefix::KeyPrefix;
+use crate::object_versions::{VersionCounts, VersionsOf};
 use crate::output::{ExitStatus, Failure, Progress, console, plural, size};
 
 /// Number of keys per list request.
@@ -37,6 +38,9 @@ struct DuReport<'a> {
     keys: u64,
     /// The size of the files without their holes, as a quota counts it.
     bytes: u64,
+    /// Absent if there are none, and with `--at`.
+    #[serde(flatten)]
+    versions: Option<VersionCounts>,
 }
 
 /// The number and size of some files.
@@ -52,7 +56,8 @@ impl DuArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let report = self.cluster.with_client("du", async |client| self.count(client).await).await?;
         console::print_result(self.json, &report, || {
-            format!("{} in {}", size(report.bytes), plural(report.keys, "key"))
+            let versions = report.versions.and_then(|counts| counts.text()).map(|text| format!(", plus {text}"));
+            format!("{} in {}{}", size(report.bytes), plural(report.keys, "key"), versions.unwrap_or_default())
         })
     }
 
@@ -60,13 +65,19 @@ impl DuArguments {
     async fn count(&self, client: &Client) -> Result<DuReport<'_>, Failure> {
         self.prefix.warn_by_keys(client).await;
         let (prefix, view) = (self.prefix.as_str(), self.at.view(client).await?);
-        let quota = client.quotas_over(prefix).await?.pop();
+        let versions = match view.index() {
+            None => Some(VersionCounts::of(VersionsOf::Prefix(prefix).recorded(client)).await?),
+            Some(_) => None,
+        };
+        let versions = versions.filter(|counts| counts.noncurrent_versions + counts.delete_markers > 0);
+        // A quota does not count current and noncurrent versions separately.
+        let quota = client.quotas_over(prefix).await?.pop().filter(|_| versions.is_none());
         if let Some(quota) = quota.filter(|quota| quota.counted && quota.prefix == prefix && view.index().is_none()) {
-            return Ok(DuReport { prefix, keys: quota.used_keys, bytes: quota.used_bytes });
+            return Ok(DuReport { prefix, keys: quota.used_keys, bytes: quota.used_bytes, versions });
         }
         let total = total_usage(&view, &prefix_pattern(prefix)).await?;
         warn_if_inexact(&view, Scope::Pattern(&prefix_pattern(prefix))).await?;
-        Ok(DuReport { prefix, keys: total.keys, bytes: total.stored_bytes })
+        Ok(DuReport { prefix, keys: total.keys, bytes: total.stored_bytes, versions })
     }
 }
 

@@ -12,7 +12,7 @@ use clap::Args;
 
 use super::directory_note::suggest_recursive;
 use crate::connection::CopyArguments;
-use crate::history_point::AtArguments;
+use crate::history_point::SourceArguments;
 use crate::output::{ExitStatus, Failure, Progress, console};
 use target::{GetTarget, download};
 use tree::TreeDownload;
@@ -31,11 +31,11 @@ pub(crate) struct GetArguments {
 
     /// Download the keys under KEY/ into the directory FILE, with permissions, times, links and user.* attributes, but
     /// not owners; an empty KEY means all keys
-    #[arg(short, long)]
+    #[arg(short, long, conflicts_with = "version_id")]
     recursive: bool,
 
     #[command(flatten)]
-    at: AtArguments,
+    source: SourceArguments,
 
     #[command(flatten)]
     copying: CopyArguments,
@@ -49,12 +49,15 @@ impl GetArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         if self.recursive {
             let download = TreeDownload::new(&self.key, self.file)?;
-            let run = async |client: &Client| download.run(&self.at.view(client).await?).await;
+            let run = async |client: &Client| download.run(&self.source.at.view(client).await?).await;
             return self.copying.cluster().with_client("get", run).await;
         }
         let key = Key::try_from(self.key)?;
         let path = target_path(&key, self.file)?;
-        self.copying.cluster().with_client("get", async |client| fetch(client, &self.at, &key, &path).await).await?;
+        self.copying
+            .cluster()
+            .with_client("get", async |client| fetch(client, &self.source, &key, &path).await)
+            .await?;
         Ok(ExitStatus::Done)
     }
 }
@@ -71,9 +74,9 @@ fn target_path(key: &Key, given: Option<PathBuf>) -> Result<PathBuf, Failure> {
     Ok(directory.join(name.ok_or_else(|| Failure::NoFileName(PathBuf::from(key.as_str())))?))
 }
 
-async fn fetch(client: &Client, at: &AtArguments, key: &Key, path: &Path) -> Result<(), Failure> {
-    let view = at.view(client).await?;
-    let blob = suggest_recursive(&view, key.as_str(), at.find(&view, key).await).await?;
+async fn fetch(client: &Client, source: &SourceArguments, key: &Key, path: &Path) -> Result<(), Failure> {
+    let view = source.at.view(client).await?;
+    let blob = suggest_recursive(&view, key.as_str(), source.find(&view, key).await).await?;
     let mut progress = Progress::new(key.as_str(), Some(blob.blob().size_bytes));
     let target = GetTarget::create(path, &blob.entry().attributes)?;
     download(client, blob, target, &mut progress).await

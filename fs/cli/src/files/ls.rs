@@ -118,7 +118,7 @@ impl LsArguments {
             prefix.warn_if_misspelled();
         }
         match &self.pattern {
-            Some(_) if !found && self.deleted => Err(nothing_deleted(client).await),
+            Some(_) if !found && self.deleted => Err(nothing_deleted(client, pattern).await),
             Some(pattern) if !found => Err(ClientError::KeyNotFound { key: pattern.clone() }.into()),
             _ => Ok(()),
         }

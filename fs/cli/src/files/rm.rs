@@ -2,9 +2,10 @@
 
 mod purge;
 mod tree;
+mod version;
 
 use cairn_client::{Client, ClientError, NameChange, NameChangeKind};
-use cairn_proto::records::Key;
+use cairn_proto::records::{Key, VersionId};
 use clap::{ArgGroup, Args};
 use futures_util::{StreamExt, stream};
 
@@ -13,6 +14,7 @@ use crate::connection::ClusterArguments;
 use crate::output::{ExitStatus, Failure, console};
 use purge::purge;
 use tree::TreeRemoval;
+use version::VersionRemoval;
 
 /// Number of keys purged concurrently.
 const CONCURRENT_PURGES: usize = 16;
@@ -22,7 +24,7 @@ const CONCURRENT_PURGES: usize = 16;
 #[command(
     after_help = "Examples:\n  cairn rm photo.jpg notes.txt\n  cairn rm -r photos/2020\n  cairn rm --purge --yes passwords.txt"
 )]
-#[command(group(ArgGroup::new("confirmable").args(["purge", "recursive"]).multiple(true)))]
+#[command(group(ArgGroup::new("confirmable").args(["purge", "recursive", "version_id"]).multiple(true)))]
 #[expect(clippy::struct_excessive_bools, reason = "each is a command-line flag")]
 pub(crate) struct RmArguments {
     /// Keys to delete
@@ -37,12 +39,21 @@ pub(crate) struct RmArguments {
     #[arg(short)]
     force: bool,
 
-    /// Also delete the keys' history permanently, except what snapshots hold; needs an administrator
+    /// Also delete the keys' history and versions permanently, except what snapshots and locks hold;
+    /// needs an administrator
     #[arg(long)]
     purge: bool,
 
-    /// Confirm a permanent deletion: --purge, or -r while the history is off. Also confirms -r if KEY could be mistaken
-    /// for a path in a mount that has a different key
+    /// Permanently delete only this version or delete marker of one key; `cairn versions` lists the ids
+    #[arg(long, value_name = "ID", conflicts_with_all = ["purge", "recursive"])]
+    version_id: Option<VersionId>,
+
+    /// Delete the version despite its governance retention
+    #[arg(long, requires = "version_id", conflicts_with_all = ["purge", "recursive"])]
+    bypass_governance: bool,
+
+    /// Confirm a permanent deletion: --purge, --version-id, or -r while the history is off. Also confirms -r if KEY
+    /// could be mistaken for a path in a mount that has a different key
     #[arg(long, requires = "confirmable")]
     yes: bool,
 
@@ -53,6 +64,9 @@ pub(crate) struct RmArguments {
 impl RmArguments {
     /// Deletes the keys, continuing after failures. The last failure determines the exit code.
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        if let Some(id) = self.version_id {
+            return Box::pin(self.remove_version(id)).await;
+        }
         let client = self.cluster.connect("rm").await?;
         let keys: Vec<_> = self.keys.iter().map(|text| Key::try_from(text.as_str())).collect();
         let single_keys = keys.iter().flatten().filter(|_| !self.recursive);
@@ -85,6 +99,17 @@ impl RmArguments {
         }
         client.close().await;
         Ok(status)
+    }
+
+    async fn remove_version(&self, id: VersionId) -> Result<ExitStatus, Failure> {
+        let [text] = self.keys.as_slice() else { return Err(Failure::usage("--version-id needs exactly one key")) };
+        let (key, bypasses_governance) = (&Key::try_from(text.as_str())?, self.bypass_governance);
+        let remove =
+            async |client: &Client| VersionRemoval { client, key, id, bypasses_governance }.run(self.yes).await;
+        Ok(match self.cluster.with_client("rm", remove).await {
+            Err(failure) if !self.force || !matches!(failure, Failure::NotFound(_)) => failure.print_for("rm", text),
+            _ => ExitStatus::Done,
+        })
     }
 
     /// Returns the result for each key, in order.

@@ -1,9 +1,14 @@
+//! `cairn revert`: returns a file or a tree to an earlier state.
+
+mod object_version;
+
 use cairn_client::{Client, Point, Precondition, Scope};
-use cairn_proto::records::{Key, KeyEntry};
+use cairn_proto::records::{Key, KeyEntry, VersionId};
 use cairn_proto::wire::VersionEnd;
 use clap::Args;
 use serde::Serialize;
 
+use self::object_version::revert_to_version;
 use super::parents::{ParentRestorer, restore_key};
 use super::revert_tree::TreeRevert;
 use super::settings::SettingCounts;
@@ -12,6 +17,7 @@ use crate::connection::ClusterArguments;
 use crate::files::directory_note::{Contents, note_contents};
 use crate::files::key_streams::directory_prefix;
 use crate::history_point::{POINT_FORMS, VERSION_PREFIX, check_version, inexactness, parse_point};
+use crate::object_versions::keeps_versions;
 use crate::output::{ExitStatus, Failure, console, size};
 
 /// Arguments of `cairn revert`.
@@ -27,12 +33,16 @@ pub(crate) struct RevertArguments {
     #[arg(short, long)]
     recursive: bool,
 
-    #[arg(long, value_name = "POINT", value_parser = parse_point)]
+    #[arg(long, value_name = "POINT", value_parser = parse_point, required_unless_present = "version_id")]
     #[arg(help = format!("The state to restore: {POINT_FORMS}"))]
-    at: Point,
+    at: Option<Point>,
 
-    /// Confirm the revert. Needed with -r, if the history no longer has the exact state at POINT, or if the history is
-    /// off and the current file would be lost
+    /// In a bucket with versioning, store this version again as the current one; `cairn versions` lists the ids
+    #[arg(long, value_name = "ID", conflicts_with_all = ["at", "recursive"])]
+    version_id: Option<VersionId>,
+
+    /// Confirm the revert. Needed with -r, if the history no longer has the exact state at POINT, or if the current file
+    /// or the version null would be lost
     #[arg(long)]
     yes: bool,
 
@@ -61,7 +71,8 @@ struct RevertReport {
     uuid: String,
     /// False if the key already had that version.
     changed: bool,
-    /// The value for `--at` that undoes the change; null if no version was replaced or none is kept.
+    /// The value for `--at` that undoes the change; null if no version was replaced or none is kept, and with
+    /// `--version-id`.
     replaced: Option<String>,
     #[serde(flatten)]
     settings: SettingCounts,
@@ -73,12 +84,16 @@ impl RevertArguments {
     }
 
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        let Some(at) = &self.at else { return Box::pin(self.run_with_id()).await };
         if self.recursive {
-            return self.cluster.with_client("revert", async |client| Box::pin(self.revert_tree(client)).await).await;
+            return self
+                .cluster
+                .with_client("revert", async |client| Box::pin(self.revert_tree(client, at)).await)
+                .await;
         }
         let key = Key::try_from(self.key.as_str())?;
         let revert = async |client: &Client| {
-            let result = Box::pin(self.revert(client, &key)).await;
+            let result = Box::pin(self.revert(client, &key, at)).await;
             let was_found = !matches!(result, Err(Failure::NotFound(_)));
             note_contents(client, "revert", &self.key, was_found, Contents::CurrentAndFormer).await;
             result
@@ -87,8 +102,16 @@ impl RevertArguments {
         console::print_result(self.json, &report, || report.text() + &report.settings.suffix())
     }
 
-    async fn revert_tree(&self, client: &Client) -> Result<ExitStatus, Failure> {
-        let (target, prefix) = (client.view_at(&self.at).await?, directory_prefix(&self.key));
+    async fn run_with_id(&self) -> Result<ExitStatus, Failure> {
+        let (key, id) = (Key::try_from(self.key.as_str())?, self.version_id.expect("clap requires it without --at"));
+        let revert = async |client: &Client| Box::pin(revert_to_version(client, &key, id, self.yes)).await;
+        let (entry, changed) = self.cluster.with_client("revert", revert).await?;
+        let report = RevertReport::new(&key, &entry, changed);
+        console::print_result(self.json, &report, || report.text())
+    }
+
+    async fn revert_tree(&self, client: &Client, at: &Point) -> Result<ExitStatus, Failure> {
+        let (target, prefix) = (client.view_at(at).await?, directory_prefix(&self.key));
         let revert = async |second: &Client| {
             let revert = Box::pin(TreeRevert::new(&target, second, &prefix, self.ignore_moves)).await?;
             Box::pin(revert.run(self.yes, self.no_undo, self.json)).await
@@ -96,13 +119,13 @@ impl RevertArguments {
         self.cluster.with_client("revert", revert).await
     }
 
-    async fn revert(&self, client: &Client, key: &Key) -> Result<RevertReport, Failure> {
-        let view = client.view_at(&self.at).await?;
+    async fn revert(&self, client: &Client, key: &Key, at: &Point) -> Result<RevertReport, Failure> {
+        let view = client.view_at(at).await?;
         let absent = || Failure::NotFound("the key did not exist at that point (see cairn versions)".to_owned());
         let wanted = view.entry(key).await?;
-        check_version(client, key, Some(&self.at)).await?;
+        check_version(client, key, Some(at)).await?;
         // A version number names one version, whose existence is checked above.
-        if !matches!(self.at, Point::Index(_))
+        if !matches!(at, Point::Index(_))
             && let Some(why) = inexactness(&view, Scope::Key(key)).await?
         {
             if !self.yes && wanted.is_some() {
@@ -115,15 +138,8 @@ impl RevertArguments {
         let parents = ParentRestorer::new(client);
         let finish = async |entry: KeyEntry, changed: bool, replaced: Option<String>| {
             parents.settings.restore(&[(key.clone(), at_index)]).await?;
-            let (uuid, settings) = (entry.blob.to_string(), parents.settings.counts());
-            Ok::<_, Failure>(RevertReport {
-                key: key.to_string(),
-                size: entry.size_bytes,
-                uuid,
-                changed,
-                replaced,
-                settings,
-            })
+            let settings = parents.settings.counts();
+            Ok::<_, Failure>(RevertReport { replaced, settings, ..RevertReport::new(key, &entry, changed) })
         };
         let Some(current) = current else {
             parents.restore_above(key, at_index).await?;
@@ -138,7 +154,7 @@ impl RevertArguments {
         }
         client.check_replace(key, "revert the file").await?;
         let is_kept = !current.snapshots.is_empty() || client.cluster_settings().await?.history_ms() > 0;
-        if !is_kept && !self.yes {
+        if !is_kept && !self.yes && !keeps_versions(client, key.as_str()).await? {
             let why = format!("the history is off, so the current file ({}) would be lost", size(entry.size_bytes));
             return Err(Failure::Unconfirmed(why));
         }
@@ -149,6 +165,11 @@ impl RevertArguments {
 }
 
 impl RevertReport {
+    fn new(key: &Key, entry: &KeyEntry, changed: bool) -> Self {
+        let (uuid, settings) = (entry.blob.to_string(), SettingCounts::default());
+        Self { key: key.to_string(), size: entry.size_bytes, uuid, changed, replaced: None, settings }
+    }
+
     fn text(&self) -> String {
         let key = console::name(&self.key);
         match &self.replaced {

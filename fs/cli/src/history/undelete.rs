@@ -153,7 +153,7 @@ impl UndeleteArguments {
                 "no matching key existed at that point and is missing now (see cairn changes)".to_owned(),
             ));
         }
-        Ok(nothing_deleted(client).await)
+        Ok(nothing_deleted(client, pattern).await)
     }
 
     /// Returns whether `key` is a journal that stays deleted. One that the user names returns with a warning.

@@ -1,21 +1,41 @@
-use cairn_client::{ClientError, KeyVersion};
+//! `cairn versions`: lists the history of a key, and the versions that its bucket keeps.
+
+mod objects;
+
+use std::collections::HashMap;
+
+use cairn_client::{BlobId, Client, ClientError, KeyVersion};
 use cairn_proto::records::Key;
-use cairn_proto::wire::VersionEnd;
+use cairn_proto::wire::{ObjectVersion, VersionEnd};
 use clap::Args;
 use comfy_table::Cell;
+use futures_util::TryStreamExt;
 use serde::Serialize;
 
+use self::objects::{VersionFields, print_versions};
 use crate::connection::ClusterArguments;
+use crate::files::key_streams::directory_prefix;
 use crate::files::mtime;
 use crate::history_point::VERSION_PREFIX;
+use crate::object_versions::VersionsOf;
 use crate::output::{ExitStatus, Failure, console, number, plain_table, precise_time};
 
 /// Arguments of `cairn versions`.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  cairn versions notes.txt\n  cairn versions notes.txt --json")]
+#[command(
+    after_help = "Examples:\n  cairn versions notes.txt\n  cairn versions notes.txt --json\n  cairn versions -r backups"
+)]
 pub(crate) struct VersionsArguments {
     /// Key whose versions to list
     key: String,
+
+    /// List only the versions and delete markers that have ids, without the history
+    #[arg(long)]
+    ids: bool,
+
+    /// Like --ids, for all keys under KEY/, including deleted ones
+    #[arg(short, long)]
+    recursive: bool,
 
     /// Print one JSON object per line
     #[arg(long)]
@@ -40,6 +60,9 @@ struct VersionLine {
     /// The key that a renamed file has now or had last.
     #[serde(skip_serializing_if = "Option::is_none")]
     renamed_to: Option<String>,
+    /// Present if a bucket with versioning keeps these contents as a version.
+    #[serde(flatten)]
+    object: Option<VersionFields>,
 }
 
 impl VersionsArguments {
@@ -48,15 +71,50 @@ impl VersionsArguments {
     }
 
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        let key = Key::try_from(self.key)?;
-        let versions = self.cluster.with_client("versions", async |client| client.all_versions(&key).await).await?;
-        if versions.is_empty() {
-            return Err(ClientError::KeyNotFound { key: key.to_string() }.into());
+        let key = (!self.recursive).then(|| Key::try_from(self.key.as_str())).transpose()?;
+        if self.cluster.with_client("versions", async |client| self.print(client, key.as_ref()).await).await? {
+            return Ok(ExitStatus::Done);
         }
-        let mut lines = versions.into_iter().map(VersionLine::from);
-        if self.json { lines.try_for_each(|line| console::json(&line)) } else { console::line(table(lines)) }?;
-        Ok(ExitStatus::Done)
+        Err(ClientError::KeyNotFound { key: self.key }.into())
     }
+
+    /// Prints the versions of `key`, or else of the directory. Returns false if there are none.
+    async fn print(&self, client: &Client, key: Option<&Key>) -> Result<bool, Failure> {
+        let prefix = directory_prefix(&self.key);
+        let objects = key.map_or(VersionsOf::Prefix(&prefix), |key| VersionsOf::Key(key.as_str()));
+        let Some(key) = key.filter(|_| !self.ids) else {
+            return print_versions(objects.all(client), self.json, "").await;
+        };
+        let history = client.all_versions(key).await?;
+        let has_history = !history.is_empty();
+        if self.json {
+            return print_json(client, key, history).await.map(|()| has_history);
+        }
+        if has_history {
+            console::line(table(history.into_iter().map(VersionLine::from)))?;
+        }
+        Ok(print_versions(objects.recorded(client), false, if has_history { "\n" } else { "" }).await? || has_history)
+    }
+}
+
+/// Prints the history with the ids and locks of its contents. Scripts rely on `at`, so other versions get no line.
+async fn print_json(client: &Client, key: &Key, history: Vec<KeyVersion>) -> Result<(), Failure> {
+    let mut by_blob: HashMap<BlobId, Option<ObjectVersion>> =
+        history.iter().map(|version| (version.entry.entry.blob, None)).collect();
+    let (mut objects, mut omits_some) = (VersionsOf::Key(key.as_str()).recorded(client), false);
+    while let Some(listed) = objects.try_next().await? {
+        match listed.entry.and_then(|file| by_blob.get_mut(&file.entry.blob)) {
+            Some(slot) if slot.is_none() => *slot = Some(listed.version),
+            _ => omits_some = true,
+        }
+    }
+    if omits_some {
+        console::message("cairn: versions: the key has further versions or delete markers; list them with --ids");
+    }
+    history.into_iter().try_for_each(|version| {
+        let object = by_blob[&version.entry.entry.blob].as_ref().map(VersionFields::from);
+        console::json(&VersionLine { object, ..VersionLine::from(version) })
+    })
 }
 
 impl From<KeyVersion> for VersionLine {
@@ -80,6 +138,7 @@ impl From<KeyVersion> for VersionLine {
             ended_at: version.ended_at_ms.map(precise_time),
             snapshots: version.snapshots,
             renamed_to: version.renamed_to.as_ref().map(Key::to_string),
+            object: None,
         }
     }
 }

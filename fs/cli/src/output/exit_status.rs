@@ -1,6 +1,7 @@
 use std::process::ExitCode;
 
 use cairn_client::ClientError;
+use cairn_proto::RefusalCause;
 
 /// The exit code of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -38,6 +39,9 @@ impl ExitStatus {
 
 impl From<&ClientError> for ExitStatus {
     fn from(error: &ClientError) -> Self {
+        if error.has_cause(RefusalCause::VersionLocked) || error.has_cause(RefusalCause::BucketHasVersions) {
+            return Self::NotReady;
+        }
         match error {
             ClientError::Unreachable { .. } => Self::Unreachable,
             ClientError::Unavailable { .. }

@@ -3,6 +3,7 @@ use std::io;
 use std::path::PathBuf;
 
 use cairn_client::{ClientError, HistoryError};
+use cairn_proto::records::VersionId;
 use cairn_proto::security::{AuthorityError, CredentialsError, redact};
 
 use super::exit_status::ExitStatus;
@@ -97,6 +98,9 @@ impl From<HistoryError> for Failure {
     fn from(error: HistoryError) -> Self {
         Self::NotFound(match error {
             HistoryError::Client(error) => return Self::Client(error),
+            HistoryError::NoSnapshot(ref name) if name.parse::<VersionId>().is_ok() => {
+                format!("{error} (for the id of a version, use --version-id)")
+            }
             HistoryError::NoSnapshot(_) => format!("{error} (list the snapshots with cairn snapshot list)"),
             HistoryError::Off => format!("{error} (turn it on with cairn settings set --history 1d)"),
             HistoryError::TooEarly { oldest_ms } => format!("{error}; it begins at {}", precise_time(oldest_ms)),

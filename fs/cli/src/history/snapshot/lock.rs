@@ -8,6 +8,7 @@ use cairn_proto::values;
 use cairn_proto::wire::LockSnapshotRequest;
 
 use crate::output::{Failure, console, exact_duration, precise_time};
+use crate::time_parser::parse_lock_span;
 
 /// The consequence of a lock, for previews.
 pub(super) const CONSEQUENCE: &str = "not even an administrator can delete a locked snapshot or free its space";
@@ -18,12 +19,9 @@ pub(super) fn parse_ms(text: &str) -> Result<u64, String> {
     Ok(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
 }
 
-/// Parses the period of a lock into milliseconds. Refuses `3m`, which protects nothing if it is meant as months.
+/// Parses the period of a lock into milliseconds.
 pub(super) fn parse_period(text: &str) -> Result<u64, String> {
-    let period_ms = parse_ms(text)?;
-    if text.split(|character: char| !character.is_alphabetic()).any(|unit| unit == "m") {
-        return Err("the unit m is ambiguous here; write min or months".to_owned());
-    }
+    let period_ms = u64::try_from(parse_lock_span(text)?.as_millis()).unwrap_or(u64::MAX);
     check_lock_period(period_ms).map_err(|refusal| refusal.to_string())?;
     Ok(period_ms)
 }

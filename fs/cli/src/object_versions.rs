@@ -1,0 +1,160 @@
+//! Lists, finds and describes the versions in buckets with versioning, for all commands.
+
+use std::sync::Arc;
+
+use cairn_client::{Client, ClientError, FoundBlob, ListedVersion, VersionLookup};
+use cairn_proto::records::{Key, VersionId, VersioningMode, bucket_of};
+use cairn_proto::wire::{ListObjectVersionsRequest, ObjectVersion};
+use futures_util::stream::{self, LocalBoxStream};
+use futures_util::{StreamExt, TryStreamExt};
+use serde::Serialize;
+
+use crate::output::{Failure, Progress, plural, precise_time, size};
+
+/// Versions and delete markers, by key and then newest first.
+pub(crate) type Versions<'a> = LocalBoxStream<'a, Result<ListedVersion, ClientError>>;
+
+/// The keys whose versions are listed.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum VersionsOf<'a> {
+    Key(&'a str),
+    Prefix(&'a str),
+}
+
+impl VersionsOf<'_> {
+    /// Lists the versions as S3 does: a file without a version record is a null version.
+    pub(crate) fn all(self, client: &Client) -> Versions<'_> {
+        list(client, self.request())
+    }
+
+    /// Lists only the recorded versions, so files without versioning cost nothing. Commands add these to their other
+    /// results, so the listing is empty if the master is too old or the access key may not list the keys.
+    pub(crate) fn recorded(self, client: &Client) -> Versions<'_> {
+        list(client, ListObjectVersionsRequest { only_recorded: true, ..self.request() })
+    }
+
+    /// Returns whether [`Self::recorded`] lists anything.
+    pub(crate) async fn exist(self, client: &Client) -> Result<bool, ClientError> {
+        let request = ListObjectVersionsRequest { only_recorded: true, limit: 1, ..self.request() };
+        Ok(list(client, request).try_next().await?.is_some())
+    }
+
+    /// Returns the date by which the masters judge retention, in milliseconds since 1970.
+    pub(crate) async fn cluster_date_ms(self, client: &Client) -> Result<u64, ClientError> {
+        let page = client.list_object_versions(ListObjectVersionsRequest { limit: 1, ..self.request() }).await?;
+        Ok(page.ok_or_else(old_master)?.now_ms)
+    }
+
+    fn request(self) -> ListObjectVersionsRequest {
+        let (Self::Key(prefix) | Self::Prefix(prefix)) = self;
+        let is_exact = matches!(self, Self::Key(_));
+        ListObjectVersionsRequest { prefix: prefix.to_owned(), is_exact, ..Default::default() }
+    }
+}
+
+fn list(client: &Client, first: ListObjectVersionsRequest) -> Versions<'_> {
+    let pages = stream::try_unfold(Some(first), move |request| async move {
+        let Some(request) = request else { return Ok::<_, ClientError>(None) };
+        let is_optional = request.only_recorded && request.start_after.is_none();
+        let page = match client.list_object_versions(request.clone()).await {
+            Ok(None) | Err(ClientError::AccessDenied { .. }) if is_optional => return Ok(None),
+            page => page?.ok_or_else(old_master)?,
+        };
+        let next = page.continue_after.map(|last| ListObjectVersionsRequest { start_after: Some(last), ..request });
+        Ok(Some((stream::iter(page.versions).map(Ok), next)))
+    });
+    pages.try_flatten().boxed_local()
+}
+
+fn old_master() -> ClientError {
+    let why = "the elected master is too old for versioning; upgrade all masters first".to_owned();
+    ClientError::Unavailable { what: "list the versions", why }
+}
+
+/// What buckets with versioning keep besides their current files.
+#[derive(Debug, Clone, Copy, Default, Serialize)]
+pub(crate) struct VersionCounts {
+    pub(crate) noncurrent_versions: u64,
+    /// Their size without holes, as a quota counts it.
+    pub(crate) noncurrent_bytes: u64,
+    pub(crate) delete_markers: u64,
+    /// The number of locked versions, including current ones. Only a listing can count them.
+    #[serde(skip)]
+    pub(crate) locked: u64,
+}
+
+impl VersionCounts {
+    pub(crate) async fn of(mut versions: Versions<'_>) -> Result<Self, ClientError> {
+        let (mut counts, mut progress) = (Self::default(), Progress::counter("versions counted"));
+        while let Some(ListedVersion { version, entry, .. }) = versions.try_next().await? {
+            counts.locked += u64::from(version.is_locked);
+            counts.delete_markers += u64::from(version.is_delete_marker);
+            if let Some(entry) = entry.filter(|_| !version.is_latest) {
+                counts.noncurrent_versions += 1;
+                counts.noncurrent_bytes = counts.noncurrent_bytes.saturating_add(entry.stored_bytes());
+            }
+            progress.advance(1);
+        }
+        Ok(counts)
+    }
+
+    /// Describes the noncurrent versions and delete markers, if there are any.
+    pub(crate) fn text(&self) -> Option<String> {
+        let (bytes, count) = (size(self.noncurrent_bytes), plural(self.noncurrent_versions, "noncurrent version"));
+        let versions = (self.noncurrent_versions > 0).then(|| format!("{bytes} in {count}"));
+        let markers = (self.delete_markers > 0).then(|| plural(self.delete_markers, "delete marker"));
+        versions.into_iter().chain(markers).reduce(|versions, markers| format!("{versions} and {markers}"))
+    }
+}
+
+/// Returns the version or delete marker `id` of `key`, or the latest. Needs the right to list, but not to read.
+pub(crate) async fn listed_version(
+    client: &Client,
+    key: &Key,
+    id: Option<VersionId>,
+) -> Result<ListedVersion, Failure> {
+    let mut versions = VersionsOf::Key(key.as_str()).all(client);
+    while let Some(listed) = versions.try_next().await? {
+        if id.is_none_or(|id| id == listed.version.id()) {
+            return Ok(listed);
+        }
+    }
+    Err(id.map_or_else(|| ClientError::KeyNotFound { key: key.to_string() }.into(), no_such_version))
+}
+
+/// Looks up the contents of the version `id` of `key`.
+pub(crate) async fn find_version(client: &Client, key: &Key, id: VersionId) -> Result<Arc<FoundBlob>, Failure> {
+    match client.look_up_object_version(key, Some(id)).await? {
+        VersionLookup::Found(found, _) => Ok(Arc::new(found)),
+        VersionLookup::DeleteMarker(_) => Err(delete_marker(id)),
+        VersionLookup::Missing => Err(no_such_version(id)),
+    }
+}
+
+pub(crate) fn no_such_version(id: VersionId) -> Failure {
+    Failure::NotFound(format!("the key has no version {id} (see cairn versions)"))
+}
+
+pub(crate) fn delete_marker(id: VersionId) -> Failure {
+    Failure::NotFound(format!("{id} is a delete marker; pass another --version-id (see cairn versions)"))
+}
+
+/// Returns whether the bucket of `key` is known to keep every deleted or replaced file as a version.
+pub(crate) async fn keeps_versions(client: &Client, key: &str) -> Result<bool, Failure> {
+    let Some(marker) = bucket_of(key) else { return Ok(false) };
+    match client.bucket_versioning(&Key::try_from(marker)?).await {
+        // The directory may be no bucket, and the rights of an access key may begin below it.
+        Err(
+            ClientError::KeyNotFound { .. } | ClientError::InvalidRequest { .. } | ClientError::AccessDenied { .. },
+        ) => Ok(false),
+        bucket => Ok(bucket?.mode == Some(VersioningMode::Enabled)),
+    }
+}
+
+/// Describes the retention and the legal hold of a version. The text is empty if it has neither.
+pub(crate) fn lock_text(version: &ObjectVersion) -> String {
+    let state = if version.is_locked { "until" } else { "ended" };
+    let retention = version.retention().map(|it| format!("{} {state} {}", it.mode().name(), precise_time(it.until_ms)));
+    let hold = version.has_legal_hold().then(|| "legal hold".to_owned());
+    retention.into_iter().chain(hold).collect::<Vec<_>>().join(", ")
+}
