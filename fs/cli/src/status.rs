@@ -5,6 +5,7 @@ mod public;
 mod ready;
 mod report;
 mod sections;
+mod versioning;
 mod warnings;
 
 pub(crate) use health::{Health, Level, MayFail, ProblemKind, Requirement, lacks_space_for_history};

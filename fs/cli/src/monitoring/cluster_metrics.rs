@@ -25,6 +25,7 @@ pub(super) fn add_cluster_metrics(
     add_blob_metrics(snapshot, status);
     add_repair_metrics(snapshot, heal);
     add_snapshot_metrics(snapshot, status);
+    add_versioning_metrics(snapshot, status);
     let of_nodes = NODE_STATES.map(|state| (node_state(state), 0)).into_iter();
     let nodes = status.nodes.iter().map(|node| (node_state(node.state()), 1));
     snapshot.gauges("cairn_nodes", "Number of storage nodes by state", "state", of_nodes.chain(nodes));
@@ -90,6 +91,23 @@ fn add_snapshot_metrics(snapshot: &MetricsSnapshot, status: &GetStatusResponse) 
     snapshot.gauge("cairn_snapshot_schedules", "Number of snapshot schedules", figures.schedules);
     let skipped = "Number of intervals in which an existing schedule took no snapshot";
     snapshot.gauge("cairn_snapshot_skipped_runs", skipped, figures.skipped_runs);
+}
+
+fn add_versioning_metrics(snapshot: &MetricsSnapshot, status: &GetStatusResponse) {
+    let Some(figures) = &status.versioning else { return };
+    if !status.counting.unwrap_or_default().totals {
+        snapshot.gauge(
+            "cairn_noncurrent_versions",
+            "Number of noncurrent object versions",
+            figures.noncurrent_versions,
+        );
+        let bytes = "Size of the noncurrent object versions, as quotas count it";
+        snapshot.gauge("cairn_noncurrent_bytes", bytes, figures.noncurrent_bytes);
+        snapshot.gauge("cairn_delete_markers", "Number of delete markers", figures.delete_markers);
+    }
+    let paused = figures.paused_buckets.as_ref().map_or(0, |buckets| buckets.count);
+    let help = "Number of buckets whose lifecycle rules expire no versions since a restore of the metadata";
+    snapshot.gauge("cairn_noncurrent_expiry_paused_buckets", help, paused);
 }
 
 fn add_repair_metrics(snapshot: &MetricsSnapshot, heal: &GetHealStatusResponse) {

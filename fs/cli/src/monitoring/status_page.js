@@ -62,7 +62,8 @@ function lost_files(cluster) {
   if (lost === 0) return null;
   if (names.length === 0) return el("p", {}, "Only administrators can see the names of unreadable files. Run cairn status to list them.");
   const list = names.flatMap((name, index) => [index > 0 ? ", " : "", el("bdi", {}, JSON.stringify(name))]);
-  return el("p", {}, "Unreadable: ", ...list, lost > names.length ? ` and ${count(lost - names.length)} more` : "");
+  const label = cluster.versioning?.lost_blobs > 0 ? "Unreadable in at least one version: " : "Unreadable: ";
+  return el("p", {}, label, ...list, lost > names.length ? ` and ${count(lost - names.length)} more` : "");
 }
 
 /** @type {(losses: Json) => Element} Only administrators receive the mount, the key and the cause. */
@@ -211,7 +212,8 @@ function hosts(view) {
 
 /** @type {(space: Json) => Part[]} */
 function accounts(space) {
-  const all = ["files", "history", "snapshots", "uploads", "reclaimable"].map(use => [use, space[`${use}_bytes`]]);
+  const all = ["files", "noncurrent", "history", "snapshots", "uploads", "reclaimable"]
+    .map(use => [use, space[`${use}_bytes`]]).filter(([use, bytes]) => use !== "noncurrent" || bytes > 0);
   const part = ([use, bytes]) => el("i", {style: `flex: ${bytes} 1 0; --tone: var(--${use})`});
   const entry = ([use, bytes]) =>
     el("li", {style: `--tone: var(--${use})`}, `${size(bytes)} `, el("span", {class: "soft"}, use));
@@ -235,7 +237,17 @@ function space({cluster}) {
     ...(is_known ? accounts(cluster.space) : []),
     el("p", {}, `${stored}. ${plural(cluster.open_transactions, "file")} being written, `
       + `${plural(cluster.sessions, "client session")}.`),
-    ...(cluster.history ? history_lines(cluster) : [])];
+    ...(cluster.history ? history_lines(cluster) : []),
+    ...(cluster.versioning ? versioning_lines(cluster.versioning) : [])];
+}
+
+/** @type {(versioning: Json) => Part[]} */
+function versioning_lines({noncurrent_versions, noncurrent_bytes, delete_markers, paused_buckets}) {
+  const kept = `Versioning keeps ${size(noncurrent_bytes)} in ${plural(noncurrent_versions, "noncurrent version")} `
+    + `and ${plural(delete_markers, "delete marker")}.`;
+  const paused = `No versions expire in ${plural(paused_buckets, "bucket")} since a restore; run cairn status.`;
+  return [noncurrent_versions + delete_markers > 0 ? el("p", {}, kept) : null,
+    paused_buckets > 0 ? el("p", {class: "warn"}, paused) : null];
 }
 
 /** @type {(cluster: Json) => Part[]} */

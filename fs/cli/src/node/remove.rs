@@ -19,8 +19,8 @@ pub(crate) struct RemoveArguments {
     #[arg(long)]
     yes: bool,
 
-    /// Discard the chunks of a dead node, even if that permanently loses files, including files missing from restored
-    /// metadata
+    /// Discard the chunks of a dead node, even if that permanently loses files, including noncurrent versions and files
+    /// missing from restored metadata. Refused if that could destroy locked data
     #[arg(long)]
     force: bool,
 
@@ -37,7 +37,7 @@ struct RemovalReport {
     chunks: u64,
     /// Number of blobs that lose redundancy.
     blobs: u64,
-    /// Number of blobs that become permanently unreadable.
+    /// Number of blobs that become permanently unreadable, including those of noncurrent versions.
     lost_blobs: u64,
     /// True if the blobs of a large node were not counted because of the hindrance; omitted otherwise.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

@@ -13,6 +13,7 @@ use tokio::time::{Instant, interval};
 use super::health::{Health, MayFail, ProblemKind, space_limit};
 use super::public::PublicAccess;
 use super::sections::{BackupLine, EncryptionLine, HistoryLine, LostWritesLine, NodeSummary, SpaceLine};
+use super::versioning::VersioningLine;
 use super::warnings::{host_limitation, recovery_warnings, shortage, warnings};
 use crate::connection::QueryArguments;
 use crate::invocation::Invocation;
@@ -62,6 +63,8 @@ pub(crate) struct ClusterStatus {
     /// Omitted if the elected master is too old to keep a history.
     #[serde(skip_serializing_if = "Option::is_none")]
     history: Option<HistoryLine>,
+    /// Null if the elected master is too old for versioning.
+    versioning: Option<VersioningLine>,
     lost_writes: Vec<LostWritesLine>,
     encryption: EncryptionLine,
     /// Null if the elected master is too old to report it.
@@ -155,6 +158,7 @@ impl From<GetStatusResponse> for ClusterStatus {
             masters: sort_by_name(status.masters.into_iter().map(MasterLine::from), |master| &master.name),
             nodes: sort_by_name(status.nodes.into_iter().map(NodeLine::from), |node| &node.summary.name),
             lost_keys: status.lost_keys,
+            versioning: status.versioning.map(VersioningLine::from),
             public: None,
             space: status.space.map(SpaceLine::from),
             counts_age_s: status.counts_age_s,
@@ -241,6 +245,7 @@ impl ClusterStatus {
     /// Removes all key names, so that the status can be shown to non-administrators.
     pub(crate) fn hide_key_names(&mut self) {
         self.lost_keys.clear();
+        self.versioning.iter_mut().for_each(VersioningLine::hide_names);
         self.failing_jobs.iter_mut().for_each(|job| job.cause.clear());
         self.lost_writes.iter_mut().for_each(LostWritesLine::hide_names);
     }
@@ -262,7 +267,9 @@ impl ClusterStatus {
         } else {
             Some(format!("Still counting: {}", self.counting.join(", ").replace('_', " ")))
         };
-        let details = [self.space.as_ref().map(SpaceLine::text), self.history.as_ref().map(HistoryLine::text), age];
+        let versions = self.versioning.as_ref().and_then(VersioningLine::text);
+        let details =
+            [self.space.as_ref().map(SpaceLine::text), self.history.as_ref().map(HistoryLine::text), versions, age];
         let summary = summary.into_iter().chain(details.into_iter().flatten()).chain(self.encryption.text());
         let summary = summary.chain(BackupLine::text(&self.metadata_backups));
         let lines = [
@@ -279,6 +286,7 @@ impl ClusterStatus {
         let problems =
             problems.chain(causes.map(|line| format!("Latest error of the job \"{}\": {}", line.job, line.cause)));
         let problems = problems.chain(self.lost_writes.iter().map(LostWritesLine::text));
+        let problems = problems.chain(self.versioning.as_ref().and_then(VersioningLine::warning));
         let tolerance = self.domain_lines().chain(self.host_limitation.clone());
         let public = self.public.as_ref().and_then(PublicAccess::text);
         let after =
@@ -319,7 +327,8 @@ impl ClusterStatus {
         let lost = self.redundancy.get("lost").copied().unwrap_or_default();
         let unnamed = lost.saturating_sub(self.lost_keys.len() as u64);
         let names = self.lost_keys.iter().map(|key| format!("Lost   {}", console::name(key)));
-        names.chain((unnamed > 0).then(|| format!("... and {unnamed} more")))
+        let note = self.versioning.as_ref().and_then(VersioningLine::lost_keys_note);
+        names.chain((unnamed > 0).then(|| format!("... and {unnamed} more"))).chain(note)
     }
 
     fn daemon_table(&self, columns: &[&str]) -> comfy_table::Table {

@@ -8,6 +8,9 @@ use serde::{Serialize, Serializer};
 
 use crate::output::{duration, escape, id_text, node_state, plural, precise_time, size};
 
+/// The account of noncurrent versions. The text omits it while it is empty, as in all clusters without versioning.
+const NONCURRENT: &str = "noncurrent";
+
 /// The automatic backups of the metadata on one host.
 #[derive(Debug, Serialize)]
 pub(super) struct BackupLine {
@@ -234,12 +237,13 @@ impl LostWritesLine {
 
 /// The field `space` of `cairn status --json`: the name and the bytes of each account.
 #[derive(Debug)]
-pub(crate) struct SpaceLine(pub(crate) [(&'static str, u64); 5]);
+pub(crate) struct SpaceLine(pub(crate) [(&'static str, u64); 6]);
 
 impl From<SpaceAccounts> for SpaceLine {
     fn from(space: SpaceAccounts) -> Self {
         Self([
             ("files", space.files_bytes),
+            (NONCURRENT, space.noncurrent_bytes),
             ("history", space.history_bytes),
             ("snapshots", space.snapshots_bytes),
             ("uploads", space.uploads_bytes),
@@ -254,7 +258,8 @@ impl SpaceLine {
     }
 
     pub(super) fn text(&self) -> String {
-        let accounts = self.0.map(|(name, bytes)| format!("{name} {}", size(bytes)));
+        let shown = self.0.into_iter().filter(|account| *account != (NONCURRENT, 0));
+        let accounts: Vec<_> = shown.map(|(name, bytes)| format!("{name} {}", size(bytes))).collect();
         format!("{} used: {}", size(self.used_bytes()), accounts.join(", "))
     }
 }

@@ -1,14 +1,19 @@
 //! `cairn fsck --deep`: verifies every chunk of every blob, then reads the whole blob as `cairn get` does.
-//! Of former versions it verifies the chunks, each once per key, because versions may share most of their data.
+//! Of former and noncurrent versions it verifies the chunks, each once per key, because versions may share most of
+//! their data.
 
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use cairn_client::{ChunkFault, Client, ClientError, FormerKeys, FoundBlob, HistoryError, Point};
+use cairn_client::{
+    ChunkFault, Client, ClientError, FormerKeys, FoundBlob, HistoryError, ListedVersion, Point, VersionLookup,
+};
 use cairn_proto::records::{Key, Segment, UploadKey, prefix_pattern};
+use futures_util::TryStreamExt;
 use futures_util::future::try_join_all;
 
 use super::report::{Problem, Report};
+use crate::object_versions::VersionsOf;
 use crate::output::{Failure, Progress};
 
 /// Number of keys per list request.
@@ -30,7 +35,31 @@ pub(super) async fn verify_all_blobs(client: &Client, report: &mut Report) -> Re
             (has_more, after) = (page.continue_after.is_some(), page.continue_after);
         }
     }
+    verify_noncurrent_versions(client, report).await?;
     verify_history(client, report).await
+}
+
+/// Verifies the chunks of the noncurrent versions in buckets with versioning.
+async fn verify_noncurrent_versions(client: &Client, report: &mut Report) -> Result<(), Failure> {
+    let (mut versions, mut verified) = (VersionsOf::Prefix("").recorded(client), HashSet::new());
+    while let Some(ListedVersion { key, version, .. }) = versions.try_next().await? {
+        if version.is_latest {
+            verified.clear();
+            continue;
+        }
+        let look_up = || client.look_up_object_version(&key, Some(version.id()));
+        let VersionLookup::Found(found, _) = look_up().await? else { continue };
+        let unverified: Vec<&Segment> = found.segments().iter().filter(|segment| verified.insert(segment.id)).collect();
+        let problems = check_chunks(client, &key, &found, unverified).await?;
+        if !problems.is_empty()
+            && matches!(look_up().await?, VersionLookup::Found(now, _) if is_same(Some(&now), &found))
+        {
+            for problem in problems {
+                report.add(Problem { version_id: Some(version.id().to_string()), ..problem });
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Verifies the chunks of all former and refused versions.
@@ -177,6 +206,7 @@ fn blob_problem(kind: &'static str, key: &Key, found: &FoundBlob, error: &Client
         kind,
         key: Some(key.to_string()),
         blob: Some(found.blob().id.to_string()),
+        version_id: None,
         segment: None,
         chunk: None,
         node: None,
@@ -200,6 +230,7 @@ fn chunk_problem(key: &Key, found: &FoundBlob, segment: &Segment, chunk: usize, 
         kind,
         key: Some(key.to_string()),
         blob: Some(found.blob().id.to_string()),
+        version_id: None,
         segment: Some(segment.id.to_string()),
         chunk: Some(chunk),
         node: node.map(|node| node.name.clone()),

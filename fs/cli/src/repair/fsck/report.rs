@@ -11,6 +11,9 @@ use crate::output::{console, number, plain_table, plural};
 const MAX_PROBLEMS: usize = 100_000;
 /// Maximum number of problems in the text output.
 const MAX_PRINTED_PROBLEMS: usize = 1_000;
+/// The next step for an unreadable noncurrent version. The current file may be intact.
+const LOST_VERSION_STEP: &str =
+    "start the missing nodes; if all are up, run cairn backup restore or cairn rm --version-id";
 
 /// Result of a consistency check, and the JSON output of `cairn fsck`.
 #[derive(Debug, Default, Serialize)]
@@ -33,6 +36,9 @@ pub(super) struct Report {
 pub(super) struct Problem {
     pub(super) kind: &'static str,
     pub(super) key: Option<String>,
+    /// Present if the problem is in a noncurrent version of `key`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) version_id: Option<String>,
     pub(super) blob: Option<String>,
     pub(super) segment: Option<String>,
     pub(super) chunk: Option<usize>,
@@ -46,7 +52,7 @@ impl Report {
     pub(super) fn merge(&mut self, message: FsckResponse) {
         for problem in message.problems {
             let is_lost = matches!(problem.kind(), FsckProblemKind::LostSegment | FsckProblemKind::BlobWithoutSegment);
-            if is_lost && !problem.former_version && !problem.key.is_empty() {
+            if is_lost && !problem.former_version && problem.version_id.is_empty() && !problem.key.is_empty() {
                 self.add_lost(&problem.key);
             }
             self.add(problem.into());
@@ -92,6 +98,12 @@ impl Report {
             plural(self.progress.chunks, "chunk"),
             self.progress.unchecked_chunks
         )];
+        if self.progress.object_versions > 0 {
+            lines.push(format!(
+                "{} checked, including delete markers",
+                plural(self.progress.object_versions, "object version")
+            ));
+        }
         if self.read_blobs > 0 {
             lines.push(format!("{} read, {}", plural(self.read_blobs, "blob"), bytesize::ByteSize::b(self.read_bytes)));
         }
@@ -124,9 +136,10 @@ impl Report {
         for problem in self.problems.iter().take(MAX_PRINTED_PROBLEMS) {
             let ids = [&problem.key, &problem.blob, &problem.segment];
             let subject = ids.into_iter().flatten().next().map(|subject| console::name(subject)).unwrap_or_default();
+            let version = problem.version_id.as_ref().map(|id| format!(" (version {id})")).unwrap_or_default();
             rows.add_row(vec![
                 Cell::new(problem.kind),
-                Cell::new(subject),
+                Cell::new(format!("{subject}{version}")),
                 number(problem.chunk.map_or_else(String::new, |chunk| chunk.to_string())),
                 Cell::new(problem.node.as_deref().unwrap_or_default()),
                 Cell::new(&problem.detail),
@@ -141,8 +154,10 @@ impl From<FsckProblem> for Problem {
     fn from(problem: FsckProblem) -> Self {
         let (kind, next_step) = name_and_next_step(problem.kind());
         // Restoring or deleting the key would replace a current file that may be intact.
-        let is_lost_version = problem.former_version && problem.kind() == FsckProblemKind::LostSegment;
-        let next_step = if is_lost_version {
+        let is_lost = problem.kind() == FsckProblemKind::LostSegment;
+        let next_step = if is_lost && !problem.version_id.is_empty() {
+            LOST_VERSION_STEP
+        } else if is_lost && problem.former_version {
             "start the missing nodes; if all are up, let the version expire, or save the file and run cairn rm --purge"
         } else {
             next_step
@@ -151,6 +166,7 @@ impl From<FsckProblem> for Problem {
         Self {
             kind,
             key: text(problem.key),
+            version_id: text(problem.version_id),
             blob: BlobId::from_wire(&problem.blob).ok().map(|id| id.to_string()),
             segment: SegmentId::from_wire(&problem.segment).ok().map(|id| id.to_string()),
             chunk: problem.chunk_index.map(|chunk| chunk as usize),
@@ -223,7 +239,7 @@ mod tests {
                 r#""segment":"01010101-0101-0101-0101-010101010101","chunk":0,"node":"node-3","#,
                 r#""detail":"its node does not have it","next_step":"cairn heal status"}],"problems_omitted":0,"#,
                 r#""lost_keys":[],"keys":1,"blobs":1,"segments":1,"chunks":5,"unchecked_chunks":0,"deleted_blobs":0,"#,
-                r#""garbage_chunks":0,"pending_repairs":0,"read_blobs":0,"read_bytes":0}"#
+                r#""garbage_chunks":0,"pending_repairs":0,"object_versions":0,"read_blobs":0,"read_bytes":0}"#
             )
         );
     }

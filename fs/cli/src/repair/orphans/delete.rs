@@ -16,7 +16,9 @@ use crate::output::{ExitStatus, Failure, console, size};
 pub(crate) const LOST_CHANGES: &str = "Changes that only the masters recorded cannot be listed or recovered: files and \
     appends of up to 4 KiB, copies made outside S3, S3 copies and completions made while the nodes were full or too \
     few, links, empty directories and buckets, renames, deletions, reverts, truncations, attributes and key-value \
-    entries. Such keys have their older state; see cairn backup restore.";
+    entries. Such keys have their older state; see cairn backup restore.\n\
+    Newer versioning and object lock settings, delete markers, legal holds and extensions of retention are lost too, \
+    and adopted versions get new ids. Lifecycle rules expire no versions until they are set again.";
 
 /// Maximum time to wait for the masters to compare the nodes' inventories with the metadata.
 const COMPARISON_TIMEOUT: Duration = Duration::from_hours(1);
@@ -169,6 +171,11 @@ impl OrphanReview {
             let bytes = size(orphans.iter().map(|orphan| orphan.stored_bytes).sum());
             vec![format!("Orphans to delete permanently: {} ({bytes} on nodes)", orphans.len()), self.listing.table()]
         };
+        if let locked @ 1.. = orphans.iter().filter(|orphan| orphan.locked).count() {
+            lines.push(format!(
+                "Locked orphans: {locked}. Even --force is refused until you recover them with cairn orphans adopt --all."
+            ));
+        }
         if self.status.counting.is_some_and(|counting| counting.redundancy) {
             lines.push("The masters are still counting the unreadable files; see cairn status.".to_owned());
         } else if self.status.lost_blobs > 0 {

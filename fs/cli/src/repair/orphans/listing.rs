@@ -35,6 +35,8 @@ pub(super) struct OrphanLine {
     /// Whether the orphan's key is known and enough chunks were found to read it.
     pub(super) readable: bool,
     pub(super) stored_bytes: u64,
+    /// Whether adoption would store a locked version.
+    pub(super) locked: bool,
 }
 
 fn serialize_as_text<S: Serializer>(segment: &SegmentId, serializer: S) -> Result<S::Ok, S::Error> {
@@ -58,6 +60,7 @@ impl TryFrom<Orphan> for OrphanLine {
             mtime_s: orphan.modified_at_s,
             chunks: orphan.chunks,
             stored_bytes: orphan.stored_bytes,
+            locked: orphan.is_locked,
         })
     }
 }
@@ -88,6 +91,7 @@ impl OrphanListing {
             let key = orphan.key.as_deref().map(|key| console::name(key).into_owned());
             let key = key.unwrap_or_else(|| format!("unknown ({})", orphan.segment));
             let readable = if orphan.readable { "yes" } else { "no" };
+            let lock = if orphan.locked { " (locked)" } else { "" };
             let attributes = Attributes { mtime_seconds: orphan.mtime_s, ..Attributes::default() };
             let modified = if orphan.key.is_some() { mtime(&attributes) } else { String::new() };
             table.add_row([
@@ -95,7 +99,7 @@ impl OrphanListing {
                 number(size(orphan.size)),
                 modified.into(),
                 number(orphan.chunks),
-                readable.into(),
+                format!("{readable}{lock}").into(),
             ]);
         }
         table.trim_fmt()

@@ -117,7 +117,10 @@ fn spread_advice(status: &GetStatusResponse) -> String {
 
 fn unreadable_files(status: &GetStatusResponse) -> Option<Problem> {
     let advice = "start any missing nodes; cairn fsck lists the files";
-    problem_with_count(ProblemKind::FilesLost, status.lost_blobs, "files that cannot be read", advice)
+    let has_versions = status.versioning.as_ref().is_some_and(|versioning| versioning.lost_blobs > 0);
+    let subject =
+        if has_versions { "files or noncurrent versions that cannot be read" } else { "files that cannot be read" };
+    problem_with_count(ProblemKind::FilesLost, status.lost_blobs, subject, advice)
 }
 
 fn damaged_masters(status: &GetStatusResponse) -> Option<Problem> {
