@@ -3,6 +3,8 @@
 mod copier;
 mod key_snapshot;
 mod ownership;
+mod version_join;
+mod version_saver;
 
 use std::fs::File;
 use std::time::SystemTime;
@@ -15,18 +17,21 @@ use serde::Serialize;
 use crate::directory::BackupDirectory;
 use crate::error::{BackupError, push_key_bounded};
 use crate::list::format::{Record, SavedValue, Unsaved};
+use crate::list::saved_file::SavedFile;
+use crate::list::saved_version::VersionCounts;
 use crate::list::writer::ListWriter;
 use crate::locks;
 use crate::prune::{PruneOutcome, Pruner};
 use crate::scope::Scope;
 use copier::{Copier, CopyOutcome};
+use version_saver::{VersionOutcome, VersionSaver};
 
 /// The output of `backup create --json`.
 #[derive(Debug, Default, Serialize)]
 pub struct CreateReport {
     pub files: u64,
     pub bytes: u64,
-    /// Number of files that were copied because the directory had no intact copy.
+    /// Number of files and versions that were copied because the directory had no intact copy.
     pub copied_files: u64,
     pub copied_bytes: u64,
     pub removed_blobs: u64,
@@ -47,11 +52,14 @@ struct NewBackup<'a> {
     directory: &'a BackupDirectory,
     list: ListWriter,
     created: CreateReport,
+    versions: VersionCounts,
 }
 
 /// A published backup. It keeps other writers out of its directory until it is dropped.
 pub struct FinishedBackup {
     pub report: CreateReport,
+    #[doc(hidden)]
+    pub versions: VersionCounts,
     _lock: File,
 }
 
@@ -75,7 +83,8 @@ pub async fn create(
     let path = directory.next_list(SystemTime::now())?;
     let mut backup = NewBackup {
         directory,
-        list: ListWriter::create(&path, cluster.to_string(), scope.clone())?,
+        list: ListWriter::create(&path, &cluster.to_string(), scope)?,
+        versions: VersionCounts::default(),
         created: CreateReport { backup: path.display().to_string(), complete: true, ..CreateReport::default() },
     };
     if status.older_state.is_some() || !status.unreviewed_nodes.is_empty() {
@@ -83,13 +92,14 @@ pub async fn create(
         backup.add_unsaved(Unsaved { key: None, why: why.to_owned() })?;
     }
     backup.add_values(client, scope).await?;
-    Copier { client, directory, scope }.save_all(|outcome| backup.add_file(outcome, &mut on_progress)).await?;
-    let NewBackup { list, created, .. } = backup;
-    if *scope != Scope::All && created.files + created.values + created.unsaved_files == 0 {
+    backup.add_files(&Copier { client, directory, scope }, &mut on_progress).await?;
+    let NewBackup { list, created, versions, .. } = backup;
+    let is_empty = created.files + created.values + created.unsaved_files == 0 && versions == VersionCounts::default();
+    if *scope != Scope::All && is_empty {
         return Ok(None);
     }
     list.publish()?;
-    Ok(Some(FinishedBackup { report: created, _lock: lock }))
+    Ok(Some(FinishedBackup { report: created, versions, _lock: lock }))
 }
 
 impl NewBackup<'_> {
@@ -115,13 +125,34 @@ impl NewBackup<'_> {
     }
 
     fn add_value(&mut self, key: String, value: &[u8]) -> Result<(), BackupError> {
-        self.created.values += 1;
-        self.list.add(&Record::Value(SavedValue::new(key, value)))
+        self.add(Record::Value(SavedValue::new(key, value)))
     }
 
-    fn add_file(&mut self, outcome: CopyOutcome, on_progress: impl FnOnce(u64)) -> Result<(), BackupError> {
+    async fn add_files(&mut self, copier: &Copier<'_>, on_progress: &mut impl FnMut(u64)) -> Result<(), BackupError> {
+        let (snapshot, mut versions) = (copier.hold().await?, VersionSaver::new(copier));
+        if snapshot.is_some() {
+            versions.list().await?;
+        }
+        let add_file = |outcome: CopyOutcome| -> Result<(), BackupError> {
+            let record = self.count_copy(outcome, &mut *on_progress).map_or_else(Record::Unsaved, Record::File);
+            versions.intercept(record)?.map_or(Ok(()), |record| self.add(record))
+        };
+        copier.save_all(snapshot, add_file).await?;
+        let add_version = |outcome: VersionOutcome| {
+            let record = match outcome {
+                VersionOutcome::Record(record) => record,
+                VersionOutcome::Noncurrent(copy) => {
+                    self.count_copy(copy, &mut *on_progress).map_or_else(Record::Unsaved, Record::Noncurrent)
+                }
+            };
+            self.add(record)
+        };
+        versions.finish(add_version).await
+    }
+
+    fn count_copy(&mut self, outcome: CopyOutcome, on_progress: impl FnOnce(u64)) -> Result<SavedFile, Unsaved> {
         let file = match outcome {
-            CopyOutcome::Unsaved(unsaved) => return self.add_unsaved(unsaved),
+            CopyOutcome::Unsaved(unsaved) => return Err(unsaved),
             CopyOutcome::Reused(file) => file,
             CopyOutcome::Copied(file) => {
                 self.created.copied_files += 1;
@@ -129,10 +160,26 @@ impl NewBackup<'_> {
                 file
             }
         };
-        self.created.files += 1;
-        self.created.bytes += file.size;
         on_progress(file.size);
-        self.list.add(&Record::File(file))
+        Ok(file)
+    }
+
+    fn add(&mut self, record: Record) -> Result<(), BackupError> {
+        match record {
+            Record::Unsaved(unsaved) => return self.add_unsaved(unsaved),
+            Record::File(ref file) => {
+                self.created.files += 1;
+                self.created.bytes += file.size;
+            }
+            Record::Noncurrent(ref file) => {
+                self.versions.noncurrent_versions += 1;
+                self.versions.noncurrent_bytes += file.size;
+            }
+            Record::DeleteMarker(_) => self.versions.delete_markers += 1,
+            Record::Value(_) => self.created.values += 1,
+            Record::Bucket(_) => {}
+        }
+        self.list.add(&record)
     }
 
     fn add_unsaved(&mut self, unsaved: Unsaved) -> Result<(), BackupError> {

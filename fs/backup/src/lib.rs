@@ -26,6 +26,8 @@ pub use list::fuzz_target::fuzz_backup_list;
 pub use list::saved_file::{SpecialFile, to_hex};
 #[doc(hidden)]
 pub use list::saved_setting::disable_past_rules;
+#[doc(hidden)]
+pub use list::saved_version::VersionCounts;
 pub use prune::{PruneReport, prune};
 pub use restore::{Restore, RestoreOptions, RestoreProblem, RestoreReport};
 pub use scope::Scope;

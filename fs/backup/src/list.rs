@@ -6,4 +6,5 @@ pub(crate) mod fuzz_target;
 pub(crate) mod reader;
 pub(crate) mod saved_file;
 pub(crate) mod saved_setting;
+pub(crate) mod saved_version;
 pub(crate) mod writer;

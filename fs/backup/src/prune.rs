@@ -77,8 +77,16 @@ impl Pruner<'_> {
             )));
         }
         let series = assign_series(&lists, |one, other| self.share_a_blob(one, other))?;
-        let mut is_expired =
-            find_expired(series.iter().zip(&lists).map(|(series, list)| (*series, list.is_partial)), self.keep);
+        let expired = |is_partial: fn(&ListInfo) -> bool| {
+            find_expired(series.iter().copied().zip(lists.iter().map(is_partial)), self.keep)
+        };
+        // The backups of earlier releases omit versions, so they do not replace a backup that has some.
+        let (by_any, by_versions) =
+            (expired(|list| list.is_partial), expired(|list| list.is_partial || !list.covers_versions()));
+        let choose = |(index, list): (usize, &ListInfo)| {
+            if list.may_have_versions() { by_versions[index] } else { by_any[index] }
+        };
+        let mut is_expired: Vec<bool> = lists.iter().enumerate().map(choose).collect();
         if self.only_newest_series {
             is_expired.iter_mut().zip(&series).for_each(|(is_expired, series)| *is_expired &= *series == 0);
             report_other_clusters(self.directory, &lists, &series);
@@ -117,10 +125,14 @@ impl Pruner<'_> {
         series: &[usize],
         is_expired: &[bool],
     ) -> Result<Option<String>, BackupError> {
-        let mut unchecked: HashSet<usize> =
-            series.iter().zip(is_expired).filter(|(_, is_expired)| **is_expired).map(|(series, _)| *series).collect();
-        for (list, _) in lists.iter().zip(series).filter(|(list, series)| !list.is_partial && unchecked.remove(series))
-        {
+        let expired = lists.iter().zip(series).zip(is_expired).filter(|(_, is_expired)| **is_expired);
+        let mut unchecked: HashSet<(usize, bool)> =
+            expired.map(|((list, series), _)| (*series, list.may_have_versions())).collect();
+        for (list, series) in lists.iter().zip(series).filter(|(list, _)| !list.is_partial) {
+            let replaces_versions = list.covers_versions() && unchecked.remove(&(*series, true));
+            if !unchecked.remove(&(*series, false)) && !replaces_versions {
+                continue;
+            }
             for file in ListReader::open(&list.path)?.files() {
                 let file = file?;
                 if let Err(fault) = file.fingerprint().check_copy(&self.directory.blob(&file.uuid), drop) {
@@ -200,8 +212,13 @@ fn assign_series(
         let newer = &lists[..index];
         let joined = if list_time(&list.path).is_none() {
             None
-        } else if list.header.is_some() {
-            newer.iter().position(|other| other.header == list.header)
+        } else if let Some(header) = &list.header {
+            newer.iter().position(|other| {
+                other
+                    .header
+                    .as_ref()
+                    .is_some_and(|other| other.cluster == header.cluster && other.scope == header.scope)
+            })
         } else {
             match newer.iter().rposition(|other| *other.scope() == Scope::All) {
                 Some(next) if share_a_blob(list, &newer[next])? => Some(next),
@@ -256,7 +273,12 @@ mod tests {
     fn backups_are_grouped_by_cluster_and_scope() {
         let list = |name: &str, header: Option<(&str, Scope)>| ListInfo {
             path: format!("keys-{name}.jsonl").into(),
-            header: header.map(|(cluster, scope)| Header { format: FORMAT, cluster: cluster.into(), scope }),
+            header: header.map(|(cluster, scope)| Header {
+                format: FORMAT,
+                cluster: cluster.into(),
+                scope,
+                covers_versions: true,
+            }),
             damage: None,
             is_partial: false,
         };

@@ -1,9 +1,13 @@
 //! Stores the contents of a backup in the cluster.
 
+mod buckets;
 mod parents;
 pub(crate) mod plan;
+mod report;
 mod restorer;
+mod versions;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
@@ -11,42 +15,41 @@ use std::time::SystemTime;
 
 use cairn_client::Client;
 use cairn_disk::parent_of;
+use cairn_proto::records::{VersioningMode, bucket_of};
 use cairn_proto::wire::NodeState;
 use futures_util::{StreamExt, stream};
-use serde::Serialize;
 
 use crate::directory::{BackupDirectory, Notify};
-use crate::error::{BackupError, affects_every_key};
-use crate::list::format::{Record, Unsaved};
+use crate::error::BackupError;
+use crate::list::format::{Record, VERSIONS_FORMAT};
 use crate::list::reader::{ListInfo, ListReader};
+use crate::list::saved_version::{SavedBucket, VersionCounts};
 use crate::locks;
 use crate::scope::Scope;
-use parents::{RestoredParents, restore_parents};
+use buckets::{read_modes, restore_bucket};
+use parents::{Depth, restore_parents};
 use plan::RestorePlan;
-use restorer::{RestoreOutcome, Restorer};
+use report::{RecordOutcome, Tally};
+pub use report::{RestoreProblem, RestoreReport};
+use restorer::Restorer;
+use versions::{WantedVersion, store_current, store_version};
 
 /// Number of files and key-value entries restored concurrently.
 const CONCURRENT_RECORDS: usize = 16;
+/// The buckets of a restorer that stores only plain files.
+static NO_MODES: BTreeMap<String, Option<VersioningMode>> = BTreeMap::new();
 
-/// The output of `backup restore --json`.
-#[derive(Debug, Default, Serialize)]
-pub struct RestoreReport {
-    pub files: u64,
-    pub bytes: u64,
-    /// Number of files and values that already matched the backup.
-    pub present: u64,
-    /// Number of files and values not restored, because they exist and differ or could not be stored.
-    pub left: u64,
-    /// Number of key-value entries restored.
-    pub values: u64,
-    /// Number of files missing from a partial backup.
-    pub unsaved_files: u64,
-    /// Number of files restored with the default layout instead of their saved layout.
-    pub changed_layouts: u64,
-    /// Paths of the lists that were restored.
-    pub backups: Vec<String>,
-    #[serde(flatten)]
-    pub directories: RestoredParents,
+/// The buckets with versioning that have selected keys, each with whether its marker is selected too.
+type SavedBuckets = BTreeMap<String, (SavedBucket, bool)>;
+
+/// One pass over the lists. Latest versions precede the others, so that an interrupted restore never shows an outdated
+/// or deleted object.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pass {
+    /// The markers of the buckets with versioning.
+    Buckets,
+    Latest,
+    Noncurrent,
 }
 
 /// The keys to restore, and how to treat them.
@@ -65,30 +68,13 @@ pub struct RestoreOptions {
     pub started: SystemTime,
 }
 
-/// A fault after which a restore continues.
-#[derive(Debug, thiserror::Error)]
-pub enum RestoreProblem {
-    /// The backup is partial, or a newer one is damaged.
-    #[error("{0}")]
-    Incomplete(String),
-    #[error("{0}")]
-    DamagedLine(BackupError),
-    /// The key exists and was left unchanged.
-    #[error("{0:?}: {1}")]
-    Conflict(String, &'static str),
-    #[error("{0:?}: {1}")]
-    NotStored(String, BackupError),
-    /// The backup has none of the wanted keys.
-    #[error("{0}")]
-    NoMatch(String),
-}
-
 /// A restore whose lists are selected and validated. Nothing is pruned until it is dropped.
 pub struct Restore {
     directory: BackupDirectory,
     options: RestoreOptions,
     lists: Vec<PathBuf>,
     plan: RestorePlan,
+    with_versions: bool,
     _lock: Option<File>,
 }
 
@@ -99,7 +85,13 @@ impl Restore {
         let lock = locks::lock_for_reading(&directory);
         let lists = if backup.is_dir() { directory.required_lists()? } else { vec![backup.to_owned()] };
         let plan = select_lists(&options, backup, &directory, &lists)?;
-        Ok(Self { directory, options, lists, plan, _lock: lock })
+        Ok(Self { directory, options, lists, plan, with_versions: true, _lock: lock })
+    }
+
+    /// Limits the restore to the current files, without their version ids and locks.
+    #[doc(hidden)]
+    pub fn omit_versions(&mut self) {
+        self.with_versions = false;
     }
 
     /// Returns a problem for each damaged list that may hold newer data.
@@ -113,29 +105,128 @@ impl Restore {
     pub async fn run(
         &self,
         client: &Client,
-        mut on_problem: impl FnMut(RestoreProblem),
-        mut on_progress: impl FnMut(u64),
+        on_problem: impl FnMut(RestoreProblem),
+        on_progress: impl FnMut(u64),
     ) -> Result<RestoreReport, BackupError> {
-        let (restorer, wanted) = (self.restorer(client).await?, &self.options.wanted);
-        let directories = restore_parents(&restorer, &self.plan, &self.lists, wanted).await?;
-        let mut report = RestoreReport { directories, ..RestoreReport::default() };
-        for (index, list) in self.plan.sources.iter().enumerate() {
-            report.backups.push(list.path.display().to_string());
-            let is_wanted = |key: &str| wanted.contains(key) && self.plan.is_newest_for(index, key);
-            let records = ListReader::open(&list.path)?
-                .filter(|record| record.as_ref().ok().and_then(Record::key).is_none_or(is_wanted));
-            let outcomes = stream::iter(records).map(|record| restore_record(&restorer, record));
-            let mut outcomes = pin!(outcomes.buffer_unordered(CONCURRENT_RECORDS));
-            while let Some(outcome) = outcomes.next().await {
-                let before = report.bytes;
-                report.count(outcome, &mut on_problem)?;
-                on_progress(report.bytes - before);
+        Ok(self.run_counting_versions(client, on_problem, on_progress).await?.0)
+    }
+
+    /// Works like [`Self::run`].
+    #[doc(hidden)]
+    pub async fn run_counting_versions(
+        &self,
+        client: &Client,
+        on_problem: impl FnMut(RestoreProblem),
+        on_progress: impl FnMut(u64),
+    ) -> Result<(RestoreReport, VersionCounts), BackupError> {
+        let (restorer, wanted, plan) = (self.restorer(client).await?, &self.options.wanted, &self.plan);
+        let backups = plan.sources.iter().map(|list| list.path.display().to_string()).collect();
+        let report = RestoreReport { backups, ..RestoreReport::default() };
+        let mut tally = Tally { report, versions: VersionCounts::default(), on_problem, on_progress };
+        let buckets = self.saved_buckets()?;
+        restore_parents(&restorer, plan, &self.lists, wanted, Depth::TopLevel, &mut tally.report.directories).await?;
+        self.run_pass(&restorer, Pass::Buckets, &buckets, |outcome| tally.count(outcome)).await?;
+        for (bucket, is_selected) in buckets.values() {
+            if let Some(outcome) = restore_bucket(&restorer, bucket, *is_selected).await.transpose() {
+                tally.count(RecordOutcome::Attempted(outcome, bucket.key.clone()))?;
             }
         }
-        if *wanted != Scope::All && report.is_empty() {
-            on_problem(RestoreProblem::NoMatch(no_match_message(&self.directory, wanted)?));
+        let modes = read_modes(client, buckets.keys().cloned()).await?;
+        let restorer = Restorer { modes: &modes, ..restorer };
+        restore_parents(&restorer, plan, &self.lists, wanted, Depth::Nested, &mut tally.report.directories).await?;
+        for pass in [Pass::Latest, Pass::Noncurrent] {
+            self.run_pass(&restorer, pass, &buckets, |outcome| tally.count(outcome)).await?;
         }
-        Ok(report)
+        self.omitted_versions().for_each(&mut tally.on_problem);
+        if *wanted != Scope::All && tally.is_empty() {
+            (tally.on_problem)(RestoreProblem::NoMatch(no_match_message(&self.directory, wanted)?));
+        }
+        Ok((tally.report, tally.versions))
+    }
+
+    fn selects(&self, source: usize, key: &str) -> bool {
+        self.options.wanted.contains(key) && self.plan.is_newest_for(source, key)
+    }
+
+    fn restores_versions_of(&self, list: &ListInfo) -> bool {
+        self.with_versions && list.may_have_versions()
+    }
+
+    fn saved_buckets(&self) -> Result<SavedBuckets, BackupError> {
+        let mut buckets = SavedBuckets::new();
+        for (index, list) in self.plan.sources.iter().enumerate().filter(|(_, list)| self.restores_versions_of(list)) {
+            let (mut saved, mut needed) = (Vec::new(), BTreeSet::new());
+            // Only a salvaged list has damaged lines, and the restore of its files reports them.
+            for record in ListReader::open(&list.path)?.flatten() {
+                match record {
+                    Record::Bucket(bucket) => saved.push(bucket),
+                    Record::Value(_) | Record::Unsaved(_) => {}
+                    _ => needed.extend(
+                        record.key().filter(|key| self.selects(index, key)).and_then(bucket_of).map(str::to_owned),
+                    ),
+                }
+            }
+            for bucket in saved.into_iter().filter(|bucket| needed.contains(&bucket.key)) {
+                let is_selected = list.scope().contains(&bucket.key) && self.selects(index, &bucket.key);
+                if is_selected || !buckets.contains_key(&bucket.key) {
+                    buckets.insert(bucket.key.clone(), (bucket, is_selected));
+                }
+            }
+        }
+        Ok(buckets)
+    }
+
+    async fn run_pass(
+        &self,
+        restorer: &Restorer<'_>,
+        pass: Pass,
+        buckets: &SavedBuckets,
+        mut count: impl FnMut(RecordOutcome) -> Result<(), BackupError>,
+    ) -> Result<(), BackupError> {
+        // When salvaging, the first readable version of a key may become current, and the list has the newest first.
+        let concurrency = if pass == Pass::Noncurrent && restorer.salvage { 1 } else { CONCURRENT_RECORDS };
+        for (index, list) in self.plan.sources.iter().enumerate() {
+            let with_versions = self.restores_versions_of(list);
+            let is_needed = match pass {
+                Pass::Buckets => !buckets.is_empty(),
+                Pass::Latest => true,
+                Pass::Noncurrent => with_versions,
+            };
+            if !is_needed {
+                continue;
+            }
+            let restorer = Restorer { modes: if with_versions { restorer.modes } else { &NO_MODES }, ..*restorer };
+            let records = ListReader::open(&list.path)?.filter(|record| {
+                let its_pass = match record {
+                    Ok(Record::File(file)) if buckets.contains_key(&file.key) => Pass::Buckets,
+                    Ok(Record::DeleteMarker(marker)) if marker.latest && with_versions => Pass::Latest,
+                    Ok(Record::DeleteMarker(_) | Record::Noncurrent(_)) => Pass::Noncurrent,
+                    _ => Pass::Latest,
+                };
+                its_pass == pass
+                    && record.as_ref().ok().and_then(Record::key).is_none_or(|key| self.selects(index, key))
+            });
+            let outcomes = stream::iter(records).map(|record| restore_record(&restorer, record));
+            let mut outcomes = pin!(outcomes.buffer_unordered(concurrency));
+            while let Some(outcome) = outcomes.next().await {
+                outcome.map_or(Ok(()), &mut count)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a problem for each list that an earlier release wrote after a backup with versions.
+    fn omitted_versions(&self) -> impl Iterator<Item = RestoreProblem> {
+        self.plan.sources.iter().filter(|list| self.with_versions && !list.covers_versions()).filter_map(|list| {
+            let earlier = self.lists.iter().skip_while(|path| **path != list.path).skip(1).find(|path| {
+                let header = ListReader::header_of(path).filter(|header| header.format == VERSIONS_FORMAT);
+                header.is_some_and(|it| it.scope.overlaps(list.scope()) && it.scope.overlaps(&self.options.wanted))
+            })?;
+            let (list, earlier) = (list.path.display(), earlier.display());
+            Some(RestoreProblem::Incomplete(format!(
+                "an earlier release wrote {list} without object versions; the newest backup with them is {earlier}"
+            )))
+        })
     }
 
     async fn restorer<'a>(&'a self, client: &'a Client) -> Result<Restorer<'a>, BackupError> {
@@ -150,6 +241,8 @@ impl Restore {
             directory: &self.directory,
             overwrite: self.options.overwrite,
             is_write_once,
+            salvage: self.options.salvage,
+            modes: &NO_MODES,
             settings_scope: (!self.options.no_bucket_settings).then_some(&self.options.wanted),
             chunks_limit,
             started: self.options.started,
@@ -181,27 +274,32 @@ fn select_lists(
     Err(directory.error(format!("nothing was restored: {damage}; {next_step}")))
 }
 
-/// The result of processing one line of a backup list.
-enum RecordOutcome {
-    Attempted(Result<RestoreOutcome, BackupError>, String),
-    Unsaved(Unsaved),
-    DamagedLine(BackupError),
-}
-
-async fn restore_record(restorer: &Restorer<'_>, record: Result<Record, BackupError>) -> RecordOutcome {
-    match record {
-        Ok(Record::File(file)) => RecordOutcome::Attempted(restorer.store_file(&file).await, file.key),
+async fn restore_record(restorer: &Restorer<'_>, record: Result<Record, BackupError>) -> Option<RecordOutcome> {
+    Some(match record {
+        Ok(Record::Bucket(_)) => return None,
+        Ok(Record::Noncurrent(file)) => {
+            let version = file.version.as_ref().expect("the reader returns only valid lines");
+            let wanted = WantedVersion { key: &file.key, version, file: Some(&file), is_latest: false };
+            RecordOutcome::Attempted(store_version(restorer, wanted).await, file.key)
+        }
+        Ok(Record::DeleteMarker(marker)) => {
+            let wanted =
+                WantedVersion { key: &marker.key, version: &marker.version, file: None, is_latest: marker.latest };
+            RecordOutcome::Attempted(store_version(restorer, wanted).await, marker.key)
+        }
+        Ok(Record::File(file)) => RecordOutcome::Attempted(store_current(restorer, &file).await, file.key),
         Ok(Record::Value(value)) => RecordOutcome::Attempted(restorer.store_value(&value).await, value.key),
         Ok(Record::Unsaved(unsaved)) => RecordOutcome::Unsaved(unsaved),
         Err(damage) => RecordOutcome::DamagedLine(damage),
-    }
+    })
 }
 
 /// Returns the error message for a prefix or key that matched nothing. Suggests the newest list that has a match.
 fn no_match_message(directory: &BackupDirectory, wanted: &Scope) -> Result<String, BackupError> {
     let has_match = |list: &Path| {
         let is_match = |record: Record| {
-            !matches!(record, Record::Unsaved(_)) && record.key().is_some_and(|key| wanted.contains(key))
+            !matches!(record, Record::Unsaved(_) | Record::Bucket(_))
+                && record.key().is_some_and(|key| wanted.contains(key))
         };
         ListReader::open(list).is_ok_and(|mut records| records.any(|record| record.is_ok_and(is_match)))
     };
@@ -209,40 +307,4 @@ fn no_match_message(directory: &BackupDirectory, wanted: &Scope) -> Result<Strin
         Some(list) => format!("nothing in this backup matches {wanted}; restore from {} instead", list.display()),
         None => format!("no backup in {} has a match for {wanted}", directory.root().display()),
     })
-}
-
-impl RestoreReport {
-    fn count(&mut self, outcome: RecordOutcome, on_problem: impl FnOnce(RestoreProblem)) -> Result<(), BackupError> {
-        use RecordOutcome::Attempted;
-        match outcome {
-            Attempted(Ok(RestoreOutcome::StoredFile { size, lost_layout }), _) => {
-                self.files += 1;
-                self.bytes += size;
-                self.changed_layouts += u64::from(lost_layout);
-            }
-            Attempted(Ok(RestoreOutcome::StoredValue), _) => self.values += 1,
-            Attempted(Ok(RestoreOutcome::Present), _) => self.present += 1,
-            Attempted(Ok(RestoreOutcome::Conflict(why)), key) => {
-                self.left += 1;
-                on_problem(RestoreProblem::Conflict(key, why));
-            }
-            Attempted(Err(BackupError::Client(error)), _) if affects_every_key(&error) => return Err(error.into()),
-            Attempted(Err(error), key) => {
-                self.left += 1;
-                on_problem(RestoreProblem::NotStored(key, error));
-            }
-            RecordOutcome::Unsaved(unsaved) => {
-                self.unsaved_files += u64::from(unsaved.key.is_some());
-                let message = format!("the backup is partial: {unsaved}; also try restoring an earlier backup");
-                on_problem(RestoreProblem::Incomplete(message));
-            }
-            RecordOutcome::DamagedLine(damage) => on_problem(RestoreProblem::DamagedLine(damage)),
-        }
-        Ok(())
-    }
-
-    /// Returns true if the backup had no data for the selected keys.
-    fn is_empty(&self) -> bool {
-        self.files + self.values + self.present + self.left == 0
-    }
 }

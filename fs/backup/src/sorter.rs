@@ -13,6 +13,8 @@ use crate::error::BackupError;
 
 /// Maximum number of records held in memory. A record takes at most about 1.2 KiB, mostly for the key.
 const MAX_RECORDS_IN_MEMORY: usize = if cfg!(test) { 4 } else { 8192 };
+/// Maximum size of the further data of the records in memory, such as extended attributes.
+const MAX_EXTRA_BYTES: usize = 8 << 20;
 /// Number of runs per level that are merged into one longer run. This limits the number of open files.
 const MERGE_FAN_IN: usize = if cfg!(test) { 3 } else { 32 };
 /// The action for error messages, which read "cannot ACTION DIRECTORY".
@@ -22,6 +24,7 @@ const ACTION: &str = "use a temporary file in";
 pub(crate) struct Sorter<T> {
     scratch: PathBuf,
     pending: Vec<T>,
+    extra_bytes: usize,
     /// A run of level N + 1 is merged from [`MERGE_FAN_IN`] runs of level N.
     levels: Vec<Vec<File>>,
 }
@@ -42,7 +45,7 @@ enum Run<T> {
 impl<T: Ord + Serialize + DeserializeOwned> Sorter<T> {
     /// Creates a sorter whose temporary files are in the directory `scratch`.
     pub(crate) fn new(scratch: &Path) -> Self {
-        Self { scratch: scratch.to_owned(), pending: Vec::new(), levels: Vec::new() }
+        Self { scratch: scratch.to_owned(), pending: Vec::new(), extra_bytes: 0, levels: Vec::new() }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -50,10 +53,17 @@ impl<T: Ord + Serialize + DeserializeOwned> Sorter<T> {
     }
 
     pub(crate) fn push(&mut self, record: T) -> Result<(), BackupError> {
+        self.push_large(record, 0)
+    }
+
+    /// Adds a record that takes `extra_bytes` more than an ordinary one.
+    pub(crate) fn push_large(&mut self, record: T, extra_bytes: usize) -> Result<(), BackupError> {
         self.pending.push(record);
-        if self.pending.len() < MAX_RECORDS_IN_MEMORY {
+        self.extra_bytes += extra_bytes;
+        if self.pending.len() < MAX_RECORDS_IN_MEMORY && self.extra_bytes < MAX_EXTRA_BYTES {
             return Ok(());
         }
+        self.extra_bytes = 0;
         self.spill().map_err(BackupError::file(ACTION, &self.scratch))
     }
 

@@ -67,8 +67,10 @@ impl VerifyReport {
         }
         for record in ListReader::open(&list.path)? {
             match record? {
-                Record::File(file) => references.push((file.uuid.clone(), file.fingerprint(), file.key))?,
-                Record::Value(_) => {}
+                Record::File(file) | Record::Noncurrent(file) => {
+                    references.push((file.uuid.clone(), file.fingerprint(), file.key))?;
+                }
+                Record::Value(_) | Record::Bucket(_) | Record::DeleteMarker(_) => {}
                 Record::Unsaved(unsaved) => {
                     directory.notify(format_args!("backup verify: {path} is partial: {unsaved}"));
                 }

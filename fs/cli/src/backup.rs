@@ -7,7 +7,7 @@ use std::time::SystemTime;
 
 use cairn_backup::{
     BackupDirectory, BackupError, CreateReport, PruneReport, Restore, RestoreOptions, RestoreProblem, RestoreReport,
-    Scope, VerifyReport, create, prune, verify,
+    Scope, VerifyReport, VersionCounts, create, prune, verify,
 };
 use cairn_client::{Client, ClientError};
 use cairn_proto::ids::ClusterId;
@@ -33,14 +33,16 @@ pub(crate) struct BackupArguments {
 
 #[derive(Debug, Subcommand)]
 enum BackupCommand {
-    /// Back up files and key-value entries to a directory
+    /// Back up files, object versions and key-value entries to a directory
     ///
     /// Copies new blobs and verifies the copies that are already in the directory. If a file cannot be read, the
     /// command saves all other files, reports the key and exits with code 5.
     Create(CreateArguments),
     /// Verify the checksums of all key lists and blobs in a backup directory
     Verify(VerifyArguments),
-    /// Restore files and key-value entries from a backup
+    /// Restore files, object versions and key-value entries from a backup
+    ///
+    /// Versions keep their ids and locks, so nobody can delete one with compliance retention before its date.
     Restore(RestoreArguments),
     /// Permanently delete old backups and unused blobs, without making a new backup
     Prune(PruneArguments),
@@ -115,6 +117,10 @@ struct RestoreArguments {
     /// Leave the settings of S3 buckets as they are, so that no saved policy or lifecycle rule takes effect
     #[arg(long)]
     no_bucket_settings: bool,
+
+    /// Restore only the current files, without version ids, locks, or the versioning of their buckets
+    #[arg(long)]
+    no_versions: bool,
 
     /// Print the result as JSON
     #[arg(long)]
@@ -200,7 +206,7 @@ impl CreateArguments {
             backup.prune(&directory, keep)?;
         }
         let status = if backup.report.complete { ExitStatus::Done } else { ExitStatus::NotReady };
-        finish(self.json, &backup.report, create_text, status)
+        finish(self.json, &WithVersions { report: &backup.report, versions: backup.versions }, create_text, status)
     }
 }
 
@@ -229,11 +235,14 @@ impl RestoreArguments {
             notify(format_args!("backup restore: {problem}"));
             status = worst_status(status, status_of(problem));
         };
-        let restore = Restore::plan(&self.backup, options, notify)?;
+        let mut restore = Restore::plan(&self.backup, options, notify)?;
+        if self.no_versions {
+            restore.omit_versions();
+        }
         restore.skipped_lists().for_each(&mut on_problem);
-        let run = async |client: &Client| restore.run(client, on_problem, progress("restore")).await;
-        let report = self.copying.cluster().with_client("backup restore", run).await?;
-        finish(self.json, &report, restore_text, status)
+        let run = async |client: &Client| restore.run_counting_versions(client, on_problem, progress("restore")).await;
+        let (report, versions) = self.copying.cluster().with_client("backup restore", run).await?;
+        finish(self.json, &WithVersions { report: &report, versions }, restore_text, status)
     }
 }
 
@@ -319,7 +328,22 @@ fn worst_status(one: ExitStatus, other: ExitStatus) -> ExitStatus {
     std::cmp::max_by_key(one, other, rank)
 }
 
-fn create_text(report: &CreateReport) -> String {
+#[derive(Serialize)]
+struct WithVersions<'a, R> {
+    #[serde(flatten)]
+    report: &'a R,
+    #[serde(flatten)]
+    versions: VersionCounts,
+}
+
+fn versions_text(counts: VersionCounts, verb: &str) -> Option<String> {
+    let (versions, markers) =
+        (plural(counts.noncurrent_versions, "noncurrent version"), plural(counts.delete_markers, "delete marker"));
+    (counts != VersionCounts::default())
+        .then(|| format!("{versions} ({}) and {markers} {verb}", size(counts.noncurrent_bytes)))
+}
+
+fn create_text(&WithVersions { report, versions }: &WithVersions<'_, CreateReport>) -> String {
     let (bytes, copied_bytes) = (size(report.bytes), size(report.copied_bytes));
     let parts = [
         Some(format!(
@@ -327,6 +351,7 @@ fn create_text(report: &CreateReport) -> String {
             plural(report.files, "file"),
             report.copied_files
         )),
+        versions_text(versions, "saved"),
         (report.values > 0).then(|| plural(report.values, "key-value entry")),
         (report.removed_backups > 0).then(|| format!("{} removed", plural(report.removed_backups, "old backup"))),
         (report.removed_blobs > 0).then(|| format!("{} removed", plural(report.removed_blobs, "old blob"))),
@@ -351,12 +376,13 @@ fn verify_text(report: &VerifyReport) -> String {
     parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
 }
 
-fn restore_text(report: &RestoreReport) -> String {
+fn restore_text(&WithVersions { report, versions }: &WithVersions<'_, RestoreReport>) -> String {
     let RestoreReport { present, left, .. } = report;
     let (files, bytes) = (plural(report.files, "file"), size(report.bytes));
     let parents = report.directories.parents;
     let parts = [
         Some(format!("{files} ({bytes}) restored; {present} already present; {left} not restored")),
+        versions_text(versions, "restored"),
         (parents > 0).then(|| format!("{} restored", plural(parents, "parent directory"))),
         (report.values > 0).then(|| format!("{} restored", plural(report.values, "key-value entry"))),
         (report.unsaved_files > 0).then(|| format!("{} missing from the backup", plural(report.unsaved_files, "file"))),

@@ -26,7 +26,7 @@ use crate::scope::Scope;
 use crate::sorter::{SortedRecords, Sorter};
 
 /// Number of files saved concurrently. Copying small files is dominated by request latency.
-const CONCURRENT_FILES: usize = 16;
+pub(super) const CONCURRENT_FILES: usize = 16;
 /// Maximum number of extra snapshots taken to locate files that were renamed and rewritten during the backup.
 const MAX_SEARCH_ROUNDS: u32 = 5;
 
@@ -53,7 +53,7 @@ struct CopyJob {
 }
 
 enum CopyAttempt {
-    Finished(CopyOutcome),
+    Finished(Box<CopyOutcome>),
     Deleted,
     /// The file with this number is no longer at its last known key.
     Moved(u64, String),
@@ -67,17 +67,22 @@ enum JoinRecord {
 }
 
 impl Copier<'_> {
+    /// Takes a temporary snapshot of the scope, if the masters grant one.
+    pub(super) async fn hold(&self) -> Result<Option<KeyView>, ClientError> {
+        match self.client.view().hold(self.scope.start()).await {
+            // The right to read one key is not enough for a snapshot.
+            Err(ClientError::AccessDenied { .. }) => Ok(None),
+            held => held,
+        }
+    }
+
     /// Saves every file in the scope and passes each outcome to `record`. Fails on an error from the masters or the
     /// backup directory.
     pub(super) async fn save_all(
         &self,
+        snapshot: Option<KeyView>,
         mut record: impl FnMut(CopyOutcome) -> Result<(), BackupError>,
     ) -> Result<(), BackupError> {
-        let snapshot = match self.client.view().hold(self.scope.start()).await {
-            // The right to read one key is not enough for a snapshot.
-            Err(ClientError::AccessDenied { .. }) => None,
-            held => held?,
-        };
         let Some(snapshot) = snapshot else { return self.save_current(record).await };
         self.save_snapshot(&snapshot, &mut record).await?;
         if snapshot.release().await? {
@@ -153,7 +158,7 @@ impl Copier<'_> {
         let mut attempts = pin!(attempts.buffer_unordered(CONCURRENT_FILES));
         while let Some(attempt) = attempts.try_next().await? {
             match attempt {
-                CopyAttempt::Finished(outcome) => record(outcome)?,
+                CopyAttempt::Finished(outcome) => record(*outcome)?,
                 CopyAttempt::Deleted => {}
                 CopyAttempt::Moved(file, key) => moved.push((file, JoinRecord::Wanted(key)))?,
             }
@@ -164,12 +169,12 @@ impl Copier<'_> {
     async fn attempt(&self, job: CopyJob) -> Result<CopyAttempt, BackupError> {
         let attempt = async {
             Ok(match (self.find(&job).await?, &job.source) {
-                (Some(found), _) => CopyAttempt::Finished(self.save(&job.key, found).await?),
+                (Some(found), _) => CopyAttempt::Finished(Box::new(self.save(&job.key, found).await?)),
                 (None, Some((_, entry))) => CopyAttempt::Moved(entry.file, job.key.clone()),
                 (None, None) => CopyAttempt::Deleted,
             })
         };
-        attempt.await.or_else(|failure| unsaved(job.key, failure).map(CopyAttempt::Finished))
+        attempt.await.or_else(|failure| unsaved(job.key, failure).map(Box::new).map(CopyAttempt::Finished))
     }
 
     async fn find(&self, job: &CopyJob) -> Result<Option<FoundBlob>, ClientError> {
@@ -189,7 +194,7 @@ impl Copier<'_> {
     }
 
     /// Ensures that the backup directory has an intact copy of the blob. An existing copy is verified in full.
-    async fn save(&self, key: &str, found: FoundBlob) -> Result<CopyOutcome, BackupError> {
+    pub(super) async fn save(&self, key: &str, found: FoundBlob) -> Result<CopyOutcome, BackupError> {
         let mut file = SavedFile::of(key, &found);
         file.bucket_settings = SavedSetting::read_all(self.client, key, found.entry().file).await?;
         let path = self.directory.blob(&file.uuid);
@@ -230,7 +235,7 @@ impl Copier<'_> {
 }
 
 /// Turns a failure that concerns only `key` into an outcome, so that the backup continues.
-fn unsaved(key: String, failure: BackupError) -> Result<CopyOutcome, BackupError> {
+pub(super) fn unsaved(key: String, failure: BackupError) -> Result<CopyOutcome, BackupError> {
     match failure {
         BackupError::Client(error) if !affects_every_key(&error) => {
             Ok(CopyOutcome::Unsaved(Unsaved { key: Some(key), why: error.to_string() }))

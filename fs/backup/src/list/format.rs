@@ -1,15 +1,20 @@
 //! The file format of a backup list: one JSON object per line.
 //!
 //! Format 1, written by release 7cf1506, has only file lines. Format 2 begins with a [`Header`] and ends with the
-//! checksum of all earlier lines. These numbers are independent of the cluster's data format.
+//! checksum of all earlier lines. Format 3 adds object versions; earlier releases refuse it, and then prune nothing.
+//! These numbers are independent of the cluster's data format.
 
 use serde::{Deserialize, Serialize};
 
 use super::saved_file::{SavedFile, from_hex, to_hex};
+use super::saved_setting::SavedSetting;
+use super::saved_version::{SavedBucket, SavedDeletion};
 use crate::scope::Scope;
 
-/// The list format version that new backups use.
+/// The list format of a new backup whose records all fit it.
 pub(crate) const FORMAT: u32 = 2;
+/// The list format of any other new backup.
+pub(crate) const VERSIONS_FORMAT: u32 = 3;
 
 /// The first line of a list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,6 +22,9 @@ pub(crate) struct Header {
     pub(crate) format: u32,
     pub(crate) cluster: String,
     pub(crate) scope: Scope,
+    /// False if an earlier release wrote the list, which omits object versions.
+    #[serde(default)]
+    pub(crate) covers_versions: bool,
 }
 
 /// A data line of a backup list, between the header and the checksum.
@@ -27,12 +35,17 @@ pub(crate) enum Record {
     Value(SavedValue),
     /// Data that could not be backed up.
     Unsaved(Unsaved),
+    /// The versioning and object lock of a bucket.
+    Bucket(SavedBucket),
+    /// An object version that is not the current file. It always has a `version`.
+    Noncurrent(SavedFile),
+    DeleteMarker(SavedDeletion),
     /// A file. Serialized without a tag, as in format 1.
     #[serde(untagged, skip_deserializing)]
     File(SavedFile),
 }
 
-/// The header or trailer line of a format 2 list.
+/// The header or trailer line of a list since format 2.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Frame {
@@ -58,10 +71,32 @@ pub(crate) struct Unsaved {
 impl Record {
     pub(crate) fn key(&self) -> Option<&str> {
         match self {
-            Self::File(file) => Some(&file.key),
+            Self::File(file) | Self::Noncurrent(file) => Some(&file.key),
+            Self::Bucket(bucket) => Some(&bucket.key),
+            Self::DeleteMarker(marker) => Some(&marker.key),
             Self::Value(value) => Some(&value.key),
             Self::Unsaved(unsaved) => unsaved.key.as_deref(),
         }
+    }
+
+    pub(crate) fn fits_format_2(&self) -> bool {
+        match self {
+            Self::File(file) => file.version.is_none() && file.bucket_settings.iter().all(SavedSetting::fits_format_2),
+            Self::Value(_) | Self::Unsaved(_) => true,
+            Self::Bucket(_) | Self::Noncurrent(_) | Self::DeleteMarker(_) => false,
+        }
+    }
+
+    /// Returns the record, or the reason that a restore would refuse it.
+    pub(crate) fn validated(self) -> Result<Self, String> {
+        match &self {
+            Self::Noncurrent(file) if file.version.is_none() => return Err("the version is missing".to_owned()),
+            Self::File(file) | Self::Noncurrent(file) => file.validate()?,
+            Self::Bucket(bucket) => bucket.validate()?,
+            Self::DeleteMarker(marker) => marker.validate()?,
+            Self::Value(_) | Self::Unsaved(_) => {}
+        }
+        Ok(self)
     }
 }
 

@@ -10,12 +10,12 @@ pub fn fuzz_backup_list(input: &[u8]) {
     std::fs::write(list.path(), input).expect("the temporary directory is writable");
     for record in ListReader::open(list.path()).expect("the list exists").flatten() {
         match record {
-            Record::File(file) => {
+            Record::File(file) | Record::Noncurrent(file) => {
                 assert!(file.layout().is_ok(), "the reader returns only valid lines");
                 drop(file.fingerprint().check_copy(list.path(), |_| ()));
             }
             Record::Value(value) => drop(value.bytes()),
-            Record::Unsaved(_) => {}
+            Record::Unsaved(_) | Record::Bucket(_) | Record::DeleteMarker(_) => {}
         }
     }
 }

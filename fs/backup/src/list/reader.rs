@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use cairn_proto::VALUE_LIMIT_BYTES;
 
-use super::format::{FORMAT, Frame, Header, Record};
+use super::format::{FORMAT, Frame, Header, Record, VERSIONS_FORMAT};
 use super::saved_file::SavedFile;
 use crate::error::BackupError;
 use crate::scope::Scope;
@@ -58,6 +58,14 @@ impl ListInfo {
     pub(crate) fn scope(&self) -> &Scope {
         self.header.as_ref().map_or(&Scope::All, |header| &header.scope)
     }
+
+    pub(crate) fn may_have_versions(&self) -> bool {
+        self.header.as_ref().map_or(self.damage.is_some(), |header| header.format == VERSIONS_FORMAT)
+    }
+
+    pub(crate) fn covers_versions(&self) -> bool {
+        self.header.as_ref().is_some_and(|header| header.covers_versions)
+    }
 }
 
 impl ListReader {
@@ -67,11 +75,18 @@ impl ListReader {
         Ok(Self { path: path.to_owned(), input, checksum, lines: 0, header: None, is_finished: false })
     }
 
-    /// Returns an iterator over only the file records.
+    /// Reads only the header. Returns `None` in format 1, or if the header is unreadable.
+    pub(crate) fn header_of(path: &Path) -> Option<Header> {
+        let mut reader = Self::open(path).ok()?;
+        reader.read_line().ok()?;
+        reader.header
+    }
+
+    /// Returns an iterator over the records that have a copy: files and noncurrent versions.
     pub(crate) fn files(self) -> impl Iterator<Item = Result<SavedFile, BackupError>> {
         self.filter_map(|record| match record {
-            Ok(Record::File(file)) => Some(Ok(file)),
-            Ok(Record::Value(_) | Record::Unsaved(_)) => None,
+            Ok(Record::File(file) | Record::Noncurrent(file)) => Some(Ok(file)),
+            Ok(Record::Value(_) | Record::Unsaved(_) | Record::Bucket(_) | Record::DeleteMarker(_)) => None,
             Err(failure) => Some(Err(failure)),
         })
     }
@@ -101,20 +116,20 @@ impl ListReader {
         }
         let not_a_file = match serde_json::from_slice::<SavedFile>(line) {
             Ok(file) if file.has_layout() && self.lines == 1 => return Err("the header is missing".to_owned()),
-            Ok(file) => return file.validate().map(|()| Some(Record::File(file))),
+            Ok(file) => return Record::File(file).validated().map(Some),
             Err(error) => error,
         };
         match serde_json::from_slice::<Frame>(line) {
             Ok(frame) => self.accept_frame(frame).map(|()| None),
             Err(_) if self.lines == 1 => Err(not_a_file.to_string()),
-            Err(_) => serde_json::from_slice(line).map(Some).map_err(|_| not_a_file.to_string()),
+            Err(_) => serde_json::from_slice::<Record>(line).map_err(|_| not_a_file.to_string())?.validated().map(Some),
         }
     }
 
     fn accept_frame(&mut self, frame: Frame) -> Result<(), String> {
         match frame {
             Frame::Backup(_) if self.lines > 1 => Err("unexpected header after the first line".to_owned()),
-            Frame::Backup(Header { format, .. }) if format != FORMAT => {
+            Frame::Backup(Header { format, .. }) if !(FORMAT..=VERSIONS_FORMAT).contains(&format) => {
                 Err(format!("unknown format {format}; upgrade cairn to read it"))
             }
             Frame::Backup(header) => {
@@ -173,7 +188,7 @@ mod tests {
             Record::File(SavedFile::example("a\n\"b", BlobId::generate())),
             Record::Unsaved(Unsaved { key: Some("c".into()), why: "lost".into() }),
         ];
-        let mut list = ListWriter::create(&path, "c".into(), Scope::Prefix("p".into())).unwrap();
+        let mut list = ListWriter::create(&path, "c", &Scope::Prefix("p".into())).unwrap();
         for record in &records {
             list.add(record).unwrap();
         }

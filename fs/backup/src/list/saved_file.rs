@@ -10,10 +10,11 @@ use cairn_proto::wire;
 use serde::{Deserialize, Serialize};
 
 use super::saved_setting::SavedSetting;
+use super::saved_version::SavedVersion;
 use crate::fingerprint::Fingerprint;
 
 /// The metadata of one file in a backup.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct SavedFile {
     pub(crate) key: String,
@@ -43,16 +44,19 @@ pub(crate) struct SavedFile {
     pub(crate) public: bool,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) bucket_settings: Vec<SavedSetting>,
+    /// `None` without versioning, and for a file that has not changed since versioning began.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) version: Option<SavedVersion>,
 }
 
 /// An extended attribute. Neither its name nor its value need be text.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct SavedAttribute {
     name_hex: String,
     hex: String,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct SavedLayout {
     data: u32,
     code: u32,
@@ -91,6 +95,7 @@ impl SavedFile {
             etag: found.stamped_entry().etag.map(|etag| etag.to_string()),
             public: found.is_public(),
             bucket_settings: Vec::new(),
+            version: None,
         }
     }
 
@@ -107,6 +112,7 @@ impl SavedFile {
         }
         self.user_attributes()?;
         self.etag()?;
+        self.version.iter().try_for_each(SavedVersion::validate)?;
         for setting in &self.bucket_settings {
             setting.to_wire().check(&self.key).map_err(|error| error.to_string())?;
         }
@@ -133,6 +139,11 @@ impl SavedFile {
         let attributes: Option<_> = self.xattrs.iter().map(decode).collect();
         let attributes = attributes.ok_or("an extended attribute is not hexadecimal")?;
         UserAttributes::try_from(wire::UserAttributes { attributes }).map_err(|error| error.to_string())
+    }
+
+    /// Returns the memory that the extended attributes take.
+    pub(crate) fn user_attribute_bytes(&self) -> usize {
+        self.xattrs.iter().map(|saved| size_of::<SavedAttribute>() + saved.name_hex.len() + saved.hex.len()).sum()
     }
 
     /// Decodes the ETag of a file that was written through S3. Fails with the reason if it is invalid.
@@ -173,12 +184,13 @@ impl SavedFile {
             etag: None,
             public: false,
             bucket_settings: Vec::new(),
+            version: None,
         }
     }
 }
 
 /// The type of a special file, as the field `special` of JSON output and backup lists names it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SpecialFile {
     Fifo,

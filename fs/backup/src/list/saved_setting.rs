@@ -7,16 +7,20 @@ use cairn_proto::records::{Key, bucket_of};
 use cairn_proto::wire::{BucketSetting, BucketSettingKind, PublicAction, PublicGrant};
 use serde::{Deserialize, Serialize};
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+use super::saved_version::SavedBucket;
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct SavedSetting {
     kind: String,
     document: String,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     grants: Vec<SavedGrant>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    expires_versions: bool,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct SavedGrant {
     action: String,
@@ -60,7 +64,17 @@ impl SavedSetting {
             kind: setting.kind().name().to_owned(),
             document: setting.document,
             grants: setting.grants.into_iter().map(save).collect(),
+            expires_versions: setting.expires_versions,
         }
+    }
+
+    /// Returns whether the setting belongs in a [`SavedBucket`] instead of the marker's record.
+    pub(crate) fn concerns_versions(&self) -> bool {
+        SavedBucket::KINDS.iter().any(|kind| kind.name() == self.kind)
+    }
+
+    pub(crate) fn fits_format_2(&self) -> bool {
+        !self.expires_versions && self.to_wire().kind() <= BucketSettingKind::Ownership
     }
 
     /// Disables the lifecycle rules whose `Date` is not after `now`, because they would delete the restored objects.
@@ -83,6 +97,7 @@ impl SavedSetting {
         let kind = BucketSettingKind::ALL.iter().copied().find(|kind| kind.name() == self.kind).unwrap_or_default();
         BucketSetting {
             grants: self.grants.iter().map(grant).collect(),
+            expires_versions: self.expires_versions,
             ..BucketSetting::new(kind, self.document.clone())
         }
     }

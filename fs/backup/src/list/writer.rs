@@ -1,39 +1,63 @@
 //! Writer for the list of a new backup.
 
 use std::io::{self, BufWriter, Write};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use cairn_disk::{AtomicFile, parent_of, sync_dir};
 use serde::Serialize;
 
-use super::format::{FORMAT, Frame, Header, Record};
+use super::format::{FORMAT, Frame, Header, Record, VERSIONS_FORMAT};
 use crate::error::BackupError;
 use crate::scope::Scope;
 
 /// A writer for a backup list. The file appears only at [`Self::publish`], so an interrupted backup leaves no list.
 pub(crate) struct ListWriter {
     draft: BufWriter<AtomicFile>,
-    checksum: blake3::Hasher,
+    /// The format depends on the records, so the list is hashed with both headers, and gets its own at the end.
+    candidates: [Candidate; 2],
+    fits_format_2: bool,
     path: PathBuf,
 }
 
+/// A header line, and the checksum of a list that begins with it.
+struct Candidate {
+    header: Vec<u8>,
+    checksum: blake3::Hasher,
+}
+
 impl ListWriter {
-    pub(crate) fn create(path: &Path, cluster: String, scope: Scope) -> Result<Self, BackupError> {
-        let draft = AtomicFile::create(path).map_err(BackupError::file("create", path))?;
-        let mut list = Self { draft: BufWriter::new(draft), checksum: blake3::Hasher::new(), path: path.to_owned() };
-        list.write_line(&Frame::Backup(Header { format: FORMAT, cluster, scope }))?;
-        Ok(list)
+    pub(crate) fn create(path: &Path, cluster: &str, scope: &Scope) -> Result<Self, BackupError> {
+        let candidate = |format| -> io::Result<Candidate> {
+            let header = Header { format, cluster: cluster.to_owned(), scope: scope.clone(), covers_versions: true };
+            let (header, mut checksum) = (line_of(&Frame::Backup(header))?, blake3::Hasher::new());
+            checksum.update(&header);
+            Ok(Candidate { header, checksum })
+        };
+        let create = || -> io::Result<Self> {
+            let candidates = [candidate(FORMAT)?, candidate(VERSIONS_FORMAT)?];
+            assert_eq!(candidates[0].header.len(), candidates[1].header.len(), "one header overwrites the other");
+            let mut draft = BufWriter::new(AtomicFile::create(path)?);
+            draft.write_all(&candidates[0].header)?;
+            Ok(Self { draft, candidates, fits_format_2: true, path: path.to_owned() })
+        };
+        create().map_err(BackupError::file("create", path))
     }
 
     pub(crate) fn add(&mut self, record: &Record) -> Result<(), BackupError> {
+        self.fits_format_2 &= record.fits_format_2();
         self.write_line(record)
     }
 
     /// Syncs all blob copies and their directory entries, then publishes the list durably.
     pub(crate) fn publish(mut self) -> Result<(), BackupError> {
-        self.write_line(&Frame::End { blake3: self.checksum.finalize().to_hex().to_string() })?;
+        let chosen = usize::from(!self.fits_format_2);
+        self.write_line(&Frame::End { blake3: self.candidates[chosen].checksum.finalize().to_hex().to_string() })?;
         let publish = || {
             let draft = self.draft.into_inner().map_err(io::IntoInnerError::into_error)?;
+            if !self.fits_format_2 {
+                draft.as_file().write_all_at(&self.candidates[chosen].header, 0)?;
+            }
             draft.as_file().sync_all()?;
             // `syncfs` also covers reused copies that an interrupted format 1 backup never synced.
             nix::unistd::syncfs(draft.as_file())?;
@@ -45,11 +69,18 @@ impl ListWriter {
 
     fn write_line(&mut self, value: &impl Serialize) -> Result<(), BackupError> {
         let mut write = || {
-            let mut line = serde_json::to_vec(value)?;
-            line.push(b'\n');
-            self.checksum.update(&line);
+            let line = line_of(value)?;
+            for candidate in &mut self.candidates {
+                candidate.checksum.update(&line);
+            }
             self.draft.write_all(&line)
         };
         write().map_err(|error| BackupError::file("write", &self.path)(error))
     }
+}
+
+fn line_of(value: &impl Serialize) -> io::Result<Vec<u8>> {
+    let mut line = serde_json::to_vec(value)?;
+    line.push(b'\n');
+    Ok(line)
 }

@@ -3,14 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use cairn_client::{Client, ClientError, Precondition};
-use cairn_proto::records::{Attributes, CLOSED_MODE, DEFAULT_OWNER, Key, parent_markers, prefix_pattern};
+use cairn_client::{ClientError, Precondition};
+use cairn_proto::records::{Attributes, CLOSED_MODE, DEFAULT_OWNER, Key, bucket_of, parent_markers, prefix_pattern};
 use serde::Serialize;
 
 use super::plan::RestorePlan;
 use super::restorer::{RestoreOutcome, Restorer};
+use super::versions::store_current;
 use crate::directory::BackupDirectory;
 use crate::error::BackupError;
+use crate::list::format::Record;
 use crate::list::reader::{ListInfo, ListReader};
 use crate::list::saved_file::SavedFile;
 use crate::scope::Scope;
@@ -27,16 +29,25 @@ pub struct RestoredParents {
     closed_directories: Vec<String>,
 }
 
+/// The parents that one call restores. A bucket gets its versioning between the two.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Depth {
+    TopLevel,
+    Nested,
+}
+
 /// Creates the missing markers above the files that `plan` restores, from `lists` if possible. Changes no existing one.
 pub(super) async fn restore_parents(
     restorer: &Restorer<'_>,
     plan: &RestorePlan,
     lists: &[PathBuf],
     wanted: &Scope,
-) -> Result<RestoredParents, BackupError> {
-    let (restorer, mut report) = (Restorer { overwrite: false, ..*restorer }, RestoredParents::default());
+    depth: Depth,
+    report: &mut RestoredParents,
+) -> Result<(), BackupError> {
+    let restorer = Restorer { overwrite: false, ..*restorer };
     let (directory, mut missing) = (restorer.directory, Placeholders::new());
-    for (key, attributes) in unselected_parents(plan, wanted)? {
+    for (key, attributes) in unselected_parents(plan, wanted, depth)? {
         let entry = restorer.client.entry(&Key::try_from(key.as_str())?).await;
         if unless_denied(directory, &key, entry.map_err(BackupError::from))?.is_some_and(|entry| entry.is_none()) {
             missing.insert(key, attributes);
@@ -45,32 +56,38 @@ pub(super) async fn restore_parents(
     let saved = take_saved(lists, &mut missing)?;
     // Innermost last, because a marker makes the directories above it exist.
     for (key, attributes) in missing {
-        if unless_denied(directory, &key, close_if_absent(restorer.client, &key, attributes).await)? == Some(true) {
-            directory.notify(format_args!(
-                "backup restore: no backup covers {key:?}, so it has mode 700; change it with chown and chmod"
-            ));
+        if unless_denied(directory, &key, close_if_absent(&restorer, &key, attributes).await)? == Some(true) {
             report.closed_directories.push(key);
         }
     }
     for marker in saved {
-        let outcome = unless_denied(directory, &marker.key, restorer.store_file(&marker).await)?;
+        let has_versioning = bucket_of(&marker.key).is_some_and(|bucket| restorer.modes.get(bucket) != Some(&None));
+        let stored =
+            if has_versioning { store_current(&restorer, &marker).await } else { restorer.store_file(&marker).await };
+        let outcome = unless_denied(directory, &marker.key, stored)?;
         report.parents += u64::from(matches!(outcome, Some(RestoreOutcome::StoredFile { .. })));
     }
-    Ok(report)
+    Ok(())
 }
 
 /// Returns the parents of the restored files that lie above `wanted` or above the scope of a list. A placeholder
 /// belongs to the owner of the files below it, and has no owner if theirs differ.
-fn unselected_parents(plan: &RestorePlan, wanted: &Scope) -> Result<Placeholders, BackupError> {
+fn unselected_parents(plan: &RestorePlan, wanted: &Scope, depth: Depth) -> Result<Placeholders, BackupError> {
     let mut parents = Placeholders::new();
     for list in &plan.sources {
         let start = if wanted.covers(list.scope()) { list.scope().start() } else { wanted.start() };
-        let markers: Vec<&str> = parent_markers(start).collect();
+        let has_depth = |marker: &&str| (bucket_of(marker) == Some(*marker)) == (depth == Depth::TopLevel);
+        let markers: Vec<&str> = parent_markers(start).filter(has_depth).collect();
         if markers.is_empty() {
             continue;
         }
         // Only a salvaged list has damaged lines, and the restore of its files reports them.
-        for file in ListReader::open(&list.path)?.files().flatten().filter(|file| wanted.contains(&file.key)) {
+        for record in ListReader::open(&list.path)?.flatten() {
+            let file = match record {
+                Record::File(file) if wanted.contains(&file.key) => file,
+                Record::Noncurrent(file) if depth == Depth::TopLevel && wanted.contains(&file.key) => file,
+                _ => continue,
+            };
             let closed = Attributes { mode: CLOSED_MODE, ..file.attributes() };
             for marker in &markers {
                 let parent = parents.entry((*marker).to_owned()).or_insert(closed);
@@ -95,8 +112,8 @@ fn take_saved(lists: &[PathBuf], missing: &mut Placeholders) -> Result<Vec<Saved
             continue;
         }
         let mut unmarked = BTreeSet::new();
-        for file in ListReader::open(path)?.files() {
-            let file = file?;
+        for record in ListReader::open(path)? {
+            let Record::File(file) = record? else { continue };
             let is_covered_parent = |key: &&String| file.key.starts_with(*key) && list.scope().contains(key);
             unmarked.extend(missing.keys().filter(is_covered_parent).cloned());
             if missing.remove(&file.key).is_some() {
@@ -110,7 +127,12 @@ fn take_saved(lists: &[PathBuf], missing: &mut Placeholders) -> Result<Vec<Saved
 }
 
 /// Creates the marker unless its directory exists. Returns whether it did.
-async fn close_if_absent(client: &Client, marker: &str, attributes: Attributes) -> Result<bool, BackupError> {
+pub(super) async fn close_if_absent(
+    restorer: &Restorer<'_>,
+    marker: &str,
+    attributes: Attributes,
+) -> Result<bool, BackupError> {
+    let client = restorer.client;
     match client.list(&prefix_pattern(marker), None, 1).await {
         Ok(page) if !page.keys.is_empty() => return Ok(false),
         // A restore does not need the right to list.
@@ -118,7 +140,12 @@ async fn close_if_absent(client: &Client, marker: &str, attributes: Attributes) 
         Err(error) => return Err(error.into()),
     }
     match client.writer(Key::try_from(marker)?, Precondition::Absent, None).commit(attributes).await {
-        Ok(_) => Ok(true),
+        Ok(_) => {
+            restorer.directory.notify(format_args!(
+                "backup restore: no backup covers {marker:?}, so it has mode 700; change it with chown and chmod"
+            ));
+            Ok(true)
+        }
         Err(ClientError::KeyExists { .. }) => Ok(false),
         Err(error) => Err(error.into()),
     }

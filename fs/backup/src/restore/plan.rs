@@ -54,7 +54,7 @@ mod tests {
         let scopes = [prefix("a/"), prefix("a/b"), prefix("c/"), Scope::All, Scope::All, Scope::All];
         let lists = scopes.into_iter().enumerate().map(|(index, scope)| ListInfo {
             path: index.to_string().into(),
-            header: Some(Header { format: FORMAT, cluster: String::new(), scope }),
+            header: Some(Header { format: FORMAT, cluster: String::new(), scope, covers_versions: true }),
             damage: (index == 3).then(String::new),
             is_partial: false,
         });

@@ -1,13 +1,14 @@
 //! Restore of a single file or key-value entry.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::SystemTime;
 
 use cairn_client::{BlobWriter, Client, ClientError, FoundBlob, Precondition, UserAttributeError};
 use cairn_codec::Layout;
 use cairn_disk::{HoleCursor, Piece};
-use cairn_proto::records::{ETag, Key, KeyEntry, UserAttributeChange, UserAttributes};
-use cairn_proto::wire::{BucketSetting, BucketSettingKind};
+use cairn_proto::records::{ETag, Key, KeyEntry, UserAttributeChange, UserAttributes, VersioningMode};
+use cairn_proto::wire::{BucketSetting, BucketSettingKind, VersionImport};
 use tokio::fs::File;
 
 use crate::directory::BackupDirectory;
@@ -16,6 +17,7 @@ use crate::fingerprint::{CopyError, Fingerprint};
 use crate::list::format::SavedValue;
 use crate::list::saved_file::SavedFile;
 use crate::list::saved_setting::SavedSetting;
+use crate::list::saved_version::SavedVersion;
 use crate::scope::Scope;
 
 pub(super) struct Restorer<'a> {
@@ -23,6 +25,10 @@ pub(super) struct Restorer<'a> {
     pub(super) directory: &'a BackupDirectory,
     pub(super) overwrite: bool,
     pub(super) is_write_once: bool,
+    /// Whether an older version may become current if the latest is missing.
+    pub(super) salvage: bool,
+    /// The buckets whose versions are restored, each with its mode in the cluster.
+    pub(super) modes: &'a BTreeMap<String, Option<VersioningMode>>,
     /// The markers whose bucket settings are restored. Those of a mere parent would affect keys outside the selection.
     pub(super) settings_scope: Option<&'a Scope>,
     /// Maximum number of chunks in a usable saved layout. Files with wider layouts get the cluster's default layout.
@@ -35,7 +41,9 @@ pub(super) enum RestoreOutcome {
         size: u64,
         /// Whether the file got the default layout instead of its saved layout.
         lost_layout: bool,
+        is_current: bool,
     },
+    StoredDeleteMarker,
     StoredValue,
     /// The cluster already had exactly the saved data.
     Present,
@@ -45,26 +53,26 @@ pub(super) enum RestoreOutcome {
 
 /// The result of comparing an existing file with its backup.
 #[derive(Debug, Clone, Copy)]
-struct Comparison {
-    same_bytes: bool,
+pub(super) struct Comparison {
+    pub(super) same_bytes: bool,
     same_attributes: bool,
-    is_readable: bool,
+    pub(super) is_readable: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Action {
+pub(super) enum Action {
     Keep,
     SetAttributes,
     Replace,
     Refuse,
 }
 
-const CONFLICT_MESSAGE: &str = "the key exists and differs from the backup; replace it with --overwrite";
-const WRITE_ONCE_MESSAGE: &str =
+pub(super) const CONFLICT_MESSAGE: &str = "the key exists and differs from the backup; replace it with --overwrite";
+pub(super) const WRITE_ONCE_MESSAGE: &str =
     "the key exists and the cluster is write-once; delete it with cairn rm, then restore again";
 
 /// Decides what to do with an existing file. Only `overwrite` permits a change of bytes or attributes.
-fn choose_action(existing: Comparison, overwrite: bool) -> Action {
+pub(super) fn choose_action(existing: Comparison, overwrite: bool) -> Action {
     match existing {
         Comparison { same_bytes: true, same_attributes: true, is_readable: true } => Action::Keep,
         Comparison { same_bytes: true, same_attributes: true, is_readable: false } => Action::Replace,
@@ -88,7 +96,7 @@ impl Restorer<'_> {
         }
     }
 
-    /// Restores a file. A precondition ensures that only the version that was compared is replaced.
+    /// Restores a file by an ordinary write. A precondition ensures that only the compared file is replaced.
     pub(super) async fn store_file(&self, file: &SavedFile) -> Result<RestoreOutcome, BackupError> {
         let key = Key::try_from(file.key.as_str())?;
         let Some(found) = self.client.look_up(&key).await? else { return self.create(key, file).await };
@@ -96,12 +104,12 @@ impl Restorer<'_> {
             Action::Keep => Ok(RestoreOutcome::Present),
             Action::Refuse => Ok(RestoreOutcome::Conflict(CONFLICT_MESSAGE)),
             Action::Replace if self.is_write_once => Ok(RestoreOutcome::Conflict(WRITE_ONCE_MESSAGE)),
-            Action::Replace => self.upload(key, file, Precondition::Blob(found.entry().blob)).await,
+            Action::Replace => self.upload(key, file, Precondition::Blob(found.entry().blob), None).await,
             Action::SetAttributes => {
                 self.client.set_attributes(&key, found.entry().blob, file.attributes()).await?;
                 self.set_user_attributes(&key, file, &found).await?;
                 self.set_s3_settings(&key, file, found.entry(), found.is_public()).await?;
-                Ok(RestoreOutcome::StoredFile { size: file.size, lost_layout: false })
+                Ok(RestoreOutcome::StoredFile { size: file.size, lost_layout: false, is_current: true })
             }
         }
     }
@@ -131,9 +139,15 @@ impl Restorer<'_> {
         self.settings_scope.is_some_and(|scope| scope.contains(&file.key))
     }
 
+    async fn settings_of(&self, key: &str, file: u64) -> Result<Vec<SavedSetting>, ClientError> {
+        let mut settings = SavedSetting::read_all(self.client, key, file).await?;
+        settings.retain(|setting| !setting.concerns_versions());
+        Ok(settings)
+    }
+
     /// Returns whether the key has its settings as they were saved, or as a restore stores them.
     async fn has_settings_of(&self, file: &SavedFile, number: u64) -> Result<bool, ClientError> {
-        let (saved, current) = (&file.bucket_settings, SavedSetting::read_all(self.client, &file.key, number).await?);
+        let (saved, current) = (&file.bucket_settings, self.settings_of(&file.key, number).await?);
         Ok(current == *saved || current == SavedSetting::with_past_rules_disabled(saved, self.started))
     }
 
@@ -155,21 +169,24 @@ impl Restorer<'_> {
             }
             return Ok(());
         }
-        let (current, mut result) = (SavedSetting::read_all(self.client, &file.key, entry.file).await?, Ok(()));
+        let (current, mut result) = (self.settings_of(&file.key, entry.file).await?, Ok(()));
         let wanted = SavedSetting::with_past_rules_disabled(&file.bucket_settings, self.started);
         if wanted != file.bucket_settings {
             let notice = "lifecycle rules with a past Date are disabled, because they would delete restored objects";
             self.directory.notify(format_args!("backup restore: {:?}: {notice}", file.key));
         }
-        for kind in BucketSettingKind::ALL {
+        let mut lacks_block = false;
+        for kind in &restore_order(&wanted) {
             let find = |all: &[SavedSetting]| all.iter().map(SavedSetting::to_wire).find(|one| one.kind() == *kind);
             let saved = find(&wanted);
-            if saved != find(&current) {
+            let must_wait = lacks_block && saved.as_ref().is_some_and(|saved| !saved.grants.is_empty());
+            if saved != find(&current) && !must_wait {
                 let saved = saved.unwrap_or_else(|| BucketSetting::new(*kind, String::new()));
                 let stored = self.client.set_bucket_setting(key, &saved, None).await;
                 if let (Ok(()), Some(effect)) = (&stored, effect_of(&saved)) {
                     self.directory.notify(format_args!("backup restore: {:?}: {effect}", file.key));
                 }
+                lacks_block |= stored.is_err() && *kind == BucketSettingKind::PublicAccessBlock;
                 result = result.and(stored);
             }
         }
@@ -178,7 +195,7 @@ impl Restorer<'_> {
 
     /// Restores a file whose key is missing. Also succeeds if a concurrent restore has stored the same file.
     async fn create(&self, key: Key, file: &SavedFile) -> Result<RestoreOutcome, BackupError> {
-        let outcome = self.upload(key.clone(), file, Precondition::Absent).await;
+        let outcome = self.upload(key.clone(), file, Precondition::Absent, None).await;
         if matches!(outcome, Err(BackupError::Client(ClientError::KeyExists { .. })))
             && let Some(found) = self.client.look_up(&key).await?
             && choose_action(self.compare(file, &found).await?, false) == Action::Keep
@@ -188,7 +205,7 @@ impl Restorer<'_> {
         outcome
     }
 
-    async fn compare(&self, file: &SavedFile, found: &FoundBlob) -> Result<Comparison, BackupError> {
+    pub(super) async fn compare(&self, file: &SavedFile, found: &FoundBlob) -> Result<Comparison, BackupError> {
         // Only a commit changes the type or sets an ETag, so a difference in either counts as other contents.
         let same_type = found.entry().attributes.kind() == file.attributes().kind();
         let has_etag = self.etag(file)?.is_none_or(|saved| found.stamped_entry().etag == Some(saved));
@@ -247,30 +264,40 @@ impl Restorer<'_> {
         }
     }
 
-    async fn upload(
+    pub(super) async fn upload(
         &self,
         key: Key,
         file: &SavedFile,
         precondition: Precondition,
+        import: Option<VersionImport>,
     ) -> Result<RestoreOutcome, BackupError> {
         let saved = file.layout().map_err(|error| ClientError::InvalidLayout { why: error.to_string() })?;
         let layout = saved.filter(|layout: &Layout| layout.chunks() <= self.chunks_limit);
         let default = self.client.default_layout().await?;
+        let is_current = import.as_ref().is_none_or(|import| import.is_latest);
+        // A write-once cluster opens an existing key only for a writer that names its blob.
+        let named = if self.is_write_once && !is_current { self.client.entry(&key).await? } else { None };
         // Opening with `Absent` would reserve the key, so a killed restore would block the next restore until its
         // session expires.
-        let mut writer = self.client.writer(key.clone(), Precondition::None, layout);
+        let opening = named.map_or(Precondition::None, |entry| Precondition::Blob(entry.blob));
+        let mut writer = self.client.writer(key.clone(), opening, layout);
         writer.set_user_attributes(self.user_attributes(file)?);
         if let Some(etag) = self.etag(file)? {
             writer.set_etag(etag);
+        }
+        if let Some(import) = import {
+            writer.set_import(import, file.version.as_ref().and_then(SavedVersion::lock));
         }
         if let Err(failure) = self.write_verified(file, &mut writer).await {
             writer.abort().await;
             return Err(failure);
         }
         let entry = writer.commit_if(precondition, file.attributes()).await?;
-        self.set_s3_settings(&key, file, &entry, false).await?;
+        if is_current {
+            self.set_s3_settings(&key, file, &entry, false).await?;
+        }
         let lost_layout = saved.is_some_and(|saved| saved != layout.unwrap_or(default));
-        Ok(RestoreOutcome::StoredFile { size: file.size, lost_layout })
+        Ok(RestoreOutcome::StoredFile { size: file.size, lost_layout, is_current })
     }
 
     /// Streams the backup copy to `writer`. Fails if the copy does not match its digest.
@@ -293,6 +320,17 @@ impl Restorer<'_> {
             }
         }
     }
+}
+
+/// Orders the kinds so that one which blocks public access is stored before the grants, and removed after them.
+fn restore_order(wanted: &[SavedSetting]) -> Vec<BucketSettingKind> {
+    let mut kinds = BucketSettingKind::ALL.to_vec();
+    kinds.sort_by_key(|kind| {
+        let blocks = matches!(kind, BucketSettingKind::Ownership | BucketSettingKind::PublicAccessBlock);
+        let is_wanted = wanted.iter().any(|saved| saved.to_wire().kind() == *kind);
+        (blocks && !is_wanted, !blocks)
+    });
+    kinds
 }
 
 /// Returns a notice for a setting that also affects keys that are not in the backup.

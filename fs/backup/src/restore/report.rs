@@ -1,0 +1,108 @@
+//! The results of a restore.
+
+use serde::Serialize;
+
+use super::parents::RestoredParents;
+use super::restorer::RestoreOutcome;
+use crate::error::{BackupError, affects_every_key};
+use crate::list::format::Unsaved;
+use crate::list::saved_version::VersionCounts;
+
+/// The output of `backup restore --json`.
+#[derive(Debug, Default, Serialize)]
+pub struct RestoreReport {
+    pub files: u64,
+    pub bytes: u64,
+    /// Number of files, versions and values that already matched the backup.
+    pub present: u64,
+    /// Number of files, versions and values not restored, because they exist and differ or could not be stored.
+    pub left: u64,
+    /// Number of key-value entries restored.
+    pub values: u64,
+    /// Number of files missing from a partial backup.
+    pub unsaved_files: u64,
+    /// Number of files restored with the default layout instead of their saved layout.
+    pub changed_layouts: u64,
+    /// Paths of the lists that were restored.
+    pub backups: Vec<String>,
+    #[serde(flatten)]
+    pub directories: RestoredParents,
+}
+
+/// A fault after which a restore continues.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreProblem {
+    /// The backup is partial, or a newer one is damaged.
+    #[error("{0}")]
+    Incomplete(String),
+    #[error("{0}")]
+    DamagedLine(BackupError),
+    /// The key exists and was left unchanged.
+    #[error("{0:?}: {1}")]
+    Conflict(String, &'static str),
+    #[error("{0:?}: {1}")]
+    NotStored(String, BackupError),
+    /// The backup has none of the wanted keys.
+    #[error("{0}")]
+    NoMatch(String),
+}
+
+/// The result of processing one line of a backup list.
+pub(super) enum RecordOutcome {
+    Attempted(Result<RestoreOutcome, BackupError>, String),
+    Unsaved(Unsaved),
+    DamagedLine(BackupError),
+}
+
+/// The running totals of a restore, and the receivers of its problems and progress.
+pub(super) struct Tally<P, G> {
+    pub(super) report: RestoreReport,
+    pub(super) versions: VersionCounts,
+    pub(super) on_problem: P,
+    pub(super) on_progress: G,
+}
+
+impl<P: FnMut(RestoreProblem), G: FnMut(u64)> Tally<P, G> {
+    pub(super) fn count(&mut self, outcome: RecordOutcome) -> Result<(), BackupError> {
+        use RecordOutcome::Attempted;
+        let Self { report, versions, on_problem, on_progress } = self;
+        match outcome {
+            Attempted(Ok(RestoreOutcome::StoredFile { size, lost_layout, is_current }), _) => {
+                if is_current {
+                    report.files += 1;
+                    report.bytes += size;
+                } else {
+                    versions.noncurrent_versions += 1;
+                    versions.noncurrent_bytes += size;
+                }
+                on_progress(size);
+                report.changed_layouts += u64::from(lost_layout);
+            }
+            Attempted(Ok(RestoreOutcome::StoredDeleteMarker), _) => versions.delete_markers += 1,
+            Attempted(Ok(RestoreOutcome::StoredValue), _) => report.values += 1,
+            Attempted(Ok(RestoreOutcome::Present), _) => report.present += 1,
+            Attempted(Ok(RestoreOutcome::Conflict(why)), key) => {
+                report.left += 1;
+                on_problem(RestoreProblem::Conflict(key, why));
+            }
+            Attempted(Err(BackupError::Client(error)), _) if affects_every_key(&error) => return Err(error.into()),
+            Attempted(Err(error), key) => {
+                report.left += 1;
+                on_problem(RestoreProblem::NotStored(key, error));
+            }
+            RecordOutcome::Unsaved(unsaved) => {
+                report.unsaved_files += u64::from(unsaved.key.is_some());
+                let message = format!("the backup is partial: {unsaved}; also try restoring an earlier backup");
+                on_problem(RestoreProblem::Incomplete(message));
+            }
+            RecordOutcome::DamagedLine(damage) => on_problem(RestoreProblem::DamagedLine(damage)),
+        }
+        Ok(())
+    }
+
+    /// Returns true if the backup had no data for the selected keys.
+    pub(super) fn is_empty(&self) -> bool {
+        let RestoreReport { files, values, present, left, .. } = self.report;
+        files + values + present + left == 0 && self.versions == VersionCounts::default()
+    }
+}
