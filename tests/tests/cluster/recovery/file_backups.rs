@@ -9,6 +9,7 @@ mod restores;
 mod retention;
 mod seeded;
 mod teams;
+mod versions;
 
 use std::fs;
 use std::process::Command;
