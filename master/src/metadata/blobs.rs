@@ -24,6 +24,7 @@ mod sources;
 #[cfg(test)]
 mod tests;
 mod user_attributes;
+mod versions;
 
 pub(crate) use anchor::{check_parent, follow_directory};
 pub(crate) use change_names::{NameChange, plan_change_names, plan_delete, plan_set_attributes};
@@ -40,3 +41,4 @@ pub use pattern::Pattern;
 pub(crate) use publication::plan_public_access;
 pub(crate) use purge::drop_versions;
 pub(crate) use rename::{RenameRequest, plan_rename};
+pub(crate) use versions::{VersionDrop, plan_drop_version};

@@ -16,10 +16,10 @@ use crate::cluster::context::Context;
 use crate::metadata::access::{check_manages_versions, check_s3_signer, permits};
 use crate::metadata::blobs::plan_public_access;
 use crate::state::buckets::{restart_pass, setting_key, write_setting};
-use crate::state::cluster_clock::CLIENT_TOLERANCE_MS;
 use crate::state::failure::{Failure, StateError};
 use crate::state::format::Format;
 use crate::state::ledger::RequestId;
+use crate::state::objects::plan_versioning_setting;
 use crate::state::settings_record::whole_ms;
 use crate::state::{State, damaged, decode, keys};
 use crate::store::StoreSession;
@@ -84,6 +84,7 @@ impl BucketManager {
                 self.context.ledger.check_free_space()?;
                 Format::Buckets.plan_use(session, "bucket settings")?;
             }
+            plan_versioning_setting(session, marker, setting)?;
             if !setting.grants.is_empty() {
                 plan_public_access(session)?;
             }
@@ -142,13 +143,7 @@ impl BucketManager {
         }
         let clock = Arc::clone(&self.context.clock);
         let read = move |state: &State<'_>| {
-            let mut time = clock.read(state)?;
-            // A user who writes new rules after a downtime expects them to apply to the ages that listings show.
-            if request.client_ms.abs_diff(time.date_ms) <= CLIENT_TOLERANCE_MS
-                && let Some(changed_at) = state.version(&setting_key(BucketSettingKind::Lifecycle, &request.marker))?
-            {
-                time = time.confirming(changed_at);
-            }
+            let time = state.time_for_lifecycle(clock.read(state)?, &request.marker, request.client_ms)?;
             let mut ages_ms = Vec::new();
             for key in request.keys {
                 ages_ms.push(whole_ms(state.age_of_key(&Key::try_from(key).map_err(Refusal::from)?, &time)?));

@@ -13,6 +13,7 @@ mod kv;
 mod locks;
 mod metadata;
 mod node_admin;
+mod object_versions;
 mod plain_handlers;
 mod quotas;
 mod registry;
@@ -56,6 +57,7 @@ pub(crate) fn services(leadership: &Arc<Leadership>, group: Arc<dyn Group>, memo
         .with(wire::directories_server::DirectoriesServer::new(service()))
         .with(wire::history_server::HistoryServer::new(service()))
         .with(wire::buckets_server::BucketsServer::new(service()))
+        .with(wire::object_versions_server::ObjectVersionsServer::new(service()))
         .with(wire::quotas_server::QuotasServer::new(service()))
         .with(wire::reservations_server::ReservationsServer::new(service()))
         .with(wire::locks_server::LocksServer::new(service()))

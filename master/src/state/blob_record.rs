@@ -16,6 +16,8 @@ pub struct BlobRecord {
     pub pages: Vec<PageId>,
     /// The number of former versions of keys that point at the blob.
     pub versions: u64,
+    /// The number of object versions that point at the blob, including a current one.
+    pub object_versions: u64,
     /// Earlier blobs with the same contents in other layouts, newest first.
     pub recoded_from: Vec<BlobId>,
     /// The number of the blob's file, or 0 if it is not recorded.
@@ -39,7 +41,7 @@ impl BlobRecord {
 
     /// Returns whether a key or a former version points at the blob. Any other blob awaits garbage collection.
     pub fn is_retained(&self) -> bool {
-        self.blob.state == BlobState::Live || self.versions > 0
+        self.blob.state == BlobState::Live || self.versions > 0 || self.object_versions > 0
     }
 
     /// Fills in the deletion index of a record that was last written at log index `version`. The command that deletes a
@@ -87,8 +89,8 @@ impl TryFrom<wire::Blob> for BlobRecord {
         let pages = blob.pages.iter().map(|id| PageId::from_wire(id)).collect::<Result<_, _>>()?;
         let recoded_from = blob.recoded_from.iter().map(|id| BlobId::from_wire(id)).collect::<Result<_, _>>()?;
         let renamed_to = (!blob.last_key.is_empty()).then(|| Key::try_from(blob.last_key.as_str())).transpose()?;
-        let wire::Blob { versions, file, ends_file, .. } = blob;
-        Ok(Self { blob: blob.try_into()?, pages, versions, recoded_from, file, renamed_to, ends_file })
+        let wire::Blob { versions, object_versions, file, ends_file, .. } = blob;
+        Ok(Self { blob: blob.try_into()?, pages, versions, object_versions, recoded_from, file, renamed_to, ends_file })
     }
 }
 
@@ -97,6 +99,7 @@ impl From<&BlobRecord> for wire::Blob {
         Self {
             pages: record.pages.iter().map(|id| id.to_wire()).collect(),
             versions: record.versions,
+            object_versions: record.object_versions,
             recoded_from: record.recoded_from.iter().map(|id| id.to_wire()).collect(),
             file: record.file,
             last_key: record.renamed_to.as_ref().map(Key::to_string).unwrap_or_default(),

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use cairn_proto::records::{Key, KeyEntry, PublicBlock, bucket_of};
 use cairn_proto::wire::{self, BucketSettingKind};
 
+use crate::state::cluster_clock::{CLIENT_TOLERANCE_MS, ClusterTime};
 use crate::state::failure::StateError;
 use crate::state::{State, encode, keys};
 use crate::store::StoreSession;
@@ -68,8 +69,9 @@ pub(crate) fn end_settings(
     Ok(())
 }
 
-fn ends_bucket(key: &Key, old: &KeyEntry, new: Option<KeyEntry>) -> bool {
-    bucket_of(key.as_str()) == Some(key.as_str()) && new.is_none_or(|new| new.file != old.file)
+/// Returns whether `key` is the marker of a bucket that ends if its entry changes from `old` to `new`.
+pub(crate) fn ends_bucket(key: &Key, old: &KeyEntry, new: Option<KeyEntry>) -> bool {
+    bucket_of(key.as_str()) == Some(key.as_str()) && new.is_none_or(|new| new.file != old.file && new.blob != old.blob)
 }
 
 impl State<'_> {
@@ -89,6 +91,22 @@ impl State<'_> {
             }
         }
         Ok(settings)
+    }
+
+    /// Returns the reading from which the lifecycle rules of a bucket count ages. `client_ms` is the gateway's clock.
+    pub(crate) fn time_for_lifecycle(
+        &self,
+        time: ClusterTime,
+        marker: &str,
+        client_ms: u64,
+    ) -> Result<ClusterTime, StateError> {
+        // A user who writes new rules after a downtime expects them to apply to the ages that listings show.
+        if client_ms.abs_diff(time.date_ms) <= CLIENT_TOLERANCE_MS
+            && let Some(changed_at) = self.version(&setting_key(BucketSettingKind::Lifecycle, marker))?
+        {
+            return Ok(time.confirming(changed_at));
+        }
+        Ok(time)
     }
 
     /// Returns whether `key` has a public ACL.

@@ -50,6 +50,8 @@ const MARKERS: [(Format, &[u8]); 7] = [
 impl Format {
     /// The format that adds the locks and schedules of snapshots, and the prefixes of named ones.
     pub(crate) const SNAPSHOT_RETENTION: Self = Self::BatchedRenames;
+    /// The format that adds the versions of objects, whose data an older master would delete.
+    pub(crate) const VERSIONING: Self = Self::BatchedRenames;
     /// The format that adds the setting `encryption`, which an older master would ignore and erase.
     pub(crate) const REQUIRED_ENCRYPTION: Self = Self::BatchedRenames;
 

@@ -1,8 +1,10 @@
 //! The record that every change of a key reads.
 //!
-//! A command that starts the history or a rename in batches, steps the date, or changes a snapshot or a quota, writes
-//! this record. Key changes that were planned before it are therefore planned again, and need no condition on those
-//! other records.
+//! A command that starts the history or a rename in batches, steps the date, or changes a snapshot, a quota or a
+//! bucket's versioning, writes this record. Key changes that were planned before it are therefore planned again, and
+//! need no condition on those other records.
+
+use cairn_proto::records::bucket_of;
 
 use crate::state::failure::StateError;
 use crate::state::{State, encode, keys};
@@ -17,9 +19,26 @@ pub(crate) struct KeyRules {
     /// The distinct lengths of the quotas' prefixes, in ascending order.
     #[prost(uint32, repeated, tag = "2")]
     pub quota_lengths: Vec<u32>,
+    /// A Bloom filter of the buckets that have had versioning. It spares most other buckets the read of that setting.
+    #[prost(fixed64, tag = "3")]
+    pub versioned_buckets: u64,
+}
+
+fn filter_bit(marker: &str) -> u64 {
+    1 << (crc32c::crc32c(marker.as_bytes()) % u64::BITS)
 }
 
 impl KeyRules {
+    /// Returns the rules with versioning for the bucket of `marker`.
+    pub(crate) fn with_versioned_bucket(self, marker: &str) -> Self {
+        Self { versioned_buckets: self.versioned_buckets | filter_bit(marker), ..self }
+    }
+
+    /// Returns false if `key` is certainly not in a bucket with versioning.
+    pub(crate) fn may_have_versions(&self, key: &str) -> bool {
+        bucket_of(key).is_some_and(|marker| self.versioned_buckets & filter_bit(marker) != 0)
+    }
+
     /// Reads the rules.
     pub(crate) fn read(state: &State<'_>) -> Result<Self, StateError> {
         Ok(state.message(keys::KEY_RULES)?.map(|found| found.record).unwrap_or_default())

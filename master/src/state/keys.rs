@@ -106,6 +106,10 @@ pub(crate) const BUCKET_SETTINGS: &[u8] = b"bucket/";
 pub(crate) const LIFECYCLE_PASSES: &[u8] = b"job/lifecycle/";
 /// `public/<key>`: a marker that the key's current blob is public.
 pub(crate) const PUBLIC_KEYS: &[u8] = b"public/";
+/// `object/<key>\0<inverted id>`: a version of an object, or a delete marker. A key's latest version sorts first.
+pub(crate) const OBJECTS: &[u8] = b"object/";
+/// `object-head/<key>`: the ids of the latest and the null version of an object.
+pub(crate) const OBJECT_HEADS: &[u8] = b"object-head/";
 
 /// `key-rules`: whether changes of keys are recorded in the history, and the lengths of the quotas' prefixes.
 pub const KEY_RULES: &[u8] = b"key-rules";
@@ -244,7 +248,26 @@ pub fn version(key: &str, since: u64) -> Bytes {
 
 /// Splits the store key of a version into the user's key and the index at which the version began.
 pub fn parse_version(at: &[u8]) -> Option<(&str, u64)> {
-    let (key, inverted) = at.strip_prefix(HISTORY)?.split_last_chunk()?;
+    parse_newest_first(HISTORY, at)
+}
+
+/// Returns the common prefix of the object versions of `key`.
+pub(crate) fn object_versions(key: &str) -> Bytes {
+    [OBJECTS, key.as_bytes(), &[0]].concat().into()
+}
+
+/// Returns the store key of the object version of `key` with `id`.
+pub(crate) fn object_version(key: &str, id: u64) -> Bytes {
+    with_prefix(&object_versions(key), &(!id).to_be_bytes())
+}
+
+/// Splits the store key of an object version into the user's key and the id.
+pub(crate) fn parse_object_version(at: &[u8]) -> Option<(&str, u64)> {
+    parse_newest_first(OBJECTS, at)
+}
+
+fn parse_newest_first<'a>(table: &[u8], at: &'a [u8]) -> Option<(&'a str, u64)> {
+    let (key, inverted) = at.strip_prefix(table)?.split_last_chunk()?;
     Some((std::str::from_utf8(key.strip_suffix(&[0])?).ok()?, !u64::from_be_bytes(*inverted)))
 }
 

@@ -130,8 +130,10 @@ async fn overwrite_planned_before_switch_to_worm_fails_its_condition() {
         origin: CommitPermissions::default(),
     };
     let mut decided = StoreSession::new(world.store.view().unwrap());
-    KeyChanges::collect(&mut decided, 0, |decided, key_changes| plan_commit(decided, &request, &context, key_changes))
-        .unwrap();
+    KeyChanges::collect(&mut decided, &world.leader.context.clock, |decided, key_changes| {
+        plan_commit(decided, &request, &context, key_changes)
+    })
+    .unwrap();
     change(&world, session, 3, overwriting(WORM)).await.unwrap();
     let committed = world.store.commit(Epoch(1), decided.into_command()).await;
     assert!(matches!(committed, Err(CommitError::ConditionFailed { .. })), "{committed:?}");

@@ -40,7 +40,7 @@ impl SnapshotRetention {
         let new = Snapshot { name, prefix, ..Snapshot::default() };
         let plan = |session: &mut StoreSession| {
             let now = self.context.clock.read(&State(session.view()))?;
-            let until = Snapshot::lock_deadline(&now, period_ms);
+            let until = now.lock_deadline(period_ms);
             let locked = if !create {
                 plan_lock(session, &new.name, until)?
             } else if self.is_space_short(&State(session))? {

@@ -17,8 +17,7 @@ const DELETIONS_PER_COMMAND: usize = 16;
 /// Locks the snapshot `name` until at least `until`, and returns it if it exists.
 pub(super) fn plan_lock(session: &mut StoreSession, name: &str, until: Deadline) -> Result<Option<Snapshot>, Failure> {
     let Some(found) = Snapshot::read(&State(session), &keys::snapshot(name))? else { return Ok(None) };
-    let old = found.locked_until.unwrap_or_default();
-    let later = Deadline { date_ms: old.date_ms.max(until.date_ms), run_ms: old.run_ms.max(until.run_ms) };
+    let later = until.at_least(found.locked_until.unwrap_or_default());
     let locked = Snapshot { locked_until: Some(later), ..found };
     locked.plan_write(session)?;
     Ok(Some(locked))

@@ -21,6 +21,8 @@ pub(crate) enum RemovalCause {
     Append,
     /// Another key was renamed over the key.
     Rename,
+    /// A version of an object was destroyed.
+    DestroyVersion,
 }
 
 /// A blob that a command removes from its key.
@@ -55,6 +57,7 @@ pub(crate) fn log_removals(ledger: &Ledger, by: &Requester, removals: &[RemovedB
             RemovalCause::Overwrite => "overwrite",
             RemovalCause::Append => "append",
             RemovalCause::Rename => "rename-over",
+            RemovalCause::DestroyVersion => "destroy-version",
         };
         tracing::info!(
             target: AUDIT_TARGET,

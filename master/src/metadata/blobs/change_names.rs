@@ -57,8 +57,8 @@ impl NameChange {
     }
 
     /// Returns whether the change makes the replicated state larger.
-    fn grows(&self) -> bool {
-        matches!(&self.kind, ChangeKind::Rename(request) if request.is_longer())
+    fn grows(&self, session: &StoreSession, key_changes: &KeyChanges) -> Result<bool, StateError> {
+        if let ChangeKind::Rename(request) = &self.kind { request.grows(session, key_changes) } else { Ok(false) }
     }
 
     fn plan(&self, session: &mut StoreSession, now: ChangeTime, key_changes: &mut KeyChanges) -> Result<(), Failure> {
@@ -119,7 +119,7 @@ pub(crate) fn plan_change_names(
     let mut refused = Vec::new();
     for (position, change) in (0..).zip(changes) {
         let planned = match free_space {
-            Err(refusal) if change.grows() => Err(refusal.clone().into()),
+            Err(refusal) if change.grows(session, key_changes)? => Err(refusal.clone().into()),
             _ => change.plan(session, now, key_changes),
         };
         // Each plan function writes only after all its checks pass, so a refusal needs no rollback.

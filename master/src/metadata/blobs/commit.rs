@@ -11,6 +11,7 @@ use super::extents::{SegmentGeometry, check_extents};
 use super::pages::add_page_uses;
 use super::seal::check_sealed;
 use super::sources::check_sources;
+use super::versions::{check_needs_no_versioning, plan_committed_version, version_id_of_blob};
 use super::{CommitRequest, KeyChanges, KeyUpdate};
 use crate::metadata::access::{RemovalCause, check_s3_signer};
 use crate::state::blob_record::BlobRecord;
@@ -85,7 +86,7 @@ pub(crate) fn plan_commit(
     if let Some(reply) = find_existing_commit(&State(session), request)? {
         return Ok(reply);
     }
-    let replaced = State(session).stamped_entry(&request.key)?;
+    let replaced = State(session).stamped_entry(&request.key)?.filter(|_| request.changes_key());
     let entry = replaced.map(|replaced| replaced.entry);
     let precondition = State(session).through_recoding(request.precondition, entry.as_ref())?;
     precondition.check(&request.key, entry.as_ref())?;
@@ -100,10 +101,34 @@ pub(crate) fn plan_commit(
     if context.origin.requires_source || !request.sources.is_empty() {
         check_sources(&State(session), request, entry.map(|entry| entry.blob))?;
     }
+    let (new, user_attributes) = plan_blob(session, request, context, replaced)?;
+    let cause = if request.appends { RemovalCause::Append } else { RemovalCause::Overwrite };
+    let version_id = if key_changes.has_versions(session, &request.key)? {
+        plan_committed_version(session, request, new, &user_attributes, cause, key_changes)?
+    } else {
+        check_needs_no_versioning(&State(session), request)?;
+        let update = KeyUpdate { key: &request.key, old: replaced, new: Some(new) };
+        key_changes.apply_with_user_attributes(session, &[update], &[user_attributes], cause)?;
+        0
+    };
+    if request.on_behalf_of.is_some() {
+        UploadAccount::plan_open(session, &request.key)?;
+    }
+    Ok(wire::CommitBlobResponse { entry: Some(new.into()), version_id, ..wire::CommitBlobResponse::default() })
+}
+
+/// Records the blob of a commit and its data. Returns the entry and the extended attributes that follow `replaced`.
+pub(super) fn plan_blob(
+    session: &mut StoreSession,
+    request: &CommitRequest,
+    context: &CommitContext,
+    replaced: Option<StampedEntry>,
+) -> Result<(StampedEntry, UserAttributes), Failure> {
+    let entry = replaced.map(|replaced| replaced.entry);
     let recoded = entry.filter(|_| request.recodes);
     let recoded_from = recoded.map(|old| recoding_lineage(&State(session), request, &old)).transpose()?;
     let hole_bytes = record_data(session, request, context)?;
-    let continues = (request.appends || request.recodes) && matches!(precondition, Precondition::Blob(_));
+    let continues = (request.appends || request.recodes) && matches!(request.precondition, Precondition::Blob(_));
     let attributes = recoded.map_or(request.attributes, |old| old.attributes);
     // The kernel cannot change the type of an inode, and caches the targets of links.
     let starts_file =
@@ -139,15 +164,9 @@ pub(crate) fn plan_commit(
         etag: if request.recodes { replaced.and_then(|replaced| replaced.etag) } else { request.etag },
         ..StampedEntry::committed(new, replaced.map(|replaced| replaced.changed))
     };
-    let cause = if request.appends { RemovalCause::Append } else { RemovalCause::Overwrite };
-    let update = KeyUpdate { key: &request.key, old: replaced, new: Some(new) };
-    key_changes.apply_with_user_attributes(session, &[update], &[user_attributes], cause)?;
-    if request.on_behalf_of.is_some() {
-        UploadAccount::plan_open(session, &request.key)?;
-    }
     let record = BlobRecord { file, ..blob_of(request, context, recoded_from.unwrap_or_default()) };
     session.put(keys::blob(request.blob), encode(&wire::Blob::from(&record)));
-    Ok(wire::CommitBlobResponse { entry: Some(new.into()), ..wire::CommitBlobResponse::default() })
+    Ok((new, user_attributes))
 }
 
 /// Returns the extended attributes of the new entry. `kept` is the current entry if the commit continues its file.
@@ -241,7 +260,9 @@ pub(super) fn find_existing_commit(
     state: &State<'_>,
     request: &CommitRequest,
 ) -> Result<Option<wire::CommitBlobResponse>, Failure> {
-    let Some(Stored { version, record: BlobRecord { blob, pages, file, .. } }) = state.blob(request.blob)? else {
+    let Some(Stored { version, record: BlobRecord { blob, pages, file, object_versions, .. } }) =
+        state.blob(request.blob)?
+    else {
         return Ok(None);
     };
     let same = blob.key == request.key
@@ -261,7 +282,13 @@ pub(super) fn find_existing_commit(
         file: [file, request.file].into_iter().find(|file| *file != 0).unwrap_or(blob.serial),
         grown_since: blob.serial,
     }));
-    Ok(Some(wire::CommitBlobResponse { entry: Some(entry.into()), applied_index: version, ..Default::default() }))
+    let version_id = if object_versions > 0 { version_id_of_blob(state, &blob.key, blob.id)? } else { 0 };
+    Ok(Some(wire::CommitBlobResponse {
+        entry: Some(entry.into()),
+        version_id,
+        applied_index: version,
+        ..Default::default()
+    }))
 }
 
 /// Validates the extents and increments `uses` of each previously sealed segment.
@@ -325,6 +352,7 @@ pub(super) fn blob_of(request: &CommitRequest, context: &CommitContext, recoded_
         blob,
         pages: request.pages.clone(),
         versions: 0,
+        object_versions: 0,
         recoded_from,
         file: 0,
         renamed_to: None,

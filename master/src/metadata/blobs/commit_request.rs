@@ -4,9 +4,12 @@ use cairn_codec::Layout;
 use cairn_proto::ids::{BlobId, PageId, SegmentId};
 use cairn_proto::records::{
     AttributeMerge, Attributes, DELIMITER, ETag, EXTENTS_LIMIT, Extent, ExtentPage, Key, LINK_TARGET_LIMIT_BYTES,
-    PAGED_EXTENTS_LIMIT, PAGES_LIMIT, Precondition, Segment, UserAttributes, checked_layout,
+    PAGED_EXTENTS_LIMIT, PAGES_LIMIT, Precondition, Segment, StampedEntry, UserAttributes, checked_layout,
 };
 use cairn_proto::{Refusal, wire};
+
+use super::versions::normalize_commit;
+use crate::state::blob_record::BlobRecord;
 
 /// Maximum number of other keys that a commit may require.
 const REQUIRED_KEYS_LIMIT: usize = 4;
@@ -62,9 +65,54 @@ pub(crate) struct CommitRequest {
     pub required_keys: Vec<Key>,
     /// The caller for whom a gateway commits.
     pub on_behalf_of: Option<wire::S3Signer>,
+    /// The requested lock of the new object version.
+    pub lock: wire::ObjectLock,
+    /// The identity of a version from a backup.
+    pub import: Option<wire::VersionImport>,
 }
 
 impl CommitRequest {
+    /// Returns a commit to `key` that shares all data with `source`, and has the attributes and the ETag of `entry`.
+    pub(super) fn copy_of(
+        key: &Key,
+        source: BlobRecord,
+        entry: &StampedEntry,
+        user_attributes: UserAttributes,
+    ) -> Self {
+        Self {
+            key: key.clone(),
+            precondition: Precondition::None,
+            blob: BlobId::generate(),
+            extents: source.blob.extents,
+            pages: source.pages,
+            sent_pages: BTreeMap::new(),
+            may_lack_rows: false,
+            newest_segments: Vec::new(),
+            sealed: None,
+            also_sealed: Vec::new(),
+            size_bytes: entry.entry.size_bytes,
+            digest: source.blob.digest,
+            attributes: entry.entry.attributes,
+            attribute_merge: None,
+            user_attributes: Some(user_attributes),
+            writer_killed_by_signal: source.blob.writer_killed_by_signal,
+            file: 0,
+            appends: false,
+            recodes: false,
+            sources: vec![source.blob.id],
+            etag: entry.etag,
+            required_keys: Vec::new(),
+            on_behalf_of: None,
+            lock: wire::ObjectLock::default(),
+            import: None,
+        }
+    }
+
+    /// Returns false if the commit imports a noncurrent version, and so leaves the key's entry unchanged.
+    pub(crate) fn changes_key(&self) -> bool {
+        self.import.as_ref().is_none_or(|import| import.is_latest)
+    }
+
     /// Returns all segments that the commit seals.
     pub(super) fn all_sealed(&self) -> impl Iterator<Item = &(Segment, Layout)> {
         self.sealed.iter().chain(&self.also_sealed)
@@ -103,7 +151,8 @@ impl CommitRequest {
 impl TryFrom<wire::CommitBlobRequest> for CommitRequest {
     type Error = Refusal;
 
-    fn try_from(request: wire::CommitBlobRequest) -> Result<Self, Refusal> {
+    fn try_from(mut request: wire::CommitBlobRequest) -> Result<Self, Refusal> {
+        normalize_commit(&mut request)?;
         let invalid = |why: String| Refusal::InvalidRequest { why };
         for (what, count, limit) in [
             ("extents", request.extents.len(), EXTENTS_LIMIT),
@@ -175,6 +224,8 @@ impl TryFrom<wire::CommitBlobRequest> for CommitRequest {
             etag: request.etag.map(ETag::try_from).transpose()?,
             required_keys: request.required_keys.into_iter().map(Key::try_from).collect::<Result<_, _>>()?,
             on_behalf_of: request.on_behalf_of,
+            lock: request.lock.unwrap_or_default(),
+            import: request.imports,
         })
     }
 }

@@ -1,31 +1,36 @@
-//! The only way in which a command changes the entries of keys. It keeps the blobs' states, the file index, the history
-//! and the usage of quotas consistent with those entries.
+//! The only way in which a command changes the entries of keys. It keeps the blobs' states, the file index, the
+//! history, the versions of objects and the usage of quotas consistent with those entries.
 
+mod history;
+mod objects;
+
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use cairn_proto::Refusal;
 use cairn_proto::ids::{BlobId, SessionId};
 use cairn_proto::records::{BlobState, Key, KeyEntry, StampedEntry, UploadKey, Usage, UserAttributes};
-use cairn_proto::wire::{self, VersionEnd};
+use cairn_proto::wire;
 
 use super::user_attributes::inherited_user_attributes;
 use crate::clock::WallClock;
 use crate::metadata::access::{RemovalCause, RemovedBlob};
 use crate::state::blob_record::BlobRecord;
 use crate::state::buckets::end_settings;
-use crate::state::cluster_clock::{ARRIVAL_LIMIT_BYTES, ClusterClock, Moment, arrival_at, with_arrival};
+use crate::state::cluster_clock::{ARRIVAL_LIMIT_BYTES, ClusterClock, ClusterTime, Moment, arrival_at, with_arrival};
 use crate::state::failure::{Failure, StateError};
 use crate::state::file_index::put_key_of_file;
-use crate::state::history::{FormerKey, TimelineRecord, Version, backdated};
+use crate::state::history::backdated;
 use crate::state::key_rules::KeyRules;
+use crate::state::objects::VersionEdit;
 use crate::state::pending_rename::PendingRename;
 use crate::state::quota::add_usage;
-use crate::state::records::{DeletedRecord, SessionRecord};
+use crate::state::records::DeletedRecord;
 use crate::state::uploads::UploadAccount;
 use crate::state::{State, damaged, encode, keys};
-use crate::store::{StoreSession, View};
+use crate::store::StoreSession;
 
 /// Upper bound on what the file index adds for one file, apart from its key: a store key and a field of the blob.
 const INDEX_OVERHEAD_BYTES: usize = 25;
@@ -47,20 +52,24 @@ struct NetChange {
 }
 
 /// The changes of keys in one command.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct KeyChanges {
+    clock: Arc<ClusterClock>,
+    /// The reading of the clock, once a version has needed it.
+    time: OnceCell<ClusterTime>,
     now_ms: u64,
     arrival: Moment,
     client: Option<SessionId>,
     rules: KeyRules,
     /// The changes for the history, which omits the keys of uploads.
     changed: BTreeMap<Key, NetChange>,
-    /// The blobs that are deleted or may get a version.
+    /// The blobs that are deleted, or may gain or lose a version.
     blobs: BTreeMap<BlobId, BlobRecord>,
     /// The affected quotas by prefix, each with the change of its usage.
     quotas: BTreeMap<String, (wire::Quota, Usage)>,
     removals: Vec<RemovedBlob>,
     ignores_limits: bool,
+    edits_versions: bool,
     index_bytes: usize,
     /// The rename whose keys this command must not change.
     pending_rename: Option<PendingRename>,
@@ -78,7 +87,23 @@ impl KeyChanges {
         let (rules, now_ms) = (KeyRules::read(&State(session))?, clock.unix_ms());
         let pending_rename = PendingRename::read(&State(session.view()))?;
         let arrival = arrival_at(&State(session.view()), now_ms)?;
-        let mut changes = Self { now_ms, arrival, rules, pending_rename, ..Self::default() };
+        let mut changes = Self {
+            clock: Arc::clone(clock),
+            time: OnceCell::new(),
+            now_ms,
+            arrival,
+            client: None,
+            rules,
+            changed: BTreeMap::new(),
+            blobs: BTreeMap::new(),
+            quotas: BTreeMap::new(),
+            removals: Vec::new(),
+            ignores_limits: false,
+            edits_versions: false,
+            index_bytes: 0,
+            pending_rename,
+            backdated_to: 0,
+        };
         let result = plan(session, &mut changes)?;
         changes.finish(session)?;
         Ok(result)
@@ -133,13 +158,29 @@ impl KeyChanges {
         user_attributes: &[UserAttributes],
         cause: RemovalCause,
     ) -> Result<(), Failure> {
+        let mut edits = Vec::new();
+        for (update, user_attributes) in updates.iter().zip(user_attributes) {
+            edits.extend(self.edit_for_update(session, update, user_attributes)?);
+        }
+        self.apply_with_edits(session, updates, user_attributes, &edits, cause)
+    }
+
+    /// Applies `updates` together with the `edits` of their versions.
+    fn apply_with_edits(
+        &mut self,
+        session: &mut StoreSession,
+        updates: &[KeyUpdate<'_>],
+        user_attributes: &[UserAttributes],
+        edits: &[VersionEdit],
+        cause: RemovalCause,
+    ) -> Result<(), Failure> {
         assert_eq!(updates.len(), user_attributes.len(), "each update has one set of attributes");
-        // The ledger's fence stops clients, but not jobs.
-        if self.pending_rename.as_ref().is_some_and(|it| updates.iter().any(|update| it.covers(update.key.as_str()))) {
-            return Err(Refusal::renaming(0).into());
+        for update in updates {
+            self.check_not_renaming(update.key)?;
+            self.check_bucket_may_end(session, update)?;
         }
         let mut accounts = BTreeMap::new();
-        let usage = self.checked_usage(session, updates, &mut accounts)?;
+        let usage = self.checked_usage(session, updates, edits, &mut accounts)?;
         let keeps_key = |blob| updates.iter().any(|update| update.new.is_some_and(|new| new.entry.blob == blob));
         let keeps_file = |file| updates.iter().any(|update| update.new.is_some_and(|new| new.entry.file == file));
         let old_entries = || updates.iter().filter_map(|update| Some((update.key, update.old?.entry)));
@@ -148,6 +189,7 @@ impl KeyChanges {
                 self.live_blob(session, key, blob)?;
             }
         }
+        self.write_edits(session, edits)?;
         for (key, KeyEntry { blob, file, .. }) in old_entries().filter(|(_, old)| !keeps_key(old.blob)) {
             let at_ms = self.now_ms;
             let record = self.live_blob(session, key, blob)?;
@@ -160,7 +202,13 @@ impl KeyChanges {
             match new {
                 Some(entry) => {
                     let keeps_contents = old.is_some_and(|old| old.entry.blob == entry.entry.blob);
-                    let arrival = if keeps_contents { State(session).arrival(key)? } else { Some(self.arrival) };
+                    let arrival = if keeps_contents {
+                        State(session).arrival(key)?
+                    } else {
+                        // A version that is recoded or becomes current again keeps its age.
+                        let version = edits.iter().find(|edit| edit.key() == key).and_then(VersionEdit::latest);
+                        version.and_then(|version| version.arrival).or(Some(self.arrival))
+                    };
                     let value = with_arrival(&encode(&user_attributes.attach_to(entry.into())), arrival);
                     self.index_bytes += ARRIVAL_LIMIT_BYTES;
                     session.put(keys::key(key), backdated(value, self.backdated_to));
@@ -185,12 +233,19 @@ impl KeyChanges {
         Ok(())
     }
 
-    /// Returns the quotas that `updates` affect, with the command's change of usage including them. Fails if they add
-    /// to a quota that is then exceeded. Adds the changed accounts of uploads to `accounts`.
+    /// Fails if the pending rename covers `key`. The ledger's fence stops clients, but not jobs.
+    fn check_not_renaming(&self, key: &Key) -> Result<(), Refusal> {
+        let is_covered = self.pending_rename.as_ref().is_some_and(|pending| pending.covers(key.as_str()));
+        if is_covered { Err(Refusal::renaming(0)) } else { Ok(()) }
+    }
+
+    /// Returns the quotas that `updates` and `edits` affect, with the command's change of usage including them. Fails
+    /// if they add to a quota that is then exceeded. Adds the changed accounts of uploads to `accounts`.
     fn checked_usage<'a>(
         &self,
         session: &StoreSession,
         updates: &[KeyUpdate<'a>],
+        edits: &[VersionEdit],
         accounts: &mut BTreeMap<&'a str, UploadAccount>,
     ) -> Result<BTreeMap<String, (wire::Quota, Usage)>, Failure> {
         let mut affected = BTreeMap::new();
@@ -206,6 +261,9 @@ impl KeyChanges {
             }
             Ok(())
         };
+        for edit in edits {
+            count(edit.key().as_str(), edit.usage())?;
+        }
         for update in updates {
             let change = Usage::of(update.new.as_ref()).minus(Usage::of(update.old.as_ref()));
             count(update.key.as_str(), change)?;
@@ -246,10 +304,14 @@ impl KeyChanges {
 
     fn finish(mut self, session: &mut StoreSession) -> Result<(), StateError> {
         if self.rules.keeps_history && !self.changed.is_empty() {
-            self.record_versions(session)?;
+            self.record_history(session)?;
         }
-        for (id, record) in &self.blobs {
-            session.put(keys::blob(*id), encode(&wire::Blob::from(record)));
+        for (id, record) in &mut self.blobs {
+            // A blob that loses its last object version is queued under this command's index.
+            if let (false, BlobState::Deleted { index, .. }) = (record.is_retained(), &mut record.blob.state) {
+                *index = 0;
+            }
+            session.put(keys::blob(*id), encode(&wire::Blob::from(&*record)));
         }
         let released = self.blobs.values().filter(|record| !record.is_retained());
         let released: Vec<BlobId> = released.map(|record| record.blob.id).collect();
@@ -259,83 +321,6 @@ impl KeyChanges {
         for (quota, change) in self.quotas.values() {
             add_usage(session, quota, *change);
         }
-        Ok(())
-    }
-
-    fn record_versions(&mut self, session: &mut StoreSession) -> Result<(), StateError> {
-        let (at_ms, planned_on) = (self.now_ms, session.applied_index());
-        let mut timeline = TimelineRecord { at_ms, planned_on, ..TimelineRecord::default() };
-        if let Some(client) = self.client
-            && let Some(found) = State(session.view()).message::<SessionRecord>(&keys::session(client))?
-        {
-            timeline.program = found.record.purpose.split(' ').take(1).collect();
-            timeline.host = found.record.host;
-        }
-        let old_blobs: HashSet<BlobId> = self.changed.values().filter_map(|one| Some(one.before?.entry.blob)).collect();
-        for (key, NetChange { before, after }) in &self.changed {
-            let Some((entry, written_at)) = before.zip(session.committed_version(&keys::key(key))?) else {
-                timeline.creates = true;
-                match after {
-                    Some(new) if old_blobs.contains(&new.entry.blob) => timeline.rename_targets.push(key.to_string()),
-                    Some(_) => timeline.created.push(key.to_string()),
-                    None => {}
-                }
-                continue;
-            };
-            let since = State(session.view()).current_since(&keys::key(key))?.unwrap_or(written_at);
-            let blob = self.blobs.get_mut(&entry.entry.blob).expect("`apply` has read the blob of each old entry");
-            blob.versions += 1;
-            let is_moved =
-                blob.blob.state == BlobState::Live && after.is_none_or(|after| after.entry.blob != blob.blob.id);
-            if blob.blob.state != BlobState::Live && blob.last_key() != key {
-                // This command both renamed and deleted the blob, so its last key gets no version that leads here.
-                let former = FormerKey { key: key.to_string(), file: entry.entry.file, through: since };
-                former.write(session, blob.last_key().as_str());
-            }
-            let end = version_end(&entry, after.as_ref(), is_moved);
-            // The view does not have the session's writes.
-            let former = entry.has_user_attributes.then(|| State(session.view()).user_attributes(key));
-            let user_attributes = former.transpose()?.unwrap_or_default();
-            let was_public = State(session.view()).is_public(key)?;
-            Version {
-                key: key.clone(),
-                entry,
-                user_attributes,
-                since,
-                until: self.backdated_to,
-                listed_at: 0,
-                ended_at_ms: at_ms,
-                end,
-                is_moved,
-                was_public,
-                bucket_settings: State(session.view()).ending_settings(
-                    key,
-                    &entry.entry,
-                    after.map(|new| new.entry),
-                )?,
-            }
-            .write(session);
-            timeline.ended.push(key.to_string());
-        }
-        timeline.limit_rename_targets();
-        session.put_at_index(keys::TIMELINE, encode(&timeline));
-        Ok(())
-    }
-}
-
-/// Classifies the change of a key from `old` to `new`. `is_moved` is set if the old blob has another key now.
-fn version_end(old: &StampedEntry, new: Option<&StampedEntry>, is_moved: bool) -> VersionEnd {
-    match new.map(|new| new.entry) {
-        _ if is_moved => VersionEnd::Renamed,
-        None => VersionEnd::Deleted,
-        Some(new) if new.blob == old.entry.blob => VersionEnd::Attributes,
-        Some(new)
-            if new.file == old.entry.file
-                && new.grown_since <= old.entry.serial
-                && new.size_bytes > old.entry.size_bytes =>
-        {
-            VersionEnd::Appended
-        }
-        Some(_) => VersionEnd::Overwritten,
+        self.allow_large_command(session)
     }
 }

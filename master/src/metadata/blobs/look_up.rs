@@ -1,12 +1,15 @@
 use std::collections::HashSet;
 
 use cairn_proto::ids::{BlobId, NodeId, PageId, SegmentId};
-use cairn_proto::records::{Extent, ExtentPage, Key, PAGES_LIMIT, Segment, StampedEntry, Trim, UserAttributes};
+use cairn_proto::records::{
+    Extent, ExtentPage, Key, PAGES_LIMIT, Segment, StampedEntry, Trim, UserAttributes, VersionId,
+};
 use cairn_proto::{Refusal, wire};
 
 use crate::state::blob_record::BlobRecord;
 use crate::state::failure::{Failure, StateError};
 use crate::state::keys;
+use crate::state::objects::ObjectVersion;
 use crate::state::{State, damaged};
 
 /// Size of the segment records at which a response gets no further extent page. It always has at least one.
@@ -23,6 +26,8 @@ pub(crate) enum LookupTarget {
     KeyAt(Key, u64),
     /// A blob by id. A deleted blob is found until it is garbage collected.
     Blob(BlobId),
+    /// The blob of an object version.
+    Version(Box<ObjectVersion>),
 }
 
 impl TryFrom<wire::LookUpRequest> for LookupTarget {
@@ -39,12 +44,32 @@ impl TryFrom<wire::LookUpRequest> for LookupTarget {
 }
 
 impl LookupTarget {
+    /// Returns the `wanted` version of the key, or else the latest one if `with_version` is set. Returns `None` in a
+    /// bucket without versioning, where the key is its own null version.
+    pub(super) fn object_version(
+        &self,
+        state: &State<'_>,
+        wanted: Option<VersionId>,
+        with_version: bool,
+    ) -> Result<Option<ObjectVersion>, Failure> {
+        let key = match self {
+            Self::Key(key) if with_version || wanted.is_some() => key,
+            _ if wanted.is_none() => return Ok(None),
+            _ => return Err(Refusal::invalid("cannot combine a version id with a blob id or a past state").into()),
+        };
+        if !matches!(wanted, Some(VersionId::Numbered(_))) && state.versioning_of(key.as_str())?.is_none() {
+            return Ok(None);
+        }
+        Ok(Some(state.find_object_version(key, wanted)?.ok_or_else(|| Refusal::KeyNotFound { key: key.to_string() })?))
+    }
+
     /// Returns whether the key has a public ACL.
     pub(crate) fn is_public(&self, state: &State<'_>) -> Result<bool, StateError> {
         match self {
             Self::Key(key) => state.is_public(key),
             Self::KeyAt(key, index) => state.is_public_at(key, *index),
             Self::Blob(_) => Ok(false),
+            Self::Version(version) => Ok(version.is_latest() && state.is_public(&version.key)?),
         }
     }
 
@@ -54,6 +79,7 @@ impl LookupTarget {
             Self::Key(key) => state.user_attributes(key),
             Self::KeyAt(key, index) => state.user_attributes_at(key, *index),
             Self::Blob(_) => Ok(UserAttributes::default()),
+            Self::Version(version) => Ok(version.user_attributes.clone()),
         }
     }
 }
@@ -135,6 +161,7 @@ pub(crate) fn look_up(
         LookupTarget::Key(key) => of_key(key, state.stamped_entry(key)?)?,
         LookupTarget::KeyAt(key, index) => of_key(key, state.entry_at(key, *index)?)?,
         LookupTarget::Blob(id) => (None, *id),
+        LookupTarget::Version(version) => of_key(&version.key, version.entry)?,
     };
     let mut result = LookupResult { entry, ..LookupResult::default() };
     if entry_only && entry.is_some() {

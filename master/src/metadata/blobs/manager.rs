@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use cairn_codec::Layout;
 use cairn_proto::ids::{BlobId, SegmentId, SessionId};
-use cairn_proto::records::{AttributeMask, ChangeTime, ChunkPlace, Key, Precondition, Segment};
+use cairn_proto::records::{AttributeMask, ChangeTime, ChunkPlace, Key, Precondition, Segment, VersionId};
 use cairn_proto::security::Requester;
 use cairn_proto::{Refusal, wire};
 
@@ -18,6 +18,7 @@ use super::refused::plan_refused_version;
 use super::rename::{lacks_attributes, wait_for_attributes};
 use super::restore::{RestoreRequest, check_parents, plan_restore};
 use super::user_attributes::{UserAttributesRequest, plan_change_user_attributes};
+use super::versions::check_version_request;
 use super::{
     CommitContext, CommitPermissions, CommitRequest, KeyChanges, ListRequest, LookupScope, LookupTarget, NameChange,
     RenameRequest, list, list_deleted, look_up, plan_change_names, plan_commit, plan_delete, plan_rename,
@@ -37,12 +38,12 @@ use crate::store::StoreSession;
 /// Handles requests that read or change keys and blobs.
 #[derive(Clone)]
 pub(crate) struct Blobs {
-    context: Context,
+    pub(super) context: Context,
     transactions: Arc<TransactionTable>,
     /// The identity that the audit trail attributes deletions to.
     requester: Requester,
     /// The sender's rights, for keys that its request does not name. `None` means unrestricted access.
-    rights: Option<wire::Rights>,
+    pub(super) rights: Option<wire::Rights>,
 }
 
 impl Blobs {
@@ -64,7 +65,7 @@ impl Blobs {
     }
 
     /// Runs `plan` exactly once for request `id`, and reports the blobs that it deletes to the audit trail.
-    async fn change_keys<R: Reply>(
+    pub(super) async fn change_keys<R: Reply>(
         &self,
         id: RequestId,
         plan: impl Fn(&mut StoreSession, &mut KeyChanges) -> Result<R, Failure>,
@@ -126,6 +127,7 @@ impl Blobs {
             if marks_existing_directory {
                 check_directory_exists(session, &current.key)?;
             }
+            check_version_request(session, &current, self.rights.as_ref(), key_changes)?;
             let is_public = plan_commit_acl(session, &current, publishes, self.rights.as_ref())?;
             let mut reply = plan_commit(session, &current, &context, key_changes)?;
             if is_public {
@@ -214,7 +216,7 @@ impl Blobs {
         }
         let now_ms = self.context.clock.unix_ms();
         let plan = |session: &mut StoreSession, key_changes: &mut KeyChanges| {
-            if request.is_longer() {
+            if request.grows(session, key_changes)? {
                 self.context.ledger.check_free_space()?;
             }
             if let Some(awaited) = &awaited
@@ -352,7 +354,19 @@ impl Blobs {
         // Both kinds of lookup need the read right.
         let reads_user_attributes = !entry_only || request.with_user_attributes;
         let trim_of = request.trim_of.clone();
-        let target = LookupTarget::try_from(request)?;
+        let (wanted, with_version) = (VersionId::from_wire(request.version_id), request.with_version);
+        let (mut target, mut version) = (LookupTarget::try_from(request)?, None);
+        if let Some(found) = target.object_version(&state, wanted, with_version)? {
+            version = found.to_wire(&self.context.clock.read(&state)?).version;
+            if found.entry.is_none() && with_version {
+                return Ok(wire::LookUpResponse {
+                    version,
+                    applied_index: state.0.applied_index(),
+                    ..Default::default()
+                });
+            }
+            target = LookupTarget::Version(Box::new(found));
+        }
         let found = look_up(&state, &target, entry_only, scope)?;
         let entry = match found.entry {
             Some(entry) if entry.has_user_attributes && reads_user_attributes => {
@@ -362,6 +376,7 @@ impl Blobs {
         };
         Ok(wire::LookUpResponse {
             is_public: !entry_only && target.is_public(&state)?,
+            version,
             entry,
             blob: found.blob.as_ref().map(BlobRecord::to_response),
             pages: found.pages.iter().map(wire::ExtentPage::from).collect(),
@@ -370,7 +385,6 @@ impl Blobs {
             applied_index: state.0.applied_index(),
             tokens: self.context.nodes.commands().tokens().of(&found.segments),
             trim: found.trim_of(&state, &trim_of)?.as_ref().map(wire::Trim::from),
-            version: None,
         })
     }
 

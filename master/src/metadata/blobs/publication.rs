@@ -43,6 +43,9 @@ pub(super) fn plan_commit_acl(
     publishes: bool,
     rights: Option<&wire::Rights>,
 ) -> Result<bool, Failure> {
+    if !request.changes_key() {
+        return Ok(false);
+    }
     if publishes {
         plan_public_access(session)?;
     } else if !request.recodes || !State(session).is_public(&request.key)? {

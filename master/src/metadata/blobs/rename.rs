@@ -7,7 +7,7 @@ use tokio::time::{Instant, timeout_at};
 use super::{KeyChanges, KeyUpdate};
 use crate::metadata::access::RemovalCause;
 use crate::state::State;
-use crate::state::failure::Failure;
+use crate::state::failure::{Failure, StateError};
 use crate::state::ledger::Ledger;
 use crate::state::overwrite::Overwrite;
 use crate::store::StoreSession;
@@ -27,9 +27,9 @@ pub(crate) struct RenameRequest {
 }
 
 impl RenameRequest {
-    /// Returns whether the new key is longer than the old key.
-    pub(crate) fn is_longer(&self) -> bool {
-        self.to.as_str().len() > self.from.as_str().len()
+    /// Returns whether the rename makes the state larger, by a longer key or a new object version.
+    pub(crate) fn grows(&self, session: &StoreSession, key_changes: &KeyChanges) -> Result<bool, StateError> {
+        Ok(self.to.as_str().len() > self.from.as_str().len() || key_changes.has_versions(session, &self.to)?)
     }
 }
 

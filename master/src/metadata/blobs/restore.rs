@@ -1,5 +1,3 @@
-use std::collections::BTreeMap;
-
 use cairn_proto::ids::{BlobId, SessionId};
 use cairn_proto::records::{Key, Precondition, StampedEntry, parent_markers};
 use cairn_proto::security::Right;
@@ -75,7 +73,7 @@ pub(super) fn plan_restore(
     if state.cluster_settings()?.overwrite == Overwrite::Worm && state.exists(&keys::key(key))? {
         return Err(Refusal::KeyExists { key: key.to_string() }.into());
     }
-    let StampedEntry { entry: old, etag, .. } =
+    let entry @ StampedEntry { entry: old, .. } =
         state.entry_at(key, request.at_index)?.ok_or_else(|| Refusal::KeyNotFound { key: key.to_string() })?;
     let missing = || damaged(&keys::key(key), &format!("a version points at blob {}, which is missing", old.blob));
     let source = state.blob(old.blob)?.ok_or_else(|| Failure::State(missing().into()))?.record;
@@ -83,31 +81,8 @@ pub(super) fn plan_restore(
         let why = "the data of that version is lost; choose another one (see cairn versions), or restore a backup";
         return Err(Refusal::NodeRefused { why: why.to_owned() }.into());
     }
-    let commit = CommitRequest {
-        key: key.clone(),
-        precondition: request.precondition,
-        blob: request.blob,
-        extents: source.blob.extents,
-        pages: source.pages,
-        sent_pages: BTreeMap::new(),
-        may_lack_rows: false,
-        newest_segments: Vec::new(),
-        sealed: None,
-        also_sealed: Vec::new(),
-        size_bytes: old.size_bytes,
-        digest: source.blob.digest,
-        attributes: old.attributes,
-        attribute_merge: None,
-        user_attributes: Some(state.user_attributes_at(key, request.at_index)?),
-        writer_killed_by_signal: source.blob.writer_killed_by_signal,
-        file: 0,
-        appends: false,
-        recodes: false,
-        sources: vec![old.blob],
-        etag,
-        required_keys: Vec::new(),
-        on_behalf_of: None,
-    };
+    let copy = CommitRequest::copy_of(key, source, &entry, state.user_attributes_at(key, request.at_index)?);
+    let commit = CommitRequest { precondition: request.precondition, blob: request.blob, ..copy };
     // Under `worm`, the session that committed a blob may replace it. A restore must not grant that.
     plan_commit(session, &commit, &CommitContext { client: SessionId(0), ..context.clone() }, key_changes)
 }

@@ -2,7 +2,9 @@
 
 use std::collections::HashMap;
 
-use cairn_proto::records::{ChangeTime, Key, StampedEntry, UserAttributeChange, UserAttributeFault, UserAttributes};
+use cairn_proto::records::{
+    ChangeTime, Key, StampedEntry, UserAttributeChange, UserAttributeFault, UserAttributes, VersionId,
+};
 use cairn_proto::wire::UserAttributeOutcome;
 use cairn_proto::{Refusal, wire};
 
@@ -19,6 +21,8 @@ pub(super) struct UserAttributesRequest {
     key: Key,
     /// The file number that the key must have, or 0 for any.
     file: u64,
+    /// The object version to change, or `None` for the key's entry.
+    version: Option<VersionId>,
     change: UserAttributeChange,
 }
 
@@ -26,7 +30,8 @@ impl TryFrom<wire::ChangeUserAttributesRequest> for UserAttributesRequest {
     type Error = Refusal;
 
     fn try_from(request: wire::ChangeUserAttributesRequest) -> Result<Self, Refusal> {
-        Ok(Self { key: request.key.try_into()?, file: request.file, change: request.change.try_into()? })
+        let version = VersionId::from_wire(request.version_id);
+        Ok(Self { key: request.key.try_into()?, file: request.file, version, change: request.change.try_into()? })
     }
 }
 
@@ -34,12 +39,19 @@ impl TryFrom<wire::ChangeUserAttributesRequest> for UserAttributesRequest {
 /// change that makes the attributes larger is refused with that error.
 pub(super) fn plan_change_user_attributes(
     session: &mut StoreSession,
-    UserAttributesRequest { key, file, change }: &UserAttributesRequest,
+    UserAttributesRequest { key, file, version, change }: &UserAttributesRequest,
     free_space: Result<(), Refusal>,
     now: ChangeTime,
     key_changes: &mut KeyChanges,
 ) -> Result<wire::ChangeUserAttributesResponse, Failure> {
-    let old = State(session).stamped_entry(key)?.ok_or_else(|| Refusal::KeyNotFound { key: key.to_string() })?;
+    let state = State(session);
+    let (old, before, version) = if key_changes.has_versions(session, key)? {
+        let (version, old) = state.version_with_contents(key, *version)?;
+        (old, version.user_attributes.clone(), Some(version))
+    } else {
+        let found = state.stamped_entry(key)?.filter(|_| version.is_none_or(|id| id == VersionId::Null));
+        (found.ok_or_else(|| Refusal::KeyNotFound { key: key.to_string() })?, state.user_attributes(key)?, None)
+    };
     if ![0, old.entry.file].contains(file) {
         return Err(Refusal::KeyChanged { key: key.to_string() }.into());
     }
@@ -47,9 +59,8 @@ pub(super) fn plan_change_user_attributes(
         outcome: outcome.into(),
         entry,
         applied_index: 0,
-        version_id: 0,
+        version_id: version.as_ref().map_or(0, |version| version.version_id().to_wire()),
     };
-    let before = State(session).user_attributes(key)?;
     let after = match before.with_change(change) {
         Ok(after) => after,
         Err(UserAttributeFault::Exists) => return Ok(response(UserAttributeOutcome::Exists, None)),
@@ -61,8 +72,14 @@ pub(super) fn plan_change_user_attributes(
         Format::FileTree.plan_use(session, "extended attributes")?;
     }
     let new = StampedEntry { changed: now.after(old.changed), has_user_attributes: !after.is_empty(), ..old };
-    let update = KeyUpdate { key, old: Some(old), new: Some(new) };
-    key_changes.apply_with_user_attributes(session, &[update], &[after], RemovalCause::Overwrite)?;
+    if let Some(version) = &version {
+        let mut edit = key_changes.edit(session, key)?;
+        edit.set_attributes(&State(session), version.id, new, &after)?;
+        key_changes.apply_edit(session, &edit, RemovalCause::Overwrite)?;
+    } else {
+        let update = KeyUpdate { key, old: Some(old), new: Some(new) };
+        key_changes.apply_with_user_attributes(session, &[update], &[after], RemovalCause::Overwrite)?;
+    }
     Ok(response(UserAttributeOutcome::Applied, Some(new.into())))
 }
 

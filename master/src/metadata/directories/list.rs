@@ -1,26 +1,14 @@
 //! Lookups and listings of directories. Their cost follows the entries shown, not the keys in subdirectories.
 
-use cairn_proto::records::{DELIMITER, KEY_LIMIT_BYTES, Key};
+use cairn_proto::records::Key;
 use cairn_proto::{Refusal, wire};
 use prost::Message;
 
 use super::key_walk::{KeyWalk, VisitedKey};
 use super::marker::Marker;
+use crate::metadata::listing::{PageLimit, check_bounds, subdirectory};
 use crate::state::State;
 use crate::state::failure::Failure;
-
-/// Maximum number of keys and directories in one response.
-const ENTRIES_LIMIT: usize = 10_000;
-/// Maximum size of one response, well below the gRPC message limit.
-const RESPONSE_LIMIT_BYTES: usize = 2 << 20;
-/// Number of visited keys at which a page of a past state ends. A subdirectory is always searched until a key of that
-/// state is found, because the next page starts after it.
-const VISITS_LIMIT: usize = 200_000;
-
-/// Returns the subdirectory of `prefix` that contains `key`, or `None` if there is none.
-fn subdirectory<'a>(prefix: &str, key: &'a str) -> Option<&'a str> {
-    key.strip_prefix(prefix)?.find(DELIMITER).map(|position| &key[..=prefix.len() + position])
-}
 
 /// Lists one page of the keys and subdirectories under a prefix.
 pub(super) fn list_directory(
@@ -28,12 +16,8 @@ pub(super) fn list_directory(
     request: &wire::ListDirectoryRequest,
 ) -> Result<wire::ListDirectoryResponse, Failure> {
     let (prefix, after) = (request.prefix.as_str(), request.start_after.as_str());
-    if prefix.len().max(after.len()) > KEY_LIMIT_BYTES || prefix.contains('\0') || after.contains('\0') {
-        let why = format!("the prefix and start_after must have at most {KEY_LIMIT_BYTES} bytes, and no NUL");
-        return Err(Refusal::InvalidKey { why }.into());
-    }
-    let limit = usize::try_from(request.limit).ok().filter(|limit| (1..ENTRIES_LIMIT).contains(limit));
-    let limit = limit.unwrap_or(ENTRIES_LIMIT);
+    check_bounds(prefix, after)?;
+    let limit = PageLimit::new(request.limit);
     let mut walk = open_walk(state, prefix, request.at_index)?;
     match subdirectory(prefix, after) {
         Some(directory) => walk.skip_directory(directory),
@@ -45,8 +29,7 @@ pub(super) fn list_directory(
         let directory = subdirectory(prefix, &key);
         let name = directory.unwrap_or(&key);
         if name != last {
-            let count = page.keys.len() + page.directories.len();
-            if count >= limit || size_bytes >= RESPONSE_LIMIT_BYTES || visits >= VISITS_LIMIT {
+            if limit.is_reached(page.keys.len() + page.directories.len(), size_bytes, visits) {
                 page.continue_after = last;
                 break;
             }

@@ -87,7 +87,7 @@ impl Directories {
         let rename = DirectoryRename::try_from(&request)?;
         let Context { ledger, clock, .. } = self.context.clone();
         let plan = move |session: &mut StoreSession, key_changes: &mut KeyChanges| {
-            if rename.is_longer() {
+            if rename.is_longer() || key_changes.has_versions(session, rename.to.key())? {
                 // The retry of a pending rename must reach the fence first, because that rename may still succeed.
                 rename.from.scan(session, 1)?;
                 ledger.check_free_space()?;

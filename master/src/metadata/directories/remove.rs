@@ -4,6 +4,7 @@ use cairn_proto::wire::DirectoryOutcome;
 use super::marker::{Marker, Occupancy};
 use crate::metadata::blobs::{KeyChanges, plan_delete};
 use crate::state::failure::Failure;
+use crate::state::objects::is_kept_by_versions;
 use crate::store::StoreSession;
 
 /// Plans the deletion of the marker of an empty directory. Fails with `KeyNotFound` if the directory does not exist.
@@ -15,6 +16,7 @@ pub(super) fn plan_remove(
     match marker.occupancy(session)? {
         Occupancy::Absent => Err(marker.not_found().into()),
         Occupancy::Occupied => Ok(DirectoryOutcome::NotEmpty),
+        Occupancy::Empty(_) if is_kept_by_versions(session, marker.key())? => Ok(DirectoryOutcome::NotEmpty),
         Occupancy::Empty(_) => {
             plan_delete(session, marker.key(), Precondition::None, key_changes)?;
             Ok(DirectoryOutcome::Done)

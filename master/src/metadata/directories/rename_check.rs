@@ -38,6 +38,11 @@ impl RenameCheck {
         let (rules, target) = (KeyRules::read(state)?, keys::named(keys::KEYS, &pending.request.to));
         let replaced = state.0.get(&target)?.map(|found| decode_stamped_entry(&target, &found.value)).transpose()?;
         self.count(&rules, &pending.request.to, Usage::default().minus(Usage::of(replaced.as_ref())));
+        // If the directory has a marker, its move accounts for the version that the replaced marker leaves.
+        if replaced.is_some() && !state.exists(&keys::named(keys::KEYS, &pending.request.from))? {
+            let kept = state.usage_kept_by_new_version(&pending.request.to, replaced.as_ref())?;
+            self.count(&rules, &pending.request.to, kept);
+        }
         pending.each_unmoved(state, |old, new, stamped| {
             if let Err(error) = Key::check(new) {
                 self.refusal = Some(error.into());
@@ -45,8 +50,10 @@ impl RenameCheck {
             if state.blob(stamped.entry.blob)?.is_none_or(|found| found.record.blob.state != BlobState::Live) {
                 return Err(damaged(&keys::named(keys::KEYS, old), &"its blob is missing or deleted").into());
             }
-            self.count(&rules, old, Usage::default().minus(Usage::of(Some(stamped))));
-            self.count(&rules, new, Usage::of(Some(stamped)));
+            let may_keep = rules.may_have_versions(old) || rules.may_have_versions(new);
+            let kept = if may_keep { state.usage_kept_by_move(old, new, stamped)? } else { [Usage::default(); 2] };
+            self.count(&rules, old, kept[0].minus(Usage::of(Some(stamped))));
+            self.count(&rules, new, kept[1].plus(Usage::of(Some(stamped))));
             ledger.count_rename_step();
             Ok(())
         })

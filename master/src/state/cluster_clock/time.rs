@@ -21,6 +21,13 @@ pub(crate) struct Deadline {
     pub run_ms: u64,
 }
 
+impl Deadline {
+    /// Returns the first deadline that passes neither before this one nor before `other`.
+    pub(crate) fn at_least(self, other: Self) -> Self {
+        Self { date_ms: self.date_ms.max(other.date_ms), run_ms: self.run_ms.max(other.run_ms) }
+    }
+}
+
 /// A reading of the cluster clock.
 #[derive(Debug, Clone)]
 pub(crate) struct ClusterTime {
@@ -44,6 +51,13 @@ impl ClusterTime {
         Deadline { date_ms, run_ms }
     }
 
+    /// Returns the deadline of a lock that begins now. Its running time guarantees the period, so its date omits
+    /// unconfirmed steps: a clock that is years ahead would otherwise lock the space for years.
+    pub(crate) fn lock_deadline(&self, period_ms: u64) -> Deadline {
+        let date_ms = self.confirmed_date_ms().saturating_add(period_ms);
+        Deadline { date_ms, ..self.deadline_after(Duration::from_millis(period_ms)) }
+    }
+
     /// Returns the time until both the date and the running time have reached `deadline`.
     pub(crate) fn remaining(&self, deadline: Deadline) -> Duration {
         let by_date_ms = deadline.date_ms.saturating_sub(self.date_ms);
@@ -62,7 +76,7 @@ impl ClusterTime {
     }
 
     /// Returns the running time and the confirmed downtime since `moment`.
-    pub(super) fn since(&self, moment: Moment) -> Duration {
+    pub(crate) fn since(&self, moment: Moment) -> Duration {
         span(signed(self.run_ms) + self.era_of(moment.index + 1).downtime_ms - signed(moment.run_ms))
     }
 

@@ -96,7 +96,7 @@ impl Schedule {
             name,
             prefix: self.rule.prefix.clone(),
             created_at_ms: now.date_ms,
-            locked_until: (self.rule.lock_ms > 0).then(|| Snapshot::lock_deadline(now, self.rule.lock_ms)),
+            locked_until: (self.rule.lock_ms > 0).then(|| now.lock_deadline(self.rule.lock_ms)),
             schedule: self.name.clone(),
             ..Snapshot::default()
         }

@@ -1,5 +1,4 @@
 use std::ops::Range;
-use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_proto::Refusal;
@@ -56,13 +55,6 @@ impl Snapshot {
     fn includes(&self, key: &str) -> bool {
         key.starts_with(&self.prefix)
             || (!self.name.is_empty() && key.ends_with(DELIMITER) && self.prefix.starts_with(key))
-    }
-
-    /// Returns the deadline of a lock that begins `now`. Its running time guarantees the period, so its date omits
-    /// unconfirmed steps: a clock that is years ahead would otherwise lock the space for years.
-    pub(crate) fn lock_deadline(now: &ClusterTime, period_ms: u64) -> Deadline {
-        let date_ms = now.confirmed_date_ms().saturating_add(period_ms);
-        Deadline { date_ms, ..now.deadline_after(Duration::from_millis(period_ms)) }
     }
 
     /// Returns the date at which the lock is expected to end, or `None` if the snapshot is not locked.

@@ -122,7 +122,7 @@ impl Version {
         let counted = State(session).blob(id)?.map(|found| found.record).filter(|record| record.versions > 0);
         let record = counted.ok_or_else(|| damaged(&at, &format!("blob {id} is missing or counts no versions")))?;
         let record = BlobRecord { versions: record.versions - 1, ..record };
-        if let (BlobState::Deleted { index, .. }, 0) = (record.blob.state, record.versions) {
+        if let (BlobState::Deleted { index, .. }, false) = (record.blob.state, record.is_retained()) {
             let queue = keys::deleted(index);
             let queued = session.get(&queue)?.map(|found| decode_deleted(&queue, &found.value)).transpose()?;
             session.put(queue, encode(&DeletedRecord::of(&[queued.unwrap_or_default(), vec![id]].concat())));

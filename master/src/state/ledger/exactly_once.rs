@@ -223,6 +223,7 @@ replies!(
     BucketChangeResponse,
     CommitBlobResponse,
     DeleteResponse,
+    DeleteObjectsResponse,
     SetAttributesResponse,
     ChangeUserAttributesResponse,
     RenameResponse,

@@ -123,7 +123,7 @@ fn planned_commands(client: &KeyClient) -> [Command; 2] {
     let rename = DirectoryRename::try_from(&rename_request(client, "a/", "b/")).unwrap();
     [true, false].map(|is_rename| {
         let mut session = StoreSession::new(ledger(client).view().unwrap());
-        let outcome = KeyChanges::collect(&mut session, client.now_ms(), |session, key_changes| {
+        let outcome = KeyChanges::collect(&mut session, &client.world.leader.context.clock, |session, key_changes| {
             if is_rename {
                 rename.plan(session, cairn_proto::records::ChangeTime(1), key_changes)
             } else {
@@ -171,7 +171,9 @@ async fn removal_is_planned_again_after_a_concurrent_create() {
             // The session's view is already open, so this plan does not see the file.
             create(&client, "a/late").now_or_never().expect("the store in memory commits immediately");
         }
-        KeyChanges::collect(session, client.now_ms(), |session, key_changes| plan_remove(session, &marker, key_changes))
+        KeyChanges::collect(session, &client.world.leader.context.clock, |session, key_changes| {
+            plan_remove(session, &marker, key_changes)
+        })
     };
     assert_eq!(ledger(&client).transact(plan).await.unwrap().result, NotEmpty);
     assert_eq!((runs.get(), names(&client).await), (2, vec!["a/".to_owned(), "a/late".to_owned()]));

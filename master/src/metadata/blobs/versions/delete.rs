@@ -1,0 +1,108 @@
+//! Plans a batch of deletions as S3 defines them.
+
+use cairn_proto::records::{Key, Precondition, UserAttributes, VersionId};
+use cairn_proto::{Refusal, wire};
+
+use crate::metadata::access::{RemovalCause, check_manages_versions};
+use crate::metadata::blobs::{KeyChanges, VersionDrop, plan_delete, plan_drop_version};
+use crate::state::State;
+use crate::state::failure::Failure;
+use crate::store::StoreSession;
+
+/// Size of the writes at which a batch destroys no further latest version. Making the next one current rewrites the
+/// records of its segments.
+const WRITES_LIMIT_BYTES: usize = 16 << 20;
+
+/// A `DeleteObjects` request with the facts that its plan needs.
+pub(super) struct DeletionBatch<'a> {
+    pub request: &'a wire::DeleteObjectsRequest,
+    pub rights: Option<&'a wire::Rights>,
+    /// The first of as many unused serials as there are deletions.
+    pub first_serial: u64,
+    pub free_space: Result<(), Refusal>,
+}
+
+impl DeletionBatch<'_> {
+    /// Plans the deletions in order. A refused one has no effect.
+    pub(super) fn plan(
+        &self,
+        session: &mut StoreSession,
+        key_changes: &mut KeyChanges,
+    ) -> Result<wire::DeleteObjectsResponse, Failure> {
+        let mut deleted = Vec::new();
+        for (serial, deletion) in (self.first_serial..).zip(&self.request.deletions) {
+            deleted.push(match self.plan_one(session, deletion, serial, key_changes) {
+                Err(Failure::Refused(refusal)) => {
+                    wire::DeletedObject { refusal: refusal.into_details(), ..Default::default() }
+                }
+                planned => planned?,
+            });
+        }
+        Ok(wire::DeleteObjectsResponse { deleted, applied_index: 0 })
+    }
+
+    fn plan_one(
+        &self,
+        session: &mut StoreSession,
+        deletion: &wire::ObjectDeletion,
+        serial: u64,
+        key_changes: &mut KeyChanges,
+    ) -> Result<wire::DeletedObject, Failure> {
+        let key = &Key::try_from(deletion.key.as_str()).map_err(Refusal::from)?;
+        let precondition = Precondition::try_from(deletion.precondition.clone())?;
+        match (key_changes.has_versions(session, key)?, VersionId::from_wire(deletion.version_id)) {
+            (true, Some(id)) => self.plan_destruction(session, key, id, precondition, serial, key_changes),
+            (true, None) => self.plan_marker(session, key, precondition, key_changes),
+            (false, Some(VersionId::Numbered(_))) => Ok(wire::DeletedObject::default()),
+            (false, _) => match plan_delete(session, key, precondition, key_changes) {
+                Err(Failure::Refused(Refusal::KeyNotFound { .. })) => Ok(wire::DeletedObject::default()),
+                planned => planned.map(|_| wire::DeletedObject { existed: true, ..Default::default() }),
+            },
+        }
+    }
+
+    fn plan_marker(
+        &self,
+        session: &mut StoreSession,
+        key: &Key,
+        precondition: Precondition,
+        key_changes: &mut KeyChanges,
+    ) -> Result<wire::DeletedObject, Failure> {
+        let state = State(session);
+        let entry = state.entry(key)?.map(|found| found.record);
+        match &entry {
+            Some(entry) => state.through_recoding(precondition, Some(entry))?.check(key, Some(entry))?,
+            // Nothing else limits the number of such markers.
+            None => self.free_space.clone()?,
+        }
+        let mut edit = key_changes.edit(session, key)?;
+        edit.push(&state, None, &UserAttributes::default(), &wire::ObjectLock::default())?;
+        key_changes.apply_edit(session, &edit, RemovalCause::Delete)?;
+        let version_id = edit.latest().map_or(0, |marker| marker.version_id().to_wire());
+        Ok(wire::DeletedObject { version_id, is_delete_marker: true, existed: entry.is_some(), ..Default::default() })
+    }
+
+    fn plan_destruction(
+        &self,
+        session: &mut StoreSession,
+        key: &Key,
+        id: VersionId,
+        precondition: Precondition,
+        serial: u64,
+        key_changes: &mut KeyChanges,
+    ) -> Result<wire::DeletedObject, Failure> {
+        let state = State(session);
+        check_manages_versions(&state, self.rights, self.request.on_behalf_of.as_ref(), key.as_str())?;
+        let absent = wire::DeletedObject { version_id: id.to_wire(), ..Default::default() };
+        let Some(version) = state.find_object_version(key, Some(id))? else { return Ok(absent) };
+        let entry = version.entry.map(|found| found.entry);
+        state.through_recoding(precondition, entry.as_ref())?.check(key, entry.as_ref())?;
+        if version.is_latest() && session.written_bytes() > WRITES_LIMIT_BYTES {
+            let why = "the batch changes too many records; delete this version again".to_owned();
+            return Err(Refusal::NotReady { why }.into());
+        }
+        let terms = VersionDrop { bypasses_governance: self.request.bypasses_governance, serial: Some(serial) };
+        plan_drop_version(session, &version, terms, key_changes)?;
+        Ok(wire::DeletedObject { is_delete_marker: entry.is_none(), existed: true, ..absent })
+    }
+}

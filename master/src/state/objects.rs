@@ -1,0 +1,13 @@
+//! The versions of the objects in buckets with versioning. They are not in the timeline, so nothing that expires, thins
+//! or evicts the history can reach them.
+
+mod bucket;
+mod edit;
+mod lock;
+mod properties;
+mod version;
+
+pub(crate) use bucket::{is_kept_by_versions, plan_versioning_setting};
+pub(crate) use edit::VersionEdit;
+pub(crate) use lock::{ObjectLock, check_future, check_retention};
+pub(crate) use version::{ObjectHead, ObjectVersion};
