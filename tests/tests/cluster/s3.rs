@@ -51,6 +51,11 @@ fn rights_quotas_and_worm_apply() {
 }
 
 #[test]
+fn versions_and_locks_behave_as_in_s3() {
+    ScriptRunner::start(ClusterOptions::small().secure()).run(&["request_counts", "versions", "object_lock"]);
+}
+
+#[test]
 fn killed_daemons_lose_no_acknowledged_upload() {
     ScriptRunner::start(ClusterOptions::small().masters(3).nodes(4)).run(&["crashes"]);
 }

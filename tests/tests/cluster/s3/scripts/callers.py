@@ -12,7 +12,7 @@ from raw_http import Request
 from rights import printed_key
 
 GATEWAY_SOURCE = Path(__file__).resolve().parents[5] / "fs/s3/src/exchange.rs"
-RIGHTS = ["read", "write", "delete", "list", "publish"]
+RIGHTS = ["read", "write", "delete", "list", "publish", "manage-versions"]
 # The operations that everyone may use in a bucket that is as public as possible.
 PUBLIC = {"GetObject", "HeadObject", "ListObjects", "ListObjectsV2", "HeadBucket", "GetBucketLocation"}
 QUESTIONS = """HeadBucket CreateBucket GetBucketLocation GetBucketVersioning GetBucketAcl GetBucketPolicy GetBucketCors
@@ -20,7 +20,7 @@ QUESTIONS = """HeadBucket CreateBucket GetBucketLocation GetBucketVersioning Get
     GetBucketLifecycleConfiguration GetBucketAccelerateConfiguration GetBucketNotificationConfiguration
     GetBucketRequestPayment GetBucketEncryption GetBucketReplication GetBucketWebsite GetObjectLockConfiguration"""
 # The errors of admitted requests: something is absent, or the bucket is not empty.
-ANSWERS = r"^NoSuch|NotFoundError$|^BucketNotEmpty$|^InvalidRequest$"
+ANSWERS = r"^NoSuch|NotFoundError$|^BucketNotEmpty$|^InvalidRequest$|^InvalidBucketState$"
 
 
 class Callers(BucketTest):
@@ -32,6 +32,8 @@ class Callers(BucketTest):
         ownership = {"Rules": [{"ObjectOwnership": "ObjectWriter"}]}
         cors = {"CORSRules": [{"AllowedMethods": ["GET"], "AllowedOrigins": ["*"]}]}
         rules = {"Rules": [{"Status": "Enabled", "Filter": {}, "Expiration": {"Days": 1}}]}
+        enabled, suspended = ({"VersioningConfiguration": {"Status": status}} for status in ["Enabled", "Suspended"])
+        lock = {"ObjectLockConfiguration": {"ObjectLockEnabled": "Enabled"}}
         return [
             ("ListBuckets", "signature", {}),
             (QUESTIONS, "any", {}),
@@ -54,6 +56,12 @@ class Callers(BucketTest):
             ("DeleteObjectTagging", "write", old),
             ("DeleteObject", "delete", new),
             ("DeleteObjects", "delete", {"Delete": {"Objects": [new]}}),
+            ("PutBucketVersioning", "write delete", enabled),
+            ("PutBucketVersioning", "write delete manage-versions", suspended),
+            ("DeleteObject", "delete manage-versions", new | {"VersionId": "null"}),
+            ("PutObjectLockConfiguration", "write delete manage-versions", lock),
+            ("PutObjectRetention", "write", old | {"Retention": {}}),
+            ("PutObjectLegalHold", "write manage-versions", old | {"LegalHold": {"Status": "OFF"}}),
             ("DeleteBucket", "delete", {}),
             ("PutBucketTagging", "write delete", tags),
             ("PutBucketCors", "write delete", {"CORSConfiguration": cors}),

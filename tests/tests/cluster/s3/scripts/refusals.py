@@ -11,9 +11,9 @@ class Unsupported(BucketTest):
         self.put("object")
         bucket, target = {"Bucket": self.bucket}, self.at("object")
         calls = {
-            "put_bucket_versioning": bucket | {"VersioningConfiguration": {"Status": "Enabled"}},
+            "put_bucket_versioning": bucket | {"VersioningConfiguration": {"MFADelete": "Enabled"}},
             "put_bucket_website": bucket | {"WebsiteConfiguration": {}},
-            "put_object_legal_hold": target | {"LegalHold": {"Status": "ON"}},
+            "restore_object": target,
         }
         for operation, arguments in calls.items():
             with self.subTest(operation), self.refused(501, "NotImplemented"):
@@ -29,7 +29,6 @@ class Unsupported(BucketTest):
             {"ServerSideEncryption": "AES256"},
             {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": "k" * 32},
             {"ExpectedBucketOwner": "someone"},
-            {"ObjectLockLegalHoldStatus": "ON"},
             {"WebsiteRedirectLocation": "/elsewhere"},
         ]
         for operation, arguments in writes.items():
@@ -38,14 +37,12 @@ class Unsupported(BucketTest):
                     getattr(self.s3, operation)(**self.at("object"), **arguments, **option)
         with self.refused(501, "NotImplemented"):
             self.put("source", b"appended", WriteOffsetBytes=4)
-        with self.refused(501, "NotImplemented"):
-            self.s3.create_bucket(Bucket=f"{self.bucket}-locked", ObjectLockEnabledForBucket=True)
         self.assertEqual((self.keys(), self.get("source")), (["source"], b"data"))
 
     def test_version_id_does_not_select_the_current_object(self):
         self.put("object")
         for call in [self.s3.get_object, self.s3.delete_object]:
-            with self.subTest(call.__name__), self.refused(501, "NotImplemented"):
+            with self.subTest(call.__name__), self.refused(400, "InvalidArgument"):
                 call(**self.at("object"), VersionId="older")
         self.assert_object("object", b"data")
 
