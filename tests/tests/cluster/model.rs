@@ -1,9 +1,9 @@
 //! Goal: all features that change data work together on the same keys, as one model predicts.
 //!
 //! `generator` turns a seed into steps, `state` predicts their results, `driver` performs them on real daemons, and
-//! `views`, `space` and `disaster` compare the two. `make model` runs 50 seeds.
+//! `views`, `versions`, `space` and `disaster` compare the two. `make model` runs 50 seeds.
 
-mod coverage;
+pub(crate) mod coverage;
 mod disaster;
 mod driver;
 mod faults;
@@ -13,6 +13,7 @@ mod space;
 mod state;
 mod step;
 mod subject;
+mod versions;
 mod views;
 
 use std::ops::Range;
@@ -24,7 +25,7 @@ use cairn_tests::{fuse, sample};
 use parking_lot::Mutex;
 
 use state::{Model, within};
-use step::Step;
+use step::{Step, VersionChange};
 use subject::Subject;
 
 /// Seed 0 draws only the options of an earlier release.
@@ -76,6 +77,9 @@ fn run(seed: u64, log: &mut Vec<String>) {
 }
 
 fn check(subject: &mut Subject, step: &Step, before: &Model, model: &Model) {
+    // The mount may still have to send the step's changes.
+    subject.synchronize_mount();
+    versions::check(subject, Some(before).filter(|_| !matches!(step, Step::Verify | Step::LoseMasters)), model);
     match step {
         Step::Verify | Step::LoseMasters => views::check_everything(subject, model),
         Step::Settle => space::check_at_rest(subject, model),
@@ -91,7 +95,11 @@ fn check(subject: &mut Subject, step: &Step, before: &Model, model: &Model) {
         | Step::LockSnapshot(_)
         | Step::ShiftClock { .. }
         | Step::RunShortOfSpace(_)
-        | Step::BackUpFiles => return subject.synchronize_mount(),
+        | Step::BackUpFiles
+        // The check of the versions covers these.
+        | Step::SetVersioning { .. }
+        | Step::ChangeVersion { change: VersionChange::Retain { .. } | VersionChange::Hold(_), .. }
+        | Step::Refused(_) => return,
         _ => views::check_files(subject, model, |key| before.files.get(key) != model.files.get(key)),
     }
     settings::check(subject, model);
@@ -99,7 +107,9 @@ fn check(subject: &mut Subject, step: &Step, before: &Model, model: &Model) {
         views::check_purged(subject, scope, before, model);
     }
     let is_changed = |prefix: &String| {
-        within(&before.files, prefix) != within(&model.files, prefix) || before.uploads != model.uploads
+        within(&before.files, prefix) != within(&model.files, prefix)
+            || before.uploads != model.uploads
+            || before.versions_in(prefix) != model.versions_in(prefix)
     };
     if before.quotas != model.quotas || model.quotas.iter().any(is_changed) {
         space::check_quotas(subject, model);

@@ -7,12 +7,12 @@ use cairn_tests::binary::cairn_binary;
 use cairn_tests::{COMMAND_DEADLINE, CommandOutput};
 
 use super::generator;
-use super::step::{Point, Setting, Step, Via};
+use super::step::{Point, Setting, Step, VersionChange, Versioning, Via};
 
 /// The table from which the gateway's implementation of each operation is generated.
 const GATEWAY_SOURCE: &str = include_str!("../../../../fs/s3/src/exchange.rs");
 /// An operation counts as part of the model only if one of this many seeds draws it.
-const SEEDS: u64 = 12;
+const SEEDS: u64 = 50;
 
 /// Reasons, each with the comma-separated operations that it exempts.
 const EXEMPT: [(&str, &str); 14] = [
@@ -91,6 +91,12 @@ fn operations_of(step: &Step) -> &'static [&'static str] {
             (Setting::Cors, false) => &["DeleteBucketCors"],
         },
         Step::Expire(_) => &["PutBucketLifecycleConfiguration", "DeleteBucketLifecycle"],
+        Step::SetVersioning { via: Via::Command, .. } => &["versioning"],
+        Step::SetVersioning { change: Versioning::Lock(_), .. } => &["PutObjectLockConfiguration"],
+        Step::SetVersioning { .. } => &["PutBucketVersioning"],
+        Step::ChangeVersion { via: Via::S3, change: VersionChange::Retain { .. }, .. } => &["PutObjectRetention"],
+        Step::ChangeVersion { via: Via::S3, change: VersionChange::Hold(_), .. } => &["PutObjectLegalHold"],
+        Step::ChangeVersion { change: VersionChange::Retain { .. }, .. } => &["retain"],
         Step::Undelete { .. } => &["undelete"],
         Step::Revert { .. } => &["revert"],
         Step::Undo { .. } => &["undo"],
@@ -137,13 +143,25 @@ fn s3_operations() -> impl Iterator<Item = String> {
     table.split('(').filter_map(|rest| Some(rest.split_once("Input)")?.0)).chain(["PostObject"]).map(str::to_owned)
 }
 
+/// Returns the commands and S3 operations of the product, without those that only read.
+pub(crate) fn changing_operations() -> BTreeSet<String> {
+    let reads = EXEMPT.iter().filter(|(reason, _)| *reason == "only reads");
+    let reads: BTreeSet<&str> = reads.flat_map(|(_, operations)| operations.split(", ")).collect();
+    commands(&[]).into_iter().chain(s3_operations()).filter(|name| !reads.contains(name.as_str())).collect()
+}
+
 #[test]
 fn every_operation_is_drawn_or_exempt() {
     let offered: Vec<String> = commands(&[]).into_iter().chain(s3_operations()).collect();
     let offered: BTreeSet<&str> = offered.iter().map(String::as_str).collect();
-    let steps = (0..SEEDS).flat_map(generator::steps);
-    let drawn: BTreeSet<&str> = steps.flat_map(|step| operations_of(&step)).copied().collect();
     let exempt: BTreeSet<&str> = EXEMPT.iter().flat_map(|(_reason, operations)| operations.split(", ")).collect();
+    let mut drawn: BTreeSet<&str> = BTreeSet::new();
+    for seed in 0..SEEDS {
+        drawn.extend(generator::steps(seed).iter().flat_map(operations_of).copied());
+        if offered.is_subset(&(&drawn | &exempt)) {
+            break;
+        }
+    }
     let (known, none) = (&drawn | &exempt, BTreeSet::new());
     assert_eq!(&offered - &known, none, "add a step for each of these operations, or exempt it with a reason");
     assert_eq!(&known - &offered, none, "the product does not have these operations");

@@ -12,6 +12,7 @@ use cairn_tests::wait;
 use super::state::{Model, within};
 use super::step::{MASTERS, bucket_of, is_directory};
 use super::subject::{DEADLINE, FILE_BACKUP, MASTER_BACKUP, Subject, owner};
+use super::versions;
 use super::views::{self, INTERNAL};
 
 const MASTER: &str = MASTERS[0];
@@ -23,6 +24,7 @@ pub(super) fn lose_masters(subject: &mut Subject, before: &Model, after: &Model)
     let found = views::walk(&subject.path(""), "");
     check_recoverable_files(subject, &found, before);
     check_other_entries(subject, &found, before, backup);
+    versions::check_restored(subject, backup, before);
     for (point, tree) in &after.points {
         views::check_point(subject, *point, tree);
     }
@@ -97,6 +99,10 @@ fn restore_files(subject: &mut Subject, backup: &Model, after: &Model) {
                 subject.s3.abort_upload(&upload).unwrap();
             }
         }
+    }
+    if after.versions.is_some() {
+        // Adoption assigns new ids. The file backup has the former ones, with the markers and locks.
+        versions::destroy_all(subject).unwrap();
     }
     let mut extra = subject.keys(&[]);
     extra.retain(|key| !key.starts_with(INTERNAL) && !after.files.contains_key(key));

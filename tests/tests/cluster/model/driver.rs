@@ -1,7 +1,6 @@
 //! Performs steps through the command line, the mount and the gateway.
 
 use std::collections::BTreeMap;
-use std::error::Error;
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::Write;
 use std::os::unix::fs::{FileExt, PermissionsExt, chown, symlink};
@@ -15,13 +14,11 @@ use nix::fcntl::{FallocateFlags, fallocate};
 
 use super::state::{HOLE_BYTES, LINK_TARGET, Model, within};
 use super::step::{Data, Edit, Point, Step, Via, bucket_of, is_directory};
-use super::subject::{DEADLINE, FILE_BACKUP, MASTER_BACKUP, METADATA, Subject, VALUE_KEY, owner};
-use super::{disaster, faults, settings, space, views};
+use super::subject::{DEADLINE, FILE_BACKUP, MASTER_BACKUP, METADATA, Outcome, Subject, VALUE_KEY, owner, tagging};
+use super::{disaster, faults, settings, space, versions, views};
 
 const UNREACHABLE_QUOTA_BYTES: usize = 1 << 30;
 const LOCK_PERIOD: Duration = Duration::from_secs(10);
-
-type Outcome = Result<(), Box<dyn Error>>;
 
 /// Performs `step`, which changes the model from `before` to `after`.
 pub(super) fn perform(subject: &mut Subject, step: &Step, before: &Model, after: &Model) -> Outcome {
@@ -64,7 +61,7 @@ pub(super) fn perform(subject: &mut Subject, step: &Step, before: &Model, after:
             arguments.extend(arguments.contains(&"-r").then_some("--ignore-moves"));
             command(subject, &arguments)?;
         }
-        Step::Recode { scope, layout } => command(subject, &["recode", &pattern(scope), "--layout", layout])?,
+        Step::Recode { scope, layout } => recode(subject, scope, layout, before)?,
         Step::StartUpload { key, id } => {
             let upload = subject.s3.create_upload_with_header(key, METADATA, &id.to_string())?;
             subject.uploads.insert(*id, (upload, BTreeMap::new()));
@@ -79,6 +76,14 @@ pub(super) fn perform(subject: &mut Subject, step: &Step, before: &Model, after:
         }
         Step::CompleteUpload(key) => complete_upload(subject, key, before)?,
         Step::AbortUpload(key) => subject.s3.abort_upload(&subject.uploads[&before.uploads[key].id].0)?,
+        Step::SetVersioning { via, change } => versions::set_versioning(subject, *via, *change, before)?,
+        Step::ChangeVersion { via, key, serial, change } => versions::change(subject, *via, key, *serial, *change)?,
+        Step::DestroyVersions => versions::destroy_all(subject)?,
+        Step::Refused(step) => {
+            let error = perform(subject, step, before, after).err().ok_or("the step was not refused")?;
+            assert!(versions::is_refusal(&*error), "the step failed for another reason: {error}");
+        }
+        Step::Elect => faults::elect(subject),
         Step::Record(point) => record(subject, *point),
         Step::DeleteSnapshot(point) => delete_snapshot(subject, *point),
         Step::LockSnapshot(point) => lock_snapshot(subject, *point),
@@ -114,12 +119,7 @@ pub(super) fn perform(subject: &mut Subject, step: &Step, before: &Model, after:
 }
 
 fn command(subject: &Subject, arguments: &[&str]) -> Outcome {
-    command_with_codes(subject, arguments, &[0])
-}
-
-fn command_with_codes(subject: &Subject, arguments: &[&str], codes: &[i32]) -> Outcome {
-    let output = subject.cluster.run(arguments);
-    if output.code().is_some_and(|code| codes.contains(&code)) { Ok(()) } else { Err(output.to_string().into()) }
+    subject.run_with_codes(arguments, &[0])
 }
 
 /// Adds `-r` if `scope` is a directory.
@@ -164,10 +164,6 @@ fn post_form(subject: &mut Subject, key: &str, data: Data) -> Outcome {
     Ok(())
 }
 
-fn tagging(tag: u64) -> String {
-    format!("<Tagging><TagSet><Tag><Key>id</Key><Value>{tag}</Value></Tag></TagSet></Tagging>")
-}
-
 fn put_tree(subject: &Subject, directory: &str, data: Data) -> Outcome {
     let source = subject.local_directory();
     fs::set_permissions(&source, Permissions::from_mode(0o700))?;
@@ -206,19 +202,26 @@ fn remove_tree(subject: &mut Subject, via: Via, directory: &str, before: &Model)
 fn purge(subject: &mut Subject, scope: &str, before: &Model) -> Outcome {
     let former_keys = before.former_keys(scope);
     let blobs = if former_keys.is_empty() { Vec::new() } else { subject.lines(&["ls", &pattern(scope)]) };
-    // Exit code 5 reports versions that a snapshot holds.
-    let codes: &[i32] = match (before.is_held(scope), former_keys.iter().any(|key| before.is_held(key))) {
+    // Exit code 5 reports versions that a snapshot or a lock holds.
+    let is_held = before.is_held(scope) || before.has_locked_version(scope);
+    let codes: &[i32] = match (is_held, former_keys.iter().any(|key| before.is_held(key))) {
         (true, _) => &[5],
         (false, true) => &[0, 5],
         (false, false) => &[0],
     };
-    command_with_codes(subject, &recursive(&["rm", "--purge", "--yes", "-f", scope], scope), codes)?;
+    subject.run_with_codes(&recursive(&["rm", "--purge", "--yes", "-f", scope], scope), codes)?;
     for key in &former_keys {
         views::check_versions_are_gone(subject, key, |version| {
             blobs.iter().any(|blob| blob["uuid"] == version["uuid"])
         });
     }
     Ok(())
+}
+
+fn recode(subject: &Subject, scope: &str, layout: &str, before: &Model) -> Outcome {
+    // A locked file is reported, unless it already has the layout.
+    let codes: &[i32] = if before.has_locked_version(scope) { &[0, 1, 5] } else { &[0] };
+    subject.run_with_codes(&["recode", &pattern(scope), "--layout", layout], codes)
 }
 
 fn complete_upload(subject: &mut Subject, key: &str, before: &Model) -> Outcome {
@@ -273,5 +276,5 @@ fn restore_files(subject: &Subject, scope: &str, overwrites: bool) -> Outcome {
     }
     arguments.extend(overwrites.then_some("--overwrite"));
     // Exit code 4 reports skipped keys. They may differ only in their times, which the model does not have.
-    command_with_codes(subject, &arguments, if overwrites { &[0] } else { &[0, 4] })
+    subject.run_with_codes(&arguments, if overwrites { &[0] } else { &[0, 4] })
 }

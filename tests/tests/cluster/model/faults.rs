@@ -1,4 +1,4 @@
-//! Wrong clocks and brief shortages of space. Neither changes the model.
+//! Elections, wrong clocks and brief shortages of space. None changes the model.
 
 use std::time::Duration;
 
@@ -28,6 +28,13 @@ fn history_start(subject: &Subject) -> Value {
         let output = subject.cluster.run(&["status", "--json"]);
         output.succeeded().then(|| output.json::<Value>()["history"]["oldest"].take())
     })
+}
+
+pub(super) fn elect(subject: &Subject) {
+    let former = subject.cluster.elected();
+    subject.cluster.dev_kill(&former).expect_success();
+    assert_ne!(subject.cluster.elected(), former);
+    subject.cluster.restart_daemons(&[&former]);
 }
 
 /// Shifts the clock of a daemon, or else of the commands.

@@ -3,12 +3,14 @@
 //! There are few keys, and most steps act on the key of the previous step or on a directory above it, so that the
 //! features meet.
 
+mod versions;
+
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
 use rand::{RngExt, SeedableRng};
 
 use super::state::{Model, SENTINEL, Tree, within};
-use super::step::{Data, Edit, MASTERS, Point, Setting, Step, Via, bucket_of, is_directory, parents};
+use super::step::{Data, Edit, MASTERS, Mode, Point, Setting, Step, Via, bucket_of, is_directory, parents};
 
 const BUCKETS: [&str; 2] = ["one/", "two/"];
 const SUBDIRECTORIES: [&str; 4] = ["one/d/", "one/e/", "two/d/", "two/e/"];
@@ -27,13 +29,13 @@ const CLOCK_OFFSETS: [i64; 4] = [-YEAR_SECONDS, -7200, 7200, YEAR_SECONDS];
 const MAX_GATEWAY_OFFSET: i64 = 600;
 const MAX_SNAPSHOTS: usize = 2;
 /// Number of draws before the backup of the masters, between the backup and their loss, and afterwards.
-const DRAWS_PER_PHASE: usize = 24;
+const DRAWS_PER_PHASE: usize = 18;
 
 /// Adds some steps, or returns `None` if the state does not allow them.
 type Draw = fn(&mut Generator) -> Option<()>;
 
 /// The draws with their weights.
-const DRAWS: [(usize, Draw); 28] = [
+const DRAWS: [(usize, Draw); 35] = [
     (6, Generator::write),
     (1, Generator::put_tree),
     (2, Generator::post_form),
@@ -62,6 +64,13 @@ const DRAWS: [(usize, Draw); 28] = [
     (3, Generator::wrong_clock),
     (1, Generator::shortage),
     (1, Generator::locked_snapshot),
+    (1, Generator::elect),
+    (2, Generator::suspension),
+    (1, Generator::default_retention),
+    (6, Generator::destroy_version),
+    (4, Generator::lock_version),
+    (3, Generator::use_version),
+    (1, Generator::repeat_deletion),
 ];
 
 pub(super) fn steps(seed: u64) -> Vec<Step> {
@@ -72,9 +81,14 @@ pub(super) fn steps(seed: u64) -> Vec<Step> {
         focus: "one/d/a".to_owned(),
         last_id: 0,
         undoes_trees: !seed.is_multiple_of(3),
+        retention_mode: Mode::Governance,
     };
     generator.phases();
     generator.ending();
+    if generator.undoes_trees {
+        generator.compliance();
+    }
+    assert!(!generator.model.is_unspecified, "seed {seed} has a step with an unspecified result");
     generator.steps
 }
 
@@ -85,8 +99,10 @@ struct Generator {
     /// The file key that was drawn last.
     focus: String,
     last_id: u64,
-    /// Whether to use `rm -r`, `revert -r`, `undelete --at`, `undo`, locks and faults.
+    /// Whether to use `rm -r`, `revert -r`, `undelete --at`, `undo`, versioning, locks and faults.
     undoes_trees: bool,
+    /// The strictest mode that is drawn.
+    retention_mode: Mode,
 }
 
 impl Generator {
@@ -96,6 +112,9 @@ impl Generator {
         }
         let large_phase = self.pick([0, 1, 1, 2]);
         for phase in 0..3 {
+            if self.undoes_trees {
+                self.open_phase(phase);
+            }
             let early = self.rng.random_range(DRAWS_PER_PHASE / 2..=DRAWS_PER_PHASE);
             self.draw(early);
             if large_phase == Some(phase) {
@@ -117,6 +136,7 @@ impl Generator {
         self.extend(model.snapshots().flat_map(|(point, _)| [Step::VerifyPoint(*point), Step::DeleteSnapshot(*point)]));
         self.extend(model.uploads.into_keys().map(Step::AbortUpload));
         if self.undoes_trees {
+            self.push(Step::DestroyVersions);
             self.extend(BUCKETS.map(|bucket| Step::Purge(bucket.to_owned())));
         } else {
             self.remove_all();
@@ -136,6 +156,9 @@ impl Generator {
     }
 
     fn remove_all(&mut self) {
+        if self.model.versions.is_some() {
+            self.push(Step::DestroyVersions);
+        }
         for bucket in BUCKETS.map(str::to_owned) {
             self.prepare(Via::S3, &bucket);
             if within(&self.model.files, &bucket).len() > 1 {
@@ -148,8 +171,19 @@ impl Generator {
     fn draw(&mut self, mut count: usize) {
         while count > 0 {
             let draw = self.pick(DRAWS.into_iter().flat_map(|(weight, draw)| vec![draw; weight])).unwrap();
-            count -= usize::from(draw(self).is_some());
+            count -= usize::from(self.attempt(draw));
         }
+    }
+
+    /// Runs a draw. Discards its steps and returns false if it fails, or if the model cannot predict their result.
+    fn attempt(&mut self, draw: Draw) -> bool {
+        let (model, count) = (self.model.clone(), self.steps.len());
+        let is_drawn = draw(self).is_some() && !self.model.is_unspecified;
+        if !is_drawn {
+            self.model = model;
+            self.steps.truncate(count);
+        }
+        is_drawn
     }
 
     /// Adds a step. Always returns `Some`, so that a draw can end with it.
@@ -425,6 +459,10 @@ impl Generator {
         self.write();
         self.push(Step::VerifyPoint(before));
         self.push(Step::VerifyPoint(after))
+    }
+
+    fn elect(&mut self) -> Option<()> {
+        if self.undoes_trees && !self.steps.contains(&Step::LoseMasters) { self.push(Step::Elect) } else { None }
     }
 
     fn shortage(&mut self) -> Option<()> {

@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use super::state::{Model, within};
 use super::subject::{DEADLINE, Subject};
+use super::versions;
 
 /// A block of zeros. Its size divides every row.
 const ZEROS: [u8; 4096] = [0; 4096];
@@ -23,6 +24,8 @@ struct Accounts {
     files: u64,
     #[serde(rename = "uploads_bytes")]
     uploads: u64,
+    #[serde(rename = "noncurrent_bytes", default)]
+    noncurrent: u64,
     #[serde(rename = "snapshots_bytes")]
     snapshots: u64,
     #[serde(rename = "history_bytes")]
@@ -35,9 +38,22 @@ struct Accounts {
 
 /// Returns the bytes that a quota on `prefix` may count. Zeros may be holes; without them the range has one value.
 pub(super) fn usage(model: &Model, prefix: &str) -> RangeInclusive<usize> {
+    let (current, noncurrent) = (current_usage(model, prefix), noncurrent_usage(model, prefix));
+    current.start() + noncurrent.start()..=current.end() + noncurrent.end()
+}
+
+fn noncurrent_usage(model: &Model, prefix: &str) -> RangeInclusive<usize> {
+    stored_bytes(&model.noncurrent_files(prefix).into_iter().map(|file| file.bytes).collect::<Vec<_>>())
+}
+
+fn current_usage(model: &Model, prefix: &str) -> RangeInclusive<usize> {
     let uploads = model.uploads.iter().filter(|(key, _)| key.starts_with(prefix));
     let parts = uploads.flat_map(|(_, upload)| upload.parts.values().cloned());
     let contents: Vec<Bytes> = within(&model.files, prefix).into_values().map(|file| file.bytes).chain(parts).collect();
+    stored_bytes(&contents)
+}
+
+fn stored_bytes(contents: &[Bytes]) -> RangeInclusive<usize> {
     let blocks = contents.iter().flat_map(|bytes| bytes.chunks(ZEROS.len()));
     blocks.filter(|block| !ZEROS.starts_with(block)).map(<[u8]>::len).sum()..=contents.iter().map(Bytes::len).sum()
 }
@@ -47,9 +63,12 @@ pub(super) fn check_quotas(subject: &mut Subject, model: &Model) {
     let quotas = listed["quotas"].as_array().unwrap();
     assert!(quotas.iter().map(|quota| &quota["prefix"]).eq(&model.quotas), "wrong quotas: {listed}");
     for (quota, prefix) in quotas.iter().zip(&model.quotas) {
-        let (bytes, keys) = (usage(model, prefix), within(&model.files, prefix).len());
+        let noncurrent =
+            model.noncurrent_files(prefix).len() + versions::noncurrent_directories(subject, model, prefix);
+        let (bytes, keys) = (usage(model, prefix), within(&model.files, prefix).len() + noncurrent);
         if !bytes.contains(&usize::deserialize(&quota["used_bytes"]).unwrap()) || quota["used_keys"] != keys {
-            subject.report("a quota counts each file and part once", format!("{quota}, not {bytes:?} and {keys} keys"));
+            subject
+                .report("a quota counts each version and part once", format!("{quota}, not {bytes:?} and {keys} keys"));
         }
     }
 }
@@ -94,9 +113,9 @@ fn check_chunks(subject: &Subject, model: &Model) -> Result<(), String> {
 fn check_accounts(subject: &Subject, model: &Model) -> Result<(), String> {
     let status = status(subject);
     let space = Accounts::deserialize(&status["space"]).map_err(|error| error.to_string())?;
-    let in_use = space.files + space.uploads + space.snapshots + space.history;
+    let in_use = space.files + space.uploads + space.noncurrent + space.snapshots + space.history;
     let largest_file = model.files.keys().filter(|key| !key.ends_with('/') && !model.uploads.contains_key(*key));
-    let largest_file = largest_file.map(|key| *usage(model, key).start()).max().unwrap_or(0);
+    let largest_file = largest_file.map(|key| *current_usage(model, key).start()).max().unwrap_or(0);
     let rules = [
         ("the counts are current", status["counts_age_s"].is_null()),
         ("no job fails", status["failing_jobs"][0].is_null()),
@@ -105,7 +124,8 @@ fn check_accounts(subject: &Subject, model: &Model) -> Result<(), String> {
         ("at most half is reclaimable", space.reclaimable <= in_use),
         ("only referenced data is in use", in_use <= model.referenced_bytes() as u64),
         ("the files are counted", space.files >= largest_file as u64),
-        ("only current data counts as current", space.files + space.uploads <= *usage(model, "").end() as u64),
+        ("only current data counts as current", space.files + space.uploads <= *current_usage(model, "").end() as u64),
+        ("only noncurrent versions count as such", space.noncurrent <= *noncurrent_usage(model, "").end() as u64),
         ("only open uploads are counted", space.uploads == 0 || !model.uploads.is_empty()),
         ("only existing snapshots are counted", space.snapshots == 0 || model.snapshots().count() > 0),
         ("a history that is off is empty", space.history == 0 || model.has_history),

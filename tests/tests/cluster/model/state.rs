@@ -1,11 +1,15 @@
 //! The model: the state that the documentation promises after each step. It does no I/O.
 
+mod versions;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use bytes::Bytes;
 
 use super::step::{Edit, Point, Setting, Step, Via, bucket_of, is_directory, parents};
+pub(super) use versions::Version;
+use versions::Versions;
 
 /// An empty file that no step removes. Locking it brings the mount up to date (S78).
 pub(super) const SENTINEL: &str = "sentinel";
@@ -113,6 +117,14 @@ pub(super) struct Model {
     pub(super) unrecoverable: BTreeSet<String>,
     /// All contents that any file has had.
     pub(super) all_contents: Vec<Bytes>,
+    /// `None` while no bucket has versioning.
+    pub(super) versions: Option<Versions>,
+    /// The keys that may have changed since each point. For a point that is missing, all may have.
+    changed_keys: BTreeMap<Point, BTreeSet<String>>,
+    /// The contents that may have a stored `ETag` although S3 did not write them: copied or restored ones.
+    contents_with_etags: Vec<Bytes>,
+    /// Set by a step whose versions the model cannot predict. The generator discards such steps.
+    pub(super) is_unspecified: bool,
 }
 
 impl Model {
@@ -121,6 +133,14 @@ impl Model {
     }
 
     pub(super) fn apply(&mut self, step: &Step) {
+        let before = self.versions.is_some().then(|| self.clone());
+        self.change(step);
+        if let Some(before) = before {
+            self.follow_files(step, &before);
+        }
+    }
+
+    fn change(&mut self, step: &Step) {
         match step {
             Step::Write { via: Via::S3, key, data, .. } => self.write(key, File::object(data.bytes(), Some(data.id))),
             Step::Write { via, key, data, mode } => {
@@ -179,7 +199,10 @@ impl Model {
                 }
             }
             Step::AbortUpload(key) => drop(self.uploads.remove(key)),
-            Step::Record(point) => drop(self.points.insert(*point, self.files.clone())),
+            Step::Record(point) => self.record(*point),
+            Step::SetVersioning { change, .. } => self.set_versioning(*change),
+            Step::ChangeVersion { key, serial, change, .. } => self.change_version(key, *serial, *change),
+            Step::DestroyVersions => self.destroy_versions(),
             Step::DeleteSnapshot(point) => self.delete_snapshot(*point),
             Step::SetHistory(true) => self.has_history = true,
             Step::SetHistory(false) => self.end_history(),
@@ -204,6 +227,8 @@ impl Model {
             Step::LoseMasters => self.lose_masters(),
             Step::Undo { key, before, moved_to } => self.undo(key, *before, moved_to.as_deref()),
             Step::LockSnapshot(_)
+            | Step::Refused(_)
+            | Step::Elect
             | Step::ShiftClock { .. }
             | Step::RunShortOfSpace(_)
             | Step::SetLayout(_)
@@ -233,7 +258,8 @@ impl Model {
     pub(super) fn referenced_bytes(&self) -> usize {
         let files = self.snapshots().flat_map(|(_, tree)| tree.values()).chain(self.files.values());
         let others = self.uploads.values().map(Upload::length).chain(self.history_bytes.values().copied());
-        files.map(|file| file.bytes.len()).chain(others).sum()
+        let noncurrent = self.noncurrent_files("").into_iter().map(|file| file.bytes.len());
+        files.map(|file| file.bytes.len()).chain(others).chain(noncurrent).sum()
     }
 
     /// Returns the files that `undelete` restores in `scope`, without their parents.
@@ -260,7 +286,15 @@ impl Model {
         self.files.get(key)?.tag
     }
 
+    fn record(&mut self, point: Point) {
+        self.points.insert(point, self.files.clone());
+        self.changed_keys.insert(point, BTreeSet::new());
+    }
+
     fn keep_version(&mut self, key: &str) {
+        for changed in self.changed_keys.values_mut() {
+            changed.insert(key.to_owned());
+        }
         if let Some(file) = self.files.get(key).filter(|_| self.has_history) {
             *self.history_bytes.entry(key.to_owned()).or_default() += file.bytes.len();
         }
@@ -315,6 +349,7 @@ impl Model {
         let source = self.files[from].clone();
         let has_other_owner = self.files.get(to).is_some_and(|file| file.has_other_owner);
         if via == Via::S3 {
+            self.contents_with_etags.push(source.bytes.clone());
             self.set(to, File { tag: source.tag, ..File::object(source.bytes, source.object) });
             // A large object that S3 wrote has data on the nodes, so its copy is recorded there too.
             if source.object.is_some() && self.files[to].bytes.len() > INLINE_BYTES {
@@ -420,7 +455,7 @@ impl Model {
             self.rename(moved_to, key);
         }
         for key in moved_to.into_iter().chain([key]) {
-            self.apply(&Step::Revert { scope: key.to_owned(), at: before });
+            self.change(&Step::Revert { scope: key.to_owned(), at: before });
         }
     }
 
@@ -447,9 +482,13 @@ impl Model {
 
     fn restore_files(&mut self, scope: &str, overwrites: bool) {
         let backup = self.file_backup.clone().unwrap();
+        if self.versions.is_none() {
+            self.versions.clone_from(&backup.versions);
+        }
         let mut files = within(&backup.files, scope);
         files.retain(|key, _| overwrites || !self.files.contains_key(key));
         self.bring_back(&files, &backup.files);
+        self.contents_with_etags.extend(files.values().map(|file| file.bytes.clone()));
         // The parents return even if every selected file exists.
         self.bring_back_parents(scope, &backup.files);
         for key in files.keys() {
@@ -460,10 +499,12 @@ impl Model {
         }
     }
 
-    /// The files stay as they are. Snapshots and uploads remain if they are unchanged since the backup.
+    /// Files and versions stay as they are. Snapshots and uploads remain if they are unchanged since the backup.
     fn lose_masters(&mut self) {
         let backup = self.master_backup.take().unwrap();
         self.quotas.clone_from(&backup.quotas);
+        self.changed_keys.clear();
+        self.contents_with_etags.clone_from(&self.all_contents);
         self.points.retain(|point, _| backup.points.contains_key(point));
         self.uploads.retain(|key, upload| backup.uploads.get(key) == Some(&*upload));
         self.end_history();

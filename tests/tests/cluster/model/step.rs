@@ -8,6 +8,8 @@ use cairn_tests::workload::random_bytes;
 
 /// Only the first remains after [`Step::LoseMasters`].
 pub(super) const MASTERS: [&str; 3] = ["master-1", "master-2", "master-3"];
+/// The bucket that gets versioning.
+pub(super) const VERSIONED: &str = "two/";
 
 /// The interface through which a step changes data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,6 +52,44 @@ pub(super) enum Setting {
 
 impl Setting {
     pub(super) const ALL: [Self; 4] = [Self::PublicAcl, Self::Policy, Self::Tags, Self::Cors];
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    Governance,
+    Compliance,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Retention {
+    pub(super) mode: Mode,
+    /// Two or more days from the start of the run, or `None` for the bucket's default of one day.
+    pub(super) days: Option<u32>,
+}
+
+/// A change of the settings of [`VERSIONED`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Versioning {
+    Enable,
+    Suspend,
+    /// Enables object lock, and sets or removes the default retention.
+    Lock(Option<Mode>),
+}
+
+/// A request that names a version. `bypasses` asks to bypass governance retention.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum VersionChange {
+    Destroy {
+        bypasses: bool,
+    },
+    Retain {
+        retention: Option<Retention>,
+        bypasses: bool,
+    },
+    Hold(bool),
+    Tag(u64),
+    /// Copies the version onto its own key.
+    Copy,
 }
 
 /// A recorded state, for `--at` and `--since`.
@@ -165,6 +205,22 @@ pub(super) enum Step {
     /// Completes an upload. A quota on its bucket has no free space meanwhile, since the parts are already charged.
     CompleteUpload(String),
     AbortUpload(String),
+    SetVersioning {
+        via: Via,
+        change: Versioning,
+    },
+    ChangeVersion {
+        via: Via,
+        key: String,
+        serial: u64,
+        change: VersionChange,
+    },
+    /// Empties the versioned bucket, despite holds and governance retention.
+    DestroyVersions,
+    /// Tries a step that a lock or the state of the bucket forbids. It must fail and change nothing.
+    Refused(Box<Step>),
+    /// Kills the elected master, and restarts it after the election.
+    Elect,
     Record(Point),
     /// Locks a snapshot for some seconds.
     LockSnapshot(Point),

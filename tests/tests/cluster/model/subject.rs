@@ -1,11 +1,13 @@
-//! The cluster under test with its mount and gateway, and the values that they assigned during a run.
+//! The cluster under test with its mount and gateways, and the values that they assigned during a run.
 
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
+use cairn_master::clock::{SystemClock, WallClock};
 use cairn_tests::host_readings::HostReadings;
 use cairn_tests::s3_client::{PayloadSigning, S3Client, S3Endpoint, Upload};
 use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, fuse, wait};
@@ -14,6 +16,7 @@ use serde_json::Value;
 
 use super::state::SENTINEL;
 use super::step::{MASTERS, Point};
+use crate::s3::extra_gateway::ExtraGateway;
 
 /// Timeout for background work.
 pub(super) const DEADLINE: Duration = Duration::from_mins(2);
@@ -26,10 +29,18 @@ pub(super) const FILE_BACKUP: &str = "file-backup";
 pub(super) const MASTER_BACKUP: &str = "master-backup";
 const OTHER_OWNER: (u32, u32) = (4242, 4343);
 
+pub(super) type Outcome = Result<(), Box<dyn Error>>;
+
 pub(super) struct Subject {
+    _other_gateway: ExtraGateway,
     pub(super) cluster: DevCluster,
     pub(super) readings: HostReadings,
     pub(super) s3: S3Client,
+    /// The client of the second gateway.
+    pub(super) other_s3: S3Client,
+    pub(super) started: SystemTime,
+    /// The id of each version, by its serial in the model.
+    pub(super) version_ids: BTreeMap<u64, String>,
     /// Each upload with the `ETag`s of its parts, by its id in the model.
     pub(super) uploads: BTreeMap<u64, (Upload, BTreeMap<usize, String>)>,
     /// The `ETag` of each S3 write.
@@ -44,6 +55,7 @@ pub(super) struct Subject {
 
 impl Subject {
     pub(super) fn start() -> Self {
+        let started = SystemTime::UNIX_EPOCH + Duration::from_millis(SystemClock.unix_ms());
         let readings = HostReadings::compile();
         let options = ClusterOptions::small().masters(MASTERS.len()).preloading(readings.library());
         let cluster = DevCluster::start(options.s3().mounted_with_directories());
@@ -51,8 +63,14 @@ impl Subject {
         let sentinel = File::create(cluster.mount_path().join(SENTINEL)).unwrap();
         sentinel.set_permissions(Permissions::from_mode(0o600)).unwrap();
         sentinel.sync_all().unwrap();
+        let endpoint = S3Endpoint::from_env_file(&cluster.dir().join("s3.env"));
+        let other = ExtraGateway::start(&cluster, "other-gateway", "");
         Self {
-            s3: S3Client::new(S3Endpoint::from_env_file(&cluster.dir().join("s3.env")), PayloadSigning::Unsigned),
+            s3: S3Client::new(endpoint.clone(), PayloadSigning::Unsigned),
+            other_s3: S3Client::new(S3Endpoint { address: other.address(), ..endpoint }, PayloadSigning::Unsigned),
+            _other_gateway: other,
+            started,
+            version_ids: BTreeMap::new(),
             cluster,
             readings,
             locks: BTreeMap::new(),
@@ -73,6 +91,12 @@ impl Subject {
     #[track_caller]
     pub(super) fn run(&self, arguments: &[&str]) -> CommandOutput {
         self.cluster.run(arguments).expect_success()
+    }
+
+    /// Runs a command, and fails unless it exits with one of `codes`.
+    pub(super) fn run_with_codes(&self, arguments: &[&str], codes: &[i32]) -> Outcome {
+        let output = self.cluster.run(arguments);
+        if output.code().is_some_and(|code| codes.contains(&code)) { Ok(()) } else { Err(output.to_string().into()) }
     }
 
     /// Returns the contents of `key`, whose digest `cairn get` verifies.
@@ -114,6 +138,10 @@ impl Subject {
         File::open(&root).unwrap().sync_all().unwrap();
         File::open(self.path(SENTINEL)).unwrap().lock_shared().unwrap();
     }
+}
+
+pub(super) fn tagging(tag: u64) -> String {
+    format!("<Tagging><TagSet><Tag><Key>id</Key><Value>{tag}</Value></Tag></TagSet></Tagging>")
 }
 
 /// Returns the user and group of a file. Only root can give a file to another owner.

@@ -20,7 +20,6 @@ pub(super) const INTERNAL: &str = ".s3/";
 
 /// Checks all names, sizes and permissions, and reads the selected files in all three ways.
 pub(super) fn check_files(subject: &mut Subject, model: &Model, is_selected: impl Fn(&str) -> bool) {
-    subject.synchronize_mount();
     let (internal, listed): (Vec<_>, Vec<_>) = subject.keys(&[]).into_iter().partition(|key| key.starts_with(INTERNAL));
     if !internal.is_empty() {
         subject.report("a pattern does not match the keys of uploads", format!("{internal:?}"));
@@ -103,9 +102,10 @@ pub(super) fn check_purged(subject: &mut Subject, scope: &str, before: &Model, a
     }
 }
 
-/// Checks that `key` has none of the selected versions, except in snapshots.
+/// Checks that `key` has none of the selected versions, except in snapshots. `versions` checks those of S3.
 pub(super) fn check_versions_are_gone(subject: &mut Subject, key: &str, is_selected: impl Fn(&Value) -> bool) {
-    let versions = subject.lines(&["versions", key]);
+    let mut versions = subject.lines(&["versions", key]);
+    versions.retain(|version| version["version_id"].is_null());
     if let Some(version) = versions.iter().find(|version| is_selected(version) && version["snapshots"][0].is_null()) {
         subject.report("a purged file has no version", format!("{key} has {version}"));
     }
