@@ -58,6 +58,7 @@ const CALLS: [(Audience, &[&str]); 8] = [
             // A request without keys needs no rights.
             "History/ListLostSettings",
             "Directories/TouchDirectories",
+            "ObjectVersions/DeleteObjects",
             "History/ResolvePoint",
             "History/ListSnapshots",
             // A request without a name means the session's temporary snapshot.
@@ -95,6 +96,11 @@ const CALLS: [(Audience, &[&str]); 8] = [
             "History/RestoreVersion",
             "History/CreateSnapshot",
             "Buckets/GetBucketSettings",
+            "ObjectVersions/ListObjectVersions",
+            "ObjectVersions/SetObjectLock",
+            "ObjectVersions/ImportDeleteMarker",
+            "ObjectVersions/CommitVersion",
+            "ObjectVersions/ChangeVersionAttributes",
             "KeyValue/Get",
             "KeyValue/List",
             "KeyValue/Put",
