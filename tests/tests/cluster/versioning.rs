@@ -1,4 +1,5 @@
 //! Versioning and object lock, through every interface.
 
+mod compliance;
 mod fixture;
 mod lifecycle_rules;
