@@ -7,6 +7,7 @@
 mod tests;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,6 +16,7 @@ use cairn_proto::wire::get_quotas_request::Target;
 use cairn_proto::{Refusal, wire};
 use tonic::async_trait;
 
+use crate::state::cluster_clock::ClusterClock;
 use crate::state::failure::{Failure, StateError};
 use crate::state::format::plan_use_of_history;
 use crate::state::job::{Job, JobSpec};
@@ -33,6 +35,7 @@ const COUNT_INTERVAL: Duration = Duration::from_millis(200);
 #[derive(Clone)]
 pub(crate) struct QuotaManager {
     ledger: Ledger,
+    clock: Arc<ClusterClock>,
 }
 
 /// The correction of a quota's counters, valid while the marker of the count has `version`.
@@ -44,8 +47,8 @@ struct Count {
 
 impl QuotaManager {
     /// Creates the quota manager for one election.
-    pub(crate) fn new(ledger: Ledger) -> Self {
-        Self { ledger }
+    pub(crate) fn new(ledger: Ledger, clock: Arc<ClusterClock>) -> Self {
+        Self { ledger, clock }
     }
 
     /// Creates, changes or removes a quota.
@@ -70,9 +73,17 @@ impl QuotaManager {
     pub(crate) async fn get(&self, request: wire::GetQuotasRequest) -> Result<wire::GetQuotasResponse, Failure> {
         let view = self.ledger.view_at(request.min_applied_index).await?;
         self.ledger.read_keys(view, |state| {
-            let (start, entry) = match request.target.unwrap_or(Target::Prefix(String::new())) {
-                Target::Key(key) => (key.clone(), state.stamped_entry(&key.try_into().map_err(Refusal::from)?)?),
-                Target::Prefix(prefix) => (prefix, None),
+            let (key, start) = match request.target.unwrap_or(Target::Prefix(String::new())) {
+                Target::Key(key) => (Some(Key::try_from(key.as_str()).map_err(Refusal::from)?), key),
+                Target::Prefix(prefix) => (None, prefix),
+            };
+            let entry = key.as_ref().map_or(Ok(None), |key| state.stamped_entry(key))?;
+            let [kept_by_overwrite, kept_by_append] = match &key {
+                Some(key) if state.versioning_of(key.as_str())?.is_some() => {
+                    let kept = state.usage_kept_by_write(key, &self.clock.read(state)?)?;
+                    kept.map(|Usage { bytes, keys }| Some(wire::UsageGrowth { bytes, keys }))
+                }
+                _ => [None; 2],
             };
             let quotas = state.quotas_over(&KeyRules::read(state)?, &start)?;
             let upload_bytes = if quotas.is_empty() { 0 } else { state.upload_bytes_for(&start)?.unsigned_abs() };
@@ -80,8 +91,8 @@ impl QuotaManager {
                 quotas,
                 key_bytes: entry.map_or(0, |entry| entry.stored_bytes()) + upload_bytes,
                 key_exists: entry.is_some(),
-                kept_by_overwrite: None,
-                kept_by_append: None,
+                kept_by_overwrite,
+                kept_by_append,
                 shortage: self.ledger.shortage().unwrap_or_default(),
             })
         })

@@ -181,7 +181,7 @@ impl LeaderState {
             directories: Directories::new(context.clone()),
             history: HistoryManager::new(context.clone()),
             buckets: BucketManager::new(context.clone()),
-            quotas: QuotaManager::new(ledger.clone()),
+            quotas: QuotaManager::new(ledger.clone(), Arc::clone(&context.clock)),
             adoption: Adoption::new(context.clone()),
             snapshot_retention: SnapshotRetention::new(context.clone()),
             values: KeyValueManager::new(ledger.clone()),

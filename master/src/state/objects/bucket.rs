@@ -144,6 +144,18 @@ impl State<'_> {
         Ok([self.usage_kept_by_new_version(old, Some(entry))?, self.usage_kept_by_new_version(new, replaced.as_ref())?])
     }
 
+    /// Predicts the usage that an overwrite of `key`, and an append to it, add in its noncurrent versions.
+    pub(crate) fn usage_kept_by_write(&self, key: &Key, now: &ClusterTime) -> Result<[Usage; 2], StateError> {
+        let Some(latest) = self.find_object_version(key, None)? else { return Ok([Usage::default(); 2]) };
+        let by_overwrite = self.usage_kept_by_new_version(key.as_str(), latest.entry.as_ref())?;
+        let by_append = match (latest.is_replaced_by_append(now), latest.is_null) {
+            (false, _) => by_overwrite,
+            (true, true) => Usage::default(),
+            (true, false) => self.usage_kept_by_new_version(key.as_str(), None)?,
+        };
+        Ok([by_overwrite, by_append])
+    }
+
     /// Predicts the usage that a new version or marker adds in noncurrent versions of `key`, which has `current`.
     pub(crate) fn usage_kept_by_new_version(
         &self,

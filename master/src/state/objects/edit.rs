@@ -131,8 +131,7 @@ impl VersionEdit {
         Ok(())
     }
 
-    /// Like [`Self::push`], for contents that extend the latest version and make it redundant. The masters cannot verify
-    /// that, so they keep a version that is locked or was written through S3.
+    /// Like [`Self::push`], for contents that extend the latest version and may replace it.
     pub(crate) fn append(
         &mut self,
         state: &State<'_>,
@@ -140,7 +139,7 @@ impl VersionEdit {
         user_attributes: &UserAttributes,
         lock: &wire::ObjectLock,
     ) -> Result<(), Failure> {
-        if self.latest().is_some_and(|old| !old.is_locked(&self.now) && old.entry.is_some_and(|it| it.etag.is_none())) {
+        if self.latest().is_some_and(|old| old.is_replaced_by_append(&self.now)) {
             self.drop_record(state, self.head.latest_id, false)?;
         }
         self.push(state, Some(entry), user_attributes, lock)

@@ -131,6 +131,12 @@ impl ObjectVersion {
         self.lock.is_active(now)
     }
 
+    /// Returns whether an append makes the version redundant. The masters cannot verify an append, so they keep a
+    /// version that is locked or was written through S3.
+    pub(super) fn is_replaced_by_append(&self, now: &ClusterTime) -> bool {
+        !self.is_locked(now) && self.entry.is_some_and(|entry| entry.etag.is_none())
+    }
+
     /// Returns the usage that the version adds to that of its key's entry.
     pub(crate) fn usage(&self) -> Usage {
         Usage::of(self.entry.as_ref().filter(|_| !self.is_latest()))
