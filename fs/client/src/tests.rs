@@ -3,6 +3,7 @@
 mod blobs;
 mod lost_targets;
 mod metadata;
+mod object_versions;
 mod reading;
 mod relaying;
 mod restoring;

@@ -3,3 +3,5 @@
 mod compliance;
 mod fixture;
 mod lifecycle_rules;
+mod mount;
+mod rights;
