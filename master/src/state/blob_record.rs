@@ -44,6 +44,16 @@ impl BlobRecord {
         self.blob.state == BlobState::Live || self.versions > 0 || self.object_versions > 0
     }
 
+    /// Returns whether an object version points at the blob, but no key. Such data is as important as a file's.
+    pub(crate) fn is_noncurrent(&self) -> bool {
+        self.blob.state != BlobState::Live && self.object_versions > 0
+    }
+
+    /// Returns whether only the history can keep the blob from being collected.
+    pub(crate) fn is_expendable(&self) -> bool {
+        self.blob.state != BlobState::Live && self.object_versions == 0
+    }
+
     /// Fills in the deletion index of a record that was last written at log index `version`. The command that deletes a
     /// blob cannot know its own index and stores 0; a later write of the record stores the index.
     #[must_use]

@@ -49,8 +49,14 @@ impl State<'_> {
         Ok(record.last_key().clone())
     }
 
-    /// Like [`Self::latest_key_of_blob`], for a report that a damaged record must not prevent.
+    /// Like [`Self::latest_key_of_blob`], for a report that a damaged record must not prevent. A noncurrent
+    /// blob has the key of a version.
     pub(crate) fn reported_key_of_blob(&self, record: &BlobRecord) -> Result<Key, StateError> {
+        if record.is_noncurrent()
+            && let Some(version) = self.object_versions_of_blob(record, 1)?.pop()
+        {
+            return Ok(version.key);
+        }
         match self.latest_key_of_blob(record) {
             Err(StateError::Damaged(_)) => Ok(record.last_key().clone()),
             found => found,

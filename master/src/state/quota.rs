@@ -5,6 +5,7 @@ use cairn_proto::wire;
 
 use crate::state::failure::StateError;
 use crate::state::key_rules::KeyRules;
+use crate::state::objects::ObjectVersion;
 use crate::state::pending_rename::PendingRename;
 use crate::state::{State, damaged, decode, decode_key, decode_stamped_entry, encode, keys};
 use crate::store::{StoreSession, decode_counter};
@@ -63,7 +64,7 @@ impl State<'_> {
         Ok(Usage { bytes: decode_counter(bytes?.as_ref()), keys: decode_counter(keys?.as_ref()) })
     }
 
-    /// Scans the keys under `prefix` and the uploads to them, and returns their usage.
+    /// Scans the keys under `prefix`, their noncurrent versions and the uploads to them, and returns their usage.
     pub(crate) fn actual_usage(&self, prefix: &str) -> Result<Usage, StateError> {
         let mut usage = Usage { bytes: self.upload_bytes_under(prefix)?, keys: 0 };
         self.each(&[keys::KEYS, prefix.as_bytes()].concat(), |at, found| {
@@ -72,11 +73,20 @@ impl State<'_> {
             }
             Ok(())
         })?;
+        self.each(&keys::named(keys::OBJECTS, prefix), |at, found| {
+            usage = usage.plus(ObjectVersion::decode(at, &found.record)?.usage());
+            Ok(())
+        })?;
         // The first batch of a rename has charged all its keys to their new quotas.
         if let Some(pending) = PendingRename::read(self)?.filter(|it| it.has_taken_effect() && it.overlaps(prefix)) {
             pending.each_unmoved(self, |old, new, entry| {
                 let under = |key: &str| Usage::of(key.starts_with(prefix).then_some(entry));
                 usage = usage.plus(under(new)).minus(under(old));
+                for (key, kept) in [old, new].into_iter().zip(self.usage_kept_by_move(old, new, entry)?) {
+                    if key.starts_with(prefix) {
+                        usage = usage.plus(kept);
+                    }
+                }
                 Ok(())
             })?;
         }

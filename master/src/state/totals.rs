@@ -8,6 +8,7 @@ mod index;
 mod recount;
 mod segment_ids;
 mod spread;
+mod version_index;
 
 pub(crate) use derivation::{Account, plan_totals, ranges_in, union_bytes};
 pub(crate) use index::{Index, SegmentSet};
@@ -52,12 +53,16 @@ pub(crate) enum Counter {
     Chunks = 7,
     /// Segments on nodes, by [`Spread`].
     Spreads = 8,
-    /// Live blobs and their sizes without holes, by the number of code chunks if they have data.
+    /// Live blobs and their sizes without holes, by the number of code chunks if they have data. The blobs of noncurrent
+    /// versions count without a size.
     Blobs = 9,
     /// The bytes that unpaged blobs refer to, by [`Account`]. Shared bytes count once for each blob.
     Accounts = 10,
     /// The part of the history's account that is on nodes.
     HistoryOnNodes = 11,
+    /// Noncurrent object versions and their sizes without holes.
+    NoncurrentVersions = 12,
+    DeleteMarkers = 13,
 }
 
 /// A number of chunks and their total size.
@@ -126,14 +131,14 @@ impl Totals {
         (!self.has_outdated_spreads).then(|| spreads.collect())
     }
 
-    /// Returns the numbers of live blobs by their code chunks. A blob without data has no layout.
+    /// Returns the numbers of live and noncurrent blobs by their code chunks. A blob without data has no layout.
     pub(crate) fn blobs_by_code(&self) -> impl Iterator<Item = (Option<u32>, u64)> {
         self.subjects(Counter::Blobs).map(|(subject, [count, _])| (subject.first().copied().map(u32::from), count))
     }
 
     /// Returns the size of one account of [`Counter::Accounts`].
     pub(crate) fn account_bytes(&self, account: Account) -> u64 {
-        self.amount(Counter::Accounts, &[account as u8])[1]
+        self.amount(Counter::Accounts, &account.subject())[1]
     }
 
     /// Returns the counters that are not zero.

@@ -5,8 +5,9 @@ use std::hash::Hash;
 use std::time::Duration;
 
 use cairn_proto::ids::{BlobId, PageId, SegmentId};
-use cairn_proto::records::{BlobState, Extent, RowSet};
+use cairn_proto::records::{Extent, RowSet};
 
+use crate::state::blob_record::BlobRecord;
 use crate::state::failure::StateError;
 use crate::state::history::{Horizon, Snapshots};
 use crate::state::trim::{UserId, bytes_in, is_worth_trimming};
@@ -83,7 +84,7 @@ impl Release {
     /// Releases one version of a blob, or a blob without versions.
     fn blob(&mut self, state: &State<'_>, id: BlobId) -> Result<(), StateError> {
         self.records += 1;
-        let deleted = state.blob(id)?.map(|found| found.record).filter(|record| record.blob.state != BlobState::Live);
+        let deleted = state.blob(id)?.map(|found| found.record).filter(BlobRecord::is_expendable);
         let Some(record) = deleted else { return Ok(()) };
         if !release(&mut self.blobs, id, || Ok(record.versions))? {
             return Ok(());

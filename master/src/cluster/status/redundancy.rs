@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
 use cairn_proto::ids::{BlobId, PageId, SegmentId};
-use cairn_proto::records::{BlobState, ChunkPlace, Extent, Segment};
+use cairn_proto::records::{ChunkPlace, Extent, Segment};
 
 use super::domains::Domains;
 use crate::state::failure::StateError;
@@ -50,10 +50,11 @@ impl Availability {
 /// The numbers of blobs by their redundancy.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Redundancy {
-    /// Number of live blobs, by the number of chunks that their weakest segment can still lose.
+    /// Number of live and noncurrent blobs, by the number of chunks that their weakest segment can still lose.
     pub by_spare_chunks: BTreeMap<u32, u64>,
-    /// Number of live blobs that are currently unreadable.
+    /// Number of such blobs that are currently unreadable, and of the noncurrent ones among them.
     pub lost_blobs: u64,
+    pub lost_noncurrent_blobs: u64,
     /// The keys of the first lost blobs.
     pub lost_keys: Vec<String>,
     /// Number of former versions that are currently unreadable.
@@ -175,12 +176,13 @@ impl Count<'_> {
             }
             let found = &mut self.found;
             found.lost_versions += if health.is_lost { record.versions } else { 0 };
-            if record.blob.state != BlobState::Live {
+            if record.is_expendable() {
                 continue;
             }
             found.by_spare_chunks.entry(health.code).and_modify(|blobs| *blobs = blobs.saturating_sub(1));
             if health.is_lost {
                 found.lost_blobs += 1;
+                found.lost_noncurrent_blobs += u64::from(record.is_noncurrent());
                 if found.lost_keys.len() < LOST_KEYS_LIMIT {
                     found.lost_keys.push(self.state.reported_key_of_blob(&record)?.to_string());
                 }

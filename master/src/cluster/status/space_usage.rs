@@ -1,4 +1,4 @@
-//! Assigns each stored byte to the first account that refers to it: files, uploads, snapshots or history.
+//! Assigns each stored byte to the first [`Account`] that refers to it.
 //!
 //! The totals have the accounts of the segments that one unpaged blob uses. The other segments are *shared*, and are
 //! read with their users. The versions are read only while a snapshot exists.
@@ -26,9 +26,9 @@ const CACHE_LIMIT: usize = 2048;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct SpaceUsage {
     /// The bytes of each [`Account`].
-    by_account: [u64; 4],
+    by_account: [u64; Account::ALL.len()],
     segment_bytes: u64,
-    /// The user bytes of the segments on nodes that only versions use.
+    /// The user bytes of the segments on nodes that only former versions use.
     pub held_bytes: u64,
     /// The part of `held_bytes` that no snapshot holds.
     pub expendable_bytes: u64,
@@ -60,7 +60,7 @@ impl SpaceUsage {
 
     /// Returns the accounts, which add up to the size of all segments.
     pub(crate) fn accounts(&self) -> wire::SpaceAccounts {
-        let [files_bytes, uploads_bytes, snapshots_bytes, history_bytes] = self.by_account;
+        let [files_bytes, uploads_bytes, noncurrent_bytes, snapshots_bytes, history_bytes] = self.by_account;
         let reclaimable_bytes = self.by_account.into_iter().fold(self.segment_bytes, u64::saturating_sub);
         wire::SpaceAccounts {
             files_bytes,
@@ -68,7 +68,7 @@ impl SpaceUsage {
             snapshots_bytes,
             history_bytes,
             reclaimable_bytes,
-            noncurrent_bytes: 0,
+            noncurrent_bytes,
         }
     }
 
@@ -119,7 +119,7 @@ impl Count<'_> {
     fn visit_version(&mut self, version: &Version) -> Result<(), StateError> {
         let blob = if self.snapshots.hold(version) { self.state.blob(version.entry.entry.blob)? } else { None };
         let Some(record) = blob.map(|found| found.record) else { return Ok(()) };
-        if record.blob.state == BlobState::Live
+        if !record.is_expendable()
             || (record.versions > 1 && self.held_version(&record, version.key.as_str())?.as_ref() != Some(version))
         {
             return Ok(());
@@ -188,7 +188,8 @@ impl Count<'_> {
 
     fn read_blob(&self, id: BlobId) -> Result<User, StateError> {
         let Some(record) = self.state.blob(id)?.map(|found| found.record) else { return Ok(None) };
-        let is_held = record.versions > 0 && self.held_version(&record, record.blob.key.as_str())?.is_some();
+        let is_held = Account::of(&record) == Some(Account::History)
+            && self.held_version(&record, record.blob.key.as_str())?.is_some();
         let account = if is_held { Some(Account::Snapshots) } else { Account::of(&record) };
         Ok(account.map(|account| (account, record.blob.extents.into())))
     }
@@ -214,6 +215,9 @@ mod tests {
         let ranges = [(Account::History, (0, 50)), (Account::Files, (10, 30)), (Account::Snapshots, (20, 40))];
         let mut usage = SpaceUsage { segment_bytes: 70, ..SpaceUsage::default() };
         usage.add(&ranges.into(), 70);
-        assert_eq!((usage.by_account, usage.accounts().reclaimable_bytes, usage.held_bytes), ([20, 0, 10, 20], 20, 0));
+        assert_eq!(
+            (usage.by_account, usage.accounts().reclaimable_bytes, usage.held_bytes),
+            ([20, 0, 0, 10, 20], 20, 0)
+        );
     }
 }

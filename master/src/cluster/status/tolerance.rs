@@ -69,7 +69,7 @@ impl<'a> Goal<'a> {
         masters: &[wire::MasterStatus],
     ) -> wire::Tolerance {
         let Some(mut spreads) = totals.spreads() else { return self.unknown_tolerance() };
-        // Former versions cannot be recoded, so they are reported apart.
+        // Versions cannot be recoded, so they are reported apart. Noncurrent ones still limit the tolerance.
         spreads.retain(|spread| exposed.lost_blobs > 0 || !self.is_exposed(spread));
         let voters: Vec<_> = masters.iter().filter(|master| master.voter).collect();
         let spare_masters = voters.len().saturating_sub(1) / 2;
@@ -99,8 +99,8 @@ impl<'a> Goal<'a> {
             nodes: lower_codes.first().copied().unwrap_or(spare),
             masters: narrow(spare_masters),
             domains: domains.collect(),
-            exposed_files: exposed.lost_blobs,
-            exposed_versions: exposed.lost_versions,
+            exposed_files: exposed.lost_blobs - exposed.lost_noncurrent_blobs,
+            exposed_versions: exposed.lost_versions + exposed.lost_noncurrent_blobs,
             chosen_layouts: chosen.into_iter().collect(),
             former_layouts: former.into_iter().collect(),
             ..self.unknown_tolerance()

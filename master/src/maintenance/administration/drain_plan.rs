@@ -30,7 +30,7 @@ pub(crate) enum DrainBlocker {
     /// Every other writable node already holds a chunk of the same segment.
     #[error(
         "some files already have a chunk on every other node ({files} in total, including {}); add a node \
-         first, or rewrite these files so that they use layout {layout}",
+         first, or rewrite these files so that they use layout {layout}, and delete their former versions",
         .keys.join(", ")
     )]
     NoOtherNode {

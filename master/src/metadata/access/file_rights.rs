@@ -16,15 +16,20 @@ pub(crate) fn permits(rights: Option<&Rights>, right: Right, key: &str) -> bool 
     rights.is_none_or(|rights| is_granted(&rights.grants, right, key))
 }
 
-/// Returns whether `grants` allow reading a blob under its current or last key, or as a former version of another key.
+/// Returns whether `grants` allow reading a blob under its current or last key, or as a version of another key.
 pub(crate) fn may_read_blob(state: &State<'_>, grants: &[Grant], record: &BlobRecord) -> Result<bool, StateError> {
     let may_read = |key: &str| is_granted(grants, Right::Read, key);
     let (id, first_key) = (record.blob.id, record.blob.key.as_str());
     let may_read_latest = may_read(state.latest_key_of_blob(record)?.as_str());
+    if may_read_latest && record.blob.state == BlobState::Live {
+        return Ok(true);
+    }
+    if state.object_versions_of_blob(record, EXAMINED_LIMIT)?.iter().any(|version| may_read(version.key.as_str())) {
+        return Ok(true);
+    }
     if record.versions == 0 {
         // A deleted blob without a version remains only for open handles, which lose their right with the file.
-        let is_live = record.blob.state == BlobState::Live;
-        let file_key = if is_live { None } else { state.latest_key_of_file(record.file)? };
+        let file_key = state.latest_key_of_file(record.file)?;
         return Ok(may_read_latest && file_key.is_none_or(|key| may_read(key.as_str())));
     }
     if may_read_latest || state.moves(id, record.file, 0..u64::MAX, EXAMINED_LIMIT)?.iter().any(|at| may_read(&at.key))

@@ -18,10 +18,20 @@ use crate::state::failure::Failure;
 use crate::state::history::{FormerPeriod, Horizon, Snapshots, history_period};
 use crate::state::ledger::JobHealth;
 use crate::state::settings_record::whole_ms;
-use crate::state::totals::Counter;
+use crate::state::totals::{Counter, Totals};
 
 /// Number of heartbeat intervals after an election within which a live client is expected to report its open writes.
 const REPORT_WAIT_HEARTBEATS: u32 = 5;
+
+fn versioning_status(state: &State<'_>, totals: &Totals, lost_blobs: u64) -> Result<wire::VersioningStatus, Failure> {
+    Ok(wire::VersioningStatus {
+        noncurrent_versions: totals.get(Counter::NoncurrentVersions),
+        noncurrent_bytes: totals.bytes(Counter::NoncurrentVersions),
+        delete_markers: totals.get(Counter::DeleteMarkers),
+        lost_blobs,
+        paused_buckets: Some(state.buckets_with_paused_expiry()?),
+    })
+}
 
 impl LeaderState {
     /// Returns the results of the background jobs.
@@ -166,7 +176,7 @@ impl LeaderState {
             counting,
             counts_age_s,
             requires_encryption: state.requires_encryption()?,
-            versioning: None,
+            versioning: Some(versioning_status(&state, &totals, redundancy.lost_noncurrent_blobs)?),
         })
     }
 }

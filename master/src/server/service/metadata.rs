@@ -177,6 +177,9 @@ impl Metadata for LeaderService {
             if has_key {
                 // The access key may not be allowed to list these keys.
                 status.lost_keys.clear();
+                if let Some(paused) = status.versioning.as_mut().and_then(|it| it.paused_buckets.as_mut()) {
+                    paused.keys.clear();
+                }
                 status.failing_jobs.iter_mut().for_each(|job| job.cause.clear());
                 for mount in &mut status.lost_writes {
                     *mount = wire::MountLosses { count: mount.count, at_ms: mount.at_ms, ..Default::default() };

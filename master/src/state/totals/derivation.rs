@@ -5,12 +5,13 @@ use std::collections::{BTreeSet, HashMap};
 
 use bytes::Bytes;
 use cairn_proto::ids::{NodeId, PageId, SegmentId};
-use cairn_proto::records::{BlobState, Extent, Segment, UploadKey};
+use cairn_proto::records::{Extent, Segment, UploadKey};
 
-use super::{Counter, Index, Spread, Totals, place_bytes, trailing_id, unless_damaged};
+use super::{Counter, Index, Spread, Totals, place_bytes, trailing_id, unless_damaged, version_index};
 use crate::state::blob_record::BlobRecord;
 use crate::state::failure::StateError;
 use crate::state::host::{Locality, locality_of};
+use crate::state::objects::ObjectVersion;
 use crate::state::records::RepairRecord;
 use crate::state::trim::{UserId, can_be_trimmed, is_partial_use, partly_used_segment, request_trim};
 use crate::state::{State, damaged, decode, decode_blob, decode_segment, keys};
@@ -20,23 +21,38 @@ use crate::store::{StoreSession, View};
 pub(super) const COUNTED: [(&[u8], Counter); 3] =
     [(keys::KEYS, Counter::Keys), (keys::GARBAGE, Counter::Garbage), (keys::DELETED, Counter::Deletions)];
 /// The records whose contents matter.
-pub(super) const DECODED: [&[u8]; 4] = [keys::SEGMENTS, keys::BLOBS, keys::PAGE_EXTENTS, keys::REPAIRS];
+pub(super) const DECODED: [&[u8]; 5] = [keys::SEGMENTS, keys::BLOBS, keys::PAGE_EXTENTS, keys::REPAIRS, keys::OBJECTS];
 
-/// The reason for keeping a byte. If there are several, the first counts. The numbers are part of the on-disk format.
+/// The reason for keeping a byte. If there are several, the first counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Account {
-    Files = 0,
-    Uploads = 1,
-    Snapshots = 2,
-    History = 3,
+    Files,
+    Uploads,
+    Noncurrent,
+    Snapshots,
+    History,
 }
 
 impl Account {
-    pub(crate) const ALL: [Self; 4] = [Self::Files, Self::Uploads, Self::Snapshots, Self::History];
+    pub(crate) const ALL: [Self; 5] = [Self::Files, Self::Uploads, Self::Noncurrent, Self::Snapshots, Self::History];
+
+    /// Returns the subject of the account's total. The numbers are part of the on-disk format.
+    pub(super) fn subject(self) -> [u8; 1] {
+        match self {
+            Self::Files => [0],
+            Self::Uploads => [1],
+            Self::Snapshots => [2],
+            Self::History => [3],
+            Self::Noncurrent => [4],
+        }
+    }
 
     /// Returns the account of a retained blob. Its record does not show whether a snapshot holds it.
     pub(crate) fn of(record: &BlobRecord) -> Option<Self> {
-        if record.blob.state != BlobState::Live {
+        if record.is_noncurrent() {
+            return Some(Self::Noncurrent);
+        }
+        if record.is_expendable() {
             return (record.versions > 0).then_some(Self::History);
         }
         Some(if UploadKey::parse(record.blob.key.as_str()).is_some() { Self::Uploads } else { Self::Files })
@@ -68,6 +84,7 @@ enum Source {
     Segment(Segment),
     Blob(BlobRecord),
     Page(PageId),
+    Object(Box<ObjectVersion>),
 }
 
 impl Source {
@@ -76,6 +93,8 @@ impl Source {
             decode_segment(at, value).ok().map(Self::Segment)
         } else if at.starts_with(keys::BLOBS) {
             decode_blob(at, value).ok().map(Self::Blob)
+        } else if at.starts_with(keys::OBJECTS) {
+            ObjectVersion::decode(at, value).ok().map(Box::new).map(Self::Object)
         } else if at.starts_with(keys::REPAIRS) {
             // A repair record without missing chunks describes a move.
             (!decode::<RepairRecord>(at, value).ok()?.chunks.is_empty()).then_some(Self::Counted(Counter::Repairs))
@@ -140,6 +159,7 @@ impl<'a> Derivation<'a> {
             }
             Source::Blob(record) => self.totals.count(Counter::Versions, &[], record.versions, 0),
             Source::Counted(counter) => self.totals.count(*counter, &[], 1, 0),
+            Source::Object(version) => self.add_object(version),
             Source::Segment(_) | Source::Page(_) => {}
         }
     }
@@ -149,9 +169,18 @@ impl<'a> Derivation<'a> {
             Source::Segment(segment) => self.add_segment(segment),
             Source::Blob(record) => self.add_blob(record),
             Source::Page(id) => self.add_page(*id),
-            Source::Counted(_) => Ok(()),
+            Source::Counted(_) | Source::Object(_) => Ok(()),
         };
         unless_damaged(added).map(drop)
+    }
+
+    fn add_object(&mut self, version: &ObjectVersion) {
+        self.entries.extend(version_index::entries(version));
+        match version.entry {
+            None => self.totals.count(Counter::DeleteMarkers, &[], 1, 0),
+            Some(_) if version.is_latest() => {}
+            Some(entry) => self.totals.count(Counter::NoncurrentVersions, &[], 1, entry.stored_bytes()),
+        }
     }
 
     fn add_segment(&mut self, segment: &Segment) -> Result<(), StateError> {
@@ -196,13 +225,13 @@ impl<'a> Derivation<'a> {
             let segment = self.add_use(used, id, extents)?;
             let Some(account) = account else { continue };
             let bytes = union_bytes(ranges_in(&segment, extents));
-            self.totals.count(Counter::Accounts, &[account as u8], 0, bytes);
+            self.totals.count(Counter::Accounts, &account.subject(), 0, bytes);
             if account == Account::History && segment.contents.is_none() {
                 self.totals.count(Counter::HistoryOnNodes, &[], 0, bytes);
             }
             layout = Some(segment.layout);
         }
-        if record.blob.state == BlobState::Live {
+        if !record.is_expendable() {
             for used in &record.pages {
                 let page =
                     self.constant(|state| state.page_record(*used))?.ok_or_else(|| missing(&keys::page(*used)))?;
@@ -210,7 +239,12 @@ impl<'a> Derivation<'a> {
                 layout = layout.or(page.layout);
             }
             let code = layout.and_then(|layout| u8::try_from(layout.code).ok());
-            self.totals.count(Counter::Blobs, code.as_slice(), 1, stored_bytes);
+            self.totals.count(
+                Counter::Blobs,
+                code.as_slice(),
+                1,
+                if record.is_noncurrent() { 0 } else { stored_bytes },
+            );
         }
         Ok(())
     }

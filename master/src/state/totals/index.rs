@@ -6,7 +6,7 @@ use bytes::Bytes;
 use cairn_proto::ids::{BlobId, PageId, SegmentId};
 use cairn_proto::records::{Chunk, ChunkPlace, Segment};
 
-use super::{Spread, place_bytes, trailing_id, unless_damaged};
+use super::{Spread, place_bytes, trailing_id, unless_damaged, version_index};
 use crate::state::failure::StateError;
 use crate::state::{State, decode_segment, keys};
 
@@ -25,6 +25,8 @@ pub(crate) enum Index {
     BlobsOfSegment = b'b',
     PagesOfSegment = b'p',
     BlobsOfPage = b'q',
+    /// Its entries end with the key and id of an object version.
+    VersionsOfFile = b'v',
 }
 
 impl Index {
@@ -45,6 +47,8 @@ impl Index {
             vec![blob, page]
         } else if index == Self::BlobsOfSegment as u8 || index == Self::BlobsOfPage as u8 {
             vec![blob]
+        } else if index == Self::VersionsOfFile as u8 {
+            vec![version_index::source_of(entry)]
         } else if index == Self::PagesOfSegment as u8 {
             vec![page]
         } else {
