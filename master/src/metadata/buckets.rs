@@ -19,7 +19,7 @@ use crate::state::buckets::{restart_pass, setting_key, write_setting};
 use crate::state::failure::{Failure, StateError};
 use crate::state::format::Format;
 use crate::state::ledger::RequestId;
-use crate::state::objects::plan_versioning_setting;
+use crate::state::objects::{VersionExpiry, plan_versioning_setting};
 use crate::state::settings_record::whole_ms;
 use crate::state::{State, damaged, decode, keys};
 use crate::store::StoreSession;
@@ -89,8 +89,9 @@ impl BucketManager {
                 plan_public_access(session)?;
             }
             let stored = State(session).message::<wire::BucketSetting>(&setting_key(setting.kind(), marker))?;
+            let resumes = setting.expires_versions && State(session).version_expiry(marker)? == VersionExpiry::Paused;
             // Programs repeat their rules at each start. That is no change, so it must not confirm a downtime.
-            if stored.is_some_and(|stored| stored.record == *setting) {
+            if !resumes && stored.is_some_and(|stored| stored.record == *setting) {
                 restart_pass(session, marker, setting);
             } else {
                 write_setting(session, marker, setting);
@@ -131,8 +132,12 @@ impl BucketManager {
             });
         }
         let continue_after = passes.get(PASSES_LIMIT - 1).map(|last| last.marker.clone()).unwrap_or_default();
-        let is_outdated = State(self.context.ledger.view()?.as_ref()).exists(keys::OLDER_STATE)?;
+        let view = self.context.ledger.view()?;
+        let is_outdated = State(view.as_ref()).exists(keys::OLDER_STATE)?;
         passes.retain(|pass| !is_outdated && pass.finished_day != now_ms / DAY_MS);
+        for pass in &mut passes {
+            pass.versions_paused = State(view.as_ref()).version_expiry(&pass.marker)? == VersionExpiry::Paused;
+        }
         Ok(wire::ListLifecyclePassesResponse { passes, continue_after, now_ms })
     }
 

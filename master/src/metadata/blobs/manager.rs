@@ -321,7 +321,7 @@ impl Blobs {
         self.change_keys(id, plan).await
     }
 
-    /// Deletes a key if it exists, and drops its history.
+    /// Deletes a key if it exists, and drops its history and its unlocked versions.
     pub(crate) async fn purge(&self, request: wire::PurgeRequest) -> Result<wire::PurgeResponse, Failure> {
         let id = RequestId::try_from(request.request)?;
         let key = Key::try_from(request.key).map_err(Refusal::from)?;
@@ -332,8 +332,9 @@ impl Blobs {
             }
             Ok(wire::PurgeResponse { deleted, ..wire::PurgeResponse::default() })
         };
+        let file = State(self.context.ledger.view()?.as_ref()).entry(&key)?.map(|found| found.record.file);
         let wire::PurgeResponse { deleted, applied_index, .. } = self.change_keys(id, plan).await?;
-        let purged = purge_versions(&self.context.ledger, &key).await?;
+        let purged = purge_versions(&self.context, &self.requester, &key, file).await?;
         Ok(wire::PurgeResponse { deleted, applied_index: applied_index.max(purged.applied_index), ..purged })
     }
 

@@ -1,14 +1,20 @@
-//! Drops the history of one key.
+//! Drops the history and the object versions of one key.
 //!
 //! A file that was renamed has versions under its earlier keys. They are dropped too, because the data would otherwise
 //! stay readable. A private directory whose contents remain leaves a gap, so that they do not return open to all users.
+
+mod objects;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use cairn_proto::ids::BlobId;
 use cairn_proto::records::{BlobState, DELIMITER, Key, KeyEntry};
+use cairn_proto::security::Requester;
 use cairn_proto::wire::{self, GapCause, VersionEnd};
 
+use objects::{drop_objects, objects_to_purge};
+
+use crate::cluster::context::Context;
 use crate::state::failure::{Failure, StateError};
 use crate::state::history::{Gap, Snapshots, Version};
 use crate::state::ledger::Ledger;
@@ -20,10 +26,22 @@ const VERSIONS_PER_COMMAND: usize = 256;
 /// Maximum number of snapshots that a response names.
 const NAMED_SNAPSHOTS_LIMIT: usize = 16;
 
-/// Drops all versions of `key` that no snapshot holds. A call that fails can be repeated.
-pub(super) async fn purge_versions(ledger: &Ledger, key: &Key) -> Result<wire::PurgeResponse, Failure> {
-    let purged_key = key.clone();
-    let versions = ledger.scan(0, move |state| Ok(versions_to_purge(state, &purged_key)?)).await?;
+/// Drops all versions of `key` that no snapshot or lock holds. `file` is the one that the purge has deleted, which may
+/// have left no version there. A call that fails can be repeated.
+pub(super) async fn purge_versions(
+    context: &Context,
+    requester: &Requester,
+    key: &Key,
+    file: Option<u64>,
+) -> Result<wire::PurgeResponse, Failure> {
+    let (ledger, purged_key) = (&context.ledger, key.clone());
+    let list = move |state: &State<'_>| {
+        let versions = versions_to_purge(state, &purged_key)?;
+        let files = versions.iter().map(|version| version.entry.entry.file).chain(file);
+        Ok((objects_to_purge(state, &purged_key, files)?, versions))
+    };
+    let (objects, versions) = ledger.scan(0, list).await?;
+    let objects = drop_objects(context, requester, &objects).await?;
     let mut purged = drop_versions(ledger, &versions, None).await?;
     // A version that remains may have been extended over a gap.
     let keeps_gaps = purged.held_versions > 0 || has_contents(&State(ledger.view()?.as_ref()), key.as_str())?;
@@ -32,17 +50,25 @@ pub(super) async fn purge_versions(ledger: &Ledger, key: &Key) -> Result<wire::P
     }
     let view = ledger.view()?;
     let current = State(view.as_ref()).entry(key)?.map(|found| found.record.blob);
-    let mut held_by_blob: HashMap<BlobId, u64> = HashMap::new();
+    let mut held_by_blob: HashMap<BlobId, u64> = objects.locks_by_blob.clone();
     for version in &versions {
         let is_held = State(view.as_ref()).stored_version(&version.store_key())?.is_some();
         *held_by_blob.entry(version.entry.entry.blob).or_default() += u64::from(is_held);
     }
     for (id, held) in held_by_blob.into_iter().filter(|(id, _)| current != Some(*id)) {
         let Some(found) = State(view.as_ref()).blob(id)? else { continue };
-        let has_other_key = found.record.blob.state == BlobState::Live || found.record.versions > held;
-        purged.renamed_blobs += u64::from(has_other_key);
+        let references = found.record.versions + found.record.object_versions;
+        purged.renamed_blobs += u64::from(found.record.blob.state == BlobState::Live || references > held);
     }
-    Ok(purged)
+    let locked_versions: u64 = objects.locks_by_blob.values().sum();
+    Ok(wire::PurgeResponse {
+        dropped_versions: purged.dropped_versions + objects.dropped,
+        held_versions: purged.held_versions + locked_versions,
+        locked_versions,
+        locked: objects.locked,
+        applied_index: purged.applied_index.max(objects.applied_index),
+        ..purged
+    })
 }
 
 /// Returns whether `key` is a marker with current or former keys below it.
