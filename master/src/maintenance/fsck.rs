@@ -11,6 +11,7 @@ mod history;
 mod inventories;
 mod keys_and_blobs;
 mod merge;
+mod objects;
 mod paged_list;
 mod references;
 mod reporter;

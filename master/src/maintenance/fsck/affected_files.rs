@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_proto::ids::{BlobId, SegmentId};
-use cairn_proto::records::BlobState;
+use cairn_proto::records::VersionId;
 use cairn_proto::wire::FsckProblemKind;
 
 use super::keys_and_blobs::RECORDS_PER_PAGE;
@@ -18,12 +18,13 @@ use crate::store::View;
 /// Maximum number of entries in each cache. A lost file that a cache has dropped may be reported again.
 const CACHE_LIMIT: usize = 16_384;
 
-/// A current file or a former version.
+/// A current file, a noncurrent object version or a former version.
 #[derive(Debug, Clone)]
 struct User {
     blob: BlobId,
     key: String,
     is_former_version: bool,
+    version: Option<VersionId>,
 }
 
 /// Adds keys to problems. A problem of a chunk gets one key, and a lost segment is reported for each of its users.
@@ -62,8 +63,8 @@ impl AffectedFiles {
         for _ in 0..RECORDS_PER_PAGE {
             let Some(problem) = self.pending.front().cloned() else { break };
             match self.unreported.pop() {
-                Some(blob) => named.extend(User::read(state, blob)?.map(|user| user.name(problem))),
-                None => named.push(self.begin(state, problem)?),
+                Some(blob) => named.extend(name_users(state, blob, &problem)?),
+                None => named.extend(self.begin(state, problem)?),
             }
             if self.unreported.is_empty() {
                 self.pending.pop_front();
@@ -72,31 +73,37 @@ impl AffectedFiles {
         Ok(named)
     }
 
-    /// Returns `problem` with its main user. For a lost segment, also queues the other users.
-    fn begin(&mut self, state: &State<'_>, problem: Problem) -> Result<Problem, StateError> {
-        let Some(segment) = problem.segment else { return Ok(problem) };
+    /// Returns `problem` with its main user, unless that is among the users of a lost segment that this call queues.
+    fn begin(&mut self, state: &State<'_>, problem: Problem) -> Result<Option<Problem>, StateError> {
+        let Some(segment) = problem.segment else { return Ok(Some(problem)) };
         if self.main_users.len().max(self.lost_lists.len()).max(self.lost_blobs.len()) >= CACHE_LIMIT {
             (self.main_users, self.lost_lists, self.lost_blobs) = Default::default();
         }
         let lists = lists_of(state, segment)?;
         let main = main_user(lists.iter().map(|list| self.main_user_of(state, list)))?;
         if problem.kind == FsckProblemKind::LostSegment {
-            self.lost_blobs.extend(main.as_ref().map(|user| user.blob));
+            let new_main = main.as_ref().map(|user| user.blob).filter(|blob| self.lost_blobs.insert(*blob));
             let new_lists = lists.into_iter().filter(|list| self.lost_lists.insert(list.clone()));
             for id in new_lists.flat_map(|list| state.ids_under(list)) {
                 let blob = BlobId::from_bytes(id?);
                 self.unreported.extend(self.lost_blobs.insert(blob).then_some(blob));
             }
+            if let Some(blob) = new_main {
+                self.unreported.push(blob);
+                return Ok(None);
+            }
         }
-        Ok(match main {
+        Ok(Some(match main {
             Some(user) => user.name(problem),
             None => problem,
-        })
+        }))
     }
 
     fn main_user_of(&mut self, state: &State<'_>, list: &Bytes) -> Result<Option<User>, StateError> {
         if !self.main_users.contains_key(list) {
-            let users = state.ids_under(list.clone()).map(|id| User::read(state, BlobId::from_bytes(id?)));
+            let users = state
+                .ids_under(list.clone())
+                .map(|id| Ok(User::read(state, BlobId::from_bytes(id?), 1)?.into_iter().next()));
             self.main_users.insert(list.clone(), main_user(users)?);
         }
         Ok(self.main_users[list].clone())
@@ -109,7 +116,7 @@ fn lists_of(state: &State<'_>, segment: SegmentId) -> Result<Vec<Bytes>, StateEr
     lists.chain([Ok(Index::BlobsOfSegment.prefix(segment.as_bytes()))]).collect()
 }
 
-/// Returns the first current file among `users`, or else a former version.
+/// Returns the first file or object version among `users`, or else a former version.
 fn main_user(users: impl Iterator<Item = Result<Option<User>, StateError>>) -> Result<Option<User>, StateError> {
     let mut main = None;
     for user in users.filter_map(Result::transpose) {
@@ -120,16 +127,28 @@ fn main_user(users: impl Iterator<Item = Result<Option<User>, StateError>>) -> R
     Ok(main)
 }
 
+/// Returns `problem` once for each user of `blob`.
+pub(super) fn name_users(state: &State<'_>, blob: BlobId, problem: &Problem) -> Result<Vec<Problem>, StateError> {
+    Ok(User::read(state, blob, usize::MAX)?.into_iter().map(|user| user.name(problem.clone())).collect())
+}
+
 impl User {
-    /// Returns `None` for a blob that only awaits collection, and for a damaged record, which another check reports.
-    fn read(state: &State<'_>, blob: BlobId) -> Result<Option<Self>, StateError> {
+    /// Returns the file of a blob and up to `limit` noncurrent versions, or else a former version. Returns nothing for a
+    /// blob that only awaits collection, and for a damaged record, which another check reports.
+    fn read(state: &State<'_>, blob: BlobId, limit: usize) -> Result<Vec<Self>, StateError> {
         let found = unless_damaged(state.blob(blob))?.flatten().filter(|found| found.record.is_retained());
-        let Some(record) = found.map(|found| found.record) else { return Ok(None) };
-        let key = state.reported_key_of_blob(&record)?.to_string();
-        Ok(Some(Self { blob, key, is_former_version: record.blob.state != BlobState::Live }))
+        let Some(record) = found.map(|found| found.record) else { return Ok(Vec::new()) };
+        let user = |key, version| Self { blob, key, is_former_version: record.is_expendable(), version };
+        let versions = state.object_versions_of_blob(&record, limit)?.into_iter().filter(|found| !found.is_latest());
+        let mut users: Vec<_> = versions.map(|found| user(found.key.to_string(), Some(found.version_id()))).collect();
+        if users.is_empty() || !record.is_noncurrent() {
+            users.insert(0, user(state.reported_key_of_blob(&record)?.to_string(), None));
+        }
+        Ok(users)
     }
 
     fn name(self, problem: Problem) -> Problem {
-        Problem { blob: Some(self.blob), key: Some(self.key), is_former_version: self.is_former_version, ..problem }
+        let Self { blob, key, is_former_version, version } = self;
+        Problem { blob: Some(blob), key: Some(key), is_former_version, version, ..problem }
     }
 }

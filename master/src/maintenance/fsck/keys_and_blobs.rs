@@ -7,6 +7,7 @@ use cairn_proto::ids::{BlobId, SegmentId};
 use cairn_proto::records::{BlobState, Extent, checked_layout};
 use cairn_proto::wire::FsckProblemKind;
 
+use super::affected_files::name_users;
 use super::reporter::Problem;
 use crate::metadata::blobs::{SegmentGeometry, check_extents, check_page_list};
 use crate::state::blob_record::BlobRecord;
@@ -90,7 +91,7 @@ fn check_blob(
     let record = decode_blob(at, &found.record)?.written_at(found.version);
     let blob = &record.blob;
     if let BlobState::Deleted { index, .. } = blob.state
-        && record.versions == 0
+        && !record.is_retained()
         && !deleted_blobs_at(state, index)?.contains(&blob.id)
     {
         let why = "the blob is marked deleted but is not queued for garbage collection";
@@ -105,9 +106,11 @@ fn check_blob(
         problems.push(Problem { segment: Some(id), ..problem });
     }
     for problem in problems {
-        let key = record.is_retained().then(|| state.reported_key_of_blob(&record)).transpose()?;
-        let is_former_version = key.is_some() && blob.state != BlobState::Live;
-        checked.problems.push(Problem { key: key.map(|key| key.to_string()), is_former_version, ..problem });
+        checked.problems.extend(if record.is_retained() {
+            name_users(state, blob.id, &problem)?
+        } else {
+            vec![problem]
+        });
     }
     Ok(())
 }

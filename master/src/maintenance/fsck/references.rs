@@ -17,14 +17,23 @@ use super::keys_and_blobs::{CheckedPage, RECORDS_PER_PAGE, blob_of};
 use super::reporter::{FsckError, Problem, Reporter, run_step};
 use crate::state::failure::StateError;
 use crate::state::history::Version;
+use crate::state::objects::ObjectVersion;
 use crate::state::records::{NumberRecord, PageRecord};
 use crate::state::totals::unless_damaged;
 use crate::state::{State, Stored, damaged, decode, decode_blob, decode_segment, keys};
 use crate::store::View;
 
 /// The tables that have counts or references.
-const TABLES: [&[u8]; 7] =
-    [keys::KEYS, keys::HISTORY, keys::REFUSED, keys::BLOBS, keys::PAGES, keys::PAGE_USES, keys::SEGMENTS];
+const TABLES: [&[u8]; 8] = [
+    keys::KEYS,
+    keys::HISTORY,
+    keys::REFUSED,
+    keys::OBJECTS,
+    keys::BLOBS,
+    keys::PAGES,
+    keys::PAGE_USES,
+    keys::SEGMENTS,
+];
 /// Maximum number of subjects that the second scan counts.
 const SUSPECTS_LIMIT: usize = 1 << 18;
 
@@ -33,6 +42,7 @@ const SUSPECTS_LIMIT: usize = 1 << 18;
 enum Subject {
     KeysOfBlob(BlobId),
     VersionsOfBlob(BlobId),
+    ObjectsOfBlob(BlobId),
     BlobsOfPage(PageId),
     BlobsOfSegment(SegmentId),
     PagesOfSegment(SegmentId),
@@ -147,6 +157,11 @@ fn each_term(
     let id = || keys::parse_id(table, at).ok_or_else(|| damaged(at, &"the record's key has no valid id"));
     match table {
         keys::KEYS => add(Subject::KeysOfBlob(blob_of(at, &found.record)?), Term::Reference),
+        keys::OBJECTS => {
+            if let Some(stamped) = ObjectVersion::decode(at, &found.record)?.entry {
+                add(Subject::ObjectsOfBlob(stamped.entry.blob), Term::Reference);
+            }
+        }
         keys::BLOBS => {
             let record = decode_blob(at, &found.record)?;
             if record.blob.state == BlobState::Live {
@@ -154,6 +169,9 @@ fn each_term(
             }
             if record.versions > 0 {
                 add(Subject::VersionsOfBlob(record.blob.id), Term::Count(record.versions));
+            }
+            if record.object_versions > 0 {
+                add(Subject::ObjectsOfBlob(record.blob.id), Term::Count(record.object_versions));
             }
             let segments = Extent::segments_of(&record.blob.extents).into_iter().map(Subject::BlobsOfSegment);
             for used in segments.chain(record.distinct_pages().into_iter().map(Subject::BlobsOfPage)) {
@@ -184,7 +202,7 @@ fn each_term(
 
 impl Subject {
     fn problem(self, state: &State<'_>, recorded: u64, actual: u64) -> Result<Option<Problem>, StateError> {
-        use FsckProblemKind::{BlobWithoutKey, WrongHistory, WrongUses};
+        use FsckProblemKind::{BlobWithoutKey, WrongHistory, WrongObjectVersion, WrongUses};
         let why = |users: &str| format!("the number of {users} is {actual}, but its record says {recorded}");
         Ok(Some(match self {
             Self::KeysOfBlob(id) => {
@@ -195,6 +213,9 @@ impl Subject {
                 Problem::of_blob(BlobWithoutKey, id, None, why)
             }
             Self::VersionsOfBlob(id) => Problem::of_blob(WrongHistory, id, None, why("versions that use the blob")),
+            Self::ObjectsOfBlob(id) => {
+                Problem::of_blob(WrongObjectVersion, id, None, why("object versions that use the blob"))
+            }
             Self::BlobsOfPage(id) => Problem::new(WrongUses, why(&format!("blobs that use extent page {id}"))),
             Self::BlobsOfSegment(id) => Problem::of_segment(WrongUses, id, why("blobs that use the segment")),
             Self::PagesOfSegment(id) => Problem::of_segment(WrongUses, id, why("extent pages that use the segment")),

@@ -2,6 +2,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::ids::{BlobId, SegmentId};
+use cairn_proto::records::VersionId;
 use cairn_proto::wire::FsckProblemKind;
 use cairn_proto::{Refusal, wire};
 use tokio::sync::mpsc;
@@ -75,6 +76,8 @@ pub(super) struct Problem {
     pub(super) key: Option<String>,
     /// Whether the blob is only a former version of the key.
     pub(super) is_former_version: bool,
+    /// The noncurrent version of the key that has the blob.
+    pub(super) version: Option<VersionId>,
     pub(super) blob: Option<BlobId>,
     pub(super) segment: Option<SegmentId>,
     pub(super) chunk: Option<usize>,
@@ -87,7 +90,17 @@ pub(super) struct Problem {
 impl Problem {
     pub(super) fn new(kind: FsckProblemKind, detail: impl Into<String>) -> Self {
         let detail = detail.into();
-        Self { kind, key: None, is_former_version: false, blob: None, segment: None, chunk: None, node: None, detail }
+        Self {
+            kind,
+            key: None,
+            is_former_version: false,
+            version: None,
+            blob: None,
+            segment: None,
+            chunk: None,
+            node: None,
+            detail,
+        }
     }
 
     pub(super) fn of_blob(kind: FsckProblemKind, blob: BlobId, key: Option<String>, detail: impl Into<String>) -> Self {
@@ -116,7 +129,7 @@ impl From<Problem> for wire::FsckProblem {
             node: problem.node.unwrap_or_default(),
             detail: problem.detail,
             former_version: problem.is_former_version,
-            version_id: String::new(),
+            version_id: problem.version.map(|id| id.to_string()).unwrap_or_default(),
         }
     }
 }

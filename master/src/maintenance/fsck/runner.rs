@@ -12,6 +12,7 @@ use tonic::Status;
 use super::extent_pages::check_pages;
 use super::history::{check_usage, check_versions};
 use super::keys_and_blobs::{CheckedPage, check_blobs, check_file_numbers, check_keys};
+use super::objects::{check_heads, check_objects};
 use super::references::check_references;
 use super::reporter::{FsckError, Problem, Reporter, run_blocking, run_step};
 use super::segments::SegmentPass;
@@ -106,6 +107,9 @@ impl FsckRun {
         check_all(&view, keys::PAGES, check_pages, reporter, |_, _| ()).await?;
         check_all(&view, keys::HISTORY, check_versions, reporter, |_, _| ()).await?;
         check_all(&view, keys::REFUSED, check_versions, reporter, |_, _| ()).await?;
+        check_all(&view, keys::OBJECTS, check_objects, reporter, |progress, count| progress.object_versions += count)
+            .await?;
+        check_all(&view, keys::OBJECT_HEADS, check_heads, reporter, |_, _| ()).await?;
         check_references(&view, reporter).await?;
         check_quotas(&view, reporter).await?;
         let has_indexes = check_totals(&view, reporter).await?;
