@@ -5,7 +5,7 @@ use std::time::Duration;
 use cairn_codec::Layout;
 use cairn_proto::ids::NodeId;
 use cairn_proto::records::ChunkPlace;
-use cairn_proto::wire::NodeState;
+use cairn_proto::wire::{BucketSettingKind, NodeState};
 use cairn_proto::{Refusal, wire};
 use fail::fail_point;
 use rand::SeedableRng;
@@ -22,6 +22,7 @@ use crate::cluster::nodes::{Intent, Member};
 use crate::cluster::sessions::Sessions;
 use crate::maintenance::jobs::Repair;
 use crate::state::State;
+use crate::state::buckets::setting_key;
 use crate::state::failure::{Failure, StateError};
 use crate::state::history::Snapshots;
 use crate::state::totals::ChunkTotals;
@@ -184,6 +185,9 @@ impl NodeAdministration {
         if state == NodeState::Dead && cost.unreadable_blobs > 0 && self.has_locked_snapshot()? {
             return Ok((cost, Some(RemovalBlocker::Locked { name: name.clone(), blobs: cost.unreadable_blobs })));
         }
+        if state == NodeState::Dead && cost.locked_blobs > 0 && self.has_object_lock()? {
+            return Ok((cost, Some(RemovalBlocker::LockedVersions { name: name.clone(), blobs: cost.locked_blobs })));
+        }
         let is_unreviewed = self.context.nodes.commands().guard().is_older()
             || self
                 .context
@@ -200,6 +204,12 @@ impl NodeAdministration {
         let view = self.context.ledger.view()?;
         let now = self.context.clock.read(&State(view.as_ref()))?;
         Ok(Snapshots::read(&State(view.as_ref()))?.iter().any(|one| one.lock_end(&now).is_some()))
+    }
+
+    /// Returns whether any bucket can have locked versions.
+    fn has_object_lock(&self) -> Result<bool, StateError> {
+        let view = self.context.ledger.view()?;
+        Ok(!State(view.as_ref()).page(&setting_key(BucketSettingKind::ObjectLock, ""), &[], 1)?.is_empty())
     }
 
     /// Permanently removes a node. Succeeds if the node is already removed.
@@ -245,8 +255,9 @@ impl NodeAdministration {
         let members = self.context.nodes.members_with_state();
         let registered = members.into_iter().filter(|(_, state)| *state != NodeState::Removed);
         // Only a lock needs the nodes' health, whose changes restart the plan.
-        let (is_locked, offline) =
-            (self.has_locked_snapshot()?, self.context.nodes.place_states(Duration::ZERO).offline_devices);
+        let is_locked = self.has_locked_snapshot()? || self.has_object_lock()?;
+        let offline = self.context.nodes.place_states(Duration::ZERO).offline_devices;
+        let now = self.context.clock.read(&State(self.context.ledger.view()?.as_ref()))?;
         let works = |other: ChunkPlace| {
             is_locked && self.context.nodes.is_responsive(other.node) && offline.iter().all(|(at, _)| *at != other)
         };
@@ -255,7 +266,7 @@ impl NodeAdministration {
         let damaged: HashSet<_> =
             self.context.nodes.damaged_chunks(..).into_iter().map(|(at, it)| (at, it.segment)).collect();
         let counting = self.removals.get(place, purpose, others.clone(), move |state, walk| {
-            compute_removal_cost(state, walk, chunks, &others, &damaged)
+            compute_removal_cost(state, walk, chunks, &others, &damaged, &now)
         });
         counting.await.map(|cost| RemovalCost { chunks: chunks.unwrap_or(cost.chunks), ..cost })
     }

@@ -6,6 +6,8 @@ use cairn_proto::wire::NodeState;
 
 use super::node_walk::NodeWalk;
 use crate::state::State;
+use crate::state::blob_record::BlobRecord;
+use crate::state::cluster_clock::ClusterTime;
 use crate::state::failure::StateError;
 
 /// The data that the cluster loses when a node is removed.
@@ -13,12 +15,14 @@ use crate::state::failure::StateError;
 pub(crate) struct RemovalCost {
     /// Number of non-empty chunks recorded on the node.
     pub chunks: u64,
-    /// Number of live blobs with a chunk on the node.
+    /// Number of retained blobs with a chunk on the node.
     pub blobs: u64,
     /// Number of affected blobs that stay unreadable even if every other node returns.
     pub lost_blobs: u64,
     /// Number of affected blobs that cannot be rebuilt from the chunks that are readable now.
     pub unreadable_blobs: u64,
+    /// Number of those blobs that a locked object version has.
+    pub locked_blobs: u64,
     /// Whether the blobs were not counted.
     pub is_uncounted: bool,
 }
@@ -82,6 +86,17 @@ pub(crate) enum RemovalBlocker {
         /// Number of blobs that are unreadable without the node.
         blobs: u64,
     },
+    /// The node is dead, and locked object versions need its chunks.
+    #[error(
+        "{name} holds chunks of locked versions that the running nodes cannot rebuild (blobs: {blobs}); start it or \
+         the other stopped nodes, or leave it registered until those locks have ended (see cairn fsck)"
+    )]
+    LockedVersions {
+        /// The node's name.
+        name: String,
+        /// Number of locked blobs that are unreadable without the node.
+        blobs: u64,
+    },
     /// The node is dead and may hold chunks that the restored metadata does not list.
     #[error(
         "the metadata was restored, and {name} may hold chunks of files that are missing from the metadata; \
@@ -133,6 +148,7 @@ pub(crate) fn compute_removal_cost(
     chunks: Option<u64>,
     others: &OtherPlaces,
     damaged: &HashSet<(ChunkPlace, SegmentId)>,
+    now: &ClusterTime,
 ) -> Result<RemovalCost, StateError> {
     let chunks = chunks.map_or_else(|| walk.each_segment(state, |_| Ok(())), Ok)?;
     let mut cost = RemovalCost { chunks, ..RemovalCost::default() };
@@ -141,14 +157,23 @@ pub(crate) fn compute_removal_cost(
         is_lost_without(segment, &|place| others.get(&place) == Some(&true) && !damaged.contains(&(place, segment.id)))
     };
     if chunks > 0 {
-        walk.each_blob(state, |_, segments| {
+        walk.each_blob(state, |record, segments| {
             cost.blobs += 1;
             cost.lost_blobs += u64::from(segments.iter().any(is_lost));
-            cost.unreadable_blobs += u64::from(segments.iter().any(is_unreadable));
+            if segments.iter().any(is_unreadable) {
+                cost.unreadable_blobs += 1;
+                cost.locked_blobs += u64::from(may_be_locked(state, &record, now)?);
+            }
             Ok(())
         })?;
     }
     Ok(cost)
+}
+
+/// Returns whether an object version of the blob is locked, or cannot be read to rule that out.
+fn may_be_locked(state: &State<'_>, record: &BlobRecord, now: &ClusterTime) -> Result<bool, StateError> {
+    let versions = state.object_versions_of_blob(record, usize::MAX)?;
+    Ok((versions.iter().filter(|version| !version.is_locked(now)).count() as u64) < record.object_versions)
 }
 
 fn is_lost_without(segment: &Segment, may_be_read: &impl Fn(ChunkPlace) -> bool) -> bool {
