@@ -4,11 +4,13 @@
 //! locations of the chunks.
 
 mod found_segment;
+mod locked_orphans;
 mod parents;
 mod plan;
 #[cfg(test)]
 mod tests;
 mod uploads;
+mod versions;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -21,6 +23,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 
 use found_segment::FoundSegment;
+use locked_orphans::LockSearch;
 use plan::{AdoptedFile, plan_adoption, plan_held_segments};
 
 use crate::clock::WallClock;
@@ -64,6 +67,7 @@ pub(crate) struct Adoption {
     context: Context,
     /// The nodes that responded to the previous listing in this election.
     last_listed: Mutex<Option<HashSet<NodeId>>>,
+    lock_search: Mutex<LockSearch>,
     /// Held during an adoption, so that the retry of a request that timed out waits instead of repeating the search.
     turn: tokio::sync::Mutex<()>,
 }
@@ -79,22 +83,24 @@ struct InventoryPage {
 impl Adoption {
     /// Creates the adoption manager for one election.
     pub(crate) fn new(context: Context) -> Self {
-        Self { context, last_listed: Mutex::default(), turn: tokio::sync::Mutex::default() }
+        Self {
+            context,
+            last_listed: Mutex::default(),
+            lock_search: Mutex::default(),
+            turn: tokio::sync::Mutex::default(),
+        }
     }
 
     /// Lists one page of orphaned segments after `start_after`, in order of their ids.
     pub(crate) async fn list(&self, start_after: Option<SegmentId>) -> Result<wire::ListOrphansResponse, Failure> {
         self.context.nodes.wait_for_first_round().await;
         let page = self.inventory(start_after, CHUNKS_PER_PAGE).await?;
-        let view = self.context.ledger.view()?;
-        let mut orphans = Vec::new();
-        for found in page.segments.values() {
-            for (place, chunk) in found.chunks() {
-                if may_be_lost_commit(&State(view.as_ref()), &self.context.nodes, *place, chunk)? {
-                    orphans.push(found.describe());
-                    break;
-                }
-            }
+        let orphans = self.orphans_in(&page)?;
+        let is_recovering = self.context.nodes.retains_orphans(&State(self.context.ledger.view()?.as_ref()))?;
+        if is_recovering && !orphans.iter().any(|orphan| orphan.is_locked) {
+            self.lock_search.lock().advance(start_after, &page);
+        } else {
+            self.lock_search.lock().restart();
         }
         let ids: HashSet<NodeId> = page.listed.iter().map(|node| node.id).collect();
         let silent = self.context.nodes.expected_nodes().into_iter().filter(|node| !ids.contains(&node.id));
@@ -110,6 +116,27 @@ impl Adoption {
         })
     }
 
+    fn orphans_in(&self, page: &InventoryPage) -> Result<Vec<wire::Orphan>, Failure> {
+        let view = self.context.ledger.view()?;
+        let (state, mut orphans) = (State(view.as_ref()), Vec::new());
+        let now = self.context.clock.read(&state)?;
+        for found in page.segments.values() {
+            for (place, chunk) in found.chunks() {
+                if may_be_lost_commit(&state, &self.context.nodes, *place, chunk)? {
+                    let mut orphan = found.describe();
+                    if orphan.chunks >= orphan.needed_chunks
+                        && let Ok(commit) = found.commit()
+                    {
+                        orphan.is_locked = versions::is_active(versions::lock_of(&state, &commit, &now)?, &now);
+                    }
+                    orphans.push(orphan);
+                    break;
+                }
+            }
+        }
+        Ok(orphans)
+    }
+
     /// Recovers a file by replaying the commit of its segment.
     pub(crate) async fn adopt(
         &self,
@@ -120,6 +147,21 @@ impl Adoption {
         let _turn = self.turn.lock().await;
         // A restored state may be in the middle of a rename.
         self.context.ledger.check_no_rename(&State(self.context.ledger.view()?.as_ref()))?;
+        let (file, context) = self.prepare(segment, mode).await?;
+        self.hold_excess_segments(&file, &context).await?;
+        let plan = |session: &mut StoreSession| {
+            self.context.ledger.check_free_space()?;
+            let context = CommitContext { now_ms: self.context.clock.unix_ms(), ..context.clone() };
+            plan_adoption(session, &file, &context, &self.context.clock)
+        };
+        let adopted = self.context.ledger.transact(plan).await?.result;
+        self.context.nodes.count_relocation();
+        tracing::info!(key = adopted.key, %segment, displaced_to = adopted.displaced_to, "adopted an orphaned file");
+        Ok(adopted)
+    }
+
+    /// Finds the commit of `segment` and its data on the nodes, and reserves its serials.
+    async fn prepare(&self, segment: SegmentId, mode: AdoptionMode) -> Result<(AdoptedFile, CommitContext), Failure> {
         let (own, _) = self.find(segment).await?;
         let mut commit = CommitRequest { may_lack_rows: mode == AdoptionMode::Salvage, ..own.commit()? };
         let earlier = self.find_earlier_segments(&mut commit, segment).await?;
@@ -132,17 +174,7 @@ impl Adoption {
             assigned_places: Vec::new(),
             allowed_holes: Layout::code,
         };
-        let file = AdoptedFile { commit, own, earlier, unreadable, keep_both: mode != AdoptionMode::OwnKey };
-        self.hold_excess_segments(&file, &context).await?;
-        let plan = |session: &mut StoreSession| {
-            self.context.ledger.check_free_space()?;
-            let context = CommitContext { now_ms: self.context.clock.unix_ms(), ..context.clone() };
-            plan_adoption(session, &file, &context, &self.context.clock)
-        };
-        let adopted = self.context.ledger.transact(plan).await?.result;
-        self.context.nodes.count_relocation();
-        tracing::info!(key = adopted.key, %segment, displaced_to = adopted.displaced_to, "adopted an orphaned file");
-        Ok(adopted)
+        Ok((AdoptedFile { commit, own, earlier, unreadable, keep_both: mode != AdoptionMode::OwnKey }, context))
     }
 
     /// Records the earlier segments of `file` that do not fit into the command that adopts it.
@@ -265,6 +297,7 @@ impl Adoption {
         if let Some(through) = page.continue_after {
             page.segments.retain(|segment, _| *segment <= through);
         }
+        self.lock_search.lock().observe(&page);
         Ok(page)
     }
 }

@@ -28,7 +28,7 @@ mod versions;
 
 pub(crate) use anchor::{check_parent, follow_directory};
 pub(crate) use change_names::{NameChange, plan_change_names, plan_delete, plan_set_attributes};
-pub(crate) use commit::{CommitContext, CommitPermissions, plan_commit, plan_unused_segment};
+pub(crate) use commit::{CommitContext, CommitPermissions, plan_adopted_version, plan_commit, plan_unused_segment};
 pub(crate) use commit_request::CommitRequest;
 pub(crate) use extents::{SegmentGeometry, check_extents};
 pub(crate) use key_changes::{KeyChanges, KeyUpdate};

@@ -388,11 +388,15 @@ impl LeaderState {
     }
 
     /// Accepts this state although nodes have seen a newer one, and starts the orphan sweep. Allows deleting the
-    /// orphans on the `reviewed` nodes, which default to all responding nodes.
+    /// orphans on the `reviewed` nodes, which default to all responding nodes. Fails if that would delete a locked
+    /// version.
     pub(crate) async fn accept_older_state(&self, reviewed: Option<BTreeSet<NodeId>>) -> Result<(), Failure> {
         let mut reviewed =
             reviewed.unwrap_or_else(|| self.nodes.responsive_nodes().iter().map(|node| node.id).collect());
         reviewed.retain(|node| self.nodes.is_registered(*node));
+        if self.nodes.retains_orphans(&State(self.context.ledger.view()?.as_ref()))? {
+            reviewed = &self.adoption.nodes_without_locked_orphans().await? & &reviewed;
+        }
         self.guard.accept(&reviewed).await?;
         self.sweep_wanted.notify_one();
         Ok(())

@@ -58,9 +58,7 @@ impl Client {
 
     async fn send_acceptance(&self, reviewed: Option<wire::ReviewedNodes>) -> Result<(), ClientError> {
         let request = wire::AcceptOlderStateRequest { reviewed };
-        self.connection
-            .send_idempotent("accept the restored metadata", NodeAdminClient::ACCEPT_OLDER_STATE, request)
-            .await?;
+        self.await_plan("accept the restored metadata", NodeAdminClient::ACCEPT_OLDER_STATE, request).await?;
         Ok(())
     }
 }

@@ -15,6 +15,7 @@ use cairn_proto::{Refusal, wire};
 use super::found_segment::FoundSegment;
 use super::parents::{is_placeholder, plan_parents};
 use super::uploads::{is_part, recovery_key_of_part, upload_record};
+use super::versions::{lock_of, plan_version};
 use super::{empty_commit, lacking_segment, refused, unrecorded_segments};
 use crate::metadata::access::RemovalCause;
 use crate::metadata::blobs::{
@@ -107,7 +108,16 @@ pub(super) fn plan_adoption(
             // The directories that protected the object do not cover this key.
             (commit.key, commit.attributes.mode) = (key, 0o600);
         }
+        commit.lock = lock_of(&State(session), &commit, &key_changes.time(session)?)?;
         if lacks_rows {
+            // The file counts as lost until it is deleted, which a lock would prevent.
+            (commit.key, commit.lock) = (recovery_key(&commit.key, commit.blob)?, wire::ObjectLock::default());
+        }
+        if key_changes.has_versions(session, &commit.key)? {
+            plan_version(session, &mut commit, context, key_changes)?;
+            return Ok(wire::AdoptOrphanResponse { key: commit.key.to_string(), displaced_to, closed_directories });
+        }
+        if commit.import.take().is_some_and(|import| !import.is_latest && !lacks_rows) {
             commit.key = recovery_key(&commit.key, commit.blob)?;
         }
         if is_part(&commit.key) || is_placeholder(&State(session), &commit.key)? {
@@ -150,7 +160,7 @@ pub(super) fn plan_held_segments(
 ) -> Result<(), Failure> {
     let extents = commit.sent_pages.values().flat_map(ExtentPage::extents).chain(&commit.extents);
     let extents: HashMap<_, _> = extents.map(|extent| (extent.segment, *extent)).collect();
-    let key = recovery_key(&commit.key, BlobId::generate())?;
+    let key = temporary_key()?;
     KeyChanges::collect(session, clock, |session, key_changes| {
         key_changes.ignore_quota_limits();
         for (serial, found) in (context.serial..).zip(segments) {
@@ -167,6 +177,42 @@ pub(super) fn plan_held_segments(
         }
         Ok(())
     })
+}
+
+/// Fails if `file` cannot be adopted under any key, even after other orphans. The caller must discard the session.
+pub(super) fn check_adoptable(
+    session: &mut StoreSession,
+    file: &AdoptedFile,
+    context: &CommitContext,
+    clock: &Arc<ClusterClock>,
+) -> Result<(), Failure> {
+    let key = temporary_key()?;
+    if uses_trimmed_rows(&State(session), &file.commit, file.earlier.iter().chain([&file.own]))? {
+        return Err(refused("parts of the file were freed".to_owned()).into());
+    }
+    for earlier in &file.earlier {
+        let (segment, layout) = locate_readable(session, earlier, &key)?;
+        plan_unused_segment(session, &segment, &layout, context)?;
+    }
+    let (sealed, lock) = (Some(locate_readable(session, &file.own, &key)?), wire::ObjectLock::default());
+    let commit = CommitRequest {
+        key,
+        sealed,
+        lock,
+        import: None,
+        precondition: Precondition::Absent,
+        sources: Vec::new(),
+        ..file.commit.clone()
+    };
+    KeyChanges::collect(session, clock, |session, key_changes| {
+        key_changes.ignore_quota_limits();
+        plan_commit(session, &commit, context, key_changes).map(drop)
+    })
+}
+
+/// Returns an unused key outside all buckets, where a blob leaves no object version.
+fn temporary_key() -> Result<Key, Refusal> {
+    Ok(format!(".adopted-{}", BlobId::generate()).try_into()?)
 }
 
 /// Deletes `key` if it exists.

@@ -117,6 +117,18 @@ pub(crate) fn plan_commit(
     Ok(wire::CommitBlobResponse { entry: Some(new.into()), version_id, ..wire::CommitBlobResponse::default() })
 }
 
+/// Plans the import of a lost commit. It replaces nothing, so neither its precondition nor `worm` applies.
+pub(crate) fn plan_adopted_version(
+    session: &mut StoreSession,
+    request: &CommitRequest,
+    context: &CommitContext,
+    key_changes: &mut KeyChanges,
+) -> Result<(), Failure> {
+    let current = State(session).stamped_entry(&request.key)?.filter(|_| request.changes_key());
+    let (new, user_attributes) = plan_blob(session, request, context, current)?;
+    plan_committed_version(session, request, new, &user_attributes, RemovalCause::Overwrite, key_changes).map(drop)
+}
+
 /// Records the blob of a commit and its data. Returns the entry and the extended attributes that follow `replaced`.
 pub(super) fn plan_blob(
     session: &mut StoreSession,

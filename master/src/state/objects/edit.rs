@@ -14,7 +14,7 @@ use crate::state::{State, damaged, encode, keys};
 use crate::store::StoreSession;
 
 /// The id of the record for an object that is older than its bucket's versioning. All other ids are higher.
-const FIRST_ID: u64 = 1;
+pub(crate) const FIRST_ID: u64 = 1;
 /// More than the versions that one command can add to a key. So no id returns after the key has lost its head.
 const IDS_PER_INDEX: u64 = 1024;
 
@@ -109,6 +109,11 @@ impl VersionEdit {
         }
     }
 
+    /// Returns the id for a new latest version.
+    pub(crate) fn next_id(&self, state: &State<'_>) -> u64 {
+        (self.head.last_id + 1).max(state.0.applied_index() * IDS_PER_INDEX)
+    }
+
     /// Adds a new latest version, or a delete marker if there is no `entry`. While versioning is suspended, it replaces
     /// the null version.
     pub(crate) fn push(
@@ -122,7 +127,7 @@ impl VersionEdit {
         if is_null && let Some(id) = self.null_id(state)? {
             self.drop_record(state, id, false)?;
         }
-        let id = (self.head.last_id + 1).max(state.0.applied_index() * IDS_PER_INDEX);
+        let id = self.next_id(state);
         let mut version = ObjectVersion { id, is_null, ..self.new_version(entry, user_attributes) };
         if entry.is_some() {
             version.lock = state.lock_of_new_version(self.key.as_str(), lock, &self.now)?;

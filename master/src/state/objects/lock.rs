@@ -106,7 +106,7 @@ impl ObjectLock {
         Ok(Self { retention, ..self })
     }
 
-    pub(super) fn to_wire(self) -> Option<wire::ObjectLock> {
+    pub(crate) fn to_wire(self) -> Option<wire::ObjectLock> {
         let retention = self.retention.map(|it| wire::Retention { mode: it.mode, until_ms: it.until.date_ms });
         (self != Self::default()).then_some(wire::ObjectLock { retention, legal_hold: self.legal_hold })
     }
