@@ -9,6 +9,16 @@ test "$(count . node_ids 'node-.')" = 6
 # Run fs/docs/start.md: Use directories and S3
 cmp numbers.txt blobs/photos/numbers.txt
 
+# Run fs/docs/object-lock.md
+# Expect compliance until
+
+# Run fs/docs/object-lock.md: Bring a version back
+cmp env.old /usr/bin/env
+is_intact vault/env
+
+# Run fs/docs/object-lock.md: Hold or extend a version
+# Expect 2 versions locked
+
 # Run fs/docs/start.md: Stop the cluster
 fails mountpoint blobs
 rm -r cairn-dev
