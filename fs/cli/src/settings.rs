@@ -156,6 +156,12 @@ impl SettingsArguments {
                                upgrade all masters first";
                     return Err(ClientError::Unavailable { what, why: why.to_owned() }.into());
                 }
+                if change.overwrite() == wire::OverwritePolicy::Worm {
+                    console::warning(
+                        "worm allows deletion, so cp -f still replaces a file; to protect data, turn on object lock \
+                         with cairn versioning",
+                    );
+                }
                 shown.show(&changed)
             }
         }

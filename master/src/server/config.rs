@@ -98,7 +98,8 @@ pub struct Config {
     #[schemars(with = "Option<String>")]
     pub repair_bandwidth: Option<ByteSize>,
     /// Policy for writing a file under an existing key: `replace` (default) overwrites the file, and `worm` refuses the
-    /// write. Initializes the cluster setting; change it later with `cairn settings set`.
+    /// write. `worm` allows deletion, so `cp -f` still replaces a file; for object lock, see `cairn versioning`.
+    /// Initializes the cluster setting; change it later with `cairn settings set`.
     #[serde(default, deserialize_with = "field::optional_choice")]
     pub overwrite: Option<Overwrite>,
     /// Time for which deleted and overwritten files can be restored, or `off` (default: `1d` in a new cluster, and

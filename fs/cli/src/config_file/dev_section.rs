@@ -48,7 +48,7 @@ pub(crate) enum OverwritePolicy {
     /// Replace the existing file
     #[default]
     Replace,
-    /// Refuse the write (write once, read many)
+    /// Refuse the write. Deletion stays allowed, so `cp -f` replaces a file; for object lock, see `cairn versioning`
     Worm,
 }
 
