@@ -1,5 +1,6 @@
 //! Versioning and object lock, through every interface.
 
+mod commands;
 mod compliance;
 mod fixture;
 mod lifecycle_rules;
