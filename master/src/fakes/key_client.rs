@@ -238,6 +238,12 @@ impl KeyClient {
         self.world.leader.quotas.set(request).await.unwrap();
     }
 
+    pub(crate) async fn set_bucket_setting(&self, marker: &str, setting: wire::BucketSetting) -> Result<(), Failure> {
+        let (marker, setting) = (marker.to_owned(), Some(setting));
+        let request = wire::SetBucketSettingRequest { request: self.id(), marker, setting, on_behalf_of: None };
+        self.world.leader.buckets.set(None, &request).await.map(drop)
+    }
+
     /// Runs fsck and returns its problems.
     pub(crate) async fn fsck(&self) -> Vec<wire::FsckProblem> {
         let (sender, mut messages) = mpsc::channel(FSCK_CHANNEL_CAPACITY);

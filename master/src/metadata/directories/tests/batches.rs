@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cairn_proto::records::{Key, StampedEntry};
+use cairn_proto::records::{Key, StampedEntry, VersioningMode};
 use cairn_proto::wire::DirectoryOutcome::{Done, TooLarge};
 use cairn_proto::{Refusal, RefusalCause, wire};
 
@@ -264,4 +264,42 @@ async fn deleted_snapshot_releases_versions_that_ended_in_batches_after_the_next
     client.delete_snapshot("before").await;
     client.settle().await;
     assert_eq!(client.world.count(keys::HISTORY), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn batches_add_object_versions_and_charge_them_in_advance() {
+    for (mode, kept) in [(VersioningMode::Enabled, FILES), (VersioningMode::Suspended, 0)] {
+        let client = filled(Duration::ZERO, FILES, 5).await;
+        let ledger = ledger(&client);
+        let begin_move = async |from: &str, to: &str| {
+            let request = wire::RenameDirectoryRequest { from: from.into(), ..request(&client, to) };
+            assert!(ledger.transact(|session| plan_pending(&ledger, session, &request)).await.unwrap().result);
+            step(&client).await;
+            send(&client, request).await
+        };
+        let assert_usage = || {
+            let view = ledger.view().unwrap();
+            let state = State(view.as_ref());
+            assert_eq!(state.recorded_usage("b/").unwrap(), state.actual_usage("b/").unwrap());
+        };
+        create(&client, "b/").await;
+        rename(&client, "a/", "b/x/").await.unwrap();
+        client.set_bucket_setting("b/", mode.into()).await.unwrap();
+        create(&client, "b/y/").await;
+        assert_eq!(refusal(begin_move("b/", "c/").await).specific_cause(), Some(RefusalCause::BucketHasVersions));
+        if kept > 0 {
+            limit_keys(&client, "b/", FILES + kept + 1).await;
+            assert!(refusal(begin_move("b/x/", "b/y/").await).is_quota_exceeded());
+        }
+        limit_keys(&client, "b/", FILES + kept + 2).await;
+        assert_eq!(begin_move("b/x/", "b/y/").await.unwrap(), Done);
+        assert_usage();
+        assert_waits(client.set_bucket_setting("b/", VersioningMode::Enabled.into()).await);
+        let listing = wire::ListObjectVersionsRequest { only_recorded: true, ..Default::default() };
+        assert_waits(client.world.leader.blobs.list_object_versions(listing).await);
+        finish(&client).await;
+        assert_usage();
+        assert_eq!(client.world.count(&keys::named(keys::OBJECTS, "b/x/")), FILES + kept);
+        assert_eq!(client.world.count(&keys::named(keys::OBJECT_HEADS, "b/y/")), FILES + 1);
+    }
 }
