@@ -12,4 +12,4 @@ pub(crate) use file_rights::{may_read_blob, permits};
 pub(crate) use keys::{AccessKeys, own_prefixes, rights};
 pub(crate) use s3_secrets::check_s3_signer;
 pub(crate) use validity::{access_key_record, check_valid};
-pub(crate) use version_rights::check_manages_versions;
+pub(crate) use version_rights::{check_manages_versions, manages_versions};

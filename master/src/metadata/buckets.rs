@@ -83,6 +83,9 @@ impl BucketManager {
             if !setting.document.is_empty() {
                 self.context.ledger.check_free_space()?;
                 Format::Buckets.plan_use(session, "bucket settings")?;
+                if setting.needs_format_9() {
+                    Format::VERSIONING.plan_use(session, "versions, object lock and public access blocks")?;
+                }
             }
             plan_versioning_setting(session, marker, setting)?;
             if !setting.grants.is_empty() {

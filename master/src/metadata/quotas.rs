@@ -16,6 +16,7 @@ use cairn_proto::wire::get_quotas_request::Target;
 use cairn_proto::{Refusal, wire};
 use tonic::async_trait;
 
+use crate::metadata::access::manages_versions;
 use crate::state::cluster_clock::ClusterClock;
 use crate::state::failure::{Failure, StateError};
 use crate::state::format::plan_use_of_history;
@@ -70,7 +71,11 @@ impl QuotaManager {
     }
 
     /// Returns the quotas that apply to a key or a prefix.
-    pub(crate) async fn get(&self, request: wire::GetQuotasRequest) -> Result<wire::GetQuotasResponse, Failure> {
+    pub(crate) async fn get(
+        &self,
+        rights: Option<&wire::Rights>,
+        request: wire::GetQuotasRequest,
+    ) -> Result<wire::GetQuotasResponse, Failure> {
         let view = self.ledger.view_at(request.min_applied_index).await?;
         self.ledger.read_keys(view, |state| {
             let (key, start) = match request.target.unwrap_or(Target::Prefix(String::new())) {
@@ -80,7 +85,8 @@ impl QuotaManager {
             let entry = key.as_ref().map_or(Ok(None), |key| state.stamped_entry(key))?;
             let [kept_by_overwrite, kept_by_append] = match &key {
                 Some(key) if state.versioning_of(key.as_str())?.is_some() => {
-                    let kept = state.usage_kept_by_write(key, &self.clock.read(state)?)?;
+                    let may_replace = manages_versions(rights, key.as_str());
+                    let kept = state.usage_kept_by_write(key, may_replace, &self.clock.read(state)?)?;
                     kept.map(|Usage { bytes, keys }| Some(wire::UsageGrowth { bytes, keys }))
                 }
                 _ => [None; 2],

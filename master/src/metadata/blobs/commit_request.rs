@@ -55,6 +55,8 @@ pub(crate) struct CommitRequest {
     pub file: u64,
     /// Whether the new blob is an append to the blob that the precondition names.
     pub appends: bool,
+    /// Whether the sender's append may replace an object version. Set by the check of its rights.
+    pub may_replace_version: bool,
     /// Whether the new blob has the same contents as the blob that the precondition names.
     pub recodes: bool,
     /// The blobs that contain the reused segments. Not needed if the key's current blob contains them.
@@ -98,6 +100,7 @@ impl CommitRequest {
             writer_killed_by_signal: source.blob.writer_killed_by_signal,
             file: 0,
             appends: false,
+            may_replace_version: false,
             recodes: false,
             sources: vec![source.blob.id],
             etag: entry.etag,
@@ -219,6 +222,7 @@ impl TryFrom<wire::CommitBlobRequest> for CommitRequest {
             writer_killed_by_signal: request.writer_killed_by_signal,
             file: request.file,
             appends: request.appends,
+            may_replace_version: false,
             recodes: request.recodes,
             sources,
             etag: request.etag.map(ETag::try_from).transpose()?,

@@ -114,7 +114,7 @@ impl Blobs {
             self.context.ledger.check_free_space()?;
             check_requirements(&State(session), &request, context.now_ms)?;
             let made = plan_change_names(session, &before, &Ok(()), ChangeTime::at(context.now_ms), key_changes)?;
-            let (current, context) = anchor.redirect(&State(session), &request, &context)?;
+            let (mut current, context) = anchor.redirect(&State(session), &request, &context)?;
             if keeps_refused {
                 return plan_refused_version(session, &current, &context, self.context.clock.unix_ms());
             }
@@ -127,7 +127,7 @@ impl Blobs {
             if marks_existing_directory {
                 check_directory_exists(session, &current.key)?;
             }
-            check_version_request(session, &current, self.rights.as_ref(), key_changes)?;
+            check_version_request(session, &mut current, self.rights.as_ref(), key_changes)?;
             let is_public = plan_commit_acl(session, &current, publishes, self.rights.as_ref())?;
             let mut reply = plan_commit(session, &current, &context, key_changes)?;
             if is_public {

@@ -14,7 +14,7 @@ use crate::server::leader_state::LeaderState;
 impl Quotas for LeaderService {
     plain_handlers! {
         get_quotas(GetQuotasRequest) -> GetQuotasResponse:
-            read |leader, request| leader.quotas.get(request).await;
+            read |leader, request, rights| leader.quotas.get(rights.as_ref(), request).await;
     }
 
     async fn set_quota(&self, request: Request<wire::SetQuotaRequest>) -> RpcResult<wire::SetQuotaResponse> {

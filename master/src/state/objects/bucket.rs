@@ -8,7 +8,6 @@ use super::lock::{ObjectLock, Retention};
 use crate::state::buckets::setting_key;
 use crate::state::cluster_clock::ClusterTime;
 use crate::state::failure::{Failure, StateError};
-use crate::state::format::Format;
 use crate::state::key_rules::KeyRules;
 use crate::state::pending_rename::PendingRename;
 use crate::state::{State, damaged, decode_stamped_entry, keys};
@@ -20,9 +19,6 @@ pub(crate) fn plan_versioning_setting(
     marker: &str,
     setting: &wire::BucketSetting,
 ) -> Result<(), Failure> {
-    if setting.expires_versions {
-        Format::VERSIONING.plan_use(session, "lifecycle rules for versions")?;
-    }
     let state = State(session);
     let (mode, has_lock) = match setting.kind() {
         BucketSettingKind::Versioning => {
@@ -42,7 +38,7 @@ pub(crate) fn plan_versioning_setting(
         return Err(Refusal::renaming(0).into());
     }
     KeyRules::read(&state)?.with_versioned_bucket(marker).write(session);
-    Format::VERSIONING.plan_use(session, "versioning and object lock")
+    Ok(())
 }
 
 /// Returns whether `key` is the marker of a bucket that must not end, because it has versions. If a bucket with
@@ -144,16 +140,18 @@ impl State<'_> {
         Ok([self.usage_kept_by_new_version(old, Some(entry))?, self.usage_kept_by_new_version(new, replaced.as_ref())?])
     }
 
-    /// Predicts the usage that an overwrite of `key`, and an append to it, add in its noncurrent versions.
-    pub(crate) fn usage_kept_by_write(&self, key: &Key, now: &ClusterTime) -> Result<[Usage; 2], StateError> {
+    /// Predicts the usage that an overwrite of `key`, and an append to it, add in its noncurrent versions. The writer
+    /// `may_replace` a version if it has the right to manage them.
+    pub(crate) fn usage_kept_by_write(
+        &self,
+        key: &Key,
+        may_replace: bool,
+        now: &ClusterTime,
+    ) -> Result<[Usage; 2], StateError> {
         let Some(latest) = self.find_object_version(key, None)? else { return Ok([Usage::default(); 2]) };
         let by_overwrite = self.usage_kept_by_new_version(key.as_str(), latest.entry.as_ref())?;
-        let by_append = match (latest.is_replaced_by_append(now), latest.is_null) {
-            (false, _) => by_overwrite,
-            (true, true) => Usage::default(),
-            (true, false) => self.usage_kept_by_new_version(key.as_str(), None)?,
-        };
-        Ok([by_overwrite, by_append])
+        let is_replaced = may_replace && latest.is_replaced_by_append(self, now)?;
+        Ok([by_overwrite, if is_replaced { Usage::default() } else { by_overwrite }])
     }
 
     /// Predicts the usage that a new version or marker adds in noncurrent versions of `key`, which has `current`.

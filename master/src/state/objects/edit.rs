@@ -144,7 +144,7 @@ impl VersionEdit {
         user_attributes: &UserAttributes,
         lock: &wire::ObjectLock,
     ) -> Result<(), Failure> {
-        if self.latest().is_some_and(|old| old.is_replaced_by_append(&self.now)) {
+        if self.latest().map_or(Ok(false), |old| old.is_replaced_by_append(state, &self.now))? {
             self.drop_record(state, self.head.latest_id, false)?;
         }
         self.push(state, Some(entry), user_attributes, lock)

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_proto::records::{ChangeTime, Key, StampedEntry, Usage, UserAttributes, VersionId};
+use cairn_proto::records::{ChangeTime, Key, StampedEntry, Usage, UserAttributes, VersionId, VersioningMode};
 use cairn_proto::{Refusal, RefusalCause, wire};
 
 use super::ObjectLock;
@@ -132,9 +132,12 @@ impl ObjectVersion {
     }
 
     /// Returns whether an append makes the version redundant. The masters cannot verify an append, so they keep a
-    /// version that is locked or was written through S3.
-    pub(super) fn is_replaced_by_append(&self, now: &ClusterTime) -> bool {
-        !self.is_locked(now) && self.entry.is_some_and(|entry| entry.etag.is_none())
+    /// version that is locked or was written through S3. While versioning is suspended, the next change would destroy
+    /// the replacement.
+    pub(super) fn is_replaced_by_append(&self, state: &State<'_>, now: &ClusterTime) -> Result<bool, StateError> {
+        Ok(!self.is_locked(now)
+            && self.entry.is_some_and(|entry| entry.etag.is_none())
+            && state.versioning_of(self.key.as_str())? == Some(VersioningMode::Enabled))
     }
 
     /// Returns the usage that the version adds to that of its key's entry.

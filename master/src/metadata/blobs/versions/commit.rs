@@ -1,11 +1,13 @@
 //! The versions that commits and imports add.
 
+use std::borrow::Cow;
+
 use cairn_proto::ids::BlobId;
 use cairn_proto::records::{Key, Precondition, StampedEntry, UserAttributes, VersionId};
 use cairn_proto::security::Right;
 use cairn_proto::{Refusal, wire};
 
-use crate::metadata::access::{RemovalCause, check_manages_versions, permits};
+use crate::metadata::access::{RemovalCause, check_manages_versions, manages_versions, permits};
 use crate::metadata::blobs::{CommitRequest, KeyChanges};
 use crate::state::State;
 use crate::state::failure::{Failure, StateError};
@@ -47,14 +49,19 @@ fn lacks_versioning(key: &Key) -> Refusal {
 }
 
 /// Checks a client's commit for what adoption must not check: the sender's `rights`, and the date of its retention.
+/// Also sets its `may_replace_version`.
 pub(crate) fn check_version_request(
     session: &StoreSession,
-    request: &CommitRequest,
+    request: &mut Cow<'_, CommitRequest>,
     rights: Option<&wire::Rights>,
     key_changes: &KeyChanges,
 ) -> Result<(), Failure> {
+    // An append or a recoding could put any bytes in the place of a version.
+    if request.appends && key_changes.has_versions(session, &request.key)? {
+        let may_replace = request.on_behalf_of.is_none() && manages_versions(rights, request.key.as_str());
+        request.to_mut().may_replace_version = may_replace;
+    }
     let key = request.key.as_str();
-    // A recoding could put any bytes in the place of a version.
     let recodes_version = request.recodes && key_changes.has_versions(session, &request.key)?;
     if recodes_version || request.lock.legal_hold() || request.import.is_some() {
         check_manages_versions(&State(session), rights, request.on_behalf_of.as_ref(), key)?;
@@ -87,12 +94,13 @@ pub(crate) fn plan_committed_version(
 ) -> Result<u64, Failure> {
     let (state, mut edit) = (State(session), key_changes.edit(session, &request.key)?);
     let old = edit.latest().and_then(|latest| latest.entry);
-    let extends_old = matches!(request.precondition, Precondition::Blob(_))
+    let replaces_old = request.may_replace_version
+        && matches!(request.precondition, Precondition::Blob(_))
         && old.is_some_and(|old| old.entry.size_bytes <= request.size_bytes);
     match &request.import {
         Some(import) => edit.import(&state, import, Some(new), user_attributes, &request.lock)?,
         None if request.recodes => edit.recode(&state, new, user_attributes)?,
-        None if request.appends && extends_old => edit.append(&state, new, user_attributes, &request.lock)?,
+        None if replaces_old => edit.append(&state, new, user_attributes, &request.lock)?,
         None => edit.push(&state, Some(new), user_attributes, &request.lock)?,
     }
     key_changes.apply_edit(session, &edit, cause)?;

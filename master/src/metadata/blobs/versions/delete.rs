@@ -6,7 +6,7 @@ use cairn_proto::{Refusal, wire};
 use crate::metadata::access::{RemovalCause, check_manages_versions};
 use crate::metadata::blobs::{KeyChanges, VersionDrop, plan_delete, plan_drop_version};
 use crate::state::State;
-use crate::state::failure::Failure;
+use crate::state::failure::{Failure, StateError};
 use crate::store::StoreSession;
 
 /// Size of the writes at which a batch destroys no further latest version. Making the next one current rewrites the
@@ -29,11 +29,15 @@ impl DeletionBatch<'_> {
         session: &mut StoreSession,
         key_changes: &mut KeyChanges,
     ) -> Result<wire::DeleteObjectsResponse, Failure> {
+        let refused = |refusal: Refusal| wire::DeletedObject { refusal: refusal.into_details(), ..Default::default() };
         let mut deleted = Vec::new();
         for (serial, deletion) in (self.first_serial..).zip(&self.request.deletions) {
             deleted.push(match self.plan_one(session, deletion, serial, key_changes) {
-                Err(Failure::Refused(refusal)) => {
-                    wire::DeletedObject { refusal: refusal.into_details(), ..Default::default() }
+                Err(Failure::Refused(refusal)) => refused(refusal),
+                // Only the destruction of a version can find damage after it has written.
+                Err(Failure::State(StateError::Damaged(error))) if deletion.version_id == 0 => {
+                    tracing::error!(%error, "cannot delete a key because a record is damaged");
+                    refused(Refusal::invalid(error.to_string()))
                 }
                 planned => planned?,
             });

@@ -35,6 +35,7 @@ async fn suspended_bucket_replaces_only_its_null_version() {
     let client = versioned().await;
     let kept = put(&client, "b/a").await;
     set(&client, VersioningMode::Suspended).await.unwrap();
+    commit(&client, wire::CommitBlobRequest { appends: true, ..rewrite(&client, "b/a").await }).await.unwrap();
     assert_eq!(send(&client, deletions(&client, "b/a", &[0, 0])).await.unwrap(), NULL);
     assert_eq!(markers(&client, "b/a").await, [true, false]);
     assert_eq!([put(&client, "b/a").await, put(&client, "b/a").await], [NULL; 2]);

@@ -157,7 +157,9 @@ async fn rights_to_write_and_delete_do_not_manage_versions() {
     {
         assert_cause(blobs.set_object_lock(&lock_change(&client, change, bypasses)).await, MayNotManageVersions);
     }
+    let append = wire::CommitBlobRequest { appends: true, ..rewrite(&client, "b/a").await };
+    let appended = blobs.commit(append).await.unwrap().version_id;
     let deleted = blobs.delete_objects(&deletions(&client, "b/a", &[id, 0])).await.unwrap().deleted;
     assert!(!deleted[0].refusal.is_empty());
-    assert_eq!(ids(&client, "b/a").await, [deleted[1].version_id, id]);
+    assert_eq!(ids(&client, "b/a").await, [deleted[1].version_id, appended, id]);
 }
