@@ -37,8 +37,10 @@ pub(super) fn plan_advance_pass(
     let expiry = State(session).version_expiry(&pass.marker)?;
     for expired in request.expired_versions.iter().filter(|expired| expired.key.starts_with(&pass.marker)) {
         let Some(version) = State(session).object_version(&expired.key, expired.number)? else { continue };
+        let examined = expired.entry.clone().map(StampedEntry::try_from).transpose()?;
         // Rules for current versions also remove lone markers, which hide nothing.
         if (expiry == VersionExpiry::On || version.is_latest())
+            && examined.is_none_or(|examined| version.entry == Some(examined))
             && !version.is_locked(&key_changes.time(session)?)
             && is_obsolete(&State(session), &version)?
         {

@@ -84,7 +84,8 @@ impl Scan<'_> {
             if !version.is_locked
                 && self.any_matches(&actions, key.as_str(), Some(version.id()), entry.as_ref()).await?
             {
-                page.expired_versions.push(ExpiredVersion { key: key.to_string(), number: version.number });
+                let (key, entry) = (key.to_string(), entry.map(Into::into));
+                page.expired_versions.push(ExpiredVersion { key, number: version.number, entry });
             }
         }
         // A marker can be removed only after the versions that it hides.
