@@ -7,3 +7,5 @@ pub(crate) mod fsck;
 pub(crate) mod inventory;
 pub(crate) mod jobs;
 pub(crate) mod snapshot_retention;
+#[cfg(test)]
+mod version_tests;

@@ -4,5 +4,6 @@ mod commands;
 mod compliance;
 mod fixture;
 mod lifecycle_rules;
+mod maintenance;
 mod mount;
 mod rights;

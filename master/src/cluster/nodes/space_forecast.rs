@@ -118,3 +118,29 @@ fn release<T: Eq + Hash>(
     remaining.insert(id, left);
     Ok(left == 0)
 }
+
+#[cfg(test)]
+mod tests {
+    use cairn_proto::records::VersioningMode;
+    use cairn_proto::wire;
+
+    use super::{Duration, MIN_FREED_BYTES, State, will_free_space};
+    use crate::fakes::{FILE_BYTES, KeyClient};
+    use crate::store::Store;
+
+    #[tokio::test(start_paused = true)]
+    async fn history_of_noncurrent_versions_frees_nothing() {
+        let client = KeyClient::new(Duration::from_hours(1)).await;
+        client.put("b/").await.unwrap();
+        let (request, marker, setting) = (client.id(), "b/".to_owned(), Some(VersioningMode::Enabled.into()));
+        let request = wire::SetBucketSettingRequest { request, marker, setting, ..Default::default() };
+        client.world.leader.buckets.set(None, &request).await.unwrap();
+        for _ in 0..MIN_FREED_BYTES / FILE_BYTES + 2 {
+            client.put("b/a").await.unwrap();
+        }
+        let frees_space = || will_free_space(&State(client.world.store.view().unwrap().as_ref()), 0, 0).unwrap();
+        assert!(!frees_space());
+        client.purge("b/a").await;
+        assert!(frees_space());
+    }
+}
