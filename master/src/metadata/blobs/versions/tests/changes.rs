@@ -191,7 +191,7 @@ async fn mixed_batches_keep_all_counts_and_leak_nothing() {
             let all = [ids(&client, name).await, vec![NULL]].concat();
             send(&client, deletions(&client, name, &all)).await.unwrap();
         }
-        client.pass(DAY).await;
+        client.pass(Duration::from_hours(1)).await;
         assert_consistent(&client).await;
         assert_eq!([keys::OBJECT_HEADS, keys::SEGMENTS, keys::BLOBS].map(|table| client.world.count(table)), [0, 0, 1]);
     }
