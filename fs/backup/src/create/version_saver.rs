@@ -102,7 +102,7 @@ impl<'a> VersionSaver<'a> {
                 self.note_bucket(&file.key, BucketContents::Files);
             }
             Record::Unsaved(Unsaved { key: Some(ref key), .. }) => {
-                self.inputs.push((key.clone(), JoinInput::UnsavedFile))?
+                self.inputs.push((key.clone(), JoinInput::UnsavedFile))?;
             }
             Record::Unsaved(_) => self.has_all_files = false,
             _ => {}

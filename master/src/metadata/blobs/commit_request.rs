@@ -18,6 +18,7 @@ const ALSO_SEALED_LIMIT: usize = 255;
 
 /// A commit request that has passed all checks that need no state.
 #[derive(Debug, Clone, PartialEq)]
+#[allow(clippy::struct_excessive_bools, reason = "the flags of a request are independent")]
 pub(crate) struct CommitRequest {
     /// The key to point at the new blob.
     pub key: Key,

@@ -16,7 +16,10 @@ pub(super) async fn purge(client: &Client, key: &Key, is_confirmed: bool) -> Res
         let history =
             largest.map(|most| format!("{} of up to {}", plural(versions.len() as u64, "version"), size(most)));
         let objects = VersionCounts::of(VersionsOf::Key(key.as_str()).recorded(client)).await?;
-        let all = history.into_iter().chain(objects.text()).reduce(|history, rest| format!("{history} from the history, and {rest}"));
+        let all = history
+            .into_iter()
+            .chain(objects.text())
+            .reduce(|history, rest| format!("{history} from the history, and {rest}"));
         let (all, locked) = (all.ok_or_else(not_found)?, locked_suffix(objects));
         return Err(Failure::Unconfirmed(format!("this would permanently delete {all}{locked}")));
     }

@@ -38,7 +38,7 @@ async fn versioned() -> KeyClient {
 }
 
 async fn locked(document: &str) -> KeyClient {
-    let client = versioned().await;
+    let client = Box::pin(versioned()).await;
     set(&client, LockSetting::parse(document).unwrap()).await.unwrap();
     client
 }
