@@ -34,7 +34,8 @@ pub(crate) struct RetainArguments {
     #[arg(long, value_name = "ID")]
     version_id: Option<VersionId>,
 
-    /// Change all current and noncurrent versions under KEY/, except those that are already retained longer
+    /// Change all current and noncurrent versions under KEY/, but shorten a retention only for --governance or
+    /// --no-retention with --bypass-governance
     #[arg(short, long, conflicts_with = "version_id")]
     recursive: bool,
 
@@ -183,6 +184,16 @@ impl RetainArguments {
         });
         if self.recursive && is_covered {
             return Ok(false);
+        }
+        // The bypass that a change of the mode needs would also let the masters shorten the retention.
+        if self.recursive
+            && let Some((old, new)) = version.retention().zip(retention)
+            && old.mode != new.mode
+            && old.until_ms > new.until_ms
+        {
+            let (id, end) = (version.id(), precise_time(old.until_ms));
+            let why = format!(": {id} is retained until {end}; pass a later end, or shorten it with --version-id");
+            return Err(ClientError::from_refusal("change the retention", RefusalCause::VersionLocked.refusal(&why)));
         }
         let change = if self.hold || self.release {
             LockChange::LegalHold(self.hold)

@@ -110,6 +110,8 @@ check("rm vault/a --purge", "keep 1 locked version", code=2)
 check("rm vault/a --purge --yes", f"vault/a {latest} (compliance until 2140-01-01T00:00:00.000Z)", code=5)
 check("retain vault/ --hold", "add -r", code=2)
 check("retain -r vault --governance 1d", "1 version locked", "1 needed no change")
+check("retain -r vault --compliance 1h --bypass-governance --yes", "pass a later end", "1 failed", code=5)
+assert objects("versions vault/free --ids")[0]["retention"]["mode"] == "governance"
 check("rm -r vault --purge --yes", latest, *ids("vault/free"), code=5)
 assert run("cat", "vault/a", "--version-id", latest) == "a" * 5000
 check("settings set --overwrite worm", "cp -f", "cairn versioning")
