@@ -127,6 +127,7 @@ impl VersioningMode {
     }
 }
 
+#[doc(hidden)]
 impl From<VersioningMode> for BucketSetting {
     fn from(mode: VersioningMode) -> Self {
         Self::new(BucketSettingKind::Versioning, mode.name().to_owned())
@@ -218,6 +219,7 @@ impl LockSetting {
     }
 }
 
+#[doc(hidden)]
 impl From<LockSetting> for BucketSetting {
     fn from(setting: LockSetting) -> Self {
         let document = match setting.default_retention {
