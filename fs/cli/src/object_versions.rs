@@ -71,7 +71,7 @@ fn old_master() -> ClientError {
     ClientError::Unavailable { what: "list the versions", why }
 }
 
-/// What buckets with versioning keep besides their current files.
+/// Counts of the noncurrent versions and delete markers in buckets with versioning.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 pub(crate) struct VersionCounts {
     pub(crate) noncurrent_versions: u64,
