@@ -3,7 +3,7 @@
 use super::records::{DAY_MS, Step, TOLERANCE_MS, signed};
 
 /// A longer step never counts as downtime, because a wrong year is more likely.
-const DOWNTIME_LIMIT_MS: u64 = 300 * DAY_MS;
+pub(super) const DOWNTIME_LIMIT_MS: u64 = 300 * DAY_MS;
 
 /// The part of the log between two steps. Within it, the date has followed a monotonic clock.
 #[derive(Debug, Clone, Copy, Default)]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::eras::{Era, eras};
+use super::eras::{DOWNTIME_LIMIT_MS, Era, eras};
 use super::records::{Moment, Step, signed};
 use crate::state::settings_record::whole_ms;
 
@@ -56,6 +56,16 @@ impl ClusterTime {
     pub(crate) fn lock_deadline(&self, period_ms: u64) -> Deadline {
         let date_ms = self.confirmed_date_ms().saturating_add(period_ms);
         Deadline { date_ms, ..self.deadline_after(Duration::from_millis(period_ms)) }
+    }
+
+    /// Like [`Self::lock_deadline`], for a lock that backups save by its date only. That date must cover the period, so
+    /// it omits the unconfirmed steps only if they are too long for a downtime.
+    pub(crate) fn dated_lock_deadline(&self, period: Duration) -> Deadline {
+        if self.date_ms - self.confirmed_date_ms() < DOWNTIME_LIMIT_MS {
+            self.deadline_after(period)
+        } else {
+            self.lock_deadline(whole_ms(period))
+        }
     }
 
     /// Returns the time until both the date and the running time have reached `deadline`.

@@ -27,7 +27,7 @@ impl Retention {
     }
 
     pub(super) fn by_default(default: DefaultRetention, now: &ClusterTime) -> Self {
-        Self { mode: default.mode.into(), until: now.lock_deadline(whole_ms(default.period.duration())) }
+        Self { mode: default.mode.into(), until: now.dated_lock_deadline(default.period.duration()) }
     }
 
     fn refusal(self, key: &Key, now: &ClusterTime) -> Refusal {

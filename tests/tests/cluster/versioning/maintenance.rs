@@ -3,6 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
+use cairn_tests::host_readings::HostReadings;
 use cairn_tests::workload::random_bytes;
 use cairn_tests::{ClusterOptions, DevCluster, wait};
 use serde_json::Value;
@@ -98,4 +99,30 @@ fn noncurrent_version_survives_a_drain_and_its_loss_is_reported() {
     assert!(checked.text().contains(&id), "{checked}");
     s3.delete_version("vault/a", &id, false).unwrap();
     wait::until_true("the loss is resolved", DEADLINE, || lost() == 0);
+}
+
+#[test]
+fn date_of_a_default_retention_includes_a_downtime_but_no_wrong_year() {
+    const DAY_SECONDS: i64 = 86_400;
+    let readings = HostReadings::compile();
+    let cluster = DevCluster::start(ClusterOptions::small().nodes(1).layout("1+0").preloading(readings.library()));
+    cluster.run(&["versioning", "vault", "--compliance", "30d", "--yes"]).expect_success();
+    let source = cluster.scratch_dir("source").join("file");
+    fs::write(&source, "contents").unwrap();
+    let store_on_day = |day: i64| {
+        cluster.dev_kill("master-1").expect_success();
+        readings.shift_clock(None, day * DAY_SECONDS);
+        cluster.restart_daemons(&["master-1"]);
+        cluster.run(&["put", source.to_str().unwrap(), "vault/a"]).expect_success();
+        versions(&cluster, "vault/a").remove(0)
+    };
+    let time = |text: &Value| humantime::parse_rfc3339(text.as_str().unwrap()).unwrap();
+    let end = |version: &Value| time(&version["retention"]["until"]);
+
+    let first = store_on_day(10);
+    let period = end(&first).duration_since(time(&first["created_at"])).unwrap();
+    assert!(period.abs_diff(Duration::from_hours(30 * 24)) < DEADLINE, "{first}");
+    let second = store_on_day(3650);
+    assert!(end(&second) < end(&first) + period, "{second}");
+    assert_eq!(end(&versions(&cluster, "vault/a")[1]), end(&first));
 }
