@@ -186,7 +186,10 @@ pub enum ClientError {
 
 fn describe_lack_of_space(why: &str) -> String {
     if RefusalCause::QuotaExceeded.labels(why) {
-        format!("{why}; delete files, or have the quota raised")
+        format!(
+            "{why}; have the quota raised, or delete files; in a bucket with versioning, deleted and replaced contents \
+             count until their versions are deleted (see cairn versions -r)"
+        )
     } else {
         format!("no space left: {why}; delete files or add space")
     }

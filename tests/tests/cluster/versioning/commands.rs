@@ -42,6 +42,8 @@ assert run("cat", "docs/a", "--version-id", first) + run("get", "docs/a", "-", "
 check(f"cat docs/a --version-id {marker}", "delete marker", code=3)
 check(f"cat docs/ab --version-id {second}", "no version", code=3)
 check(f"cat docs/a --at {second}", "use --version-id", code=3)
+check("quota set docs/ --keys 1")
+check(f"revert docs/a --version-id {second}", "quota exceeded", "until their versions are deleted", code=1)
 check("quota set docs/ --keys 99")
 check("du docs/", "5 B in 2 keys, plus 11 B in 2 noncurrent versions and 1 delete marker")
 check("status", "Versioning keeps 11 B in 2 noncurrent versions and 1 delete marker")
