@@ -88,7 +88,7 @@ impl VersionsArguments {
         let history = client.all_versions(key).await?;
         let has_history = !history.is_empty();
         if self.json {
-            return print_json(client, key, history).await.map(|()| has_history);
+            return Ok(print_json(client, key, history).await? || has_history);
         }
         if has_history {
             console::line(table(history.into_iter().map(VersionLine::from)))?;
@@ -98,7 +98,8 @@ impl VersionsArguments {
 }
 
 /// Prints the history with the ids and locks of its contents. Scripts rely on `at`, so other versions get no line.
-async fn print_json(client: &Client, key: &Key, history: Vec<KeyVersion>) -> Result<(), Failure> {
+/// Returns whether there are such versions.
+async fn print_json(client: &Client, key: &Key, history: Vec<KeyVersion>) -> Result<bool, Failure> {
     let mut by_blob: HashMap<BlobId, Option<ObjectVersion>> =
         history.iter().map(|version| (version.entry.entry.blob, None)).collect();
     let (mut objects, mut omits_some) = (VersionsOf::Key(key.as_str()).recorded(client), false);
@@ -114,7 +115,8 @@ async fn print_json(client: &Client, key: &Key, history: Vec<KeyVersion>) -> Res
     history.into_iter().try_for_each(|version| {
         let object = by_blob[&version.entry.entry.blob].as_ref().map(VersionFields::from);
         console::json(&VersionLine { object, ..VersionLine::from(version) })
-    })
+    })?;
+    Ok(omits_some)
 }
 
 impl From<KeyVersion> for VersionLine {

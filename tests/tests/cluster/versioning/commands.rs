@@ -37,6 +37,7 @@ check("versions docs/a", "overwritten", marker, "delete marker")
 
 check("settings set --history off --yes")
 until(lambda: objects("status")[0]["history"]["versions"] == 0)
+check("versions docs/a --json", "list them with --ids"), check("versions docs/absent --json", code=3)
 check("undelete docs/a", "revert --version-id", code=3)
 assert run("cat", "docs/a", "--version-id", first) + run("get", "docs/a", "-", "--version-id", second) == "firstsecond"
 check(f"cat docs/a --version-id {marker}", "delete marker", code=3)
