@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use cairn_client::{Client, ClientError};
 use cairn_proto::ids::AccessKeyId;
+use cairn_proto::records::checked_layout;
 use cairn_proto::wire::{NodeState, StatusScope};
 use http::header::AUTHORIZATION;
 use http::{Method, Response};
@@ -63,12 +64,11 @@ impl Probe {
                 let status = client.status_for(StatusScope::Health).await?;
                 let count =
                     |states: &[NodeState]| status.nodes.iter().filter(|node| states.contains(&node.state())).count();
-                let layout = status.default_layout.unwrap_or_default();
+                let Ok(layout) = checked_layout(&status.default_layout.unwrap_or_default()) else { return Ok(false) };
                 Ok(if self == Self::Reads {
-                    count(&[NodeState::Active, NodeState::ReadOnly, NodeState::Draining]) >= layout.data as usize
+                    count(&[NodeState::Active, NodeState::ReadOnly, NodeState::Draining]) >= layout.data()
                 } else {
-                    status.older_state.is_none()
-                        && count(&[NodeState::Active]) >= (layout.data + layout.code.min(1)) as usize
+                    status.older_state.is_none() && count(&[NodeState::Active]) >= layout.chunks() - layout.most_holes()
                 })
             }
         }
