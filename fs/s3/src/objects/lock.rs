@@ -75,6 +75,7 @@ async fn read(store: &Store, caller: &Caller, name: &ObjectName) -> S3Result<Obj
 
 async fn write(store: &Store, caller: &Caller, name: &ObjectName, change: LockChange, bypasses: bool) -> S3Result {
     caller.require(Right::Write, name.key.as_str())?;
+    // The masters' own check does not distinguish a missing bucket, and older masters lack the call.
     store.require_object_lock(&name.marker).await?;
     let changed = store.client.set_object_lock(&name.key, name.version, change, &caller.authority(bypasses)).await;
     changed.map_err(|error| explain_version_change(error, name.version))

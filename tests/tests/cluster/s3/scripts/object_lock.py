@@ -84,6 +84,11 @@ class ObjectLock(VersionsTest):
         self.assertEqual(self.keys(), ["source"])
         self.s3.put_object(Bucket=self.plain, Key="a", ObjectLockLegalHoldStatus="OFF", IfNoneMatch="*")
 
+    def test_lock_change_distinguishes_a_plain_bucket_from_a_missing_one(self) -> None:
+        for bucket, status, code in [(self.plain, 400, "InvalidRequest"), ("no-such-bucket", 404, "NoSuchBucket")]:
+            with self.refused(status, code):
+                self.s3.put_object_legal_hold(Bucket=bucket, Key="a", LegalHold={"Status": "ON"})
+
     def test_retention_needs_no_namespace_and_may_have_a_time_zone(self) -> None:
         self.put("a")
         for until in [LATER, LATER.replace(year=9996, microsecond=123_000)]:
