@@ -93,7 +93,7 @@ impl RetirementReport {
         let layout = self.layout.map(|layout| format!(", and give new files the layout {layout}")).unwrap_or_default();
         // The masters plan one drain at a time, and only for the current layout.
         let unchecked = if self.layout.is_some() || self.nodes.len() > 1 {
-            "\nnot checked yet: files with more chunks than the remaining disks; --yes refuses until they are recoded"
+            "\nnot checked yet: files with more chunks than the remaining disks; --yes refuses if there are any"
         } else {
             ""
         };
@@ -150,7 +150,7 @@ fn narrower_layout(nodes: &[&NodeInfo], status: &GetStatusResponse) -> Result<Op
     }
     Err(refused(format!(
         "{} would remain, too few for the layout {layout}; add disks first, or change the layout with cairn settings \
-         set --layout and cairn recode",
+         set --layout and cairn recode, which cannot convert locked or noncurrent versions",
         plural(rest.nodes.len() as u64, "working disk")
     )))
 }

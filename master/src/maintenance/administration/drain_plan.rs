@@ -1,4 +1,5 @@
 use std::collections::{BTreeMap, HashMap};
+use std::fmt;
 
 use cairn_codec::Layout;
 use cairn_proto::ids::NodeId;
@@ -8,7 +9,9 @@ use rand::Rng;
 use super::node_walk::NodeWalk;
 use crate::cluster::scheduler::{Candidate, Score, first_level_at_risk, place_additional_chunk};
 use crate::state::State;
+use crate::state::cluster_clock::ClusterTime;
 use crate::state::failure::StateError;
+use crate::state::objects::ObjectVersion;
 use crate::state::totals::ChunkTotals;
 
 /// Maximum number of blocking files that an error message lists by key.
@@ -30,7 +33,7 @@ pub(crate) enum DrainBlocker {
     /// Every other writable node already holds a chunk of the same segment.
     #[error(
         "some files already have a chunk on every other node ({files} in total, including {}); add a node \
-         first, or rewrite these files so that they use layout {layout}, and delete their former versions",
+         first, or convert these files to layout {layout} with cairn recode, and delete their former versions",
         .keys.join(", ")
     )]
     NoOtherNode {
@@ -41,6 +44,18 @@ pub(crate) enum DrainBlocker {
         /// The default layout.
         layout: String,
     },
+    /// Like [`Self::NoOtherNode`], for locked object versions.
+    #[error(
+        "some locked versions already have a chunk on every other node ({0}), and cannot be recoded or deleted; add \
+         a node first, or retry once their locks have ended (see cairn versions)"
+    )]
+    LockedVersions(BlockedVersions),
+    /// Like [`Self::NoOtherNode`], for noncurrent object versions without a lock.
+    #[error(
+        "some noncurrent versions already have a chunk on every other node ({0}), and cannot be recoded; add a node \
+         first, or delete them with cairn rm --version-id"
+    )]
+    NoncurrentVersions(BlockedVersions),
     /// The other nodes lack free space.
     #[error(
         "the other nodes lack free space for {chunks} of this node's chunks ({bytes} bytes); add a node or \
@@ -63,6 +78,29 @@ pub(crate) enum DrainBlocker {
         /// Label key of the failure domain level, such as `rack`.
         label: String,
     },
+}
+
+/// Object versions with a chunk that has no target node.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct BlockedVersions {
+    count: u64,
+    /// Quoted keys and ids of the first few.
+    names: Vec<String>,
+}
+
+impl BlockedVersions {
+    fn add(&mut self, version: &ObjectVersion) {
+        self.count += 1;
+        if self.names.len() < MAX_LISTED_FILES {
+            self.names.push(format!("{:?} version {}", version.key.as_str(), version.version_id()));
+        }
+    }
+}
+
+impl fmt::Display for BlockedVersions {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{} in total, including {}", self.count, self.names.join(", "))
+    }
 }
 
 /// The result of simulating a drain.
@@ -100,6 +138,8 @@ pub(crate) struct DrainPlanner<R> {
     lacks_target: bool,
     blocked_files: u64,
     blocked_keys: Vec<String>,
+    locked: BlockedVersions,
+    noncurrent: BlockedVersions,
     without_space: ChunkTotals,
     at_risk_by_level: BTreeMap<usize, u64>,
 }
@@ -118,13 +158,21 @@ impl<R: Rng> DrainPlanner<R> {
             lacks_target: false,
             blocked_files: 0,
             blocked_keys: Vec::new(),
+            locked: BlockedVersions::default(),
+            noncurrent: BlockedVersions::default(),
             without_space: ChunkTotals::default(),
             at_risk_by_level: BTreeMap::new(),
         }
     }
 
     /// Plans the moves of all chunks of `walk`. `layout` is the cluster's layout for new segments.
-    pub(crate) fn run(mut self, state: &State<'_>, walk: &NodeWalk, layout: &Layout) -> Result<DrainPlan, StateError> {
+    pub(crate) fn run(
+        mut self,
+        state: &State<'_>,
+        walk: &NodeWalk,
+        layout: &Layout,
+        now: &ClusterTime,
+    ) -> Result<DrainPlan, StateError> {
         let has_too_few = self.writable.len() < layout.chunks();
         if has_too_few && let Some(totals) = state.totals()? {
             self.held = totals.at(self.leaving);
@@ -133,6 +181,9 @@ impl<R: Rng> DrainPlanner<R> {
         walk.each_segment(state, |segment| state.with_held_sizes(segment).map(|segment| self.add(&segment)))?;
         if self.lacks_target && !has_too_few {
             walk.each_blob(state, |record, segments| {
+                if self.is_blocked(segments) {
+                    self.add_versions(&state.object_versions_of_blob(&record, usize::MAX)?, now);
+                }
                 self.add_blob(record.blob.state, segments, || state.reported_key_of_blob(&record))
             })?;
         }
@@ -174,6 +225,21 @@ impl<R: Rng> DrainPlanner<R> {
         }
     }
 
+    fn is_blocked(&self, segments: &[Segment]) -> bool {
+        segments.iter().any(|segment| self.eligible(segment).next().is_none())
+    }
+
+    /// Counts those `versions` of a blocked blob that cannot be recoded.
+    fn add_versions(&mut self, versions: &[ObjectVersion], now: &ClusterTime) {
+        for version in versions {
+            if version.is_locked(now) {
+                self.locked.add(version);
+            } else if !version.is_latest() {
+                self.noncurrent.add(version);
+            }
+        }
+    }
+
     /// Counts a blob if one of its `segments` on the draining node has no target node.
     fn add_blob(
         &mut self,
@@ -181,7 +247,7 @@ impl<R: Rng> DrainPlanner<R> {
         segments: &[Segment],
         key: impl FnOnce() -> Result<Key, StateError>,
     ) -> Result<(), StateError> {
-        if segments.iter().any(|segment| self.eligible(segment).next().is_none()) {
+        if self.is_blocked(segments) {
             self.blocked_files += 1;
             if self.blocked_keys.len() < MAX_LISTED_FILES {
                 let former = if state == BlobState::Live { "" } else { "a former version of " };
@@ -216,6 +282,13 @@ impl<R: Rng> DrainPlanner<R> {
         let (left, needed) = (self.writable.len(), layout.chunks());
         if left < needed {
             return Some(DrainBlocker::TooFewNodes { left, needed, layout: layout.to_string() });
+        }
+        // The hardest blocker comes first, so that the operator deletes and recodes nothing in vain.
+        if self.locked.count > 0 {
+            return Some(DrainBlocker::LockedVersions(self.locked.clone()));
+        }
+        if self.noncurrent.count > 0 {
+            return Some(DrainBlocker::NoncurrentVersions(self.noncurrent.clone()));
         }
         if self.blocked_files > 0 {
             let (files, keys) = (self.blocked_files, self.blocked_keys.clone());

@@ -116,8 +116,10 @@ impl NodeAdministration {
         let inputs = (layout, others().map(|node| (node.node, node.locality.clone())).collect());
         let (held, free_bytes) = (self.held(leaving)?, others().map(|node| node.free_bytes).sum());
         let planner = DrainPlanner::new(leaving, writable, known, StdRng::seed_from_u64(0));
-        let plan =
-            self.drains.get(leaving, purpose, inputs, move |state, walk| planner.run(state, walk, &layout)).await?;
+        let now = self.context.clock.read(&State(self.context.ledger.view()?.as_ref()))?;
+        let planning =
+            self.drains.get(leaving, purpose, inputs, move |state, walk| planner.run(state, walk, &layout, &now));
+        let plan = planning.await?;
         if plan.is_outgrown(held.unwrap_or(plan.held).bytes, free_bytes) {
             self.drains.cancel(leaving);
             return Err(Refusal::planning(0).into());
