@@ -64,7 +64,7 @@ pub struct RestoreOptions {
     pub salvage: bool,
     /// Whether to ignore the saved settings of buckets.
     pub no_bucket_settings: bool,
-    /// Lifecycle rules with a date up to this time are restored as disabled.
+    /// Lifecycle rules with a date up to this time, or up to the cluster's date, are restored as disabled.
     pub started: SystemTime,
 }
 

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use cairn_client::{BlobWriter, Client, ClientError, FoundBlob, Precondition, UserAttributeError};
 use cairn_codec::Layout;
 use cairn_disk::{HoleCursor, Piece};
 use cairn_proto::records::{ETag, Key, KeyEntry, UserAttributeChange, UserAttributes, VersioningMode};
-use cairn_proto::wire::{BucketSetting, BucketSettingKind, VersionImport};
+use cairn_proto::wire::{BucketSetting, BucketSettingKind, ListObjectVersionsRequest, VersionImport};
 use tokio::fs::File;
 
 use crate::directory::BackupDirectory;
@@ -148,7 +148,27 @@ impl Restorer<'_> {
     /// Returns whether the key has its settings as they were saved, or as a restore stores them.
     async fn has_settings_of(&self, file: &SavedFile, number: u64) -> Result<bool, ClientError> {
         let (saved, current) = (&file.bucket_settings, self.settings_of(&file.key, number).await?);
-        Ok(current == *saved || current == SavedSetting::with_past_rules_disabled(saved, self.started))
+        Ok(current == *saved || current == self.settings_to_store(file).await?)
+    }
+
+    /// Returns the saved settings, and disables the lifecycle rules whose date has passed here or in the cluster.
+    async fn settings_to_store(&self, file: &SavedFile) -> Result<Vec<SavedSetting>, ClientError> {
+        if file.bucket_settings.is_empty() {
+            return Ok(Vec::new());
+        }
+        let in_cluster = UNIX_EPOCH + self.cluster_date(&file.key).await?.unwrap_or_default();
+        Ok(SavedSetting::with_past_rules_disabled(&file.bucket_settings, self.started.max(in_cluster)))
+    }
+
+    /// Returns the cluster's date as the time since 1970, or `None` if the masters are too old to report it or the
+    /// access key may not list `key`.
+    pub(super) async fn cluster_date(&self, key: &str) -> Result<Option<Duration>, ClientError> {
+        let request =
+            ListObjectVersionsRequest { prefix: key.to_owned(), is_exact: true, limit: 1, ..Default::default() };
+        match self.client.list_object_versions(request).await {
+            Err(ClientError::AccessDenied { .. }) => Ok(None),
+            page => Ok(page?.map(|page| Duration::from_millis(page.now_ms))),
+        }
     }
 
     /// Restores the ACL of an object or the settings of a bucket. These follow the commit, so that the data is also
@@ -170,7 +190,7 @@ impl Restorer<'_> {
             return Ok(());
         }
         let (current, mut result) = (self.settings_of(&file.key, entry.file).await?, Ok(()));
-        let wanted = SavedSetting::with_past_rules_disabled(&file.bucket_settings, self.started);
+        let wanted = self.settings_to_store(file).await?;
         if wanted != file.bucket_settings {
             let notice = "lifecycle rules with a past Date are disabled, because they would delete restored objects";
             self.directory.notify(format_args!("backup restore: {:?}: {notice}", file.key));

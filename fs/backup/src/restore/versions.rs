@@ -1,7 +1,7 @@
 //! Restore of a single object version or delete marker. Missing versions are imported under their ids. An existing
 //! version keeps its contents, and its lock is never weakened.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use cairn_client::{ClientError, FoundBlob, LockChange, Precondition, VersionAuthority, VersionLookup};
 use cairn_proto::records::{Key, VersionId, VersioningMode, bucket_of};
@@ -193,8 +193,11 @@ impl WantedVersion<'_> {
                 copy.display()
             ))));
         }
-        let now = restorer.started.duration_since(UNIX_EPOCH).unwrap_or_default();
-        let Some(changes) = lock_changes(self.version.lock().unwrap_or_default(), &existing, now) else {
+        let saved = self.version.lock().unwrap_or_default();
+        // The date costs a request, and matters only for a retention that differs.
+        let differs = saved.retention.is_some() && saved.retention != existing.retention();
+        let now = if differs { restorer.cluster_date(self.key).await? } else { None };
+        let Some(changes) = lock_changes(saved, &existing, now.unwrap_or_default()) else {
             return conflict(OTHER_MODE_MESSAGE);
         };
         if !changes.is_empty() && !restorer.overwrite {

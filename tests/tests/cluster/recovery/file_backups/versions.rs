@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use cairn_fs::client::{LockChange, ObjectDeletion, Precondition, VersionAuthority, VersionLookup};
 use cairn_proto::records::{VersionId, bucket_of};
-use cairn_proto::wire::BucketSettingKind::{self, ObjectLock, Versioning};
+use cairn_proto::wire::BucketSettingKind::{self, Lifecycle, ObjectLock, Versioning};
 use cairn_proto::wire::{BucketSetting, ListObjectVersionsRequest, ObjectVersion, Retention, RetentionMode};
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, wait};
+use cairn_tests::host_readings::HostReadings;
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, wait};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
@@ -169,6 +170,32 @@ fn restore_adds_what_is_missing_and_weakens_no_lock() {
     let expected = fixture.describe(name);
     assert_stderr_contains(&fixture.backup("restore", &["--overwrite"]).expect_code(4), "cairn retain");
     assert_eq!(fixture.describe(name), expected);
+}
+
+#[test]
+fn restore_with_a_wrong_clock_omits_no_retention_and_enables_no_past_rule() {
+    let (fixture, readings, name) = (Fixture::small(), HostReadings::compile(), "vault/a");
+    let restore = |years: i64, options: &[&str]| {
+        readings.shift_clock(None, years * 365 * 86_400);
+        let mut command = fixture.cluster.cairn(&["backup", "restore", fixture.directory.to_str().unwrap()]);
+        CommandOutput::run(command.args(options).env("LD_PRELOAD", readings.library()), COMMAND_DEADLINE)
+    };
+    let rules = "<LifecycleConfiguration><Rule><Status>Enabled</Status>\
+        <Expiration><Date>2020-01-01T00:00:00Z</Date></Expiration></Rule></LifecycleConfiguration>";
+    fixture.create_versioned("vault/");
+    fixture.set("vault/", ObjectLock, "governance 1d");
+    fixture.set("vault/", Lifecycle, rules);
+    let version = fixture.put_version(name, b"1");
+    fixture.backup("create", &[]).expect_success();
+
+    fixture.lock(name, version.id(), LockChange::Retention(Retention::default()));
+    assert_stderr_contains(&restore(1, &[]).expect_code(4), "lock is weaker");
+    restore(1, &["--overwrite"]).expect_success();
+    assert_eq!(fixture.versions(name)[0].1.retention(), version.retention());
+
+    fixture.set("vault/", Lifecycle, "");
+    restore(-40, &["--overwrite"]).expect_success();
+    assert!(fixture.settings("vault/").contains(&rules.replace("Enabled", "Disabled")));
 }
 
 #[test]
