@@ -10,4 +10,4 @@ mod tests;
 
 pub(crate) use drain_plan::{DrainPlan, DrainPlanner};
 pub(crate) use manager::NodeAdministration;
-pub(crate) use removal::{RemovalBlocker, RemovalCost, compute_removal_cost};
+pub(crate) use removal::{RemovalBlocker, RemovalCost};

@@ -14,8 +14,8 @@ use tokio::sync::Mutex;
 
 use super::background::{Plans, Purpose};
 use super::node_walk::NodeWalk;
-use super::removal::OtherPlaces;
-use super::{DrainPlan, DrainPlanner, RemovalBlocker, RemovalCost, compute_removal_cost};
+use super::removal::{OtherPlaces, RemovalPlan, compute_removal_plan};
+use super::{DrainPlan, DrainPlanner, RemovalBlocker, RemovalCost};
 use crate::clock::Clock;
 use crate::cluster::context::Context;
 use crate::cluster::nodes::{Intent, Member};
@@ -40,7 +40,7 @@ pub(crate) struct NodeAdministration {
     repair: Arc<Repair>,
     drains: Plans<DrainInputs, DrainPlan>,
     /// The cost of a removal depends on the places of the other nodes.
-    removals: Plans<OtherPlaces, RemovalCost>,
+    removals: Plans<OtherPlaces, RemovalPlan>,
     /// Held from a decision until it is recorded, because two drains that are each safe may be unsafe together.
     decision_lock: Mutex<()>,
 }
@@ -183,12 +183,18 @@ impl NodeAdministration {
         if known.chunks > REFUSED_COUNT_LIMIT && blocker.as_ref().is_some_and(|blocker| !blocker.can_be_forced()) {
             return Ok((known, blocker));
         }
-        let cost = self.removal_cost(member.place(), chunks, purpose).await?;
+        let plan = self.removal_plan(member.place(), chunks, purpose).await?;
+        // The number of chunks decides about the removal, so it never comes from an earlier plan if it is known.
+        let cost = RemovalCost { chunks: chunks.unwrap_or(plan.cost.chunks), ..plan.cost };
         if state == NodeState::Dead && cost.unreadable_blobs > 0 && self.has_locked_snapshot()? {
             return Ok((cost, Some(RemovalBlocker::Locked { name: name.clone(), blobs: cost.unreadable_blobs })));
         }
-        if state == NodeState::Dead && cost.locked_blobs > 0 && self.has_object_lock()? {
-            return Ok((cost, Some(RemovalBlocker::LockedVersions { name: name.clone(), blobs: cost.locked_blobs })));
+        if state == NodeState::Dead && cost.unreadable_blobs > 0 && self.has_object_lock()? {
+            let (name, clock) = (name.clone(), Arc::clone(&self.context.clock));
+            let locked = self.context.ledger.scan(0, move |state| plan.lock_blocker(state, name, &clock.read(state)?));
+            if let Some(locked) = locked.await? {
+                return Ok((cost, Some(locked)));
+            }
         }
         let is_unreviewed = self.context.nodes.commands().guard().is_older()
             || self
@@ -242,24 +248,22 @@ impl NodeAdministration {
         Ok(cost)
     }
 
-    /// Counts the blobs at `place`. The number of `chunks` decides about the removal, so it never comes from an earlier
-    /// plan if it is known.
-    async fn removal_cost(
+    /// Counts the blobs at `place`, and its `chunks` unless they are known.
+    async fn removal_plan(
         &self,
         place: ChunkPlace,
         chunks: Option<u64>,
         purpose: Purpose,
-    ) -> Result<RemovalCost, Failure> {
+    ) -> Result<RemovalPlan, Failure> {
         if chunks == Some(0) {
             self.removals.cancel(place);
-            return Ok(RemovalCost::default());
+            return Ok(RemovalPlan::default());
         }
         let members = self.context.nodes.members_with_state();
         let registered = members.into_iter().filter(|(_, state)| *state != NodeState::Removed);
         // Only a lock needs the nodes' health, whose changes restart the plan.
         let is_locked = self.has_locked_snapshot()? || self.has_object_lock()?;
         let offline = self.context.nodes.place_states(Duration::ZERO).offline_devices;
-        let now = self.context.clock.read(&State(self.context.ledger.view()?.as_ref()))?;
         let works = |other: ChunkPlace| {
             is_locked && self.context.nodes.is_responsive(other.node) && offline.iter().all(|(at, _)| *at != other)
         };
@@ -268,9 +272,9 @@ impl NodeAdministration {
         let damaged: HashSet<_> =
             self.context.nodes.damaged_chunks(..).into_iter().map(|(at, it)| (at, it.segment)).collect();
         let counting = self.removals.get(place, purpose, others.clone(), move |state, walk| {
-            compute_removal_cost(state, walk, chunks, &others, &damaged, &now)
+            compute_removal_plan(state, walk, chunks, &others, &damaged)
         });
-        counting.await.map(|cost| RemovalCost { chunks: chunks.unwrap_or(cost.chunks), ..cost })
+        counting.await
     }
 
     /// Returns true if a write that began before the node's last record change may still be committed there: either

@@ -1,5 +1,6 @@
 use std::collections::{HashMap, HashSet};
 
+use cairn_proto::Refusal;
 use cairn_proto::ids::SegmentId;
 use cairn_proto::records::{ChunkPlace, Segment};
 use cairn_proto::wire::NodeState;
@@ -8,7 +9,10 @@ use super::node_walk::NodeWalk;
 use crate::state::State;
 use crate::state::blob_record::BlobRecord;
 use crate::state::cluster_clock::ClusterTime;
-use crate::state::failure::StateError;
+use crate::state::failure::{Failure, StateError};
+
+/// Maximum number of unreadable segments whose locks one request checks.
+const CHECKED_SEGMENTS_LIMIT: usize = 65_536;
 
 /// The data that the cluster loses when a node is removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -21,10 +25,42 @@ pub(crate) struct RemovalCost {
     pub lost_blobs: u64,
     /// Number of affected blobs that cannot be rebuilt from the chunks that are readable now.
     pub unreadable_blobs: u64,
-    /// Number of those blobs that a locked object version has.
-    pub locked_blobs: u64,
     /// Whether the blobs were not counted.
     pub is_uncounted: bool,
+}
+
+/// The result of examining the blobs on a node. It omits their locks, which can change while a plan is computed or kept.
+#[derive(Debug, Clone, Default)]
+pub(super) struct RemovalPlan {
+    pub cost: RemovalCost,
+    /// The segments that cannot be rebuilt now; at most one more than [`CHECKED_SEGMENTS_LIMIT`].
+    unreadable: HashSet<SegmentId>,
+}
+
+impl RemovalPlan {
+    /// Returns a blocker if a version that is locked in `state` may need the node `name`.
+    pub(super) fn lock_blocker(
+        &self,
+        state: &State<'_>,
+        name: String,
+        now: &ClusterTime,
+    ) -> Result<Option<RemovalBlocker>, Failure> {
+        if self.unreadable.len() > CHECKED_SEGMENTS_LIMIT {
+            return Ok(Some(RemovalBlocker::UncheckedLocks { name, blobs: self.cost.unreadable_blobs }));
+        }
+        if !state.has_totals()? {
+            let why = "cannot check for locked versions while the masters count the files; try again later";
+            return Err(Refusal::NotReady { why: why.to_owned() }.into());
+        }
+        let (mut visited, mut blobs) = (HashSet::new(), 0);
+        for segment in &self.unreadable {
+            for id in state.blobs_using(*segment)?.into_iter().filter(|id| visited.insert(*id)) {
+                let Some(found) = state.blob(id)? else { continue };
+                blobs += u64::from(may_be_locked(state, &found.record, now)?);
+            }
+        }
+        Ok((blobs > 0).then_some(RemovalBlocker::LockedVersions { name, blobs }))
+    }
 }
 
 /// The reason why a node cannot be removed. Each message includes the next step for the operator.
@@ -97,6 +133,17 @@ pub(crate) enum RemovalBlocker {
         /// Number of locked blobs that are unreadable without the node.
         blobs: u64,
     },
+    /// The node is dead, and too many blobs need its chunks to check them for locks.
+    #[error(
+        "a bucket has object lock, and too many unreadable files need {name} to check their locks (blobs: {blobs}); \
+         start it or the other stopped nodes, or purge the unlocked files first (see cairn fsck)"
+    )]
+    UncheckedLocks {
+        /// The node's name.
+        name: String,
+        /// Number of blobs that are unreadable without the node.
+        blobs: u64,
+    },
     /// The node is dead and may hold chunks that the restored metadata does not list.
     #[error(
         "the metadata was restored, and {name} may hold chunks of files that are missing from the metadata; \
@@ -142,32 +189,33 @@ pub(super) type OtherPlaces = HashMap<ChunkPlace, bool>;
 
 /// Counts the blobs of `walk`, and those that cannot be rebuilt from `others`. Also counts the `chunks`, unless they are
 /// known.
-pub(crate) fn compute_removal_cost(
+pub(super) fn compute_removal_plan(
     state: &State<'_>,
     walk: &NodeWalk,
     chunks: Option<u64>,
     others: &OtherPlaces,
     damaged: &HashSet<(ChunkPlace, SegmentId)>,
-    now: &ClusterTime,
-) -> Result<RemovalCost, StateError> {
+) -> Result<RemovalPlan, StateError> {
     let chunks = chunks.map_or_else(|| walk.each_segment(state, |_| Ok(())), Ok)?;
-    let mut cost = RemovalCost { chunks, ..RemovalCost::default() };
+    let (mut cost, mut unreadable) = (RemovalCost { chunks, ..RemovalCost::default() }, HashSet::new());
     let is_lost = |segment: &Segment| is_lost_without(segment, &|place| others.contains_key(&place));
     let is_unreadable = |segment: &Segment| {
         is_lost_without(segment, &|place| others.get(&place) == Some(&true) && !damaged.contains(&(place, segment.id)))
     };
     if chunks > 0 {
-        walk.each_blob(state, |record, segments| {
+        walk.each_blob(state, |_, segments| {
             cost.blobs += 1;
             cost.lost_blobs += u64::from(segments.iter().any(is_lost));
-            if segments.iter().any(is_unreadable) {
-                cost.unreadable_blobs += 1;
-                cost.locked_blobs += u64::from(may_be_locked(state, &record, now)?);
+            cost.unreadable_blobs += u64::from(segments.iter().any(is_unreadable));
+            for segment in segments {
+                if unreadable.len() <= CHECKED_SEGMENTS_LIMIT && is_unreadable(segment) {
+                    unreadable.insert(segment.id);
+                }
             }
             Ok(())
         })?;
     }
-    Ok(cost)
+    Ok(RemovalPlan { cost, unreadable })
 }
 
 /// Returns whether an object version of the blob is locked, or cannot be read to rule that out.

@@ -1,4 +1,4 @@
-//! Goal: a drain waits for a plan of any length, and small files cause no background work.
+//! Goal: a drain or removal waits for a plan of any length, and small files cause no background work.
 
 use std::process::Command;
 use std::time::Duration;
@@ -63,6 +63,35 @@ fn drain_names_the_current_key_of_a_blocking_file_and_waits_for_a_long_plan() {
     fs::remove_file(pause).unwrap();
     drain.join().unwrap().expect_success();
     wait::until_true("the node is empty", DEADLINE, || node()["state"] == "drained" && node()["stored_chunks"] == 0);
+}
+
+#[test]
+fn forced_removal_respects_a_lock_that_is_newer_than_its_plan() {
+    let mut cluster = BareCluster::with_masters(1, "1+0", DaemonMode::Cairn);
+    let pause = cluster.start_with_pause("master-1", "plan-page-read");
+    start_nodes(&mut cluster, &["node-1"]);
+    cairn(&cluster, "versioning vault --lock --yes").expect_success();
+    put(&cluster, "first", 5000);
+    cairn(&cluster, "mv first vault/a").expect_success();
+    cluster.kill("node-1");
+    cluster.add_node("node-2", DaemonMode::Cairn);
+    cluster.start("node-2");
+    wait::until_true("only the new node runs", DEADLINE, || {
+        let nodes = json(&cluster, "node list");
+        nodes[0]["state"] == "dead" && nodes[1]["state"] == "active"
+    });
+    // The plan reaches the pause only if the node has at most half of all segments.
+    put(&cluster, "second", 5000);
+
+    cluster.arm("master-1");
+    let mut removal = command(&cluster, "node remove node-1 --yes --force");
+    let removal = thread::spawn(move || CommandOutput::run(&mut removal, DEADLINE));
+    wait::until_true("the plan has begun", DEADLINE, || json(&cluster, "node list")[0]["plan"].is_string());
+    cairn(&cluster, "retain vault/a --hold").expect_success();
+    wait::pause(PLAN_DURATION);
+    fs::remove_file(pause).unwrap();
+    let refused = removal.join().unwrap().expect_code(5);
+    assert!(refused.stderr.contains("locked versions"), "{refused}");
 }
 
 #[test]
