@@ -23,7 +23,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 
 use found_segment::FoundSegment;
-use locked_orphans::LockSearch;
+use locked_orphans::{LockSearch, RemovalSearch};
 use plan::{AdoptedFile, plan_adoption, plan_held_segments};
 
 use crate::clock::WallClock;
@@ -68,6 +68,7 @@ pub(crate) struct Adoption {
     /// The nodes that responded to the previous listing in this election.
     last_listed: Mutex<Option<HashSet<NodeId>>>,
     lock_search: Mutex<LockSearch>,
+    removal_search: tokio::sync::Mutex<RemovalSearch>,
     /// Held during an adoption, so that the retry of a request that timed out waits instead of repeating the search.
     turn: tokio::sync::Mutex<()>,
 }
@@ -87,6 +88,7 @@ impl Adoption {
             context,
             last_listed: Mutex::default(),
             lock_search: Mutex::default(),
+            removal_search: tokio::sync::Mutex::default(),
             turn: tokio::sync::Mutex::default(),
         }
     }
@@ -95,7 +97,7 @@ impl Adoption {
     pub(crate) async fn list(&self, start_after: Option<SegmentId>) -> Result<wire::ListOrphansResponse, Failure> {
         self.context.nodes.wait_for_first_round().await;
         let page = self.inventory(start_after, CHUNKS_PER_PAGE).await?;
-        let orphans = self.orphans_in(&page)?;
+        let orphans = self.orphans_in(&page, 0)?;
         let is_recovering = self.context.nodes.retains_orphans(&State(self.context.ledger.view()?.as_ref()))?;
         if is_recovering && !orphans.iter().any(|orphan| orphan.is_locked) {
             self.lock_search.lock().advance(start_after, &page);
@@ -116,7 +118,8 @@ impl Adoption {
         })
     }
 
-    fn orphans_in(&self, page: &InventoryPage) -> Result<Vec<wire::Orphan>, Failure> {
+    /// Describes the orphans of `page`. Only one that lacks at most `unseen_chunks` to be readable counts as locked.
+    fn orphans_in(&self, page: &InventoryPage, unseen_chunks: u64) -> Result<Vec<wire::Orphan>, Failure> {
         let view = self.context.ledger.view()?;
         let (state, mut orphans) = (State(view.as_ref()), Vec::new());
         let now = self.context.clock.read(&state)?;
@@ -124,7 +127,7 @@ impl Adoption {
             for (place, chunk) in found.chunks() {
                 if may_be_lost_commit(&state, &self.context.nodes, *place, chunk)? {
                     let mut orphan = found.describe();
-                    if orphan.chunks >= orphan.needed_chunks
+                    if orphan.chunks + unseen_chunks >= orphan.needed_chunks
                         && let Ok(commit) = found.commit()
                     {
                         orphan.is_locked = versions::is_active(versions::lock_of(&state, &commit, &now)?, &now);

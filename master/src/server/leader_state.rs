@@ -111,7 +111,7 @@ pub(crate) struct LeaderState {
     pub quotas: QuotaManager,
     /// The settings of buckets.
     pub buckets: BucketManager,
-    pub adoption: Adoption,
+    pub adoption: Arc<Adoption>,
     pub values: KeyValueManager,
     pub locks: LockManager,
     pub reservations: ReservationManager,
@@ -170,11 +170,17 @@ impl LeaderState {
         let file_numbers = Arc::new(FileNumbers::new(ledger.clone(), serials));
         let repair_grace = State(ledger.view()?.as_ref()).cluster_settings()?.repair_grace;
         let repair = Arc::new(Repair::new(context.clone(), settings.repair, repair_grace));
+        let adoption = Arc::new(Adoption::new(context.clone()));
         let sweep_wanted = Arc::new(Notify::new());
         let totals = Arc::new(Builder::new(context.clone(), BuildTarget::Totals));
         Ok(Self {
             rebalancing: Arc::new(Rebalancing::new(context.clone(), Arc::clone(&repair))),
-            administration: NodeAdministration::new(context.clone(), Arc::clone(&sessions), Arc::clone(&repair)),
+            administration: NodeAdministration::new(
+                context.clone(),
+                Arc::clone(&sessions),
+                Arc::clone(&repair),
+                Arc::clone(&adoption),
+            ),
             cluster_settings: SettingsManager::new(context.clone()),
             access_keys: AccessKeys::new(ledger.clone(), clock, Arc::clone(nodes.commands().tokens())),
             blobs: Blobs::new(context.clone(), Arc::clone(&transactions)),
@@ -182,7 +188,7 @@ impl LeaderState {
             history: HistoryManager::new(context.clone()),
             buckets: BucketManager::new(context.clone()),
             quotas: QuotaManager::new(ledger.clone(), Arc::clone(&context.clock)),
-            adoption: Adoption::new(context.clone()),
+            adoption,
             snapshot_retention: SnapshotRetention::new(context.clone()),
             values: KeyValueManager::new(ledger.clone()),
             locks: LockManager::new(ledger.clone()),

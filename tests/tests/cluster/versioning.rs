@@ -6,4 +6,5 @@ mod fixture;
 mod lifecycle_rules;
 mod maintenance;
 mod mount;
+mod recovery;
 mod rights;

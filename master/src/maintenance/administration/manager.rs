@@ -20,6 +20,7 @@ use crate::clock::Clock;
 use crate::cluster::context::Context;
 use crate::cluster::nodes::{Intent, Member};
 use crate::cluster::sessions::Sessions;
+use crate::maintenance::adoption::Adoption;
 use crate::maintenance::jobs::Repair;
 use crate::state::State;
 use crate::state::buckets::setting_key;
@@ -38,6 +39,7 @@ pub(crate) struct NodeAdministration {
     context: Context,
     sessions: Arc<Sessions>,
     repair: Arc<Repair>,
+    adoption: Arc<Adoption>,
     drains: Plans<DrainInputs, DrainPlan>,
     /// The cost of a removal depends on the places of the other nodes.
     removals: Plans<OtherPlaces, RemovalPlan>,
@@ -47,9 +49,9 @@ pub(crate) struct NodeAdministration {
 
 impl NodeAdministration {
     /// Creates the handler for a newly elected master.
-    pub(crate) fn new(context: Context, sessions: Arc<Sessions>, repair: Arc<Repair>) -> Self {
+    pub(crate) fn new(context: Context, sessions: Arc<Sessions>, repair: Arc<Repair>, adoption: Arc<Adoption>) -> Self {
         let (drains, removals) = (Plans::new(context.ledger.clone()), Plans::new(context.ledger.clone()));
-        Self { context, sessions, repair, drains, removals, decision_lock: Mutex::default() }
+        Self { context, sessions, repair, adoption, drains, removals, decision_lock: Mutex::default() }
     }
 
     fn member(&self, id: NodeId) -> Result<Member, Refusal> {
@@ -180,8 +182,12 @@ impl NodeAdministration {
         let (name, chunks) = (&member.node.name, self.held(member.place())?.map(|held| held.chunks));
         let known = RemovalCost { chunks: chunks.unwrap_or(0), is_uncounted: true, ..RemovalCost::default() };
         let blocker = RemovalBlocker::find(name, state, intended, known, may_be_written);
-        if known.chunks > REFUSED_COUNT_LIMIT && blocker.as_ref().is_some_and(|blocker| !blocker.can_be_forced()) {
+        let is_possible = blocker.as_ref().is_none_or(RemovalBlocker::can_be_forced);
+        if known.chunks > REFUSED_COUNT_LIMIT && !is_possible {
             return Ok((known, blocker));
+        }
+        if is_possible && let Some(key) = self.adoption.locked_orphan_needing(id).await? {
+            return Ok((known, Some(RemovalBlocker::LockedOrphan { name: name.clone(), key })));
         }
         let plan = self.removal_plan(member.place(), chunks, purpose).await?;
         // The number of chunks decides about the removal, so it never comes from an earlier plan if it is known.

@@ -144,6 +144,17 @@ pub(crate) enum RemovalBlocker {
         /// Number of blobs that are unreadable without the node.
         blobs: u64,
     },
+    /// A locked version is missing from the restored metadata, and may need the node.
+    #[error(
+        "the orphan {key:?} is a locked version, and may need {name}; start the stopped nodes and run cairn orphans \
+         adopt --all, or replace the lost disks"
+    )]
+    LockedOrphan {
+        /// The node's name.
+        name: String,
+        /// The orphan's key.
+        key: String,
+    },
     /// The node is dead and may hold chunks that the restored metadata does not list.
     #[error(
         "the metadata was restored, and {name} may hold chunks of files that are missing from the metadata; \

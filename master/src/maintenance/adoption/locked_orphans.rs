@@ -1,16 +1,18 @@
-//! Keeps restored metadata from being accepted while that would delete a locked version.
+//! Keeps restored metadata from being accepted, and nodes from being removed, while that would delete a locked version.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cairn_proto::Refusal;
 use cairn_proto::ids::{NodeId, SegmentId};
+use cairn_proto::wire::BucketSettingKind;
 use tokio::time::Instant;
 
 use super::plan::check_adoptable;
 use super::{Adoption, AdoptionMode, CHUNKS_PER_PAGE, InventoryPage, refused};
 use crate::state::State;
-use crate::state::failure::Failure;
+use crate::state::buckets::setting_key;
+use crate::state::failure::{Failure, StateError};
 use crate::store::StoreSession;
 
 /// Time after which a request starts no further page. The client then repeats it.
@@ -51,7 +53,60 @@ impl LockSearch {
     }
 }
 
+/// The search that precedes removals. It stays complete, because the plan of a removal may need further requests.
+#[derive(Debug, Default)]
+pub(super) struct RemovalSearch {
+    range: LockSearch,
+    /// The result of [`lock_settings_index`] for which the range is valid.
+    settings_index: u64,
+}
+
+/// Returns the log index of the last change to a bucket's object lock. A new default retention also locks orphans.
+fn lock_settings_index(state: &State<'_>) -> Result<u64, StateError> {
+    let mut index = 0;
+    state.each(&setting_key(BucketSettingKind::ObjectLock, ""), |_, found| {
+        index = found.version.max(index);
+        Ok(())
+    })?;
+    Ok(index)
+}
+
 impl Adoption {
+    /// Returns the key of a locked orphan that may need the node `leaving`. Any unresponsive node may have one of its
+    /// chunks, so it need not be adoptable now. Fails with [`Refusal::planning`] if the request must be repeated.
+    pub(crate) async fn locked_orphan_needing(&self, leaving: NodeId) -> Result<Option<String>, Failure> {
+        let nodes = &self.context.nodes;
+        if !nodes.retains_orphans(&State(self.context.ledger.view()?.as_ref()))? {
+            return Ok(None);
+        }
+        nodes.wait_for_first_round().await;
+        let (expected, start) = (nodes.expected_nodes(), Instant::now());
+        if expected.iter().all(|node| node.id != leaving) {
+            return Ok(None);
+        }
+        let mut search = self.removal_search.lock().await;
+        let settings_index = lock_settings_index(&State(self.context.ledger.view()?.as_ref()))?;
+        if search.settings_index != settings_index {
+            *search = RemovalSearch { range: LockSearch::default(), settings_index };
+        }
+        loop {
+            let after = search.range.after;
+            let page = self.inventory(after, CHUNKS_PER_PAGE).await?;
+            search.range.observe(&page);
+            let silent = expected.iter().filter(|node| !search.range.nodes.contains(&node.id)).count();
+            if let Some(locked) = self.orphans_in(&page, silent as u64)?.into_iter().find(|orphan| orphan.is_locked) {
+                return Ok(Some(locked.key));
+            }
+            search.range.advance(after, &page);
+            if search.range.is_complete {
+                return Ok(None);
+            }
+            if start.elapsed() >= REQUEST_TIME {
+                return Err(Refusal::planning(search.range.chunks).into());
+            }
+        }
+    }
+
     /// Returns the responding nodes, whose orphans may be deleted. Fails if one can be adopted as a locked version.
     pub(crate) async fn nodes_without_locked_orphans(&self) -> Result<BTreeSet<NodeId>, Failure> {
         self.context.nodes.wait_for_first_round().await;
@@ -61,7 +116,7 @@ impl Adoption {
             let after = self.lock_search.lock().after;
             let page = self.inventory(after, CHUNKS_PER_PAGE).await?;
             let restarts = self.lock_search.lock().restarts;
-            for orphan in self.orphans_in(&page)? {
+            for orphan in self.orphans_in(&page, 0)? {
                 if orphan.is_locked
                     && self.is_adoptable(SegmentId::from_wire(&orphan.segment).map_err(Refusal::from)?).await?
                 {

@@ -1,0 +1,66 @@
+//! Goal: after a restore of the masters, versions keep their data and their order, and no id names other contents.
+
+use std::fs;
+
+use cairn_tests::workload::random_bytes;
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster};
+
+const FILE_BYTES: usize = 4 << 20;
+
+/// Runs a command in the directory for the test's files.
+fn cairn(cluster: &DevCluster, line: &str) -> CommandOutput {
+    let mut command = cluster.cairn(&line.split(' ').collect::<Vec<_>>());
+    CommandOutput::run(command.current_dir(cluster.scratch_dir("work")), COMMAND_DEADLINE)
+}
+
+fn put(cluster: &DevCluster, key: &str, seed: u64) {
+    fs::write(cluster.scratch_dir("work").join("source"), random_bytes(seed, FILE_BYTES)).unwrap();
+    cairn(cluster, &format!("put source {key}")).expect_success();
+}
+
+#[track_caller]
+fn assert_contents(cluster: &DevCluster, selection: &str, seed: u64) {
+    let read = cairn(cluster, &format!("cat {selection}")).expect_success();
+    assert!(read.stdout == random_bytes(seed, FILE_BYTES), "{selection} differs");
+}
+
+/// Starts a cluster whose bucket `vault` retains each version for a day.
+fn start() -> DevCluster {
+    let cluster = DevCluster::start(ClusterOptions::small());
+    cairn(&cluster, "versioning vault --compliance 1d --yes").expect_success();
+    cluster
+}
+
+/// Returns the master to its state from before `changes`.
+fn lose<T>(cluster: &DevCluster, changes: impl FnOnce() -> T) -> T {
+    let paths = [cluster.scratch_dir("work").join("masters"), cluster.dir().join("config/master-1.toml")];
+    let [backup, config] = paths.each_ref().map(|path| path.to_str().unwrap());
+    cluster.run(&["master", "backup", backup]).expect_success();
+    let result = changes();
+    cluster.dev_kill("master-1").expect_success();
+    fs::remove_dir_all(cluster.data("master-1")).unwrap();
+    cluster.run(&["master", "restore", "--config", config, backup]).expect_success();
+    cluster.dev_start("master-1").expect_success();
+    cluster.wait_nodes(COMMAND_DEADLINE, "active", &cluster.node_names());
+    result
+}
+
+#[test]
+fn node_that_a_locked_orphan_may_need_cannot_be_removed() {
+    let (cluster, stopped) = (start(), ["node-1", "node-2"]);
+    lose(&cluster, || put(&cluster, "vault/a", 1));
+    for node in stopped {
+        cluster.dev_kill(node).expect_success();
+    }
+    cluster.wait_nodes(COMMAND_DEADLINE, "dead", &stopped);
+    for step in ["orphans list", "orphans delete --yes --force"] {
+        cairn(&cluster, step).expect_success();
+        let refused = cairn(&cluster, "node remove node-1 --yes --force").expect_code(5);
+        assert!(refused.stderr.contains("\"vault/a\" is a locked version"), "{refused}");
+    }
+    cluster.dev_start("node-2").expect_success();
+    cluster.wait_nodes(COMMAND_DEADLINE, "active", &["node-2"]);
+    cairn(&cluster, "orphans adopt --all").expect_success();
+    cairn(&cluster, "node remove node-1 --yes --force").expect_success();
+    assert_contents(&cluster, "vault/a", 1);
+}
