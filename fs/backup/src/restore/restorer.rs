@@ -2,9 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use cairn_client::{BlobWriter, Client, ClientError, FoundBlob, Precondition, UserAttributeError};
+use cairn_client::{
+    BlobWriter, Client, ClientError, CommitOptions, CommitTarget, Composition, FoundBlob, Precondition,
+    UserAttributeError,
+};
 use cairn_codec::Layout;
 use cairn_disk::{HoleCursor, Piece};
 use cairn_proto::records::{ETag, Key, KeyEntry, UserAttributeChange, UserAttributes, VersioningMode};
@@ -300,6 +304,23 @@ impl Restorer<'_> {
         // Opening with `Absent` would reserve the key, so a killed restore would block the next restore until its
         // session expires.
         let opening = named.map_or(Precondition::None, |entry| Precondition::Blob(entry.blob));
+        let lost_layout = saved.is_some_and(|saved| saved != layout.unwrap_or(default));
+        let outcome = RestoreOutcome::StoredFile { size: file.size, lost_layout, is_current };
+        if let Some(import) = import.as_ref().filter(|import| !is_current && import.replaces.is_empty())
+            && let Some(original) = self.intact_original(file, layout.unwrap_or(default)).await?
+        {
+            let contents = Composition::of_blob(Arc::new(original)).adoptable(key.clone(), opening);
+            match Box::pin(self.client.commit_composition(contents, self.import_target(&key, file, import)?)).await {
+                Ok(_) => return Ok(outcome),
+                // The original's data has been freed since the lookup.
+                Err(
+                    ClientError::KeyChanged { .. }
+                    | ClientError::BlobNotFound { .. }
+                    | ClientError::InvalidRequest { .. },
+                ) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
         let mut writer = self.client.writer(key.clone(), opening, layout);
         writer.set_user_attributes(self.user_attributes(file)?);
         if let Some(etag) = self.etag(file)? {
@@ -316,8 +337,36 @@ impl Restorer<'_> {
         if is_current {
             self.set_s3_settings(&key, file, &entry, false).await?;
         }
-        let lost_layout = saved.is_some_and(|saved| saved != layout.unwrap_or(default));
-        Ok(RestoreOutcome::StoredFile { size: file.size, lost_layout, is_current })
+        Ok(outcome)
+    }
+
+    /// Returns the blob from which `file` was saved, if an import in `layout` can share its data. Adoption stores that
+    /// blob under a new version id, and a lock may forbid deleting either version.
+    async fn intact_original(&self, file: &SavedFile, layout: Layout) -> Result<Option<FoundBlob>, BackupError> {
+        // The import writes the last row in any case.
+        if file.size <= layout.row_size_bytes() as u64 {
+            return Ok(None);
+        }
+        let (blob, attributes) = (file.uuid.parse().expect("the reader returns only valid lines"), file.attributes());
+        let entry = KeyEntry { blob, size_bytes: file.size, attributes, serial: 0, file: 0, grown_since: 0 };
+        let found = match self.client.look_up_blob(entry).await {
+            Ok(Some(found)) if found.blob().key.as_str() == file.key && found.layout() == Some(&layout) => found,
+            Ok(_) | Err(ClientError::AccessDenied { .. }) => return Ok(None),
+            Err(error) => return Err(error.into()),
+        };
+        let is_intact = self.has_same_bytes(file, &found).await? && self.has_enough_chunks(&found).await?;
+        Ok(is_intact.then_some(found))
+    }
+
+    fn import_target(&self, key: &Key, file: &SavedFile, import: &VersionImport) -> Result<CommitTarget, BackupError> {
+        let options = CommitOptions {
+            user_attributes: Some(self.user_attributes(file)?),
+            etag: self.etag(file)?,
+            lock: file.version.as_ref().and_then(SavedVersion::lock),
+            imports: Some(import.clone()),
+            ..CommitOptions::default()
+        };
+        Ok(CommitTarget { key: key.clone(), precondition: Precondition::None, attributes: file.attributes(), options })
     }
 
     /// Streams the backup copy to `writer`. Fails if the copy does not match its digest.

@@ -4,6 +4,7 @@ use std::fs;
 
 use cairn_tests::workload::random_bytes;
 use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster};
+use serde_json::Value;
 
 const FILE_BYTES: usize = 4 << 20;
 
@@ -45,6 +46,17 @@ fn lose<T>(cluster: &DevCluster, changes: impl FnOnce() -> T) -> T {
     result
 }
 
+fn adopt_and_accept(cluster: &DevCluster) {
+    cairn(cluster, "orphans adopt --all").expect_success();
+    cairn(cluster, "orphans delete --yes").expect_success();
+    cairn(cluster, "ready --wait").expect_success();
+}
+
+/// Returns the versions and markers of `key`, newest first.
+fn versions(cluster: &DevCluster, key: &str) -> Vec<Value> {
+    cairn(cluster, &format!("versions {key} --ids --json")).expect_success().json_lines()
+}
+
 #[test]
 fn node_that_a_locked_orphan_may_need_cannot_be_removed() {
     let (cluster, stopped) = (start(), ["node-1", "node-2"]);
@@ -63,4 +75,32 @@ fn node_that_a_locked_orphan_may_need_cannot_be_removed() {
     cairn(&cluster, "orphans adopt --all").expect_success();
     cairn(&cluster, "node remove node-1 --yes --force").expect_success();
     assert_contents(&cluster, "vault/a", 1);
+}
+
+#[test]
+fn file_backup_restores_the_ids_of_adopted_versions_without_a_second_copy() {
+    let cluster = start();
+    let saved = lose(&cluster, || {
+        put(&cluster, "vault/a", 1);
+        put(&cluster, "vault/a", 2);
+        cairn(&cluster, "backup create files").expect_success();
+        versions(&cluster, "vault/a")
+    });
+    adopt_and_accept(&cluster);
+    let chunk_bytes = || {
+        let nodes: Vec<Value> = cairn(&cluster, "node list --json").expect_success().json();
+        nodes.iter().map(|node| node["chunk_bytes"].as_u64().unwrap()).sum::<u64>()
+    };
+    let before = chunk_bytes();
+    // The second recovery must find the imports on the nodes.
+    lose(&cluster, || cairn(&cluster, "backup restore files").expect_success());
+    adopt_and_accept(&cluster);
+    assert!(chunk_bytes() < before + before / 2, "{before} bytes have become {}", chunk_bytes());
+    let restored = versions(&cluster, "vault/a");
+    for (saved, seed) in saved.iter().zip([2, 1]) {
+        let id = saved["version_id"].as_str().unwrap();
+        assert_contents(&cluster, &format!("vault/a --version-id {id}"), seed);
+        assert!(restored.iter().any(|found| found["version_id"] == id && found["retention"] == saved["retention"]));
+    }
+    cairn(&cluster, "fsck").expect_success();
 }
