@@ -87,7 +87,8 @@ impl VersionEdit {
             latest.superseded = Some(moment);
         }
         let null_id = if version.is_null { id } else { self.head.null_id };
-        self.head = ObjectHead { last_id: self.head.last_id.max(id), latest_id: self.head.latest_id.max(id), null_id };
+        let (last_id, latest_id) = (self.head.last_id.max(id), self.head.latest_id.max(id));
+        self.head = ObjectHead { last_id, latest_id, null_id, ..self.head };
         self.records.entry(id).or_default().after = Some(version);
     }
 
@@ -111,7 +112,7 @@ impl VersionEdit {
 
     /// Returns the id for a new latest version.
     pub(crate) fn next_id(&self, state: &State<'_>) -> u64 {
-        (self.head.last_id + 1).max(state.0.applied_index() * IDS_PER_INDEX)
+        (self.head.last_id + 1).max(self.head.base_id + state.0.applied_index() * IDS_PER_INDEX)
     }
 
     /// Adds a new latest version, or a delete marker if there is no `entry`. While versioning is suspended, it replaces
@@ -186,6 +187,10 @@ impl VersionEdit {
             self.drop_record(state, id, false)?;
         }
         let lock = state.requested_lock(self.key.as_str(), lock, &self.now)?;
+        if id > self.next_id(state) {
+            // The odd distance avoids the ids that the backup's cluster issues next.
+            self.head.base_id = id + 1;
+        }
         self.insert(ObjectVersion { id, is_null, created_at_ms, lock, ..self.new_version(entry, user_attributes) });
         Ok(())
     }

@@ -25,6 +25,10 @@ pub(crate) struct ObjectHead {
     /// The id of the null version, or 0. It outlasts that version, so that a listing can continue after it.
     #[prost(uint64, tag = "3")]
     pub null_id: u64,
+    /// The id for log index 0. An import with a higher id than the log has reached raises it, so that later ids still
+    /// grow with the log, and skip those that a restore of the masters has lost.
+    #[prost(uint64, tag = "4")]
+    pub base_id: u64,
 }
 
 impl ObjectHead {

@@ -2,9 +2,13 @@
 
 use std::fs;
 
+use cairn_fs::client::{Client, ClientOptions, Precondition};
+use cairn_proto::records::Key;
+use cairn_proto::wire::VersionImport;
 use cairn_tests::workload::random_bytes;
 use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster};
 use serde_json::Value;
+use tokio::runtime::Runtime;
 
 const FILE_BYTES: usize = 4 << 20;
 
@@ -103,4 +107,23 @@ fn file_backup_restores_the_ids_of_adopted_versions_without_a_second_copy() {
         assert!(restored.iter().any(|found| found["version_id"] == id && found["retention"] == saved["retention"]));
     }
     cairn(&cluster, "fsck").expect_success();
+}
+
+#[test]
+fn lost_id_above_an_imported_one_is_not_issued_again() {
+    let cluster = start();
+    Runtime::new().unwrap().block_on(async {
+        let client = Client::connect(ClientOptions::new(cluster.addresses(), "test")).await.unwrap();
+        let import = VersionImport { number: 1 << 50, is_latest: true, ..VersionImport::default() };
+        client.import_delete_marker(&Key::try_from("vault/a").unwrap(), Precondition::Absent, &import).await.unwrap();
+    });
+    let lost = lose(&cluster, || {
+        put(&cluster, "vault/a", 1);
+        cairn(&cluster, "rm vault/a").expect_success();
+        put(&cluster, "vault/a", 2);
+        versions(&cluster, "vault/a")
+    });
+    adopt_and_accept(&cluster);
+    let adopted = versions(&cluster, "vault/a");
+    assert!(adopted[1]["version_id"].as_str() > lost[0]["version_id"].as_str(), "{adopted:?} after {lost:?}");
 }

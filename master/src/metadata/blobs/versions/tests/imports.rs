@@ -39,7 +39,7 @@ async fn imports_keep_their_ids_dates_and_locks() {
 
     delete(&client, "b/a", HIGH).await.unwrap();
     delete(&client, "b/a", 10).await.unwrap();
-    assert_eq!(put(&client, "b/a").await, HIGH + 1);
+    assert!(put(&client, "b/a").await > HIGH);
     assert_consistent(&client).await;
 }
 
