@@ -7,10 +7,10 @@ use cairn_proto::wire;
 
 use super::plan::recovery_key;
 use crate::metadata::blobs::{CommitContext, CommitRequest, KeyChanges, plan_adopted_version};
-use crate::state::State;
 use crate::state::cluster_clock::ClusterTime;
 use crate::state::failure::{Failure, StateError};
 use crate::state::objects::{FIRST_ID, ObjectVersion};
+use crate::state::{State, keys};
 use crate::store::StoreSession;
 
 /// Maximum number of newer versions below which an orphan is inserted.
@@ -87,15 +87,18 @@ fn repeated_import(
 
 /// Returns a free id below the versions that are newer than `commit`, or `next_id` if there are none.
 fn free_id(state: &State<'_>, commit: &CommitRequest, next_id: u64) -> Result<Option<u64>, StateError> {
-    let latest = state.find_object_version(&commit.key, None)?;
-    let Some(mut above) = latest.filter(|latest| is_newer(latest, commit)) else { return Ok(Some(next_id)) };
+    let (mut next, mut gap) = (state.find_object_version(&commit.key, None)?, None);
     for _ in 0..NEWER_VERSIONS_LIMIT {
-        match state.object_versions(commit.key.as_str(), above.id.saturating_sub(1), 1)?.pop() {
-            Some(below) if is_newer(&below, commit) => above = below,
-            below => return Ok(id_between(below.map_or(FIRST_ID, |below| below.id), above.id)),
+        // A marker that is not known to be newer may still be above a newer version.
+        let Some(version) = next.take().filter(|version| version.entry.is_none() || is_newer(version, commit)) else {
+            return Ok(gap.map_or(Some(next_id), |(below, above)| id_between(below, above)));
+        };
+        next = state.object_versions(commit.key.as_str(), version.id.saturating_sub(1), 1)?.pop();
+        if version.entry.is_some() || is_newer_marker(state, &version, commit)? {
+            gap = Some((next.as_ref().map_or(FIRST_ID, |below| below.id), version.id));
         }
     }
-    Ok(None)
+    Ok(gap.is_none().then_some(next_id))
 }
 
 fn id_between(below: u64, above: u64) -> Option<u64> {
@@ -110,6 +113,17 @@ fn is_newer(version: &ObjectVersion, commit: &CommitRequest) -> bool {
     commit.precondition != Precondition::Blob(blob)
         && version.created_at_ms >= created_at_ms(commit)
         && (blob > commit.blob || commit.import.is_some())
+}
+
+/// Compares by the clocks only if the marker was written after the last restore. So no wrong clock hides an orphan below
+/// a deletion that the backup already had.
+fn is_newer_marker(state: &State<'_>, marker: &ObjectVersion, commit: &CommitRequest) -> Result<bool, StateError> {
+    let mut restored_at = u64::MAX;
+    state.each(keys::LOST_SPANS, |_, span| {
+        restored_at = span.version;
+        Ok(())
+    })?;
+    Ok(marker.created_at_ms > created_at_ms(commit) && state.version(&marker.store_key())? > Some(restored_at))
 }
 
 fn created_at_ms(commit: &CommitRequest) -> u64 {

@@ -127,3 +127,22 @@ fn lost_id_above_an_imported_one_is_not_issued_again() {
     let adopted = versions(&cluster, "vault/a");
     assert!(adopted[1]["version_id"].as_str() > lost[0]["version_id"].as_str(), "{adopted:?} after {lost:?}");
 }
+
+#[test]
+fn orphan_is_adopted_below_a_newer_delete_marker_and_above_an_older_one() {
+    let (cluster, keys) = (start(), ["vault/before", "vault/after"]);
+    let put_both = |seed| {
+        for key in keys {
+            put(&cluster, key, seed);
+        }
+    };
+    put_both(1);
+    cairn(&cluster, "rm vault/before").expect_success();
+    lose(&cluster, || put_both(2));
+    cairn(&cluster, "rm vault/after").expect_success();
+    adopt_and_accept(&cluster);
+    assert_contents(&cluster, "vault/before", 2);
+    let adopted = versions(&cluster, "vault/after");
+    assert_eq!(adopted[0]["delete_marker"], true);
+    assert_contents(&cluster, &format!("vault/after --version-id {}", adopted[1]["version_id"].as_str().unwrap()), 2);
+}
