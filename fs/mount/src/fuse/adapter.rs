@@ -140,12 +140,12 @@ impl Filesystem for Adapter {
         self.files.forget(inode_of(inode), lookups);
     }
 
-    fn getattr(&self, request: &Request, inode: INodeNo, _handle: Option<FileHandle>, reply: ReplyAttr) {
+    fn getattr(&self, request: &Request, inode: INodeNo, handle: Option<FileHandle>, reply: ReplyAttr) {
         if let Some(root) = self.runner.connection.provisional_root(&self.files, request.uid()) {
             return reply_attributes(Ok(self.shown.apply_to(root)), reply);
         }
         let (files, shown, caller) = (self.files.clone(), self.shown, request.pid());
-        let found = async move { files.attributes(inode_of(inode), caller).await };
+        let found = async move { files.attributes_through(inode_of(inode), caller, handle.map(|it| it.0)).await };
         let operation = async move { found.await.map(|file| shown.apply_to(file)) };
         self.runner
             .run(Self::on_inode("getattr", inode).by(caller), operation, move |found| reply_attributes(found, reply));

@@ -125,10 +125,16 @@ impl NameCache for KernelNotifier {
         .boxed()
     }
 
-    /// Raises the kernel's file length by storing zero bytes at the new end.
-    fn extend(&self, inode: Inode, size_bytes: u64) {
-        if let Err(error) = self.notifier.store(INodeNo(inode.raw()), size_bytes, &[]) {
-            tracing::debug!(%inode, size_bytes, %error, "cannot raise the kernel's length of a file");
+    fn store_last_byte(&self, inode: Inode, offset: u64, byte: u8) -> BoxFuture<'_, ()> {
+        let notifier = self.notifier.clone();
+        async move {
+            match cairn_proto::spawn_blocking(move || notifier.store(INodeNo(inode.raw()), offset, &[byte])).await {
+                // The mount recognizes a reader that follows appends by its READ of this page.
+                Ok(Ok(())) => self.drop_pages(inode, offset).await,
+                Ok(Err(error)) => tracing::debug!(%inode, offset, %error, "cannot raise the kernel's length of a file"),
+                Err(panic) => tracing::warn!(%inode, %panic, "the task that raises a file's length panicked"),
+            }
         }
+        .boxed()
     }
 }

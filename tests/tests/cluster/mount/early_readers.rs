@@ -46,6 +46,24 @@ put("remote", b"replaced")
 assert (read("remote"), os.pread(remote, 9, 0)) == (b"replaced", b"old")
 "#;
 
+/// No `fstat` precedes the calls, because it would drop the stale pages for them.
+const GROWN_FILES: &str = r#"
+names = ["overwritten", "appended", "page", "sought"]
+for name in names:
+    put(name, b"old")
+overwritten, appended, page, sought = readers = [os.open(name, os.O_RDONLY) for name in names]
+assert all(os.read(reader, 9) == b"old" for reader in readers)
+shell("printf new 1<>overwritten")
+guard = open("guard", "w+")
+fcntl.lockf(guard, fcntl.LOCK_SH)
+shell("printf longer 1<>overwritten")
+for name, added in ("appended", b"er"), ("page", b"x" * 4094), ("sought", b"est"):
+    write(f"{there}/{name}", added, "ab")
+settle()
+found = os.pread(overwritten, 9, 0), os.read(appended, 9), os.read(page, 9999).count(b"x"), os.lseek(sought, 0, os.SEEK_END)
+assert found == (b"longer", b"er", 4094, 6), found
+"#;
+
 const EMPTY_FILES: &str = r#"
 for index, mount in enumerate([here, there]):
     name = f"log{index}"
@@ -69,6 +87,12 @@ with subprocess.Popen(["timeout", "60", "tail", "-vf", "log"], stdout=subprocess
 fn s09_lock_holder_sees_its_mounts_writes_to_all_files() {
     let Some(mounts) = TwoMounts::start() else { return };
     mounts.run(LOCK_HOLDERS);
+}
+
+#[test]
+fn s09_first_call_after_a_change_reaches_the_new_end() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    mounts.run(GROWN_FILES);
 }
 
 #[test]

@@ -176,13 +176,15 @@ impl InodeTable {
         if if_in_use && !pages.are_in_use() { None } else { pages.invalidation_lock() }
     }
 
-    /// Returns the stale pages of `inode` and the file's length. The length is omitted while a session is overwriting
-    /// the file, because a truncation could reach the kernel first.
-    pub(crate) fn stale_pages(&self, inode: Inode) -> Option<(StalePages, Option<u64>)> {
+    /// Returns the stale pages of `inode` and the file's length.
+    pub(crate) fn stale_pages(&self, inode: Inode) -> Option<(StalePages, u64)> {
         let nodes = self.nodes.lock();
         let record = nodes.by_inode.get(&inode)?;
-        let is_overwritten = matches!(&record.node, InodeFile::Session(session) if session.extended_commit().is_none());
-        Some((record.pages.stale()?, (!is_overwritten).then(|| record.size_bytes())))
+        Some((record.pages.stale()?, record.size_bytes()))
+    }
+
+    pub(crate) fn has_writers(&self, inode: Inode) -> bool {
+        self.nodes.lock().by_inode.get(&inode).is_some_and(|record| record.pages.has_writers())
     }
 
     pub(crate) fn mark_dropped(&self, inode: Inode, dropped: StalePages) {

@@ -82,7 +82,13 @@ pub trait NameCache: Send + Sync {
         Box::pin(std::future::ready(()))
     }
 
-    /// Raises the kernel's length of `inode` to at least `size_bytes`.
+    /// Raises the kernel's length of `inode` to include `offset`, where the file has `byte`.
+    #[doc(hidden)]
+    fn store_last_byte(&self, _inode: Inode, _offset: u64, _byte: u8) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
+    /// Is never called, because the kernel raises a length only together with data.
     fn extend(&self, _inode: Inode, _size_bytes: u64) {}
 }
 

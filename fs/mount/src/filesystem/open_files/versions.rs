@@ -189,26 +189,48 @@ impl OpenFiles {
     /// The kernel waits for pages that are being read, and such a read may need a session's lock. So the caller must
     /// not hold a session lock, and must not be serving a READ request.
     pub(crate) async fn drop_stale_pages(&self, inode: Inode) {
-        self.drop_pages(inode, false).await;
+        self.drop_pages(inode, false, None).await;
     }
 
     /// Drops the stale pages of `inode` if an open handle can read them. Otherwise the next open drops them.
     pub(crate) async fn drop_stale_pages_in_use(&self, inode: Inode) {
-        self.drop_pages(inode, true).await;
+        self.drop_pages(inode, true, None).await;
     }
 
-    async fn drop_pages(&self, inode: Inode, if_in_use: bool) {
+    /// Drops the stale pages of `inode` while a `read` or `lseek` of `reader` waits for the length. The kernel then
+    /// discards the length in the reply, so this also raises it.
+    pub(crate) async fn drop_stale_pages_for(&self, inode: Inode, reader: &Reader) {
+        self.drop_pages(inode, true, Some(reader)).await;
+    }
+
+    async fn drop_pages(&self, inode: Inode, if_in_use: bool, waiting: Option<&Reader>) {
         let Some(turn) = self.inodes.invalidation_lock(inode, if_in_use) else { return };
         let _turn = turn.lock().await;
         let Some((stale, size_bytes)) = self.inodes.stale_pages(inode) else { return };
         if let Some(kernel) = self.kernel.kernel() {
             kernel.drop_pages(inode, stale.from).await;
-            // After an invalidation the kernel discards the length in every reply that was requested before it, and
-            // would end reads at the old length.
-            if let Some(size_bytes) = size_bytes {
-                kernel.extend(inode, size_bytes);
+            if let Some((reader, offset)) = waiting.zip(size_bytes.checked_sub(1))
+                && let Some(byte) = Box::pin(self.byte_to_store(inode, reader, offset)).await
+            {
+                kernel.store_last_byte(inode, offset, byte).await;
             }
         }
         self.inodes.mark_dropped(inode, stale);
+    }
+
+    /// Reads the byte at `offset`. Returns `None` while `inode` has a writer, whose newer byte it could replace in the
+    /// page cache. A new writer of that cache waits for the invalidation lock.
+    async fn byte_to_store(&self, inode: Inode, reader: &Reader, offset: u64) -> Option<u8> {
+        if self.inodes.has_writers(inode) {
+            return None;
+        }
+        match self.read_inode(inode, reader, offset, 1).await {
+            Ok(pieces) => pieces.concat().first().copied().filter(|_| !self.inodes.has_writers(inode)),
+            Err(error) => {
+                // The program gets the error when it reads that byte.
+                tracing::debug!(%inode, offset, %error, "cannot read the last byte of a changed file");
+                None
+            }
+        }
     }
 }

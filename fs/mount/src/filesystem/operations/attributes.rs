@@ -20,6 +20,16 @@ impl<S: BlobStore> FileSystem<S> {
     /// Returns the attributes of `inode` for `caller`, which is a thread ID or 0. If the key now points to another
     /// file, or a reader is pinned to an overwritten version, the last known attributes are returned.
     pub async fn attributes(&self, inode: Inode, caller: u32) -> Result<FileAttributes, FsError> {
+        self.attributes_through(inode, caller, None).await
+    }
+
+    /// Works like [`Self::attributes`]. The kernel passes a handle if it needs the length for a `read` or `lseek`.
+    pub(crate) async fn attributes_through(
+        &self,
+        inode: Inode,
+        caller: u32,
+        handle: Option<u64>,
+    ) -> Result<FileAttributes, FsError> {
         let _held = self.names.hold_inode(inode, Turn::AfterRenames).await?;
         if inode.is_directory() {
             return Ok(self.names.shown(inode, &self.names.current_directory(inode).await?));
@@ -38,7 +48,10 @@ impl<S: BlobStore> FileSystem<S> {
             RefreshOutcome::Nameless => FileAttributes { has_name: false, is_committed: false, ..shown },
             RefreshOutcome::LastCommit | RefreshOutcome::Overwritten => self.attributes_of_older_version(shown, caller),
         };
-        self.files.drop_stale_pages_in_use(inode).await;
+        match handle.and_then(|handle| self.handles.get(handle).ok()).as_deref() {
+            Some(Handle::Reader { reader, .. }) => self.files.drop_stale_pages_for(inode, reader).await,
+            _ => self.files.drop_stale_pages_in_use(inode).await,
+        }
         if self.inodes.is_renumbered_for(inode, caller) {
             return Ok(FileAttributes { shown_inode: inode, is_committed: false, ..file });
         }
