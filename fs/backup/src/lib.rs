@@ -29,6 +29,8 @@ pub use list::saved_setting::disable_past_rules;
 #[doc(hidden)]
 pub use list::saved_version::VersionCounts;
 pub use prune::{PruneReport, prune};
+#[doc(hidden)]
+pub use restore::dates::lifecycle_date;
 pub use restore::{Restore, RestoreOptions, RestoreProblem, RestoreReport};
 pub use scope::Scope;
 pub use verify::{VerifyReport, verify};

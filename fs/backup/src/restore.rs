@@ -1,6 +1,7 @@
 //! Stores the contents of a backup in the cluster.
 
 mod buckets;
+pub(crate) mod dates;
 mod parents;
 pub(crate) mod plan;
 mod report;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use cairn_client::{
     BlobWriter, Client, ClientError, CommitOptions, CommitTarget, Composition, FoundBlob, Precondition,
@@ -12,7 +12,7 @@ use cairn_client::{
 use cairn_codec::Layout;
 use cairn_disk::{HoleCursor, Piece};
 use cairn_proto::records::{ETag, Key, KeyEntry, UserAttributeChange, UserAttributes, VersioningMode};
-use cairn_proto::wire::{BucketSetting, BucketSettingKind, ListObjectVersionsRequest, VersionImport};
+use cairn_proto::wire::{BucketSetting, BucketSettingKind, VersionImport};
 use tokio::fs::File;
 
 use crate::directory::BackupDirectory;
@@ -22,6 +22,7 @@ use crate::list::format::SavedValue;
 use crate::list::saved_file::SavedFile;
 use crate::list::saved_setting::SavedSetting;
 use crate::list::saved_version::SavedVersion;
+use crate::restore::dates::lifecycle_date;
 use crate::scope::Scope;
 
 pub(super) struct Restorer<'a> {
@@ -160,19 +161,8 @@ impl Restorer<'_> {
         if file.bucket_settings.is_empty() {
             return Ok(Vec::new());
         }
-        let in_cluster = UNIX_EPOCH + self.cluster_date(&file.key).await?.unwrap_or_default();
-        Ok(SavedSetting::with_past_rules_disabled(&file.bucket_settings, self.started.max(in_cluster)))
-    }
-
-    /// Returns the cluster's date as the time since 1970, or `None` if the masters are too old to report it or the
-    /// access key may not list `key`.
-    pub(super) async fn cluster_date(&self, key: &str) -> Result<Option<Duration>, ClientError> {
-        let request =
-            ListObjectVersionsRequest { prefix: key.to_owned(), is_exact: true, limit: 1, ..Default::default() };
-        match self.client.list_object_versions(request).await {
-            Err(ClientError::AccessDenied { .. }) => Ok(None),
-            page => Ok(page?.map(|page| Duration::from_millis(page.now_ms))),
-        }
+        let date = lifecycle_date(self.client, &file.key, self.started).await?;
+        Ok(SavedSetting::with_past_rules_disabled(&file.bucket_settings, date))
     }
 
     /// Restores the ACL of an object or the settings of a bucket. These follow the commit, so that the data is also

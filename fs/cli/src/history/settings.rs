@@ -4,7 +4,7 @@
 use std::cell::Cell;
 use std::time::SystemTime;
 
-use cairn_backup::disable_past_rules;
+use cairn_backup::{disable_past_rules, lifecycle_date};
 use cairn_client::{Client, ClientError};
 use cairn_proto::records::{Key, StampedEntry};
 use cairn_proto::wire::{BucketSettingKind, LostSettings};
@@ -92,7 +92,8 @@ impl<'a> SettingsRestorer<'a> {
         for saved in &lost.bucket_settings {
             let mut setting = saved.clone();
             if setting.kind() == BucketSettingKind::Lifecycle {
-                setting.document = disable_past_rules(&saved.document, SystemTime::now());
+                let date = lifecycle_date(self.client, &lost.key, SystemTime::now()).await?;
+                setting.document = disable_past_rules(&saved.document, date);
             }
             if setting != *saved {
                 console::warning(format_args!(

@@ -196,6 +196,13 @@ fn restore_with_a_wrong_clock_omits_no_retention_and_enables_no_past_rule() {
     fixture.set("vault/", Lifecycle, "");
     restore(-40, &["--overwrite"]).expect_success();
     assert!(fixture.settings("vault/").contains(&rules.replace("Enabled", "Disabled")));
+
+    fixture.create_versioned("empty/");
+    fixture.set("empty/", Lifecycle, rules);
+    CommandOutput::run(&mut fixture.cluster.cairn(&["rm", "empty/"]), COMMAND_DEADLINE).expect_success();
+    let mut undelete = fixture.cluster.cairn(&["undelete", "empty/"]);
+    CommandOutput::run(undelete.env("LD_PRELOAD", readings.library()), COMMAND_DEADLINE).expect_success();
+    assert!(fixture.settings("empty/").contains(&rules.replace("Enabled", "Disabled")));
 }
 
 #[test]
