@@ -138,10 +138,18 @@ impl WantedVersion<'_> {
         if self.version.added && newest.is_some_and(|newest| newest.number >= self.version.number - 1) {
             return Ok(Stored::AsVersion(RestoreOutcome::Present));
         }
+        let conflict = |why| Ok(Stored::AsFile(RestoreOutcome::Conflict(why)));
         if newest.is_some_and(|newest| newest.number >= self.version.number) {
+            // Adoption gives an older file a higher number, which the imported marker cannot hide. The deletion comes
+            // first, so that an interrupted restore repeats it. A directory may be the parent of other keys.
+            if let Some(blob) = current.filter(|_| self.is_latest && self.file.is_none() && !self.key.ends_with('/')) {
+                if !restorer.overwrite {
+                    return conflict(CONFLICT_MESSAGE);
+                }
+                restorer.client.delete(key, Precondition::Blob(blob)).await?;
+            }
             return self.import(restorer, key, Precondition::None, self.version.import(false)).await;
         }
-        let conflict = |why| Ok(Stored::AsFile(RestoreOutcome::Conflict(why)));
         match current {
             Some(_) if !restorer.overwrite => conflict(CONFLICT_MESSAGE),
             Some(_) if restorer.is_write_once && self.file.is_some() => conflict(WRITE_ONCE_MESSAGE),

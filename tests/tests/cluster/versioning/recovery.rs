@@ -146,3 +146,22 @@ fn orphan_is_adopted_below_a_newer_delete_marker_and_above_an_older_one() {
     assert_eq!(adopted[0]["delete_marker"], true);
     assert_contents(&cluster, &format!("vault/after --version-id {}", adopted[1]["version_id"].as_str().unwrap()), 2);
 }
+
+#[test]
+fn file_backup_deletes_an_adopted_file_again() {
+    let cluster = start();
+    lose(&cluster, || {
+        put(&cluster, "vault/a", 1);
+        cairn(&cluster, "rm vault/a").expect_success();
+        cairn(&cluster, "backup create files").expect_success();
+    });
+    adopt_and_accept(&cluster);
+    assert!(cairn(&cluster, "backup restore files").expect_code(4).to_string().contains("vault/a"));
+    assert_contents(&cluster, "vault/a", 1);
+    cairn(&cluster, "backup restore files --overwrite").expect_success();
+    assert!(cairn(&cluster, "cat vault/a").expect_code(3).stdout.is_empty());
+
+    put(&cluster, "vault/a", 2);
+    cairn(&cluster, "backup restore files --overwrite").expect_success();
+    assert_contents(&cluster, "vault/a", 2);
+}
