@@ -86,7 +86,7 @@ struct RetainReport {
     /// The end of the requested retention; null for other changes.
     until: Option<String>,
     changed_versions: u64,
-    /// Versions that already had at least this retention.
+    /// Versions that already had at least this retention, or this state of the hold.
     skipped_versions: u64,
     failed_versions: u64,
 }
@@ -170,7 +170,7 @@ impl RetainArguments {
         Ok(stream::iter([Ok(first)]).chain(lockable).boxed_local())
     }
 
-    /// Changes one version. Returns false if `-r` skips it.
+    /// Changes one version. Returns false if `-r` finds that it needs no change.
     async fn change(
         &self,
         client: &Client,
@@ -201,7 +201,9 @@ impl RetainArguments {
             LockChange::Retention(retention.unwrap_or_default())
         };
         let authority = VersionAuthority { bypasses_governance: self.bypass_governance, on_behalf_of: None };
-        client.set_object_lock(key, Some(version.id()), change, &authority).await.map(|()| true)
+        client.set_object_lock(key, Some(version.id()), change, &authority).await?;
+        // The request is sent in any case, because the hold may have changed since the listing.
+        Ok(!(self.recursive && (self.hold || self.release) && version.has_legal_hold() == self.hold))
     }
 
     fn effect(&self, retention: Option<Retention>) -> String {

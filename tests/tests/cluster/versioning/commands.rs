@@ -99,7 +99,8 @@ check(f"rm {version}", "--bypass-governance", code=5), check(f"rm {version} --ye
 check(f"retain {version} --governance 1d", code=5), check(f"retain {version} --governance 2001-01-01", code=2)
 check(f"retain {version} --hold"), check(f"rm {version} --yes --bypass-governance", code=5)
 check("versions vault/a", "governance until", "legal hold")
-check(f"retain {version} --release"), check(f"rm {version} --yes --bypass-governance")
+check("retain -r vault --release", "1 version released", "3 needed no change")
+check(f"rm {version} --yes --bypass-governance")
 
 check("retain vault/a --no-retention", code=5), check("retain vault/a --no-retention --bypass-governance")
 check("retain vault/a --compliance 3d", "1 version would be locked", code=2)
