@@ -39,12 +39,6 @@ impl VersionsOf<'_> {
         Ok(list(client, request).try_next().await?.is_some())
     }
 
-    /// Returns the date by which the masters judge retention, in milliseconds since 1970.
-    pub(crate) async fn cluster_date_ms(self, client: &Client) -> Result<u64, ClientError> {
-        let page = client.list_object_versions(ListObjectVersionsRequest { limit: 1, ..self.request() }).await?;
-        Ok(page.ok_or_else(old_master)?.now_ms)
-    }
-
     fn request(self) -> ListObjectVersionsRequest {
         let (Self::Key(prefix) | Self::Prefix(prefix)) = self;
         let is_exact = matches!(self, Self::Key(_));
@@ -66,7 +60,7 @@ fn list(client: &Client, first: ListObjectVersionsRequest) -> Versions<'_> {
     pages.try_flatten().boxed_local()
 }
 
-fn old_master() -> ClientError {
+pub(crate) fn old_master() -> ClientError {
     let why = "the elected master is too old for versioning; upgrade all masters first".to_owned();
     ClientError::Unavailable { what: "list the versions", why }
 }

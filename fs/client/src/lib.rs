@@ -73,7 +73,9 @@ pub use {
     commit::{CommitOptions, CommitTarget, Committed},
     history::{ChangedKey, Scope},
     locks::{Acquired, ReleaseError},
-    object_versions::{DeletedObject, ListedVersion, LockChange, ObjectDeletion, VersionAuthority, VersionListing},
+    object_versions::{
+        ClusterDate, DeletedObject, ListedVersion, LockChange, ObjectDeletion, VersionAuthority, VersionListing,
+    },
     outage_wait::OnOutage,
     reading::VersionLookup,
     session::{LockLease, OpenWriteSource, SessionFence, locks_lost},

@@ -4,4 +4,4 @@ mod changes;
 mod listing;
 
 pub use changes::{DeletedObject, LockChange, ObjectDeletion, VersionAuthority};
-pub use listing::{ListedVersion, VersionListing};
+pub use listing::{ClusterDate, ListedVersion, VersionListing};

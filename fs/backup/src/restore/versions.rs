@@ -11,7 +11,7 @@ use super::restorer::{Action, CONFLICT_MESSAGE, RestoreOutcome, Restorer, WRITE_
 use crate::error::BackupError;
 use crate::list::saved_file::SavedFile;
 use crate::list::saved_version::{FIRST_NUMBER, SavedVersion};
-use crate::restore::dates::cluster_date;
+use crate::restore::dates::retention_date;
 
 const ID_TAKEN_MESSAGE: &str = "another version has this id; restore to another cluster, or destroy that version";
 const WEAKER_LOCK_MESSAGE: &str = "the version's lock is weaker than in the backup; restore it with --overwrite";
@@ -205,8 +205,8 @@ impl WantedVersion<'_> {
         let saved = self.version.lock().unwrap_or_default();
         // The date costs a request, and matters only for a retention that differs.
         let differs = saved.retention.is_some() && saved.retention != existing.retention();
-        let now = if differs { cluster_date(restorer.client, self.key).await? } else { None };
-        let Some(changes) = lock_changes(saved, &existing, now.unwrap_or_default()) else {
+        let now = if differs { retention_date(restorer.client, self.key).await? } else { Duration::ZERO };
+        let Some(changes) = lock_changes(saved, &existing, now) else {
             return conflict(OTHER_MODE_MESSAGE);
         };
         if !changes.is_empty() && !restorer.overwrite {

@@ -15,7 +15,7 @@ use super::COMPLIANCE_CONSEQUENCE;
 use crate::connection::QueryArguments;
 use crate::files::key_loop::KeyLoop;
 use crate::files::key_streams::{CONCURRENT_KEYS, Keys, directory_prefix, is_marker, pages};
-use crate::object_versions::{VersionsOf, delete_marker, listed_version};
+use crate::object_versions::{VersionsOf, delete_marker, listed_version, old_master};
 use crate::output::{ExitStatus, Failure, Progress, console, plural, precise_time};
 use crate::time_parser::{parse_future_time, parse_lock_span};
 
@@ -105,7 +105,7 @@ impl RetainArguments {
     }
 
     async fn retain(&self, client: &Client, key: &Key) -> Result<ExitStatus, Failure> {
-        let retention = self.retention(VersionsOf::Key(key.as_str()).cluster_date_ms(client).await?)?;
+        let retention = self.retention(client.cluster_date(key.as_str()).await?.ok_or_else(old_master)?.now_ms)?;
         let mut report = RetainReport { until: retention.map(|it| precise_time(it.until_ms)), ..Default::default() };
         let (versions, effect) = (self.versions(client, key).await?, self.effect(retention));
         if self.compliance.is_some() && !self.yes {

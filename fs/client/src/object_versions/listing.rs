@@ -14,8 +14,17 @@ pub struct VersionListing {
     pub directories: Vec<String>,
     /// `start_after` for the next page; `None` on the last page.
     pub continue_after: Option<wire::VersionCursor>,
-    /// The cluster's date, in milliseconds since 1970.
+    pub date: ClusterDate,
+}
+
+/// The date by the masters' clock, in milliseconds since 1970.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[doc(hidden)]
+#[non_exhaustive]
+pub struct ClusterDate {
     pub now_ms: u64,
+    /// The date without its unconfirmed steps forward, which may come from a wrong clock.
+    pub confirmed_ms: u64,
 }
 
 /// A version or a delete marker of a key.
@@ -58,7 +67,14 @@ impl Client {
             versions: page.versions.into_iter().map(ListedVersion::try_from).collect::<Result<_, _>>()?,
             directories: page.directories,
             continue_after: page.continue_after,
-            now_ms: page.now_ms,
+            date: ClusterDate { now_ms: page.now_ms, confirmed_ms: page.confirmed_now_ms },
         }))
+    }
+
+    /// Returns the cluster's date, or `None` if the elected master is too old. Needs the right to list `key`.
+    pub async fn cluster_date(&self, key: &str) -> Result<Option<ClusterDate>, ClientError> {
+        let request =
+            wire::ListObjectVersionsRequest { prefix: key.to_owned(), is_exact: true, limit: 1, ..Default::default() };
+        Ok(self.list_object_versions(request).await?.map(|page| page.date))
     }
 }

@@ -79,7 +79,7 @@ impl Scan<'_> {
                 continue;
             }
             let former = if version.is_latest { FormerVersion::LatestMarker } else { noncurrent };
-            let age = Age { age_ms: version.age_ms, now_ms: listing.now_ms };
+            let age = Age { age_ms: version.age_ms, now_ms: listing.date.now_ms };
             let actions = self.rules.due_for_version(key.as_str(), former, age, self.today);
             if !version.is_locked
                 && self.any_matches(&actions, key.as_str(), Some(version.id()), entry.as_ref()).await?

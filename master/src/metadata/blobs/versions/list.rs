@@ -27,8 +27,8 @@ pub(super) fn list_versions(
         Some(directory) => walk.skip_directory(&directory),
         None => walk.skip_through(&last.key, id_at_cursor(state, &last)?),
     }
-    let (applied_index, now_ms) = (state.0.applied_index(), now.date_ms);
-    let mut page = wire::ListObjectVersionsResponse { applied_index, now_ms, ..Default::default() };
+    let (applied_index, now_ms, confirmed_now_ms) = (state.0.applied_index(), now.date_ms, now.confirmed_date_ms());
+    let mut page = wire::ListObjectVersionsResponse { applied_index, now_ms, confirmed_now_ms, ..Default::default() };
     let (limit, mut size_bytes, mut visits) = (PageLimit::new(request.limit), 0, 0);
     while let Some(version) = walk.visit()?.filter(|found| !request.is_exact || found.key.as_str() == prefix) {
         let (key, directory) = (version.key.as_str(), directory_of(version.key.as_str()));

@@ -206,6 +206,30 @@ fn restore_with_a_wrong_clock_omits_no_retention_and_enables_no_past_rule() {
 }
 
 #[test]
+fn restore_omits_no_retention_while_the_masters_clock_is_ahead() {
+    let (readings, name) = (HostReadings::compile(), "vault/a");
+    let fixture = Fixture::start(ClusterOptions::small().preloading(readings.library()));
+    fixture.create_versioned("vault/");
+    fixture.set("vault/", ObjectLock, "governance 1d");
+    let version = fixture.put_version(name, b"1");
+    fixture.backup("create", &[]).expect_success();
+    fixture.lock(name, version.id(), LockChange::Retention(Retention::default()));
+
+    fixture.cluster.dev_kill("master-1").expect_success();
+    readings.shift_clock(None, 365 * 86_400);
+    fixture.cluster.restart_daemons(&["master-1"]);
+    wait::until_true("the date is past the retention", COMMAND_DEADLINE, || {
+        let date = fixture.runtime.block_on(fixture.client.cluster_date(name));
+        date.is_ok_and(|date| date.unwrap().now_ms > version.retention().unwrap().until_ms)
+    });
+
+    assert_stderr_contains(&fixture.backup("restore", &[]).expect_code(4), "lock is weaker");
+    fixture.backup("restore", &["--overwrite"]).expect_success();
+    let restored = fixture.versions(name)[0].1;
+    assert_eq!((restored.retention(), restored.is_locked), (version.retention(), true));
+}
+
+#[test]
 fn versions_are_copied_once_verified_and_pruned_only_when_unused() {
     let fixture = Fixture::small();
     fixture.put("vault/", b"");
