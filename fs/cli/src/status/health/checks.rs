@@ -176,10 +176,11 @@ fn capacity_problems(status: &GetStatusResponse) -> Vec<Problem> {
             format!("too few writable nodes: {writable} available, and the layout needs {minimum}{unwritable}");
         return vec![Problem::new(ProblemKind::TooFewNodes, message)];
     }
+    let versions = noncurrent_space_note(status).unwrap_or_default();
     if writable < minimum {
         let message = format!(
             "the cluster is full: free space is left on {}, and the layout needs {minimum}; delete files or \
-             add nodes",
+             add nodes{versions}",
             plural(writable as u64, "node")
         );
         return vec![Problem::new(ProblemKind::NodesFull, message)];
@@ -199,11 +200,20 @@ fn capacity_problems(status: &GetStatusResponse) -> Vec<Problem> {
         let more =
             if aged_bytes > 0 { format!(", and perhaps {} of history", size(aged_bytes)) } else { String::new() };
         let place = space_limit(status).map(|domains| format!(" to {domains}")).unwrap_or_default();
-        let message =
-            format!("the cluster is nearly full: {free} of {total} free{more}; delete files or add nodes{place}");
+        let message = format!(
+            "the cluster is nearly full: {free} of {total} free{more}; delete files or add nodes{place}{versions}"
+        );
         Problem::new(ProblemKind::NearlyFull, message)
     });
     short.into_iter().chain(nearly_full).collect()
+}
+
+/// Returns a note on the space that deletions in buckets with versioning have not freed, if there is any.
+fn noncurrent_space_note(status: &GetStatusResponse) -> Option<String> {
+    let bytes = size(Some(status.versioning.as_ref()?.noncurrent_bytes).filter(|bytes| *bytes > 0)?);
+    Some(format!(
+        "; noncurrent versions keep up to {bytes} until they are unlocked and deleted by id (see cairn versions -r)"
+    ))
 }
 
 /// Returns whether little space is free, even without the history, once `restored_bytes` of the history are current again.

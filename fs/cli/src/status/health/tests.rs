@@ -274,6 +274,20 @@ fn aged_count_of_the_history_does_not_hide_a_lack_of_space() {
 }
 
 #[test]
+fn advice_for_a_lack_of_space_names_noncurrent_versions() {
+    for writable_nodes in [healthy().writable_nodes, 0] {
+        let mut status = healthy();
+        (status.free_bytes, status.writable_nodes) = (0, writable_nodes);
+        for bytes in [0, GIB] {
+            status.versioning.get_or_insert_default().noncurrent_bytes = bytes;
+            let health = Health::of(&status);
+            let advice = health.messages().find(|message| message.contains("delete files")).unwrap();
+            assert_eq!(advice.contains("cairn versions -r"), bytes > 0, "{advice}");
+        }
+    }
+}
+
+#[test]
 fn advice_for_too_few_masters_covers_cairn_server() {
     for count in [1, 2] {
         let mut status = healthy();
