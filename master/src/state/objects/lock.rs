@@ -8,6 +8,9 @@ use crate::state::cluster_clock::{ClusterTime, Deadline};
 use crate::state::settings_record::whole_ms;
 use crate::state::time_format::{LATEST_TIME_MS, format_time};
 
+/// The other next step for a governance retention. Commands and S3 clients both show it.
+const BYPASS_ADVICE: &str = ", or bypass it (cairn rm or retain: --bypass-governance; S3: BypassGovernanceRetention)";
+
 /// A period in which a version cannot be destroyed.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub(crate) struct Retention {
@@ -32,7 +35,7 @@ impl Retention {
 
     fn refusal(self, key: &Key, now: &ClusterTime) -> Refusal {
         let end = format_time(now.date_ms.saturating_add(whole_ms(now.remaining(self.until))));
-        let bypass = if self.mode() == RetentionMode::Governance { ", or bypass the retention" } else { "" };
+        let bypass = if self.mode() == RetentionMode::Governance { BYPASS_ADVICE } else { "" };
         let (key, mode) = (key.as_str(), self.mode().name());
         RefusalCause::VersionLocked
             .refusal(&format!(": {key:?} has {mode} retention until {end}; wait until then{bypass}"))
