@@ -242,9 +242,27 @@ fn is_lost_without(segment: &Segment, may_be_read: &impl Fn(ChunkPlace) -> bool)
 
 #[cfg(test)]
 mod tests {
+    use cairn_proto::ids::SegmentId;
     use cairn_proto::wire::NodeState::{Active, Dead, Draining, Maintenance, Suspect};
 
-    use super::{RemovalBlocker, RemovalCost};
+    use super::{CHECKED_SEGMENTS_LIMIT, RemovalBlocker, RemovalCost, RemovalPlan};
+    use crate::fakes::TestCluster;
+    use crate::state::State;
+
+    #[tokio::test(start_paused = true)]
+    async fn removal_cannot_be_forced_if_too_many_segments_need_a_check_for_locks() {
+        let world = TestCluster::new(1).await;
+        let view = world.leader.context.ledger.view().unwrap();
+        let state = State(view.as_ref());
+        let now = world.leader.context.clock.read(&state).unwrap();
+        let blocker = |segments: usize| {
+            let unreadable = (0..segments as u128).map(|number| SegmentId::from_bytes(number.to_be_bytes())).collect();
+            RemovalPlan { unreadable, ..RemovalPlan::default() }.lock_blocker(&state, "node-1".into(), &now).unwrap()
+        };
+        assert_eq!(blocker(CHECKED_SEGMENTS_LIMIT), None);
+        let refused = blocker(CHECKED_SEGMENTS_LIMIT + 1).unwrap();
+        assert!(matches!(refused, RemovalBlocker::UncheckedLocks { .. }) && !refused.can_be_forced());
+    }
 
     #[test]
     fn only_drained_or_dead_nodes_can_be_removed() {
