@@ -22,7 +22,8 @@ impl DevCluster {
     /// Each mount leaves one empty, deleted file in the history.
     ///
     /// # Panics
-    /// Panics if a daemon is paused, or a mount cannot create a file.
+    /// Panics if a daemon is paused, or a mount cannot create a file. May also time out if the status has to count tens
+    /// of thousands of records, because the master repeats such a count only after 100 times its duration.
     #[track_caller]
     pub fn settle(&self) {
         let mounts = fuse::mounts_below(self.root());
