@@ -170,7 +170,7 @@ impl RetainArguments {
         Ok(stream::iter([Ok(first)]).chain(lockable).boxed_local())
     }
 
-    /// Changes one version. Returns false if `-r` finds that it needs no change.
+    /// Changes one version. Returns false if its hold needs no change or, with `-r`, its retention.
     async fn change(
         &self,
         client: &Client,
@@ -203,7 +203,7 @@ impl RetainArguments {
         let authority = VersionAuthority { bypasses_governance: self.bypass_governance, on_behalf_of: None };
         client.set_object_lock(key, Some(version.id()), change, &authority).await?;
         // The request is sent in any case, because the hold may have changed since the listing.
-        Ok(!(self.recursive && (self.hold || self.release) && version.has_legal_hold() == self.hold))
+        Ok(!((self.hold || self.release) && version.has_legal_hold() == self.hold))
     }
 
     fn effect(&self, retention: Option<Retention>) -> String {

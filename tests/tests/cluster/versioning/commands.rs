@@ -101,6 +101,7 @@ check(f"retain {version} --governance 2001-01-01", code=2)
 check(f"retain {version} --hold"), check(f"rm {version} --yes --bypass-governance", code=5)
 check("versions vault/a", "governance until", "legal hold")
 check("retain -r vault --release", "1 version released", "3 needed no change")
+check(f"retain {version} --release", "0 versions released", "1 needed no change")
 check(f"rm {version} --yes --bypass-governance")
 
 check("retain vault/a --no-retention", code=5), check("retain vault/a --no-retention --bypass-governance")
