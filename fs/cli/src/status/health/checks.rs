@@ -212,7 +212,8 @@ fn capacity_problems(status: &GetStatusResponse) -> Vec<Problem> {
 fn noncurrent_space_note(status: &GetStatusResponse) -> Option<String> {
     let bytes = size(Some(status.versioning.as_ref()?.noncurrent_bytes).filter(|bytes| *bytes > 0)?);
     Some(format!(
-        "; noncurrent versions keep up to {bytes} until they are unlocked and deleted by id (see cairn versions -r)"
+        "; noncurrent versions keep up to {bytes}: list them with cairn versions -r '', and delete unlocked ones with \
+         cairn rm KEY --version-id ID"
     ))
 }
 
