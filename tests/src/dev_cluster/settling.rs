@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
@@ -14,6 +14,8 @@ use crate::{fuse, http, wait};
 /// A node's first heartbeat may have begun before the wait, and the third shows that the master has the second's
 /// response. A probe of the node's speed counts as a heartbeat, so one more is awaited.
 const NODE_HEARTBEATS: u64 = 4;
+/// The master repeats a long count only after 100 times its duration, which is seconds in some tests at full size.
+const COUNT_DEADLINE: Duration = Duration::from_mins(10);
 
 impl DevCluster {
     /// Waits until all running masters, nodes and writable mounts have seen the current state, and the status shows it.
@@ -22,8 +24,7 @@ impl DevCluster {
     /// Each mount leaves one empty, deleted file in the history.
     ///
     /// # Panics
-    /// Panics if a daemon is paused, or a mount cannot create a file. May also time out if the status has to count tens
-    /// of thousands of records, because the master repeats such a count only after 100 times its duration.
+    /// Panics if a daemon is paused, or a mount cannot create a file.
     #[track_caller]
     pub fn settle(&self) {
         let mounts = fuse::mounts_below(self.root());
@@ -40,7 +41,7 @@ impl DevCluster {
             goals.iter().all(|(node, goal)| heartbeats(node) >= *goal)
         });
         wait::until_true("all mounts have reported", COMMAND_DEADLINE, || self.have_reported(&mounts, since));
-        wait::until_true("the status has current counts", COMMAND_DEADLINE, || {
+        wait::until_true("the status has current counts", COUNT_DEADLINE, || {
             self.run(&["status", "--json"]).expect_success().json::<Value>()["counts_age_s"].is_null()
         });
         for marker in markers {
