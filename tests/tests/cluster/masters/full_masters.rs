@@ -201,12 +201,14 @@ fn writes_fail_only_while_majority_of_masters_is_full() {
         fixture.cairn(&["kv", "put", &format!("key {}", keys.get()), "value"])
     };
 
-    // Leaves too little space for the master to write anything.
-    fixture.disks[*first_disk].fill_up_to(1 << 20);
+    // A master whose writes block before its next heartbeat is only reported as unreachable.
+    fixture.disks[*first_disk].fill_up_to(30 << 20);
     let named = format!("{first} has ");
     wait::until_true("the status names the full master", DEADLINE, || {
         fixture.cairn(&["status"]).text().contains(&named)
     });
+    // Leaves too little space for the master to write anything.
+    fixture.disks[*first_disk].fill_up_to(1 << 20);
     put().expect_success();
     fixture.cairn(&["ready"]).expect_success();
 
