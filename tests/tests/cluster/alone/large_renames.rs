@@ -67,7 +67,8 @@ with open("old/a.log", "ab", 0) as own, open(f"{two}/old/z/b.log", "ab", 0) as r
 assert [stored(f"new/{name}") for name in ["a.log", "z/excl", "z/b.log"]] == [b"1", b"2", b"x" * rounds]
 assert sorted(os.listdir(elsewhere)) == ["b.log", "excl"]
 os.close(elsewhere)
-until(lambda: os.listdir(two) == ["new"] and not os.path.exists(f"{two}/old"))
+settle()
+assert os.listdir(two) == ["new"] and not os.path.exists(f"{two}/old")
 assert all(len(names("--at", f"round-{number}")) == 1 for number in range(rounds))
 run("fsck")
 "#,
