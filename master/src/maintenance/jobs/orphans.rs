@@ -144,6 +144,10 @@ impl OrphanSweep {
         if let Some(recorded) = recorded {
             self.resume_from(&recorded.record, has_results)?;
         }
+        // Only a sweep ends a doubt. The previous master may have swept a boot that the node's record did not have yet.
+        for node in self.context.nodes.nodes_in_doubt() {
+            self.plan.reschedule_by(node, self.context.clock.now());
+        }
         // A node counts as reviewed only after a single master has compared its whole inventory.
         for node in unreviewed {
             self.plan.make_due(node.id);

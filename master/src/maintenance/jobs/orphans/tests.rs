@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cairn_proto::ids::{NodeId, SegmentId, SessionId};
+use cairn_proto::ids::{BootId, NodeId, SegmentId, SessionId};
 use cairn_proto::records::ChunkPlace;
 use cairn_proto::wire;
 
@@ -258,4 +258,16 @@ async fn node_with_absent_chunks_stays_in_doubt_after_an_election() {
     assert!(world.leader.nodes.may_lack_chunks());
     job.round().await.unwrap();
     assert_eq!(world.leader.nodes.absent_chunks().damaged_chunks(..).len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn doubt_ends_if_a_restarted_node_was_swept_before_it_joined() {
+    let world = TestCluster::new(3).await;
+    world.nodes.with(2, |node| node.boot = BootId::generate());
+    world.poll_nodes().await;
+    world.sweep().await;
+    let world = world.elect_again().await;
+    let mut job = world.leader.orphan_sweep();
+    while job.round().await.unwrap() {}
+    assert!(!world.leader.nodes.may_lack_chunks());
 }
