@@ -16,6 +16,7 @@ until [ "$(count 'Metadata backups: a (.*old), b (.*old)' cairn status)" = 1 ]; 
 # Only the masters have a small file. The wait lets all of them receive it.
 echo small | cairn put - small
 cairn put /usr/bin/env env
+settle
 lowest_index() { cairn master list --json | grep -oP '"applied_index":\K\d+' | sort -n "$@" | sed -n 1p; }
 committed=$(lowest_index --reverse)
 until [ "$(lowest_index)" -ge "$committed" ]; do sleep 0.1; done
