@@ -6,6 +6,7 @@ mod command_lines;
 mod page;
 mod scenario;
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use cairn_tests::binary::clusters_directory;
@@ -17,6 +18,8 @@ use scenario::{CLIENT, RUN, Step};
 
 /// Time limit for one step on a busy machine.
 const DEADLINE: Duration = Duration::from_mins(4);
+/// The commands whose output explains a failed step.
+const DIAGNOSIS: &str = "set +e; cairn master list; cairn heal status; cairn status; cairn ready --redundant";
 const ONE_HOST: &str = "one_host";
 const ENCRYPTION: &str = "encryption";
 const THREE_HOSTS: &str = "three_hosts";
@@ -104,7 +107,12 @@ fn run_script(script: &str) {
             for machine in &step.machines {
                 machines.add(machine, &address(machine));
             }
-            run_step(&machines, &prelude, step);
+            if catch_unwind(AssertUnwindSafe(|| run_step(&machines, &prelude, step))).is_err() {
+                // A step that timed out has no output that names the cause.
+                eprintln!("{}", machines.logs());
+                let status = machines.run(&step.machines[0], &format!("{prelude}{DIAGNOSIS}"), DEADLINE);
+                panic!("this step failed:\n{}\n{}{}", step.script, status.text(), status.stderr);
+            }
         }
     });
 }
@@ -115,7 +123,7 @@ fn run_step(machines: &SimulatedMachines, prelude: &str, step: &Step) {
         for name in &step.machines {
             scope.spawn(move || {
                 let output = machines.run(name, &format!("{prelude}{}", step.script), DEADLINE);
-                assert!(output.succeeded(), "on {name}:\n{}\n{output}\n{}", step.script, machines.logs());
+                assert!(output.succeeded(), "on {name}: {output}");
                 for text in &step.expected_output {
                     assert!(output.text().contains(text), "the output on {name} lacks {text:?}: {output}");
                 }
