@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use super::{COMMAND_DEADLINE, DevCluster};
+use crate::scale::sized;
 use crate::status::DaemonStatus;
 use crate::{fuse, http, wait};
 
@@ -15,7 +16,7 @@ use crate::{fuse, http, wait};
 /// response. A probe of the node's speed counts as a heartbeat, so one more is awaited.
 const NODE_HEARTBEATS: u64 = 4;
 /// The master repeats a long count only after 100 times its duration, which is seconds in some tests at full size.
-const COUNT_DEADLINE: Duration = Duration::from_mins(10);
+const FULL_COUNT_DEADLINE: Duration = Duration::from_mins(10);
 
 impl DevCluster {
     /// Waits until all running masters, nodes and writable mounts have seen the current state, and the status shows it.
@@ -41,7 +42,7 @@ impl DevCluster {
             goals.iter().all(|(node, goal)| heartbeats(node) >= *goal)
         });
         wait::until_true("all mounts have reported", COMMAND_DEADLINE, || self.have_reported(&mounts, since));
-        wait::until_true("the status has current counts", COUNT_DEADLINE, || {
+        wait::until_true("the status has current counts", sized(COMMAND_DEADLINE, FULL_COUNT_DEADLINE), || {
             self.run(&["status", "--json"]).expect_success().json::<Value>()["counts_age_s"].is_null()
         });
         for marker in markers {
