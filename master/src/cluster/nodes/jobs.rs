@@ -44,6 +44,9 @@ impl Job for Heartbeats {
     }
 
     async fn work(&mut self) -> Result<Duration, Failure> {
+        if self.unpolled.is_empty() {
+            self.nodes.first_round_done.send_if_modified(|done| !std::mem::replace(done, true));
+        }
         let now = self.nodes.clock.now();
         // A response or a join must not start a batch early.
         let is_due = self.schedule.next_wake().is_some_and(|due| due <= now);
@@ -77,9 +80,6 @@ impl Job for Heartbeats {
                     unpolled.clear();
                 }
             },
-        }
-        if unpolled.is_empty() {
-            nodes.first_round_done.send_if_modified(|done| !std::mem::replace(done, true));
         }
     }
 }

@@ -7,8 +7,10 @@ use cairn_proto::Refusal;
 use cairn_proto::ids::{ClusterId, IncarnationId, NodeId};
 use cairn_proto::wire::NodeState;
 
+use super::Heartbeats;
 use crate::fakes::{TestCluster, refusal};
 use crate::state::State;
+use crate::state::job::Job;
 use crate::store::Store;
 
 fn id(number: u8) -> NodeId {
@@ -237,5 +239,14 @@ async fn confirmation_detects_a_crash_or_restart_before_the_next_heartbeat() {
         assert_eq!(listed.state(), NodeState::Active);
         world.leader.nodes.confirm_running(&mut listed).await;
         assert_eq!(listed.state(), expected, "node {number}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn first_round_waits_only_if_there_are_nodes() {
+    for (count, is_done) in [(0, true), (1, false)] {
+        let world = TestCluster::new(count).await.elect_again_without_polling();
+        Heartbeats::new(Arc::clone(&world.leader.nodes)).work().await.unwrap();
+        assert_eq!(world.leader.nodes.is_first_round_done(), is_done);
     }
 }
