@@ -151,6 +151,10 @@ fn rolling_upgrade_and_downgrade_succeed_under_load() {
             }
         }
     });
+    // A write during a node's restart leaves a hole, which fsck reports until it is repaired.
+    wait::until_true("all repairs have finished", DEADLINE, || {
+        cluster.run(&earlier, &["status", "--json"]).json::<serde_json::Value>()["pending_repairs"] == 0
+    });
     cluster.run(&earlier, &["fsck"]).expect_success();
     cluster.dev(&earlier, &["stop"]).expect_success();
 }
