@@ -109,9 +109,9 @@ fn run_script(script: &str) {
             }
             if catch_unwind(AssertUnwindSafe(|| run_step(&machines, &prelude, step))).is_err() {
                 // A step that timed out has no output that names the cause.
-                eprintln!("{}", machines.logs());
+                let logs = machines.logs();
                 let status = machines.run(&step.machines[0], &format!("{prelude}{DIAGNOSIS}"), DEADLINE);
-                panic!("this step failed:\n{}\n{}{}", step.script, status.text(), status.stderr);
+                panic!("{logs}\nthis step failed:\n{}\n{}{}", step.script, status.text(), status.stderr);
             }
         }
     });
