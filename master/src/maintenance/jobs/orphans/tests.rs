@@ -183,6 +183,7 @@ async fn resumed_sweep_covers_nodes_after_the_recorded_node() {
     let mut command = Command::new();
     command.put(keys::ORPHAN_SWEEP, encode(&SweepRecord { node, after, further_nodes: Vec::new() }));
     world.store.commit(Epoch(1), command).await.unwrap();
+    let world = world.elect_again().await;
     world.sweep().await;
     assert_eq!(orphans.map(|orphan| world.nodes.holders(orphan)), [1, 1, 0, 0]);
 }
