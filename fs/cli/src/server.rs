@@ -24,6 +24,7 @@ mod master_ports;
 mod membership;
 mod ownership;
 mod recovery;
+mod relay;
 mod replacement;
 mod retirement;
 mod retry;

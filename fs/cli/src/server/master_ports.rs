@@ -1,27 +1,24 @@
 //! The ports of this host's masters. Clients list only the first, so the server forwards it while no master has it.
 
 use std::collections::BTreeSet;
-use std::io;
 use std::time::Duration;
 
 use cairn_proto::transport::AcceptRetry;
 use cairn_proto::wire::MasterState;
-use tokio::io::copy_bidirectional;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::failure::ServerFailure;
 use super::host::{Host, MASTER_SLOTS, Port};
 use super::membership::Views;
+use super::relay::{RelayError, relay};
 use super::retry::ProblemLog;
 use crate::layout::host_in;
 
 /// Maximum number of forwarded connections. It also ends a loop between two servers with outdated views.
 const MAX_CONNECTIONS: usize = 1024;
-/// Timeout for connecting to one master. A client gives up after twice as long.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval between attempts to listen on a port that a killed master still holds.
 const LISTEN_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -131,31 +128,25 @@ impl<'a> MasterPorts<'a> {
             sleep(LISTEN_INTERVAL).await;
         };
         let (mut retry, mut connections) = (AcceptRetry::new("master port"), JoinSet::new());
+        // The view shows a master that hangs too late for a client that is already retrying.
+        let mut silent = None;
         loop {
             let (client, _) = retry.accept(|| listener.accept()).await;
-            while connections.try_join_next().is_some() {}
+            while let Some(ended) = connections.try_join_next() {
+                if let Ok(Err(error)) = ended {
+                    tracing::debug!(%error, "a forwarded connection to a master failed");
+                    if let RelayError::Silent(master) = error {
+                        silent = Some(master);
+                    }
+                }
+            }
             if connections.len() >= MAX_CONNECTIONS {
                 problems.warn(format_args!("{address} has too many clients; give them the masters' own addresses"));
                 continue;
             }
-            let targets = self.targets();
-            connections.spawn(async move {
-                if let Err(error) = relay(client, targets).await {
-                    tracing::debug!(%error, "a forwarded connection to a master failed");
-                }
-            });
+            let mut targets = self.targets();
+            targets.sort_by_key(|target| silent.as_ref() == Some(target));
+            connections.spawn(relay(client, targets));
         }
     }
-}
-
-/// Copies bytes between `client` and the first target that accepts a connection. TLS stays end to end.
-async fn relay(mut client: TcpStream, targets: Vec<String>) -> io::Result<()> {
-    for target in targets {
-        if let Ok(Ok(mut master)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(target)).await {
-            client.set_nodelay(true)?;
-            master.set_nodelay(true)?;
-            return copy_bidirectional(&mut client, &mut master).await.map(drop);
-        }
-    }
-    Err(io::Error::other("no master accepts connections"))
 }

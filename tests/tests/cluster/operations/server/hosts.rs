@@ -96,3 +96,23 @@ fn one_host_grows_to_three_and_replaces_the_disk_of_a_master() {
         hosts.run(3, &format!("{COMPARE}; {PUT}; {COMPARE}"));
     });
 }
+
+#[test]
+#[ignore = "extends cluster_outlives_its_hardware"]
+fn host_without_a_master_serves_clients_while_one_master_hangs() {
+    Hosts::with(4, |hosts| {
+        let start = "start --security /srv/security /mnt/disk1 --hosts h1,h2,h3";
+        let key = "--access-key /srv/security/administrator.pem";
+        hosts.run(4, "cairn security init /srv/security");
+        (1..=3).for_each(|host| hosts.run(host, start));
+        hosts.run(4, &format!("{REDUNDANT} --masters {MASTERS} {key}; {start},h4"));
+        hosts.set_masters(4, "h4:7001");
+        let master = "$(sed -n 's/.*started master pid=//p' $LOG | tail -1)";
+        for host in [2, 3, 1] {
+            hosts.run(4, &format!("{REDUNDANT} {key}"));
+            hosts.run(host, &format!("kill -STOP {master}"));
+            hosts.run(4, &format!("{PUT} {key}"));
+            hosts.run(host, &format!("kill -CONT {master}"));
+        }
+    });
+}
