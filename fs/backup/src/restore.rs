@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use cairn_client::Client;
 use cairn_disk::parent_of;
@@ -133,7 +133,8 @@ impl Restore {
             }
         }
         let modes = read_modes(client, buckets.keys().cloned()).await?;
-        let restorer = Restorer { modes: &modes, ..restorer };
+        let disputed_dates = &dates::disputed_dates(client, modes.keys().next(), self.options.started).await?;
+        let restorer = Restorer { modes: &modes, disputed_dates, ..restorer };
         restore_parents(&restorer, plan, &self.lists, wanted, Depth::Nested, &mut tally.report.directories).await?;
         for pass in [Pass::Latest, Pass::Noncurrent] {
             self.run_pass(&restorer, pass, &buckets, |outcome| tally.count(outcome)).await?;
@@ -247,6 +248,7 @@ impl Restore {
             settings_scope: (!self.options.no_bucket_settings).then_some(&self.options.wanted),
             chunks_limit,
             started: self.options.started,
+            disputed_dates: &(Duration::ZERO..Duration::ZERO),
         })
     }
 }

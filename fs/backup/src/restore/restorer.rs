@@ -1,9 +1,10 @@
 //! Restore of a single file or key-value entry.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use cairn_client::{
     BlobWriter, Client, ClientError, CommitOptions, CommitTarget, Composition, FoundBlob, Precondition,
@@ -39,6 +40,8 @@ pub(super) struct Restorer<'a> {
     /// Maximum number of chunks in a usable saved layout. Files with wider layouts get the cluster's default layout.
     pub(super) chunks_limit: usize,
     pub(super) started: SystemTime,
+    /// The dates that are past for the cluster but not for this host.
+    pub(super) disputed_dates: &'a Range<Duration>,
 }
 
 pub(super) enum RestoreOutcome {

@@ -17,6 +17,8 @@ const ID_TAKEN_MESSAGE: &str = "another version has this id; restore to another 
 const WEAKER_LOCK_MESSAGE: &str = "the version's lock is weaker than in the backup; restore it with --overwrite";
 const OTHER_MODE_MESSAGE: &str =
     "the version's retention has another mode and date than in the backup; choose them with cairn retain";
+const DISPUTED_MESSAGE: &str = "the version is stored, but its retention has ended by the cluster's date and not by \
+    this host's; correct the wrong clock, then restore again";
 const SUSPENDED_MESSAGE: &str =
     "a write would destroy the key's null version if versioning is suspended; enable it, or use --overwrite";
 
@@ -89,9 +91,12 @@ impl WantedVersion<'_> {
             return Err(self.refused("the bucket has no versioning; enable it, or restore with --no-versions"));
         }
         let key = Key::try_from(self.key)?;
-        match self.attempt(restorer, &key).await {
+        let attempted = match self.attempt(restorer, &key).await {
             // A concurrent restore may have imported the same version.
             Err(BackupError::Client(ClientError::KeyExists { .. })) => self.attempt(restorer, &key).await,
+            result => result,
+        };
+        match attempted {
             Err(BackupError::Client(ClientError::AccessDenied { what, why })) => {
                 let why = format!("{why}; --no-versions restores only the current files");
                 Err(ClientError::AccessDenied { what, why }.into())
@@ -106,8 +111,20 @@ impl WantedVersion<'_> {
                     .notify(format_args!("backup restore: version {id} of {key:?} differs from the backup"));
                 Ok(Stored::AsVersion(RestoreOutcome::Conflict(why)))
             }
+            Ok(Stored::AsFile(outcome)) => Ok(Stored::AsFile(self.unless_disputed(restorer, outcome))),
+            Ok(Stored::AsVersion(outcome)) => Ok(Stored::AsVersion(self.unless_disputed(restorer, outcome))),
             result => result,
         }
+    }
+
+    /// Turns a success into a conflict if the cluster does not enforce a retention that this host takes for active.
+    fn unless_disputed(self, restorer: &Restorer<'_>, outcome: RestoreOutcome) -> RestoreOutcome {
+        let end = self.version.lock().and_then(|lock| lock.retention).map(|it| Duration::from_millis(it.until_ms));
+        let is_disputed = end.is_some_and(|end| restorer.disputed_dates.contains(&end));
+        if is_disputed && !matches!(outcome, RestoreOutcome::Conflict(_)) {
+            return RestoreOutcome::Conflict(DISPUTED_MESSAGE);
+        }
+        outcome
     }
 
     /// Returns whether only the state of the key matters. No client knows the id of an added version, and every write

@@ -230,6 +230,25 @@ fn restore_omits_no_retention_while_the_masters_clock_is_ahead() {
 }
 
 #[test]
+fn restore_reports_a_retention_that_a_new_cluster_takes_for_ended() {
+    let (source, readings, name) = (Fixture::small(), HostReadings::compile(), "vault/a");
+    source.create_versioned("vault/");
+    source.set("vault/", ObjectLock, "compliance 1d");
+    let version = source.put_version(name, b"1");
+    source.backup("create", &[]).expect_success();
+
+    readings.shift_clock(None, 4 * 86_400);
+    let target = Fixture::start(ClusterOptions::small().preloading(readings.library()));
+    let restore = || target.cluster.cairn(&["backup", "restore", source.directory.to_str().unwrap()]);
+    for _ in 0..2 {
+        let output = CommandOutput::run(restore().env_remove("LD_PRELOAD"), COMMAND_DEADLINE);
+        assert_stderr_contains(&output.expect_code(4), "correct the wrong clock");
+        assert_eq!(target.versions(name)[0].1.retention(), version.retention());
+    }
+    CommandOutput::run(restore().env("LD_PRELOAD", readings.library()), COMMAND_DEADLINE).expect_success();
+}
+
+#[test]
 fn versions_are_copied_once_verified_and_pruned_only_when_unused() {
     let fixture = Fixture::small();
     fixture.put("vault/", b"");
