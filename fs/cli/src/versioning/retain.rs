@@ -109,8 +109,7 @@ impl RetainArguments {
         let mut report = RetainReport { until: retention.map(|it| precise_time(it.until_ms)), ..Default::default() };
         let (versions, effect) = (self.versions(client, key).await?, self.effect(retention));
         if self.compliance.is_some() && !self.yes {
-            let count = plural(versions.try_fold(0_u64, |count, _| ready(Ok(count + 1))).await?, "version");
-            return Err(Failure::Unconfirmed(format!("{count} would be {effect}; {COMPLIANCE_CONSEQUENCE}")));
+            return Err(Failure::Unconfirmed(self.preview(versions, retention).await?));
         }
         let mut key_loop = KeyLoop::new("retain", CONCURRENT_KEYS);
         if self.recursive {
@@ -135,6 +134,41 @@ impl RetainArguments {
         self.query.print(&report, || report.text(&effect)).map(|_| key_loop.status())
     }
 
+    /// Describes what `--yes` would do.
+    async fn preview(
+        &self,
+        mut versions: Keys<'_, ObjectVersion>,
+        retention: Option<Retention>,
+    ) -> Result<String, Failure> {
+        let (mut changed, mut governed) = (0_u64, 0_u64);
+        while let Some((_, version)) = versions.try_next().await? {
+            if self.is_covered(&version, retention) || self.longer_in_other_mode(&version, retention).is_some() {
+                continue;
+            }
+            changed += 1;
+            let is_governed = version.retention().is_some_and(|old| old.mode() == RetentionMode::Governance);
+            governed += u64::from(is_governed && version.is_locked && !self.bypass_governance);
+        }
+        let bypass = if governed > 0 { format!(", {governed} only with --bypass-governance") } else { String::new() };
+        let (count, effect) = (plural(changed, "version"), self.effect(retention));
+        Ok(format!("{count} would be {effect}{bypass}; {COMPLIANCE_CONSEQUENCE}"))
+    }
+
+    /// Returns whether `version` has at least `retention`, and will keep what it has.
+    fn is_covered(&self, version: &ObjectVersion, retention: Option<Retention>) -> bool {
+        version.retention().zip(retention).is_some_and(|(old, new)| {
+            let stays = old.mode() == RetentionMode::Compliance || (old.mode == new.mode && !self.bypass_governance);
+            stays && old.until_ms >= new.until_ms
+        })
+    }
+
+    /// Returns the retention of `version` if `-r` refuses to replace it: the bypass that a change of the mode needs
+    /// would also let the masters shorten it.
+    fn longer_in_other_mode(&self, version: &ObjectVersion, retention: Option<Retention>) -> Option<Retention> {
+        let (old, new) = version.retention().zip(retention)?;
+        (self.recursive && old.mode != new.mode && old.until_ms > new.until_ms).then_some(old)
+    }
+
     /// Returns the requested retention. A span starts at the cluster's date, because a wrong local clock could
     /// otherwise lock a version for years.
     fn retention(&self, now_ms: u64) -> Result<Option<Retention>, Failure> {
@@ -155,6 +189,9 @@ impl RetainArguments {
     /// Lists the versions to change. Fails if there are none.
     async fn versions<'a>(&self, client: &'a Client, key: &Key) -> Result<Keys<'a, ObjectVersion>, Failure> {
         if !self.recursive {
+            if self.version_id.is_none() && VersionsOf::Key(key.as_str()).all(client).try_next().await?.is_none() {
+                return Err(Failure::NotFound("no file has this key; for a directory, add -r".to_owned()));
+            }
             let listed = listed_version(client, key, self.version_id).await?;
             if listed.version.is_delete_marker {
                 return Err(delete_marker(listed.version.id()));
@@ -165,12 +202,14 @@ impl RetainArguments {
         let mut lockable = all.try_filter(|(key, version)| {
             ready(!version.is_delete_marker && bucket_of(key.as_str()) != Some(key.as_str()))
         });
-        let empty = || Failure::NotFound("the directory has no versions (see cairn versions -r)".to_owned());
+        let empty = || {
+            Failure::NotFound("the directory has no versions (see cairn versions -r); for a file, omit -r".to_owned())
+        };
         let first = lockable.try_next().await?.ok_or_else(empty)?;
         Ok(stream::iter([Ok(first)]).chain(lockable).boxed_local())
     }
 
-    /// Changes one version. Returns false if its hold needs no change or, with `-r`, its retention.
+    /// Changes one version. Returns false if it needs no change.
     async fn change(
         &self,
         client: &Client,
@@ -178,32 +217,23 @@ impl RetainArguments {
         version: ObjectVersion,
         retention: Option<Retention>,
     ) -> Result<bool, ClientError> {
-        let is_covered = version.retention().zip(retention).is_some_and(|(old, new)| {
-            let stays = old.mode() == RetentionMode::Compliance || (old.mode == new.mode && !self.bypass_governance);
-            stays && old.until_ms >= new.until_ms
-        });
-        if self.recursive && is_covered {
+        if self.recursive && self.is_covered(&version, retention) {
             return Ok(false);
         }
-        // The bypass that a change of the mode needs would also let the masters shorten the retention.
-        if self.recursive
-            && let Some((old, new)) = version.retention().zip(retention)
-            && old.mode != new.mode
-            && old.until_ms > new.until_ms
-        {
+        if let Some(old) = self.longer_in_other_mode(&version, retention) {
             let (id, end) = (version.id(), precise_time(old.until_ms));
             let why = format!(": {id} is retained until {end}; pass a later end, or shorten it with --version-id");
             return Err(ClientError::from_refusal("change the retention", RefusalCause::VersionLocked.refusal(&why)));
         }
-        let change = if self.hold || self.release {
-            LockChange::LegalHold(self.hold)
+        let (change, differs) = if self.hold || self.release {
+            (LockChange::LegalHold(self.hold), version.has_legal_hold() != self.hold)
         } else {
-            LockChange::Retention(retention.unwrap_or_default())
+            (LockChange::Retention(retention.unwrap_or_default()), version.retention() != retention)
         };
         let authority = VersionAuthority { bypasses_governance: self.bypass_governance, on_behalf_of: None };
         client.set_object_lock(key, Some(version.id()), change, &authority).await?;
-        // The request is sent in any case, because the hold may have changed since the listing.
-        Ok(!((self.hold || self.release) && version.has_legal_hold() == self.hold))
+        // The request is sent in any case, because the lock may have changed since the listing.
+        Ok(differs)
     }
 
     fn effect(&self, retention: Option<Retention>) -> String {

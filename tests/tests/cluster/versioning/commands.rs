@@ -105,17 +105,22 @@ check(f"retain {version} --release", "0 versions released", "1 needed no change"
 check(f"rm {version} --yes --bypass-governance")
 
 check("retain vault/a --no-retention", code=5), check("retain vault/a --no-retention --bypass-governance")
+check("retain vault/a --no-retention", "0 versions released", "1 needed no change")
 check("retain vault/a --compliance 3d", "1 version would be locked", code=2)
 assert not objects("versions vault/a")[0]["locked"]
 check("retain vault/a --compliance 3d --yes"), check("retain vault/a --compliance 2140-01-01T00:00Z --yes")
+check("retain vault/a --compliance 2140-01-01T00:00Z --yes", "0 versions locked", "1 needed no change")
 check("retain vault/a --compliance 4d --yes --bypass-governance", code=5)
 check("recode vault/* --layout 1+2", "1 cannot be recoded while locked", code=5)
 assert objects("stat vault/free")[0]["layout"] == "1+2"
 
 check("rm vault/a --purge", "keep 1 locked version", code=2)
 check("rm vault/a --purge --yes", f"vault/a {latest} (compliance until 2140-01-01T00:00:00.000Z)", code=5)
-check("retain vault/ --hold", "add -r", code=2)
+check("retain vault/ --hold", "add -r", code=2), check("retain vault --hold", "add -r", code=3)
+check("retain -r vault/a --hold", "omit -r", code=3)
 check("retain -r vault --governance 1d", "1 version locked", "1 needed no change")
+check("retain -r vault --compliance 2d", "1 version would be locked", "1 only with --bypass-governance", code=2)
+check("retain -r vault --compliance 1h", "0 versions would be locked", code=2)
 check("retain -r vault --compliance 1h --bypass-governance --yes", "pass a later end", "1 failed", code=5)
 assert objects("versions vault/free --ids")[0]["retention"]["mode"] == "governance"
 check("rm -r vault --purge --yes", latest, *ids("vault/free"), code=5)
