@@ -272,7 +272,9 @@ impl ClientError {
     /// Appends to the error the reason why the failed nodes could not be replaced, unless that is the loss itself.
     pub(crate) fn without_replacement(self, reason: &Self) -> Self {
         let why = match reason {
-            Self::TooFewNodes { missing, .. } => format!("no replacement node is available: {missing}"),
+            Self::TooFewNodes { missing: why, .. } | Self::NoSpace { why } => {
+                format!("no replacement node is available: {why}")
+            }
             Self::TargetsLost { failures, .. } if failures.is_empty() => "too few chunks are left".to_owned(),
             Self::TargetsLost { failures, .. } => format!("cannot read the written data back: {failures}"),
             other => format!("no replacement node is available: {other}"),
@@ -348,5 +350,19 @@ impl From<ClientError> for io::Error {
             _ => io::ErrorKind::Other,
         };
         Self::new(kind, error)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ClientError;
+
+    #[test]
+    fn lack_of_space_without_a_replacement_gives_its_advice_once() {
+        let full = |why: &str| ClientError::NoSpace { why: why.to_owned() };
+        assert_eq!(
+            full("node-1 is full").without_replacement(&full("2 nodes are full")).to_string(),
+            "no space left: node-1 is full; no replacement node is available: 2 nodes are full; delete files or add space"
+        );
     }
 }

@@ -208,7 +208,7 @@ impl Connection {
                 {
                     self.nodes.master_contact.record_delay();
                     if !backoff.wait(*space_deadline.get_or_insert(Instant::now() + SPACE_WAIT_LIMIT)).await {
-                        let why = "the nodes are still full after a wait for deleted data; delete files or add nodes";
+                        let why = "the nodes are still full after a wait for deleted data";
                         return Err(ClientError::NoSpace { why: why.to_owned() });
                     }
                     call.deadline = self.deadline();
