@@ -109,6 +109,7 @@ impl RetainArguments {
         let mut report = RetainReport { until: retention.map(|it| precise_time(it.until_ms)), ..Default::default() };
         let (versions, effect) = (self.versions(client, key).await?, self.effect(retention));
         if self.compliance.is_some() && !self.yes {
+            check_lockable(client, key).await?;
             return Err(Failure::Unconfirmed(self.preview(versions, retention).await?));
         }
         let mut key_loop = KeyLoop::new("retain", CONCURRENT_KEYS);
@@ -140,18 +141,26 @@ impl RetainArguments {
         mut versions: Keys<'_, ObjectVersion>,
         retention: Option<Retention>,
     ) -> Result<String, Failure> {
-        let (mut changed, mut governed) = (0_u64, 0_u64);
+        let [mut changed, mut governed, mut skipped, mut refused] = [0_u64; 4];
         while let Some((_, version)) = versions.try_next().await? {
-            if self.is_covered(&version, retention) || self.longer_in_other_mode(&version, retention).is_some() {
-                continue;
+            let is_covered = self.is_covered(&version, retention);
+            if is_covered && (self.recursive || version.retention() == retention) {
+                skipped += 1;
+            } else if is_covered || self.longer_in_other_mode(&version, retention).is_some() {
+                refused += 1;
+            } else {
+                changed += 1;
+                let is_governed = version.retention().is_some_and(|old| old.mode() == RetentionMode::Governance);
+                governed += u64::from(is_governed && version.is_locked && !self.bypass_governance);
             }
-            changed += 1;
-            let is_governed = version.retention().is_some_and(|old| old.mode() == RetentionMode::Governance);
-            governed += u64::from(is_governed && version.is_locked && !self.bypass_governance);
         }
-        let bypass = if governed > 0 { format!(", {governed} only with --bypass-governance") } else { String::new() };
-        let (count, effect) = (plural(changed, "version"), self.effect(retention));
-        Ok(format!("{count} would be {effect}{bypass}; {COMPLIANCE_CONSEQUENCE}"))
+        let details = [
+            (governed > 0).then(|| format!(", {governed} only with --bypass-governance")),
+            (skipped > 0).then(|| format!("; {skipped} would need no change")),
+            (refused > 0).then(|| format!("; {refused} would fail because of a longer retention")),
+        ];
+        let (count, details) = (plural(changed, "version"), String::from_iter(details.into_iter().flatten()));
+        Ok(format!("{count} would be {}{details}; {COMPLIANCE_CONSEQUENCE}", self.effect(retention)))
     }
 
     /// Returns whether `version` has at least `retention`, and will keep what it has.
@@ -231,7 +240,12 @@ impl RetainArguments {
             (LockChange::Retention(retention.unwrap_or_default()), version.retention() != retention)
         };
         let authority = VersionAuthority { bypasses_governance: self.bypass_governance, on_behalf_of: None };
-        client.set_object_lock(key, Some(version.id()), change, &authority).await?;
+        client.set_object_lock(key, Some(version.id()), change, &authority).await.map_err(|error| match error {
+            ClientError::Refused { what, why } if self.recursive && RefusalCause::VersionLocked.labels(&why) => {
+                ClientError::Refused { what, why: format!("{why} (version {})", version.id()) }
+            }
+            error => error,
+        })?;
         // The request is sent in any case, because the lock may have changed since the listing.
         Ok(differs)
     }
@@ -244,6 +258,19 @@ impl RetainArguments {
             None => "released from retention".to_owned(),
         }
     }
+}
+
+/// Fails if the bucket of `key` has no object lock. An access key that may not read the bucket's settings passes.
+async fn check_lockable(client: &Client, key: &Key) -> Result<(), Failure> {
+    if let Some(marker) = bucket_of(key.as_str()) {
+        match client.bucket_versioning(&Key::try_from(marker)?).await.map(|bucket| bucket.lock) {
+            Ok(Some(_)) | Err(ClientError::AccessDenied { .. }) => return Ok(()),
+            Ok(None) | Err(ClientError::KeyNotFound { .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    let refusal = RefusalCause::NoObjectLock.refusal("; first run cairn versioning BUCKET --lock");
+    Err(ClientError::from_refusal("change the retention", refusal).into())
 }
 
 fn fails_for_every_version(error: &ClientError) -> bool {

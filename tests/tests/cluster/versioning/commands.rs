@@ -87,6 +87,7 @@ check("versioning vault", code=3)
 check("versioning vault --enable --no-retention", "object lock off")
 put("vault/free", b"f" * 5000), put("vault/a", b"unlocked")
 check("retain vault/free --hold", "no object lock", code=1)
+check("retain -r vault --compliance 1d", "no object lock", code=1)
 check("versioning vault --governance 1d", "permanently", code=2), check("versioning vault --governance 1d --yes")
 check("versioning vault --governance 2d"), check("versioning vault --compliance 2d", code=2)
 assert objects("versioning vault --lock")[0]["default_retention"] == {"mode": "governance", "days": 2}
@@ -110,6 +111,9 @@ check("retain vault/a --compliance 3d", "1 version would be locked", code=2)
 assert not objects("versions vault/a")[0]["locked"]
 check("retain vault/a --compliance 3d --yes"), check("retain vault/a --compliance 2140-01-01T00:00Z --yes")
 check("retain vault/a --compliance 2140-01-01T00:00Z --yes", "0 versions locked", "1 needed no change")
+check("retain vault/a --compliance 2140-01-01T00:00Z", "0 versions would be", "1 would need no change", code=2)
+check("retain vault/a --compliance 4d", "0 versions would be", "1 would fail", code=2)
+check("retain -r vault --no-retention", f"(version {latest})", "1 failed", code=5)
 check("retain vault/a --compliance 4d --yes --bypass-governance", code=5)
 check("recode vault/* --layout 1+2", "1 cannot be recoded while locked", code=5)
 assert objects("stat vault/free")[0]["layout"] == "1+2"
@@ -120,7 +124,7 @@ check("retain vault/ --hold", "add -r", code=2), check("retain vault --hold", "a
 check("retain -r vault/a --hold", "omit -r", code=3)
 check("retain -r vault --governance 1d", "1 version locked", "1 needed no change")
 check("retain -r vault --compliance 2d", "1 version would be locked", "1 only with --bypass-governance", code=2)
-check("retain -r vault --compliance 1h", "0 versions would be locked", code=2)
+check("retain -r vault --compliance 1h", "0 versions would be", "1 would need no change", "1 would fail", code=2)
 check("retain -r vault --compliance 1h --bypass-governance --yes", "pass a later end", "1 failed", code=5)
 assert objects("versions vault/free --ids")[0]["retention"]["mode"] == "governance"
 check("rm -r vault --purge --yes", latest, *ids("vault/free"), code=5)
