@@ -102,7 +102,8 @@ struct RestoreArguments {
     #[command(flatten)]
     scope: ScopeArguments,
 
-    /// Permanently replace existing files and values that differ; by default they are reported and left unchanged
+    /// Permanently replace existing files and values that differ, and delete files that the backup records as deleted;
+    /// by default they are reported and left unchanged
     #[arg(long)]
     overwrite: bool,
 

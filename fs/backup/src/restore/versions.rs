@@ -13,7 +13,9 @@ use crate::list::saved_file::SavedFile;
 use crate::list::saved_version::{FIRST_NUMBER, SavedVersion};
 use crate::restore::dates::retention_date;
 
-const ID_TAKEN_MESSAGE: &str = "another version has this id; restore to another cluster, or destroy that version";
+const ID_TAKEN_MESSAGE: &str =
+    "another version has this id; restore to another cluster, or destroy that version with cairn rm --version-id";
+const DELETED_MESSAGE: &str = "the key exists, but is deleted in the backup; delete it with --overwrite";
 const WEAKER_LOCK_MESSAGE: &str = "the version's lock is weaker than in the backup; restore it with --overwrite";
 const OTHER_MODE_MESSAGE: &str =
     "the version's retention has another mode and date than in the backup; choose them with cairn retain";
@@ -54,9 +56,7 @@ pub(super) async fn store_current(restorer: &Restorer<'_>, file: &SavedFile) -> 
         return of_version.map(|_| RestoreOutcome::Conflict(SUSPENDED_MESSAGE));
     }
     let of_file = restorer.store_file(file).await?;
-    Ok(match (of_version?, of_file) {
-        (outcome @ RestoreOutcome::Conflict(_), _) | (outcome, RestoreOutcome::Present) | (_, outcome) => outcome,
-    })
+    Ok(combined(of_version?, of_file))
 }
 
 /// Restores a noncurrent version or a delete marker.
@@ -65,8 +65,34 @@ pub(super) async fn store_version(
     wanted: WantedVersion<'_>,
 ) -> Result<RestoreOutcome, BackupError> {
     match wanted.store(restorer).await? {
+        // A file can be above the marker, or have its id. An added marker must not reverse the cluster's change.
+        Stored::AsVersion(outcome) if wanted.is_deletion() && !wanted.version.added => {
+            Ok(combined(outcome, delete_current(restorer, wanted.key).await?))
+        }
         Stored::AsFile(outcome) | Stored::AsVersion(outcome) => Ok(outcome),
         Stored::Lost(error) => Err(error),
+    }
+}
+
+/// Deletes the current file of a key that is deleted in the backup. A directory stays, because it may have files.
+async fn delete_current(restorer: &Restorer<'_>, key: &str) -> Result<RestoreOutcome, BackupError> {
+    let key = Key::try_from(key)?;
+    match restorer.client.version_attributes(&key, None).await? {
+        VersionLookup::Found((stamped, _), _) if !key.as_str().ends_with('/') => {
+            if !restorer.overwrite {
+                return Ok(RestoreOutcome::Conflict(DELETED_MESSAGE));
+            }
+            restorer.client.delete(&key, Precondition::Blob(stamped.entry.blob)).await?;
+            Ok(RestoreOutcome::StoredDeleteMarker)
+        }
+        _ => Ok(RestoreOutcome::Present),
+    }
+}
+
+/// Returns the outcome for a key from those for its latest saved version and for its current file.
+fn combined(of_version: RestoreOutcome, of_file: RestoreOutcome) -> RestoreOutcome {
+    match (of_version, of_file) {
+        (outcome @ RestoreOutcome::Conflict(_), _) | (outcome, RestoreOutcome::Present) | (_, outcome) => outcome,
     }
 }
 
@@ -133,6 +159,11 @@ impl WantedVersion<'_> {
         self.version.added || (self.is_latest && self.version.id() == VersionId::Null && self.version.lock().is_none())
     }
 
+    /// Returns whether the key is deleted in the backup.
+    fn is_deletion(self) -> bool {
+        self.is_latest && self.file.is_none()
+    }
+
     async fn attempt(self, restorer: &Restorer<'_>, key: &Key) -> Result<Stored, BackupError> {
         match (restorer.client.look_up_object_version(key, Some(self.version.id())).await?, self.file) {
             (VersionLookup::Found(found, Some(existing)), Some(file)) => {
@@ -157,17 +188,10 @@ impl WantedVersion<'_> {
         }
         let conflict = |why| Ok(Stored::AsFile(RestoreOutcome::Conflict(why)));
         if newest.is_some_and(|newest| newest.number >= self.version.number) {
-            // Adoption gives an older file a higher number, which the imported marker cannot hide. The deletion comes
-            // first, so that an interrupted restore repeats it. A directory may be the parent of other keys.
-            if let Some(blob) = current.filter(|_| self.is_latest && self.file.is_none() && !self.key.ends_with('/')) {
-                if !restorer.overwrite {
-                    return conflict(CONFLICT_MESSAGE);
-                }
-                restorer.client.delete(key, Precondition::Blob(blob)).await?;
-            }
             return self.import(restorer, key, Precondition::None, self.version.import(false)).await;
         }
         match current {
+            Some(_) if !restorer.overwrite && self.is_deletion() => conflict(DELETED_MESSAGE),
             Some(_) if !restorer.overwrite => conflict(CONFLICT_MESSAGE),
             Some(_) if restorer.is_write_once && self.file.is_some() => conflict(WRITE_ONCE_MESSAGE),
             _ if !self.is_latest && !restorer.salvage => Err(self.refused(

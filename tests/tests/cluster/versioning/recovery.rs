@@ -162,6 +162,6 @@ fn file_backup_deletes_an_adopted_file_again() {
     assert!(cairn(&cluster, "cat vault/a").expect_code(3).stdout.is_empty());
 
     put(&cluster, "vault/a", 2);
-    cairn(&cluster, "backup restore files --overwrite").expect_success();
+    assert!(cairn(&cluster, "backup restore files").expect_code(4).to_string().contains("deleted in the backup"));
     assert_contents(&cluster, "vault/a", 2);
 }

@@ -173,6 +173,42 @@ fn restore_adds_what_is_missing_and_weakens_no_lock() {
 }
 
 #[test]
+fn restore_leaves_no_file_under_a_key_that_is_deleted_in_the_backup() {
+    let source = Fixture::small();
+    let names @ [over_file, over_marker, rewritten] =
+        ["paused/over a file", "paused/over a marker", "paused/rewritten"];
+    source.create_versioned("paused/");
+    source.put(rewritten, b"numbered");
+    source.remove(rewritten);
+    source.set("paused/", Versioning, "suspended");
+    source.put(over_file, b"null");
+    source.put(over_marker, b"null");
+    source.remove(over_marker);
+    source.set("paused/", Versioning, "enabled");
+    source.put(over_marker, b"numbered");
+    source.set("paused/", Versioning, "suspended");
+    source.backup("create", &[]).expect_success();
+    let target = source.another(ClusterOptions::small());
+    target.backup("restore", &[]).expect_success();
+
+    // Both deletions reuse the id `null`.
+    source.remove(over_file);
+    source.remove(over_marker);
+    target.put(rewritten, b"later");
+    source.backup("create", &[]).expect_success();
+    let refused = target.backup("restore", &[]).expect_code(4);
+    for name in names {
+        assert_stderr_contains(&refused, &format!("{name:?}: the key exists, but is deleted in the backup"));
+    }
+    assert_eq!(target.keys().len(), 4);
+    target.backup("restore", &["--overwrite"]).expect_success();
+    assert_eq!(target.keys(), [key("paused/")]);
+    let restored = target.describe("");
+    target.backup("restore", &[]).expect_success();
+    assert_eq!(target.describe(""), restored);
+}
+
+#[test]
 fn restore_with_a_wrong_clock_omits_no_retention_and_enables_no_past_rule() {
     let (fixture, readings, name) = (Fixture::small(), HostReadings::compile(), "vault/a");
     let restore = |years: i64, options: &[&str]| {
