@@ -17,6 +17,7 @@ use super::super::{Change, KnownMasters, Operation, Outcome, Proposal, ReadError
 use super::rpc_convert::{snapshot_meta_from_wire, snapshot_meta_to_wire};
 use super::snapshot::SnapshotFiles;
 use super::{DiskFullRetry, Entry, LogId, SnapshotMeta, StoredMembership, Types};
+use crate::store::disk::damage::is_bad_block;
 use crate::store::disk::durable_files::free_bytes;
 use crate::store::state::state_database::position_of_checkpoint;
 use crate::store::state::state_store::{StateError, StateStore};
@@ -245,17 +246,22 @@ impl RaftStateMachine<Types> for StateMachine {
     where
         Strm: Stream<Item = Result<EntryResponder<Types>, io::Error>> + Unpin + OptionalSend,
     {
-        let mut batch = Vec::new();
-        while let Some(item) = entries.next().await {
-            batch.push(item?);
-            if batch.len() == APPLY_BATCH_ENTRIES {
-                self.apply_batch(std::mem::take(&mut batch)).await?;
+        let applied = async {
+            let mut batch = Vec::new();
+            while let Some(item) = entries.next().await {
+                batch.push(item?);
+                if batch.len() == APPLY_BATCH_ENTRIES {
+                    self.apply_batch(std::mem::take(&mut batch)).await?;
+                }
             }
+            if batch.is_empty() { Ok(()) } else { self.apply_batch(batch).await }
         }
-        if batch.is_empty() {
-            return Ok(());
+        .await;
+        // If Raft sends more entries before it receives this error, it fails with "channel closed" instead.
+        if let Some(what) = applied.as_ref().err().map(io::Error::to_string).filter(|what| is_bad_block(what)) {
+            self.store.damage().record(&what);
         }
-        self.apply_batch(batch).await
+        applied
     }
 
     /// Defers a periodic snapshot during a transfer or on a full disk. The log grows until the next snapshot.

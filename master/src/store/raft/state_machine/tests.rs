@@ -154,6 +154,18 @@ async fn snapshot_is_deferred_during_transfer() {
     assert!(machine.try_create_snapshot_builder(false).await.is_some());
 }
 
+#[tokio::test]
+async fn bad_block_is_recorded_before_raft_receives_the_error() {
+    let (dir, root) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let store = Arc::new(StateStore::open(dir.path(), true).unwrap());
+    store.damage().attach(root.path());
+    let mut machine = StateMachine::new(Arc::clone(&store), root.path().to_owned()).unwrap();
+    for (message, is_damage) in [("Too many open files", false), ("Corruption: block checksum mismatch", true)] {
+        machine.apply(futures_util::stream::iter([Err(std::io::Error::other(message))])).await.unwrap_err();
+        assert_eq!(store.damage().restart_helps(), is_damage, "{message}");
+    }
+}
+
 /// A reference model that applies commands one by one to a map.
 #[derive(Default)]
 struct Model {
