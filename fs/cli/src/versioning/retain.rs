@@ -159,7 +159,7 @@ impl RetainArguments {
             (skipped > 0).then(|| format!("; {skipped} would need no change")),
             (refused > 0).then(|| format!("; {refused} would fail because of a longer retention")),
         ];
-        let (count, details) = (plural(changed, "version"), String::from_iter(details.into_iter().flatten()));
+        let (count, details) = (plural(changed, "version"), details.into_iter().flatten().collect::<String>());
         Ok(format!("{count} would be {}{details}; {COMPLIANCE_CONSEQUENCE}", self.effect(retention)))
     }
 
