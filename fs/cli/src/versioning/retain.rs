@@ -273,9 +273,9 @@ async fn check_lockable(client: &Client, key: &Key) -> Result<(), Failure> {
     Err(ClientError::from_refusal("change the retention", refusal).into())
 }
 
+/// Returns false for a missing right, because an access key can have rights on only a part of the directory.
 fn fails_for_every_version(error: &ClientError) -> bool {
-    error.has_cause(RefusalCause::NoObjectLock)
-        || matches!(error, ClientError::AccessDenied { .. } | ClientError::InvalidRequest { .. })
+    error.has_cause(RefusalCause::NoObjectLock) || matches!(error, ClientError::InvalidRequest { .. })
 }
 
 fn parse_end(text: &str) -> Result<End, String> {

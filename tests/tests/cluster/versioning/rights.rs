@@ -106,3 +106,18 @@ fn all_rights_do_not_include_managing_versions() {
     });
     assert!(cluster.run(&["access-key", "list"]).expect_success().text().contains("manage-versions"));
 }
+
+#[test]
+fn retain_changes_and_counts_the_permitted_versions_of_a_directory() {
+    let Fixture { cluster, mut s3 } = Fixture::locked(ClusterOptions::small().secure(), None);
+    for name in ["vault/a", "vault/b/1", "vault/b/2", "vault/c"] {
+        s3.put_version(name, b"contents").unwrap();
+    }
+    let credentials = create_key(&cluster, "manager", "vault/b/");
+    let retained = cluster.run(&["retain", "-r", "vault", "--hold", "--access-key", credentials.to_str().unwrap()]);
+    let output = retained.expect_code(1).to_string();
+    for text in ["2 versions placed under legal hold; 2 failed", "\"vault/a\"", "\"vault/c\""] {
+        assert!(output.contains(text), "{text}: {output}");
+    }
+    assert_eq!(cluster.run(&["versions", "-r", "vault"]).expect_success().text().matches("legal hold").count(), 2);
+}
