@@ -50,7 +50,7 @@ impl KeyLoop {
         if matches!(&failure, Failure::Client(error) if stops_every_command(error) || (self.also_stops_at)(error)) {
             let (command, key) = (self.command, console::name_in_message(key));
             console::message(format_args!(
-                "cairn: {command}: stopped because {key} failed; other keys may not be done"
+                "cairn: {command}: stopped because {key} failed; other keys may or may not be done"
             ));
             return Err(failure);
         }
