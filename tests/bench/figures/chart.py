@@ -7,6 +7,8 @@ from html import escape
 from tables import MISSING, NO_SYNC, PEER, RATIO, FiguresError, find_table, records, split_page
 
 TITLE = "Cairn's rate divided by that of the best peer"
+NOTE = "One machine runs all processes. Only Cairn uses TLS. Headings name the commit."
+RANGE_NOTE = "Thin lines span the rounds."
 GROUPS = {"mount": "Mount", "trees": "Mount with directories", "s3": "S3"}
 WIDTH, MARGIN, ROW_HEIGHT, TOP = 820, 16, 17, 72
 # The axis is logarithmic, so that half and twice the rate have bars of equal length. Longer bars are cut off.
@@ -29,11 +31,18 @@ def line(start: float, end: float, y: int, colour: str, width: int) -> str:
     return f'<path d="M{start} {y}H{end}" stroke="{colour}" stroke-width="{width}"/>'
 
 
+def ratios(row: dict[str, str]) -> list[float]:
+    """Returns the median ratio, then its extremes if the row has a range. Returns nothing for an incomparable row."""
+    if row[RATIO] == MISSING or row["Cairn"].endswith(NO_SYNC):
+        return []
+    return [float(number) for number in re.findall(r"\d+(?:\.\d+)?", row[RATIO])]
+
+
 def bar(row: dict[str, str], y: int) -> list[str]:
     label = text(MARGIN, y, row["row"])
-    if row[RATIO] == MISSING or row["Cairn"].endswith(NO_SYNC):
+    if not ratios(row):
         return [label, text(PEER_X, y, "not comparable")]
-    ratio, *extremes = map(float, re.findall(r"\d+(?:\.\d+)?", row[RATIO]))
+    ratio, *extremes = ratios(row)
     shapes = [label, line(PARITY_X, position(ratio), y - 4, FASTER if ratio >= 1 else SLOWER, 11)]
     if extremes:
         shapes.append(line(position(extremes[0]), position(extremes[1]), y - 4, INK, 1))
@@ -51,7 +60,7 @@ def axis(bottom: int) -> list[str]:
 
 def draw(page: str) -> str:
     """Returns an SVG image with one bar for each row that compares Cairn with the peers."""
-    shapes, y = [], TOP - ROW_HEIGHT
+    shapes, y, has_ranges = [], TOP - ROW_HEIGHT, False
     for part, title in GROUPS.items():
         _, section, _ = split_page(page, part)
         commit = re.search(r"Commit `(\w+)`", section)
@@ -63,8 +72,9 @@ def draw(page: str) -> str:
             if row["unit"] != "ratio":
                 y += ROW_HEIGHT
                 shapes += bar(row, y)
+                has_ranges |= len(ratios(row)) > 1
     height = y + 2 * ROW_HEIGHT + MARGIN
-    note = "One machine runs all processes. Only Cairn uses TLS. Headings name the commit; thin lines span rounds."
+    note = f"{NOTE} {RANGE_NOTE}" if has_ranges else NOTE
     elements = [
         f'<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{height}" viewBox="0 0 {WIDTH} {height}"',
         f'  role="img" font-family="Helvetica, Arial, sans-serif" font-size="12" fill="{INK}">',

@@ -37,6 +37,18 @@ class Figures(unittest.TestCase):
         for part in PARTS:
             self.assertTrue(tables.split_page(page, part)[1].strip(), part)
 
+    def test_caption_mentions_thin_lines_only_if_the_chart_has_some(self) -> None:
+        for cairn, ratio, has_lines in [
+            ("1", "0.50", False),
+            ("1", "0.50 (0.25..0.75)", True),
+            (f"1{tables.NO_SYNC}", "0.50 (0.25..0.75)", False),
+        ]:
+            table = f"| row | unit | Cairn | {tables.RATIO} | {tables.PEER} |\n|---|\n| a | s | {cairn} | {ratio} | b |"
+            parts = [f"<!-- begin {part} -->\nCommit `a`\n\n{table}\n<!-- end {part} -->\n" for part in chart.GROUPS]
+            image = chart.draw("".join(parts))
+            self.assertEqual('stroke-width="1"' in image, has_lines, (cairn, ratio))
+            self.assertEqual(chart.RANGE_NOTE in image, has_lines, (cairn, ratio))
+
     def test_failed_part_keeps_its_table_and_later_parts_run(self) -> None:
         with tempfile.TemporaryDirectory() as directory:
             root, original = Path(directory), (HERE.parents[2] / PAGE).read_text()
