@@ -12,6 +12,7 @@ use cairn_backup::{
 use cairn_client::{Client, ClientError};
 use cairn_proto::ids::ClusterId;
 use cairn_proto::records::{InvalidKey, Key};
+use cairn_report::{ExitStatus, Failure, plural, size};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
@@ -19,7 +20,7 @@ use crate::backup_target::warn_if_inside_cluster;
 use crate::connection::CopyArguments;
 use crate::invocation::Invocation;
 use crate::key_prefix::KeyPrefix;
-use crate::output::{ExitStatus, Failure, Progress, console, plural, size};
+use crate::output::{Progress, console};
 
 /// Arguments of `cairn backup`.
 #[derive(Debug, Args)]
@@ -195,7 +196,7 @@ impl CreateArguments {
         let create = async |client: &Client| {
             self.scope.prefix.warn_by_keys(client).await;
             warn_if_inside_cluster(client, &self.directory).await?;
-            create(client, &directory, &scope, self.switch_to, progress("backup")).await
+            create(client, &directory, &scope, self.switch_to, progress("backup")).await.map_err(failure_of)
         };
         let outcome = self.copying.cluster().with_client("backup create", create).await;
         let Some(mut backup) = outcome.map_err(|failure| add_next_step(failure, &directory, &scope))? else {
@@ -204,7 +205,7 @@ impl CreateArguments {
             return Ok(ExitStatus::NotFound);
         };
         if let Some(keep) = self.keep {
-            backup.prune(&directory, keep)?;
+            backup.prune(&directory, keep).map_err(failure_of)?;
         }
         let status = if backup.report.complete { ExitStatus::Done } else { ExitStatus::NotReady };
         finish(self.json, &WithVersions { report: &backup.report, versions: backup.versions }, create_text, status)
@@ -213,7 +214,7 @@ impl CreateArguments {
 
 impl VerifyArguments {
     fn run(self) -> Result<ExitStatus, Failure> {
-        let report = verify(&BackupDirectory::new(&self.directory, notify), progress("verify"))?;
+        let report = verify(&BackupDirectory::new(&self.directory, notify), progress("verify")).map_err(failure_of)?;
         let status = if report.backups == 0 || report.damaged_files > 0 || !report.damaged_lists.is_empty() {
             ExitStatus::Failed
         } else if report.restores_partially {
@@ -236,12 +237,14 @@ impl RestoreArguments {
             notify(format_args!("backup restore: {problem}"));
             status = worst_status(status, status_of(problem));
         };
-        let mut restore = Restore::plan(&self.backup, options, notify)?;
+        let mut restore = Restore::plan(&self.backup, options, notify).map_err(failure_of)?;
         if self.no_versions {
             restore.omit_versions();
         }
         restore.skipped_lists().for_each(&mut on_problem);
-        let run = async |client: &Client| restore.run_counting_versions(client, on_problem, progress("restore")).await;
+        let run = async |client: &Client| {
+            restore.run_counting_versions(client, on_problem, progress("restore")).await.map_err(failure_of)
+        };
         let (report, versions) = self.copying.cluster().with_client("backup restore", run).await?;
         finish(self.json, &WithVersions { report: &report, versions }, restore_text, status)
     }
@@ -249,20 +252,18 @@ impl RestoreArguments {
 
 impl PruneArguments {
     fn run(self) -> Result<ExitStatus, Failure> {
-        let report = prune(&BackupDirectory::new(&self.directory, notify), self.keep, self.yes)?;
+        let report = prune(&BackupDirectory::new(&self.directory, notify), self.keep, self.yes).map_err(failure_of)?;
         finish(self.json, &report, prune_text, ExitStatus::Done)
     }
 }
 
-impl From<BackupError> for Failure {
-    fn from(error: BackupError) -> Self {
-        match error {
-            BackupError::Client(error) => Self::Client(error),
-            BackupError::Key(error) => Self::Key(error),
-            BackupError::File { action, path, source } => Self::File { action, path, source },
-            BackupError::Unusable { path, why } => Self::Backup { path, why },
-            BackupError::NotReady(why) => Self::NotReady(why),
-        }
+fn failure_of(error: BackupError) -> Failure {
+    match error {
+        BackupError::Client(error) => Failure::Client(error),
+        BackupError::Key(error) => Failure::Key(error),
+        BackupError::File { action, path, source } => Failure::File { action, path, source },
+        BackupError::Unusable { path, why } => Failure::Backup { path, why },
+        BackupError::NotReady(why) => Failure::NotReady(why),
     }
 }
 
@@ -272,11 +273,9 @@ fn add_next_step(failure: Failure, directory: &BackupDirectory, scope: &Scope) -
             ClientError::AccessDenied { what, why: format!("{why}; back up one prefix with --prefix") }.into()
         }
         Failure::File { source, .. } if matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
-            directory
-                .error(format!(
-                    "{failure}; earlier backups are unchanged. Add space, or delete old backups with cairn backup prune"
-                ))
-                .into()
+            failure_of(directory.error(format!(
+                "{failure}; earlier backups are unchanged. Add space, or delete old backups with cairn backup prune"
+            )))
         }
         _ => failure,
     }
@@ -310,7 +309,7 @@ fn status_of(problem: RestoreProblem) -> ExitStatus {
         RestoreProblem::Incomplete(_) => ExitStatus::NotReady,
         RestoreProblem::DamagedLine(_) => ExitStatus::Failed,
         RestoreProblem::Conflict(..) => ExitStatus::Exists,
-        RestoreProblem::NotStored(_, error) => Failure::from(error).exit_status(),
+        RestoreProblem::NotStored(_, error) => failure_of(error).exit_status(),
         RestoreProblem::NoMatch(_) => ExitStatus::NotFound,
     }
 }

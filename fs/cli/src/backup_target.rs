@@ -6,10 +6,11 @@ use std::time::Duration;
 use cairn_client::{Client, ClientError};
 use cairn_mount::fuse::mounted_at;
 use cairn_proto::ids::ClusterId;
+use cairn_report::Failure;
 
 use crate::connection::ClusterArguments;
 use crate::mount_description::MountDescription;
-use crate::output::{Failure, console};
+use crate::output::console;
 
 /// Timeout for each request to the masters of a mount.
 const TIMEOUT: Duration = Duration::from_secs(10);

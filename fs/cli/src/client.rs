@@ -3,6 +3,7 @@
 use cairn_client::Client;
 use cairn_proto::ids::SessionId;
 use cairn_proto::wire::{ClientStatus, KeySample};
+use cairn_report::{ExitStatus, Failure, duration, escape, plural, precise_time, quote};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use comfy_table::Cell;
@@ -10,7 +11,7 @@ use serde::Serialize;
 
 use crate::connection::QueryArguments;
 use crate::invocation::Invocation;
-use crate::output::{ExitStatus, Failure, console, duration, escape, number, plain_table, plural, precise_time, quote};
+use crate::output::{console, number, plain_table};
 
 /// Arguments of `cairn client`.
 #[derive(Debug, Args)]

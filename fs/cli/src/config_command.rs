@@ -2,14 +2,16 @@
 
 use std::path::{Path, PathBuf};
 
+use cairn_daemon::config_file::reference::reference;
+use cairn_daemon::{config_file, startup_checks};
 use cairn_proto::security::{Credentials, Protection};
+use cairn_report::{ExitStatus, Failure};
+use cairn_server::{self, ServerConfig};
 use clap::{Args, Subcommand, ValueEnum};
 
-use crate::config_file::reference::reference;
-use crate::config_file::{self, ClientConfigFile};
-use crate::output::{ExitStatus, Failure, console};
-use crate::server::{self, ServerConfig};
-use crate::startup_checks;
+use crate::connection::ClientConfigFile;
+use crate::output::console;
+
 #[cfg(feature = "s3")]
 use config_file::gateway::GatewayFile;
 
@@ -136,7 +138,7 @@ async fn check(path: &Path) -> Result<ConfigKind, Failure> {
         }
         #[cfg(not(feature = "s3"))]
         ConfigKind::Gateway => return Err(Failure::BuiltWithoutS3),
-        ConfigKind::Server => server::check(ServerConfig::load(Some(path))?).await?,
+        ConfigKind::Server => cairn_server::check(ServerConfig::load(Some(path))?).await?,
         ConfigKind::Client => {
             if let Some(file) = ClientConfigFile::parse(path, &text)?.access_key {
                 Protection::new(&Credentials::read(&file)?, false)?;

@@ -1,5 +1,8 @@
 //! Finds the masters and the access key of a command, and connects to the cluster.
 
+mod client_config;
+pub(crate) mod dev_section;
+
 use std::ffi::OsString;
 use std::fmt::Display;
 use std::io;
@@ -9,17 +12,20 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use cairn_client::{Client, ClientError, ClientOptions};
+use cairn_daemon::config_file::{self, ConfigFileError};
 use cairn_proto::security::{Credentials, CredentialsError, Protection, redact};
-use cairn_proto::wire::{GetStatusResponse, Label, NodeState};
+use cairn_proto::wire::Label;
 use cairn_proto::{RateLimit, values};
+use cairn_report::{ExitStatus, Failure, exact_duration};
 use clap::Args;
 use serde::Serialize;
 use tokio::time::timeout;
 
-use crate::config_file::{self, ClientConfigFile, ConfigFileError};
 use crate::invocation::Invocation;
 use crate::mount_description::MountDescription;
-use crate::output::{ExitStatus, Failure, console, exact_duration};
+use crate::output::console;
+
+pub(crate) use client_config::ClientConfigFile;
 
 /// Heading that separates the shared options from a command's own.
 const HELP_HEADING: &str = "Connection options";
@@ -238,12 +244,6 @@ impl ClusterArguments {
     }
 }
 
-/// Returns the number of active nodes, and the number that the default layout needs (one node per chunk).
-pub(crate) fn active_and_needed_nodes(status: &GetStatusResponse) -> (usize, usize) {
-    let needed = status.default_layout.map_or(1, |layout| layout.data + layout.code) as usize;
-    (status.nodes.iter().filter(|node| node.state() == NodeState::Active).count(), needed)
-}
-
 /// Options of a command that connects to the cluster and prints one result.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct QueryArguments {
@@ -343,7 +343,7 @@ fn access_key_text() -> Option<std::ffi::OsString> {
 #[cfg(test)]
 mod tests {
     use super::{ClientConfigFile, default_files, find_masters, select_config_file};
-    use crate::output::ExitStatus;
+    use cairn_report::ExitStatus;
     use std::path::{Path, PathBuf};
 
     fn files() -> Vec<PathBuf> {

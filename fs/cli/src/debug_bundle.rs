@@ -9,13 +9,14 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use cairn_proto::build_version;
 use cairn_proto::security::redact;
+use cairn_report::{ExitStatus, Failure, size};
 use clap::{Args, Subcommand};
 use tokio::process::Command;
 use tokio::time::timeout;
 
 use crate::connection::ClusterArguments;
 use crate::logging::read_tail;
-use crate::output::{ExitStatus, Failure, console, size};
+use crate::output::console;
 
 /// Arguments of `cairn debug`.
 #[derive(Debug, Args)]

@@ -16,9 +16,9 @@ mod up;
 
 use std::path::PathBuf;
 
+use cairn_report::{ExitStatus, Failure};
 use clap::{Args, Subcommand};
 
-use crate::output::{ExitStatus, Failure};
 use directory::ClusterDirectory;
 use up::UpArguments;
 

@@ -1,12 +1,9 @@
 //! Commands on files: `put`, `get`, `cat`, `ls`, `stat`, `rm`, `mv`, `du`, `watch` and `recode`.
 
 mod cat;
-pub(crate) mod deleted_files;
 pub(crate) mod directory_note;
 mod du;
 mod get;
-pub(crate) mod key_loop;
-pub(crate) mod key_streams;
 mod local_attributes;
 mod ls;
 mod mv;

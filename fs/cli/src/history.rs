@@ -1,15 +1,9 @@
 //! Commands that show the history and bring files back from it.
 
-mod border;
 mod changes;
-mod journals;
-mod parents;
 mod preview;
 mod revert;
-mod revert_tree;
-mod settings;
 mod snapshot;
-mod states;
 mod undelete;
 mod undo;
 mod versions;

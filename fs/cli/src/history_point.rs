@@ -3,28 +3,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_client::{Client, ClientError, FoundBlob, KeyVersion, KeyView, Point, Scope};
+use cairn_client::{Client, ClientError, FoundBlob, KeyView, Point, Scope};
 use cairn_proto::records::{Key, VersionId, check_snapshot_name};
 use cairn_proto::values;
-use cairn_proto::wire::GapCause;
+use cairn_report::Failure;
+use cairn_undo::{STATE_PREFIX, VERSION_PREFIX, check_version, inexactness, refused_version};
 use chrono::{DateTime, Local, TimeZone};
 use clap::Args;
 
 use crate::object_versions::find_version;
-use crate::output::{Failure, console, plural};
+use crate::output::{ConsoleReporter, console};
 use crate::time_parser::parse_time;
 
-/// The prefix of a point that is the number of a version, as `cairn versions` shows it.
-pub(crate) const VERSION_PREFIX: &str = "version:";
-/// The prefix of a point that is a state of all keys, as `cairn changes` shows it.
-const STATE_PREFIX: &str = "point:";
 /// The accepted forms of a point, for help texts and errors.
 pub(crate) const POINT_FORMS: &str = "now, a span before now (10m, yesterday), a local time (2026-01-31 14:05, Jan 31 14:05, \
      2:05 PM, or today for midnight), a time with a zone (2026-01-31 14:05 UTC, or the output of date in English), \
      a snapshot's name, point:N from cairn changes, or version:N from cairn versions";
-/// Maximum number of keys that a message about an inexact state names.
-const NAMED_KEYS_LIMIT: usize = 5;
-
 /// The option of the commands that can read a past state.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct AtArguments {
@@ -82,70 +76,12 @@ impl SourceArguments {
     }
 }
 
-/// Formats the value for `--at` that selects the state at log `index`.
-pub(crate) fn exact_point(index: u64) -> String {
-    format!("{STATE_PREFIX}{index}")
-}
-
-/// Describes the keys in `scope` whose state in `view` is no longer known. Returns `None` if there are none, or after
-/// a warning that the master cannot report them.
-///
-/// Versions may be thinned out at any time, so call this after reading or holding the view.
-pub(crate) async fn inexactness(view: &KeyView, scope: Scope<'_>) -> Result<Option<String>, Failure> {
-    let (mut count, mut named, mut after) = (0, Vec::new(), String::new());
-    loop {
-        let Some(page) = view.gaps(scope, &after).await? else {
-            console::warning("the elected master is too old to confirm an exact state");
-            break;
-        };
-        count += page.gaps.len();
-        for gap in page.gaps.iter().take(NAMED_KEYS_LIMIT - named.len()) {
-            let cause = match gap.cause() {
-                GapCause::Thinned => "thinned out",
-                GapCause::Lost => "data lost",
-                GapCause::Purged => "purged",
-                GapCause::Unrecorded => "possibly thinned out by an earlier release",
-            };
-            named.push(format!("{} ({cause})", console::name_in_message(&gap.key)));
-        }
-        after = page.continue_after;
-        if after.is_empty() {
-            break;
-        }
-    }
-    if count > named.len() {
-        named.push(format!("and {} more", count - named.len()));
-    }
-    let (keys, named) = (plural(count as u64, "key"), named.join(", "));
-    Ok((count > 0).then(|| format!("the exact state of {keys} at that point is no longer known: {named}")))
-}
-
 /// Prints the result of [`inexactness`] as a warning.
 pub(crate) async fn warn_if_inexact(view: &KeyView, scope: Scope<'_>) -> Result<(), Failure> {
-    if let Some(why) = inexactness(view, scope).await? {
+    if let Some(why) = inexactness(view, scope, &ConsoleReporter).await? {
         console::warning(format_args!("{why}; such a key is older here, or missing (see cairn versions)"));
     }
     Ok(())
-}
-
-/// Returns the refused version of `key` whose number is `point`, if there is one.
-async fn refused_version(client: &Client, key: &Key, point: Option<&Point>) -> Result<Option<KeyVersion>, Failure> {
-    let Some(Point::Index(index)) = point else { return Ok(None) };
-    Ok(client.refused_versions(key).await?.into_iter().find(|version| version.since_index == *index))
-}
-
-/// Fails if `point` is a version number and `key` has no such version. The state at that log index may then show another
-/// version of the key, because the requested one was thinned out.
-pub(crate) async fn check_version(client: &Client, key: &Key, point: Option<&Point>) -> Result<(), Failure> {
-    let Some(Point::Index(index)) = point else { return Ok(()) };
-    if client.versions(key).await?.iter().any(|version| version.since_index == *index) {
-        return Ok(());
-    }
-    if refused_version(client, key, point).await?.is_some() {
-        let why = format!("{VERSION_PREFIX}{index} was refused and never current; read it with cairn get --at");
-        return Err(Failure::NotFound(why));
-    }
-    Err(Failure::NotFound(format!("the history of this key has no {VERSION_PREFIX}{index} (see cairn versions)")))
 }
 
 /// Parses a point. A time without a zone is local.

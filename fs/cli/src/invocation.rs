@@ -3,12 +3,13 @@
 use std::io;
 use std::num::NonZeroUsize;
 
+use cairn_daemon::process::use_one_malloc_arena;
+use cairn_report::{ExitStatus, Failure};
 use futures_util::future::LocalBoxFuture;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::logging::install_logging_from_env;
-use crate::output::{ExitStatus, Failure, console};
-use crate::process::use_one_malloc_arena;
+use crate::output::console;
 
 /// A command that is ready to run.
 pub(crate) struct Invocation {
@@ -64,7 +65,7 @@ impl Invocation {
             Err(failure) if failure.is_closed_pipe() => ExitStatus::Done,
             Err(failure) => {
                 console::fatal(failure.report(&self.subject));
-                failure.suggest_key(self.key.as_deref());
+                console::suggest_key(&failure, self.key.as_deref());
                 failure.exit_status()
             }
         }

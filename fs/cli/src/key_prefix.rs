@@ -4,9 +4,10 @@ use std::str::FromStr;
 
 use cairn_client::{Client, ClientError, FormerKeys};
 use cairn_proto::records::{DELIMITER, InvalidKey, Key, prefix_pattern};
+use cairn_report::quote;
 
 use crate::mount_description::key_of_path;
-use crate::output::{console, quote};
+use crate::output::console;
 
 /// The start of the name of a bucket in a policy.
 const ARN_PREFIX: &str = "arn:aws:s3:::";

@@ -5,11 +5,12 @@ use cairn_backup::to_hex;
 use cairn_client::Client;
 use cairn_proto::VALUE_LIMIT_BYTES;
 use cairn_proto::records::Key;
+use cairn_report::{ExitStatus, Failure};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use crate::connection::ClusterArguments;
-use crate::output::{ExitStatus, Failure, console};
+use crate::output::console;
 
 /// The value argument that selects standard input.
 const STANDARD_INPUT: &str = "-";
@@ -170,7 +171,7 @@ impl ValueOutput {
 #[cfg(test)]
 mod tests {
     use super::ValueOutput;
-    use crate::output::{ExitStatus, Failure};
+    use cairn_report::{ExitStatus, Failure};
 
     #[test]
     fn missing_value_is_not_reported_as_a_missing_blob() {

@@ -6,7 +6,6 @@ mod cache_arguments;
 mod client;
 mod command_groups;
 mod config_command;
-mod config_file;
 mod connection;
 mod debug_bundle;
 mod dev;
@@ -16,27 +15,21 @@ mod history_point;
 mod invocation;
 mod key_prefix;
 mod kv;
-mod layout;
 mod leading_options;
 mod logging;
 mod master;
-mod master_plan;
-mod monitoring;
 mod mount;
 mod mount_description;
 mod node;
 mod object_versions;
 mod output;
 mod packaging;
-mod process;
 mod quota;
 mod repair;
 mod s3;
 mod security;
 mod server;
-mod server_disks;
 mod settings;
-mod startup_checks;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -50,10 +43,10 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use cairn_proto::security::redact;
+use cairn_report::ExitStatus;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use invocation::Invocation;
-use output::ExitStatus;
 
 /// A distributed store for immutable blobs, erasure-coded to survive machine failures.
 ///

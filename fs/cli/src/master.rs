@@ -13,16 +13,15 @@ mod verify;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
+use cairn_daemon::process::{StopSignals, prepare_process};
+use cairn_daemon::{config_file, startup_checks};
 use cairn_proto::values;
+use cairn_report::{ExitStatus, Failure};
 use clap::{Args, Subcommand};
 
-use crate::config_file;
 use crate::connection::QueryArguments;
 use crate::invocation::Invocation;
 use crate::logging::LogArguments;
-use crate::output::{ExitStatus, Failure};
-use crate::process::{StopSignals, prepare_process};
-use crate::startup_checks;
 use accept_older_state::AcceptOlderStateArguments;
 use backup::BackupArguments;
 use leader::TransferLeaderArguments;
@@ -32,7 +31,6 @@ use restore::RestoreArguments;
 use verify::VerifyArguments;
 
 pub(crate) use restore::RestoredBackup;
-pub(crate) use verify::open_failure;
 
 /// Arguments of `cairn master`.
 #[derive(Debug, Args)]

@@ -14,9 +14,12 @@ mod umount;
 use std::path::{Path, PathBuf};
 
 use cairn_client::{Client, Point, Scope};
+use cairn_daemon::process::{StopSignals, notify_ready, prepare_process};
+use cairn_monitoring::HttpServer;
 use cairn_mount::filesystem::ClientStore;
 use cairn_mount::fuse::{Mount, MountOptions};
 use cairn_proto::records::prefix_pattern;
+use cairn_report::{ExitStatus, Failure};
 use clap::Args;
 
 use crate::cache_arguments::CacheArguments;
@@ -24,10 +27,8 @@ use crate::connection::ClusterArguments;
 use crate::history_point::{AtArguments, warn_if_inexact};
 use crate::key_prefix::KeyPrefix;
 use crate::logging::LogArguments;
-use crate::monitoring::HttpServer;
 use crate::mount_description::MountDescription;
-use crate::output::{ExitStatus, Failure, console};
-use crate::process::{StopSignals, notify_ready, prepare_process};
+use crate::output::console;
 use background::READY_PREFIX;
 use control::ControlSocket;
 use failure::MountFailure;

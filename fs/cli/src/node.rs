@@ -14,18 +14,18 @@ use std::path::PathBuf;
 use std::thread::available_parallelism;
 
 use bytesize::ByteSize;
+use cairn_daemon::process::{StopSignals, become_directory_owner, notify_ready, prepare_process};
+use cairn_daemon::{config_file, startup_checks};
+use cairn_monitoring::HttpServer;
 use cairn_node::DeviceConfig;
 use cairn_proto::values;
+use cairn_report::{ExitStatus, Failure};
 use clap::{Args, Subcommand};
 
-use crate::config_file;
 use crate::connection::QueryArguments;
 use crate::invocation::Invocation;
 use crate::logging::LogArguments;
-use crate::monitoring::HttpServer;
-use crate::output::{ExitStatus, Failure};
-use crate::process::{StopSignals, become_directory_owner, notify_ready, prepare_process};
-use crate::startup_checks;
+use crate::output::ConsoleReporter;
 use drain::DrainArguments;
 use events::EventsArguments;
 use maintenance::{MaintenanceArguments, UndrainArguments};
@@ -127,7 +127,7 @@ impl NodeArguments {
         }
         if !self.without_devices.is_empty() {
             // Root may run this one-off command, but the service's user must be able to open the files afterwards.
-            become_directory_owner(&config.dir)?;
+            become_directory_owner(&config.dir, &ConsoleReporter)?;
         }
         config.without_devices = self.without_devices;
         config.background_bandwidth = self.background_bandwidth.unwrap_or(config.background_bandwidth);
@@ -136,12 +136,12 @@ impl NodeArguments {
         startup_checks::node(&config).await?;
         let is_public = config.public_http || config.insecure;
         let http = HttpServer::start(config.http.as_deref(), is_public, config.credentials.is_some()).await?;
-        let node = cairn_node::RunningNode::start(config).await?;
+        let node = cairn_node::RunningNode::start(config).await.map_err(Failure::other)?;
         if let Some(http) = &http {
             http.started(node.metrics());
         }
         notify_ready();
-        node.run_until(signals.first()).await?;
+        node.run_until(signals.first()).await.map_err(Failure::other)?;
         Ok(ExitStatus::Done)
     }
 }

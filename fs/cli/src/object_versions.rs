@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use cairn_client::{Client, ClientError, FoundBlob, ListedVersion, VersionLookup};
-use cairn_proto::records::{Key, VersionId, VersioningMode, bucket_of};
+use cairn_health::VersionCounts;
+use cairn_proto::records::{Key, VersionId};
 use cairn_proto::wire::{ListObjectVersionsRequest, ObjectVersion};
+use cairn_report::{Failure, precise_time};
 use futures_util::stream::{self, LocalBoxStream};
 use futures_util::{StreamExt, TryStreamExt};
-use serde::Serialize;
 
-use crate::output::{Failure, Progress, plural, precise_time, size};
+use crate::output::Progress;
 
 /// Versions and delete markers, by key and then newest first.
 pub(crate) type Versions<'a> = LocalBoxStream<'a, Result<ListedVersion, ClientError>>;
@@ -65,40 +66,19 @@ pub(crate) fn old_master() -> ClientError {
     ClientError::Unavailable { what: "list the versions", why }
 }
 
-/// Counts of the noncurrent versions and delete markers in buckets with versioning.
-#[derive(Debug, Clone, Copy, Default, Serialize)]
-pub(crate) struct VersionCounts {
-    pub(crate) noncurrent_versions: u64,
-    /// Their size without holes, as a quota counts it.
-    pub(crate) noncurrent_bytes: u64,
-    pub(crate) delete_markers: u64,
-    /// The number of locked versions, including current ones. Only a listing can count them.
-    #[serde(skip)]
-    pub(crate) locked: u64,
-}
-
-impl VersionCounts {
-    pub(crate) async fn of(mut versions: Versions<'_>) -> Result<Self, ClientError> {
-        let (mut counts, mut progress) = (Self::default(), Progress::counter("versions counted"));
-        while let Some(ListedVersion { version, entry, .. }) = versions.try_next().await? {
-            counts.locked += u64::from(version.is_locked);
-            counts.delete_markers += u64::from(version.is_delete_marker);
-            if let Some(entry) = entry.filter(|_| !version.is_latest) {
-                counts.noncurrent_versions += 1;
-                counts.noncurrent_bytes = counts.noncurrent_bytes.saturating_add(entry.stored_bytes());
-            }
-            progress.advance(1);
+/// Counts the noncurrent versions, delete markers and locks in a listing.
+pub(crate) async fn count_versions(mut versions: Versions<'_>) -> Result<VersionCounts, ClientError> {
+    let (mut counts, mut progress) = (VersionCounts::default(), Progress::counter("versions counted"));
+    while let Some(ListedVersion { version, entry, .. }) = versions.try_next().await? {
+        counts.locked += u64::from(version.is_locked);
+        counts.delete_markers += u64::from(version.is_delete_marker);
+        if let Some(entry) = entry.filter(|_| !version.is_latest) {
+            counts.noncurrent_versions += 1;
+            counts.noncurrent_bytes = counts.noncurrent_bytes.saturating_add(entry.stored_bytes());
         }
-        Ok(counts)
+        progress.advance(1);
     }
-
-    /// Describes the noncurrent versions and delete markers, if there are any.
-    pub(crate) fn text(&self) -> Option<String> {
-        let (bytes, count) = (size(self.noncurrent_bytes), plural(self.noncurrent_versions, "noncurrent version"));
-        let versions = (self.noncurrent_versions > 0).then(|| format!("{bytes} in {count}"));
-        let markers = (self.delete_markers > 0).then(|| plural(self.delete_markers, "delete marker"));
-        versions.into_iter().chain(markers).reduce(|versions, markers| format!("{versions} and {markers}"))
-    }
+    Ok(counts)
 }
 
 /// Returns the version or delete marker `id` of `key`, or the latest. Needs the right to list, but not to read.
@@ -131,18 +111,6 @@ pub(crate) fn no_such_version(id: VersionId) -> Failure {
 
 pub(crate) fn delete_marker(id: VersionId) -> Failure {
     Failure::NotFound(format!("{id} is a delete marker; pass another --version-id (see cairn versions)"))
-}
-
-/// Returns whether the bucket of `key` is known to keep every deleted or replaced file as a version.
-pub(crate) async fn keeps_versions(client: &Client, key: &str) -> Result<bool, Failure> {
-    let Some(marker) = bucket_of(key) else { return Ok(false) };
-    match client.bucket_versioning(&Key::try_from(marker)?).await {
-        // The directory may be no bucket, and the rights of an access key may begin below it.
-        Err(
-            ClientError::KeyNotFound { .. } | ClientError::InvalidRequest { .. } | ClientError::AccessDenied { .. },
-        ) => Ok(false),
-        bucket => Ok(bucket?.mode == Some(VersioningMode::Enabled)),
-    }
 }
 
 /// Describes the retention and the legal hold of a version. The text is empty if it has neither.

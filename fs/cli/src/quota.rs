@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use cairn_client::{Client, ClientError};
+use cairn_health::QuotaLine;
 use cairn_proto::values;
 use cairn_proto::wire::{Quota, QuotaLimits};
+use cairn_report::{ExitStatus, Failure, size};
 use clap::{ArgGroup, Args, Subcommand};
 use comfy_table::Cell;
 use serde::Serialize;
@@ -14,7 +16,7 @@ use tokio::time::timeout;
 use crate::connection::{ClusterArguments, QueryArguments};
 use crate::invocation::Invocation;
 use crate::key_prefix::KeyPrefix;
-use crate::output::{ExitStatus, Failure, console, number, plain_table, size};
+use crate::output::{console, number, plain_table};
 
 /// Interval and time limit for waiting until the masters have counted the keys under a new quota.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -71,18 +73,6 @@ struct QuotaList {
     quotas: Vec<QuotaLine>,
 }
 
-/// A quota in JSON output.
-#[derive(Debug, Serialize)]
-pub(crate) struct QuotaLine {
-    pub(crate) prefix: String,
-    /// The limits; null if there is none.
-    pub(crate) limit_bytes: Option<u64>,
-    pub(crate) limit_keys: Option<u64>,
-    /// The usage; null while the masters count the existing keys.
-    pub(crate) used_bytes: Option<u64>,
-    pub(crate) used_keys: Option<u64>,
-}
-
 impl QuotaArguments {
     pub(crate) fn invocation(self) -> Invocation {
         let subject =
@@ -137,18 +127,6 @@ async fn set(client: &Client, prefix: &str, limits: QuotaLimits) -> Result<Vec<Q
     let why =
         "the masters are still counting the existing keys; it applies once cairn quota list shows its usage".to_owned();
     timeout(COUNT_TIMEOUT, counted).await.unwrap_or(Err(ClientError::Unavailable { what: "enforce the quota", why }))
-}
-
-impl From<Quota> for QuotaLine {
-    fn from(quota: Quota) -> Self {
-        Self {
-            limit_bytes: quota.limits.and_then(|limits| limits.bytes),
-            limit_keys: quota.limits.and_then(|limits| limits.keys),
-            used_bytes: quota.counted.then_some(quota.used_bytes),
-            used_keys: quota.counted.then_some(quota.used_keys),
-            prefix: quota.prefix,
-        }
-    }
 }
 
 impl From<Vec<Quota>> for QuotaList {

@@ -6,6 +6,6 @@ mod orphans;
 mod scrub;
 
 pub(crate) use fsck::FsckArguments;
-pub(crate) use heal::{HealArguments, HealStatus};
+pub(crate) use heal::HealArguments;
 pub(crate) use orphans::{DeletionArguments, LOST_CHANGES, OrphanReview, OrphansArguments};
 pub(crate) use scrub::ScrubArguments;

@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use cairn_proto::values;
+use cairn_report::{ExitStatus, Failure};
 use clap::Args;
 
 use crate::cache_arguments::CacheArguments;
 use crate::logging::LogArguments;
-use crate::output::{ExitStatus, Failure};
 
 /// Arguments of `cairn s3`.
 #[derive(Debug, Args)]
@@ -45,10 +45,10 @@ impl S3Arguments {
 
     #[cfg(feature = "s3")]
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        use crate::config_file::gateway::GatewayFile;
-        use crate::monitoring::{GatewayMonitor, HttpServer};
-        use crate::process::{StopSignals, notify_ready, prepare_process};
-        use crate::startup_checks;
+        use cairn_daemon::config_file::gateway::GatewayFile;
+        use cairn_daemon::process::{StopSignals, notify_ready, prepare_process};
+        use cairn_daemon::startup_checks;
+        use cairn_monitoring::{GatewayMonitor, HttpServer};
 
         prepare_process()?;
         let GatewayFile { mut config, declarations } = GatewayFile::load(&self.config)?;
@@ -69,7 +69,9 @@ impl S3Arguments {
             }
             notify_ready();
         };
-        Box::pin(cairn_s3::run_declaring(&config, declared, on_ready, signals.first())).await?;
+        Box::pin(cairn_s3::run_declaring(&config, declared, on_ready, signals.first()))
+            .await
+            .map_err(cairn_daemon::gateway_failure)?;
         Ok(ExitStatus::Done)
     }
 
@@ -77,20 +79,5 @@ impl S3Arguments {
     #[expect(clippy::unused_async, reason = "the signature is the same in every build")]
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         Err(Failure::BuiltWithoutS3)
-    }
-}
-
-/// The systemd unit does not restart a gateway after a usage error.
-#[cfg(feature = "s3")]
-impl From<cairn_s3::GatewayError> for Failure {
-    fn from(error: cairn_s3::GatewayError) -> Self {
-        use cairn_s3::GatewayError;
-
-        match error {
-            GatewayError::Client(error) => Self::Client(error),
-            GatewayError::Credentials(_) | GatewayError::NotAdministrator(_) => Self::usage(error),
-            // An address or a certificate may appear after the gateway's first start.
-            GatewayError::Listen { .. } | GatewayError::Tls { .. } => Self::new(ExitStatus::Failed, error),
-        }
     }
 }

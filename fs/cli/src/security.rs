@@ -1,7 +1,6 @@
 //! `cairn security` and `cairn access-key`: daemon credentials and client access keys.
 
 mod create;
-mod credentials_directory;
 mod expiry;
 mod import;
 mod keys;
@@ -10,17 +9,18 @@ mod trust;
 
 use std::path::PathBuf;
 
+use cairn_daemon::CredentialsDirectory;
+use cairn_report::{ExitStatus, Failure};
 use clap::{Args, Subcommand};
 
 use crate::invocation::Invocation;
-use crate::output::{ExitStatus, Failure, console};
+use crate::output::console;
 use create::{CreateArguments, RotateArguments};
 use import::ImportArguments;
 use keys::{ChangeArguments, EnableArguments, ListArguments};
 use s3_secret::S3SecretArguments;
 use trust::{CertificateArguments, TrustArguments};
 
-pub(crate) use credentials_directory::CredentialsDirectory;
 pub(crate) use s3_secret::S3Credentials;
 
 /// Arguments of `cairn security`.

@@ -1,53 +1,21 @@
-//! `cairn server`: runs and supervises all daemons of one host of a production cluster.
+//! `cairn server`: runs and administers one host of a production cluster. The supervisor is in `cairn_server`.
 
-mod agreement;
-mod arrival;
-mod backups;
-mod config;
-mod daemon;
-mod daemon_config;
-mod device;
-mod disk;
-mod disk_plan;
-mod drives;
-mod encryption;
-mod failure;
-mod generation;
-mod greeting;
-mod host;
-mod host_list;
-mod install;
-mod label;
-mod master;
-mod master_directory;
-mod master_ports;
-mod membership;
-mod ownership;
+mod flags;
 mod recovery;
-mod relay;
-mod replacement;
 mod retirement;
-mod retry;
-mod startup;
-mod state;
-mod stray_hosts;
-mod summary;
-mod supervisor;
-mod upkeep;
 
+use std::io::Write;
 use std::path::PathBuf;
 
+use cairn_daemon::process::prepare_process;
+use cairn_report::{ExitStatus, Failure};
+use cairn_server::{ConfigOverrides, ServerConfig, ServerOutput};
 use clap::{Args, Subcommand};
 
 use crate::invocation::Invocation;
-use crate::logging::LogArguments;
-use crate::output::{ExitStatus, Failure};
-use crate::process::{StopSignals, prepare_process};
-use config::ConfigFlags;
-use daemon::Launcher;
-use host::Host;
-
-pub(crate) use config::ServerConfig;
+use crate::logging::{LogArguments, LogFormat};
+use crate::output::{LeveledStderr, console};
+use flags::ConfigFlags;
 
 /// Arguments of `cairn server`.
 #[derive(Debug, Args)]
@@ -112,32 +80,41 @@ impl ServerArguments {
     pub(crate) fn invocation(self) -> Invocation {
         match self.command {
             None => Invocation::new("server", self.serve()).daemon(),
-            Some(ServerCommand::Install(flags)) => Invocation::new("server install", install::run(flags)),
+            Some(ServerCommand::Install(flags)) => Invocation::new("server install", install(flags)),
             Some(ServerCommand::Retire(arguments)) => Invocation::new("server retire", arguments.run()),
             Some(ServerCommand::Recover(arguments)) => Invocation::new("server recover", arguments.run()),
             Some(ServerCommand::ReplaceDisk { disks, force }) => {
-                Invocation::new("server replace-disk", replacement::run(disks, force))
+                Invocation::new("server replace-disk", replace_disks(disks, force))
             }
         }
     }
 
     async fn serve(self) -> Result<ExitStatus, Failure> {
         prepare_process()?;
-        let config = self.flags.apply(ServerConfig::load(self.config.as_deref())?)?;
+        let config = ConfigOverrides::from(self.flags).apply(ServerConfig::load(self.config.as_deref())?)?;
         self.log.install()?;
-        let launcher = Launcher::new(self.log)?;
-        let mut signals = StopSignals::listen()?;
-        let state = tokio::select! {
-            state = Box::pin(startup::start(config)) => state?,
-            () = signals.next() => return Ok(ExitStatus::Done),
+        let output = ServerOutput {
+            is_json: self.log.log_format == LogFormat::Json,
+            log_filter: self.log.log,
+            // A failure to log cannot be reported anywhere.
+            daemon_log: |level, line| drop(LeveledStderr(level).write_all(line.as_bytes())),
+            summary: |text| console::line(text),
         };
-        Box::pin(supervisor::run(&state, &launcher, signals.first())).await.map(|()| ExitStatus::Done)
+        cairn_server::serve(config, output).await.map(|()| ExitStatus::Done)
     }
 }
 
-/// Fails if a server cannot start with `config` on this host. Does not access the disks or the other hosts.
-pub(crate) async fn check(config: ServerConfig) -> Result<(), Failure> {
-    let host = Host::resolve(config).await?;
-    host.disks()?;
-    daemon_config::check(&host)
+async fn install(flags: ConfigFlags) -> Result<ExitStatus, Failure> {
+    console::line(cairn_server::install(flags.into()).await?).map(|()| ExitStatus::Done)
+}
+
+async fn replace_disks(disks: Vec<PathBuf>, force: bool) -> Result<ExitStatus, Failure> {
+    for path in disks {
+        let disk = cairn_server::replace_disk(&path, force).await?;
+        console::line(format_args!(
+            "cairn server may now initialize {}; follow the rebuild with: cairn heal status",
+            disk.display()
+        ))?;
+    }
+    Ok(ExitStatus::Done)
 }

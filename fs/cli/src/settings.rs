@@ -6,12 +6,13 @@ use cairn_codec::Layout;
 use cairn_master::setting_texts;
 use cairn_proto::values;
 use cairn_proto::wire::{self, ClusterSettings};
+use cairn_report::{ExitStatus, Failure, duration, setting_value};
 use clap::{Args, Subcommand, ValueEnum};
 use serde::Serialize;
 
-use crate::config_file::dev_section::OverwritePolicy;
 use crate::connection::ClusterArguments;
-use crate::output::{ExitStatus, Failure, console, duration, plain_table, setting_value};
+use crate::connection::dev_section::OverwritePolicy;
+use crate::output::{console, plain_table};
 
 /// Arguments of `cairn settings`, which shows or changes cluster-wide settings.
 #[derive(Debug, Args)]

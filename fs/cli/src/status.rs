@@ -1,14 +1,7 @@
-//! `cairn status` and `cairn ready`, and the health evaluation behind them.
+//! `cairn status` and `cairn ready`. The verdict and the report come from `cairn_health`.
 
-mod health;
-mod public;
 mod ready;
 mod report;
-mod sections;
-mod versioning;
-mod warnings;
 
-pub(crate) use health::{Health, Level, MayFail, ProblemKind, Requirement, lacks_space_for_history};
-pub(crate) use ready::{ReadyArguments, confirmed_health};
-pub(crate) use report::{ClusterStatus, MasterLine, older_state_text, status};
-pub(crate) use sections::{Event, NodeSummary, SpaceLine};
+pub(crate) use ready::ReadyArguments;
+pub(crate) use report::status;

@@ -3,8 +3,9 @@
 mod help_examples;
 mod json_fields;
 
-use super::{Arguments, parse};
 use clap::{CommandFactory, Parser};
+
+use crate::{Arguments, parse};
 
 fn parses(line: &str) -> bool {
     Arguments::try_parse_from(line.split(' ')).is_ok()

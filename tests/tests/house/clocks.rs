@@ -8,7 +8,7 @@ const WALL_CLOCK: &str = concat!("SystemTime::", "now");
 
 /// Paths that may read the wall clock, for displayed times, file modification times, certificates, signatures, the
 /// early refusal of a past date, and comparisons with the times of `strace`.
-const ALLOWED_PATHS: [&str; 15] = [
+const ALLOWED_PATHS: [&str; 16] = [
     "fs/client/src/blobs/put_options.rs",
     "fs/client/src/history/timeline.rs",
     "master/src/clock.rs",
@@ -21,6 +21,7 @@ const ALLOWED_PATHS: [&str; 15] = [
     "fs/s3/src/objects/copy.rs",
     "fs/s3/src/store/write_plan.rs",
     "fs/s3/src/uploads/lifecycle.rs",
+    "fs/undo/src/settings.rs",
     "proto/src/security/authority.rs",
     "tests/bench/src/comparison/s3/durability.rs",
     "tests/src/s3_client/signature.rs",

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use cairn_daemon::process::{DAEMON_STOP_TIMEOUT, Process, StopOutcome};
+use cairn_report::{ExitStatus, Failure};
 use futures_util::future::try_join_all;
 use nix::sys::signal::Signal;
 
@@ -10,9 +12,8 @@ use super::directory::ClusterDirectory;
 use super::failure::DevFailure;
 use super::startup_display::StartupDisplay;
 use super::supervisor::Supervisor;
-use crate::config_file::dev_section::DevSettings;
-use crate::output::{ExitStatus, Failure, console};
-use crate::process::{DAEMON_STOP_TIMEOUT, Process, StopOutcome};
+use crate::connection::dev_section::DevSettings;
+use crate::output::console;
 
 /// Timeout for a mount to finish its pending writes and exit.
 const MOUNT_STOP_TIMEOUT: Duration = Duration::from_mins(1);

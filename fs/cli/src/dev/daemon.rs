@@ -1,14 +1,14 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
+use cairn_daemon::process::{Process, daemon_command};
 use cairn_disk::if_exists;
 use tokio::process::Child;
 
 use super::directory::{ClusterDirectory, read_pid_file, replace_file};
 use super::failure::DevFailure;
-use crate::config_file::dev_section::DevSettings;
+use crate::connection::dev_section::DevSettings;
 use crate::logging::open_log;
-use crate::process::{Process, daemon_command};
 
 /// The role of a daemon in a dev cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

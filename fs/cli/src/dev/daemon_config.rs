@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::daemon::{Daemon, DaemonKind};
 use super::directory::{ClusterDirectory, replace_file};
 use super::failure::DevFailure;
-use crate::config_file::dev_section::DevSettings;
+use crate::connection::dev_section::DevSettings;
 
 /// Returns the space limit of each node. The free space plus the cluster's existing data is divided equally, with one
 /// extra share for the masters and other users of the disk.
@@ -100,10 +100,10 @@ fn exact_bytes(bytes: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::{node_limit_bytes, write};
-    use crate::config_file;
     use crate::dev::daemon::daemons;
     use crate::dev::directory::ClusterDirectory;
     use crate::dev::settings::RequestedSettings;
+    use cairn_daemon::config_file;
 
     #[test]
     fn written_daemon_configurations_are_valid() {

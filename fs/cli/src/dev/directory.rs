@@ -2,13 +2,13 @@ use std::fs::{File, TryLockError};
 use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 
+use cairn_daemon::{CredentialsDirectory, config_file};
 use cairn_disk::if_exists;
+use cairn_report::Failure;
 
 use super::failure::DevFailure;
-use crate::config_file::dev_section::DevSettings;
-use crate::config_file::{self, ClientConfigFile};
-use crate::output::Failure;
-use crate::security::CredentialsDirectory;
+use crate::connection::ClientConfigFile;
+use crate::connection::dev_section::DevSettings;
 
 /// First line of the generated `cairn.toml`.
 const HEADER: &str = "# Written by `cairn dev`. `cairn` commands read ./cairn-dev/cairn.toml to find the cluster.\n\n";
@@ -216,7 +216,7 @@ mod tests {
     use super::{ClusterDirectory, read_pid_file, replace_file};
     use crate::dev::failure::DevFailure;
     use crate::dev::settings::RequestedSettings;
-    use crate::output::ExitStatus;
+    use cairn_report::ExitStatus;
 
     fn directory() -> (tempfile::TempDir, ClusterDirectory) {
         let dir = tempfile::tempdir().unwrap();

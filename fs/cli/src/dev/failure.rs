@@ -1,9 +1,10 @@
 use std::io;
 use std::path::PathBuf;
 
+use cairn_report::{ExitStatus, Failure};
+
 use super::ports::PortError;
 use super::settings::SettingsError;
-use crate::output::{ExitStatus, Failure};
 
 /// An error in starting, stopping or changing a dev cluster.
 #[derive(Debug, thiserror::Error)]

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use super::daemon::{Daemon, DaemonKind, daemons};
 use super::directory::ClusterDirectory;
-use crate::config_file::dev_section::DevSettings;
+use crate::connection::dev_section::DevSettings;
 use crate::mount::{is_mounted, mount_point};
 use crate::output::console;
 

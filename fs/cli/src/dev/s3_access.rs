@@ -8,12 +8,12 @@ use cairn_disk::if_exists;
 use cairn_proto::ids::AccessKeyId;
 use cairn_proto::security::{Credentials, Protection};
 use cairn_proto::wire::{AccessKey, Grant};
+use cairn_report::Failure;
 use tempfile::NamedTempFile;
 
 use super::directory::ClusterDirectory;
 use super::failure::DevFailure;
-use crate::config_file::dev_section::DevSettings;
-use crate::output::Failure;
+use crate::connection::dev_section::DevSettings;
 use crate::security::S3Credentials;
 
 /// The region of a gateway whose configuration names none.

@@ -3,7 +3,7 @@ use std::path::PathBuf;
 use bytesize::ByteSize;
 use cairn_codec::Layout;
 
-use crate::config_file::dev_section::{DevSettings, OverwritePolicy, default_devices};
+use crate::connection::dev_section::{DevSettings, OverwritePolicy, default_devices};
 
 /// Default number of masters.
 const DEFAULT_MASTERS: u16 = 3;

@@ -1,11 +1,12 @@
+use cairn_report::{ExitStatus, Failure};
 use comfy_table::Table;
 use serde::{Serialize, Serializer};
 
 use super::daemon::{Daemon, daemons};
 use super::directory::ClusterDirectory;
 use super::observer::{ClusterSnapshot, Observer, ServiceState, is_serving};
-use crate::config_file::dev_section::DevSettings;
-use crate::output::{ExitStatus, Failure, console, plain_table};
+use crate::connection::dev_section::DevSettings;
+use crate::output::{console, plain_table};
 
 /// The output of `dev status --json`.
 #[derive(Debug, Serialize)]

@@ -12,7 +12,7 @@ use super::directory::{ClusterDirectory, replace_file};
 use super::failure::DevFailure;
 use super::observer::{ClusterSnapshot, Observer, ServiceState, is_serving};
 use super::startup_display::StartupDisplay;
-use crate::config_file::dev_section::DevSettings;
+use crate::connection::dev_section::DevSettings;
 use crate::logging::log_tail;
 
 /// Interval between status polls. The masters send no notification when a node becomes active.

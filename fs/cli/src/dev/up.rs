@@ -3,7 +3,9 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use cairn_codec::Layout;
+use cairn_daemon::process::StopSignals;
 use cairn_proto::values;
+use cairn_report::{ExitStatus, Failure, quote};
 use clap::Args;
 use nix::sys::statvfs::statvfs;
 
@@ -15,10 +17,9 @@ use super::settings::RequestedSettings;
 use super::startup_display::StartupDisplay;
 use super::supervisor::Supervisor;
 use super::{control, daemon_config, s3_access};
-use crate::config_file::dev_section::{DevSettings, OverwritePolicy};
+use crate::connection::dev_section::{DevSettings, OverwritePolicy};
 use crate::mount::is_stale_mount;
-use crate::output::{ExitStatus, Failure, console, quote};
-use crate::process::StopSignals;
+use crate::output::console;
 
 /// Timeout for the daemons to become ready.
 const START_TIMEOUT: Duration = Duration::from_mins(1);

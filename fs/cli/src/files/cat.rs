@@ -2,11 +2,12 @@ use bytesize::ByteSize;
 use cairn_client::KeyView;
 use cairn_proto::records::Key;
 use cairn_proto::values;
+use cairn_report::{ExitStatus, Failure};
 use clap::Args;
 
 use crate::connection::ClusterArguments;
 use crate::history_point::SourceArguments;
-use crate::output::{ExitStatus, Failure, console};
+use crate::output::console;
 
 /// Number of bytes per read request.
 const READ_BYTES: u64 = 1 << 20;
@@ -52,7 +53,7 @@ impl CatArguments {
             match self.copy(view, text).await {
                 Ok(()) => {}
                 Err(failure) if failure.is_closed_pipe() => return Err(failure),
-                Err(failure) => status = failure.print_for("cat", text),
+                Err(failure) => status = console::key_failure("cat", text, &failure),
             }
         }
         console::flush()?;

@@ -1,12 +1,14 @@
 //! Messages about a directory argument that may not mean what the user expects.
 
-use cairn_client::{Client, ClientError, KeyView};
-use cairn_proto::records::{DELIMITER, prefix_pattern};
+use cairn_client::{Client, ClientError, HistoryError, KeyView};
+use cairn_proto::records::{DELIMITER, literal_start, prefix_pattern};
+use cairn_report::{Failure, quote};
+use cairn_undo::key_streams::{contents_pattern, directory_prefix, entries, keys_in_history};
 use futures_util::{StreamExt, TryStreamExt};
 
-use super::key_streams::{contents_pattern, directory_prefix, entries, keys_in_history};
 use crate::mount_description::key_of_path;
-use crate::output::{Failure, console, quote};
+use crate::object_versions::VersionsOf;
+use crate::output::console;
 
 /// The keys that a command would affect with `-r`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,4 +65,24 @@ pub(crate) async fn note_contents(
         ));
     }
     has_contents
+}
+
+/// Returns the error for a pattern that matches no deleted file.
+pub(crate) async fn nothing_deleted(client: &Client, pattern: &str) -> Failure {
+    match VersionsOf::Prefix(literal_start(pattern)).exist(client).await {
+        Ok(true) => {
+            let why = "no deleted file in the history matches, but a bucket with versioning may keep it; see cairn \
+                       versions -r BUCKET and cairn revert --version-id";
+            return Failure::NotFound(why.to_owned());
+        }
+        Ok(false) => {}
+        Err(error) => return error.into(),
+    }
+    match client.cluster_settings().await {
+        Ok(settings) if settings.history_ms() == 0 => HistoryError::Off.into(),
+        Ok(_) => Failure::NotFound(
+            r"no deleted file matches; write \ before each * ? [ { in a name (see cairn ls --deleted)".to_owned(),
+        ),
+        Err(error) => error.into(),
+    }
 }

@@ -1,13 +1,15 @@
 use cairn_client::{Client, ClientError, KeyView, Scope};
+use cairn_health::VersionCounts;
 use cairn_proto::records::prefix_pattern;
+use cairn_report::{ExitStatus, Failure, plural, size};
 use clap::Args;
 use serde::Serialize;
 
 use crate::connection::ClusterArguments;
 use crate::history_point::{AtArguments, warn_if_inexact};
 use crate::key_prefix::KeyPrefix;
-use crate::object_versions::{VersionCounts, VersionsOf};
-use crate::output::{ExitStatus, Failure, Progress, console, plural, size};
+use crate::object_versions::{VersionsOf, count_versions};
+use crate::output::{Progress, console};
 
 /// Number of keys per list request.
 const LIST_PAGE_SIZE: u32 = 10_000;
@@ -66,7 +68,7 @@ impl DuArguments {
         self.prefix.warn_by_keys(client).await;
         let (prefix, view) = (self.prefix.as_str(), self.at.view(client).await?);
         let versions = match view.index() {
-            None => Some(VersionCounts::of(VersionsOf::Prefix(prefix).recorded(client)).await?),
+            None => Some(count_versions(VersionsOf::Prefix(prefix).recorded(client)).await?),
             Some(_) => None,
         };
         let versions = versions.filter(|counts| counts.noncurrent_versions + counts.delete_markers > 0);

@@ -8,12 +8,13 @@ use std::path::{Path, PathBuf};
 
 use cairn_client::Client;
 use cairn_proto::records::Key;
+use cairn_report::{ExitStatus, Failure};
 use clap::Args;
 
 use super::directory_note::suggest_recursive;
 use crate::connection::CopyArguments;
 use crate::history_point::SourceArguments;
-use crate::output::{ExitStatus, Failure, Progress, console};
+use crate::output::{Progress, console};
 use target::{GetTarget, download};
 use tree::TreeDownload;
 
@@ -85,8 +86,8 @@ async fn fetch(client: &Client, source: &SourceArguments, key: &Key, path: &Path
 #[cfg(test)]
 mod tests {
     use super::target_path;
-    use crate::output::Failure;
     use cairn_proto::records::Key;
+    use cairn_report::Failure;
     use std::path::{Path, PathBuf};
 
     fn target(key: &str, given: Option<&Path>) -> Result<PathBuf, Failure> {

@@ -4,15 +4,17 @@ use bytesize::ByteSize;
 use cairn_backup::SpecialFile;
 use cairn_client::{Client, ClientError, FoundDirectory, Point, Scope};
 use cairn_proto::records::{Attributes, DELIMITER, FileKind, Key, KeyEntry, prefix_pattern};
+use cairn_report::{ExitStatus, Failure, precise_time};
+use cairn_undo::DeletedFiles;
 use clap::Args;
 use futures_util::TryStreamExt;
 use serde::Serialize;
 
-use super::deleted_files::{DeletedFiles, nothing_deleted};
+use super::directory_note::nothing_deleted;
 use crate::connection::ClusterArguments;
 use crate::history_point::{AtArguments, parse_point, warn_if_inexact};
 use crate::key_prefix::KeyPrefix;
-use crate::output::{ExitStatus, Failure, console, precise_time};
+use crate::output::console;
 
 /// Number of keys per list request.
 const LIST_PAGE_SIZE: u32 = 1000;

@@ -1,11 +1,12 @@
 use cairn_client::{Client, DirectoryChange};
 use cairn_proto::records::Key;
+use cairn_report::{ExitStatus, Failure};
+use cairn_undo::key_streams::directory_prefix;
 use clap::Args;
 
 use super::directory_note::suggest_recursive;
-use super::key_streams::directory_prefix;
 use crate::connection::ClusterArguments;
-use crate::output::{ExitStatus, Failure, console};
+use crate::output::console;
 
 /// Arguments of `cairn mv`.
 #[derive(Debug, Args)]

@@ -8,11 +8,12 @@ use std::path::{Path, PathBuf};
 
 use cairn_codec::Layout;
 use cairn_proto::records::{Key, KeyEntry};
+use cairn_report::{ExitStatus, Failure};
 use clap::Args;
 use serde::Serialize;
 
 use crate::connection::CopyArguments;
-use crate::output::{ExitStatus, Failure, Progress, console};
+use crate::output::{Progress, console};
 use destination::Destination;
 use source::PutSource;
 use tree::TreeUpload;
@@ -109,9 +110,9 @@ mod tests {
 
     use super::destination::can_retry_upload;
     use super::{PutReport, key};
-    use crate::output::{ExitStatus, Failure};
     use cairn_proto::ids::{BlobId, SessionId};
     use cairn_proto::records::{Attributes, Key, KeyEntry};
+    use cairn_report::{ExitStatus, Failure};
     use std::path::Path;
 
     #[test]

@@ -2,15 +2,15 @@ use cairn_client::{Client, ClientError, Recoded};
 use cairn_codec::Layout;
 use cairn_proto::records::{Key, KeyEntry, checked_layout, wire_layout};
 use cairn_proto::{RefusalCause, wire};
+use cairn_report::{ExitStatus, Failure, KeyLoop, plural, size, stops_uploads};
+use cairn_topology::ChunkCounts;
 use clap::Args;
 use futures_util::stream;
 use serde::Serialize;
 
 use super::du::total_usage;
-use super::key_loop::{KeyLoop, stops_uploads};
 use crate::connection::CopyArguments;
-use crate::layout::ChunkCounts;
-use crate::output::{ExitStatus, Failure, Progress, console, plural, size};
+use crate::output::{ConsoleReporter, Progress, console};
 
 /// Number of keys per list request.
 const LIST_PAGE_SIZE: u32 = 1000;
@@ -92,7 +92,7 @@ impl RecodeArguments {
     async fn recode_all(&self, client: &Client) -> Result<ExitStatus, Failure> {
         let (layout, total_bytes) = self.prepare(client).await?;
         let progress = Progress::new("recode", total_bytes);
-        let mut key_loop = KeyLoop::new("recode", CONCURRENT_FILES).also_stopping_at(|error| {
+        let mut key_loop = KeyLoop::new(&ConsoleReporter, "recode", CONCURRENT_FILES).also_stopping_at(|error| {
             stops_uploads(error) || (matches!(error, ClientError::Refused { .. }) && !is_locked(error))
         });
         let (mut report, mut after) = (RecodeReport::default(), None);

@@ -6,12 +6,13 @@ mod version;
 
 use cairn_client::{Client, ClientError, NameChange, NameChangeKind};
 use cairn_proto::records::{Key, VersionId};
+use cairn_report::{ExitStatus, Failure};
 use clap::{ArgGroup, Args};
 use futures_util::{StreamExt, stream};
 
 use super::directory_note::{Contents, note_contents};
 use crate::connection::ClusterArguments;
-use crate::output::{ExitStatus, Failure, console};
+use crate::output::console;
 use purge::purge;
 use tree::TreeRemoval;
 use version::VersionRemoval;
@@ -87,7 +88,7 @@ impl RmArguments {
                 Ok(ExitStatus::Done) => {}
                 Ok(failed) => status = failed,
                 Err(_) if is_missing && self.force => {}
-                Err(failure) => status = failure.print_for("rm", text),
+                Err(failure) => status = console::key_failure("rm", text, &failure),
             }
             if !self.recursive && note_contents(&client, "rm", text, !is_missing, contents).await && is_deleted {
                 let name = console::name_in_message(text);
@@ -107,7 +108,9 @@ impl RmArguments {
         let remove =
             async |client: &Client| VersionRemoval { client, key, id, bypasses_governance }.run(self.yes).await;
         Ok(match self.cluster.with_client("rm", remove).await {
-            Err(failure) if !self.force || !matches!(failure, Failure::NotFound(_)) => failure.print_for("rm", text),
+            Err(failure) if !self.force || !matches!(failure, Failure::NotFound(_)) => {
+                console::key_failure("rm", text, &failure)
+            }
             _ => ExitStatus::Done,
         })
     }

@@ -9,12 +9,13 @@ use cairn_client::{Client, ClientError, FoundBlob};
 use cairn_codec::Digest;
 use cairn_proto::ids::SegmentId;
 use cairn_proto::records::{Extent, Key, LINK_TARGET_LIMIT_BYTES};
+use cairn_report::{ExitStatus, Failure, plural};
 use clap::Args;
 use serde::Serialize;
 
 use super::ls::mtime;
 use crate::connection::ClusterArguments;
-use crate::output::{ExitStatus, Failure, console, number, plain_table, plural};
+use crate::output::{console, number, plain_table};
 use chunk_status::{ChunkStatus, chunks_of, spare};
 use lock_status::LockStatus;
 

@@ -1,10 +1,10 @@
 //! The parts that `cairn put -r` and `cairn get -r` share: the progress and the report.
 
+use cairn_report::{ExitStatus, Failure, KeyLoop, plural, stops_uploads};
 use futures_util::Stream;
 use serde::Serialize;
 
-use super::key_loop::{KeyLoop, stops_uploads};
-use crate::output::{ExitStatus, Failure, Progress, console, plural};
+use crate::output::{ConsoleReporter, Progress, console};
 
 /// Number of files copied concurrently. The client's memory budgets limit the data in flight.
 const CONCURRENT_FILES: usize = 32;
@@ -43,14 +43,14 @@ impl TreeReport {
 /// The copy of one tree.
 pub(super) struct TreeCopy {
     command: &'static str,
-    key_loop: KeyLoop,
+    key_loop: KeyLoop<'static>,
     progress: Progress,
     report: TreeReport,
 }
 
 impl TreeCopy {
     pub(super) fn new(command: &'static str) -> Self {
-        let key_loop = KeyLoop::new(command, CONCURRENT_FILES).also_stopping_at(stops_uploads);
+        let key_loop = KeyLoop::new(&ConsoleReporter, command, CONCURRENT_FILES).also_stopping_at(stops_uploads);
         Self { command, key_loop, progress: Progress::new(command, None), report: TreeReport::default() }
     }
 

@@ -1,15 +1,16 @@
 use std::convert::Infallible;
 
 use cairn_client::{Client, WatchEvent};
+use cairn_daemon::process::StopSignals;
 use cairn_proto::records::{KeyChange, KeyEvent};
+use cairn_report::{ExitStatus, Failure};
 use clap::Args;
 use serde::Serialize;
 
 use super::ls::mtime;
 use crate::connection::ClusterArguments;
 use crate::key_prefix::KeyPrefix;
-use crate::output::{ExitStatus, Failure, console};
-use crate::process::StopSignals;
+use crate::output::console;
 
 /// Arguments of `cairn watch`.
 ///

@@ -6,13 +6,15 @@ use cairn_client::{Client, HistoryError, Point};
 use cairn_proto::records::common_directory;
 use cairn_proto::values;
 use cairn_proto::wire::ChangeSummary;
+use cairn_report::{ExitStatus, Failure, precise_time};
+use cairn_undo::exact_point;
 use clap::Args;
 use serde::Serialize;
 
 use crate::connection::ClusterArguments;
-use crate::history_point::{POINT_FORMS, exact_point, parse_point};
+use crate::history_point::{POINT_FORMS, parse_point};
 use crate::key_prefix::KeyPrefix;
-use crate::output::{ExitStatus, Failure, Progress, console, plain_table, precise_time};
+use crate::output::{Progress, console, plain_table};
 
 /// Maximum value of `--limit`.
 const GROUPS_LIMIT: i64 = 10_000;

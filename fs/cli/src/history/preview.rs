@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
 
-use crate::output::{Failure, console};
+use cairn_report::Failure;
+use cairn_undo::ReturningSetting;
+
+use crate::output::console;
 
 /// Number of keys that a preview names for each verb.
 const NAMED_KEYS: usize = 10;
@@ -19,6 +22,14 @@ impl Preview {
             named.push(subject.into());
         } else {
             *others += 1;
+        }
+    }
+
+    pub(super) fn add_setting(&mut self, setting: &ReturningSetting) {
+        let key = console::name(&setting.key);
+        match setting.name {
+            Some(name) => self.add("set", format!("{name} of {key}")),
+            None => self.add("publish", key),
         }
     }
 

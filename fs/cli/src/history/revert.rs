@@ -1,24 +1,20 @@
 //! `cairn revert`: returns a file or a tree to an earlier state.
 
 mod object_version;
+mod tree;
 
-use cairn_client::{Client, Point, Precondition, Scope};
-use cairn_proto::records::{Key, KeyEntry, VersionId};
-use cairn_proto::wire::VersionEnd;
+use cairn_client::{Client, Point};
+use cairn_proto::records::{Key, VersionId};
+use cairn_report::{ExitStatus, Failure, size};
+use cairn_undo::key_streams::directory_prefix;
+use cairn_undo::{RevertReport, TreeRevert, revert_file};
 use clap::Args;
-use serde::Serialize;
 
 use self::object_version::revert_to_version;
-use super::parents::{ParentRestorer, restore_key};
-use super::revert_tree::TreeRevert;
-use super::settings::SettingCounts;
-use super::states::Comparison;
 use crate::connection::ClusterArguments;
 use crate::files::directory_note::{Contents, note_contents};
-use crate::files::key_streams::directory_prefix;
-use crate::history_point::{POINT_FORMS, VERSION_PREFIX, check_version, inexactness, parse_point};
-use crate::object_versions::keeps_versions;
-use crate::output::{ExitStatus, Failure, console, size};
+use crate::history_point::{POINT_FORMS, parse_point};
+use crate::output::{ConsoleReporter, console};
 
 /// Arguments of `cairn revert`.
 #[derive(Debug, Args)]
@@ -63,21 +59,6 @@ pub(crate) struct RevertArguments {
     cluster: ClusterArguments,
 }
 
-/// The output of `revert --json`.
-#[derive(Debug, Serialize)]
-struct RevertReport {
-    key: String,
-    size: u64,
-    uuid: String,
-    /// False if the key already had that version.
-    changed: bool,
-    /// The value for `--at` that undoes the change; null if no version was replaced or none is kept, and with
-    /// `--version-id`.
-    replaced: Option<String>,
-    #[serde(flatten)]
-    settings: SettingCounts,
-}
-
 impl RevertArguments {
     pub(crate) fn subject(&self) -> String {
         format!("revert {}", console::name_in_message(&self.key))
@@ -93,13 +74,13 @@ impl RevertArguments {
         }
         let key = Key::try_from(self.key.as_str())?;
         let revert = async |client: &Client| {
-            let result = Box::pin(self.revert(client, &key, at)).await;
+            let result = Box::pin(revert_file(client, &ConsoleReporter, &key, at, self.yes)).await;
             let was_found = !matches!(result, Err(Failure::NotFound(_)));
             note_contents(client, "revert", &self.key, was_found, Contents::CurrentAndFormer).await;
             result
         };
         let report = self.cluster.with_client("revert", revert).await?;
-        console::print_result(self.json, &report, || report.text() + &report.settings.suffix())
+        console::print_result(self.json, &report, || report_text(&report) + &report.settings.suffix())
     }
 
     async fn run_with_id(&self) -> Result<ExitStatus, Failure> {
@@ -107,75 +88,25 @@ impl RevertArguments {
         let revert = async |client: &Client| Box::pin(revert_to_version(client, &key, id, self.yes)).await;
         let (entry, changed) = self.cluster.with_client("revert", revert).await?;
         let report = RevertReport::new(&key, &entry, changed);
-        console::print_result(self.json, &report, || report.text())
+        console::print_result(self.json, &report, || report_text(&report))
     }
 
     async fn revert_tree(&self, client: &Client, at: &Point) -> Result<ExitStatus, Failure> {
         let (target, prefix) = (client.view_at(at).await?, directory_prefix(&self.key));
         let revert = async |second: &Client| {
-            let revert = Box::pin(TreeRevert::new(&target, second, &prefix, self.ignore_moves)).await?;
-            Box::pin(revert.run(self.yes, self.no_undo, self.json)).await
+            let revert =
+                Box::pin(TreeRevert::new(&target, second, &prefix, self.ignore_moves, &ConsoleReporter)).await?;
+            Box::pin(tree::run(&revert, self.yes, self.no_undo, self.json)).await
         };
         self.cluster.with_client("revert", revert).await
     }
-
-    async fn revert(&self, client: &Client, key: &Key, at: &Point) -> Result<RevertReport, Failure> {
-        let view = client.view_at(at).await?;
-        let absent = || Failure::NotFound("the key did not exist at that point (see cairn versions)".to_owned());
-        let wanted = view.entry(key).await?;
-        check_version(client, key, Some(at)).await?;
-        // A version number names one version, whose existence is checked above.
-        if !matches!(at, Point::Index(_))
-            && let Some(why) = inexactness(&view, Scope::Key(key)).await?
-        {
-            if !self.yes && wanted.is_some() {
-                return Err(Failure::Unconfirmed(why));
-            }
-            console::warning(why);
-        }
-        let (wanted, at_index) = wanted.zip(view.index()).ok_or_else(absent)?;
-        let current = client.versions(key).await?.into_iter().find(|version| version.end == VersionEnd::Current);
-        let parents = ParentRestorer::new(client);
-        let finish = async |entry: KeyEntry, changed: bool, replaced: Option<String>| {
-            parents.settings.restore(&[(key.clone(), at_index)]).await?;
-            let settings = parents.settings.counts();
-            Ok::<_, Failure>(RevertReport { replaced, settings, ..RevertReport::new(key, &entry, changed) })
-        };
-        let Some(current) = current else {
-            parents.restore_above(key, at_index).await?;
-            return finish(restore_key(client, key, at_index, Precondition::Absent).await?, true, None).await;
-        };
-        let entry = current.entry.entry;
-        let comparison = Comparison { wanted: &view, current: &client.view() };
-        if entry.attributes == wanted.entry.attributes
-            && comparison.has_same_contents(key, &wanted, &current.entry).await?
-        {
-            return finish(entry, false, None).await;
-        }
-        client.check_replace(key, "revert the file").await?;
-        let is_kept = !current.snapshots.is_empty() || client.cluster_settings().await?.history_ms() > 0;
-        if !is_kept && !self.yes && !keeps_versions(client, key.as_str()).await? {
-            let why = format!("the history is off, so the current file ({}) would be lost", size(entry.size_bytes));
-            return Err(Failure::Unconfirmed(why));
-        }
-        parents.restore_above(key, at_index).await?;
-        let restored = restore_key(client, key, at_index, Precondition::Blob(entry.blob)).await?;
-        finish(restored, true, is_kept.then(|| format!("{VERSION_PREFIX}{}", current.since_index))).await
-    }
 }
 
-impl RevertReport {
-    fn new(key: &Key, entry: &KeyEntry, changed: bool) -> Self {
-        let (uuid, settings) = (entry.blob.to_string(), SettingCounts::default());
-        Self { key: key.to_string(), size: entry.size_bytes, uuid, changed, replaced: None, settings }
-    }
-
-    fn text(&self) -> String {
-        let key = console::name(&self.key);
-        match &self.replaced {
-            _ if !self.changed => format!("{key} has not changed since that point"),
-            Some(replaced) => format!("{key} reverted ({}); the file that it replaced is {replaced}", size(self.size)),
-            None => format!("{key} reverted ({})", size(self.size)),
-        }
+fn report_text(report: &RevertReport) -> String {
+    let key = console::name(&report.key);
+    match &report.replaced {
+        _ if !report.changed => format!("{key} has not changed since that point"),
+        Some(replaced) => format!("{key} reverted ({}); the file that it replaced is {replaced}", size(report.size)),
+        None => format!("{key} reverted ({})", size(report.size)),
     }
 }

@@ -5,6 +5,7 @@ mod schedule;
 
 use cairn_client::{Client, HistoryError};
 use cairn_proto::wire::{LockSnapshotRequest, Snapshot};
+use cairn_report::{ExitStatus, Failure, precise_time};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
@@ -13,7 +14,7 @@ use self::schedule::{ScheduleArguments, ScheduleList, unschedule};
 use crate::connection::{ClusterArguments, QueryArguments};
 use crate::invocation::Invocation;
 use crate::key_prefix::KeyPrefix;
-use crate::output::{ExitStatus, Failure, console, plain_table, precise_time};
+use crate::output::{console, plain_table};
 
 /// Arguments of `cairn snapshot`.
 #[derive(Debug, Args)]

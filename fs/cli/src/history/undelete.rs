@@ -1,23 +1,14 @@
-use cairn_client::{Client, ClientError, Key, KeyVersion, Point, Precondition};
+use cairn_client::{Client, Point};
+use cairn_report::{ExitStatus, Failure, plural, precise_time, size};
+use cairn_undo::key_streams::directory_prefix;
+use cairn_undo::{DeletedFiles, DeletionTimes, Undelete, UndeleteReport};
 use clap::Args;
-use futures_util::{StreamExt, TryStreamExt, stream};
-use serde::Serialize;
 
-use super::journals::is_stale_journal;
-use super::parents::{ParentRestorer, Span, restore_key, span_at, span_of};
 use super::preview::ask;
-use super::settings::SettingCounts;
-use super::states::{Comparison, HeldState};
 use crate::connection::ClusterArguments;
-use crate::files::deleted_files::{DeletedFiles, nothing_deleted};
-use crate::files::directory_note::{Contents, note_contents, warn_if_other_path};
-use crate::files::key_loop::KeyLoop;
-use crate::files::key_streams::{CONCURRENT_KEYS, Keys, directory_prefix, is_marker, parents_first};
+use crate::files::directory_note::{Contents, note_contents, nothing_deleted, warn_if_other_path};
 use crate::history_point::{POINT_FORMS, parse_point};
-use crate::output::{ExitStatus, Failure, Progress, console, plural, precise_time, size};
-
-/// Deletions that are further apart than this cause a warning.
-const SAME_TIME_MS: u64 = 1000;
+use crate::output::{ConsoleReporter, console};
 
 /// Arguments of `cairn undelete`.
 #[derive(Debug, Args)]
@@ -54,20 +45,6 @@ pub(crate) struct UndeleteArguments {
     cluster: ClusterArguments,
 }
 
-/// The output of `undelete --json`.
-#[derive(Debug, Default, Serialize)]
-struct UndeleteReport {
-    restored_files: u64,
-    restored_bytes: u64,
-    /// Keys that were created or restored by another client after they were listed.
-    existing_files: u64,
-    failed_files: u64,
-    /// Journals that would have damaged their SQLite databases.
-    skipped_journals: u64,
-    #[serde(flatten)]
-    settings: SettingCounts,
-}
-
 impl UndeleteArguments {
     pub(crate) fn subject(&self) -> String {
         format!("undelete {}", console::name_in_message(&self.pattern))
@@ -82,12 +59,13 @@ impl UndeleteArguments {
         if self.recursive {
             warn_if_other_path(&self.pattern);
         }
+        let undelete = Undelete { client, reporter: &ConsoleReporter, named: &self.pattern };
         let (report, status) = if let Some(point) = &self.at {
-            self.restore_state(client, &pattern, point).await?
+            undelete.restore_state(&pattern, point, self.yes).await?
         } else {
             let deleted = DeletedFiles::new(client, &pattern, self.since.as_ref()).await?;
-            self.confirm_times(deleted.stream()).await?;
-            self.restore_all(client, deleted.stream().map_ok(|(key, last)| (key, span_of(&last))).boxed_local()).await?
+            self.confirm_times(&deleted).await?;
+            undelete.restore_deleted(&deleted).await?
         };
         let was_found =
             report.restored_files + report.existing_files + report.failed_files + report.skipped_journals > 0;
@@ -97,41 +75,12 @@ impl UndeleteArguments {
         if !was_found {
             return Err(self.explain_no_match(client, &pattern).await?);
         }
-        console::print_result(self.json, &report, || report.text()).map(|_| status)
-    }
-
-    /// Restores the matching keys that existed at `point` and are missing now.
-    async fn restore_state(
-        &self,
-        client: &Client,
-        pattern: &str,
-        point: &Point,
-    ) -> Result<(UndeleteReport, ExitStatus), Failure> {
-        let (past, present) = (HeldState::new(&client.view_at(point).await?, pattern).await?, client.view());
-        if !past.check_exact(pattern).await? && !self.yes {
-            return Err(Failure::Unconfirmed("this may restore files in an earlier state".to_owned()));
-        }
-        let comparison = Comparison { wanted: &past.view, current: &present };
-        let missing = comparison.differences(pattern, |_, difference| difference.current.is_none());
-        let result =
-            self.restore_all(client, missing.map_ok(|(key, _)| (key, span_at(past.index))).boxed_local()).await?;
-        past.release().await.map(|()| result)
+        console::print_result(self.json, &report, || report_text(&report)).map(|_| status)
     }
 
     /// Warns if the files were deleted at different times. On a terminal, fails unless the user then agrees.
-    async fn confirm_times(&self, mut deleted: Keys<'_, KeyVersion>) -> Result<(), Failure> {
-        let (mut count, mut first_ms, mut last_ms, mut together) = (0_u64, u64::MAX, 0, 0..u64::MAX);
-        while let Some((key, version)) = deleted.try_next().await? {
-            let (at_ms, span) = (version.ended_at_ms.unwrap_or_default(), span_of(&version));
-            (count, first_ms, last_ms) = (count + 1, first_ms.min(at_ms), last_ms.max(at_ms));
-            // Deleting a file begins a new version of its directory.
-            if !is_marker(&key) {
-                together = together.start.max(span.start)..together.end.min(span.end);
-            }
-        }
-        if last_ms.saturating_sub(first_ms) <= SAME_TIME_MS && !together.is_empty() {
-            return Ok(());
-        }
+    async fn confirm_times(&self, deleted: &DeletedFiles<'_>) -> Result<(), Failure> {
+        let Some(DeletionTimes { count, first_ms, last_ms }) = deleted.differing_times().await? else { return Ok(()) };
         let [first, last] = [first_ms, last_ms].map(precise_time);
         console::warning(format_args!(
             "these {count} keys were deleted at different times, from {first} to {last}; an old journal \
@@ -155,71 +104,13 @@ impl UndeleteArguments {
         }
         Ok(nothing_deleted(client, pattern).await)
     }
-
-    /// Returns whether `key` is a journal that stays deleted. One that the user names returns with a warning.
-    async fn skips_journal(&self, client: &Client, key: &Key, span: &Span) -> Result<bool, ClientError> {
-        if !is_stale_journal(client, key, span, self.at.is_some()).await? {
-            return Ok(false);
-        }
-        let (name, skips) = (console::name_in_message(key.as_str()), key.as_str() != self.pattern);
-        let effect = if skips { "it stays deleted" } else { "move it away before you open the database" };
-        console::warning(format_args!("{name} is an outdated journal, and would damage its SQLite database; {effect}"));
-        Ok(skips)
-    }
-
-    /// Restores the keys, continuing after a failure of one. The last failure determines the exit code.
-    async fn restore_all(
-        &self,
-        client: &Client,
-        keys: Keys<'_, Span>,
-    ) -> Result<(UndeleteReport, ExitStatus), Failure> {
-        let (mut report, mut key_loop) = (UndeleteReport::default(), KeyLoop::new("undelete", CONCURRENT_KEYS));
-        let (mut batches, parents) = (parents_first(keys), ParentRestorer::new(client));
-        let mut progress = Progress::counter("files restored");
-        while let Some(listed) = batches.try_next().await? {
-            let (mut batch, mut returned) = (Vec::new(), Vec::new());
-            for (key, span) in listed {
-                if self.skips_journal(client, &key, &span).await? {
-                    report.skipped_journals += 1;
-                } else {
-                    batch.push((key, span));
-                }
-            }
-            let failed_parents = parents.restore(&batch).await;
-            let restore = async |key: &Key, span: Span| {
-                failed_parents.check(key)?;
-                restore_key(client, key, span.start, Precondition::Absent)
-                    .await
-                    .map(|entry| (entry.size_bytes, span.start))
-            };
-            let count = |key: &Key, restored: Result<(u64, u64), ClientError>| {
-                match restored {
-                    Ok((size_bytes, index)) => {
-                        returned.push((key.clone(), index));
-                        report.restored_files += 1;
-                        report.restored_bytes += size_bytes;
-                        progress.set(report.restored_files);
-                    }
-                    Err(ClientError::KeyExists { .. }) => report.existing_files += 1,
-                    Err(error) => return Err(error.into()),
-                }
-                Ok(())
-            };
-            key_loop.run(stream::iter(batch), restore, count).await?;
-            parents.settings.restore(&returned).await?;
-        }
-        (report.failed_files, report.settings) = (key_loop.failed_keys(), parents.settings.counts());
-        Ok((report, key_loop.status()))
-    }
 }
 
-impl UndeleteReport {
-    fn text(&self) -> String {
-        let restored = format!("{} restored ({})", plural(self.restored_files, "file"), size(self.restored_bytes))
-            + &self.settings.suffix();
-        match self.existing_files {
-            0 => restored,
-            existing => format!("{restored}; {existing} had returned meanwhile and were left unchanged"),
-        }
+fn report_text(report: &UndeleteReport) -> String {
+    let restored = format!("{} restored ({})", plural(report.restored_files, "file"), size(report.restored_bytes))
+        + &report.settings.suffix();
+    match report.existing_files {
+        0 => restored,
+        existing => format!("{restored}; {existing} had returned meanwhile and were left unchanged"),
     }
 }

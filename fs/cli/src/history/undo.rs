@@ -1,41 +1,26 @@
-//! `cairn undo`: reverses one recent change, and keeps all other work.
-//!
-//! `events` and `grouping` guess which keys belong to an accident. `survey`, `plan` and `action` reverse exactly those.
+//! `cairn undo`: reverses one recent change, and keeps all other work. The planner is in `cairn_undo`.
 
-mod action;
-mod events;
-mod grouping;
+mod listing;
 mod place;
-mod plan;
-mod report;
-mod search;
-mod survey;
-#[cfg(test)]
-mod tests;
 
 use std::time::Duration;
 
-use cairn_client::{Client, HistoryError, Scope};
+use cairn_client::{Client, HistoryError};
 use cairn_proto::records::{Key, prefix_pattern};
 use cairn_proto::security::Right;
 use cairn_proto::values;
+use cairn_report::{ExitStatus, Failure, plural, quote};
+use cairn_undo::{
+    Events, HeldState, ParentRestorer, Plan, Report, Search, UNDO_PROGRAM, apply, check_plan, choose, listed_changes,
+    omitted_change, plan_undo,
+};
 use clap::Args;
 
-use self::action::Action;
-use self::events::{Events, Kind, UNDO_PROGRAM};
-use self::grouping::{Change, choose};
+use self::listing::print_preview;
 use self::place::Place;
-use self::plan::Plan;
-use self::report::Report;
-use self::search::Search;
-use self::survey::Survey;
-use super::parents::ParentRestorer;
 use super::preview::ask;
-use super::states::HeldState;
 use crate::connection::ClusterArguments;
-use crate::history_point::inexactness;
-use crate::output::{ExitStatus, Failure, console, plural, quote};
-use crate::status::lacks_space_for_history;
+use crate::output::{ConsoleReporter, console};
 
 const DEFAULT_PAUSE: Duration = Duration::from_secs(1);
 
@@ -108,30 +93,18 @@ impl UndoArguments {
         let now = HeldState::new(&client.view(), &pattern).await?.index;
         let pause_ms = u64::try_from(self.pause.unwrap_or(DEFAULT_PAUSE).as_millis()).unwrap_or(u64::MAX);
         let search = Search { number: self.change, pause_ms, includes_routine: self.all };
-        let (events, border_ms) = search.read(client, place, prefix, now).await?;
+        let (events, border_ms) = search.read(client, &ConsoleReporter, |key| place.contains(key), prefix, now).await?;
         let changes = search.changes(&events);
         let chosen = choose(&changes, self.change).ok_or_else(|| self.explain_no_change(place, &events))?;
-        let mut listed: Vec<&Change<'_>> =
-            changes.iter().filter(|change| !border_ms.contains(&change.first().at_ms)).collect();
-        listed.sort_by_key(|change| (change.number() != chosen.number(), change.is_minor));
-        listed.truncate(self.limit);
-        listed.sort_by_key(|change| std::cmp::Reverse(change.last().index));
+        let listed = listed_changes(&changes, chosen, &border_ms, self.limit);
         // The second session holds the past, and its name marks the keys that it changes as one change.
         let reverse = async |writer: &Client| {
-            let past = HeldState::new(&writer.view_at_index(chosen.first().index - 1), &pattern).await?;
-            if chosen.has(Kind::Access)
-                && let Some(why) = inexactness(&past.view, Scope::Pattern(&pattern)).await?
-            {
-                console::warning(format_args!("{why}; check their modes and owners afterwards"));
-            }
-            let plan = Plan::new(&Survey::take(writer, &events, chosen, now).await?, &events, self.overwrite);
+            let plan = plan_undo(writer, &ConsoleReporter, &pattern, &events, chosen, now, self.overwrite).await?;
             let report = Report::new(&listed, chosen, &plan, &events);
             Box::pin(self.confirm_and_apply(writer, place, &plan, report, [chosen.number(), now])).await
         };
         let outcome = Box::pin(self.cluster.with_client(&format!("{UNDO_PROGRAM}{now}"), reverse)).await;
-        let earlier = changes.iter().skip_while(|change| change.number() != chosen.number()).skip(1);
-        let hidden = earlier.take_while(|it| !it.has(Kind::Restore)).filter(|it| chosen.may_hide(it));
-        if let Some(other) = hidden.max_by_key(|it| (it.events.len(), it.number())) {
+        if let Some(other) = omitted_change(&changes, chosen) {
             let (number, keys) = (other.number(), plural(other.events.len() as u64, "key"));
             console::warning(format_args!(
                 "this omits the earlier change {number} of {keys}; if that belongs to the accident, run: {}",
@@ -149,14 +122,14 @@ impl UndoArguments {
         mut report: Report<'_>,
         [number, own_number]: [u64; 2],
     ) -> Result<ExitStatus, Failure> {
-        let parents = ParentRestorer::new(client);
+        let parents = ParentRestorer::new(client, &ConsoleReporter);
         let settings = parents.settings.preview(&plan.returned).await?;
         if !self.json {
-            report.print_preview(&settings)?;
+            print_preview(&report, &settings)?;
         }
         let (command, has_work) =
             (self.command(&place.argument, number), !plan.actions.is_empty() || !settings.is_empty());
-        self.check(client, plan).await?;
+        check_plan(client, plan, self.no_undo).await?;
         let question = format!("Undo change {number} ({})?", report.summary());
         if has_work && !self.yes && (self.json || ask(&question).await? != Some(true)) {
             report.settings.restored = settings.len() as u64;
@@ -170,7 +143,7 @@ impl UndoArguments {
             console::message(format_args!("to resume: {command}"));
             report.undo = Some(own_number);
         }
-        let (failed, status) = action::apply(client, &parents, &plan.actions).await?;
+        let (failed, status) = apply(client, &parents, &plan.actions).await?;
         if !settings.is_empty() {
             parents.settings.restore(&plan.returned).await?;
         }
@@ -203,22 +176,6 @@ impl UndoArguments {
             ));
         }
         Ok(status)
-    }
-
-    /// Fails if an action is forbidden, or if the history would not keep the contents that the plan removes.
-    async fn check(&self, client: &Client, plan: &Plan) -> Result<(), Failure> {
-        for action in &plan.actions {
-            action.check(client).await?;
-        }
-        if !self.no_undo
-            && plan.actions.iter().any(Action::removes_contents)
-            && lacks_space_for_history(&client.status().await?, plan.restored_bytes)
-        {
-            let why = "the cluster is nearly full, so the history may drop the replaced files within seconds; nothing was \
-                       changed; add --no-undo, after cairn snapshot create NAME if you want to keep them";
-            return Err(Failure::Incomplete(why.to_owned()));
-        }
-        Ok(())
     }
 
     /// Returns the command that undoes the change `number`, whatever happens later.

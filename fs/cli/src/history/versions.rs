@@ -7,6 +7,9 @@ use std::collections::HashMap;
 use cairn_client::{BlobId, Client, ClientError, KeyVersion};
 use cairn_proto::records::Key;
 use cairn_proto::wire::{ObjectVersion, VersionEnd};
+use cairn_report::{ExitStatus, Failure, precise_time};
+use cairn_undo::VERSION_PREFIX;
+use cairn_undo::key_streams::directory_prefix;
 use clap::Args;
 use comfy_table::Cell;
 use futures_util::TryStreamExt;
@@ -14,11 +17,9 @@ use serde::Serialize;
 
 use self::objects::{VersionFields, print_versions};
 use crate::connection::ClusterArguments;
-use crate::files::key_streams::directory_prefix;
 use crate::files::mtime;
-use crate::history_point::VERSION_PREFIX;
 use crate::object_versions::VersionsOf;
-use crate::output::{ExitStatus, Failure, console, number, plain_table, precise_time};
+use crate::output::{console, number, plain_table};
 
 /// Arguments of `cairn versions`.
 #[derive(Debug, Args)]

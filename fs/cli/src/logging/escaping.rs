@@ -1,11 +1,10 @@
 use std::fmt;
 
+use cairn_report::{escape, quote};
 use tracing::field::{Field, Visit};
 use tracing_subscriber::field::{RecordFields, VisitOutput};
 use tracing_subscriber::fmt::FormatFields;
 use tracing_subscriber::fmt::format::{DefaultVisitor, Writer};
-
-use crate::output::{escape, quote};
 
 /// Field formatter for text logs that escapes user input, so that it cannot forge a log line or control a terminal.
 ///

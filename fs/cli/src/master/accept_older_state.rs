@@ -1,11 +1,12 @@
 use cairn_client::Client;
+use cairn_health::older_state_text;
 use cairn_proto::wire::OlderState;
+use cairn_report::{ExitStatus, Failure};
 use clap::Args;
 use serde::Serialize;
 
-use crate::output::{ExitStatus, Failure, console};
+use crate::output::console;
 use crate::repair::{DeletionArguments, OrphanReview};
-use crate::status::older_state_text;
 
 /// Arguments of `cairn master accept-older-state`, which acts like `cairn orphans delete` but only during a recovery.
 #[derive(Debug, Args)]

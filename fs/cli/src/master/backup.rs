@@ -7,13 +7,14 @@ use cairn_master::clock::{SystemClock, WallClock};
 use cairn_master::store::{BackupReader, BackupWriter};
 use cairn_proto::VERSION;
 use cairn_proto::wire::BackupHeader;
+use cairn_report::{ExitStatus, Failure, size};
 use clap::Args;
 use serde::Serialize;
 
 use super::verify::verify;
 use crate::backup_target::warn_if_inside_cluster;
 use crate::connection::QueryArguments;
-use crate::output::{ExitStatus, Failure, Progress, size};
+use crate::output::Progress;
 
 /// Arguments of `cairn master backup`.
 #[derive(Debug, Args)]

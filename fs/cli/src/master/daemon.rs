@@ -4,15 +4,15 @@ use std::convert::Infallible;
 use std::sync::{Arc, Once, Weak};
 use std::time::Duration;
 
+use cairn_daemon::process::{StopSignals, notify_ready};
 use cairn_master::store::ReplicatedStore;
 use cairn_master::{Config, ListeningMaster, MemoryBudget, RunError};
+use cairn_monitoring::{HttpServer, MasterMonitor};
+use cairn_report::Failure;
 use futures_util::FutureExt;
 use tokio::time::sleep;
 
 use crate::backup_target::MountedTarget;
-use crate::monitoring::{HttpServer, MasterMonitor};
-use crate::output::Failure;
-use crate::process::{StopSignals, notify_ready};
 
 /// Pause before a restart. It limits the load from a disk that keeps failing.
 const RESTART_PAUSE: Duration = Duration::from_millis(500);
@@ -31,7 +31,7 @@ pub(super) async fn run(
     loop {
         let http = HttpServer::start(config.http.as_deref(), is_public, config.credentials.is_some()).await?;
         let master = tokio::select! {
-            started = Box::pin(ListeningMaster::start_within(config, memory)) => started?,
+            started = Box::pin(ListeningMaster::start_within(config, memory)) => started.map_err(Failure::other)?,
             () = stop.clone().then(|()| sleep(START_GRACE)) => return Ok(()),
         };
         master.set_expected_masters(expected_masters);
@@ -49,7 +49,7 @@ pub(super) async fn run(
         // The monitor refers to the store.
         drop(http);
         if !(matches!(error, RunError::Store(_)) && should_reopen.await) {
-            return Err(error.into());
+            return Err(Failure::other(error));
         }
         tracing::warn!(%error, "restarting this master");
         sleep(RESTART_PAUSE).await;

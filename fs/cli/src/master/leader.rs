@@ -4,12 +4,12 @@ use std::time::{Duration, SystemTime};
 
 use cairn_client::Client;
 use cairn_proto::wire::{GetLeaderResponse, LeaderLease};
+use cairn_report::{ExitStatus, Failure};
 use clap::Args;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use crate::connection::QueryArguments;
-use crate::output::{ExitStatus, Failure};
 
 /// JSON output of `cairn master leader`.
 #[derive(Debug, Serialize)]

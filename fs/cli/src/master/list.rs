@@ -1,10 +1,11 @@
 use cairn_proto::ids::MasterId;
 use cairn_proto::wire::MasterStatus;
+use cairn_report::{ExitStatus, Failure, id_text, master_state};
 use comfy_table::Cell;
 use serde::Serialize;
 
 use crate::connection::QueryArguments;
-use crate::output::{ExitStatus, Failure, id_text, master_state, number, plain_table};
+use crate::output::{number, plain_table};
 
 /// A master in the output of `cairn master list --json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

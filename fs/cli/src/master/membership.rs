@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use cairn_client::Client;
 use cairn_proto::values;
+use cairn_report::{ExitStatus, Failure};
 use clap::Args;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use super::list::MasterLine;
 use crate::connection::QueryArguments;
-use crate::output::{ExitStatus, Failure};
 
 /// Interval between checks of whether the new master has become a voter.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -1,12 +1,13 @@
 use std::path::PathBuf;
 
+use cairn_daemon::config_file;
+use cairn_daemon::process::become_directory_owner;
 use cairn_master::store::RecoveryPlan;
+use cairn_report::{ExitStatus, Failure};
 use clap::Args;
 use serde::Serialize;
 
-use crate::config_file;
-use crate::output::{ExitStatus, Failure, console};
-use crate::process::become_directory_owner;
+use crate::output::{ConsoleReporter, console};
 use crate::repair::LOST_CHANGES;
 
 /// Arguments of `cairn master recover`, which permanently excludes all other masters after quorum is lost.
@@ -57,10 +58,10 @@ const SPLIT_BRAIN_WARNING: &str = "An excluded master stops permanently once it 
 impl RecoverArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let cairn_master::ConfigFile { config, .. } = config_file::load_daemon(&self.config, "master")?;
-        become_directory_owner(&config.dir)?;
+        become_directory_owner(&config.dir, &ConsoleReporter)?;
         let plan =
-            if self.yes { cairn_master::recover(&config).await? } else { cairn_master::plan_recovery(&config).await? };
-        let recovery = RecoveryReport::new(config.name, plan, self.yes);
+            if self.yes { cairn_master::recover(&config).await } else { cairn_master::plan_recovery(&config).await };
+        let recovery = RecoveryReport::new(config.name, plan.map_err(Failure::other)?, self.yes);
         console::print_result(self.json, &recovery, || recovery.text())
     }
 }

@@ -1,15 +1,16 @@
 use std::path::PathBuf;
 
+use cairn_daemon::process::become_directory_owner;
+use cairn_daemon::{config_file, open_failure};
 use cairn_master::BackupContents;
 use cairn_master::store::BackupReader;
 use cairn_proto::ids::AccessKeyId;
+use cairn_report::{ExitStatus, Failure};
 use clap::Args;
 use serde::Serialize;
 
-use super::verify::{BackupSummary, open_failure};
-use crate::config_file;
-use crate::output::{ExitStatus, Failure, console};
-use crate::process::become_directory_owner;
+use super::verify::BackupSummary;
+use crate::output::{ConsoleReporter, console};
 use crate::repair::LOST_CHANGES;
 
 /// Arguments of `cairn master restore`.
@@ -51,8 +52,9 @@ impl RestoreArguments {
         let cairn_master::ConfigFile { config, .. } = config_file::load_daemon(&self.config, "master")?;
         // Open the backup before dropping privileges: it may be readable only by root.
         let backup = BackupReader::open(&self.backup).map_err(|error| open_failure(&self.backup, error))?;
-        become_directory_owner(&config.dir)?;
-        let (contents, s3_keys) = cairn_master::restore_and_list_s3_keys(&config, backup).await?;
+        become_directory_owner(&config.dir, &ConsoleReporter)?;
+        let (contents, s3_keys) =
+            cairn_master::restore_and_list_s3_keys(&config, backup).await.map_err(Failure::other)?;
         let restored = RestoreOutput { master: config.name, backup: RestoredBackup::new(contents, &s3_keys) };
         if self.json {
             console::message(restored.backup.warnings());

@@ -6,12 +6,13 @@ use cairn_master::store::{BackupFileError, BackupReader, UnpackError};
 use cairn_master::{BackupContents, verify_backup};
 use cairn_proto::ids::AccessKeyId;
 use cairn_proto::wire::AccessKey;
+use cairn_report::{ExitStatus, Failure, id_text};
 use clap::Args;
 use serde::Serialize;
 use tokio::task::{JoinError, spawn_blocking};
 use tokio_util::sync::CancellationToken;
 
-use crate::output::{ExitStatus, Failure, console, id_text};
+use crate::output::console;
 
 /// Arguments of `cairn master verify`.
 #[derive(Debug, Args)]
@@ -101,11 +102,6 @@ pub(super) async fn verify(
         },
         result => result.map_err(VerifyError::Unpack),
     }
-}
-
-/// Converts an error from opening the backup at `path` into a `Failure`.
-pub(crate) fn open_failure(path: &Path, error: BackupFileError) -> Failure {
-    VerifyError::Open(error).into_failure(path, "use another backup")
 }
 
 /// Summary of a backup, printed by `master verify` and `master restore`.

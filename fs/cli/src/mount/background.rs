@@ -3,6 +3,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
+use cairn_report::WARNING_PREFIX;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, ChildStdout, Command};
 
@@ -10,7 +11,6 @@ use super::failure::MountFailure;
 use super::mount_helper::translate_mount_arguments;
 use crate::logging::{log_tail, open_log, read_tail};
 use crate::output::console;
-use crate::output::console::WARNING_PREFIX;
 
 /// Prefix of the line that a mount prints when it is ready.
 pub(crate) const READY_PREFIX: &str = "mounted at ";

@@ -4,8 +4,7 @@ use std::path::PathBuf;
 use cairn_client::ClientError;
 use cairn_mount::filesystem::FsError;
 use cairn_mount::fuse::MountError;
-
-use crate::output::{ExitStatus, Failure};
+use cairn_report::{ExitStatus, Failure};
 
 /// An error in mounting or unmounting.
 #[derive(Debug, thiserror::Error)]

@@ -6,7 +6,9 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use cairn_client::Client;
+use cairn_daemon::process::StopSignals;
 use cairn_proto::ids::SessionId;
+use cairn_report::{ExitStatus, Failure};
 use clap::Args;
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::Signal;
@@ -16,8 +18,6 @@ use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::connection::ClusterArguments;
-use crate::output::{ExitStatus, Failure};
-use crate::process::StopSignals;
 
 /// Path of the running executable. It stays valid if an upgrade replaces the binary.
 const PROGRAM: &str = "/proc/self/exe";

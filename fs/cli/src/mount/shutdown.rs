@@ -4,16 +4,16 @@ use std::cell::RefCell;
 use std::time::Duration;
 
 use cairn_client::Client;
+use cairn_daemon::process::StopSignals;
 use cairn_mount::filesystem::{ClientStore, LostFile};
 use cairn_mount::fuse::{Detached, Mount};
+use cairn_report::{Failure, quote};
 use tokio::select;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::control::{ControlSocket, UmountOutcome, UmountRequest};
 use super::failure::MountFailure;
-use crate::output::{Failure, quote};
-use crate::process::StopSignals;
 
 /// Time to wait for open files to be closed after a stop signal.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);

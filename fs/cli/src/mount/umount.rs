@@ -3,13 +3,14 @@ use std::pin::pin;
 use std::time::Duration;
 
 use cairn_mount::fuse::clear_stale;
+use cairn_report::{ExitStatus, Failure, duration, plural, quote};
 use clap::Args;
 use tokio::time::timeout;
 
 use super::control::{UmountOutcome, force_umount, request_umount};
 use super::failure::MountFailure;
 use super::mount_point::{is_mounted, mount_point};
-use crate::output::{ExitStatus, Failure, console, duration, plural, quote};
+use crate::output::console;
 
 /// Delay before the command reports that it is still waiting.
 const WAIT_NOTICE_DELAY: Duration = Duration::from_secs(5);

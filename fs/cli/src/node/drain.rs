@@ -2,13 +2,14 @@ use std::time::Duration;
 
 use cairn_client::{Client, ClientError};
 use cairn_proto::wire::{DrainTarget, NodeState, PlanDrainResponse};
+use cairn_report::{ExitStatus, Failure, plural, size};
 use clap::Args;
 use serde::Serialize;
 
 use super::planning::with_progress;
 use super::selector::NodeSelector;
 use crate::connection::QueryArguments;
-use crate::output::{ExitStatus, Failure, number, plain_table, plural, size};
+use crate::output::{number, plain_table};
 
 /// Arguments of `cairn node drain`.
 #[derive(Debug, Args)]

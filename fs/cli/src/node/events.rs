@@ -1,13 +1,14 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use cairn_client::Client;
+use cairn_health::Event;
 use cairn_proto::ids::NodeId;
+use cairn_report::{ExitStatus, Failure};
 use clap::Args;
 
 use super::selector::NodeSelector;
 use crate::connection::QueryArguments;
-use crate::output::{ExitStatus, Failure, plain_table};
-use crate::status::Event;
+use crate::output::plain_table;
 
 /// Arguments of `cairn node events`.
 #[derive(Debug, Args)]

@@ -1,14 +1,15 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
+use cairn_health::NodeSummary;
 use cairn_proto::wire::{Device, NodeState, NodeStatus};
+use cairn_report::{ExitStatus, Failure, locality, size, sort_by_name};
 use comfy_table::Cell;
 use serde::Serialize;
 
 use super::planning::{describe, time_left};
 use crate::connection::QueryArguments;
-use crate::output::{ExitStatus, Failure, locality, number, plain_table, size, sort_by_name};
-use crate::status::NodeSummary;
+use crate::output::{number, plain_table};
 
 /// Minimum length of an abbreviated node id in the text output.
 const SHORT_ID_LENGTH: usize = 8;

@@ -5,12 +5,12 @@ use std::time::Duration;
 use cairn_client::Client;
 use cairn_proto::values;
 use cairn_proto::wire::NodeState;
+use cairn_report::{ExitStatus, Failure, exact_duration, node_state};
 use clap::Args;
 use serde::Serialize;
 
 use super::selector::{NodeSelector, SelectedNode};
 use crate::connection::QueryArguments;
-use crate::output::{ExitStatus, Failure, exact_duration, node_state};
 
 /// Arguments of `cairn node maintenance`.
 #[derive(Debug, Args)]

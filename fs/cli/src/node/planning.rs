@@ -5,8 +5,9 @@ use std::time::Duration;
 use cairn_client::Client;
 use cairn_proto::ids::NodeId;
 use cairn_proto::wire::PlanProgress;
+use cairn_report::{duration, plural};
 
-use crate::output::{Progress, console, duration, plural};
+use crate::output::{Progress, console};
 
 /// Interval between updates of the progress.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);

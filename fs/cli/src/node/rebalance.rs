@@ -1,10 +1,10 @@
 use cairn_client::Client;
 use cairn_proto::wire::GetRebalanceResponse;
+use cairn_report::{ExitStatus, Failure, plural, size};
 use clap::{Args, ValueEnum};
 
 use super::planning::time_left;
 use crate::connection::QueryArguments;
-use crate::output::{ExitStatus, Failure, plural, size};
 
 /// Arguments of `cairn node rebalance`.
 #[derive(Debug, Args)]

@@ -1,12 +1,13 @@
 use cairn_client::{Client, ClientError};
 use cairn_proto::wire::GetStatusResponse;
+use cairn_report::{ExitStatus, Failure, plural};
 use clap::Args;
 use serde::Serialize;
 
 use super::planning::with_progress;
 use super::selector::NodeSelector;
 use crate::connection::QueryArguments;
-use crate::output::{ExitStatus, Failure, console, plural};
+use crate::output::console;
 
 /// Arguments of `cairn node remove`.
 #[derive(Debug, Args)]

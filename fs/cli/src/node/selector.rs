@@ -1,9 +1,8 @@
 use cairn_client::Client;
 use cairn_proto::ids::NodeId;
 use cairn_proto::wire::NodeStatus;
+use cairn_report::{ExitStatus, Failure};
 use clap::Args;
-
-use crate::output::{ExitStatus, Failure};
 
 /// Minimum length of an id prefix that selects a node.
 const MIN_ID_PREFIX_LENGTH: usize = 4;

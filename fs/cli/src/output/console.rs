@@ -6,13 +6,11 @@ use std::io::{self, IsTerminal, Write};
 use std::sync::LazyLock;
 
 use cairn_client::ClientError;
+use cairn_report::{ExitStatus, Failure, WARNING_PREFIX, escape, quote};
 use serde::Serialize;
 use tracing::Level;
 
-use super::exit_status::ExitStatus;
-use super::failure::Failure;
 use super::journal::LeveledStderr;
-use super::quoting::{escape, quote};
 use crate::mount_description::key_of_path;
 
 // Unit tests must get the same text with and without a terminal.
@@ -71,9 +69,6 @@ pub(crate) fn message(text: impl Display) {
     drop(write_line(io::stderr().lock(), *STDERR_IS_TERMINAL, text));
 }
 
-/// The start of a warning.
-pub(crate) const WARNING_PREFIX: &str = "cairn: warning: ";
-
 /// Prints a warning to standard error.
 pub(crate) fn warning(text: impl Display) {
     message_at(Level::WARN, format_args!("{WARNING_PREFIX}{text}"));
@@ -95,24 +90,22 @@ pub(crate) fn can_draw_progress() -> bool {
     io::stderr().is_terminal()
 }
 
-impl Failure {
-    /// Prints the error of `command` for one of several keys, and returns its exit code.
-    pub(crate) fn print_for(&self, command: &str, key: &str) -> ExitStatus {
-        message(self.report(&format!("{command} {}", name_in_message(key))));
-        self.suggest_key(Some(key));
-        self.exit_status()
-    }
+/// Prints the error of `command` for one of several keys, and returns its exit code.
+pub(crate) fn key_failure(command: &str, key: &str, failure: &Failure) -> ExitStatus {
+    message(failure.report(&format!("{command} {}", name_in_message(key))));
+    suggest_key(failure, Some(key));
+    failure.exit_status()
+}
 
-    /// If a key was not found but is a path inside a mount, prints the key of that path. `given` is the command's key.
-    pub(crate) fn suggest_key(&self, given: Option<&str>) {
-        let text = match (self, given) {
-            (Self::Client(ClientError::KeyNotFound { key }), _) => key.as_str(),
-            (Self::NotFound(_), Some(given)) => given,
-            _ => return,
-        };
-        if let Some(key) = key_of_path(text).filter(|key| key != text) {
-            let (path, key) = (quote(text), quote(&key));
-            message(format_args!("cairn: {path} is a path inside a mount; did you mean the key {key}?"));
-        }
+/// If a key was not found but is a path inside a mount, prints the key of that path. `given` is the command's key.
+pub(crate) fn suggest_key(failure: &Failure, given: Option<&str>) {
+    let text = match (failure, given) {
+        (Failure::Client(ClientError::KeyNotFound { key }), _) => key.as_str(),
+        (Failure::NotFound(_), Some(given)) => given,
+        _ => return,
+    };
+    if let Some(key) = key_of_path(text).filter(|key| key != text) {
+        let (path, key) = (quote(text), quote(&key));
+        message(format_args!("cairn: {path} is a path inside a mount; did you mean the key {key}?"));
     }
 }

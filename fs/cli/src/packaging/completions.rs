@@ -1,8 +1,9 @@
 use cairn_proto::VERSION;
+use cairn_report::{ExitStatus, Failure};
 use clap::{Args, Command};
 use clap_complete::Shell;
 
-use crate::output::{ExitStatus, Failure, console};
+use crate::output::console;
 
 /// Arguments of `cairn completions`.
 #[derive(Debug, Args)]

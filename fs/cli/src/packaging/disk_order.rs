@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Component, Path, PathBuf};
 
+use cairn_daemon::config_file;
 use cairn_disk::if_exists;
+use cairn_report::{ExitStatus, Failure};
 use clap::Args;
 use serde::Deserialize;
 
-use crate::config_file;
-use crate::output::{ExitStatus, Failure, console};
+use crate::output::console;
 
 /// Arguments of `cairn disk-order`, which systemd runs at boot and at each `daemon-reload`.
 #[derive(Debug, Args)]

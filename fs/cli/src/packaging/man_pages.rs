@@ -1,10 +1,9 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use cairn_report::{ExitStatus, Failure};
 use clap::{Args, Command};
 use clap_mangen::Man;
-
-use crate::output::{ExitStatus, Failure};
 
 /// The program name and version in the footer of each manual page.
 const PAGE_SOURCE: &str = concat!("cairn ", env!("CARGO_PKG_VERSION"));

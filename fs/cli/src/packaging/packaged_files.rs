@@ -2,11 +2,12 @@
 
 use std::path::Path;
 
+use cairn_daemon::config_file::parse;
 use clap::Parser;
 use serde::de::DeserializeOwned;
 
 use crate::Arguments;
-use crate::config_file::{ClientConfigFile, parse};
+use crate::connection::ClientConfigFile;
 
 const MASTER: &str = include_str!("../../../package/master.toml");
 const NODE: &str = include_str!("../../../package/node.toml");
@@ -73,7 +74,7 @@ fn packaged_gateway_configuration_is_valid_and_used_by_its_unit() {
 fn packaged_server_configuration_is_valid_and_used_by_its_unit() {
     let example = include_str!("../../../package/server.toml");
     for text in [example, &with_all_settings(example)] {
-        parsed::<crate::server::ServerConfig>(text);
+        parsed::<cairn_server::ServerConfig>(text);
     }
     assert_unit_starts_example(include_str!("../../../package/cairn-server.service"), example);
 }

@@ -2,10 +2,11 @@ mod deep;
 mod report;
 
 use cairn_client::{Client, ClientError};
+use cairn_report::{ExitStatus, Failure};
 use clap::Args;
 
 use crate::connection::QueryArguments;
-use crate::output::{ExitStatus, Failure, Progress, console};
+use crate::output::{Progress, console};
 use report::Report;
 
 /// Maximum number of attempts. An election interrupts the check.

@@ -2,17 +2,15 @@
 
 use bytesize::ByteSize;
 use cairn_client::{Client, ClientError};
-use cairn_proto::ids::SegmentId;
-use cairn_proto::wire::{
-    CollectionProgress, GetHealStatusResponse, GetStatusResponse, HealItem, StartHealingResponse, StatusScope,
-};
+use cairn_health::{HealStatus, is_stalled, missing_nodes};
+use cairn_proto::wire::{CollectionProgress, GetHealStatusResponse, StartHealingResponse, StatusScope};
+use cairn_report::{duration, plural};
 use clap::{Args, Subcommand};
 use comfy_table::Cell;
-use serde::Serialize;
 
-use crate::connection::{QueryArguments, active_and_needed_nodes};
+use crate::connection::QueryArguments;
 use crate::invocation::Invocation;
-use crate::output::{duration, id_text, number, plain_table, plural};
+use crate::output::{number, plain_table};
 
 /// Arguments of `cairn heal`.
 #[derive(Debug, Args)]
@@ -35,7 +33,7 @@ enum HealCommand {
 impl HealArguments {
     pub(crate) fn invocation(self) -> Invocation {
         match self.command {
-            HealCommand::Status(query) => query.invocation("heal status", fetch_status, HealStatus::text),
+            HealCommand::Status(query) => query.invocation("heal status", fetch_status, status_text),
             HealCommand::Start(query) => query.invocation("heal start", Client::start_healing, start_text),
         }
     }
@@ -48,159 +46,81 @@ async fn fetch_status(client: &Client) -> Result<(GetHealStatusResponse, Option<
     Ok((heal, blocked))
 }
 
-/// Returns whether repairs are due but none is running.
-fn is_stalled(heal: &GetHealStatusResponse) -> bool {
-    heal.items.is_empty() && heal.eta_s.is_none() && heal.pending > heal.awaited
-}
-
-fn missing_nodes(status: &GetStatusResponse) -> Option<String> {
-    let (active, needed) = active_and_needed_nodes(status);
-    (active < needed).then(|| {
-        format!("the layout needs {needed} active nodes but the cluster has {active}; start or add {}", needed - active)
-    })
-}
-
-/// JSON output of `cairn heal status`.
-#[derive(Debug, Serialize)]
-pub(crate) struct HealStatus {
-    #[serde(flatten)]
-    figures: GetHealStatusResponse,
-    /// Reason why due repairs cannot start.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    blocked: Option<String>,
-    items: Vec<RebuildLine>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-struct RebuildLine {
-    segment: String,
-    chunk: u32,
-    node: String,
-    cells: u64,
-    total_cells: u64,
-    spare_chunks: i64,
-    /// Reason for the rebuild: `missing`, `corrupt` (repair in place) or `moved` (still readable).
-    reason: &'static str,
-}
-
-/// Estimates the remaining repair time for an older master. Returns `None` while no repair is running, because segments
-/// may be waiting for nodes to return.
-fn eta_s(response: &GetHealStatusResponse) -> Option<u64> {
-    let left_bytes = response.pending_bytes + response.moving_bytes;
-    let seconds = left_bytes.checked_div(response.rate_bytes_per_s)?.max(1);
-    (!response.items.is_empty() && !response.counting).then_some(seconds)
-}
-
-impl From<(GetHealStatusResponse, Option<String>)> for HealStatus {
-    fn from((mut figures, blocked): (GetHealStatusResponse, Option<String>)) -> Self {
-        figures.eta_s = figures.eta_s.or_else(|| eta_s(&figures));
-        figures.collection = figures.collection.filter(|left| left.deletions > 0 || left.segments > 0);
-        let items = figures.items.drain(..).map(RebuildLine::from).collect();
-        Self { figures, blocked, items }
+fn status_text(status: &HealStatus) -> String {
+    let figures = &status.figures;
+    let eta = figures.eta_s.map_or_else(|| "unknown".to_owned(), duration);
+    let mut lines = vec![if figures.pending == 0 {
+        if figures.counting { "No missing chunks found yet" } else { "No chunks are missing" }.to_owned()
+    } else if figures.awaited == figures.pending {
+        format!("Missing   {}   no repair is due yet", plural(figures.pending, "segment"))
+    } else {
+        let (missing, rate) = (ByteSize::b(figures.pending_bytes), ByteSize::b(figures.rate_bytes_per_s));
+        let progress = match &status.blocked {
+            Some(why) => format!("repair blocked: {why}"),
+            None if figures.unreadable == figures.pending => "cannot be repaired".to_owned(),
+            None if figures.rate_bytes_per_s == 0 && status.items.is_empty() => "no repair is running now".to_owned(),
+            None if figures.rate_bytes_per_s == 0 => format!("repairing   time left {eta}"),
+            None if figures.rate_chunks_per_s > 1 => {
+                format!("repairing at {rate}/s, {} chunks/s   time left {eta}", figures.rate_chunks_per_s)
+            }
+            None => format!("repairing at {rate}/s   time left {eta}"),
+        };
+        format!("Missing   {}, {missing}   {progress}", plural(figures.pending, "segment"))
+    }];
+    if figures.counting {
+        lines.push("Counting  the affected segments; the figures may still rise".to_owned());
     }
+    if figures.awaited > 0 {
+        let when = figures.awaited_s.map(|seconds| format!("in {}", duration(seconds)));
+        let when = when.as_deref().unwrap_or("later");
+        lines.push(format!(
+            "Waiting   {} for a node that may return; repair starts {when}, or immediately with \
+             cairn node drain NODE --yes",
+            plural(figures.awaited, "segment")
+        ));
+    }
+    if figures.poorly_spread > 0 {
+        lines.push(format!(
+            "Spread    {} with too many chunks in one failure domain; moving them needs writable nodes with free \
+             space in the others",
+            plural(figures.poorly_spread, "segment")
+        ));
+    }
+    if figures.unreadable > 0 {
+        lines.push(format!(
+            "Lost      {} with too few chunks left; cairn fsck lists the affected files and nodes",
+            plural(figures.unreadable, "segment")
+        ));
+    }
+    let (bytes, read) = (ByteSize::b(figures.rebuilt_bytes), ByteSize::b(figures.read_bytes));
+    lines.push(format!("Rebuilt   {}, {bytes} written, {read} read", plural(figures.rebuilt_chunks, "chunk")));
+    if figures.moving > 0 || figures.moved_chunks > 0 {
+        let left = ByteSize::b(figures.moving_bytes);
+        let (segments, chunks) = (plural(figures.moving, "segment"), plural(figures.moved_chunks, "chunk"));
+        let time = if figures.moving > 0 { format!("   time left {eta}") } else { String::new() };
+        lines.push(format!("Moving    {segments}, {left}   moved {chunks}{time}"));
+    }
+    if let Some(CollectionProgress { deletions, segments, eta_s }) = figures.collection {
+        let (deletions, segments) = (plural(deletions, "deletion"), plural(segments, "segment"));
+        let eta = eta_s.map_or_else(|| "unknown".to_owned(), duration);
+        lines.push(format!("Garbage   {deletions} to process, {segments} to delete on nodes   time left {eta}"));
+    }
+    if !status.items.is_empty() {
+        lines.push(String::new());
+        lines.push(rebuild_table(status));
+    }
+    lines.join("\n")
 }
 
-impl From<HealItem> for RebuildLine {
-    fn from(item: HealItem) -> Self {
-        Self {
-            segment: id_text(SegmentId::from_wire(&item.segment)),
-            chunk: item.chunk_index,
-            node: item.node,
-            cells: item.cells,
-            total_cells: item.total_cells,
-            spare_chunks: item.spare_chunks,
-            reason: match (item.corrupt, item.moved) {
-                (true, _) => "corrupt",
-                (false, true) => "moved",
-                (false, false) => "missing",
-            },
-        }
+fn rebuild_table(status: &HealStatus) -> String {
+    let mut rows = plain_table(&["SEGMENT", "CHUNK", "NODE", "CELLS", "TOTAL", "SPARE", "REASON"]);
+    for item in &status.items {
+        let mut row = vec![Cell::new(&item.segment), number(item.chunk), Cell::new(&item.node)];
+        row.extend([number(item.cells), number(item.total_cells), number(item.spare_chunks)]);
+        row.push(Cell::new(item.reason));
+        rows.add_row(row);
     }
-}
-
-impl HealStatus {
-    /// Combines the repair status with a cluster status fetched at the same time.
-    pub(crate) fn new(heal: GetHealStatusResponse, status: &GetStatusResponse) -> Self {
-        let blocked = if is_stalled(&heal) { missing_nodes(status) } else { None };
-        Self::from((heal, blocked))
-    }
-
-    fn text(&self) -> String {
-        let figures = &self.figures;
-        let eta = figures.eta_s.map_or_else(|| "unknown".to_owned(), duration);
-        let mut lines = vec![if figures.pending == 0 {
-            if figures.counting { "No missing chunks found yet" } else { "No chunks are missing" }.to_owned()
-        } else if figures.awaited == figures.pending {
-            format!("Missing   {}   no repair is due yet", plural(figures.pending, "segment"))
-        } else {
-            let (missing, rate) = (ByteSize::b(figures.pending_bytes), ByteSize::b(figures.rate_bytes_per_s));
-            let progress = match &self.blocked {
-                Some(why) => format!("repair blocked: {why}"),
-                None if figures.unreadable == figures.pending => "cannot be repaired".to_owned(),
-                None if figures.rate_bytes_per_s == 0 && self.items.is_empty() => "no repair is running now".to_owned(),
-                None if figures.rate_bytes_per_s == 0 => format!("repairing   time left {eta}"),
-                None if figures.rate_chunks_per_s > 1 => {
-                    format!("repairing at {rate}/s, {} chunks/s   time left {eta}", figures.rate_chunks_per_s)
-                }
-                None => format!("repairing at {rate}/s   time left {eta}"),
-            };
-            format!("Missing   {}, {missing}   {progress}", plural(figures.pending, "segment"))
-        }];
-        if figures.counting {
-            lines.push("Counting  the affected segments; the figures may still rise".to_owned());
-        }
-        if figures.awaited > 0 {
-            let when = figures.awaited_s.map(|seconds| format!("in {}", duration(seconds)));
-            let when = when.as_deref().unwrap_or("later");
-            lines.push(format!(
-                "Waiting   {} for a node that may return; repair starts {when}, or immediately with \
-                 cairn node drain NODE --yes",
-                plural(figures.awaited, "segment")
-            ));
-        }
-        if figures.poorly_spread > 0 {
-            lines.push(format!(
-                "Spread    {} with too many chunks in one failure domain; moving them needs writable nodes with free \
-                 space in the others",
-                plural(figures.poorly_spread, "segment")
-            ));
-        }
-        if figures.unreadable > 0 {
-            lines.push(format!(
-                "Lost      {} with too few chunks left; cairn fsck lists the affected files and nodes",
-                plural(figures.unreadable, "segment")
-            ));
-        }
-        let (bytes, read) = (ByteSize::b(figures.rebuilt_bytes), ByteSize::b(figures.read_bytes));
-        lines.push(format!("Rebuilt   {}, {bytes} written, {read} read", plural(figures.rebuilt_chunks, "chunk")));
-        if figures.moving > 0 || figures.moved_chunks > 0 {
-            let left = ByteSize::b(figures.moving_bytes);
-            let (segments, chunks) = (plural(figures.moving, "segment"), plural(figures.moved_chunks, "chunk"));
-            let time = if figures.moving > 0 { format!("   time left {eta}") } else { String::new() };
-            lines.push(format!("Moving    {segments}, {left}   moved {chunks}{time}"));
-        }
-        if let Some(CollectionProgress { deletions, segments, eta_s }) = figures.collection {
-            let (deletions, segments) = (plural(deletions, "deletion"), plural(segments, "segment"));
-            let eta = eta_s.map_or_else(|| "unknown".to_owned(), duration);
-            lines.push(format!("Garbage   {deletions} to process, {segments} to delete on nodes   time left {eta}"));
-        }
-        if !self.items.is_empty() {
-            lines.push(String::new());
-            lines.push(self.table());
-        }
-        lines.join("\n")
-    }
-
-    fn table(&self) -> String {
-        let mut rows = plain_table(&["SEGMENT", "CHUNK", "NODE", "CELLS", "TOTAL", "SPARE", "REASON"]);
-        for item in &self.items {
-            let mut row = vec![Cell::new(&item.segment), number(item.chunk), Cell::new(&item.node)];
-            row.extend([number(item.cells), number(item.total_cells), number(item.spare_chunks)]);
-            row.push(Cell::new(item.reason));
-            rows.add_row(row);
-        }
-        rows.to_string()
-    }
+    rows.to_string()
 }
 
 fn start_text(figures: &StartHealingResponse) -> String {
@@ -217,7 +137,7 @@ mod tests {
     use cairn_proto::ids::SegmentId;
     use cairn_proto::wire::{GetHealStatusResponse, GetStatusResponse, HealItem, Layout, NodeInfo, NodeState};
 
-    use super::{HealStatus, StartHealingResponse, missing_nodes, start_text};
+    use super::{HealStatus, StartHealingResponse, missing_nodes, start_text, status_text};
 
     fn status() -> HealStatus {
         let response = GetHealStatusResponse {
@@ -267,7 +187,7 @@ mod tests {
 
     #[test]
     fn text_shows_progress_and_time_left() {
-        let shown = status().text();
+        let shown = status_text(&status());
         for part in [
             "3 segments",
             "Spread    5 segments",
@@ -288,14 +208,14 @@ mod tests {
             rate_bytes_per_s: 1,
             ..GetHealStatusResponse::default()
         };
-        assert!(HealStatus::from((waiting, None)).text().contains("time left unknown"));
+        assert!(status_text(&HealStatus::from((waiting, None))).contains("time left unknown"));
         let mut starting = status();
         starting.figures.rate_bytes_per_s = 0;
-        assert!(starting.text().contains("repairing   time left"), "{}", starting.text());
+        assert!(status_text(&starting).contains("repairing   time left"), "{}", status_text(&starting));
         let lost = GetHealStatusResponse { pending: 2, unreadable: 2, ..GetHealStatusResponse::default() };
-        let lost = HealStatus::from((lost, None)).text();
+        let lost = status_text(&HealStatus::from((lost, None)));
         assert!(lost.contains("cannot be repaired\nLost      2 segments"), "{lost}");
-        let idle = HealStatus::from((GetHealStatusResponse::default(), None)).text();
+        let idle = status_text(&HealStatus::from((GetHealStatusResponse::default(), None)));
         assert!(idle.starts_with("No chunks are missing"), "{idle}");
     }
 
@@ -309,7 +229,7 @@ mod tests {
         };
         let blocked = missing_nodes(&status);
         let waiting = GetHealStatusResponse { pending: 7, ..GetHealStatusResponse::default() };
-        let shown = HealStatus::from((waiting, blocked)).text();
+        let shown = status_text(&HealStatus::from((waiting, blocked)));
         let why = "repair blocked: the layout needs 6 active nodes but the cluster has 5; start or add 1";
         assert!(shown.contains(why) && !shown.contains("time left"), "{shown}");
         let whole = GetStatusResponse { nodes: vec![node(NodeState::Active); 6], ..status };

@@ -4,15 +4,16 @@ mod adopt;
 mod delete;
 mod listing;
 
+use cairn_client::Client;
+use cairn_report::{ExitStatus, Failure};
 use clap::{Args, Subcommand};
 
+use crate::connection::ClusterArguments;
+use crate::output::console;
 use adopt::AdoptArguments;
-use cairn_client::Client;
-pub(crate) use delete::{DeletionArguments, LOST_CHANGES, OrphanReview};
 use listing::OrphanListing;
 
-use crate::connection::ClusterArguments;
-use crate::output::{ExitStatus, Failure, console};
+pub(crate) use delete::{DeletionArguments, LOST_CHANGES, OrphanReview};
 
 /// Arguments of `cairn orphans`.
 #[derive(Debug, Args)]

@@ -5,13 +5,14 @@ use cairn_client::Client;
 use cairn_proto::ids::NodeId;
 use cairn_proto::values;
 use cairn_proto::wire::{self, GetScrubStatusResponse, NodeScrub, StartScrubsResponse};
+use cairn_report::{ExitStatus, Failure, duration, id_text, sort_by_name};
 use clap::{Args, Subcommand};
 use comfy_table::Cell;
 use serde::Serialize;
 
 use crate::connection::QueryArguments;
 use crate::invocation::Invocation;
-use crate::output::{ExitStatus, Failure, duration, id_text, number, plain_table, sort_by_name};
+use crate::output::{number, plain_table};
 
 /// Arguments of `cairn scrub`.
 #[derive(Debug, Args)]

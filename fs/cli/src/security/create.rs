@@ -6,6 +6,7 @@ use cairn_client::{Client, ClientError, ClientOptions};
 use cairn_proto::ids::AccessKeyId;
 use cairn_proto::security::{Authority, Credentials, Peer, Protection, Rejection, write_secret};
 use cairn_proto::wire::{AccessKey, Grant};
+use cairn_report::{ExitStatus, Failure};
 use clap::Args;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -16,7 +17,7 @@ use super::keys::find;
 use super::s3_secret::S3Credentials;
 use crate::connection::{ClusterArguments, QueryArguments};
 use crate::key_prefix::KeyPrefix;
-use crate::output::{ExitStatus, Failure, console};
+use crate::output::console;
 
 const DEFAULT_AUTHORITY: &str = "./cairn-security/authority.pem";
 

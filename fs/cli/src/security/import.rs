@@ -5,13 +5,14 @@ use std::io::{self, IsTerminal, Read};
 use cairn_client::Client;
 use cairn_proto::ids::AccessKeyId;
 use cairn_proto::wire::{AccessKey, ImportS3KeyRequest};
+use cairn_report::{ExitStatus, Failure};
 use clap::Args;
 
 use super::create::RightsArguments;
 use super::expiry::Expiry;
 use super::s3_secret::{S3Credentials, once_supported};
 use crate::connection::QueryArguments;
-use crate::output::{ExitStatus, Failure, console};
+use crate::output::console;
 
 const INPUT_LIMIT_BYTES: u64 = 64 << 10;
 

@@ -2,12 +2,13 @@ use cairn_client::Client;
 use cairn_master::format_time;
 use cairn_proto::ids::AccessKeyId;
 use cairn_proto::wire::{AccessKey, Grant, ListAccessKeysResponse};
+use cairn_report::{ExitStatus, Failure, id_text};
 use clap::Args;
 use serde::Serialize;
 
 use super::expiry::Expiry;
 use crate::connection::ClusterArguments;
-use crate::output::{ExitStatus, Failure, console, id_text, plain_table};
+use crate::output::{console, plain_table};
 
 /// Arguments of `cairn access-key list`.
 #[derive(Debug, Args)]

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use cairn_client::{Client, ClientError};
 use cairn_proto::ids::AccessKeyId;
+use cairn_report::{ExitStatus, Failure};
 use clap::Args;
 use rand::TryRng;
 use rand::rngs::SysRng;
@@ -13,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use super::keys::find;
 use crate::connection::QueryArguments;
-use crate::output::{ExitStatus, Failure, console};
+use crate::output::console;
 
 /// Length of a secret, as at AWS. It holds 238 random bits.
 const SECRET_CHARACTERS: usize = 40;

@@ -3,10 +3,11 @@
 use std::path::PathBuf;
 
 use cairn_proto::security::{AuthorityCertificate, CredentialsFile};
+use cairn_report::{ExitStatus, Failure};
 use clap::Args;
 use serde::Serialize;
 
-use crate::output::{ExitStatus, Failure, console};
+use crate::output::console;
 
 /// Arguments of `cairn security certificate`.
 #[derive(Debug, Args)]

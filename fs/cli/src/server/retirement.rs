@@ -7,16 +7,15 @@ use std::time::Duration;
 use cairn_client::{Client, ClientError};
 use cairn_proto::ids::NodeId;
 use cairn_proto::wire::{GetStatusResponse, MasterStatus, NodeInfo, NodeState, Tolerance};
+use cairn_report::{ExitStatus, Failure, plural, size};
+use cairn_server::parse_host;
+use cairn_topology::{ChunkCounts, ServerDisk, host_of, next_step};
 use clap::Args;
 use serde::Serialize;
 use tokio::time::sleep;
 
-use super::host_list::parse_host;
 use crate::connection::QueryArguments;
-use crate::layout::{ChunkCounts, host_of};
-use crate::master_plan::next_step;
-use crate::output::{ExitStatus, Failure, Progress, console, plural, size};
-use crate::server_disks::ServerDisk;
+use crate::output::{Progress, console};
 
 /// Interval between checks of the progress.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,15 +1,14 @@
 use std::time::Duration;
 
-use cairn_client::{Client, ClientError};
-use cairn_proto::wire::{GetStatusResponse, StatusScope};
+use cairn_health::{Health, Level, Requirement, confirmed_health, settled_status};
+use cairn_proto::wire::StatusScope;
+use cairn_report::{ExitStatus, Failure, exact_duration};
 use clap::Args;
 use serde::Serialize;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
-use super::health::{Health, Level, Requirement};
-use super::report::settled_status;
 use crate::connection::QueryArguments;
-use crate::output::{ExitStatus, Failure, console, exact_duration};
+use crate::output::console;
 
 /// Timeout for one status request.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -101,7 +100,7 @@ impl ReadyArguments {
             let Ok(result) = timeout_at(deadline, poll).await else { return last };
             let is_final = match &result {
                 Ok(health) => health.blocker(self.requirement()).is_none(),
-                Err(failure) => !failure.is_transient(),
+                Err(failure) => !is_transient(failure),
             };
             if is_final || Instant::now() >= deadline {
                 return result;
@@ -120,25 +119,9 @@ impl ReadyArguments {
     }
 }
 
-/// Returns the health for the result of a status request. Heartbeats miss a daemon that has just stopped, so full
-/// redundancy is reported only after the elected master has contacted every daemon.
-pub(crate) async fn confirmed_health(
-    client: &Client,
-    status: Result<GetStatusResponse, ClientError>,
-    requirement: Requirement,
-) -> Result<Health, ClientError> {
-    let health = Health::of(&status?);
-    if requirement < Requirement::FullRedundancy || health.blocker(requirement).is_some() {
-        return Ok(health);
-    }
-    Ok(Health::of(&Box::pin(client.status_for(StatusScope::ConfirmedHealth)).await?))
-}
-
-impl Failure {
-    fn is_transient(&self) -> bool {
-        matches!(self.exit_status(), ExitStatus::NotReady | ExitStatus::Unreachable)
-            && !matches!(self, Self::NoMasters(_))
-    }
+fn is_transient(failure: &Failure) -> bool {
+    matches!(failure.exit_status(), ExitStatus::NotReady | ExitStatus::Unreachable)
+        && !matches!(failure, Failure::NoMasters(_))
 }
 
 #[cfg(test)]

@@ -6,12 +6,13 @@ use cairn_proto::records::{
     VersioningMode,
 };
 use cairn_proto::wire::RetentionMode;
+use cairn_report::{ExitStatus, Failure, plural, quote};
 use clap::Args;
 use serde::Serialize;
 
 use super::COMPLIANCE_CONSEQUENCE;
 use crate::connection::QueryArguments;
-use crate::output::{ExitStatus, Failure, console, plural, quote};
+use crate::output::console;
 use crate::time_parser::parse_lock_span;
 
 const DAY_S: u64 = 86_400;

@@ -7,16 +7,16 @@ use cairn_client::{Client, ClientError, LockChange, VersionAuthority};
 use cairn_proto::RefusalCause;
 use cairn_proto::records::{Key, VersionId, bucket_of};
 use cairn_proto::wire::{ObjectVersion, Retention, RetentionMode};
+use cairn_report::{ExitStatus, Failure, KeyLoop, plural, precise_time};
+use cairn_undo::key_streams::{CONCURRENT_KEYS, Keys, directory_prefix, is_marker, pages};
 use clap::{ArgGroup, Args};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 
 use super::COMPLIANCE_CONSEQUENCE;
 use crate::connection::QueryArguments;
-use crate::files::key_loop::KeyLoop;
-use crate::files::key_streams::{CONCURRENT_KEYS, Keys, directory_prefix, is_marker, pages};
 use crate::object_versions::{VersionsOf, delete_marker, listed_version, old_master};
-use crate::output::{ExitStatus, Failure, Progress, console, plural, precise_time};
+use crate::output::{ConsoleReporter, Progress, console};
 use crate::time_parser::{parse_future_time, parse_lock_span};
 
 /// Arguments of `cairn retain`.
@@ -112,7 +112,7 @@ impl RetainArguments {
             check_lockable(client, key).await?;
             return Err(Failure::Unconfirmed(self.preview(versions, retention).await?));
         }
-        let mut key_loop = KeyLoop::new("retain", CONCURRENT_KEYS);
+        let mut key_loop = KeyLoop::new(&ConsoleReporter, "retain", CONCURRENT_KEYS);
         if self.recursive {
             key_loop = key_loop.also_stopping_at(fails_for_every_version);
         }

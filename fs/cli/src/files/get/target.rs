@@ -9,8 +9,9 @@ use cairn_backup::SpecialFile;
 use cairn_client::{Client, FoundBlob, VerifiedRows};
 use cairn_disk::{AtomicFile, append_hole};
 use cairn_proto::records::Attributes;
+use cairn_report::Failure;
 
-use crate::output::{Failure, Progress, console};
+use crate::output::{Progress, console};
 
 /// The destination of `cairn get`. A regular file is replaced atomically.
 #[derive(Debug)]

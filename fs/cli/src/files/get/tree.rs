@@ -14,6 +14,8 @@ use std::sync::Arc;
 use cairn_client::{ClientError, FoundBlob, KeyView, Scope};
 use cairn_mount::tree_names::name_of;
 use cairn_proto::records::{DELIMITER, Key, LINK_TARGET_LIMIT_BYTES, StampedEntry, prefix_pattern};
+use cairn_report::{ExitStatus, Failure};
+use cairn_undo::key_streams::directory_prefix;
 use futures_util::stream;
 use nix::fcntl::AT_FDCWD;
 use nix::sys::stat::{Mode, SFlag, UtimensatFlags, mknod, utimensat};
@@ -21,11 +23,10 @@ use nix::sys::time::TimeSpec;
 
 use super::listing::{NamedPage, list_named};
 use super::target::{GetTarget, RegularTarget, download, modified};
-use crate::files::key_streams::directory_prefix;
 use crate::files::local_attributes::write_user_attributes;
 use crate::files::tree_copy::{Copied, TreeCopy};
 use crate::history_point::warn_if_inexact;
-use crate::output::{ExitStatus, Failure, Progress};
+use crate::output::Progress;
 
 /// The mode of a directory until it gets that of its marker.
 const OWNER_ONLY: u32 = 0o700;

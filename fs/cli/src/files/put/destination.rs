@@ -2,9 +2,10 @@ use cairn_client::{BlobWriter, Client, ClientError, Precondition};
 use cairn_codec::Layout;
 use cairn_disk::Piece;
 use cairn_proto::records::{Key, KeyEntry};
+use cairn_report::Failure;
 
 use super::source::PutSource;
-use crate::output::{Failure, Progress, console};
+use crate::output::{Progress, console};
 
 /// Size of the buffer for reading the source.
 const READ_BYTES: usize = 1 << 20;

@@ -5,12 +5,11 @@ use std::time::SystemTime;
 
 use cairn_disk::{HoleCursor, Piece};
 use cairn_proto::records::Attributes;
+use cairn_report::Failure;
 use nix::sys::stat::{Mode, umask};
 use nix::unistd::{getegid, geteuid};
 use tokio::fs::File;
 use tokio::io::{AsyncReadExt, AsyncSeekExt, Stdin, stdin};
-
-use crate::output::Failure;
 
 /// Maximum number of bytes per file read.
 const READ_LIMIT_BYTES: usize = 1 << 20;
@@ -119,7 +118,7 @@ fn default_attributes() -> Attributes {
 #[cfg(test)]
 mod tests {
     use super::{Piece, PutSource};
-    use crate::output::Failure;
+    use cairn_report::Failure;
     use std::os::unix::fs::PermissionsExt;
     use std::path::Path;
 

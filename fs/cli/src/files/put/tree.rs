@@ -9,15 +9,16 @@ use std::path::{Path, PathBuf};
 use cairn_client::{Client, ClientError, UserAttributeError};
 use cairn_codec::Layout;
 use cairn_proto::records::{Attributes, DELIMITER, FileKind, Key, KeyEntry, Precondition, UserAttributeChange};
+use cairn_report::{ExitStatus, Failure};
+use cairn_undo::key_streams::directory_prefix;
 use futures_util::stream;
 
 use super::destination::Destination;
 use super::source::{PutSource, file_attributes};
-use crate::files::key_streams::directory_prefix;
 use crate::files::local_attributes::read_user_attributes;
 use crate::files::tree_copy::{Copied, TreeCopy, TreeReport};
 use crate::key_prefix::KeyPrefix;
-use crate::output::{ExitStatus, Failure, Progress};
+use crate::output::Progress;
 
 /// The source and destination of an upload.
 pub(super) struct TreeUpload {

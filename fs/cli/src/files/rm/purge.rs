@@ -1,11 +1,13 @@
 //! `cairn rm --purge`: deletes keys together with their history and versions.
 
 use cairn_client::{Client, ClientError};
+use cairn_health::VersionCounts;
 use cairn_proto::records::Key;
 use cairn_proto::wire::{PurgeResponse, VersionEnd};
+use cairn_report::{Failure, plural, size};
 
-use crate::object_versions::{VersionCounts, VersionsOf, lock_text};
-use crate::output::{Failure, console, plural, size};
+use crate::object_versions::{VersionsOf, count_versions, lock_text};
+use crate::output::console;
 
 /// Purges `key` and reports what remains of it. Unless `is_confirmed`, fails with a description of its versions.
 pub(super) async fn purge(client: &Client, key: &Key, is_confirmed: bool) -> Result<(), Failure> {
@@ -15,7 +17,7 @@ pub(super) async fn purge(client: &Client, key: &Key, is_confirmed: bool) -> Res
         let largest = versions.iter().map(|version| version.entry.entry.size_bytes).max();
         let history =
             largest.map(|most| format!("{} of up to {}", plural(versions.len() as u64, "version"), size(most)));
-        let objects = VersionCounts::of(VersionsOf::Key(key.as_str()).recorded(client)).await?;
+        let objects = count_versions(VersionsOf::Key(key.as_str()).recorded(client)).await?;
         let all = history
             .into_iter()
             .chain(objects.text())

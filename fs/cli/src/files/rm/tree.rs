@@ -4,17 +4,18 @@ use std::future::ready;
 
 use cairn_client::{Client, ClientError, DirectoryChange, KeyView};
 use cairn_proto::records::{Key, Precondition, StampedEntry, bucket_of, prefix_pattern};
+use cairn_report::{ExitStatus, Failure, KeyLoop, plural, size};
+use cairn_undo::keeps_versions;
+use cairn_undo::key_streams::{
+    CONCURRENT_KEYS, Keys, children_first, contents_pattern, directory_prefix, entries, is_marker, keys_in_history,
+    merge,
+};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::purge::{locked_suffix, purge_in_tree};
 use crate::files::directory_note::warn_if_other_path;
-use crate::files::key_loop::KeyLoop;
-use crate::files::key_streams::{
-    CONCURRENT_KEYS, Keys, children_first, contents_pattern, directory_prefix, entries, is_marker, keys_in_history,
-    merge,
-};
-use crate::object_versions::{VersionCounts, VersionsOf, keeps_versions};
-use crate::output::{ExitStatus, Failure, Progress, console, plural, size};
+use crate::object_versions::{VersionsOf, count_versions};
+use crate::output::{ConsoleReporter, Progress, console};
 
 /// The deletion of the directory `name`, and of the file with that key.
 pub(super) struct TreeRemoval<'a> {
@@ -41,7 +42,7 @@ impl TreeRemoval<'_> {
         if is_ambiguous && !is_confirmed {
             return Err(Failure::Unconfirmed("this would delete the key, not the path".to_owned()));
         }
-        let mut key_loop = KeyLoop::new("rm", CONCURRENT_KEYS)
+        let mut key_loop = KeyLoop::new(&ConsoleReporter, "rm", CONCURRENT_KEYS)
             .also_stopping_at(|error| matches!(error, ClientError::AccessDenied { .. }));
         let (mut batches, mut progress) = (children_first(keys), Progress::counter("keys deleted"));
         while let Some(batch) = batches.try_next().await? {
@@ -90,7 +91,7 @@ impl TreeRemoval<'_> {
         }
         let deletion = format!("this would permanently delete {} ({})", plural(current, "key"), size(bytes));
         Ok(if self.purges {
-            let objects = VersionCounts::of(VersionsOf::Prefix(prefix).recorded(self.client)).await?;
+            let objects = count_versions(VersionsOf::Prefix(prefix).recorded(self.client)).await?;
             let noncurrent = objects.text().map(|text| format!(" ({text})")).unwrap_or_default();
             let locked = locked_suffix(objects);
             format!("{deletion} and {}, with all their versions{noncurrent}{locked}", plural(former, "former key"))

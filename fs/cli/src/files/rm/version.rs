@@ -3,9 +3,9 @@
 use cairn_client::{Client, ObjectDeletion, VersionAuthority};
 use cairn_proto::records::{Key, Precondition, VersionId};
 use cairn_proto::wire::RetentionMode;
+use cairn_report::{Failure, precise_time, size};
 
 use crate::object_versions::{listed_version, lock_text, no_such_version};
-use crate::output::{Failure, precise_time, size};
 
 /// The deletion of the version `id` of `key`.
 pub(super) struct VersionRemoval<'a> {

@@ -1,9 +1,10 @@
 //! The holders of locks on a file, as `cairn stat` shows them.
 
 use cairn_proto::wire;
+use cairn_report::plural;
 use serde::Serialize;
 
-use crate::output::{console, plural};
+use crate::output::console;
 
 /// The locks of one mount.
 #[derive(Debug, Serialize)]

@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use cairn_client::{Client, ClientError, CommitOptions, CommitTarget, Composition, FoundBlob, VersionLookup};
 use cairn_proto::records::{Key, KeyEntry, Precondition, VersionId, parent_markers};
+use cairn_report::Failure;
+use cairn_undo::keeps_versions;
 use futures_util::TryStreamExt;
 
-use crate::object_versions::{VersionsOf, find_version, keeps_versions};
-use crate::output::Failure;
+use crate::object_versions::{VersionsOf, find_version};
 
 /// Gives `key` the contents and attributes of its version `id`. Returns the key's entry, and whether it has changed.
 pub(super) async fn revert_to_version(

@@ -6,8 +6,9 @@ use cairn_client::Client;
 use cairn_proto::records::check_lock_period;
 use cairn_proto::values;
 use cairn_proto::wire::LockSnapshotRequest;
+use cairn_report::{Failure, exact_duration, precise_time};
 
-use crate::output::{Failure, console, exact_duration, precise_time};
+use crate::output::console;
 use crate::time_parser::parse_lock_span;
 
 /// The consequence of a lock, for previews.

@@ -2,13 +2,14 @@
 
 use cairn_client::Client;
 use cairn_proto::wire::{ListedSnapshotSchedule, Snapshot, SnapshotSchedule};
+use cairn_report::{ExitStatus, Failure, plural, precise_time};
 use clap::Args;
 use serde::Serialize;
 
 use super::lock::{CONSEQUENCE, parse_ms, parse_period, period_text};
 use crate::connection::ClusterArguments;
 use crate::key_prefix::KeyPrefix;
-use crate::output::{ExitStatus, Failure, console, plain_table, plural, precise_time};
+use crate::output::{console, plain_table};
 
 /// Arguments of `cairn snapshot schedule`.
 #[derive(Debug, Args)]

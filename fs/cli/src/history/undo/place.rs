@@ -4,10 +4,11 @@ use std::fs::File;
 use std::path::{Component, Path, PathBuf};
 
 use cairn_proto::records::{Key, common_directory};
+use cairn_report::Failure;
+use cairn_undo::key_streams::directory_prefix;
 
-use crate::files::key_streams::directory_prefix;
 use crate::mount_description::{MountDescription, key_of_path};
-use crate::output::{Failure, console};
+use crate::output::console;
 
 /// A file or a directory, which need not exist.
 #[derive(Debug)]

@@ -2,13 +2,14 @@
 
 use cairn_client::ListedVersion;
 use cairn_proto::wire::ObjectVersion;
+use cairn_report::{Failure, precise_time};
 use comfy_table::Cell;
 use futures_util::TryStreamExt;
 use serde::Serialize;
 
 use crate::files::mtime;
 use crate::object_versions::{Versions, lock_text};
-use crate::output::{Failure, console, number, plain_table, precise_time};
+use crate::output::{console, number, plain_table};
 
 /// Maximum number of rows in one table. A longer listing has several tables.
 const TABLE_ROWS: usize = 10_000;

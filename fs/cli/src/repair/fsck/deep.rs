@@ -9,12 +9,13 @@ use cairn_client::{
     ChunkFault, Client, ClientError, FormerKeys, FoundBlob, HistoryError, ListedVersion, Point, VersionLookup,
 };
 use cairn_proto::records::{Key, Segment, UploadKey, prefix_pattern};
+use cairn_report::Failure;
 use futures_util::TryStreamExt;
 use futures_util::future::try_join_all;
 
 use super::report::{Problem, Report};
 use crate::object_versions::VersionsOf;
-use crate::output::{Failure, Progress};
+use crate::output::Progress;
 
 /// Number of keys per list request.
 const KEYS_PER_PAGE: u32 = 1_000;

@@ -2,10 +2,11 @@ use std::collections::BTreeSet;
 
 use cairn_proto::ids::{BlobId, SegmentId};
 use cairn_proto::wire::{FsckProblem, FsckProblemKind, FsckProgress, FsckResponse};
+use cairn_report::plural;
 use comfy_table::Cell;
 use serde::Serialize;
 
-use crate::output::{console, number, plain_table, plural};
+use crate::output::{console, number, plain_table};
 
 /// Maximum number of problems in a report. Further problems are only counted.
 const MAX_PROBLEMS: usize = 100_000;

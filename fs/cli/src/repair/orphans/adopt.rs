@@ -3,12 +3,13 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use cairn_client::Client;
 use cairn_proto::ids::SegmentId;
 use cairn_proto::records::UploadKey;
+use cairn_report::{ExitStatus, Failure, plural};
 use clap::Args;
 use serde::Serialize;
 
 use super::listing::{OrphanLine, OrphanListing};
 use crate::connection::ClusterArguments;
-use crate::output::{ExitStatus, Failure, console, plural};
+use crate::output::console;
 
 /// Maximum number of list-and-adopt rounds per run. A node that starts during a round adds orphans to the next listing.
 const MAX_ROUNDS: usize = 8;

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use cairn_client::Client;
 use cairn_proto::wire::GetStatusResponse;
+use cairn_report::{ExitStatus, Failure, size};
 use clap::Args;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use super::listing::{OrphanLine, OrphanListing};
 use crate::connection::ClusterArguments;
-use crate::output::{ExitStatus, Failure, console, size};
+use crate::output::console;
 
 /// The limits of a recovery, which the commands that start and end one print.
 pub(crate) const LOST_CHANGES: &str = "Changes that only the masters recorded cannot be listed or recovered: files and \
@@ -218,8 +219,8 @@ impl OrphanReview {
 mod tests {
     use cairn_proto::wire::{GetStatusResponse, OlderState};
 
-    use super::super::listing::orphan_line;
     use super::{OrphanListing, OrphanReview};
+    use crate::repair::orphans::listing::orphan_line;
 
     fn review(listing: OrphanListing) -> OrphanReview {
         let status = GetStatusResponse { older_state: Some(OlderState::default()), ..GetStatusResponse::default() };

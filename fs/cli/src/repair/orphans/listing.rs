@@ -4,10 +4,11 @@ use cairn_client::{Client, ClientError};
 use cairn_proto::ids::{NodeId, SegmentId};
 use cairn_proto::records::Attributes;
 use cairn_proto::wire::Orphan;
+use cairn_report::size;
 use serde::{Serialize, Serializer};
 
 use crate::files::mtime;
-use crate::output::{console, number, plain_table, size};
+use crate::output::{console, number, plain_table};
 
 /// All orphans, oldest first, and the nodes that the listing covers.
 #[derive(Debug, Default)]

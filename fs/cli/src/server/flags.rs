@@ -1,0 +1,56 @@
+//! The flags that override the server's configuration file.
+
+use std::path::PathBuf;
+
+use cairn_server::{ConfigOverrides, HostList};
+use cairn_topology::ChunkCounts;
+use clap::Args;
+
+/// The settings that can be given on the command line.
+#[derive(Debug, Args)]
+pub(super) struct ConfigFlags {
+    /// One directory for each disk; at the first start they must be empty. Masters prefer the first ones
+    #[arg(value_name = "DISK")]
+    disks: Vec<PathBuf>,
+
+    /// Comma-separated names or IP addresses of all hosts, in the same order on each [default: only this host, on
+    /// loopback]
+    #[arg(long, value_name = "LIST")]
+    hosts: Option<HostList>,
+
+    /// This host's entry in the list [default: the entry that has an address of this host]
+    #[arg(long, value_name = "HOST")]
+    host: Option<String>,
+
+    /// Directory with the credentials from `cairn security init`
+    #[arg(long, value_name = "DIR")]
+    security: Option<PathBuf>,
+
+    /// Allow listening on a non-loopback address without encryption or authentication
+    #[arg(long)]
+    insecure: bool,
+
+    /// Encrypt new disks with the key in this file, from `openssl rand -hex 64`. Losing the key loses their data
+    #[arg(long, value_name = "FILE")]
+    encryption_key: Option<PathBuf>,
+
+    /// Data and code chunks of a new cluster [default: chosen to fit the hosts and disks]
+    #[arg(long, value_name = "N+M")]
+    layout: Option<ChunkCounts>,
+
+    /// Also run an S3 gateway, on port 9000. It listens only on loopback, unless --insecure is given or the
+    /// configuration file names a certificate
+    #[arg(long)]
+    s3: bool,
+
+    /// First port of a block of 200; the master listens on the next port [default: 7000]
+    #[arg(long, value_name = "PORT")]
+    base_port: Option<u16>,
+}
+
+impl From<ConfigFlags> for ConfigOverrides {
+    fn from(flags: ConfigFlags) -> Self {
+        let ConfigFlags { disks, hosts, host, security, insecure, encryption_key, layout, s3, base_port } = flags;
+        Self { disks, hosts, host, security, insecure, encryption_key, layout, s3, base_port }
+    }
+}

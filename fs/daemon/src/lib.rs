@@ -1,0 +1,18 @@
+//! What every daemon needs around its own work: the configuration file, the checks before a start, the process with
+//! its signals, and the log filter.
+
+#![allow(missing_docs, reason = "the crate is not part of the public API")]
+
+pub mod config_file;
+mod credentials_directory;
+mod failures;
+mod http_address;
+pub mod log_filter;
+pub mod process;
+pub mod startup_checks;
+
+pub use credentials_directory::CredentialsDirectory;
+#[cfg(feature = "s3")]
+pub use failures::gateway_failure;
+pub use failures::open_failure;
+pub use http_address::{HttpError, http_addresses};

@@ -1,0 +1,11 @@
+//! A daemon's process: resource limits, its user, signals, systemd notification and child processes.
+
+mod child;
+mod directory_owner;
+mod startup;
+mod stop_signals;
+
+pub use child::{DAEMON_STOP_TIMEOUT, Process, StopOutcome, daemon_command, kill_with_parent};
+pub use directory_owner::become_directory_owner;
+pub use startup::{NOTIFY_STDOUT, notify_ready, prepare_process, use_one_malloc_arena};
+pub use stop_signals::StopSignals;

@@ -1,0 +1,87 @@
+//! The progress of repair, as `cairn heal status --json` and the status page report it.
+
+use cairn_proto::ids::SegmentId;
+use cairn_proto::wire::{GetHealStatusResponse, GetStatusResponse, HealItem};
+use cairn_report::id_text;
+use cairn_topology::active_and_needed_nodes;
+use serde::Serialize;
+
+/// Returns whether repairs are due but none is running.
+pub fn is_stalled(heal: &GetHealStatusResponse) -> bool {
+    heal.items.is_empty() && heal.eta_s.is_none() && heal.pending > heal.awaited
+}
+
+/// Returns a message if the cluster has fewer active nodes than its layout needs.
+pub fn missing_nodes(status: &GetStatusResponse) -> Option<String> {
+    let (active, needed) = active_and_needed_nodes(status);
+    (active < needed).then(|| {
+        format!("the layout needs {needed} active nodes but the cluster has {active}; start or add {}", needed - active)
+    })
+}
+
+/// JSON output of `cairn heal status`.
+#[derive(Debug, Serialize)]
+pub struct HealStatus {
+    #[serde(flatten)]
+    pub figures: GetHealStatusResponse,
+    /// Reason why due repairs cannot start.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub blocked: Option<String>,
+    pub items: Vec<RebuildLine>,
+}
+
+/// A rebuild in progress.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct RebuildLine {
+    pub segment: String,
+    pub chunk: u32,
+    pub node: String,
+    pub cells: u64,
+    pub total_cells: u64,
+    pub spare_chunks: i64,
+    /// Reason for the rebuild: `missing`, `corrupt` (repair in place) or `moved` (still readable).
+    pub reason: &'static str,
+}
+
+/// Estimates the remaining repair time for an older master. Returns `None` while no repair is running, because segments
+/// may be waiting for nodes to return.
+fn eta_s(response: &GetHealStatusResponse) -> Option<u64> {
+    let left_bytes = response.pending_bytes + response.moving_bytes;
+    let seconds = left_bytes.checked_div(response.rate_bytes_per_s)?.max(1);
+    (!response.items.is_empty() && !response.counting).then_some(seconds)
+}
+
+impl From<(GetHealStatusResponse, Option<String>)> for HealStatus {
+    fn from((mut figures, blocked): (GetHealStatusResponse, Option<String>)) -> Self {
+        figures.eta_s = figures.eta_s.or_else(|| eta_s(&figures));
+        figures.collection = figures.collection.filter(|left| left.deletions > 0 || left.segments > 0);
+        let items = figures.items.drain(..).map(RebuildLine::from).collect();
+        Self { figures, blocked, items }
+    }
+}
+
+impl From<HealItem> for RebuildLine {
+    fn from(item: HealItem) -> Self {
+        Self {
+            segment: id_text(SegmentId::from_wire(&item.segment)),
+            chunk: item.chunk_index,
+            node: item.node,
+            cells: item.cells,
+            total_cells: item.total_cells,
+            spare_chunks: item.spare_chunks,
+            reason: match (item.corrupt, item.moved) {
+                (true, _) => "corrupt",
+                (false, true) => "moved",
+                (false, false) => "missing",
+            },
+        }
+    }
+}
+
+impl HealStatus {
+    /// Combines the repair status with a cluster status fetched at the same time.
+    pub fn new(heal: GetHealStatusResponse, status: &GetStatusResponse) -> Self {
+        let blocked = if is_stalled(&heal) { missing_nodes(status) } else { None };
+        Self::from((heal, blocked))
+    }
+}

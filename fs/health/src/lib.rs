@@ -1,0 +1,22 @@
+//! The health verdict of a cluster, and the reports that show it.
+//!
+//! [`Health`] is the one verdict behind `cairn status`, `cairn ready`, `/readyz`, the status page and the metrics.
+//! [`ClusterStatus`], [`HealStatus`] and [`QuotaLine`] are the JSON that the commands and the status page share.
+
+#![allow(missing_docs, reason = "the crate is not part of the public API")]
+
+mod heal;
+mod query;
+mod quota;
+mod status;
+mod verdict;
+mod warnings;
+
+pub use heal::{HealStatus, is_stalled, missing_nodes};
+pub use query::{confirmed_health, settled_status};
+pub use quota::QuotaLine;
+pub use status::public::PublicAccess;
+pub use status::sections::{BackupLine, Event, HistoryLine, LostWritesLine, NodeSummary, SpaceLine};
+pub use status::versioning::{VersionCounts, VersioningLine};
+pub use status::{ClusterStatus, MasterLine, NodeLine, older_state_text};
+pub use verdict::{Health, Level, MayFail, ProblemKind, Requirement, lacks_space_for_history};

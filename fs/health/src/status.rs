@@ -1,0 +1,225 @@
+//! The status of a cluster, as `cairn status --json` and the status page report it.
+
+pub(crate) mod public;
+pub(crate) mod sections;
+pub(crate) mod versioning;
+
+use std::collections::BTreeMap;
+
+use cairn_proto::ids::ClusterId;
+use cairn_proto::wire::{
+    Counting, DomainLevel, FailingJob, GetStatusResponse, Layout, MasterStatus, NodeInfo, OlderState,
+    SettingContradiction,
+};
+use cairn_report::{id_text, locality, master_state, sort_by_name};
+use serde::Serialize;
+
+use crate::verdict::{Health, MayFail, space_limit};
+use crate::warnings::{host_limitation, recovery_warnings, shortage, warnings};
+use public::PublicAccess;
+use sections::{BackupLine, EncryptionLine, HistoryLine, LostWritesLine, NodeSummary, SpaceLine};
+use versioning::VersioningLine;
+
+/// JSON output of `cairn status`.
+#[derive(Debug, Serialize)]
+pub struct ClusterStatus {
+    pub cluster: String,
+    pub layout: Option<String>,
+    pub masters: Vec<MasterLine>,
+    pub nodes: Vec<NodeLine>,
+    /// Blob counts by number of spare chunks, plus `lost` for unreadable blobs. Every number up to the default layout's
+    /// code chunks has an entry. Empty while they are being counted.
+    pub redundancy: BTreeMap<String, u64>,
+    /// Keys of unreadable blobs. The master truncates a long list.
+    pub lost_keys: Vec<String>,
+    /// Impact of losing one failure domain, for each locality level that has more than one domain.
+    pub failure_domains: Vec<DomainLevel>,
+    pub pending_repairs: u64,
+    pub keys: u64,
+    pub stored_bytes: u64,
+    pub free_bytes: u64,
+    pub total_bytes: u64,
+    pub sessions: u64,
+    pub open_transactions: u64,
+    /// Set while outdated metadata is waiting for an administrator to accept or replace it.
+    pub older_state: Option<OlderState>,
+    /// Settings for which the elected master's configuration file differs from `cairn settings`.
+    pub setting_contradictions: Vec<SettingContradiction>,
+    /// Reason why the masters refuse new data; null while they accept it.
+    pub shortage: Option<String>,
+    /// Warnings about the masters' disks and unfinished recoveries.
+    pub warnings: Vec<String>,
+    pub health: Health,
+    pub may_fail: MayFail,
+    /// The failure domains that limit `free_bytes`; null if there are none.
+    pub free_space_limited_by: Option<String>,
+    /// Reason why the loss of a host stops the cluster however the chunks are spread; null if there is none.
+    pub host_limitation: Option<String>,
+    /// Omitted if the elected master is too old to keep a history.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub history: Option<HistoryLine>,
+    /// Null if the elected master is too old for versioning.
+    pub versioning: Option<VersioningLine>,
+    pub lost_writes: Vec<LostWritesLine>,
+    pub encryption: EncryptionLine,
+    /// Null if the elected master is too old to report it.
+    pub space: Option<SpaceLine>,
+    /// The age of the oldest count; null unless a count may be out of date.
+    pub counts_age_s: Option<u64>,
+    /// The figures that are unknown, because the masters are still counting them.
+    pub counting: Vec<&'static str>,
+    pub metadata_backups: Vec<BackupLine>,
+    pub failing_jobs: Vec<FailingJob>,
+    /// Omitted on the status page, and if the elected master is too old for public access.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub public: Option<PublicAccess>,
+}
+
+/// A master in the output of `cairn status --json`.
+#[derive(Debug, Serialize)]
+pub struct MasterLine {
+    pub name: String,
+    pub address: String,
+    pub state: &'static str,
+    pub elected: bool,
+    pub raft_leader: bool,
+    /// Free space on the master's data disk; null if unknown.
+    pub disk_free_bytes: Option<u64>,
+    /// Minimum free space that the master needs to accept new data; null if unknown.
+    pub disk_floor_bytes: Option<u64>,
+    /// Software version; empty if the master has not reported it.
+    pub version: String,
+    pub encryption: &'static str,
+}
+
+/// A node in the output of `cairn status --json`.
+#[derive(Debug, Serialize)]
+pub struct NodeLine {
+    #[serde(flatten)]
+    pub summary: NodeSummary,
+    pub locality: String,
+    pub version: String,
+    /// Empty if the elected master is too old to report it.
+    pub host: String,
+    pub slow: bool,
+    pub offline_devices: Vec<String>,
+    pub encryption: &'static str,
+}
+
+impl From<GetStatusResponse> for ClusterStatus {
+    fn from(status: GetStatusResponse) -> Self {
+        let most = status.default_layout.map_or(0, |layout| layout.code);
+        let none = (0..=most).map(|spare| (spare.to_string(), 0));
+        let counts = status.redundancy.iter().map(|count| (count.spare_chunks.to_string(), count.blobs));
+        let counts = none.chain(counts).chain([("lost".to_owned(), status.lost_blobs)]);
+        let Counting { totals, redundancy, space, domains, .. } = status.counting.unwrap_or_default();
+        let counting = [("totals", totals), ("redundancy", redundancy), ("space", space), ("failure_domains", domains)];
+        let health = Health::of(&status);
+        Self {
+            counting: counting.into_iter().filter_map(|(name, is_counting)| is_counting.then_some(name)).collect(),
+            cluster: id_text(ClusterId::from_wire(&status.cluster)),
+            layout: status.default_layout.map(layout_text),
+            may_fail: health.may_fail(&status),
+            health,
+            free_space_limited_by: space_limit(&status),
+            host_limitation: host_limitation(&status),
+            history: status.history.map(HistoryLine::from),
+            encryption: EncryptionLine::from(&status),
+            shortage: shortage(&status),
+            warnings: warnings(&status.masters).into_iter().chain(recovery_warnings(&status)).collect(),
+            redundancy: counts.filter(|_| !redundancy).collect(),
+            masters: sort_by_name(status.masters.into_iter().map(MasterLine::from), |master| &master.name),
+            nodes: sort_by_name(status.nodes.into_iter().map(NodeLine::from), |node| &node.summary.name),
+            lost_keys: status.lost_keys,
+            versioning: status.versioning.map(VersioningLine::from),
+            public: None,
+            space: status.space.map(SpaceLine::from),
+            counts_age_s: status.counts_age_s,
+            metadata_backups: status.backups.into_iter().map(BackupLine::from).collect(),
+            failing_jobs: status.failing_jobs,
+            lost_writes: status.lost_writes.into_iter().map(LostWritesLine::from).collect(),
+            failure_domains: status.domain_levels,
+            pending_repairs: status.pending_repairs,
+            keys: status.keys,
+            stored_bytes: status.stored_bytes,
+            free_bytes: status.free_bytes,
+            total_bytes: status.total_bytes,
+            sessions: status.sessions,
+            open_transactions: status.open_transactions,
+            older_state: status.older_state,
+            setting_contradictions: status.setting_contradictions,
+        }
+    }
+}
+
+/// Explains why the metadata is outdated, and how to continue.
+pub fn older_state_text(older: &OlderState) -> String {
+    let why = match (older.cause.as_str(), older.told_index) {
+        ("", 0) => format!("{} has received commands from a later election", older.node),
+        ("", reported) => format!(
+            "{} has seen a state (log index {reported}) that is not in the masters' history (log index {})",
+            older.node, older.index
+        ),
+        (cause, _) => cause.to_owned(),
+    };
+    format!(
+        "The metadata is outdated: {why}.\n\
+         Files can be read, but writes and deletions on the nodes are suspended.\n\
+         Either start the masters with their latest data, or recover the newer files (run cairn orphans list and\n\
+         cairn orphans adopt --all) and permanently delete the rest: cairn master accept-older-state --yes"
+    )
+}
+
+impl From<MasterStatus> for MasterLine {
+    fn from(master: MasterStatus) -> Self {
+        Self {
+            state: master_state(master.state()),
+            encryption: master.encryption().name(),
+            name: master.name,
+            address: master.address,
+            elected: master.elected,
+            raft_leader: master.raft_leader,
+            disk_free_bytes: master.room.as_ref().map(|room| room.free_bytes),
+            disk_floor_bytes: master.room.as_ref().map(|room| room.floor_bytes),
+            version: master.program,
+        }
+    }
+}
+
+impl MasterLine {
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+}
+
+impl From<NodeInfo> for NodeLine {
+    fn from(node: NodeInfo) -> Self {
+        Self {
+            summary: NodeSummary::from(&node),
+            encryption: node.encryption().name(),
+            locality: locality(&node.locality),
+            version: node.program,
+            host: node.host,
+            slow: !node.slow.is_empty(),
+            offline_devices: node.offline_devices.into_iter().map(|device| device.name).collect(),
+        }
+    }
+}
+
+fn layout_text(layout: Layout) -> String {
+    format!("{}+{}", layout.data, layout.code)
+}
+
+impl ClusterStatus {
+    pub fn health(&self) -> &Health {
+        &self.health
+    }
+
+    /// Removes all key names, so that the status can be shown to non-administrators.
+    pub fn hide_key_names(&mut self) {
+        self.lost_keys.clear();
+        self.versioning.iter_mut().for_each(VersioningLine::hide_names);
+        self.failing_jobs.iter_mut().for_each(|job| job.cause.clear());
+        self.lost_writes.iter_mut().for_each(LostWritesLine::hide_names);
+    }
+}

@@ -1,0 +1,75 @@
+//! Cluster health evaluation, shared by `status`, `ready`, `/readyz`, the status page and the metrics.
+
+mod checks;
+mod may_fail;
+mod problem;
+#[cfg(test)]
+mod tests;
+
+use std::cmp::Reverse;
+
+use cairn_proto::wire::GetStatusResponse;
+use serde::Serialize;
+
+pub use checks::lacks_space_for_history;
+pub(crate) use checks::space_limit;
+pub use may_fail::MayFail;
+use problem::Problem;
+pub use problem::{Level, ProblemKind, Requirement};
+
+/// The health of a cluster, computed only from the elected master's status response.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Health {
+    level: Level,
+    /// Current problems, sorted by descending severity.
+    problems: Vec<Problem>,
+    /// Number of clients that have not reported their open files to a newly elected master. This is routine and does
+    /// not count as a problem.
+    #[serde(skip)]
+    unreported_sessions: u64,
+}
+
+impl Health {
+    pub fn of(status: &GetStatusResponse) -> Self {
+        Self::new(checks::problems(status), status.unreported_sessions)
+    }
+
+    /// Returns the health of a cluster whose status request failed with the error `why`.
+    pub fn without_status(why: &str) -> Self {
+        Self::new(vec![Problem::new(ProblemKind::NoMaster, format!("the elected master is unavailable: {why}"))], 0)
+    }
+
+    fn new(mut problems: Vec<Problem>, unreported_sessions: u64) -> Self {
+        problems.sort_by_key(|problem| Reverse(problem.level));
+        let level = problems.first().map_or(Level::Healthy, |problem| problem.level);
+        Self { level, problems, unreported_sessions }
+    }
+
+    /// Returns the failures that the cluster survives. `status` must be the source of this health.
+    pub fn may_fail(&self, status: &GetStatusResponse) -> MayFail {
+        MayFail::of(status, &self.problems)
+    }
+
+    pub fn level(&self) -> Level {
+        self.level
+    }
+
+    pub fn has(&self, kind: ProblemKind) -> bool {
+        self.problems.iter().any(|problem| problem.kind == kind)
+    }
+
+    /// Returns the cause and the next step of each problem.
+    pub fn messages(&self) -> impl Iterator<Item = &str> {
+        self.problems.iter().map(|problem| problem.message.as_str())
+    }
+
+    /// Returns why the cluster does not meet `requirement`, or `None` if it does.
+    pub fn blocker(&self, requirement: Requirement) -> Option<String> {
+        let blocking = self.problems.iter().filter_map(|problem| Some((problem.kind.blocks()?, &problem.message)));
+        let worst = blocking.filter(|(blocked, _)| *blocked <= requirement).min_by_key(|(blocked, _)| *blocked);
+        let count = self.unreported_sessions;
+        let unreported = (count > 0 && requirement >= Requirement::OpenFilesRestored)
+            .then(|| format!("clients that have not reported their open files since the election: {count}"));
+        worst.map(|(_, message)| message.clone()).or(unreported)
+    }
+}

@@ -1,0 +1,428 @@
+//! Health checks that derive a list of problems from a cluster's status.
+
+use std::collections::HashSet;
+
+use cairn_proto::ids::NodeId;
+use cairn_proto::wire::{ClockStatus, Device, Encryption, GetStatusResponse, MasterState, NodeInfo, NodeState};
+use cairn_report::{duration, escape, plural, size, sort_by_name};
+use cairn_topology::{Step, active_and_needed_nodes, next_step};
+
+use super::problem::{Problem, ProblemKind, Requirement};
+use crate::warnings::{low_disk_warnings, outdated_master_warnings, recovery_warnings, shortage};
+
+/// Percentage of free space below which a cluster is nearly full. The `CairnFillsUp` alert uses the same threshold.
+const NEARLY_FULL_PERCENT: u64 = 10;
+/// Maximum number of daemon names in one message.
+const MAX_LISTED_NAMES: usize = 8;
+/// Advice for a group of fewer than three masters.
+const MORE_MASTERS: &str = "cairn server adds masters once it has three disks; separate daemons need cairn master add";
+
+pub(super) fn problems(status: &GetStatusResponse) -> Vec<Problem> {
+    let recovery = recovery_warnings(status).map(|message| Problem::new(ProblemKind::RecoveryUnfinished, message));
+    let found = unreadable_files(status).into_iter().chain(write_problems(status)).chain(daemon_problems(status));
+    let found = found.chain(hardware_problems(status)).chain(redundancy_problems(status));
+    let mut found: Vec<Problem> = found.chain(recovery).chain(master_problems(status)).collect();
+    found.extend(status.clocks.iter().flat_map(clock_problems));
+    found.extend(damaged_masters(status));
+    found.extend(unencrypted_daemons(status));
+    found.extend(status.failing_jobs.iter().map(|failing| {
+        let (job, time, next_step) = (&failing.job, duration(failing.failing_s), &failing.next_step);
+        let message = format!("the job \"{job}\" has failed for {time} (cairn status shows the error); {next_step}");
+        Problem::new(ProblemKind::JobFailing, message)
+    }));
+    found.extend(status.snapshots.as_ref().and_then(|snapshots| {
+        let (count, subject) = (snapshots.missed.len() as u64, "missed snapshots (see cairn snapshot schedules)");
+        problem_with_count(ProblemKind::SnapshotMissed, count, subject, snapshots.missed.first()?)
+    }));
+    if let Some(counting) = status.counting.filter(|counting| counting.redundancy) {
+        let what = if counting.totals {
+            format!("all files ({} read)", plural(counting.records, "record"))
+        } else {
+            "the files that lack chunks or cannot be read".to_owned()
+        };
+        let message = format!("the masters are still counting {what}; wait before you stop a node");
+        found.push(Problem::new(ProblemKind::RedundancyUnknown, message));
+    } else if status.tolerance.as_ref().is_some_and(|tolerance| tolerance.counting) {
+        let message = "the masters are still checking which failures the files survive; wait before you stop a host";
+        found.push(Problem::new(ProblemKind::RedundancyUnknown, message.to_owned()));
+    } else if status.counting_repairs
+        && !found.iter().any(|problem| problem.kind.blocks() == Some(Requirement::FullRedundancy))
+    {
+        let message = "the masters are still checking the nodes for missing chunks; wait before you stop a node";
+        found.push(Problem::new(ProblemKind::RedundancyUnknown, message.to_owned()));
+    }
+    found
+}
+
+fn unencrypted_daemons(status: &GetStatusResponse) -> Option<Problem> {
+    let masters = status.masters.iter().map(|master| (master.name.as_str(), master.encryption()));
+    let daemons = masters.chain(status.nodes.iter().map(|node| (node.name.as_str(), node.encryption())));
+    problem_with_names(
+        ProblemKind::Unencrypted,
+        daemons.filter(|(_, found)| status.requires_encryption && *found == Encryption::None).map(|(name, _)| name),
+        "daemons that lack the required encryption",
+        "replace their disks with encrypted ones, or run cairn settings set --encryption optional",
+    )
+}
+
+/// Returns a problem whose message states `count`, or `None` if `count` is zero.
+fn problem_with_count(kind: ProblemKind, count: u64, subject: &str, advice: &str) -> Option<Problem> {
+    (count > 0).then(|| Problem::new(kind, format!("{subject}: {count}; {advice}")))
+}
+
+/// Returns a problem whose message lists `names`, or `None` if there are no names.
+fn problem_with_names<'a>(
+    kind: ProblemKind,
+    names: impl Iterator<Item = &'a str>,
+    subject: &str,
+    advice: &str,
+) -> Option<Problem> {
+    name_list(names).map(|names| Problem::new(kind, format!("{subject}: {names}; {advice}")))
+}
+
+fn name_list<'a>(names: impl Iterator<Item = &'a str>) -> Option<String> {
+    let names = sort_by_name(names, |name| name);
+    let (shown, rest) = names.split_at(names.len().min(MAX_LISTED_NAMES));
+    let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
+    (!shown.is_empty()).then(|| format!("{}{more}", shown.join(", ")))
+}
+
+/// Names the failure domains that limit the free space, if there are any.
+pub(crate) fn space_limit(status: &GetStatusResponse) -> Option<String> {
+    name_list(status.limiting_domains.iter().map(String::as_str)).map(|names| escape(&names, &[]).into_owned())
+}
+
+fn exposed_files(status: &GetStatusResponse) -> Option<Problem> {
+    let tolerance = status.tolerance.as_ref()?;
+    let files = match (tolerance.exposed_files, tolerance.exposes_new_files) {
+        (0, false) => return None,
+        (0, true) => "new files".to_owned(),
+        (count, _) => plural(count, "file"),
+    };
+    let message = format!(
+        "one failure can make {files} unreadable, because the layout no longer fits the hosts and disks; run cairn \
+         recode --exposed"
+    );
+    Some(Problem::new(ProblemKind::FilesExposed, message))
+}
+
+fn spread_advice(status: &GetStatusResponse) -> String {
+    if status.unmovable_segments == 0 {
+        return "do not stop a host until they have moved; see cairn heal status".to_owned();
+    }
+    let domains = space_limit(status).unwrap_or_else(|| "the other domains".to_owned());
+    format!("no writable node has space for their moves; do not stop a host; add disks to {domains}, or delete files")
+}
+
+fn unreadable_files(status: &GetStatusResponse) -> Option<Problem> {
+    let advice = "start any missing nodes; cairn fsck lists the files";
+    let has_versions = status.versioning.as_ref().is_some_and(|versioning| versioning.lost_blobs > 0);
+    let subject =
+        if has_versions { "files or noncurrent versions that cannot be read" } else { "files that cannot be read" };
+    problem_with_count(ProblemKind::FilesLost, status.lost_blobs, subject, advice)
+}
+
+fn damaged_masters(status: &GetStatusResponse) -> Option<Problem> {
+    let (kind, advice) = if status.masters.iter().all(|master| master.damaged) {
+        let advice = "no intact master is left; first copy the readable files out through a mount, because a restore \
+                      loses changes since its backup. Then try cairn master backup, and restart them. If the damage \
+                      remains, stop them and run cairn server recover (separate daemons: move their directories aside \
+                      and run cairn master restore with the latest backup)";
+        (ProblemKind::MetadataDamaged, advice)
+    } else {
+        let advice = "they are copying it from another master. If this lasts, their log has the cause; replace them \
+                      with cairn master remove and cairn master add";
+        (ProblemKind::MasterDamaged, advice)
+    };
+    let names = status.masters.iter().filter(|master| master.damaged).map(|master| master.name.as_str());
+    problem_with_names(kind, names, "masters with damaged metadata", advice)
+}
+
+fn clock_problems(clocks: &ClockStatus) -> Vec<Problem> {
+    let offset = |ms: i64, back| {
+        format!("{} {}", duration(ms.unsigned_abs().saturating_add(500) / 1000), if ms > 0 { "ahead" } else { back })
+    };
+    let names: Vec<_> =
+        clocks.wrong.iter().map(|it| format!("{} ({})", it.master, offset(it.ahead_ms, "behind"))).collect();
+    let (subject, advice) = ("masters whose clocks differ from the cluster's", "synchronize all clocks with NTP");
+    let wrong = problem_with_names(ProblemKind::ClockWrong, names.iter().map(String::as_str), subject, advice);
+    let stepped = (clocks.corrected_ms != 0).then(|| {
+        let step = offset(clocks.corrected_ms, "back");
+        let message = format!("the masters' clocks were set {step} in the last hour; check that they are right now");
+        Problem::new(ProblemKind::ClockStepped, message)
+    });
+    wrong.into_iter().chain(stepped).collect()
+}
+
+fn write_problems(status: &GetStatusResponse) -> Vec<Problem> {
+    let masters_full = shortage(status).map(|message| Problem::new(ProblemKind::MastersFull, message));
+    if status.older_state.is_some() {
+        // Skip the capacity checks: every node is unwritable until the older state is accepted.
+        let message = "the metadata is outdated; writes fail until you accept or replace it; see cairn orphans list";
+        return [Problem::new(ProblemKind::OlderState, message.to_owned())].into_iter().chain(masters_full).collect();
+    }
+    masters_full.into_iter().chain(capacity_problems(status)).collect()
+}
+
+fn capacity_problems(status: &GetStatusResponse) -> Vec<Problem> {
+    let WriteCapacity { writable, serving, minimum, chunks } = WriteCapacity::of(status);
+    let unwritable = match status.unwritable_nodes.as_slice() {
+        [] => String::new(),
+        nodes => format!("; not writable: {}", nodes.join(", ")),
+    };
+    if serving < minimum {
+        let message =
+            format!("too few writable nodes: {writable} available, and the layout needs {minimum}{unwritable}");
+        return vec![Problem::new(ProblemKind::TooFewNodes, message)];
+    }
+    let versions = noncurrent_space_note(status).unwrap_or_default();
+    if writable < minimum {
+        let message = format!(
+            "the cluster is full: free space is left on {}, and the layout needs {minimum}; delete files or \
+             add nodes{versions}",
+            plural(writable as u64, "node")
+        );
+        return vec![Problem::new(ProblemKind::NodesFull, message)];
+    }
+    let short = (writable < chunks).then(|| {
+        let message = format!(
+            "new files get fewer code chunks: {writable} of the {chunks} nodes that the layout needs are \
+             writable{unwritable}"
+        );
+        Problem::new(ProblemKind::NewFilesDegraded, message)
+    });
+    // The history of an earlier count may have yielded its space already.
+    let aged_history = status.history.filter(|_| status.counts_age_s.is_some() && status.limiting_domains.is_empty());
+    let aged_bytes = aged_history.map_or(0, |history| history.reclaimable_bytes);
+    let nearly_full = is_nearly_full(status, aged_bytes).then(|| {
+        let (free, total) = (size(status.free_bytes.saturating_sub(aged_bytes)), size(status.total_bytes));
+        let more =
+            if aged_bytes > 0 { format!(", and perhaps {} of history", size(aged_bytes)) } else { String::new() };
+        let place = space_limit(status).map(|domains| format!(" to {domains}")).unwrap_or_default();
+        let message = format!(
+            "the cluster is nearly full: {free} of {total} free{more}; delete files or add nodes{place}{versions}"
+        );
+        Problem::new(ProblemKind::NearlyFull, message)
+    });
+    short.into_iter().chain(nearly_full).collect()
+}
+
+/// Returns a note on the space that deletions in buckets with versioning have not freed, if there is any.
+fn noncurrent_space_note(status: &GetStatusResponse) -> Option<String> {
+    let bytes = size(Some(status.versioning.as_ref()?.noncurrent_bytes).filter(|bytes| *bytes > 0)?);
+    Some(format!(
+        "; noncurrent versions keep up to {bytes}: list them with cairn versions -r '', and delete unlocked ones with \
+         cairn rm KEY --version-id ID"
+    ))
+}
+
+/// Returns whether little space is free, even without the history, once `restored_bytes` of the history are current again.
+fn is_nearly_full(status: &GetStatusResponse, restored_bytes: u64) -> bool {
+    let taken_bytes = status.history.map_or(0, |history| history.reclaimable_bytes).min(restored_bytes);
+    status.free_bytes.saturating_sub(taken_bytes) < status.total_bytes / 100 * NEARLY_FULL_PERCENT
+}
+
+/// Returns whether the masters may drop even the newest versions once `restored_bytes` are current again.
+pub fn lacks_space_for_history(status: &GetStatusResponse, restored_bytes: u64) -> bool {
+    is_nearly_full(status, restored_bytes) || low_disk_warnings(&status.masters).next().is_some()
+}
+
+fn daemon_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> {
+    const UNREACHABLE: [NodeState; 2] = [NodeState::Dead, NodeState::Suspect];
+    // Add the id if the name is ambiguous: a node that was wiped and restarted has a new id but the same name.
+    let label = |node: &NodeInfo| match NodeId::from_wire(&node.id) {
+        Ok(id) if status.nodes.iter().any(|other| other.name == node.name && other.id != node.id) => {
+            format!("{} with the id {id}", node.name)
+        }
+        _ => node.name.clone(),
+    };
+    let in_state = |states: &[NodeState]| -> Vec<String> {
+        status.nodes.iter().filter(|node| states.contains(&node.state())).map(label).collect()
+    };
+    let (down, in_maintenance) = (in_state(&UNREACHABLE), in_state(&[NodeState::Maintenance]));
+    let mut unreachable = status.nodes.iter().filter(|node| UNREACHABLE.contains(&node.state()));
+    let masters = status.masters.iter().filter(|master| master.state() == MasterState::Unreachable);
+    // The old identity of a wiped node stays active until its heartbeats time out, although its chunks are gone.
+    let mut seats = HashSet::new();
+    let active = status.nodes.iter().filter(|node| node.state() == NodeState::Active);
+    let wiped = active.filter(|node| !seats.insert((&node.name, &node.address)));
+    [
+        problem_with_names(
+            ProblemKind::NodesDown,
+            wiped.map(|node| node.name.as_str()),
+            "nodes that restarted without their data",
+            "wait until their chunks are rebuilt",
+        ),
+        problem_with_names(
+            ProblemKind::NodesDown,
+            down.iter().map(String::as_str),
+            "unreachable nodes",
+            if unreachable.all(|node| node.intended_state() == NodeState::Maintenance) {
+                "their stop is planned, so repair waits for them; start them before you stop another node"
+            } else {
+                "the log on their host has the cause; start them, or replace lost ones with cairn server replace-disk \
+                 or cairn node remove"
+            },
+        ),
+        problem_with_names(
+            ProblemKind::NodesInMaintenance,
+            in_maintenance.iter().map(String::as_str),
+            "nodes in maintenance",
+            "start them, or run cairn node undrain",
+        ),
+        problem_with_names(
+            ProblemKind::MastersDown,
+            masters.map(|master| master.name.as_str()),
+            "unreachable masters",
+            "start them before quorum is lost, or replace them with cairn server replace-disk or retire (separate \
+             daemons: cairn master remove and cairn master add)",
+        ),
+    ]
+    .into_iter()
+    .flatten()
+}
+
+/// Returns the problems of nodes that respond but have failed in part.
+fn hardware_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> {
+    let (mut offline, mut unverified, mut slow) = (Vec::new(), Vec::new(), Vec::new());
+    for node in status.nodes.iter().filter(|node| node.state() != NodeState::Dead) {
+        let devices = node.offline_devices.iter();
+        offline.extend(devices.map(|device| format!("{} of {} ({})", device.name, node.name, device.cause)));
+        unverified.extend(node.scrub_failing.then_some(node.name.as_str()));
+        slow.extend((!node.slow.is_empty()).then(|| format!("{} ({})", node.name, node.slow)));
+    }
+    [
+        problem_with_names(
+            ProblemKind::DevicesOffline,
+            offline.iter().map(String::as_str),
+            "offline devices",
+            "repair and mount them, or restart their nodes with --without-device",
+        ),
+        problem_with_names(
+            ProblemKind::ScrubFailing,
+            unverified.into_iter(),
+            "nodes that cannot verify their data",
+            "do not stop another node; cairn scrub status shows the cause and the next step",
+        ),
+        problem_with_names(
+            ProblemKind::SlowNodes,
+            slow.iter().map(String::as_str),
+            "slow nodes",
+            "new files avoid them where possible; check their disks and links",
+        ),
+    ]
+    .into_iter()
+    .flatten()
+}
+
+/// Returns the redundancy problems. Having fewer spare chunks than the default layout is not itself a problem, because
+/// a file may use its own layout.
+fn redundancy_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> {
+    let unprotected = status.redundancy.iter().filter(|count| count.spare_chunks == 0).map(|count| count.blobs).sum();
+    let (kind, advice) = match status.default_layout {
+        Some(layout) if layout.code == 0 => {
+            (ProblemKind::NoCodeChunks, "the default layout has no code chunks; see cairn settings")
+        }
+        _ => (ProblemKind::NoSpareChunk, "do not stop any node; see cairn heal status"),
+    };
+    [
+        problem_with_count(kind, unprotected, "files that one more failed node would make unreadable", advice),
+        problem_with_count(
+            ProblemKind::RepairsPending,
+            // While the masters are counting, 1 may be a placeholder for older commands.
+            match status.pending_repairs {
+                1 if status.counting.is_some_and(|counting| counting.redundancy) => 0,
+                pending => pending,
+            },
+            "segments with a missing chunk",
+            "see cairn heal status",
+        ),
+        problem_with_count(
+            ProblemKind::PoorSpread,
+            status.poorly_spread_segments,
+            "segments with too many chunks in one failure domain",
+            &spread_advice(status),
+        ),
+        exposed_files(status),
+        problem_with_count(
+            ProblemKind::OpenFilesRestoring,
+            status.restoring_writes,
+            "open files that are restoring their spread or rebuilding a lost chunk",
+            "wait before you stop another node",
+        ),
+        problem_with_count(
+            ProblemKind::OpenFilesDegraded,
+            status.degraded_writes,
+            "open files that stay poorly spread or cannot rebuild a lost chunk",
+            "no node is available, or the writer is not responding or needs an upgrade; if the layout has changed, \
+             close the files and run cairn recode --exposed",
+        ),
+    ]
+    .into_iter()
+    .flatten()
+}
+
+fn master_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> {
+    let low = low_disk_warnings(&status.masters).map(|message| Problem::new(ProblemKind::MasterDiskLow, message));
+    let outdated =
+        outdated_master_warnings(&status.masters).map(|message| Problem::new(ProblemKind::MasterOutdated, message));
+    let voters: Vec<_> = status.masters.iter().filter(|master| master.voter).collect();
+    let single = (voters.len() == 1).then(|| {
+        let message =
+            format!("{} is the only master, so its failure stops the cluster; {MORE_MASTERS}", voters[0].name);
+        Problem::new(ProblemKind::SingleMaster, message)
+    });
+    let two = (voters.len() == 2).then(|| {
+        let message = format!("only two masters vote, so the failure of either stops the cluster; {MORE_MASTERS}");
+        Problem::new(ProblemKind::TwoMasters, message)
+    });
+    let learners = status.masters.iter().filter(|master| !master.voter).map(|master| master.name.as_str());
+    let advice = "wait until they have caught up; see cairn master list";
+    let joining = problem_with_names(ProblemKind::MastersJoining, learners, "masters that do not vote yet", advice);
+    let missing = u64::from(status.expected_masters).saturating_sub(status.masters.len() as u64);
+    let advice = "start their hosts, and wait until cairn master list shows them";
+    let absent = problem_with_count(ProblemKind::MastersJoining, missing, "masters that have not joined yet", advice);
+    let planned = next_step(status).filter(|step| !matches!(step, Step::RemoveFailed(_))).map(|step| {
+        let message = format!("cairn server is about to {step}; if this lasts, its log has the cause");
+        Problem::new(ProblemKind::MastersJoining, message)
+    });
+    low.chain(outdated).chain(single).chain(two).chain(joining).chain(absent.or(planned))
+}
+
+/// Node counts that decide whether a write in the default layout is accepted.
+struct WriteCapacity {
+    /// Number of nodes that accept a new chunk.
+    writable: usize,
+    /// Number of nodes that would accept a new chunk if they had free space.
+    serving: usize,
+    /// Minimum number of writable nodes for a write to succeed.
+    minimum: usize,
+    /// Number of chunks in the default layout. Full redundancy needs one node per chunk.
+    chunks: usize,
+}
+
+impl WriteCapacity {
+    fn of(status: &GetStatusResponse) -> Self {
+        let (active, chunks) = active_and_needed_nodes(status);
+        let layout = status.default_layout.unwrap_or_default();
+        let has_space = |node: &&NodeInfo| {
+            let fits = |device: &Device| free_bytes(device) >= u64::from(layout.cell_size_bytes);
+            node.state() == NodeState::Active && (node.devices.is_empty() || node.devices.iter().any(fits))
+        };
+        // Masters of b327958 send neither `writable_nodes` nor `unwritable_nodes`. Both are also empty in a full
+        // cluster, which has `free_bytes == 0`.
+        let is_reported = status.writable_nodes > 0 || !status.unwritable_nodes.is_empty() || status.free_bytes == 0;
+        let reported = if is_reported { usize::try_from(status.writable_nodes).unwrap_or(usize::MAX) } else { active };
+        Self {
+            writable: reported.min(status.nodes.iter().filter(has_space).count()),
+            // Full nodes are not listed as unwritable.
+            serving: active.min(status.nodes.len().saturating_sub(status.unwritable_nodes.len())),
+            minimum: chunks - layout.code.saturating_sub(1) as usize,
+            chunks,
+        }
+    }
+}
+
+fn free_bytes(device: &Device) -> u64 {
+    device.limit_bytes.saturating_sub(device.used_bytes).saturating_sub(device.reserved_bytes)
+}

@@ -1,0 +1,189 @@
+use serde::{Serialize, Serializer};
+
+/// Severity of a problem, and of a cluster's worst problem. The numbers are the values of the health metrics.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Level {
+    Healthy = 0,
+    /// Reads and writes work, but redundancy or free space is reduced.
+    Degraded = 1,
+    /// Writes fail, or files are unreadable, or one more failure would make files unreadable.
+    Critical = 2,
+}
+
+impl Level {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Healthy => "healthy",
+            Self::Degraded => "degraded",
+            Self::Critical => "critical",
+        }
+    }
+}
+
+/// A readiness condition. Each variant implies the preceding variants.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Requirement {
+    /// The cluster accepts writes in the default layout.
+    Writes,
+    /// Open files have finished rebuilding every lost chunk that can be rebuilt.
+    OpenFilesRestored,
+    /// Every daemon is up and no chunk is missing or poorly spread, so it is safe to stop the next host.
+    FullRedundancy,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ProblemKind {
+    NoMaster,
+    OlderState,
+    MastersFull,
+    NodesFull,
+    TooFewNodes,
+    FilesLost,
+    NoSpareChunk,
+    NodesDown,
+    NodesInMaintenance,
+    MastersDown,
+    MasterOutdated,
+    ClockWrong,
+    ClockStepped,
+    MasterDamaged,
+    MetadataDamaged,
+    RepairsPending,
+    NewFilesDegraded,
+    OpenFilesRestoring,
+    OpenFilesDegraded,
+    RecoveryUnfinished,
+    NearlyFull,
+    MasterDiskLow,
+    SingleMaster,
+    NoCodeChunks,
+    PoorSpread,
+    FilesExposed,
+    RedundancyUnknown,
+    DevicesOffline,
+    SlowNodes,
+    SnapshotMissed,
+    TwoMasters,
+    MastersJoining,
+    JobFailing,
+    Unencrypted,
+    ScrubFailing,
+}
+
+impl ProblemKind {
+    pub const ALL: [Self; 35] = [
+        Self::NoMaster,
+        Self::OlderState,
+        Self::MastersFull,
+        Self::NodesFull,
+        Self::TooFewNodes,
+        Self::FilesLost,
+        Self::NoSpareChunk,
+        Self::NodesDown,
+        Self::NodesInMaintenance,
+        Self::MastersDown,
+        Self::MasterOutdated,
+        Self::ClockWrong,
+        Self::ClockStepped,
+        Self::MasterDamaged,
+        Self::MetadataDamaged,
+        Self::RepairsPending,
+        Self::NewFilesDegraded,
+        Self::OpenFilesRestoring,
+        Self::OpenFilesDegraded,
+        Self::RecoveryUnfinished,
+        Self::NearlyFull,
+        Self::MasterDiskLow,
+        Self::SingleMaster,
+        Self::NoCodeChunks,
+        Self::PoorSpread,
+        Self::FilesExposed,
+        Self::RedundancyUnknown,
+        Self::DevicesOffline,
+        Self::SlowNodes,
+        Self::SnapshotMissed,
+        Self::TwoMasters,
+        Self::MastersJoining,
+        Self::JobFailing,
+        Self::Unencrypted,
+        Self::ScrubFailing,
+    ];
+
+    /// Returns the problem's stable name in JSON and metrics, its severity, and the weakest requirement that it blocks.
+    fn properties(self) -> (&'static str, Level, Option<Requirement>) {
+        use Level::{Critical, Degraded};
+        use Requirement::{FullRedundancy, OpenFilesRestored, Writes};
+        match self {
+            Self::NoMaster => ("no_master", Critical, Some(Writes)),
+            Self::OlderState => ("older_state", Critical, Some(Writes)),
+            Self::MastersFull => ("masters_full", Critical, Some(Writes)),
+            Self::NodesFull => ("nodes_full", Critical, Some(Writes)),
+            Self::TooFewNodes => ("too_few_nodes", Critical, Some(Writes)),
+            Self::FilesLost => ("files_lost", Critical, Some(FullRedundancy)),
+            // Missing chunks already block as `NodesDown` or `RepairsPending`. A file whose own layout has no code
+            // chunks must not block readiness.
+            Self::NoSpareChunk => ("no_spare_chunk", Critical, None),
+            Self::NodesDown => ("nodes_down", Degraded, Some(FullRedundancy)),
+            Self::NodesInMaintenance => ("nodes_in_maintenance", Degraded, Some(FullRedundancy)),
+            Self::MastersDown => ("masters_down", Degraded, Some(FullRedundancy)),
+            Self::MasterOutdated => ("master_outdated", Degraded, Some(FullRedundancy)),
+            Self::ClockWrong => ("clock_wrong", Degraded, None),
+            Self::ClockStepped => ("clock_stepped", Degraded, None),
+            Self::MasterDamaged => ("master_damaged", Degraded, Some(FullRedundancy)),
+            Self::MetadataDamaged => ("metadata_damaged", Critical, Some(FullRedundancy)),
+            Self::RepairsPending => ("repairs_pending", Degraded, Some(FullRedundancy)),
+            Self::NewFilesDegraded => ("new_files_degraded", Degraded, Some(FullRedundancy)),
+            Self::OpenFilesRestoring => ("open_files_restoring", Degraded, Some(OpenFilesRestored)),
+            Self::OpenFilesDegraded => ("open_files_degraded", Degraded, Some(FullRedundancy)),
+            Self::RecoveryUnfinished => ("recovery_unfinished", Degraded, None),
+            Self::NearlyFull => ("nearly_full", Degraded, None),
+            Self::MasterDiskLow => ("master_disk_low", Degraded, None),
+            Self::SingleMaster => ("single_master", Degraded, None),
+            Self::NoCodeChunks => ("no_code_chunks", Degraded, None),
+            Self::PoorSpread => ("poor_spread", Degraded, Some(FullRedundancy)),
+            Self::FilesExposed => ("files_exposed", Degraded, Some(FullRedundancy)),
+            Self::RedundancyUnknown => ("redundancy_unknown", Degraded, Some(FullRedundancy)),
+            Self::DevicesOffline => ("devices_offline", Degraded, Some(FullRedundancy)),
+            Self::ScrubFailing => ("scrub_failing", Degraded, Some(FullRedundancy)),
+            Self::SnapshotMissed => ("snapshot_missed", Degraded, None),
+            Self::Unencrypted => ("unencrypted", Degraded, None),
+            Self::SlowNodes => ("slow_nodes", Degraded, None),
+            Self::JobFailing => ("job_failing", Degraded, None),
+            Self::TwoMasters => ("two_masters", Degraded, None),
+            Self::MastersJoining => ("masters_joining", Degraded, Some(FullRedundancy)),
+        }
+    }
+
+    pub fn name(self) -> &'static str {
+        self.properties().0
+    }
+
+    pub fn level(self) -> Level {
+        self.properties().1
+    }
+
+    pub(super) fn blocks(self) -> Option<Requirement> {
+        self.properties().2
+    }
+}
+
+impl Serialize for ProblemKind {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.name())
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(super) struct Problem {
+    pub(super) kind: ProblemKind,
+    pub(super) level: Level,
+    /// The cause and the next step. Never contains a key name, because it is served over unauthenticated HTTP.
+    pub(super) message: String,
+}
+
+impl Problem {
+    pub(super) fn new(kind: ProblemKind, message: String) -> Self {
+        Self { kind, level: kind.level(), message }
+    }
+}

@@ -1,0 +1,297 @@
+use cairn_proto::wire::{
+    Device, DiskRoom, GetStatusResponse, Layout, MasterState, MasterStatus, NodeInfo, NodeState, OfflineDevice,
+    OlderState, RedundancyCount, Tolerance, ToleratedDomain,
+};
+use cairn_topology::testing::cluster;
+
+use super::Requirement::{FullRedundancy, OpenFilesRestored, Writes};
+use super::{Health, Level, ProblemKind, Requirement};
+
+const GIB: u64 = 1 << 30;
+
+/// Returns the status of a healthy cluster with three masters, six nodes and layout 4+2.
+fn healthy() -> GetStatusResponse {
+    let master = |number| MasterStatus {
+        name: format!("m{number}"),
+        state: MasterState::Active.into(),
+        voter: true,
+        ..MasterStatus::default()
+    };
+    let node = |number| NodeInfo {
+        name: format!("n{number}"),
+        state: NodeState::Active.into(),
+        devices: vec![Device { limit_bytes: GIB, ..Device::default() }],
+        ..NodeInfo::default()
+    };
+    GetStatusResponse {
+        masters: (1..=3).map(master).collect(),
+        nodes: (1..=6).map(node).collect(),
+        writable_nodes: 6,
+        free_bytes: 4 * GIB,
+        total_bytes: 4 * GIB,
+        redundancy: vec![RedundancyCount { spare_chunks: 2, blobs: 5 }],
+        default_layout: Some(Layout { data: 4, code: 2, cell_size_bytes: 65_536, stripe_size_bytes: 1 << 26 }),
+        ..GetStatusResponse::default()
+    }
+}
+
+fn stop_nodes(status: &mut GetStatusResponse, count: usize, state: NodeState) {
+    for node in &mut status.nodes[..count] {
+        node.state = state.into();
+        status.writable_nodes -= 1;
+        status.unwritable_nodes.push(format!("{} (stopped)", node.name));
+    }
+}
+
+fn set_free_bytes(status: &mut GetStatusResponse, bytes: u64) {
+    for node in &mut status.nodes {
+        node.devices[0].used_bytes = GIB - bytes;
+    }
+    status.free_bytes = 4 * bytes;
+}
+
+/// A change to the healthy cluster, the problems that it causes, and the weakest requirement that it blocks.
+type Case = (fn(&mut GetStatusResponse), &'static [&'static str], Option<Requirement>);
+
+#[track_caller]
+fn check(level: Level, cases: &[Case]) {
+    for (number, (change, kinds, blocked)) in cases.iter().enumerate() {
+        let mut status = healthy();
+        change(&mut status);
+        let health = Health::of(&status);
+        let found: Vec<_> = health.problems.iter().map(|problem| problem.kind.name()).collect();
+        let unmet =
+            [Writes, OpenFilesRestored, FullRedundancy].into_iter().find(|need| health.blocker(*need).is_some());
+        assert_eq!((health.level(), found.as_slice(), unmet), (level, *kinds, *blocked), "case {number}");
+        assert!(health.problems.iter().all(|problem| ProblemKind::ALL.contains(&problem.kind)));
+    }
+}
+
+#[test]
+fn healthy_states_report_no_problem() {
+    check(
+        Level::Healthy,
+        &[
+            (|_| {}, &[], None),
+            (|status| status.expected_masters = 3, &[], None),
+            // A master of b327958 does not report the number of writable nodes.
+            (|status| status.writable_nodes = 0, &[], None),
+            // Files that were written as 4+1.
+            (|status| status.redundancy[0].spare_chunks = 1, &[], None),
+            (|status| status.unreported_sessions = 1, &[], Some(OpenFilesRestored)),
+        ],
+    );
+}
+
+#[test]
+fn degraded_states_accept_writes() {
+    const REDUNDANCY: Option<Requirement> = Some(FullRedundancy);
+    check(
+        Level::Degraded,
+        &[
+            (|status| stop_nodes(status, 1, NodeState::Dead), &["new_files_degraded", "nodes_down"], REDUNDANCY),
+            (|status| stop_nodes(status, 1, NodeState::Suspect), &["new_files_degraded", "nodes_down"], REDUNDANCY),
+            (
+                |status| stop_nodes(status, 1, NodeState::Maintenance),
+                &["new_files_degraded", "nodes_in_maintenance"],
+                REDUNDANCY,
+            ),
+            (|status| status.masters[2].state = MasterState::Unreachable.into(), &["masters_down"], REDUNDANCY),
+            (|status| status.masters[2].damaged = true, &["master_damaged"], REDUNDANCY),
+            (|status| status.masters[2].lapsed = true, &["master_outdated"], REDUNDANCY),
+            (|status| status.clocks.get_or_insert_default().corrected_ms = -7_200_000, &["clock_stepped"], None),
+            (|status| status.masters.truncate(1), &["single_master"], None),
+            (|status| status.masters.truncate(2), &["two_masters"], None),
+            (|status| status.masters[2].voter = false, &["two_masters", "masters_joining"], REDUNDANCY),
+            (|status| status.expected_masters = 5, &["masters_joining"], REDUNDANCY),
+            (|status| status.pending_repairs = 1, &["repairs_pending"], REDUNDANCY),
+            (|status| status.poorly_spread_segments = 1, &["poor_spread"], REDUNDANCY),
+            (|status| status.tolerance.get_or_insert_default().exposed_files = 1, &["files_exposed"], REDUNDANCY),
+            (
+                |status| status.tolerance.get_or_insert_default().exposes_new_files = true,
+                &["files_exposed"],
+                REDUNDANCY,
+            ),
+            (|status| status.tolerance.get_or_insert_default().counting = true, &["redundancy_unknown"], REDUNDANCY),
+            (|status| status.counting_repairs = true, &["redundancy_unknown"], REDUNDANCY),
+            (|status| status.nodes[0].offline_devices.push(OfflineDevice::default()), &["devices_offline"], REDUNDANCY),
+            (
+                |status| {
+                    status.requires_encryption = true;
+                    status.masters[0].set_encryption(cairn_proto::wire::Encryption::None);
+                },
+                &["unencrypted"],
+                None,
+            ),
+            (|status| status.nodes[0].scrub_failing = true, &["scrub_failing"], REDUNDANCY),
+            (|status| status.nodes[0].slow = "200 ms".to_owned(), &["slow_nodes"], None),
+            (|status| status.snapshots.get_or_insert_default().missed.push("full".into()), &["snapshot_missed"], None),
+            (|status| status.restoring_writes = 1, &["open_files_restoring"], Some(OpenFilesRestored)),
+            (|status| status.degraded_writes = 1, &["open_files_degraded"], REDUNDANCY),
+            (|status| status.unreviewed_nodes = vec!["n1".to_owned()], &["recovery_unfinished"], None),
+            (|status| set_free_bytes(status, GIB / 20), &["nearly_full"], None),
+            (
+                |status| status.masters[0].room = Some(DiskRoom { warning_bytes: 1, ..DiskRoom::default() }),
+                &["master_disk_low"],
+                None,
+            ),
+            (
+                |status| {
+                    status.default_layout.as_mut().unwrap().code = 0;
+                    status.redundancy[0].spare_chunks = 0;
+                },
+                &["no_code_chunks"],
+                None,
+            ),
+        ],
+    );
+}
+
+#[test]
+fn planned_stop_gets_no_advice_to_remove_the_node() {
+    let advises_removal = |intended: NodeState| {
+        let mut status = healthy();
+        stop_nodes(&mut status, 1, NodeState::Dead);
+        status.nodes[0].intended_state = intended.into();
+        Health::of(&status).problems.iter().any(|problem| problem.message.contains("remove"))
+    };
+    assert!(advises_removal(NodeState::Active) && !advises_removal(NodeState::Maintenance));
+}
+
+#[test]
+fn critical_states_report_their_problems() {
+    check(
+        Level::Critical,
+        &[
+            (
+                |status| status.masters.iter_mut().for_each(|it| it.damaged = true),
+                &["metadata_damaged"],
+                Some(FullRedundancy),
+            ),
+            (|status| stop_nodes(status, 2, NodeState::Dead), &["too_few_nodes", "nodes_down"], Some(Writes)),
+            // Less than a cell is free on each node.
+            (|status| set_free_bytes(status, 1000), &["nodes_full"], Some(Writes)),
+            // All nodes refuse writes although a few cells would fit.
+            (
+                |status| {
+                    set_free_bytes(status, 500_000);
+                    (status.writable_nodes, status.free_bytes) = (0, 0);
+                },
+                &["nodes_full"],
+                Some(Writes),
+            ),
+            (|status| status.shortage = "m1 is full".to_owned(), &["masters_full"], Some(Writes)),
+            (|status| status.older_state = Some(OlderState::default()), &["older_state"], Some(Writes)),
+            (|status| status.lost_blobs = 1, &["files_lost"], Some(FullRedundancy)),
+            (|status| status.redundancy[0].spare_chunks = 0, &["no_spare_chunk"], None),
+        ],
+    );
+}
+
+#[test]
+fn blocker_reports_write_failure_before_lost_files() {
+    let mut status = GetStatusResponse { lost_blobs: 1, lost_keys: vec!["private".to_owned()], ..healthy() };
+    stop_nodes(&mut status, 2, NodeState::Dead);
+    let health = Health::of(&status);
+    assert_eq!(
+        health.blocker(FullRedundancy).unwrap(),
+        "too few writable nodes: 4 available, and the layout needs 5; not writable: n1 (stopped), n2 (stopped)"
+    );
+    assert!(health.messages().all(|message| !message.contains("private")));
+}
+
+#[test]
+fn may_fail_promises_no_more_than_files_and_masters_survive() {
+    let text = |nodes, masters, host: Option<bool>, lost_blobs| {
+        let domain = host.map(|includes_masters| ToleratedDomain { label: "host".to_owned(), includes_masters });
+        let tolerance = Some(Tolerance { nodes, masters, domains: Vec::from_iter(domain), ..Tolerance::default() });
+        let status = GetStatusResponse { lost_blobs, tolerance, ..healthy() };
+        Health::of(&status).may_fail(&status).text("; ")
+    };
+    assert!(text(0, 1, None, 0).starts_with("nothing"));
+    assert_eq!(text(2, 0, None, 0), "2 disks without a master, but no host; writes need 5 working disks");
+    assert!(text(1, 1, Some(false), 0).starts_with("one host without a master, or 1 disk;"));
+    assert!(text(2, 1, Some(true), 0).starts_with("any one host, or 2 disks (at most 1 with a master);"));
+    assert!(text(2, 1, Some(true), 1).starts_with("unknown"));
+}
+
+#[test]
+fn may_fail_accounts_for_shared_hosts_and_drives() {
+    for (disks, level, expected) in [
+        ("a1* a2* a3* a4 a5 a6", None, "2 disks (at most 1 with a master), but no host"),
+        ("a1* a2* a3 b1* b2 b3", Some("host"), "one host other than a, or 2 disks (at most 1 with a master)"),
+        ("a1* a2*= a3*= a4= a5= a6=", None, "nothing: the loss of a disk loses data; limited by directories"),
+        ("a1* a2= a3* a4* a5 a6", Some("drive"), "1 disk, but no host; limited by directories"),
+        ("a1* a2*= a3= b1* b2= b3=", Some("host"), "one host other than a, or 1 disk without a master"),
+    ] {
+        let domain = level.map(|label| ToleratedDomain { label: label.to_owned(), includes_masters: false });
+        let tolerance = Tolerance { nodes: 2, masters: 1, domains: Vec::from_iter(domain), ..Tolerance::default() };
+        let GetStatusResponse { masters, nodes, .. } = cluster(disks);
+        let status = GetStatusResponse { masters, nodes, tolerance: Some(tolerance), ..healthy() };
+        let text = Health::of(&status).may_fail(&status).text("; ");
+        assert!(text.starts_with(expected), "{disks}: {text}");
+    }
+}
+
+#[test]
+fn cluster_is_not_redundant_until_its_masters_have_spread() {
+    let GetStatusResponse { masters, nodes, .. } = cluster("a1* a2* b1* b2 c1 c2");
+    let blocker = Health::of(&GetStatusResponse { masters, nodes, ..healthy() }).blocker(FullRedundancy);
+    assert!(blocker.unwrap().contains("start a master on c-disk1"));
+}
+
+#[test]
+fn moves_without_space_get_no_advice_to_wait() {
+    let limiting_domains = vec!["host c".to_owned()];
+    let status = GetStatusResponse { poorly_spread_segments: 2, unmovable_segments: 1, limiting_domains, ..healthy() };
+    let message = Health::of(&status).blocker(FullRedundancy).unwrap();
+    assert!(message.contains("add disks to host c") && !message.contains("until"), "{message}");
+}
+
+#[test]
+fn json_fields_are_stable() {
+    assert_eq!(
+        serde_json::to_string(&Health::without_status("why")).unwrap(),
+        r#"{"level":"critical","problems":[{"kind":"no_master","level":"critical","message":"the elected master is unavailable: why"}]}"#
+    );
+}
+
+#[test]
+fn node_that_returned_without_its_data_blocks_full_redundancy_at_once() {
+    let mut status = healthy();
+    status.nodes.push(status.nodes[0].clone());
+    let health = Health::of(&status);
+    assert!(health.blocker(Writes).is_none() && health.blocker(FullRedundancy).is_some());
+}
+
+#[test]
+fn aged_count_of_the_history_does_not_hide_a_lack_of_space() {
+    let mut status = healthy();
+    status.history.get_or_insert_default().reclaimable_bytes = status.free_bytes - GIB / 10;
+    assert!(!Health::of(&status).has(ProblemKind::NearlyFull));
+    status.counts_age_s = Some(5);
+    assert!(Health::of(&status).has(ProblemKind::NearlyFull));
+}
+
+#[test]
+fn advice_for_a_lack_of_space_names_noncurrent_versions() {
+    for writable_nodes in [healthy().writable_nodes, 0] {
+        let mut status = healthy();
+        (status.free_bytes, status.writable_nodes) = (0, writable_nodes);
+        for bytes in [0, GIB] {
+            status.versioning.get_or_insert_default().noncurrent_bytes = bytes;
+            let health = Health::of(&status);
+            let advice = health.messages().find(|message| message.contains("delete files")).unwrap();
+            assert_eq!(advice.contains("cairn versions -r"), bytes > 0, "{advice}");
+        }
+    }
+}
+
+#[test]
+fn advice_for_too_few_masters_covers_cairn_server() {
+    for count in [1, 2] {
+        let mut status = healthy();
+        status.masters.truncate(count);
+        assert!(Health::of(&status).messages().any(|message| message.contains("cairn server adds masters")));
+    }
+}

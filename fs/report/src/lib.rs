@@ -1,0 +1,21 @@
+//! How an operation reports to its user: the error type with its exit code, the text form of values, and the
+//! [`Reporter`] that receives warnings and progress. Nothing here prints.
+
+#![allow(missing_docs, reason = "the crate is not part of the public API")]
+
+mod exit_status;
+mod failure;
+mod format;
+mod key_loop;
+mod quoting;
+mod reporter;
+
+pub use exit_status::ExitStatus;
+pub use failure::Failure;
+pub use format::{
+    duration, exact_duration, id_text, locality, master_state, node_state, plural, precise_time, setting_value, size,
+    sort_by_name,
+};
+pub use key_loop::{KeyLoop, stops_every_command, stops_uploads};
+pub use quoting::{escape, quote};
+pub use reporter::{Counter, Reporter, WARNING_PREFIX};

@@ -1,0 +1,183 @@
+//! The server's configuration file, and the values that override it.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use cairn_daemon::config_file;
+use cairn_report::Failure;
+use cairn_topology::ChunkCounts;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use toml::{Table, Value};
+
+use crate::failure::ServerFailure;
+use crate::host_list::HostList;
+use crate::stray_hosts;
+
+/// Maximum number of disks of one host, which the block of ports limits.
+pub(crate) const MAX_DISKS: u16 = 80;
+const DEFAULT_BASE_PORT: u16 = 7000;
+/// Highest base port that leaves space for all ports of a host.
+const MAX_BASE_PORT: u16 = 65_000;
+
+/// The configuration of `cairn server`, as read from `server.toml`.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ServerConfig {
+    /// Names or IP addresses of all hosts, in the same order on each. By default, the
+    /// cluster has one host and listens only on loopback.
+    #[serde(default)]
+    #[schemars(with = "Vec<String>")]
+    pub(crate) hosts: HostList,
+    /// This host's entry in `hosts`. By default, the entry that has an address of this host.
+    pub(crate) host: Option<String>,
+    /// One directory for each disk. The first directory of the first start also holds the master. Paths are relative
+    /// to this file.
+    #[serde(default)]
+    pub(crate) disks: Vec<PathBuf>,
+    /// Directory with `master.pem` and `node.pem` from `cairn security init`, and `administrator.pem` for `s3`.
+    pub(crate) security: Option<PathBuf>,
+    /// Allows a cluster without `security` outside loopback. Anyone who reaches it can read and delete all data.
+    #[serde(default)]
+    pub(crate) insecure: bool,
+    /// File with the key that encrypts new disks and unlocks encrypted ones. It must not be on any of them.
+    pub(crate) encryption_key: Option<PathBuf>,
+    /// Layout of a new cluster, such as `6+3`. By default, the layout follows the numbers of hosts and disks.
+    #[schemars(with = "Option<String>")]
+    pub(crate) layout: Option<ChunkCounts>,
+    /// Runs an S3 gateway on port 9000. It listens only on loopback unless it has a certificate or is `insecure`.
+    #[serde(default)]
+    pub(crate) s3: bool,
+    /// Serves the status page and the metrics, which need no authentication, only on loopback.
+    #[serde(default)]
+    pub(crate) private_http: bool,
+    /// First port of a block of 200. It must be the same on all hosts, and cannot be changed later.
+    #[serde(default = "default_base_port")]
+    pub(crate) base_port: u16,
+    /// Further settings of the master; see `cairn config reference master`.
+    #[serde(default)]
+    #[schemars(with = "BTreeMap<String, serde_json::Value>")]
+    pub(crate) master: Table,
+    /// Further settings of every node; see `cairn config reference node`.
+    #[serde(default)]
+    #[schemars(with = "BTreeMap<String, serde_json::Value>")]
+    pub(crate) node: Table,
+    /// Further settings of the S3 gateway, such as its `buckets` and `keys`; see `cairn config reference s3`.
+    #[serde(default)]
+    #[schemars(with = "BTreeMap<String, serde_json::Value>")]
+    pub(crate) gateway: Table,
+}
+
+fn default_base_port() -> u16 {
+    DEFAULT_BASE_PORT
+}
+
+/// Values that take precedence over those of a [`ServerConfig`]. An empty or false value overrides nothing.
+#[derive(Debug)]
+pub struct ConfigOverrides {
+    pub disks: Vec<PathBuf>,
+    pub hosts: Option<HostList>,
+    pub host: Option<String>,
+    pub security: Option<PathBuf>,
+    pub insecure: bool,
+    pub encryption_key: Option<PathBuf>,
+    pub layout: Option<ChunkCounts>,
+    pub s3: bool,
+    pub base_port: Option<u16>,
+}
+
+impl ConfigOverrides {
+    /// Returns `file` with these values in place of its settings.
+    pub fn apply(self, file: ServerConfig) -> Result<ServerConfig, Failure> {
+        if let Some(hosts) = &self.hosts {
+            stray_hosts::check(hosts, &self.disks, &file.disks)?;
+        }
+        let config = ServerConfig {
+            disks: if self.disks.is_empty() { file.disks } else { self.disks },
+            hosts: self.hosts.unwrap_or(file.hosts),
+            host: self.host.or(file.host),
+            security: self.security.or(file.security),
+            insecure: self.insecure || file.insecure,
+            encryption_key: self.encryption_key.or(file.encryption_key),
+            layout: self.layout.or(file.layout),
+            s3: self.s3 || file.s3,
+            base_port: self.base_port.unwrap_or(file.base_port),
+            ..file
+        };
+        config.relative_to(Path::new(""))
+    }
+}
+
+impl ServerConfig {
+    /// Reads the file, if any, and applies the `CAIRN_SERVER_*` variables.
+    pub fn load(path: Option<&Path>) -> Result<Self, Failure> {
+        let config: Self = config_file::load_daemon(path.unwrap_or(Path::new("/dev/null")), "server")?;
+        config.relative_to(path.and_then(Path::parent).unwrap_or(Path::new("")))
+    }
+
+    /// Formats the file without empty tables, because TOML would refuse an appended table of the same name.
+    pub(crate) fn to_toml(&self) -> String {
+        let all = Table::try_from(self).expect("the configuration has only UTF-8 paths and TOML values");
+        let used = all.into_iter().filter(|(_, value)| value.as_table().is_none_or(|table| !table.is_empty()));
+        used.collect::<Table>().to_string()
+    }
+
+    fn relative_to(mut self, directory: &Path) -> Result<Self, Failure> {
+        for path in self.disks.iter_mut().chain(&mut self.security).chain(&mut self.encryption_key) {
+            *path = absolute(&directory.join(&*path))?;
+        }
+        for key in ["access_key", "tls_certificate", "tls_key", "cache_dir"] {
+            if let Some(Value::String(path)) = self.gateway.get_mut(key) {
+                *path = absolute(&directory.join(&*path))?.display().to_string();
+            }
+        }
+        for key in self.gateway.get_mut("keys").and_then(Value::as_array_mut).into_iter().flatten() {
+            if let Some(Value::String(path)) = key.get_mut("secret_file") {
+                *path = absolute(&directory.join(&*path))?.display().to_string();
+            }
+        }
+        Ok(self)
+    }
+
+    /// Validates the server's own settings without opening any file or socket.
+    pub(crate) fn check(&self) -> Result<(), ServerFailure> {
+        let invalid = |why| Err(ServerFailure::Settings(why));
+        if !(1..=usize::from(MAX_DISKS)).contains(&self.disks.len()) {
+            let count = self.disks.len();
+            return invalid(format!(
+                "{count} disks are listed; list 1 to {MAX_DISKS} directories, as in: cairn server /mnt/disk1 /mnt/disk2"
+            ));
+        }
+        for (index, disk) in self.disks.iter().enumerate() {
+            let path = disk.display().to_string();
+            if path.contains(['{', '*']) {
+                return invalid(format!("{path} is a pattern that no shell has expanded; list each directory"));
+            }
+            if let Some(other) =
+                self.disks[..index].iter().find(|other| other.starts_with(disk) || disk.starts_with(other))
+            {
+                return invalid(format!("{} and {path} overlap; list each disk once", other.display()));
+            }
+        }
+        if !(1..=MAX_BASE_PORT).contains(&self.base_port) {
+            return invalid(format!("the base port {} is out of range; use 1 to {MAX_BASE_PORT}", self.base_port));
+        }
+        Ok(())
+    }
+}
+
+/// Makes a path absolute without accessing it, because its disk may hang. Fails unless it is UTF-8, as TOML requires.
+pub(crate) fn absolute(path: &Path) -> Result<PathBuf, Failure> {
+    let path: PathBuf = std::path::absolute(path).map_err(Failure::file("resolve", path))?.components().collect();
+    if path.to_str().is_none() {
+        return Err(ServerFailure::Settings(format!("{} is not valid UTF-8; rename it", path.display())).into());
+    }
+    Ok(path)
+}
+
+#[test]
+fn tables_can_be_appended_to_a_generated_file() {
+    let generated = toml::from_str::<ServerConfig>("disks = ['/d']").unwrap().to_toml();
+    let edited = format!("{generated}[master]\n[node]\n[gateway]\ninsecure = true\n");
+    assert!(toml::from_str::<ServerConfig>(&edited).unwrap().gateway.contains_key("insecure"));
+}

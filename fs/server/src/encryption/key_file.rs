@@ -1,0 +1,89 @@
+//! The file of `--encryption-key`.
+
+use std::fmt;
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use super::fscrypt::MAX_KEY_BYTES;
+use crate::device::device_of;
+use crate::failure::ServerFailure;
+
+/// Maximum number of keys in a file. Each key that is tried on a disk counts against the user's quota in the kernel.
+const MAX_KEYS: usize = 4;
+const MAX_FILE_BYTES: u64 = 4096;
+const KEY_SIZES_BYTES: [usize; 2] = [32, MAX_KEY_BYTES];
+
+/// The keys of a host's disks.
+#[derive(Clone)]
+pub(crate) struct KeyFile {
+    pub(crate) path: PathBuf,
+    /// The device that stores the file.
+    pub(super) device: PathBuf,
+    pub(crate) contents: Vec<u8>,
+    /// The first key encrypts new disks. The others only unlock disks.
+    pub(super) keys: Vec<Vec<u8>>,
+}
+
+impl KeyFile {
+    pub(crate) fn read(path: &Path) -> Result<Self, ServerFailure> {
+        let (mut contents, name) = (Vec::new(), path.display());
+        let read = File::open(path).and_then(|file| file.take(MAX_FILE_BYTES).read_to_end(&mut contents));
+        // This is not a usage error, so that systemd retries until the file appears.
+        let device = read.and_then(|_| device_of(path)).map_err(|error| {
+            ServerFailure::Disk(format!(
+                "cannot read the encryption key {name}: {error}; provide the file, and let the server's user read it"
+            ))
+        })?;
+        let keys = parse(&contents).ok_or_else(|| {
+            ServerFailure::Settings(format!(
+                "{name} is not an encryption key: it needs 32 or 64 random bytes, or up to {MAX_KEYS} lines with such \
+                 keys in hexadecimal; restore the file, or create a key for new disks with: openssl rand -hex 64"
+            ))
+        })?;
+        Ok(Self { path: path.to_owned(), device, contents, keys })
+    }
+
+    /// Returns the file as it will be once it is copied to `path` on `device`.
+    pub(crate) fn stored_at(self, path: &Path, device: PathBuf) -> Self {
+        Self { path: path.to_owned(), device, ..self }
+    }
+
+    /// Returns whether this file has every key of `other`.
+    pub(crate) fn includes(&self, other: &Self) -> bool {
+        other.keys.iter().all(|key| self.keys.contains(key))
+    }
+}
+
+/// Omits the keys.
+impl fmt::Debug for KeyFile {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("KeyFile").field("path", &self.path).finish_non_exhaustive()
+    }
+}
+
+/// Refuses any text that is not hexadecimal, because the kernel does not stretch a password.
+fn parse(contents: &[u8]) -> Option<Vec<Vec<u8>>> {
+    let keys: Vec<Vec<u8>> = match str::from_utf8(contents) {
+        Ok(text) => text.split_whitespace().map(decode_hex).collect::<Option<_>>()?,
+        Err(_) => vec![contents.to_vec()],
+    };
+    let is_valid = (1..=MAX_KEYS).contains(&keys.len()) && keys.iter().all(|key| KEY_SIZES_BYTES.contains(&key.len()));
+    is_valid.then_some(keys)
+}
+
+fn decode_hex(text: &str) -> Option<Vec<u8>> {
+    let digits: Vec<u32> = text.chars().map(|digit| digit.to_digit(16)).collect::<Option<_>>()?;
+    digits.chunks(2).map(|pair| u8::try_from(pair[0] * 16 + pair.get(1)?).ok()).collect()
+}
+
+#[test]
+fn encryption_keys_are_raw_or_hexadecimal_and_never_passwords() {
+    assert_eq!(parse(&[0xfe; 64]), Some(vec![vec![0xfe; 64]]));
+    let two = format!("{}\r\n\n{}", "fE".repeat(64), "01".repeat(32));
+    assert_eq!(parse(two.as_bytes()), Some(vec![vec![0xfe; 64], vec![1; 32]]));
+    for text in [String::new(), "password".repeat(4), "a".repeat(65), "\0".repeat(64), format!("{two}\n").repeat(3)] {
+        assert_eq!(parse(text.as_bytes()), None, "{text}");
+    }
+    assert_eq!(parse(&[0xfe; 65]), None);
+}

@@ -1,0 +1,128 @@
+//! The only message between servers: each writes its greeting as JSON to every connection, and reads nothing.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_proto::transport::AcceptRetry;
+use cairn_topology::ChunkCounts;
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Notify, watch};
+use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::failure::ServerFailure;
+use crate::host::{Host, Port, local_address};
+use crate::host_list::HostList;
+use crate::label::HostRecord;
+
+/// Timeout for sending or fetching a greeting. A host that is down delays another's start by this much.
+const GREETING_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum size of a greeting, enough for the longest list of hosts.
+const GREETING_LIMIT_BYTES: u64 = 128 << 10;
+
+/// A server's description of itself. It is not authenticated; see `fs/docs/reference/security.md`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Greeting {
+    /// The host's id, which version 0.4.0 does not send.
+    pub(crate) id: Option<String>,
+    pub(crate) host: String,
+    pub(crate) hosts: HostList,
+    pub(crate) cluster: Option<String>,
+    pub(crate) disks: u8,
+    /// The layout in the server's configuration.
+    pub(crate) layout: Option<ChunkCounts>,
+}
+
+impl Greeting {
+    pub(crate) fn new(record: &HostRecord, layout: Option<ChunkCounts>) -> Self {
+        let disks = record.disks.len().try_into().expect("the configuration limits the number of disks");
+        Self {
+            id: Some(record.id().to_owned()),
+            host: record.name.clone(),
+            hosts: record.hosts.clone(),
+            cluster: record.cluster.clone(),
+            disks,
+            layout,
+        }
+    }
+
+    /// Returns true if the sender is the host of `record`, or a copy of it. A host without an id was never renamed.
+    pub(crate) fn is_from(&self, record: &HostRecord) -> bool {
+        self.cluster == record.cluster && self.id.as_ref().map_or(self.host == record.name, |id| id == record.id())
+    }
+}
+
+/// Serves this host's greeting until the returned task is dropped. Notifies `greeted` of each connection.
+pub(crate) async fn serve(
+    host: &Host,
+    record: watch::Receiver<HostRecord>,
+    greeted: Arc<Notify>,
+) -> Result<AbortOnDropHandle<()>, ServerFailure> {
+    let (address, layout) = (host.listen(Port::Greeting), host.config.layout);
+    let listener = TcpListener::bind(address).await.map_err(|error| {
+        ServerFailure::Hosts(format!(
+            "cannot listen on {address}: {error}; check whether a server is already running, or give a new cluster \
+             other ports with --base-port"
+        ))
+    })?;
+    Ok(AbortOnDropHandle::new(tokio::spawn(async move {
+        let mut retry = AcceptRetry::new("greeting");
+        loop {
+            let (mut stream, _) = retry.accept(|| listener.accept()).await;
+            greeted.notify_one();
+            let sent = async {
+                let text = serde_json::to_vec(&Greeting::new(&record.borrow(), layout))?;
+                timeout(GREETING_TIMEOUT, stream.write_all(&text)).await?
+            };
+            if let Err(error) = sent.await {
+                tracing::debug!(%error, "cannot greet another server");
+            }
+        }
+    })))
+}
+
+/// Fetches the greetings of all other hosts. Returns them, and the error of each host that did not respond.
+pub(crate) async fn fetch_all(host: &Host) -> (Vec<Greeting>, Vec<String>) {
+    let others = host.config.hosts.all().iter().filter(|name| **name != host.name);
+    let responses = others.map(async |name| {
+        let address = host.address(name, Port::Greeting);
+        let response = timeout(GREETING_TIMEOUT, fetch(&address)).await;
+        response.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(|error| format!("{address}: {error}"))
+    });
+    let (mut greetings, mut errors) = (Vec::new(), Vec::new());
+    for response in join_all(responses).await {
+        match response {
+            Ok(greeting) => greetings.push(greeting),
+            Err(error) => errors.push(error),
+        }
+    }
+    (greetings, errors)
+}
+
+/// Fetches the greetings of the hosts of `records` that still run on other machines, at addresses that are not listed.
+pub(crate) async fn fetch_unlisted(host: &Host, records: &[&HostRecord]) -> Vec<Greeting> {
+    let names = records.iter().map(|record| &record.name).filter(|name| !host.config.hosts.all().contains(name));
+    let greetings = names.collect::<BTreeSet<_>>().into_iter().map(|name| fetch_remote(host, name));
+    let greetings = join_all(greetings).await.into_iter().flatten();
+    greetings.filter(|greeting| records.iter().any(|record| greeting.is_from(record))).collect()
+}
+
+/// Returns the greeting of the server at `name`, if that is not an address of this machine and a server responds.
+pub(crate) async fn fetch_remote(host: &Host, name: &str) -> Option<Greeting> {
+    let fetched = async {
+        local_address(name).await.err()?;
+        fetch(&host.address(name, Port::Greeting)).await.ok()
+    };
+    timeout(GREETING_TIMEOUT, fetched).await.ok()?
+}
+
+async fn fetch(address: &str) -> io::Result<Greeting> {
+    let mut text = Vec::new();
+    TcpStream::connect(address).await?.take(GREETING_LIMIT_BYTES).read_to_end(&mut text).await?;
+    serde_json::from_slice(&text).map_err(|_| io::Error::other("the response is not from cairn server"))
+}

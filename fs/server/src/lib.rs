@@ -1,0 +1,71 @@
+//! The supervisor behind `cairn server`, which runs all daemons of one host of a production cluster.
+//!
+//! [`serve`] labels the disks, starts and restarts the daemons, moves the masters and backs up the metadata.
+//! [`install()`], [`recover`] and [`replace_disk`] are the administrative operations on the same disks.
+
+#![allow(missing_docs, reason = "the crate is not part of the public API")]
+
+mod agreement;
+mod arrival;
+mod backups;
+mod config;
+mod daemon;
+mod daemon_config;
+mod device;
+mod disk;
+mod disk_plan;
+mod drives;
+mod encryption;
+mod failure;
+mod generation;
+mod greeting;
+mod host;
+mod host_list;
+mod install;
+mod label;
+mod master;
+mod master_directory;
+mod master_ports;
+mod membership;
+mod ownership;
+mod recovery;
+mod relay;
+mod replacement;
+mod retry;
+mod startup;
+mod state;
+mod stray_hosts;
+mod summary;
+mod supervisor;
+mod upkeep;
+
+use cairn_daemon::process::StopSignals;
+use cairn_report::Failure;
+
+use daemon::Launcher;
+use host::Host;
+
+pub use config::{ConfigOverrides, ServerConfig};
+pub use daemon::ServerOutput;
+pub use host_list::{HostList, parse_host};
+pub use install::{CONFIG_FILE, install};
+pub use recovery::{MetadataOrigin, Recovery, recover};
+pub use replacement::replace_disk;
+
+/// Runs this host's daemons until a stop signal. Must run on the main thread, with which the daemons die.
+pub async fn serve(config: ServerConfig, output: ServerOutput) -> Result<(), Failure> {
+    let launcher = Launcher::new(output)?;
+    let mut signals = StopSignals::listen()?;
+    let state = tokio::select! {
+        state = Box::pin(startup::start(config)) => state?,
+        () = signals.next() => return Ok(()),
+    };
+    Box::pin(supervisor::run(&state, &launcher, signals.first())).await
+}
+
+/// Fails if a server cannot start with `config` on this host. Does not access the disks or the other hosts.
+pub async fn check(config: ServerConfig) -> Result<(), Failure> {
+    let host = Host::resolve(config).await?;
+    host.disks()?;
+    daemon_config::check(&host)
+}

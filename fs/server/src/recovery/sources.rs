@@ -1,0 +1,218 @@
+//! The copies of the metadata on this host: masters, former masters and backups.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use cairn_daemon::open_failure;
+use cairn_master::store::{BackupReader, OpenError, ReadError, RecoverError, StateError, Survivor, UnpackError};
+use cairn_master::{BackupContents, RunError, inspect_survivor, recover_survivor, restore_and_list_s3_keys};
+use cairn_proto::ids::{AccessKeyId, ClusterId};
+use cairn_report::{Failure, Reporter};
+
+use super::workspace::{LabelledDisk, Workspace, copy_master};
+use crate::backups::{self, Position};
+use crate::disk::{MASTER_DIR, read_identity};
+use crate::generation::generation_of;
+use crate::master_directory::{self, Identity, REMOVED_DIR};
+
+/// The source from which the new master was built.
+#[derive(Debug)]
+pub enum MetadataOrigin {
+    Master {
+        path: PathBuf,
+        /// The names of the other members of its group.
+        excluded: Vec<String>,
+    },
+    Backup {
+        path: PathBuf,
+        contents: BackupContents,
+        /// The access keys that have an S3 secret in the backup.
+        s3_keys: Vec<AccessKeyId>,
+    },
+}
+
+/// One copy of the metadata.
+pub(super) struct Source {
+    path: PathBuf,
+    position: Position,
+    kind: Kind,
+}
+
+enum Kind {
+    /// A backup, which is already open if the operator has named it.
+    Backup(Option<BackupReader>),
+    Master {
+        survivor: Survivor,
+        /// The name of its verified copy in the workspace.
+        copy: String,
+        is_removed: bool,
+    },
+}
+
+/// All sources on this host's disks.
+#[derive(Default)]
+pub(super) struct Sources {
+    all: Vec<Source>,
+    /// The latest generation of any source, including damaged masters.
+    pub(super) generation: u64,
+}
+
+impl Source {
+    /// Opens the backup that the operator has named.
+    pub(super) fn named(path: &Path) -> Result<Self, Failure> {
+        let position = Position::read(path).map_err(|error| open_failure(path, error))?;
+        Ok(Self { path: path.to_owned(), position, kind: Kind::Backup(Some(open(path)?)) })
+    }
+
+    pub(super) fn generation(&self) -> u64 {
+        self.position.generation
+    }
+
+    /// Builds master `id` in the workspace, and returns its directory.
+    pub(super) async fn build(
+        self,
+        workspace: &Workspace<'_>,
+        cluster: ClusterId,
+        id: u64,
+    ) -> Result<(PathBuf, MetadataOrigin), Failure> {
+        let Self { path, kind, .. } = self;
+        match kind {
+            Kind::Master { survivor, copy, .. } => {
+                let config = workspace.config(&copy, id)?;
+                recover_survivor(&config, &survivor).await.map_err(Failure::other)?;
+                Ok((config.dir, MetadataOrigin::Master { path, excluded: survivor.peers() }))
+            }
+            Kind::Backup(reader) => {
+                let config = workspace.config("backup", id)?;
+                let restored = restore_and_list_s3_keys(&config, reader.map_or_else(|| open(&path), Ok)?).await;
+                let (contents, s3_keys) = restored.map_err(|error| match error {
+                    RunError::Recover(RecoverError::Backup(
+                        why @ (UnpackError::Damaged { .. } | UnpackError::Read(_)),
+                    )) => Failure::Backup { path: path.clone(), why: format!("{why}; use another backup") },
+                    error => Failure::other(error),
+                })?;
+                if contents.cluster != Some(cluster) {
+                    let path = path.display();
+                    return Err(Failure::usage(format!("{path} is a backup of another cluster; use one of {cluster}")));
+                }
+                Ok((config.dir, MetadataOrigin::Backup { path, contents, s3_keys }))
+            }
+        }
+    }
+}
+
+fn open(path: &Path) -> Result<BackupReader, Failure> {
+    BackupReader::open(path).map_err(|error| open_failure(path, error))
+}
+
+impl Sources {
+    /// Lists the backups, and copies and verifies the masters. Skips damaged sources with a warning.
+    pub(super) async fn find(
+        workspace: &Workspace<'_>,
+        disks: &[LabelledDisk],
+        cluster: ClusterId,
+    ) -> Result<Self, Failure> {
+        let mut sources = Self::default();
+        for (number, disk) in disks.iter().enumerate() {
+            let listed = backups::list(&disk.root, cluster).map_err(Failure::file("list the backups on", &disk.root));
+            for backup in skip_damage(workspace.reporter, listed)?.into_iter().flatten() {
+                let Some(position) = backup.position else {
+                    workspace
+                        .reporter
+                        .warning(&format_args!("skipping {}, which is unreadable", backup.path.display()));
+                    continue;
+                };
+                sources.generation = sources.generation.max(position.generation);
+                sources.all.push(Source { path: backup.path, position, kind: Kind::Backup(None) });
+            }
+            // An interrupted recovery may have moved the only survivor aside.
+            for directory in [REMOVED_DIR, MASTER_DIR] {
+                let copy = format!("{number}-{directory}");
+                skip_damage(workspace.reporter, sources.add_master(workspace, disk, directory, copy, cluster).await)?;
+            }
+        }
+        Ok(sources)
+    }
+
+    async fn add_master(
+        &mut self,
+        workspace: &Workspace<'_>,
+        disk: &LabelledDisk,
+        directory: &str,
+        copy: String,
+        cluster: ClusterId,
+    ) -> Result<(), Failure> {
+        let path = disk.root.join(directory);
+        let identity = read_identity::<Identity>(&disk.root, directory).map_err(Failure::file("read", &path))?;
+        let Some(identity) = identity.filter(|identity| identity.cluster == Some(cluster.to_string())) else {
+            return Ok(());
+        };
+        let generation = generation_of(identity.master);
+        self.generation = self.generation.max(generation);
+        let config = workspace.config(&copy, identity.master)?;
+        copy_master(&path, &config.dir).map_err(Failure::file("copy", &path))?;
+        let inspected = inspect_survivor(&config).await;
+        let survivor = inspected.map_err(|error| unreadable_master(&path, error))?;
+        let is_removed = directory == REMOVED_DIR || master_directory::is_removed(&disk.disk).await?;
+        let position = Position { generation, index: survivor.last_index };
+        self.all.push(Source { path, position, kind: Kind::Master { survivor, copy, is_removed } });
+        Ok(())
+    }
+
+    /// Returns the intact masters that are neither removed nor superseded.
+    pub(super) fn members(&self) -> Vec<&Survivor> {
+        let current = self.all.iter().filter(|source| source.generation() == self.generation);
+        let members = current.filter_map(|source| match &source.kind {
+            Kind::Master { survivor, is_removed: false, .. } => Some(survivor),
+            _ => None,
+        });
+        members.collect()
+    }
+
+    /// Builds master `id` from the newest source that is intact.
+    pub(super) async fn build_newest(
+        &mut self,
+        workspace: &Workspace<'_>,
+        cluster: ClusterId,
+        id: u64,
+    ) -> Result<(PathBuf, MetadataOrigin), Failure> {
+        self.all.sort_by_key(|source| (source.position, matches!(source.kind, Kind::Master { .. })));
+        while let Some(source) = self.all.pop() {
+            if let Some(built) = skip_damage(workspace.reporter, source.build(workspace, cluster, id).await)? {
+                return Ok(built);
+            }
+        }
+        Err(Failure::NotFound(
+            "this host has no intact master and no backup of the metadata; run this command on another host, or pass \
+             --backup FILE"
+                .to_owned(),
+        ))
+    }
+}
+
+/// Attributes an error in a master's copy to the original at `path`, unless the workspace is full.
+fn unreadable_master(path: &Path, error: RunError) -> Failure {
+    match error {
+        RunError::Recover(RecoverError::Open(OpenError::State(StateError::Database(ReadError::DiskFull {
+            ..
+        })))) => Failure::other(error),
+        RunError::Recover(RecoverError::Open(OpenError::Log(source))) => Failure::file("read the log of", path)(source),
+        _ => Failure::Backup { path: path.to_owned(), why: error.to_string() },
+    }
+}
+
+/// Converts the error of a damaged source to a warning. A lack of space or rights must not select older metadata.
+fn skip_damage<T>(reporter: &dyn Reporter, result: Result<T, Failure>) -> Result<Option<T>, Failure> {
+    const CURABLE: [ErrorKind; 3] = [ErrorKind::StorageFull, ErrorKind::QuotaExceeded, ErrorKind::PermissionDenied];
+    let is_damage = |failure: &Failure| match failure {
+        Failure::File { source, .. } => !CURABLE.contains(&source.kind()),
+        other => matches!(other, Failure::Backup { .. }),
+    };
+    match result {
+        Err(failure) if is_damage(&failure) => {
+            reporter.warning(&format_args!("skipping a copy of the metadata: {failure}"));
+            Ok(None)
+        }
+        result => result.map(Some),
+    }
+}

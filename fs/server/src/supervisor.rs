@@ -1,0 +1,186 @@
+//! Runs the daemons of a host independently of each other, and stops them in order.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use cairn_daemon::process::notify_ready;
+use cairn_proto::wire::StatusScope;
+use cairn_report::Failure;
+use futures_util::future::{join, join_all};
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::daemon::{DISK_POLL_INTERVAL, Daemon, Launcher, wait_until_unmounted};
+use crate::disk::{NODE_DIR, read_identity};
+use crate::failure::ServerFailure;
+use crate::host::Port;
+use crate::master::Master;
+use crate::master_ports::MasterPorts;
+use crate::membership::{self, Views};
+use crate::retry::ProblemLog;
+use crate::state::ServerState;
+use crate::{backups, daemon_config, upkeep};
+
+/// Maximum delay of the server's start notification. It is well below systemd's timeout, which would stop all daemons.
+const START_TIMEOUT: Duration = Duration::from_secs(40);
+/// Interval between checks of whether the nodes of new disks have registered.
+const REGISTRATION_POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Runs all daemons until `stop`. The gateway stops first, so that it can finish its writes. The nodes stop next, while
+/// they can still announce their planned stop to the master.
+pub(crate) async fn run(
+    state: &ServerState,
+    launcher: &Launcher,
+    stop: impl Future<Output = ()>,
+) -> Result<(), Failure> {
+    let [gateway_started, stop_gateway, stop_nodes, stop_master] = std::array::from_fn(|_| CancellationToken::new());
+    let views = Views::default();
+    let ports = MasterPorts::new(&state.host, &views);
+    let background = async {
+        let labels = join_all(state.disks.keys().map(|number| keep_label_current(state, *number)));
+        tokio::select! {
+            () = stop => {}
+            ((), ()) = Box::pin(join(membership::run(state, &views), ports.forward())) => {}
+            _ = labels => {}
+            () = Box::pin(backups::run(state)) => {}
+            ((), ()) = join(Box::pin(report_start(state, &gateway_started)), upkeep::run(state, &launcher.output)) => {}
+        }
+        tracing::info!("stopping the daemons");
+        stop_gateway.cancel();
+    };
+    let gateway = async {
+        let daemon = state.host.config.s3.then_some(Gateway { state, started: &gateway_started });
+        let results = supervise_all(launcher, daemon, &stop_gateway).await;
+        stop_nodes.cancel();
+        results
+    };
+    let nodes = async {
+        let results =
+            supervise_all(launcher, state.disks.keys().map(|&number| Node { state, number }), &stop_nodes).await;
+        stop_master.cancel();
+        results
+    };
+    let masters = state.disks.keys().map(|number| Master::new(state, &views, &ports, *number));
+    let ((), gateway, nodes, master) =
+        tokio::join!(background, gateway, nodes, supervise_all(launcher, masters, &stop_master));
+    let errors = [gateway, nodes, master].concat();
+    if errors.is_empty() { Ok(()) } else { Err(ServerFailure::Daemon(errors.join("; ")).into()) }
+}
+
+/// Notifies the service manager once the gateway listens and the masters know the nodes of all new disks.
+async fn report_start(state: &ServerState, gateway_started: &CancellationToken) {
+    let started = async {
+        if state.host.config.s3 {
+            gateway_started.cancelled().await;
+        }
+        while !state.new_disks.is_empty() && !are_new_disks_registered(state).await {
+            sleep(REGISTRATION_POLL_INTERVAL).await;
+        }
+    };
+    if timeout(START_TIMEOUT, started).await.is_err() {
+        tracing::warn!("the gateway or the node of a new disk is still starting; check its log lines and cairn status");
+    }
+    notify_ready();
+}
+
+async fn are_new_disks_registered(state: &ServerState) -> bool {
+    // `upkeep` reports an unreachable cluster.
+    let Ok(status) = state.client.status_for(StatusScope::Health).await else { return false };
+    state.new_disks.iter().all(|number| {
+        let address = state.host.address(&state.host.name, Port::Node(*number));
+        status.nodes.iter().any(|node| node.address == address)
+    })
+}
+
+/// Runs `daemons` until `stop`, and returns the errors in stopping them.
+async fn supervise_all<D: Daemon>(
+    launcher: &Launcher,
+    daemons: impl IntoIterator<Item = D>,
+    stop: &CancellationToken,
+) -> Vec<String> {
+    let results = join_all(daemons.into_iter().map(|daemon| launcher.supervise(daemon, stop))).await;
+    stop.cancelled().await;
+    results.into_iter().filter_map(Result::err).map(|failure| failure.to_string()).collect()
+}
+
+/// Copies each version of the host's record to one disk, as soon as that disk is usable. Never returns.
+async fn keep_label_current(state: &ServerState, number: u16) {
+    let (mut record, mut problems) = (state.record.subscribe(), ProblemLog::default());
+    loop {
+        // The node's supervisor reports an unusable disk.
+        if let Ok(disk) = state.usable_disk(number).await {
+            let label = record.borrow_and_update().label(number);
+            match disk.update_label(label).await {
+                Ok(()) => {
+                    record.changed().await.expect("`state` owns the sender");
+                    continue;
+                }
+                Err(failure) => problems.warn(failure),
+            }
+        }
+        sleep(DISK_POLL_INTERVAL).await;
+    }
+}
+
+struct Node<'a> {
+    state: &'a ServerState,
+    number: u16,
+}
+
+impl Daemon for Node<'_> {
+    const COMMAND: &'static str = "node";
+
+    fn name(&self) -> String {
+        format!("disk{}", self.number)
+    }
+
+    async fn prepare(&self) -> Result<PathBuf, Failure> {
+        let disk = self.state.usable_disk(self.number).await?;
+        if disk.access("read", |path| read_identity::<toml::Table>(path, NODE_DIR)).await?.is_none() {
+            self.state.started.notify_one();
+        }
+        let name = self.state.record.borrow().node_name(self.number);
+        let drive = self.state.drives.record(self.number, disk.device().await?);
+        let config = daemon_config::node(&self.state.host, &disk.root(), self.number, &name, drive);
+        Ok(disk.write_config(Self::COMMAND, config.to_string()).await?)
+    }
+
+    async fn monitor(&self, config: PathBuf) -> Failure {
+        wait_until_unmounted(&self.state.disks[&self.number], config).await
+    }
+}
+
+struct Gateway<'a> {
+    state: &'a ServerState,
+    started: &'a CancellationToken,
+}
+
+impl Daemon for Gateway<'_> {
+    const COMMAND: &'static str = "s3";
+
+    fn name(&self) -> String {
+        Self::COMMAND.to_owned()
+    }
+
+    /// Writes the configuration to the first disk that works.
+    async fn prepare(&self) -> Result<PathBuf, Failure> {
+        let (config, mut errors) = (daemon_config::gateway(&self.state.host), Vec::new());
+        for number in self.state.disks.keys() {
+            match async { self.state.usable_disk(*number).await?.write_config(Self::COMMAND, config.to_string()).await }
+                .await
+            {
+                Ok(path) => return Ok(path),
+                Err(failure) => errors.push(failure.to_string()),
+            }
+        }
+        Err(ServerFailure::Disk(errors.join("; ")).into())
+    }
+
+    async fn monitor(&self, _: PathBuf) -> Failure {
+        std::future::pending().await
+    }
+
+    fn start_token(&self) -> Option<CancellationToken> {
+        Some(self.started.clone())
+    }
+}

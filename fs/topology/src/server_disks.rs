@@ -1,0 +1,69 @@
+//! The disks of `cairn server` in a cluster's status, and the masters on them.
+
+use std::collections::BTreeMap;
+
+use cairn_proto::wire::{GetStatusResponse, MasterStatus, NodeInfo, NodeState};
+
+use crate::layout::{host_in, host_of};
+
+/// The key of the locality label that is equal for a host's directories on one physical disk. Its value is `disk<N>`.
+pub const DRIVE_LABEL: &str = "drive";
+
+/// A directory that a server lists as a disk.
+#[derive(Debug, Clone, Copy)]
+pub struct ServerDisk<'a> {
+    pub node: &'a NodeInfo,
+    pub host: &'a str,
+    pub number: u16,
+    /// Equal for the host's directories on one physical disk.
+    pub drive: u16,
+}
+
+impl<'a> ServerDisk<'a> {
+    /// Returns all disks. A replaced disk is represented by its new node.
+    pub fn all(status: &'a GetStatusResponse) -> Vec<Self> {
+        let mut disks: Vec<Self> = status.nodes.iter().filter_map(Self::of).collect();
+        disks.sort_by_key(|disk| (disk.node.state() != NodeState::Dead, disk.node.state() != NodeState::Suspect));
+        disks.into_iter().map(|disk| (&disk.node.name, disk)).collect::<BTreeMap<_, _>>().into_values().collect()
+    }
+
+    /// Returns `None` for a separately run node.
+    pub fn of(node: &'a NodeInfo) -> Option<Self> {
+        let label = |key| node.locality.iter().find(|label| label.key == key);
+        let number = label("host").and(number_in(&node.name))?;
+        let drive = label(DRIVE_LABEL).and_then(|label| number_in(&label.value)).unwrap_or(number);
+        Some(Self { node, host: host_of(node), number, drive })
+    }
+
+    pub fn holds(&self, master: &MasterStatus) -> bool {
+        master.name == master_name(self.host, self.number, &self.node.name)
+    }
+
+    pub fn is_leaving(&self) -> bool {
+        self.node.intended_state() == NodeState::Draining
+    }
+
+    pub fn is_working(&self) -> bool {
+        self.node.state() == NodeState::Active && self.node.offline_devices.is_empty()
+    }
+
+    /// Returns true if the disk or its host is down, other than for a planned stop.
+    pub(crate) fn has_failed(&self) -> bool {
+        (self.node.state() == NodeState::Dead || !self.node.offline_devices.is_empty())
+            && self.node.intended_state() != NodeState::Maintenance
+    }
+}
+
+/// Returns the name of the master on a host's disk `number`, whose node is named `node`.
+pub fn master_name<'a>(host: &'a str, number: u16, node: &'a str) -> &'a str {
+    if number == 1 { host } else { node }
+}
+
+/// Returns false for a separately run master.
+pub fn is_server_master(master: &MasterStatus) -> bool {
+    master.name == host_in(&master.address) || number_in(&master.name).is_some()
+}
+
+fn number_in(name: &str) -> Option<u16> {
+    name.rsplit_once("disk")?.1.parse().ok()
+}

@@ -1,0 +1,155 @@
+//! Listings as streams in key order, for commands that work on any number of keys with bounded memory.
+
+use std::collections::BTreeMap;
+use std::pin::Pin;
+
+use cairn_client::{Client, ClientError, FormerKeys, KeyView};
+use cairn_proto::records::{DELIMITER, Key, StampedEntry, escape_pattern, parent_markers};
+use futures_util::stream::{self, LocalBoxStream};
+use futures_util::{StreamExt, TryStreamExt};
+
+/// Number of keys in one list request, and in one batch of work.
+const PAGE_KEYS: u32 = 1000;
+/// Number of keys that a command examines or changes concurrently.
+pub const CONCURRENT_KEYS: usize = 64;
+
+/// Keys in ascending order, each with a value.
+pub type Keys<'a, T> = LocalBoxStream<'a, Result<(Key, T), ClientError>>;
+/// Groups of keys. The keys of one group may be changed concurrently.
+pub(crate) type Batches<'a, T> = LocalBoxStream<'a, Result<Vec<(Key, T)>, ClientError>>;
+
+/// Returns whether `key` is the marker of a directory.
+pub fn is_marker(key: &Key) -> bool {
+    key.as_str().ends_with(DELIMITER)
+}
+
+/// Returns the key prefix of the directory `name`, which may lack the final `/`. An empty name is the top level.
+pub fn directory_prefix(name: &str) -> String {
+    if name.is_empty() || name.ends_with(DELIMITER) { name.to_owned() } else { format!("{name}{DELIMITER}") }
+}
+
+/// Returns the pattern for the keys below a directory, without its marker.
+pub fn contents_pattern(marker: &str) -> String {
+    format!("{}?*", escape_pattern(marker))
+}
+
+/// Lists the keys of `view` that match `pattern`.
+pub fn entries<'a>(view: &'a KeyView, pattern: &'a str) -> Keys<'a, StampedEntry> {
+    paged(move |after| async move {
+        let page = view.list(pattern, after.as_ref(), PAGE_KEYS).await?;
+        Ok((page.keys, page.continue_after))
+    })
+}
+
+/// Lists the matching keys that have former or refused versions.
+pub fn keys_in_history<'a>(client: &'a Client, pattern: &'a str) -> Keys<'a, ()> {
+    let [former, refused] = [FormerKeys::WithVersions, FormerKeys::WithRefusedVersions].map(|selection| {
+        paged(move |after| async move {
+            let page = client.former_keys(selection, pattern, after.as_ref()).await?;
+            Ok((page.versions.into_iter().map(|version| (version.key, ())).collect(), page.continue_after))
+        })
+    });
+    merge(former, refused).map_ok(|(key, _)| (key, ())).boxed_local()
+}
+
+/// Joins the pages that `fetch` returns for a cursor, each with the next cursor.
+pub(crate) fn paged<'a, T: 'a, Page>(fetch: impl Fn(Option<Key>) -> Page + 'a) -> Keys<'a, T>
+where
+    Page: Future<Output = Result<(Vec<(Key, T)>, Option<Key>), ClientError>> + 'a,
+{
+    let pages = stream::try_unfold((Some(fetch(None)), fetch), |(page, fetch)| async move {
+        let Some(page) = page else { return Ok::<_, ClientError>(None) };
+        let (keys, cursor) = page.await?;
+        Ok(Some((stream::iter(keys).map(Ok), (cursor.map(|last| fetch(Some(last))), fetch))))
+    });
+    pages.try_flatten().boxed_local()
+}
+
+/// Returns each key of either stream once, with its value in each.
+pub fn merge<'a, A: 'a, B: 'a>(left: Keys<'a, A>, right: Keys<'a, B>) -> Keys<'a, (Option<A>, Option<B>)> {
+    // An error has no key, so it sorts first.
+    fn key_of<T>(item: &Result<(Key, T), ClientError>) -> Option<Key> {
+        item.as_ref().ok().map(|(key, _)| key.clone())
+    }
+    let merged = stream::try_unfold((left.peekable(), right.peekable()), |(mut left, mut right)| async move {
+        let heads = [Pin::new(&mut left).peek().await.map(key_of), Pin::new(&mut right).peek().await.map(key_of)];
+        let first = heads.into_iter().flatten().min().flatten();
+        let one = Pin::new(&mut left).next_if(|item| key_of(item) == first).await.transpose()?;
+        let other = Pin::new(&mut right).next_if(|item| key_of(item) == first).await.transpose()?;
+        let values = (one.map(|(_, value)| value), other.map(|(_, value)| value));
+        Ok::<_, ClientError>(first.map(|key| ((key, values), (left, right))))
+    });
+    merged.boxed_local()
+}
+
+/// Groups keys by the number of directories above them, outermost first.
+pub(crate) fn by_depth<T>(keys: impl IntoIterator<Item = (Key, T)>) -> Vec<Vec<(Key, T)>> {
+    let mut groups: BTreeMap<usize, Vec<_>> = BTreeMap::new();
+    for (key, value) in keys {
+        let depth = parent_markers(key.as_str()).count();
+        groups.entry(depth).or_default().push((key, value));
+    }
+    groups.into_values().collect()
+}
+
+/// Returns batches in which each marker precedes the keys below it.
+pub(crate) fn parents_first<'a, T: 'a>(keys: Keys<'a, T>) -> Batches<'a, T> {
+    pages(keys).map_ok(|page| stream::iter(by_depth(page)).map(Ok)).try_flatten().boxed_local()
+}
+
+/// Returns batches in which each marker follows the keys below it.
+pub fn children_first<'a, T: 'a>(keys: Keys<'a, T>) -> Batches<'a, T> {
+    let mut pending: Vec<(Key, T)> = Vec::new();
+    let batches = pages(keys).chain(stream::iter([Ok(Vec::new())])).map_ok(move |page| {
+        // Only the directories of a page's last key can continue on the next page.
+        let last = page.last().map(|(key, _)| key.to_string()).unwrap_or_default();
+        pending.extend(page);
+        let complete = pending.extract_if(.., |(key, _)| !is_marker(key) || !last.starts_with(key.as_str()));
+        stream::iter(by_depth(complete).into_iter().rev()).map(Ok)
+    });
+    batches.try_flatten().boxed_local()
+}
+
+/// Returns batches in key order.
+pub fn pages<'a, T: 'a>(keys: Keys<'a, T>) -> Batches<'a, T> {
+    keys.try_chunks(PAGE_KEYS as usize).map_err(|failed| failed.1).boxed_local()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{BTreeSet, HashMap};
+
+    use futures_util::{StreamExt, TryStreamExt, stream};
+
+    use super::{ClientError, Key, Keys, children_first, merge, parent_markers, parents_first};
+
+    fn keys<'a>(names: impl Iterator<Item = &'a str> + 'a) -> Keys<'a, ()> {
+        stream::iter(names.map(|name| Ok((Key::try_from(name).unwrap(), ())))).boxed_local()
+    }
+
+    #[tokio::test]
+    async fn failed_listing_is_not_mistaken_for_missing_keys() {
+        let error = ClientError::InvalidRequest { why: String::new() };
+        let failing = keys("b c".split(' ')).chain(stream::iter([Err(error.clone())])).boxed_local();
+        let merged: Vec<_> = merge(keys("a c d".split(' ')), failing).map_ok(|(_, values)| values).collect().await;
+        assert_eq!(merged, [Ok((Some(()), None)), Ok((None, Some(()))), Ok((Some(()), Some(()))), Err(error)]);
+    }
+
+    #[tokio::test]
+    async fn markers_are_ordered_across_pages() {
+        let path = |number: u32| ["a/".to_owned(), format!("a/{}/", number % 7), format!("a/{}/{number}", number % 7)];
+        let names: BTreeSet<String> = (0..2500).flat_map(path).collect();
+        let all = || keys(names.iter().map(String::as_str));
+        for (batches, direction) in [(parents_first(all()), 1), (children_first(all()), -1)] {
+            let batches: Vec<_> = batches.try_collect().await.unwrap();
+            let mut places = HashMap::new();
+            for (place, batch) in (0_i32..).zip(&batches) {
+                places.extend(batch.iter().map(|(key, ())| (key.as_str(), place * direction)));
+            }
+            assert_eq!(places.len(), names.len());
+            for (key, ()) in batches.iter().flatten() {
+                assert!(parent_markers(key.as_str()).all(|marker| places[marker] < places[key.as_str()]), "{key}");
+            }
+        }
+    }
+}

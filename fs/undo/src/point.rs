@@ -1,0 +1,71 @@
+//! Points in the history: their text form, and whether the history still has their exact state.
+
+use cairn_client::{Client, KeyVersion, KeyView, Point, Scope};
+use cairn_proto::records::Key;
+use cairn_proto::wire::GapCause;
+use cairn_report::{Failure, Reporter, plural};
+
+/// The prefix of a point that is the number of a version, as `cairn versions` shows it.
+pub const VERSION_PREFIX: &str = "version:";
+/// The prefix of a point that is a state of all keys, as `cairn changes` shows it.
+pub const STATE_PREFIX: &str = "point:";
+/// Maximum number of keys that a message about an inexact state names.
+const NAMED_KEYS_LIMIT: usize = 5;
+
+/// Formats the value for `--at` that selects the state at log `index`.
+pub fn exact_point(index: u64) -> String {
+    format!("{STATE_PREFIX}{index}")
+}
+
+/// Describes the keys in `scope` whose state in `view` is no longer known. Returns `None` if there are none, or after
+/// a warning that the master cannot report them.
+///
+/// Versions may be thinned out at any time, so call this after reading or holding the view.
+pub async fn inexactness(view: &KeyView, scope: Scope<'_>, reporter: &dyn Reporter) -> Result<Option<String>, Failure> {
+    let (mut count, mut named, mut after) = (0, Vec::new(), String::new());
+    loop {
+        let Some(page) = view.gaps(scope, &after).await? else {
+            reporter.warning(&"the elected master is too old to confirm an exact state");
+            break;
+        };
+        count += page.gaps.len();
+        for gap in page.gaps.iter().take(NAMED_KEYS_LIMIT - named.len()) {
+            let cause = match gap.cause() {
+                GapCause::Thinned => "thinned out",
+                GapCause::Lost => "data lost",
+                GapCause::Purged => "purged",
+                GapCause::Unrecorded => "possibly thinned out by an earlier release",
+            };
+            named.push(format!("{} ({cause})", reporter.name(&gap.key)));
+        }
+        after = page.continue_after;
+        if after.is_empty() {
+            break;
+        }
+    }
+    if count > named.len() {
+        named.push(format!("and {} more", count - named.len()));
+    }
+    let (keys, named) = (plural(count as u64, "key"), named.join(", "));
+    Ok((count > 0).then(|| format!("the exact state of {keys} at that point is no longer known: {named}")))
+}
+
+/// Returns the refused version of `key` whose number is `point`, if there is one.
+pub async fn refused_version(client: &Client, key: &Key, point: Option<&Point>) -> Result<Option<KeyVersion>, Failure> {
+    let Some(Point::Index(index)) = point else { return Ok(None) };
+    Ok(client.refused_versions(key).await?.into_iter().find(|version| version.since_index == *index))
+}
+
+/// Fails if `point` is a version number and `key` has no such version. The state at that log index may then show another
+/// version of the key, because the requested one was thinned out.
+pub async fn check_version(client: &Client, key: &Key, point: Option<&Point>) -> Result<(), Failure> {
+    let Some(Point::Index(index)) = point else { return Ok(()) };
+    if client.versions(key).await?.iter().any(|version| version.since_index == *index) {
+        return Ok(());
+    }
+    if refused_version(client, key, point).await?.is_some() {
+        let why = format!("{VERSION_PREFIX}{index} was refused and never current; read it with cairn get --at");
+        return Err(Failure::NotFound(why));
+    }
+    Err(Failure::NotFound(format!("the history of this key has no {VERSION_PREFIX}{index} (see cairn versions)")))
+}

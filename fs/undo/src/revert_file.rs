@@ -1,0 +1,97 @@
+//! Returns one file to an earlier state.
+
+use cairn_client::{Client, ClientError, Point, Precondition, Scope};
+use cairn_proto::records::{Key, KeyEntry, VersioningMode, bucket_of};
+use cairn_proto::wire::VersionEnd;
+use cairn_report::{Failure, Reporter, size};
+use serde::Serialize;
+
+use crate::parents::{ParentRestorer, restore_key};
+use crate::point::{VERSION_PREFIX, check_version, inexactness};
+use crate::settings::SettingCounts;
+use crate::states::Comparison;
+
+/// The output of `revert --json`.
+#[derive(Debug, Serialize)]
+pub struct RevertReport {
+    pub key: String,
+    pub size: u64,
+    pub uuid: String,
+    /// False if the key already had that version.
+    pub changed: bool,
+    /// The value for `--at` that undoes the change; null if no version was replaced or none is kept, and with
+    /// `--version-id`.
+    pub replaced: Option<String>,
+    #[serde(flatten)]
+    pub settings: SettingCounts,
+}
+
+impl RevertReport {
+    pub fn new(key: &Key, entry: &KeyEntry, changed: bool) -> Self {
+        let (uuid, settings) = (entry.blob.to_string(), SettingCounts::default());
+        Self { key: key.to_string(), size: entry.size_bytes, uuid, changed, replaced: None, settings }
+    }
+}
+
+/// Gives `key` the version that it had at `at`. Unless `is_confirmed`, fails if that state is no longer exact, or if the
+/// current file would be lost.
+pub async fn revert_file(
+    client: &Client,
+    reporter: &dyn Reporter,
+    key: &Key,
+    at: &Point,
+    is_confirmed: bool,
+) -> Result<RevertReport, Failure> {
+    let view = client.view_at(at).await?;
+    let absent = || Failure::NotFound("the key did not exist at that point (see cairn versions)".to_owned());
+    let wanted = view.entry(key).await?;
+    check_version(client, key, Some(at)).await?;
+    // A version number names one version, whose existence is checked above.
+    if !matches!(at, Point::Index(_))
+        && let Some(why) = inexactness(&view, Scope::Key(key), reporter).await?
+    {
+        if !is_confirmed && wanted.is_some() {
+            return Err(Failure::Unconfirmed(why));
+        }
+        reporter.warning(&why);
+    }
+    let (wanted, at_index) = wanted.zip(view.index()).ok_or_else(absent)?;
+    let current = client.versions(key).await?.into_iter().find(|version| version.end == VersionEnd::Current);
+    let parents = ParentRestorer::new(client, reporter);
+    let finish = async |entry: KeyEntry, changed: bool, replaced: Option<String>| {
+        parents.settings.restore(&[(key.clone(), at_index)]).await?;
+        let settings = parents.settings.counts();
+        Ok::<_, Failure>(RevertReport { replaced, settings, ..RevertReport::new(key, &entry, changed) })
+    };
+    let Some(current) = current else {
+        parents.restore_above(key, at_index).await?;
+        return finish(restore_key(client, reporter, key, at_index, Precondition::Absent).await?, true, None).await;
+    };
+    let entry = current.entry.entry;
+    let comparison = Comparison { wanted: &view, current: &client.view() };
+    if entry.attributes == wanted.entry.attributes && comparison.has_same_contents(key, &wanted, &current.entry).await?
+    {
+        return finish(entry, false, None).await;
+    }
+    client.check_replace(key, "revert the file").await?;
+    let is_kept = !current.snapshots.is_empty() || client.cluster_settings().await?.history_ms() > 0;
+    if !is_kept && !is_confirmed && !keeps_versions(client, key.as_str()).await? {
+        let why = format!("the history is off, so the current file ({}) would be lost", size(entry.size_bytes));
+        return Err(Failure::Unconfirmed(why));
+    }
+    parents.restore_above(key, at_index).await?;
+    let restored = restore_key(client, reporter, key, at_index, Precondition::Blob(entry.blob)).await?;
+    finish(restored, true, is_kept.then(|| format!("{VERSION_PREFIX}{}", current.since_index))).await
+}
+
+/// Returns whether the bucket of `key` is known to keep every deleted or replaced file as a version.
+pub async fn keeps_versions(client: &Client, key: &str) -> Result<bool, Failure> {
+    let Some(marker) = bucket_of(key) else { return Ok(false) };
+    match client.bucket_versioning(&Key::try_from(marker)?).await {
+        // The directory may be no bucket, and the rights of an access key may begin below it.
+        Err(
+            ClientError::KeyNotFound { .. } | ClientError::InvalidRequest { .. } | ClientError::AccessDenied { .. },
+        ) => Ok(false),
+        bucket => Ok(bucket?.mode == Some(VersioningMode::Enabled)),
+    }
+}

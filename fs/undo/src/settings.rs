@@ -1,0 +1,133 @@
+//! Restores the public ACLs and bucket settings of keys that have returned. The ordinary calls set them, so the
+//! ordinary rights apply.
+
+use std::cell::Cell;
+use std::time::SystemTime;
+
+use cairn_backup::{disable_past_rules, lifecycle_date};
+use cairn_client::{Client, ClientError};
+use cairn_proto::records::{Key, StampedEntry};
+use cairn_proto::wire::{BucketSettingKind, LostSettings};
+use cairn_report::{Reporter, plural, quote};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use serde::Serialize;
+
+use crate::key_streams::CONCURRENT_KEYS;
+use crate::point::exact_point;
+
+/// Numbers of public ACLs and bucket settings.
+#[derive(Debug, Clone, Copy, Default, Serialize)]
+pub struct SettingCounts {
+    #[serde(rename = "restored_settings")]
+    pub restored: u64,
+    #[serde(rename = "unrestored_settings")]
+    pub unrestored: u64,
+}
+
+impl SettingCounts {
+    /// Returns the end of a command's summary, which is empty if there are no settings.
+    pub fn suffix(self) -> String {
+        let part = |count, state| match count {
+            0 => String::new(),
+            count => format!("; {} {state}", plural(count, "S3 setting")),
+        };
+        part(self.restored, "restored") + &part(self.unrestored, "NOT restored")
+    }
+}
+
+/// A public ACL or a bucket setting that a key would get back.
+#[derive(Debug)]
+pub struct ReturningSetting {
+    pub key: String,
+    /// The name of the bucket setting, or `None` for the public ACL.
+    pub name: Option<&'static str>,
+}
+
+/// Restores settings, and names each one that is refused.
+pub struct SettingsRestorer<'a> {
+    client: &'a Client,
+    reporter: &'a dyn Reporter,
+    counts: Cell<SettingCounts>,
+    has_old_master: Cell<bool>,
+}
+
+impl<'a> SettingsRestorer<'a> {
+    pub(crate) fn new(client: &'a Client, reporter: &'a dyn Reporter) -> Self {
+        Self { client, reporter, counts: Cell::default(), has_old_master: Cell::new(false) }
+    }
+
+    pub fn counts(&self) -> SettingCounts {
+        self.counts.get()
+    }
+
+    /// Lists each setting that `keys` had at their log indexes and would get back.
+    pub async fn preview(&self, keys: &[(Key, u64)]) -> Result<Vec<ReturningSetting>, ClientError> {
+        let mut settings = Vec::new();
+        for lost in self.lost(keys).await? {
+            let setting = |name| ReturningSetting { key: lost.key.clone(), name };
+            settings.extend(lost.bucket_settings.iter().map(|one| setting(Some(one.kind().name()))));
+            settings.extend(lost.bucket_settings.is_empty().then(|| setting(None)));
+        }
+        Ok(settings)
+    }
+
+    /// Restores the settings of those `keys` that have the contents of their log indexes.
+    pub async fn restore(&self, keys: &[(Key, u64)]) -> Result<(), ClientError> {
+        let lost = stream::iter(self.lost(keys).await?).map(Ok);
+        lost.try_for_each_concurrent(CONCURRENT_KEYS, |lost| self.restore_one(lost)).await
+    }
+
+    async fn lost(&self, keys: &[(Key, u64)]) -> Result<Vec<LostSettings>, ClientError> {
+        let lost = self.client.lost_settings(keys).await?;
+        if lost.is_none() && !self.has_old_master.replace(true) {
+            self.reporter.warning(&"the elected master is too old to restore public ACLs and bucket settings");
+        }
+        Ok(lost.unwrap_or_default())
+    }
+
+    async fn restore_one(&self, lost: LostSettings) -> Result<(), ClientError> {
+        let refused = |why: String| ClientError::Refused { what: "restore the setting", why };
+        let Some(current) = lost.current.clone() else { return Ok(()) };
+        let blob = StampedEntry::try_from(current).map_err(|error| refused(error.to_string()))?.entry.blob;
+        let (key, name) = (Key::try_from(lost.key.as_str())?, self.reporter.name(&lost.key));
+        if lost.bucket_settings.is_empty() {
+            let result = if lost.refuses_acls {
+                Err(refused("the bucket refuses ACLs".to_owned()))
+            } else {
+                self.client.set_public(&key, blob, true, None).await
+            };
+            return self.count(&lost, &format!("{name} was public, and stays private"), result);
+        }
+        for saved in &lost.bucket_settings {
+            let mut setting = saved.clone();
+            if setting.kind() == BucketSettingKind::Lifecycle {
+                let date = lifecycle_date(self.client, &lost.key, SystemTime::now()).await?;
+                setting.document = disable_past_rules(&saved.document, date);
+            }
+            if setting != *saved {
+                self.reporter.warning(&format_args!(
+                    "the lifecycle rules of {name} with a past Date are disabled, because they would delete the restored objects"
+                ));
+            }
+            let result = self.client.set_bucket_setting(&key, &setting, None).await;
+            self.count(&lost, &format!("the bucket {name} stays without its {}", setting.kind().name()), result)?;
+        }
+        Ok(())
+    }
+
+    fn count(&self, lost: &LostSettings, effect: &str, result: Result<(), ClientError>) -> Result<(), ClientError> {
+        let mut counts = self.counts.get();
+        match result {
+            Ok(()) => counts.restored += 1,
+            Err(error) if error.is_no_answer() => return Err(error),
+            Err(error) => {
+                counts.unrestored += 1;
+                let (point, key) = (exact_point(lost.at_index), quote(&lost.key));
+                self.reporter
+                    .warning(&format_args!("{effect}: {error} (to try again: cairn revert --at {point} -- {key})"));
+            }
+        }
+        self.counts.set(counts);
+        Ok(())
+    }
+}

@@ -1,0 +1,228 @@
+//! Decides what an undo does with each key. A key returns only if it is as the change left it.
+
+use std::collections::{BTreeMap, HashSet};
+
+use cairn_proto::records::{AttributeMask, DELIMITER, Key, StampedEntry, parent_markers};
+
+use super::action::{Action, Operation, Phase};
+use super::events::{Events, access, is_restore};
+use super::survey::{Contents, KeyStates, Survey, number};
+use crate::journals::{database_of, journals_of};
+use crate::key_streams::is_marker;
+
+/// The reason why a key stays as it is.
+type Conflict = &'static str;
+
+#[derive(Debug, Default)]
+pub struct Plan {
+    /// Sorted by rank.
+    pub actions: Vec<Action>,
+    pub conflicts: BTreeMap<Key, Conflict>,
+    /// The keys that have their former contents afterwards, each with the log index of those.
+    pub returned: Vec<(Key, u64)>,
+    pub restored_bytes: u64,
+}
+
+impl Plan {
+    /// Plans the undo. With `overwrites`, it also replaces later work.
+    pub(super) fn new(survey: &Survey, events: &Events, overwrites: bool) -> Self {
+        let mut plan = Self { returned: survey.carried.clone(), ..Self::default() };
+        for (former, source) in &survey.directories {
+            let (key, operation) = (former.key.clone(), Operation::Move(source.clone()));
+            plan.actions.push(Action { key, index: former.index, phase: Phase::Move, operation, requires: Vec::new() });
+        }
+        for (key, states) in &survey.keys {
+            plan.add_key(key, states, survey, events, overwrites);
+        }
+        plan.keep_used_directories(events);
+        plan.find_taken_names(events);
+        plan.drop_dependent_actions(events);
+        plan.actions.sort_by_cached_key(Action::rank);
+        plan
+    }
+
+    fn add_key(&mut self, key: &Key, states: &KeyStates, survey: &Survey, events: &Events, overwrites: bool) {
+        let is_damaged = number(states.wanted.file).is_some_and(|file| survey.damaged.contains(&file));
+        let action = |phase, operation, requires| Action {
+            key: key.clone(),
+            index: states.wanted.index,
+            phase,
+            operation,
+            requires,
+        };
+        let mut decision = decide(states, is_damaged, false);
+        let resets = is_damaged && matches!(decision, Ok(Some(Operation::Attributes(..))));
+        if (decision.is_err() || resets) && was_undone(key, states, events) {
+            return;
+        }
+        if overwrites {
+            decision = decide(states, is_damaged, true);
+        }
+        if states.current.key != *key {
+            self.actions.push(action(Phase::Move, Operation::Move(states.current.key.clone()), Vec::new()));
+        }
+        let operation = match decision {
+            Ok(operation) => operation,
+            Err(conflict) => return self.conflicts.extend([(key.clone(), conflict)]),
+        };
+        let is_restored = matches!(operation, Some(Operation::Restore(_)));
+        if let Some(wanted) = states.wanted.file.filter(|_| is_restored || states.contents == Contents::AsWanted) {
+            self.returned.extend(
+                (is_damaged || is_restored || states.left.key != *key).then(|| (key.clone(), states.wanted.index)),
+            );
+            self.restored_bytes += if is_restored { wanted.stored_bytes() } else { 0 };
+        }
+        let Some(operation) = operation else { return };
+        let phase = match &operation {
+            Operation::Delete(_) if is_marker(key) => Phase::Finish,
+            Operation::Attributes(_, new, _) if is_marker(key) => {
+                let only_opens = states.current.file.is_some_and(|old| old.entry.attributes.mode & !new.mode == 0);
+                if only_opens && !is_damaged { Phase::Finish } else { Phase::Directories }
+            }
+            _ if is_marker(key) => Phase::Directories,
+            _ if states.origin.is_some() => Phase::Vacate,
+            _ if events.is_journal(key) => Phase::Journals,
+            Operation::Delete(_) => Phase::Delete,
+            _ => Phase::Files,
+        };
+        let journals = (is_restored && events.databases.contains(key)).then(|| journals_of(key)).into_iter().flatten();
+        self.actions.push(action(phase, operation, journals.chain(states.origin.clone()).collect()));
+    }
+
+    /// Returns the keys that the actions delete or move away.
+    fn vacated(&self) -> HashSet<Key> {
+        let deleted = self.actions.iter().filter(|action| matches!(action.operation, Operation::Delete(_)));
+        deleted.map(|action| &action.key).chain(self.actions.iter().filter_map(Action::source)).cloned().collect()
+    }
+
+    /// Drops the deletion of each directory in which a key remains.
+    fn keep_used_directories(&mut self, events: &Events) {
+        let vacated = self.vacated();
+        let exists = |key: &Key| events.of_key(key).next_back().is_some_and(|last| last.after.is_some());
+        let remaining = events.by_key.keys().filter(|key| exists(key) && !vacated.contains(*key));
+        let used: HashSet<&str> = remaining.flat_map(|key| parent_markers(key.as_str())).collect();
+        self.actions
+            .retain(|action| !matches!(action.operation, Operation::Delete(_)) || !used.contains(action.key.as_str()));
+    }
+
+    /// Finds the files whose names later directories have, and the reverse. A mount could show only one of the two.
+    fn find_taken_names(&mut self, events: &Events) {
+        let vacated = self.vacated();
+        let is_taken = |action: &mut Action| {
+            let key = action.key.as_str();
+            let namesake = key.strip_suffix(DELIMITER).map_or_else(|| format!("{key}{DELIMITER}"), str::to_owned);
+            let namesake = Key::try_from(namesake).ok().filter(|namesake| !vacated.contains(namesake));
+            matches!(action.operation, Operation::Restore(None) | Operation::Move(_))
+                && namesake.is_some_and(|namesake| {
+                    let later = || events.of_key(&namesake).filter(|event| event.index > action.index);
+                    later().next().is_some_and(|first| first.before.is_none() && !is_restore(first))
+                        && later().next_back().is_some_and(|last| last.after.is_some())
+                })
+        };
+        let why = "has the name of a later file or directory; rename that one";
+        self.conflicts.extend(self.actions.extract_if(.., is_taken).map(|action| (action.key, why)));
+    }
+
+    /// Drops the actions that depend on a key which does not return.
+    fn drop_dependent_actions(&mut self, events: &Events) {
+        loop {
+            let blocked: HashSet<&str> = self.conflicts.keys().map(Key::as_str).collect();
+            let is_blocked = |action: &mut Action| {
+                let arrives = matches!(action.operation, Operation::Restore(None) | Operation::Move(_));
+                let parents = parent_markers(action.key.as_str()).filter(|_| arrives);
+                action.requires.iter().map(Key::as_str).chain(parents).any(|other| blocked.contains(other))
+            };
+            let dropped: Vec<Action> = self.actions.extract_if(.., is_blocked).collect();
+            if dropped.is_empty() {
+                break;
+            }
+            self.conflicts
+                .extend(dropped.into_iter().map(|action| (action.key, "depends on another key that cannot return")));
+        }
+        // The contents of journals change only together with those of their database.
+        let changes_contents =
+            |action: &Action| matches!(action.operation, Operation::Restore(_) | Operation::Delete(_));
+        let databases =
+            self.actions.iter().filter(|action| changes_contents(action) && events.databases.contains(&action.key));
+        let databases: HashSet<Key> = databases.map(|action| action.key.clone()).collect();
+        self.actions.retain(|action| {
+            !changes_contents(action)
+                || !events.is_journal(&action.key)
+                || database_of(&action.key).is_some_and(|key| databases.contains(&key))
+        });
+        self.keep_used_directories(events);
+        self.returned.retain(|(key, _)| !self.conflicts.contains_key(key));
+    }
+}
+
+/// Returns the operation that a key needs after its file has moved back. `is_damaged` is set if the change replaced or
+/// deleted the wanted contents.
+fn decide(states: &KeyStates, is_damaged: bool, overwrites: bool) -> Result<Option<Operation>, Conflict> {
+    let (wanted, left, current) = (states.wanted.file, states.left.file, states.current.file);
+    let is_directory = is_marker(&states.wanted.key);
+    let keeps_contents = !is_damaged && wanted.is_some() && number(wanted) == number(left);
+    let operation = match (wanted, current) {
+        (None, None) => return Ok(None),
+        // The change only set attributes, and the file was deleted later.
+        (Some(_), None) if keeps_contents => return Ok(None),
+        (Some(wanted), Some(current)) if keeps_contents || is_directory || states.contents == Contents::AsWanted => {
+            // A directory that was created again must protect the returning files as the old one did.
+            let left = left.unwrap_or(if is_directory { current } else { wanted });
+            return reset_attributes(&wanted, &left, &current, is_directory, overwrites);
+        }
+        (Some(_), current) => Operation::Restore(current.map(|current| current.entry)),
+        // The moved file is back, and a later one has its place.
+        (None, Some(_)) if left.is_none() => return Ok(None),
+        (None, Some(current)) => Operation::Delete(current.entry),
+    };
+    let conflict = match (left, current) {
+        _ if states.contents == Contents::AsLeft => states.doubt,
+        (None, _) => Some("was created again later"),
+        (_, None) => Some("was deleted or moved later"),
+        _ => Some("was written later"),
+    };
+    conflict.filter(|_| !overwrites).map_or(Ok(Some(operation)), Err)
+}
+
+/// Resets the attributes that the change has set.
+fn reset_attributes(
+    wanted: &StampedEntry,
+    left: &StampedEntry,
+    current: &StampedEntry,
+    is_directory: bool,
+    overwrites: bool,
+) -> Result<Option<Operation>, Conflict> {
+    let mut mask = AttributeMask::NONE;
+    for (field, bit) in [AttributeMask::MODE, AttributeMask::UID, AttributeMask::GID].into_iter().enumerate() {
+        let [wanted, left, current] = [wanted, left, current].map(|file| access(file)[field]);
+        if wanted != left && current != wanted {
+            if current != left && !overwrites {
+                return Err("got another mode or owner later");
+            }
+            mask = mask.with(bit);
+        }
+    }
+    if !is_directory
+        && wanted.entry.blob == current.entry.blob
+        && mtime(current) == mtime(left)
+        && mtime(left) != mtime(wanted)
+    {
+        mask = mask.with(AttributeMask::MTIME);
+    }
+    Ok((mask != AttributeMask::NONE).then_some(Operation::Attributes(
+        current.entry.file,
+        wanted.entry.attributes,
+        mask,
+    )))
+}
+
+fn mtime(file: &StampedEntry) -> (i64, u32) {
+    (file.entry.attributes.mtime_seconds, file.entry.attributes.mtime_nanoseconds)
+}
+
+/// Returns whether the key has already returned, so that what it has now is work on the restored file.
+fn was_undone(key: &Key, states: &KeyStates, events: &Events) -> bool {
+    let outline = |file: Option<StampedEntry>| file.map(|file| (file.entry.size_bytes, file.entry.attributes));
+    let restored = events.of_key(key).rfind(|event| event.index > states.left.index && is_restore(event));
+    restored.is_some_and(|event| outline(event.after) == outline(states.wanted.file))
+}

@@ -1,0 +1,134 @@
+//! The preview and the result of an undo.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+
+use cairn_proto::records::{Key, common_directory};
+use cairn_report::precise_time;
+use serde::Serialize;
+
+use super::action::Action;
+use super::events::Events;
+use super::grouping::Change;
+use super::plan::Plan;
+use crate::key_streams::is_marker;
+use crate::point::exact_point;
+use crate::settings::SettingCounts;
+
+/// The output of `undo --json`.
+#[derive(Debug, Serialize)]
+pub struct Report<'a> {
+    pub preview: bool,
+    /// The number of the chosen change.
+    pub change: u64,
+    pub changes: Vec<ListedChange<'a>>,
+    pub actions: Vec<ListedAction<'a>>,
+    pub conflicts: Vec<ListedConflict<'a>>,
+    /// The keys that were written during the change, but do not count as a part of it.
+    pub kept: BTreeSet<&'a str>,
+    pub failed_keys: usize,
+    #[serde(flatten)]
+    pub settings: SettingCounts,
+    /// The value for `--change` that undoes the command; null if it changed no key.
+    pub undo: Option<u64>,
+}
+
+#[derive(Debug, Serialize)]
+pub struct ListedChange<'a> {
+    pub change: u64,
+    /// The value for `--at` that selects the state just before the change.
+    pub before: String,
+    pub started_at: String,
+    pub host: &'a str,
+    pub program: &'a str,
+    /// The only affected key, or the deepest directory that contains all.
+    pub path: &'a str,
+    pub counts: BTreeMap<&'static str, u64>,
+}
+
+#[derive(Debug, Serialize)]
+pub struct ListedAction<'a> {
+    pub action: &'static str,
+    pub key: &'a str,
+    pub from: Option<&'a str>,
+    pub at: String,
+}
+
+#[derive(Debug, Serialize)]
+pub struct ListedConflict<'a> {
+    pub key: &'a str,
+    pub reason: &'static str,
+}
+
+impl<'a> ListedChange<'a> {
+    fn new(change: &Change<'a>) -> Self {
+        let (first, mut counts, mut path) = (change.first(), BTreeMap::new(), None);
+        let targets: HashSet<&Key> = change.events.iter().filter_map(|event| event.moved_to.as_ref()).collect();
+        for &event in &change.events {
+            let kind = match (event.before, event.after) {
+                _ if event.moved_to.is_some() || event.has_hidden_source => "moved",
+                (None, _) if targets.contains(&event.key) => continue,
+                (None, _) => "created",
+                (_, None) => "deleted",
+                (Some(old), Some(new)) if old.entry.blob == new.entry.blob => "attributes",
+                _ => "overwritten",
+            };
+            *counts.entry(kind).or_default() += 1;
+            let key = event.key.as_str();
+            path = Some(path.filter(|path| *path != key).map_or(key, |path| common_directory(path, key)));
+        }
+        Self {
+            change: change.number(),
+            before: exact_point(first.index - 1),
+            started_at: precise_time(first.at_ms),
+            host: &first.host,
+            program: if change.is_undo() { "undo" } else { &first.program },
+            path: path.unwrap_or_default(),
+            counts,
+        }
+    }
+}
+
+impl<'a> Report<'a> {
+    pub fn new(listed: &[&Change<'a>], chosen: &Change<'a>, plan: &'a Plan, events: &'a Events) -> Self {
+        let action = |action: &'a Action| ListedAction {
+            action: action.verb(),
+            key: action.key.as_str(),
+            from: action.source().map(Key::as_str),
+            at: exact_point(action.index),
+        };
+        let own: HashSet<&Key> = chosen.events.iter().map(|event| &event.key).collect();
+        let during =
+            events.all.iter().filter(|event| (chosen.first().index..=chosen.last().index).contains(&event.index));
+        let kept = during.map(|event| &event.key).filter(|key| {
+            !own.contains(key)
+                && !is_marker(key)
+                && !events.is_journal(key)
+                && events.of_key(key).next_back().is_some_and(|last| last.after.is_some())
+        });
+        Self {
+            preview: true,
+            change: chosen.number(),
+            changes: listed.iter().copied().map(ListedChange::new).collect(),
+            actions: plan.actions.iter().map(action).collect(),
+            conflicts: plan
+                .conflicts
+                .iter()
+                .map(|(key, reason)| ListedConflict { key: key.as_str(), reason })
+                .collect(),
+            kept: kept.map(Key::as_str).collect(),
+            failed_keys: 0,
+            settings: SettingCounts::default(),
+            undo: None,
+        }
+    }
+
+    /// Counts the actions, as in `restore 12, move 1`.
+    pub fn summary(&self) -> String {
+        let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
+        for verb in self.actions.iter().map(|listed| listed.action).chain(self.conflicts.iter().map(|_| "skip")) {
+            *counts.entry(verb).or_default() += 1;
+        }
+        let counts: Vec<String> = counts.iter().map(|(verb, count)| format!("{verb} {count}")).collect();
+        if counts.is_empty() { "only S3 settings".to_owned() } else { counts.join(", ") }
+    }
+}
