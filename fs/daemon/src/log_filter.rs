@@ -25,8 +25,11 @@ const FORMER_FS_TARGETS: [(&str, &str); 8] = [
 ];
 
 /// The prefixes of the log targets in `cairn_cli` before its split, each with its present name.
-const FORMER_CLI_TARGETS: [(&str, &str); 3] = [
+const FORMER_CLI_TARGETS: [(&str, &str); 6] = [
+    ("cairn_cli::key_prefix", "cairn_cli::arguments::key_prefix"),
+    ("cairn_cli::master", "cairn_cli::commands::master"),
     ("cairn_cli::monitoring", "cairn_monitoring"),
+    ("cairn_cli::mount", "cairn_cli::commands::mount"),
     ("cairn_cli::process", "cairn_daemon::process"),
     ("cairn_cli::server", "cairn_server"),
 ];
@@ -87,7 +90,8 @@ fn with_renamed_targets(text: &str, root: &str, renamed: &[(&str, &str)]) -> Str
     let present = former.into_iter().flat_map(|(target, rest)| {
         renamed.iter().filter_map(move |(old, new)| {
             let module = if old.starts_with(target) { "" } else { target.strip_prefix(old)? };
-            Some(format!("{new}{module}{rest},"))
+            // A directive that still selects the module needs no copy, which would override more specific ones.
+            (!new.starts_with(target)).then(|| format!("{new}{module}{rest},"))
         })
     });
     present.collect::<String>() + text
@@ -97,18 +101,21 @@ fn with_renamed_targets(text: &str, root: &str, renamed: &[(&str, &str)]) -> Str
 fn filters_of_earlier_releases_select_the_same_components() {
     for (filter, expected) in [
         (DEFAULT_FILTER, ""),
-        ("cairn_fs=debug", "client fuse filesystem s3 daemon cli http process"),
+        ("cairn_fs=debug", "client fuse filesystem s3 daemon cli http process mount"),
         ("cairn_fs::client=trace", "client"),
         ("cairn_fs::client::reading", "client"),
         ("cairn_fs::client::writing=debug", ""),
         ("info,cairn_fs::fuse=debug", "fuse"),
-        ("cairn_fs::client=off,cairn_fs::s3=info,cairn_fs=debug", "fuse filesystem daemon cli http process"),
+        ("cairn_fs::client=off,cairn_fs::s3=info,cairn_fs=debug", "fuse filesystem daemon cli http process mount"),
         ("cairn_fs::cli::s3=debug,cairn_fs::cli::server=debug", "daemon cli"),
-        ("cairn_mount=info,cairn_fs=debug", "client s3 daemon cli http process"),
+        ("cairn_mount=info,cairn_fs=debug", "client s3 daemon cli http process mount"),
         ("cairn_cli::server=debug", "cli"),
         ("cairn_cli::server::daemon=debug,cairn_cli::monitoring=debug", "cli http"),
-        ("cairn_cli::server=info,cairn_cli::=debug", "http process"),
+        ("cairn_cli::server=info,cairn_cli::=debug", "http process mount"),
         ("cairn_fs::cli::service=debug", "process"),
+        ("cairn_cli::mount=debug", "mount"),
+        ("cairn_fs::cli::mount::guard=debug", "mount"),
+        ("cairn_cli=info,cairn_cli::commands=debug", "mount"),
         ("cairn_client=debug", "client"),
     ] {
         let file = tempfile::NamedTempFile::new().unwrap();
@@ -123,6 +130,7 @@ fn filters_of_earlier_releases_select_the_same_components() {
             tracing::debug!(target: "cairn_server::daemon", "cli");
             tracing::debug!(target: "cairn_monitoring::master", "http");
             tracing::debug!(target: "cairn_daemon::process::startup", "process");
+            tracing::debug!(target: "cairn_cli::commands::mount::guard", "mount");
             tracing::debug!(target: "cairn_master", "master");
         });
         let logged = std::fs::read_to_string(file.path()).unwrap();

@@ -49,7 +49,7 @@ impl<'a> KeyLoop<'a> {
         Ok(())
     }
 
-    /// Reports and counts the failure of `key`. If the command must stop, names the key and returns the failure instead.
+    /// Reports and counts the failure of `key`. If the command must stop, names the key and returns the failure.
     pub fn fail(&mut self, key: &str, failure: Failure) -> Result<(), Failure> {
         if matches!(&failure, Failure::Client(error) if stops_every_command(error) || (self.also_stops_at)(error)) {
             let (command, key) = (self.command, self.reporter.name(key));

@@ -2,7 +2,7 @@
 //!
 //! - An undo reads the recent changes with a [`Search`], reverses one with [`plan_undo`], and runs the plan with
 //!   [`apply`].
-//! - [`revert_file`] and [`TreeRevert`] return a file or a tree to an earlier state.
+//! - [`revert_file()`] and [`TreeRevert`] return a file or a tree to an earlier state.
 //! - [`Undelete`] restores deleted files, and changes no existing key.
 //!
 //! The caller shows the previews and asks for confirmation. Warnings and progress go to its [`cairn_report::Reporter`].
@@ -25,7 +25,7 @@ pub use deleted_files::{DeletedFiles, DeletionTimes};
 pub use parents::ParentRestorer;
 pub use point::{STATE_PREFIX, VERSION_PREFIX, check_version, exact_point, inexactness, refused_version};
 pub use revert_file::{RevertReport, keeps_versions, revert_file};
-pub use revert_tree::{Counts, PlannedChange, TreeRevert};
+pub use revert_tree::{Counts, PlannedChange, RevertedTree, Survey, TreeRevert};
 pub use settings::{ReturningSetting, SettingCounts};
 pub use states::HeldState;
 pub use undelete::{Undelete, UndeleteReport};

@@ -33,8 +33,8 @@ impl RevertReport {
     }
 }
 
-/// Gives `key` the version that it had at `at`. Unless `is_confirmed`, fails if that state is no longer exact, or if the
-/// current file would be lost.
+/// Gives `key` the version that it had at `at`. Unless `is_confirmed`, fails if that state is no longer exact, or if
+/// the current file would be lost.
 pub async fn revert_file(
     client: &Client,
     reporter: &dyn Reporter,

@@ -46,5 +46,5 @@ fn detects_wall_clock_read() {
     let line = format!("let late = {WALL_CLOCK}() > deadline;");
     crate::assert_violation(wall_clock_reads, "master/src/lease/decide.rs", &line);
     crate::assert_violation(wall_clock_reads, "node/src/store.rs", &line);
-    crate::assert_allowed(wall_clock_reads, "fs/cli/src/put_source.rs", &line);
+    crate::assert_allowed(wall_clock_reads, "fs/cli/src/commands/files/put/source.rs", &line);
 }

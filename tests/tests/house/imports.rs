@@ -9,7 +9,22 @@ const RESTRICTED_CRATES: [(&str, &[&str]); 2] =
 
 /// Source directories, each with its path in imports and its modules from the lowest layer to the highest. A module must
 /// not import a later one.
-const LAYERS: [(&str, &str, &[&str]); 3] = [
+const LAYERS: [(&str, &str, &[&str]); 4] = [
+    (
+        "fs/cli/src",
+        "crate",
+        &[
+            "mount_description",
+            "output",
+            "logging",
+            "invocation",
+            "connection",
+            "keys",
+            "arguments",
+            "commands",
+            "parser",
+        ],
+    ),
     ("master/src", "crate", &["store", "state", "cluster", "metadata", "maintenance", "server"]),
     ("fs/mount/src", "crate", &["filesystem", "fuse"]),
     (

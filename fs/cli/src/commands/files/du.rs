@@ -1,0 +1,102 @@
+use cairn_client::{Client, ClientError, KeyView, Scope};
+use cairn_health::VersionCounts;
+use cairn_proto::records::prefix_pattern;
+use cairn_report::{ExitStatus, Failure, plural, size};
+use clap::Args;
+use serde::Serialize;
+
+use crate::arguments::history_point::{AtArguments, warn_if_inexact};
+use crate::arguments::key_prefix::KeyPrefix;
+use crate::connection::ClusterArguments;
+use crate::keys::object_versions::{VersionsOf, count_versions};
+use crate::output::{Progress, console};
+
+/// Number of keys per list request.
+const LIST_PAGE_SIZE: u32 = 10_000;
+
+/// Arguments of `cairn du`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  cairn du\n  cairn du photos/ --json")]
+pub(crate) struct DuArguments {
+    /// Count only the keys with this prefix [default: all keys]
+    #[arg(default_value = "", hide_default_value = true)]
+    prefix: KeyPrefix,
+
+    #[command(flatten)]
+    at: AtArguments,
+
+    /// Print the result as JSON
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    cluster: ClusterArguments,
+}
+
+/// The output of `du --json`.
+#[derive(Debug, Serialize)]
+struct DuReport<'a> {
+    prefix: &'a str,
+    keys: u64,
+    /// The size of the files without their holes, as a quota counts it.
+    bytes: u64,
+    /// Absent if there are none, and with `--at`.
+    #[serde(flatten)]
+    versions: Option<VersionCounts>,
+}
+
+/// The number and size of some files.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct TotalUsage {
+    pub(super) keys: u64,
+    pub(super) size_bytes: u64,
+    /// The size without holes.
+    stored_bytes: u64,
+}
+
+impl DuArguments {
+    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        let report = self.cluster.with_client("du", async |client| self.count(client).await).await?;
+        console::print_result(self.json, &report, || {
+            let versions = report.versions.and_then(|counts| counts.text()).map(|text| format!(", plus {text}"));
+            format!("{} in {}{}", size(report.bytes), plural(report.keys, "key"), versions.unwrap_or_default())
+        })
+    }
+
+    /// Uses the counters of a quota with exactly this prefix, and otherwise lists the keys.
+    async fn count(&self, client: &Client) -> Result<DuReport<'_>, Failure> {
+        self.prefix.warn_by_keys(client).await;
+        let (prefix, view) = (self.prefix.as_str(), self.at.view(client).await?);
+        let versions = match view.index() {
+            None => Some(count_versions(VersionsOf::Prefix(prefix).recorded(client)).await?),
+            Some(_) => None,
+        };
+        let versions = versions.filter(|counts| counts.noncurrent_versions + counts.delete_markers > 0);
+        // A quota does not count current and noncurrent versions separately.
+        let quota = client.quotas_over(prefix).await?.pop().filter(|_| versions.is_none());
+        if let Some(quota) = quota.filter(|quota| quota.counted && quota.prefix == prefix && view.index().is_none()) {
+            return Ok(DuReport { prefix, keys: quota.used_keys, bytes: quota.used_bytes, versions });
+        }
+        let total = total_usage(&view, &prefix_pattern(prefix)).await?;
+        warn_if_inexact(&view, Scope::Pattern(&prefix_pattern(prefix))).await?;
+        Ok(DuReport { prefix, keys: total.keys, bytes: total.stored_bytes, versions })
+    }
+}
+
+/// Lists the keys that match `pattern` and adds them up.
+pub(super) async fn total_usage(view: &KeyView, pattern: &str) -> Result<TotalUsage, ClientError> {
+    let (mut total, mut after, mut progress) = (TotalUsage::default(), None, Progress::counter("keys counted"));
+    loop {
+        let page = view.list(pattern, after.as_ref(), LIST_PAGE_SIZE).await?;
+        for (_, stamped) in &page.keys {
+            total.keys += 1;
+            total.size_bytes = total.size_bytes.saturating_add(stamped.entry.size_bytes);
+            total.stored_bytes += stamped.stored_bytes();
+        }
+        progress.set(total.keys);
+        after = page.continue_after;
+        if after.is_none() {
+            return Ok(total);
+        }
+    }
+}

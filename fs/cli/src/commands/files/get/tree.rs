@@ -1,0 +1,213 @@
+//! `cairn get -r`: downloads the keys under a prefix as a local directory tree.
+//!
+//! Nothing is written outside the target. The names come from `tree_listing`. A subdirectory is entered only if it is a
+//! real directory, and files and links are renamed into place, which neither follows a link nor replaces a directory.
+
+use std::ffi::OsStr;
+use std::fs::{self, DirBuilder, File, Permissions};
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt, symlink};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use cairn_client::{ClientError, FoundBlob, KeyView, Scope};
+use cairn_mount::tree_names::name_of;
+use cairn_proto::records::{DELIMITER, Key, LINK_TARGET_LIMIT_BYTES, StampedEntry, prefix_pattern};
+use cairn_report::{ExitStatus, Failure};
+use cairn_undo::key_streams::directory_prefix;
+use futures_util::stream;
+use nix::fcntl::AT_FDCWD;
+use nix::sys::stat::{Mode, SFlag, UtimensatFlags, mknod, utimensat};
+use nix::sys::time::TimeSpec;
+
+use super::listing::{NamedPage, list_named};
+use super::target::{GetTarget, RegularTarget, download, modified};
+use crate::arguments::history_point::warn_if_inexact;
+use crate::commands::files::local_attributes::write_user_attributes;
+use crate::commands::files::tree_copy::{Copied, TreeCopy};
+use crate::output::Progress;
+
+/// The mode of a directory until it gets that of its marker.
+const OWNER_ONLY: u32 = 0o700;
+
+/// The source and destination of a download.
+pub(super) struct TreeDownload {
+    prefix: String,
+    root: PathBuf,
+}
+
+impl TreeDownload {
+    /// The destination is `given` if set, otherwise the name of the directory.
+    pub(super) fn new(directory: &str, given: Option<PathBuf>) -> Result<Self, Failure> {
+        let prefix = directory_prefix(directory);
+        let name = prefix.strip_suffix(DELIMITER).and_then(|path| path.rsplit(DELIMITER).next());
+        let root = given.or_else(|| Some(name_of(name?).into_owned().into()));
+        let root = root.ok_or_else(|| Failure::NoFileName("\"\"".into()))?;
+        if root == Path::new("-") {
+            let why = "a tree cannot go to standard output; name a directory";
+            return Err(Failure::file("write", root)(io::Error::other(why)));
+        }
+        Ok(Self { prefix, root })
+    }
+
+    /// Downloads every key. Each file is atomic, but the tree is a single state only if `view` is of the past.
+    pub(super) async fn run(&self, view: &KeyView) -> Result<ExitStatus, Failure> {
+        let status = self.copy_all(view).await;
+        if matches!(status, Ok(_) | Err(Failure::Client(ClientError::KeyNotFound { .. }))) {
+            warn_if_inexact(view, Scope::Pattern(&prefix_pattern(&self.prefix))).await?;
+        }
+        status
+    }
+
+    async fn copy_all(&self, view: &KeyView) -> Result<ExitStatus, Failure> {
+        let mut copy = TreeCopy::new("get");
+        let mut walk = RemoteWalk::start(view, self).await?;
+        let jobs = stream::unfold(&mut walk, |walk| async move { walk.next().await.map(|job| (job, walk)) });
+        copy.run(jobs, async |key, path, progress| fetch(view, key, &path?, progress).await).await?;
+        // Creating an entry changes the time of its directory, and a directory's mode may forbid entering it.
+        for (key, marker, path) in walk.marked.into_iter().rev() {
+            let directory = stream::iter([(key.to_string(), path)]);
+            copy.run(directory, async |_, path, _| finish_directory(view, &key, &marker, &path).await).await?;
+        }
+        Ok(copy.finish().1)
+    }
+}
+
+/// A directory, or the rest of one, that has not been listed yet.
+struct Unlisted {
+    prefix: String,
+    path: PathBuf,
+    after: Option<Key>,
+}
+
+/// A depth-first walk that creates the local directories. It yields each file's key with its path, and the prefix of
+/// each directory that fails with the reason.
+struct RemoteWalk<'a> {
+    view: &'a KeyView,
+    /// The files of the last page, in reverse order.
+    files: Vec<(Key, PathBuf)>,
+    /// At most one page of subdirectories for each ancestor of the current directory.
+    unlisted: Vec<Unlisted>,
+    /// The directories that get the attributes of their markers at the end, parents first.
+    marked: Vec<(Key, StampedEntry, PathBuf)>,
+}
+
+impl<'a> RemoteWalk<'a> {
+    /// Lists the first page and creates the root. A root that exists keeps its attributes, and may be a link.
+    async fn start(view: &'a KeyView, download: &TreeDownload) -> Result<Self, Failure> {
+        let TreeDownload { prefix, root } = download;
+        let mut page = list_named(view, prefix, None).await?;
+        let is_empty = page.files.is_empty() && page.directories.is_empty() && page.continue_after.is_none();
+        if is_empty && page.marker.is_none() && !prefix.is_empty() {
+            return Err(ClientError::KeyNotFound { key: prefix.clone() }.into());
+        }
+        if root.is_dir() {
+            page.marker = None;
+        } else {
+            enter_directory(root, page.marker.is_some())?;
+        }
+        let mut walk = Self { view, files: Vec::new(), unlisted: Vec::new(), marked: Vec::new() };
+        walk.queue(prefix, root, page);
+        Ok(walk)
+    }
+
+    async fn next(&mut self) -> Option<(String, Result<PathBuf, Failure>)> {
+        loop {
+            if let Some((key, path)) = self.files.pop() {
+                return Some((key.to_string(), Ok(path)));
+            }
+            let directory = self.unlisted.pop()?;
+            if let Err(failure) = self.list(&directory).await {
+                return Some((directory.prefix, Err(failure)));
+            }
+        }
+    }
+
+    async fn list(&mut self, Unlisted { prefix, path, after }: &Unlisted) -> Result<(), Failure> {
+        let page = list_named(self.view, prefix, after.as_ref()).await?;
+        if after.is_none() {
+            enter_directory(path, page.marker.is_some())?;
+        }
+        self.queue(prefix, path, page);
+        Ok(())
+    }
+
+    fn queue(&mut self, prefix: &str, path: &Path, page: NamedPage) {
+        let NamedPage { marker, files, directories, continue_after } = page;
+        self.marked.extend(marker.map(|(key, entry)| (key, entry, path.to_owned())));
+        self.files.extend(files.into_iter().rev().map(|(key, name)| (key, path.join(name))));
+        if continue_after.is_some() {
+            self.unlisted.push(Unlisted { prefix: prefix.to_owned(), path: path.to_owned(), after: continue_after });
+        }
+        let unlisted =
+            |(key, name): (Key, String)| Unlisted { prefix: key.to_string(), path: path.join(name), after: None };
+        self.unlisted.extend(directories.into_iter().rev().map(unlisted));
+    }
+}
+
+/// Creates a directory, or checks that one exists. Fails if anything else is at `path`, even a link to a directory.
+fn enter_directory(path: &Path, has_marker: bool) -> Result<(), Failure> {
+    let enter = || match DirBuilder::new().mode(if has_marker { OWNER_ONLY } else { 0o777 }).create(path) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+            let existing = fs::symlink_metadata(path)?;
+            if !existing.is_dir() {
+                return Err(io::Error::other("a file or symbolic link has that name; remove it"));
+            }
+            // An earlier download may have made the directory read-only.
+            let mode = existing.permissions().mode();
+            if has_marker && mode & OWNER_ONLY != OWNER_ONLY {
+                fs::set_permissions(path, Permissions::from_mode(mode | OWNER_ONLY))?;
+            }
+            Ok(())
+        }
+        created => created,
+    };
+    enter().map_err(Failure::file("create the directory", path))
+}
+
+async fn finish_directory(view: &KeyView, key: &Key, marker: &StampedEntry, path: &Path) -> Result<Copied, Failure> {
+    let found = if marker.has_user_attributes { view.user_attributes(key).await? } else { None };
+    let (directory, attributes) = (File::open(path).map_err(Failure::file("open", path))?, marker.entry.attributes);
+    let written = found.map_or(Ok(()), |(_, user_attributes)| write_user_attributes(&directory, &user_attributes));
+    directory
+        .set_modified(modified(&attributes))
+        .and_then(|()| directory.set_permissions(Permissions::from_mode(attributes.permissions())))
+        .map_err(Failure::file("set the mode and time of", path))?;
+    written.map(|()| Copied::Directory).map_err(Failure::file("set the extended attributes of", path))
+}
+
+async fn fetch(view: &KeyView, key: &str, path: &Path, mut progress: Progress) -> Result<Copied, Failure> {
+    let found = view.look_up(&Key::try_from(key)?).await?;
+    let blob = Arc::new(found.ok_or_else(|| ClientError::KeyNotFound { key: key.to_owned() })?);
+    let (attributes, size_bytes) = (blob.entry().attributes, blob.entry().size_bytes);
+    if attributes.is_symlink() {
+        let target = view.client().reader(Arc::clone(&blob)).read(0, LINK_TARGET_LIMIT_BYTES).await?;
+        let create = |hidden: &Path| symlink(OsStr::from_bytes(&target), hidden);
+        replace_with(path, create, &blob).map_err(Failure::file("create the link", path))?;
+        return Ok(Copied::Link);
+    }
+    if attributes.kind().is_special() {
+        let create = |hidden: &Path| {
+            mknod(hidden, SFlag::from_bits_truncate(attributes.mode), Mode::empty(), 0)?;
+            fs::set_permissions(hidden, Permissions::from_mode(attributes.mode & 0o777))
+        };
+        replace_with(path, create, &blob).map_err(Failure::file("create", path))?;
+        return Ok(Copied::File { size_bytes });
+    }
+    let target = RegularTarget::create(path.to_owned(), &attributes)?;
+    // The contents are stored even if the extended attributes cannot be.
+    let written = write_user_attributes(target.as_file(), blob.user_attributes());
+    download(view.client(), blob, GetTarget::Regular(target), &mut progress).await?;
+    written.map(|()| Copied::File { size_bytes }).map_err(Failure::file("set the extended attributes of", path))
+}
+
+/// Replaces `path` with the link or special file that `create` makes, and gives it the time of `blob`.
+fn replace_with(path: &Path, create: impl Fn(&Path) -> io::Result<()>, blob: &FoundBlob) -> io::Result<()> {
+    let parent = path.parent().expect("the path of an entry has its directory");
+    let made = tempfile::Builder::new().prefix(".cairn-").make_in(parent, create)?.into_temp_path();
+    let attributes = blob.entry().attributes;
+    let mtime = TimeSpec::new(attributes.mtime_seconds, attributes.mtime_nanoseconds.into());
+    utimensat(AT_FDCWD, &*made, &TimeSpec::UTIME_OMIT, &mtime, UtimensatFlags::NoFollowSymlink)?;
+    Ok(made.persist(path)?)
+}

@@ -1,0 +1,314 @@
+use bytesize::ByteSize;
+use cairn_backup::SpecialFile;
+use cairn_client::{Client, ClientError, FoundDirectory, Point, Scope};
+use cairn_proto::records::{Attributes, DELIMITER, FileKind, Key, KeyEntry, prefix_pattern};
+use cairn_report::{ExitStatus, Failure, precise_time};
+use cairn_undo::DeletedFiles;
+use clap::Args;
+use futures_util::TryStreamExt;
+use serde::Serialize;
+
+use crate::arguments::history_point::{AtArguments, parse_point, warn_if_inexact};
+use crate::arguments::key_prefix::KeyPrefix;
+use crate::connection::ClusterArguments;
+use crate::keys::directory_note::nothing_deleted;
+use crate::output::{console, mtime};
+
+/// Number of keys per list request.
+const LIST_PAGE_SIZE: u32 = 1000;
+
+/// Arguments of `cairn ls`.
+#[derive(Debug, Args)]
+#[command(disable_help_flag = true)]
+#[command(
+    after_help = "Examples:\n  cairn ls\n  cairn ls -l -h 'photos/*'\n  cairn ls -d photos/\n  cairn ls --at 10m\n  cairn ls --deleted --since 1h"
+)]
+#[allow(clippy::struct_excessive_bools, reason = "the flags are independent options")]
+pub(crate) struct LsArguments {
+    /// Glob pattern matched against the whole key (`*`, `?`, `[..]`, `{a,b}`) [default: all keys]
+    pattern: Option<String>,
+
+    /// Treat PATTERN as a literal prefix, and show each subdirectory as one line instead of its keys
+    #[arg(short, long, conflicts_with = "deleted")]
+    directory: bool,
+
+    /// Also show mode, owner, group, size and modification time
+    #[arg(short)]
+    long: bool,
+
+    /// With -l, show human-readable sizes
+    #[arg(short)]
+    human: bool,
+
+    #[command(flatten)]
+    at: AtArguments,
+
+    /// List the deleted files that `cairn undelete` would restore; with -l, show the time of the deletion
+    #[arg(long, conflicts_with = "at")]
+    deleted: bool,
+
+    /// With --deleted, only the files that were deleted after POINT; see --at
+    #[arg(long, value_name = "POINT", value_parser = parse_point, requires = "deleted")]
+    since: Option<Point>,
+
+    /// Print one JSON object per line
+    #[arg(long)]
+    json: bool,
+
+    /// Print help
+    #[arg(long, action = clap::ArgAction::Help)]
+    help: Option<bool>,
+
+    #[command(flatten)]
+    cluster: ClusterArguments,
+}
+
+/// One line of `ls --json` output.
+#[derive(Debug, Serialize)]
+struct ListedKey<'a> {
+    key: &'a str,
+    size: u64,
+    mtime: String,
+    uuid: String,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    symlink: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    special: Option<SpecialFile>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    deleted_at: Option<String>,
+}
+
+/// The line of `ls -d --json` for a subdirectory. It has a time and a blob id only if its marker exists.
+#[derive(Debug, Serialize)]
+struct ListedDirectory<'a> {
+    key: &'a str,
+    directory: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    mtime: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    uuid: Option<String>,
+}
+
+impl LsArguments {
+    pub(crate) fn subject(&self) -> String {
+        self.pattern
+            .as_ref()
+            .map_or_else(|| "ls".to_owned(), |pattern| format!("ls {}", console::name_in_message(pattern)))
+    }
+
+    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        self.cluster.with_client("ls", async |client| self.list(client).await).await?;
+        Ok(ExitStatus::Done)
+    }
+
+    async fn list(&self, client: &Client) -> Result<(), Failure> {
+        let pattern = self.pattern.as_deref().unwrap_or_default();
+        let found = if self.deleted {
+            self.list_deleted(client, pattern).await?
+        } else if self.directory {
+            self.list_directory(client, pattern).await?
+        } else {
+            self.list_keys(client, pattern).await?
+        };
+        console::flush()?;
+        if self.directory
+            && !found
+            && let Ok(prefix) = pattern.parse::<KeyPrefix>()
+        {
+            prefix.warn_if_misspelled();
+        }
+        match &self.pattern {
+            Some(_) if !found && self.deleted => Err(nothing_deleted(client, pattern).await),
+            Some(pattern) if !found => Err(ClientError::KeyNotFound { key: pattern.clone() }.into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Prints the matching keys. Returns false if there are none.
+    async fn list_keys(&self, client: &Client, pattern: &str) -> Result<bool, Failure> {
+        let (view, mut after, mut found) = (self.at.view(client).await?, None, false);
+        loop {
+            let page = view.list(pattern, after.as_ref(), LIST_PAGE_SIZE).await?;
+            found |= !page.keys.is_empty();
+            for (key, stamped) in &page.keys {
+                self.print(key, &stamped.entry, None)?;
+            }
+            after = page.continue_after;
+            if after.is_none() {
+                warn_if_inexact(&view, Scope::Pattern(pattern)).await?;
+                return Ok(found);
+            }
+        }
+    }
+
+    /// Prints the keys and subdirectories under `prefix` in one order. Returns false if there are none.
+    async fn list_directory(&self, client: &Client, prefix: &str) -> Result<bool, Failure> {
+        let (view, mut after, mut found) = (self.at.view(client).await?, None, false);
+        loop {
+            let page = view.list_directory(prefix, after.as_ref(), LIST_PAGE_SIZE).await?;
+            found |= !page.keys.is_empty() || !page.directories.is_empty();
+            let mut directories = page.directories.iter().peekable();
+            for (key, stamped) in &page.keys {
+                while let Some((name, directory)) = directories.next_if(|(name, _)| name < key) {
+                    self.print_directory(name, directory)?;
+                }
+                // The directory's own marker is not one of its entries, unless it has data.
+                if !key.as_str().ends_with(DELIMITER) || stamped.entry.size_bytes > 0 {
+                    self.print(key, &stamped.entry, None)?;
+                }
+            }
+            directories.try_for_each(|(name, directory)| self.print_directory(name, directory))?;
+            after = page.continue_after;
+            if after.is_none() {
+                warn_if_inexact(&view, Scope::Pattern(&prefix_pattern(prefix))).await?;
+                return Ok(found);
+            }
+        }
+    }
+
+    fn print_directory(&self, key: &Key, directory: &FoundDirectory) -> Result<(), Failure> {
+        let marker = directory.marker.map(|marker| marker.entry);
+        if self.json {
+            let (mtime, uuid) = marker.map(|marker| (mtime(&marker.attributes), marker.blob.to_string())).unzip();
+            console::json(&ListedDirectory { key: key.as_str(), directory: true, mtime, uuid })
+        } else if self.long {
+            console::line(long_directory_line(key, marker.as_ref(), self.human))
+        } else {
+            console::line(console::name(key.as_str()))
+        }
+    }
+
+    /// Prints the matching deleted keys. Returns false if there are none.
+    async fn list_deleted(&self, client: &Client, pattern: &str) -> Result<bool, Failure> {
+        let deleted = DeletedFiles::new(client, pattern, self.since.as_ref()).await?;
+        let (mut files, mut found) = (deleted.stream(), false);
+        while let Some((key, version)) = files.try_next().await? {
+            found = true;
+            self.print(&key, &version.entry.entry, version.ended_at_ms.map(precise_time))?;
+        }
+        Ok(found)
+    }
+
+    fn print(&self, key: &Key, entry: &KeyEntry, deleted_at: Option<String>) -> Result<(), Failure> {
+        if self.json {
+            console::json(&ListedKey { deleted_at, ..ListedKey::new(key, entry) })
+        } else if self.long {
+            console::line(long_line(
+                key,
+                entry,
+                &deleted_at.unwrap_or_else(|| short_mtime(&entry.attributes)),
+                self.human,
+            ))
+        } else {
+            console::line(console::name(key.as_str()))
+        }
+    }
+}
+
+impl<'a> ListedKey<'a> {
+    fn new(key: &'a Key, entry: &KeyEntry) -> Self {
+        Self {
+            key: key.as_str(),
+            size: entry.size_bytes,
+            mtime: mtime(&entry.attributes),
+            uuid: entry.blob.to_string(),
+            symlink: entry.attributes.is_symlink(),
+            special: SpecialFile::of(&entry.attributes),
+            deleted_at: None,
+        }
+    }
+}
+
+fn long_line(key: &Key, entry: &KeyEntry, time: &str, human: bool) -> String {
+    let attributes = &entry.attributes;
+    let size =
+        if human { ByteSize::b(entry.size_bytes).display().iec().to_string() } else { entry.size_bytes.to_string() };
+    let mode = mode_text(attributes.mode);
+    let key = console::name(key.as_str());
+    format!("{mode} {:>5} {:>5} {size:>12} {time} {key}", attributes.uid, attributes.gid)
+}
+
+/// Formats a subdirectory in the columns of [`long_line`]. Without a marker, it has no attributes to show.
+fn long_directory_line(key: &Key, marker: Option<&KeyEntry>, human: bool) -> String {
+    match marker {
+        Some(marker) => format!("d{}", &long_line(key, marker, &short_mtime(&marker.attributes), human)[1..]),
+        None => format!("d????????? {0:>5} {0:>5} {0:>12} {0:>10} {0:>9} {1}", "-", console::name(key.as_str())),
+    }
+}
+
+/// Formats the modification time in UTC, without fractions of a second.
+fn short_mtime(attributes: &Attributes) -> String {
+    let time = mtime(attributes);
+    time.split_once('.').map_or(time.as_str(), |(seconds, _)| seconds).trim_end_matches('Z').replace('T', " ") + "Z"
+}
+
+/// Formats a mode like `ls -l`, for example `-rw-r--r--`.
+fn mode_text(mode: u32) -> String {
+    let class = |shift: u32, special: u32, mark: char| {
+        let bits = mode >> shift;
+        let execute = match (bits & 1 != 0, mode & special != 0) {
+            (true, false) => 'x',
+            (false, false) => '-',
+            (true, true) => mark,
+            (false, true) => mark.to_ascii_uppercase(),
+        };
+        [if bits & 4 != 0 { 'r' } else { '-' }, if bits & 2 != 0 { 'w' } else { '-' }, execute]
+    };
+    let classes = [class(6, 0o4000, 's'), class(3, 0o2000, 's'), class(0, 0o1000, 't')];
+    let kind = match FileKind::of_mode(mode) {
+        FileKind::Symlink => 'l',
+        FileKind::Fifo => 'p',
+        FileKind::Socket => 's',
+        _ => '-',
+    };
+    std::iter::once(kind).chain(classes.into_iter().flatten()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ListedKey, long_line, mode_text, short_mtime};
+    use cairn_proto::ids::BlobId;
+    use cairn_proto::records::{Attributes, Key, KeyEntry};
+
+    fn entry() -> (Key, KeyEntry) {
+        let attributes =
+            Attributes { mode: 0o644, uid: 1000, gid: 100, mtime_seconds: 1_700_000_000, mtime_nanoseconds: 42 };
+        let entry = KeyEntry {
+            blob: BlobId::from_bytes([2; 16]),
+            serial: 7,
+            size_bytes: 12_345,
+            attributes,
+            file: 7,
+            grown_since: 7,
+        };
+        (Key::try_from("a b").unwrap(), entry)
+    }
+
+    #[test]
+    fn json_fields_are_stable() {
+        let (key, entry) = entry();
+        assert_eq!(
+            serde_json::to_string(&ListedKey::new(&key, &entry)).unwrap(),
+            r#"{"key":"a b","size":12345,"mtime":"2023-11-14T22:13:20.000000042Z","uuid":"02020202-0202-0202-0202-020202020202"}"#
+        );
+    }
+
+    #[test]
+    fn long_listing_has_the_columns_of_ls() {
+        let (key, entry) = entry();
+        assert_eq!(
+            long_line(&key, &entry, &short_mtime(&entry.attributes), false),
+            "-rw-r--r--  1000   100        12345 2023-11-14 22:13:20Z a b"
+        );
+        assert!(long_line(&key, &entry, &short_mtime(&entry.attributes), true).contains(" 12.1 KiB "));
+    }
+
+    #[test]
+    fn modes_are_formatted_like_ls() {
+        assert_eq!(mode_text(0o755), "-rwxr-xr-x");
+        assert_eq!(mode_text(0o6711), "-rws--s--x");
+        assert_eq!(mode_text(0o1640), "-rw-r----T");
+        assert_eq!(mode_text(0o120_777), "lrwxrwxrwx");
+        assert_eq!(mode_text(0), "----------");
+    }
+}

@@ -1,0 +1,131 @@
+//! `cairn rm`: deletes keys, trees and their history.
+
+mod purge;
+mod tree;
+mod version;
+
+use cairn_client::{Client, ClientError, NameChange, NameChangeKind};
+use cairn_proto::records::{Key, VersionId};
+use cairn_report::{ExitStatus, Failure};
+use clap::{ArgGroup, Args};
+use futures_util::{StreamExt, stream};
+
+use crate::connection::ClusterArguments;
+use crate::keys::directory_note::{Contents, note_contents};
+use crate::output::console;
+use purge::purge;
+use tree::TreeRemoval;
+use version::VersionRemoval;
+
+/// Number of keys purged concurrently.
+const CONCURRENT_PURGES: usize = 16;
+
+/// Arguments of `cairn rm`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  cairn rm photo.jpg notes.txt\n  cairn rm -r photos/2020\n  cairn rm --purge --yes passwords.txt"
+)]
+#[command(group(ArgGroup::new("confirmable").args(["purge", "recursive", "version_id"]).multiple(true)))]
+#[expect(clippy::struct_excessive_bools, reason = "each is a command-line flag")]
+pub(crate) struct RmArguments {
+    /// Keys to delete
+    #[arg(required = true, value_name = "KEY")]
+    keys: Vec<String>,
+
+    /// Also delete the directory KEY/ with all its keys
+    #[arg(short, long)]
+    recursive: bool,
+
+    /// Ignore keys that do not exist
+    #[arg(short)]
+    force: bool,
+
+    /// Also delete the keys' history and versions permanently, except what snapshots and locks hold;
+    /// needs an administrator
+    #[arg(long)]
+    purge: bool,
+
+    /// Permanently delete only this version or delete marker of one key; `cairn versions` lists the ids
+    #[arg(long, value_name = "ID", conflicts_with_all = ["purge", "recursive"])]
+    version_id: Option<VersionId>,
+
+    /// Delete the version despite its governance retention
+    #[arg(long, requires = "version_id", conflicts_with_all = ["purge", "recursive"])]
+    bypass_governance: bool,
+
+    /// Confirm a permanent deletion: --purge, --version-id, or -r while the history is off. Also confirms -r if KEY
+    /// could be mistaken for a path in a mount that has a different key
+    #[arg(long, requires = "confirmable")]
+    yes: bool,
+
+    #[command(flatten)]
+    cluster: ClusterArguments,
+}
+
+impl RmArguments {
+    /// Deletes the keys, continuing after failures. The last failure determines the exit code.
+    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        if let Some(id) = self.version_id {
+            return Box::pin(self.remove_version(id)).await;
+        }
+        let client = self.cluster.connect("rm").await?;
+        let keys: Vec<_> = self.keys.iter().map(|text| Key::try_from(text.as_str())).collect();
+        let single_keys = keys.iter().flatten().filter(|_| !self.recursive);
+        let mut results = self.remove(&client, single_keys).await.into_iter();
+        let contents = if self.purge { Contents::CurrentAndFormer } else { Contents::Current };
+        let mut status = ExitStatus::Done;
+        for (text, key) in self.keys.iter().zip(keys) {
+            let result = match key {
+                Ok(key) if self.recursive => {
+                    TreeRemoval { client: &client, name: &key, purges: self.purge }.run(self.yes).await
+                }
+                Ok(_) => results.next().unwrap_or(Ok(())).map(|()| ExitStatus::Done),
+                Err(invalid) => Err(invalid.into()),
+            };
+            let is_missing = matches!(result, Err(Failure::Client(ClientError::KeyNotFound { .. })));
+            let is_deleted = result.is_ok();
+            match result {
+                Ok(ExitStatus::Done) => {}
+                Ok(failed) => status = failed,
+                Err(_) if is_missing && self.force => {}
+                Err(failure) => status = console::key_failure("rm", text, &failure),
+            }
+            if !self.recursive && note_contents(&client, "rm", text, !is_missing, contents).await && is_deleted {
+                let name = console::name_in_message(text);
+                console::warning(format_args!(
+                    "{name} has lost its mode and owner, so all users of a mount can enter it; \
+                     to close it, use chown and chmod"
+                ));
+            }
+        }
+        client.close().await;
+        Ok(status)
+    }
+
+    async fn remove_version(&self, id: VersionId) -> Result<ExitStatus, Failure> {
+        let [text] = self.keys.as_slice() else { return Err(Failure::usage("--version-id needs exactly one key")) };
+        let (key, bypasses_governance) = (&Key::try_from(text.as_str())?, self.bypass_governance);
+        let remove =
+            async |client: &Client| VersionRemoval { client, key, id, bypasses_governance }.run(self.yes).await;
+        Ok(match self.cluster.with_client("rm", remove).await {
+            Err(failure) if !self.force || !matches!(failure, Failure::NotFound(_)) => {
+                console::key_failure("rm", text, &failure)
+            }
+            _ => ExitStatus::Done,
+        })
+    }
+
+    /// Returns the result for each key, in order.
+    async fn remove(&self, client: &Client, keys: impl Iterator<Item = &Key>) -> Vec<Result<(), Failure>> {
+        if self.purge {
+            return stream::iter(keys)
+                .map(|key| purge(client, key, self.yes))
+                .buffered(CONCURRENT_PURGES)
+                .collect()
+                .await;
+        }
+        let deletion = |key: &Key| NameChange { kind: NameChangeKind::Delete(key.clone()), file: 0, serial: 0 };
+        let results = client.change_names(&keys.map(deletion).collect::<Vec<_>>()).await;
+        results.into_iter().map(|result| Ok(result?)).collect()
+    }
+}

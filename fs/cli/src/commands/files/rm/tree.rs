@@ -1,0 +1,147 @@
+//! `cairn rm -r`: deletes a directory. Each marker goes last, so the files that remain after a failure stay protected.
+
+use std::future::ready;
+
+use cairn_client::{Client, ClientError, DirectoryChange, KeyView};
+use cairn_proto::records::{Key, Precondition, StampedEntry, bucket_of, prefix_pattern};
+use cairn_report::{ExitStatus, Failure, KeyLoop, plural, size};
+use cairn_undo::keeps_versions;
+use cairn_undo::key_streams::{
+    CONCURRENT_KEYS, Keys, children_first, contents_pattern, directory_prefix, entries, is_marker, keys_in_history,
+    merge,
+};
+use futures_util::{StreamExt, TryStreamExt, stream};
+
+use super::purge::{locked_suffix, purge_in_tree};
+use crate::keys::directory_note::warn_if_other_path;
+use crate::keys::object_versions::{VersionsOf, count_versions};
+use crate::output::{ConsoleReporter, Progress, console};
+
+/// The deletion of the directory `name`, and of the file with that key.
+pub(super) struct TreeRemoval<'a> {
+    pub(super) client: &'a Client,
+    pub(super) name: &'a Key,
+    pub(super) purges: bool,
+}
+
+impl TreeRemoval<'_> {
+    /// Deletes the keys, continuing after the failure of one. Fails with a description instead if the deletion is
+    /// permanent or ambiguous, and not confirmed.
+    pub(super) async fn run(&self, is_confirmed: bool) -> Result<ExitStatus, Failure> {
+        let (view, prefix) = (self.client.view(), directory_prefix(self.name.as_str()));
+        let pattern = prefix_pattern(&prefix);
+        let mut keys = self.keys(&view, &prefix, &pattern).await?;
+        let first = keys.try_next().await?.ok_or_else(|| ClientError::KeyNotFound { key: self.name.to_string() })?;
+        // A file with the name of a bucket is outside that bucket.
+        let is_versioned = !self.purges && keeps_versions(self.client, first.0.as_str()).await?;
+        let keys = stream::iter([Ok(first)]).chain(keys).boxed_local();
+        let is_ambiguous = warn_if_other_path(self.name.as_str());
+        if !is_confirmed && !is_versioned && (self.purges || self.client.cluster_settings().await?.history_ms() == 0) {
+            return Err(Failure::Unconfirmed(self.describe(keys, &prefix).await?));
+        }
+        if is_ambiguous && !is_confirmed {
+            return Err(Failure::Unconfirmed("this would delete the key, not the path".to_owned()));
+        }
+        let mut key_loop = KeyLoop::new(&ConsoleReporter, "rm", CONCURRENT_KEYS)
+            .also_stopping_at(|error| matches!(error, ClientError::AccessDenied { .. }));
+        let (mut batches, mut progress) = (children_first(keys), Progress::counter("keys deleted"));
+        while let Some(batch) = batches.try_next().await? {
+            let remove = async |key: &Key, entry| self.remove(key, entry, &prefix).await;
+            key_loop.run(stream::iter(batch), remove, |_, removed| removed.map(|()| progress.advance(1))).await?;
+        }
+        drop(progress);
+        if is_versioned && key_loop.failed_keys() == 0 && bucket_of(&prefix) != Some(prefix.as_str()) {
+            console::message("cairn: rm: the bucket keeps the deleted files as versions; --purge frees their space");
+        }
+        Ok(key_loop.status())
+    }
+
+    /// Lists the keys to delete, each with its current entry.
+    async fn keys<'a>(
+        &self,
+        view: &'a KeyView,
+        prefix: &str,
+        pattern: &'a str,
+    ) -> Result<Keys<'a, Option<StampedEntry>>, Failure> {
+        let former =
+            if self.purges { former_keys(view.client(), prefix, pattern) } else { stream::empty().boxed_local() };
+        let tree = merge(entries(view, pattern), former).map_ok(|(key, (current, _))| (key, current));
+        let file = match view.entry(self.name).await {
+            _ if is_marker(self.name) => None,
+            // The rights of an access key may begin at the directory.
+            Err(ClientError::AccessDenied { .. }) => None,
+            Ok(None) if !self.purges || !self.has_versions().await? => None,
+            entry => Some(Ok((self.name.clone(), entry?))),
+        };
+        Ok(stream::iter(file).chain(tree).boxed_local())
+    }
+
+    async fn has_versions(&self) -> Result<bool, ClientError> {
+        Ok(!self.client.all_versions(self.name).await?.is_empty()
+            || VersionsOf::Key(self.name.as_str()).exist(self.client).await?)
+    }
+
+    async fn describe(&self, mut keys: Keys<'_, Option<StampedEntry>>, prefix: &str) -> Result<String, ClientError> {
+        let (mut current, mut former, mut bytes) = (0, 0, 0_u64);
+        while let Some((_, entry)) = keys.try_next().await? {
+            match entry {
+                Some(entry) => (current, bytes) = (current + 1, bytes.saturating_add(entry.stored_bytes())),
+                None => former += 1,
+            }
+        }
+        let deletion = format!("this would permanently delete {} ({})", plural(current, "key"), size(bytes));
+        Ok(if self.purges {
+            let objects = count_versions(VersionsOf::Prefix(prefix).recorded(self.client)).await?;
+            let noncurrent = objects.text().map(|text| format!(" ({text})")).unwrap_or_default();
+            let locked = locked_suffix(objects);
+            format!("{deletion} and {}, with all their versions{noncurrent}{locked}", plural(former, "former key"))
+        } else {
+            format!("the history is off, so {deletion}")
+        })
+    }
+
+    async fn remove(&self, key: &Key, entry: Option<StampedEntry>, prefix: &str) -> Result<(), Failure> {
+        let client = self.client;
+        if self.purges {
+            if is_marker(key) && entry.is_some() {
+                let (view, below) = (client.view(), contents_pattern(key.as_str()));
+                if entries(&view, &below).try_next().await?.is_some() {
+                    return Err(self.not_empty(key).await?);
+                }
+            }
+            return purge_in_tree(client, key, prefix).await;
+        }
+        let is_directory = is_marker(key) && entry.is_some_and(|marker| marker.entry.size_bytes == 0);
+        let removed = if is_directory && client.allows_links_and_user_attributes().await? {
+            client.remove_directory(key).await
+        } else {
+            client.delete(key, Precondition::None).await.map(|()| DirectoryChange::Done)
+        };
+        match removed {
+            Ok(DirectoryChange::Done) | Err(ClientError::KeyNotFound { .. }) => Ok(()),
+            Ok(_) => Err(self.not_empty(key).await?),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Explains why the directory `marker` stays.
+    async fn not_empty(&self, marker: &Key) -> Result<Failure, ClientError> {
+        let marker = marker.as_str();
+        let versions_matter = self.purges || bucket_of(marker) == Some(marker);
+        let why = if !versions_matter || !VersionsOf::Prefix(marker).exist(self.client).await? {
+            "the directory is not empty; stop its writers and repeat the command"
+        } else if self.purges {
+            "the directory still has versions (see cairn versions -r)"
+        } else {
+            "the bucket stays, because it keeps the deleted files as versions; to delete them permanently, add --purge"
+        };
+        Ok(Failure::Incomplete(why.to_owned()))
+    }
+}
+
+/// Lists the keys under `prefix` that are in the history or have object versions. `pattern` matches that prefix.
+fn former_keys<'a>(client: &'a Client, prefix: &str, pattern: &'a str) -> Keys<'a, ()> {
+    let latest = VersionsOf::Prefix(prefix).recorded(client).try_filter(|listed| ready(listed.version.is_latest));
+    let versioned = latest.map_ok(|listed| (listed.key, ())).boxed_local();
+    merge(keys_in_history(client, pattern), versioned).map_ok(|(key, _)| (key, ())).boxed_local()
+}

@@ -1,0 +1,190 @@
+//! `cairn changes`: shows recent activity in groups, so that a user finds the point before an accident.
+
+use std::time::Duration;
+
+use cairn_client::{Client, HistoryError, Point};
+use cairn_proto::records::common_directory;
+use cairn_proto::values;
+use cairn_proto::wire::ChangeSummary;
+use cairn_report::{ExitStatus, Failure, precise_time};
+use cairn_undo::exact_point;
+use clap::Args;
+use serde::Serialize;
+
+use crate::arguments::history_point::{POINT_FORMS, parse_point};
+use crate::arguments::key_prefix::KeyPrefix;
+use crate::connection::ClusterArguments;
+use crate::output::{Progress, console, plain_table};
+
+/// Maximum value of `--limit`.
+const GROUPS_LIMIT: i64 = 10_000;
+
+/// Arguments of `cairn changes`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  cairn changes\n  cairn changes photos/ --before 14:05 --pause 1m")]
+pub(crate) struct ChangesArguments {
+    /// Key prefix, not a pattern [default: all keys]
+    prefix: Option<KeyPrefix>,
+
+    /// Start a new group after this long without a change; 0s shows every step
+    #[arg(long, value_name = "TIME", value_parser = values::duration, default_value = "500ms")]
+    pause: Duration,
+
+    /// Maximum number of groups
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=GROUPS_LIMIT), default_value_t = 20)]
+    limit: u16,
+
+    #[arg(long, value_name = "POINT", value_parser = parse_point, help = format!("Show the changes up to POINT: {POINT_FORMS}"))]
+    before: Option<Point>,
+
+    /// Print one JSON object per line
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    cluster: ClusterArguments,
+}
+
+/// The changes of one program on one host between two pauses, and one line of `changes --json`.
+#[derive(Debug, Default, Serialize)]
+struct Group {
+    /// The values for `--at` that select the states just before the first change and just after the last.
+    before: String,
+    after: String,
+    started_at: String,
+    #[serde(skip)]
+    started_at_ms: u64,
+    ended_at: String,
+    host: String,
+    program: String,
+    /// The deepest directory that contains all changed keys.
+    directory: String,
+    created: u64,
+    overwritten: u64,
+    renamed: u64,
+    deleted: u64,
+    attributes: u64,
+}
+
+/// Forms groups from changes that arrive newest first.
+#[derive(Debug, Default)]
+struct Grouping {
+    pause: Duration,
+    limit: usize,
+    groups: Vec<Group>,
+    /// The log index of the newest change that the limit excludes.
+    omitted: Option<u64>,
+}
+
+impl ChangesArguments {
+    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        let found = self.cluster.with_client("changes", async |client| self.collect(client).await).await?;
+        if self.json {
+            found.groups.iter().try_for_each(console::json)?;
+        } else if found.groups.is_empty() {
+            console::line("No changes in the history")?;
+        } else {
+            console::line(table(&found.groups))?;
+        }
+        console::flush()?;
+        if let Some(index) = found.omitted {
+            console::message(format_args!("cairn: changes: for earlier ones, add --before {}", exact_point(index)));
+        }
+        Ok(ExitStatus::Done)
+    }
+
+    async fn collect(&self, client: &Client) -> Result<Grouping, Failure> {
+        let prefix = self.prefix.clone().unwrap_or_default();
+        prefix.warn_by_keys(client).await;
+        let mut through = match &self.before {
+            _ if client.cluster_settings().await?.history_ms() == 0 => return Err(HistoryError::Off.into()),
+            Some(point) => client.view_at(point).await?.index().unwrap_or(0),
+            None => 0,
+        };
+        let mut grouping = Grouping { pause: self.pause, limit: self.limit.into(), ..Grouping::default() };
+        let mut progress = Progress::counter("changes read");
+        loop {
+            let page = client.changes(prefix.as_str(), through).await?;
+            progress.advance(page.changes.len());
+            through = page.continue_through;
+            if !page.changes.iter().all(|change| grouping.add(change)) || through == 0 {
+                return Ok(grouping);
+            }
+        }
+    }
+}
+
+impl Grouping {
+    /// Adds the next older change. Returns false once the limit is reached and no group can grow.
+    fn add(&mut self, change: &ChangeSummary) -> bool {
+        let pause = self.pause;
+        let is_near = |group: &Group| Duration::from_millis(group.started_at_ms.abs_diff(change.at_ms)) < pause;
+        let own = self.groups.iter_mut().rfind(|group| group.host == change.host && group.program == change.program);
+        if let Some(group) = own.filter(|group| is_near(group)) {
+            group.prepend(change);
+        } else if self.groups.len() < self.limit {
+            self.groups.push(Group::ending_with(change));
+        } else {
+            self.omitted.get_or_insert(change.index);
+            return self.groups.iter().any(is_near);
+        }
+        true
+    }
+}
+
+impl Group {
+    fn ending_with(change: &ChangeSummary) -> Self {
+        let ChangeSummary { host, program, directory, .. } = change.clone();
+        let (after, ended_at) = (exact_point(change.index), precise_time(change.at_ms));
+        let mut group = Self { after, ended_at, host, program, directory, ..Self::default() };
+        group.prepend(change);
+        group
+    }
+
+    fn prepend(&mut self, change: &ChangeSummary) {
+        self.before = exact_point(change.index.saturating_sub(1));
+        (self.started_at, self.started_at_ms) = (precise_time(change.at_ms), change.at_ms);
+        self.directory.truncate(common_directory(&change.directory, &self.directory).len());
+        self.created += change.created;
+        self.overwritten += change.overwritten;
+        self.renamed += change.renamed;
+        self.deleted += change.deleted;
+        self.attributes += change.attributes;
+    }
+}
+
+fn table(groups: &[Group]) -> String {
+    let mut table = plain_table(&["POINT BEFORE", "STARTED AT", "HOST", "PROGRAM", "DIRECTORY", "CHANGES"]);
+    for group in groups {
+        let counts = [
+            (group.created, "created"),
+            (group.overwritten, "overwritten"),
+            (group.renamed, "renamed"),
+            (group.deleted, "deleted"),
+            (group.attributes, "with new attributes"),
+        ];
+        let counts = counts.iter().filter(|(count, _)| *count > 0).map(|(count, kind)| format!("{count} {kind}"));
+        let counts = counts.collect::<Vec<_>>().join(", ");
+        let [host, program, directory] = [&group.host, &group.program, &group.directory]
+            .map(|name| if name.is_empty() { "-".to_owned() } else { console::name_in_message(name).into_owned() });
+        table.add_row([&group.before, &group.started_at, &host, &program, &directory, &counts]);
+    }
+    table.trim_fmt()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ChangeSummary, Duration, Grouping};
+
+    #[test]
+    fn only_a_pause_of_its_own_host_ends_a_group() {
+        let mut grouping = Grouping { pause: Duration::from_millis(500), limit: 2, ..Grouping::default() };
+        let changes = [(9, 2900, "a"), (8, 2800, "b"), (7, 2700, "c"), (6, 2500, "a"), (5, 1500, "a")];
+        let continues = changes.map(|(index, at_ms, host)| {
+            grouping.add(&ChangeSummary { index, at_ms, host: host.to_owned(), deleted: 1, ..ChangeSummary::default() })
+        });
+        assert_eq!((continues, grouping.omitted), ([true, true, true, true, false], Some(7)));
+        let groups: Vec<_> = grouping.groups.iter().map(|group| (group.before.as_str(), group.deleted)).collect();
+        assert_eq!(groups, [("point:5", 2), ("point:7", 1)]);
+    }
+}

@@ -1,0 +1,64 @@
+//! `cairn revert --version-id`: stores a version again as the current one. It needs no history, and copies no data.
+
+use std::future::ready;
+use std::sync::Arc;
+
+use cairn_client::{Client, ClientError, CommitOptions, CommitTarget, Composition, FoundBlob, VersionLookup};
+use cairn_proto::records::{Key, KeyEntry, Precondition, VersionId, parent_markers};
+use cairn_report::Failure;
+use cairn_undo::keeps_versions;
+use futures_util::TryStreamExt;
+
+use crate::keys::object_versions::{VersionsOf, find_version};
+
+/// Gives `key` the contents and attributes of its version `id`. Returns the key's entry, and whether it has changed.
+pub(super) async fn revert_to_version(
+    client: &Client,
+    key: &Key,
+    id: VersionId,
+    is_confirmed: bool,
+) -> Result<(KeyEntry, bool), Failure> {
+    let wanted = find_version(client, key, id).await?;
+    let precondition = match client.view().entry(key).await? {
+        Some(current) if current.entry.blob == wanted.entry().blob => return Ok((current.entry, false)),
+        Some(current) => {
+            client.check_replace(key, "revert the file").await?;
+            Precondition::Blob(current.entry.blob)
+        }
+        None => Precondition::Absent,
+    };
+    if !is_confirmed
+        && !keeps_versions(client, key.as_str()).await?
+        && matches!(client.version_attributes(key, Some(VersionId::Null)).await?, VersionLookup::Found(..))
+    {
+        let why = "unless versioning is enabled, this would replace the version null";
+        return Err(Failure::Unconfirmed(why.to_owned()));
+    }
+    for marker in parent_markers(key.as_str()) {
+        restore_directory(client, &Key::try_from(marker)?).await?;
+    }
+    Ok((commit_copy(client, key, wanted, precondition).await?, true))
+}
+
+/// Restores the last version of a deleted directory, because a directory without a marker is open to all users.
+async fn restore_directory(client: &Client, marker: &Key) -> Result<(), Failure> {
+    let mut versions = VersionsOf::Key(marker.as_str()).recorded(client).try_filter(|it| ready(it.entry.is_some()));
+    let Some(last) = versions.try_next().await?.filter(|last| !last.version.is_latest) else { return Ok(()) };
+    let found = find_version(client, marker, last.version.id()).await?;
+    match commit_copy(client, marker, found, Precondition::Absent).await {
+        Ok(_) | Err(ClientError::KeyExists { .. }) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+async fn commit_copy(
+    client: &Client,
+    key: &Key,
+    source: Arc<FoundBlob>,
+    precondition: Precondition,
+) -> Result<KeyEntry, ClientError> {
+    let (user_attributes, etag) = (Some(source.user_attributes().clone()), source.stamped_entry().etag);
+    let options = CommitOptions { user_attributes, etag, ..CommitOptions::default() };
+    let target = CommitTarget { key: key.clone(), precondition, attributes: source.entry().attributes, options };
+    Ok(Box::pin(client.commit_composition(Composition::of_blob(source), target)).await?.entry)
+}

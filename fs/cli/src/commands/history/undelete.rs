@@ -1,0 +1,116 @@
+use cairn_client::{Client, Point};
+use cairn_report::{ExitStatus, Failure, plural, precise_time, size};
+use cairn_undo::key_streams::directory_prefix;
+use cairn_undo::{DeletedFiles, DeletionTimes, Undelete, UndeleteReport};
+use clap::Args;
+
+use super::preview::ask;
+use crate::arguments::history_point::{POINT_FORMS, parse_point};
+use crate::connection::ClusterArguments;
+use crate::keys::directory_note::{Contents, note_contents, nothing_deleted, warn_if_other_path};
+use crate::output::{ConsoleReporter, console};
+
+/// Arguments of `cairn undelete`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  cairn undelete notes.txt\n  cairn undelete '*.jpg' --at 10m\n  cairn undelete -r photos --at 14:05"
+)]
+pub(crate) struct UndeleteArguments {
+    /// Glob pattern matched against the whole key, as in `cairn ls --deleted`
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(crate) pattern: String,
+
+    /// Restore the directory PATTERN/ with all its keys
+    #[arg(short, long)]
+    recursive: bool,
+
+    #[arg(long, value_name = "POINT", value_parser = parse_point, conflicts_with = "since")]
+    #[arg(help = format!("Restore only the keys that existed at POINT, as they were then: {POINT_FORMS}"))]
+    at: Option<Point>,
+
+    /// Restore only the files that were deleted after POINT, such as 10m or 14:05
+    #[arg(long, value_name = "POINT", value_parser = parse_point)]
+    since: Option<Point>,
+
+    /// Restore the files even if they were deleted at different times, or if the history no longer has the exact state
+    /// at POINT
+    #[arg(long)]
+    yes: bool,
+
+    /// Print the result as JSON
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    cluster: ClusterArguments,
+}
+
+impl UndeleteArguments {
+    pub(crate) fn subject(&self) -> String {
+        format!("undelete {}", console::name_in_message(&self.pattern))
+    }
+
+    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        self.cluster.with_client("undelete", async |client| Box::pin(self.undelete(client)).await).await
+    }
+
+    async fn undelete(&self, client: &Client) -> Result<ExitStatus, Failure> {
+        let pattern = if self.recursive { directory_prefix(&self.pattern) + "*" } else { self.pattern.clone() };
+        if self.recursive {
+            warn_if_other_path(&self.pattern);
+        }
+        let undelete = Undelete { client, reporter: &ConsoleReporter, named: &self.pattern };
+        let (report, status) = if let Some(point) = &self.at {
+            undelete.restore_state(&pattern, point, self.yes).await?
+        } else {
+            let deleted = DeletedFiles::new(client, &pattern, self.since.as_ref()).await?;
+            self.confirm_times(&deleted).await?;
+            undelete.restore_deleted(&deleted).await?
+        };
+        let was_found =
+            report.restored_files + report.existing_files + report.failed_files + report.skipped_journals > 0;
+        if !self.recursive {
+            note_contents(client, "undelete", &pattern, was_found, Contents::CurrentAndFormer).await;
+        }
+        if !was_found {
+            return Err(self.explain_no_match(client, &pattern).await?);
+        }
+        console::print_result(self.json, &report, || report_text(&report)).map(|_| status)
+    }
+
+    /// Warns if the files were deleted at different times. On a terminal, fails unless the user then agrees.
+    async fn confirm_times(&self, deleted: &DeletedFiles<'_>) -> Result<(), Failure> {
+        let Some(DeletionTimes { count, first_ms, last_ms }) = deleted.differing_times().await? else { return Ok(()) };
+        let [first, last] = [first_ms, last_ms].map(precise_time);
+        console::warning(format_args!(
+            "these {count} keys were deleted at different times, from {first} to {last}; an old journal \
+             or lock file among them can damage a database; to restore one state, use cairn undo, or --at POINT"
+        ));
+        let agrees = self.yes || ask("Restore all of them?").await?.unwrap_or(true);
+        if agrees { Ok(()) } else { Err(Failure::Unconfirmed("the restore was not confirmed".to_owned())) }
+    }
+
+    async fn explain_no_match(&self, client: &Client, pattern: &str) -> Result<Failure, Failure> {
+        let existing = client.list(pattern, None, 1).await?.keys;
+        if existing.iter().any(|(key, _)| key.as_str() == pattern) {
+            let why =
+                "the key exists and was left unchanged; for an earlier version, see cairn versions and cairn revert";
+            return Ok(Failure::Exists(why.to_owned()));
+        }
+        if self.at.is_some() {
+            return Ok(Failure::NotFound(
+                "no matching key existed at that point and is missing now (see cairn changes)".to_owned(),
+            ));
+        }
+        Ok(nothing_deleted(client, pattern).await)
+    }
+}
+
+fn report_text(report: &UndeleteReport) -> String {
+    let restored = format!("{} restored ({})", plural(report.restored_files, "file"), size(report.restored_bytes))
+        + &report.settings.suffix();
+    match report.existing_files {
+        0 => restored,
+        existing => format!("{restored}; {existing} had returned meanwhile and were left unchanged"),
+    }
+}

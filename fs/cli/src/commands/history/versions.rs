@@ -1,0 +1,163 @@
+//! `cairn versions`: lists the history of a key, and the versions that its bucket keeps.
+
+mod objects;
+
+use std::collections::HashMap;
+
+use cairn_client::{BlobId, Client, ClientError, KeyVersion};
+use cairn_proto::records::Key;
+use cairn_proto::wire::{ObjectVersion, VersionEnd};
+use cairn_report::{ExitStatus, Failure, precise_time};
+use cairn_undo::VERSION_PREFIX;
+use cairn_undo::key_streams::directory_prefix;
+use clap::Args;
+use comfy_table::Cell;
+use futures_util::TryStreamExt;
+use serde::Serialize;
+
+use self::objects::{VersionFields, print_versions};
+use crate::connection::ClusterArguments;
+use crate::keys::object_versions::VersionsOf;
+use crate::output::{console, mtime, number, plain_table};
+
+/// Arguments of `cairn versions`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  cairn versions notes.txt\n  cairn versions notes.txt --json\n  cairn versions -r backups"
+)]
+pub(crate) struct VersionsArguments {
+    /// Key whose versions to list
+    key: String,
+
+    /// List only the versions and delete markers that have ids, without the history
+    #[arg(long)]
+    ids: bool,
+
+    /// Like --ids, for all keys under KEY/, including deleted ones
+    #[arg(short, long)]
+    recursive: bool,
+
+    /// Print one JSON object per line
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    cluster: ClusterArguments,
+}
+
+/// One line of `versions --json` output.
+#[derive(Debug, Serialize)]
+struct VersionLine {
+    /// The value for `--at` that selects this version.
+    at: String,
+    size: u64,
+    mtime: String,
+    uuid: String,
+    /// The change that ended the version, `current` or `refused`.
+    end: &'static str,
+    ended_at: Option<String>,
+    snapshots: Vec<String>,
+    /// The key that a renamed file has now or had last.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    renamed_to: Option<String>,
+    /// Present if a bucket with versioning keeps these contents as a version.
+    #[serde(flatten)]
+    object: Option<VersionFields>,
+}
+
+impl VersionsArguments {
+    pub(crate) fn subject(&self) -> String {
+        format!("versions {}", console::name_in_message(&self.key))
+    }
+
+    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        let key = (!self.recursive).then(|| Key::try_from(self.key.as_str())).transpose()?;
+        if self.cluster.with_client("versions", async |client| self.print(client, key.as_ref()).await).await? {
+            return Ok(ExitStatus::Done);
+        }
+        Err(ClientError::KeyNotFound { key: self.key }.into())
+    }
+
+    /// Prints the versions of `key`, or else of the directory. Returns false if there are none.
+    async fn print(&self, client: &Client, key: Option<&Key>) -> Result<bool, Failure> {
+        let prefix = directory_prefix(&self.key);
+        let objects = key.map_or(VersionsOf::Prefix(&prefix), |key| VersionsOf::Key(key.as_str()));
+        let Some(key) = key.filter(|_| !self.ids) else {
+            return print_versions(objects.all(client), self.json, "").await;
+        };
+        let history = client.all_versions(key).await?;
+        let has_history = !history.is_empty();
+        if self.json {
+            return Ok(print_json(client, key, history).await? || has_history);
+        }
+        if has_history {
+            console::line(table(history.into_iter().map(VersionLine::from)))?;
+        }
+        Ok(print_versions(objects.recorded(client), false, if has_history { "\n" } else { "" }).await? || has_history)
+    }
+}
+
+/// Prints the history with the ids and locks of its contents. Scripts rely on `at`, so other versions get no line.
+/// Returns whether there are such versions.
+async fn print_json(client: &Client, key: &Key, history: Vec<KeyVersion>) -> Result<bool, Failure> {
+    let mut by_blob: HashMap<BlobId, Option<ObjectVersion>> =
+        history.iter().map(|version| (version.entry.entry.blob, None)).collect();
+    let (mut objects, mut omits_some) = (VersionsOf::Key(key.as_str()).recorded(client), false);
+    while let Some(listed) = objects.try_next().await? {
+        match listed.entry.and_then(|file| by_blob.get_mut(&file.entry.blob)) {
+            Some(slot) if slot.is_none() => *slot = Some(listed.version),
+            _ => omits_some = true,
+        }
+    }
+    if omits_some {
+        console::message("cairn: versions: the key has further versions or delete markers; list them with --ids");
+    }
+    history.into_iter().try_for_each(|version| {
+        let object = by_blob[&version.entry.entry.blob].as_ref().map(VersionFields::from);
+        console::json(&VersionLine { object, ..VersionLine::from(version) })
+    })?;
+    Ok(omits_some)
+}
+
+impl From<KeyVersion> for VersionLine {
+    fn from(version: KeyVersion) -> Self {
+        let entry = version.entry.entry;
+        let end = match version.end {
+            VersionEnd::Current => "current",
+            VersionEnd::Deleted => "deleted",
+            VersionEnd::Overwritten => "overwritten",
+            VersionEnd::Appended => "appended",
+            VersionEnd::Attributes => "attributes",
+            VersionEnd::Renamed => "renamed",
+            VersionEnd::Refused => "refused",
+        };
+        Self {
+            at: format!("{VERSION_PREFIX}{}", version.since_index),
+            size: entry.size_bytes,
+            mtime: mtime(&entry.attributes),
+            uuid: entry.blob.to_string(),
+            end,
+            ended_at: version.ended_at_ms.map(precise_time),
+            snapshots: version.snapshots,
+            renamed_to: version.renamed_to.as_ref().map(Key::to_string),
+            object: None,
+        }
+    }
+}
+
+fn table(lines: impl Iterator<Item = VersionLine>) -> String {
+    let mut table = plain_table(&["AT", "SIZE", "MODIFIED", "END", "ENDED AT", "SNAPSHOTS"]);
+    for line in lines {
+        let modified = line.mtime.split_once('.').map_or(line.mtime.clone(), |(seconds, _)| format!("{seconds}Z"));
+        let target = line.renamed_to.map(|key| format!(" to {}", console::name_in_message(&key))).unwrap_or_default();
+        table.add_row([
+            Cell::new(line.at),
+            number(line.size),
+            Cell::new(modified),
+            Cell::new(format!("{}{target}", line.end)),
+            Cell::new(line.ended_at.unwrap_or_default()),
+            Cell::new(line.snapshots.join(", ")),
+        ]);
+    }
+    table.trim_fmt()
+}

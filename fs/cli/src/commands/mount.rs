@@ -1,0 +1,240 @@
+//! `cairn mount`: mounts the cluster as a directory, with one file per key.
+
+mod background;
+mod control;
+mod failure;
+mod guard;
+mod mount_helper;
+mod mount_point;
+mod option_table;
+mod options;
+mod shutdown;
+mod umount;
+
+use std::path::{Path, PathBuf};
+
+use cairn_client::{Client, Point, Scope};
+use cairn_daemon::process::{StopSignals, notify_ready, prepare_process};
+use cairn_monitoring::HttpServer;
+use cairn_mount::filesystem::ClientStore;
+use cairn_mount::fuse::{Mount, MountOptions};
+use cairn_proto::records::prefix_pattern;
+use cairn_report::{ExitStatus, Failure};
+use clap::Args;
+
+use crate::arguments::cache::CacheArguments;
+use crate::arguments::history_point::{AtArguments, warn_if_inexact};
+use crate::arguments::key_prefix::KeyPrefix;
+use crate::connection::ClusterArguments;
+use crate::logging::LogArguments;
+use crate::mount_description::MountDescription;
+use crate::output::console;
+use background::READY_PREFIX;
+use control::ControlSocket;
+use failure::MountFailure;
+use options::MountOption;
+
+pub(crate) use guard::MountGuardArguments;
+pub(crate) use mount_helper::translate_mount_arguments;
+pub(crate) use mount_point::{is_mounted, is_stale_mount, mount_point};
+pub(crate) use umount::UmountArguments;
+
+/// Number of attempts to claim a mount point while its previous mount shuts down.
+const CLAIM_ATTEMPTS: usize = 3;
+
+const EXAMPLES: &str = "Examples:\n  \
+    cairn mount /mnt/blobs --daemon\n  \
+    cairn mount /mnt/trees -o directories\n  \
+    cairn mount /mnt/photos --prefix photos/ -o ro,allow_other\n  \
+    cairn mount /mnt/data --cache-dir /var/cache/data --cache-dir-size 500GiB\n  \
+    cairn mount /mnt/before --at 10m";
+
+/// Arguments of `cairn mount`.
+#[derive(Debug, Args)]
+#[command(after_help = format!("{}\n\n{EXAMPLES}", option_table::table()))]
+pub(crate) struct MountArguments {
+    /// Mount point
+    path: PathBuf,
+
+    /// Comma-separated mount options from the table below; the last of two conflicting options applies. Generic fstab
+    /// options, such as `noatime` and `_netdev`, are accepted and ignored
+    #[arg(short, value_name = "OPTIONS", value_delimiter = ',')]
+    options: Vec<MountOption>,
+
+    /// Mount only the keys with this prefix, and strip it: with `photos/`, the key `photos/a.jpg` is the file `a.jpg`
+    #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]
+    prefix: KeyPrefix,
+
+    #[command(flatten)]
+    at: AtArguments,
+
+    #[command(flatten)]
+    cache: CacheArguments,
+
+    /// Exit once the mount is ready, and leave it running in the background
+    #[arg(long)]
+    daemon: bool,
+
+    /// Log file for --daemon [default: a file in `$XDG_STATE_HOME/cairn` or `~/.local/state/cairn`]
+    #[arg(long, value_name = "FILE")]
+    log_file: Option<PathBuf>,
+
+    /// Source name to show in the mount table
+    #[arg(long, hide = true, value_name = "NAME")]
+    source: Option<String>,
+
+    /// Time without progress after which a request fails, for tests
+    #[arg(long, hide = true, value_name = "TIME")]
+    deadline: Option<humantime::Duration>,
+
+    #[command(flatten)]
+    log: LogArguments,
+
+    #[command(flatten)]
+    cluster: ClusterArguments,
+}
+
+impl MountArguments {
+    pub(crate) fn subject(&self) -> String {
+        format!("mount {}", self.path.display())
+    }
+
+    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        let path = mount_point(&self.path)?;
+        let cache = self.disk_cache(&path)?;
+        if self.daemon { self.start_in_background(&path).await } else { self.run_in_foreground(&path, cache).await }
+    }
+
+    /// Returns the directory and size of the disk cache, if any. Does not access the directory, whose disk may hang.
+    fn disk_cache(&self, mount_point: &Path) -> Result<Option<(PathBuf, u64)>, Failure> {
+        let (mut directory, mut size) = (self.cache.cache_dir.as_deref(), self.cache.cache_dir_size);
+        for option in &self.options {
+            match option {
+                MountOption::CacheDir(given) => directory = Some(given.as_path()),
+                MountOption::CacheDirSize(given) => size = Some(*given),
+                _ => {}
+            }
+        }
+        let Some(directory) = directory else {
+            let why = "the disk cache has a size but no directory; add --cache-dir DIR or -o cache_dir=DIR";
+            return if size.is_some() { Err(Failure::usage(why)) } else { Ok(None) };
+        };
+        let directory = std::path::absolute(directory).map_err(MountFailure::file("resolve", directory))?;
+        if directory.strip_prefix(mount_point).is_ok_and(|rest| !rest.starts_with("..")) {
+            let why = format!("the cache directory {} is inside the mount; choose a local disk", directory.display());
+            return Err(Failure::usage(why));
+        }
+        Ok(Some((directory, size.map_or(Client::DISK_CACHE_BYTES, |size| size.as_u64()))))
+    }
+
+    async fn start_in_background(self, path: &Path) -> Result<ExitStatus, Failure> {
+        let default = || background::default_log(path, |name| std::env::var_os(name).map(PathBuf::from));
+        background::start(&self.log_file.unwrap_or_else(default)).await?;
+        console::line(format_args!("{READY_PREFIX}{}", path.display()))?;
+        Ok(ExitStatus::Done)
+    }
+
+    async fn run_in_foreground(self, path: &Path, cache: Option<(PathBuf, u64)>) -> Result<ExitStatus, Failure> {
+        prepare_process()?;
+        let mut control = claim(path).await?;
+        self.log.install()?;
+        let signals = StopSignals::listen()?;
+        // Mount options override the other arguments.
+        let (mut cluster, mut prefix, mut point, mut http) = (self.cluster, &self.prefix, self.at.point(), None);
+        let mut connects_later = false;
+        for option in &self.options {
+            match option {
+                MountOption::AccessKey(file) => cluster.access_key = Some(file.clone()),
+                MountOption::ConnectLater(is_wanted) => connects_later = *is_wanted,
+                MountOption::Prefix(given) => prefix = given,
+                MountOption::At(given) => point = Some(given),
+                MountOption::Http(address) => http = Some(address.as_str()),
+                _ => {}
+            }
+        }
+        prefix.warn();
+        let mut client = cluster.client_options(&format!("mount {}", path.display()))?;
+        let mut options = MountOptions { source: self.source, ..MountOptions::default() };
+        if let Some(deadline) = self.deadline {
+            (client.deadline, options.deadline) = (*deadline, *deadline);
+        }
+        self.options.iter().for_each(|option| option.apply(&mut client, &mut options));
+        let is_public = self.options.contains(&MountOption::PublicHttp);
+        let http = HttpServer::start(http, is_public, client.protection.is_some()).await?;
+        let (masters, access_key) = (client.masters.clone(), cluster.access_key_file()?);
+        // Only the masters can resolve a point in the past.
+        connects_later &= point.is_none();
+        let client = if connects_later { Client::open(client).await? } else { Client::connect(client).await? };
+        let cluster = cluster.resolved_arguments()?;
+        options.read_only |= point.is_some();
+        let store = store_at(&client, point, prefix.as_str()).await?;
+        let force = ControlSocket::bind_for_force(path).map_err(MountFailure::Start)?;
+        let attach = if connects_later { Mount::of_cluster_connecting_later } else { Mount::of_cluster };
+        let mounted = attach(store, options, MountOption::features(&self.options), path).await;
+        let mount = mounted.map_err(MountFailure::from)?;
+        if !mount.is_connected() {
+            let masters = masters.join(", ");
+            console::warning(format_args!(
+                "no response from an elected master yet at {masters}; the mount keeps trying"
+            ));
+        }
+        let (prefix, directories) = (prefix.as_str().to_owned(), MountOption::features(&self.options).directories);
+        if let Err(error) = control.describe(path, &MountDescription { masters, access_key, prefix, directories }) {
+            tracing::warn!(%error, "cannot publish the mount's description; commands inside it need --masters");
+        }
+        if let Some(http) = &http {
+            http.started(client.clone());
+        }
+        // Start the guard on this thread: it aborts the connection as soon as the thread that spawned it exits.
+        let abort = mount.abort_switch().inspect_err(|error| {
+            tracing::warn!(%error, "cannot open the FUSE abort file; applications may hang if this process is killed");
+        });
+        let guard = guard::start(abort.ok(), &cluster, client.session_ids()).inspect_err(|error| {
+            tracing::warn!(%error, "cannot start the mount guard; there will be no cleanup if this process is killed");
+        });
+        // Only now can the cache detect a symbolic link that leads into this mount.
+        if let Some((directory, size)) = cache
+            && let Err(error) = client.cache_on_disk(&directory, size).await
+        {
+            console::warning(format_args!("{error}"));
+        }
+        console::line(format_args!("{READY_PREFIX}{}", path.display()))?;
+        console::flush()?;
+        notify_ready();
+        let outcome = shutdown::serve_until_shutdown(mount, control, force, signals, client).await?;
+        if let Ok(guard) = guard {
+            guard.release();
+        }
+        if outcome.failures.is_empty() {
+            return Ok(ExitStatus::Done);
+        }
+        Err(MountFailure::DataNotStored(outcome.failures).into())
+    }
+}
+
+/// Returns the store for the keys under `prefix`. A past state is held in a temporary snapshot, so that it neither
+/// expires nor is thinned out while it is mounted.
+async fn store_at(client: &Client, point: Option<&Point>, prefix: &str) -> Result<ClientStore, Failure> {
+    let Some(point) = point else { return Ok(ClientStore::new(client.clone(), prefix)) };
+    client.keep_open_files();
+    let view = client.view_at(point).await?;
+    let view = view.hold(prefix).await?.unwrap_or(view);
+    warn_if_inexact(&view, Scope::Pattern(&prefix_pattern(prefix))).await?;
+    Ok(ClientStore::of_view(view, prefix))
+}
+
+/// Claims the mount point by binding its control socket. Waits for a previous mount that is shutting down.
+async fn claim(path: &Path) -> Result<ControlSocket, MountFailure> {
+    for _ in 0..CLAIM_ATTEMPTS {
+        let control = ControlSocket::bind(path);
+        // A stale mount is replaced; a live mount of another process is left alone.
+        if is_mounted(path)? && !is_stale_mount(path) {
+            break;
+        }
+        match control {
+            Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => control::wait_for_release(path).await,
+            other => return other.map_err(MountFailure::Start),
+        }
+    }
+    Err(MountFailure::AlreadyMounted(path.to_owned()))
+}
