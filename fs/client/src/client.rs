@@ -12,7 +12,8 @@ use crate::cache::DiskCache;
 use crate::connection::Connection;
 use crate::error::ClientError;
 use crate::options::ClientOptions;
-use crate::session::{OpenWriteSource, SessionFence};
+use crate::session::OpenWriteSource;
+use crate::session_fence::SessionFence;
 
 /// Handle to a cluster. Cloning is cheap: all clones share one session, the node connections, the memory budgets and
 /// the cell cache.

@@ -25,11 +25,13 @@ mod options;
 mod outage_wait;
 mod quotas;
 mod reading;
+mod request_context;
 mod responses;
 mod retry;
 #[cfg(feature = "s3")]
 mod s3_error;
 mod session;
+mod session_fence;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
@@ -76,8 +78,9 @@ pub use {
     object_versions::{
         ClusterDate, DeletedObject, ListedVersion, LockChange, ObjectDeletion, VersionAuthority, VersionListing,
     },
-    outage_wait::OnOutage,
     reading::VersionLookup,
-    session::{LockLease, OpenWriteSource, SessionFence, locks_lost},
+    request_context::{OnOutage, RequestContext, Transfer},
+    session::{LockLease, OpenWriteSource, locks_lost},
+    session_fence::SessionFence,
     writing::{Composition, OffsetDigests, SegmentChain},
 };

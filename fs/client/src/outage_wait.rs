@@ -9,6 +9,8 @@ use cairn_proto::Refusal;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::request_context::waits_for_outages;
+
 /// Stands for a wait without a timeout. It is short enough to be added to any [`Instant`].
 const UNLIMITED: Duration = Duration::from_hours(10 * 365 * 24);
 /// Time for which a write waits for particular nodes while the masters respond. The nodes may never return, and the
@@ -16,32 +18,6 @@ const UNLIMITED: Duration = Duration::from_hours(10 * 365 * 24);
 const NODE_WAIT_LIMIT: Duration = Duration::from_mins(10);
 /// A shorter wait, as for an election, is not logged.
 const LOG_AFTER: Duration = Duration::from_secs(3);
-
-tokio::task_local! {
-    static ON_OUTAGE: OnOutage;
-}
-
-/// The response of an operation's requests to missing masters or nodes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum OnOutage {
-    /// They fail at the client's deadline.
-    Fail,
-    /// They are repeated until the client's write timeout, if it has one. A mutation keeps its request id.
-    Wait,
-}
-
-impl OnOutage {
-    /// Applies this policy to the requests of `operation`, but not to the tasks that it spawns.
-    pub fn apply_to<F: Future>(self, operation: F) -> impl Future<Output = F::Output> {
-        ON_OUTAGE.scope(self, operation)
-    }
-}
-
-/// Returns true if the current operation has the policy [`OnOutage::Wait`].
-pub(crate) fn waits_for_outages() -> bool {
-    ON_OUTAGE.try_with(|policy| *policy == OnOutage::Wait).unwrap_or(false)
-}
 
 /// The write timeout of a client, and the number of its operations that are waiting.
 #[derive(Debug, Default)]

@@ -9,7 +9,6 @@ mod open_writes;
 mod prepared_writes;
 mod request_slots;
 mod reserved_keys;
-mod session_fence;
 mod session_manager;
 
 pub(crate) use client_session::ClientSession;
@@ -18,5 +17,4 @@ pub(crate) use open_segments::OpenSegments;
 pub(crate) use open_transaction::{NodeReport, OpenTransaction};
 pub use open_writes::OpenWriteSource;
 pub(crate) use prepared_writes::PreparedWrite;
-pub use session_fence::SessionFence;
 pub(crate) use session_manager::SessionManager;

@@ -32,10 +32,8 @@ pub(crate) use operations::{LockFailure, Space, Unlock};
 pub use options::{FileSystemOptions, KilledWriter, LockScope, MountFeatures};
 pub use posix::{AttributeChange, FileAttributes, FsError, Inode, OpenMode, run_for_caller};
 pub(crate) use posix::{is_being_killed, process_field, process_of, read_process_file};
-#[cfg(test)]
-pub(crate) use store::Transfer;
+pub(crate) use store::Store;
 pub use store::{
     BlobStore, Capacity, ClientBlob, ClientStore, ClusterAccess, DeferredNames, DirectoryAttributes, NameStore,
     OpenBlob, OpenSegment, Placement, SharedLocks, StoreActivity, StoreWatch,
 };
-pub(crate) use store::{Store, Transfers};

@@ -5,7 +5,7 @@ use cairn_proto::{Refusal, RefusalCause};
 use tokio::time::Instant;
 
 use crate::error::ClientError;
-use crate::outage_wait::waits_for_outages;
+use crate::request_context::waits_for_outages;
 
 /// Maximum wait for a key that another client reserves. Longer than a new master waits for reports of reservations.
 pub(super) const RESERVED_KEY_TIMEOUT: Duration = Duration::from_secs(15);

@@ -20,7 +20,8 @@ use super::call_history::CallHistory;
 use super::outage::Outage;
 use super::rename_progress::RenameProgress;
 use crate::error::ClientError;
-use crate::outage_wait::{OutageWaits, waits_for_outages};
+use crate::outage_wait::OutageWaits;
+use crate::request_context::waits_for_outages;
 use crate::responses::{describe_status, never_sent};
 
 /// Time without progress after which an attempt moves to another master. It also limits the wait for a connection, and

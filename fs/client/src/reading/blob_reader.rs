@@ -20,7 +20,7 @@ use crate::cache::{Admission, CellKey, CellSlot};
 use crate::client::Client;
 use crate::connection::Connection;
 use crate::error::ClientError;
-use crate::outage_wait::{OnOutage, waits_for_outages};
+use crate::request_context::{OnOutage, waits_for_outages};
 
 /// The payload of every cell in a hole. No cell is longer.
 static ZERO_CELL: LazyLock<Bytes> = LazyLock::new(|| vec![0; MAX_CELL_BYTES as usize].into());

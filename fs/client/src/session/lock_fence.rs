@@ -10,8 +10,8 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 
 use super::client_session::ClientSession;
-use super::session_fence::SessionFence;
 use crate::error::ClientError;
+use crate::request_context::RequestContext;
 
 /// The sessions in which programs hold locks.
 #[derive(Debug, Default)]
@@ -55,9 +55,12 @@ impl LockFence {
         self.any(|lease| lease.session.id == session.id && lease.cluster_epoch.load(Ordering::Relaxed) < cluster_epoch)
     }
 
-    /// Fails while programs rely on locks of a session that has ended, or if the caller's [`SessionFence`] has ended.
+    /// Fails while programs rely on locks of a session that has ended, or if the request's session fence has ended.
     pub(crate) fn check(&self, what: &'static str) -> Result<(), ClientError> {
-        if self.any(LockLease::is_lost) { Err(locks_lost(what)) } else { SessionFence::check_enclosing(what) }
+        if self.any(LockLease::is_lost) {
+            return Err(locks_lost(what));
+        }
+        RequestContext::read(|context| context.fence.check(what)).unwrap_or(Ok(()))
     }
 
     fn any(&self, matches: impl Fn(&LockLease) -> bool) -> bool {

@@ -16,11 +16,11 @@ use super::known_limits::KnownLimits;
 use super::lock_fence::LockFence;
 use super::open_segments::OpenSegments;
 use super::open_writes::OpenWrites;
-use super::session_fence::SessionFence;
 use crate::error::ClientError;
 use crate::master_calls::{Call, CallError, CallKind, MasterClient};
 use crate::node_connections::{MasterContact, NodePool};
 use crate::retry::RetryLog;
+use crate::session_fence::SessionFence;
 
 /// Timeout of one heartbeat. A lost heartbeat needs no retry, because the next one repeats its contents.
 const HEARTBEAT_DEADLINE: Duration = Duration::from_secs(5);

@@ -20,6 +20,3 @@ pub(crate) use interface::{Blob, NewSegment, Store};
 pub use lock_service::SharedLocks;
 pub(crate) use lock_service::{Lease, LockService, LockTarget};
 pub use progress::StoreActivity;
-#[cfg(test)]
-pub(crate) use progress::Transfer;
-pub(crate) use progress::Transfers;

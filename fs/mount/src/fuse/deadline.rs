@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_client::ClientError;
+use cairn_client::{ClientError, OnOutage, RequestContext};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::filesystem::{FsError, StoreActivity, Transfers, is_being_killed};
+use crate::filesystem::{FsError, StoreActivity, is_being_killed};
 
 /// The divisor of the deadline that gives the shared wait of requests in a long outage: 5 s of 30 s.
 const RETRY_FRACTION: u32 = 6;
@@ -67,22 +67,19 @@ impl Deadline {
         Self { write_timeout: timeout.map(|timeout| timeout.min(MAX_WRITE_TIMEOUT)), ..self }
     }
 
-    /// Works like [`Self::expired`], for a request of `thread` that waits for outages. Returns [`FsError::Abandoned`]
-    /// if the thread is being killed.
-    pub(super) async fn expired_for_writer(
-        &self,
-        thread: u32,
-        operation: &str,
-        begun: Instant,
-        transfers: &Transfers,
-    ) -> FsError {
+    /// Waits until a request that started at `begun` is overdue, and returns the error for its caller. A request that
+    /// waits for outages ends only at the write timeout, or with [`FsError::Abandoned`] if its thread is being killed.
+    pub(super) async fn expired(&self, operation: &str, begun: Instant, context: &RequestContext) -> FsError {
+        if context.on_outage != OnOutage::Wait {
+            return self.stalled(operation, begun, context).await;
+        }
         let timed_out = async {
             let deadline = Self { limit: self.write_timeout?, ..self.clone() };
-            Some(deadline.expired(operation, begun, transfers).await)
+            Some(deadline.stalled(operation, begun, context).await)
         };
         tokio::select! {
             Some(error) = timed_out => error,
-            () = self.killed(thread, begun) => FsError::Abandoned,
+            () = self.killed(context.thread, begun) => FsError::Abandoned,
         }
     }
 
@@ -96,8 +93,8 @@ impl Deadline {
         }
     }
 
-    /// Waits until a request that started at `begun` is overdue, and returns the error for its caller.
-    pub(super) async fn expired(&self, operation: &str, begun: Instant, transfers: &Transfers) -> FsError {
+    /// Waits until a request has made no progress for `limit`, or shares the deadline of an outage.
+    async fn stalled(&self, operation: &str, begun: Instant, context: &RequestContext) -> FsError {
         let timed_out = FsError::DeadlinePassed { deadline_ms: self.limit.as_millis().try_into().unwrap_or(u64::MAX) };
         let mut end = begun + self.limit;
         let Some(activity) = &self.activity else {
@@ -107,7 +104,7 @@ impl Deadline {
         let outage_policy = OutagePolicy::of(operation);
         let mut waiting_since = begun;
         loop {
-            let (now, outage, is_transferring) = (Instant::now(), activity.outage_since(), transfers.is_waiting());
+            let (now, outage, is_transferring) = (Instant::now(), activity.outage_since(), context.is_transferring());
             if is_transferring {
                 waiting_since = now;
             }
@@ -169,10 +166,11 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
+    use cairn_client::{RequestContext, Transfer};
     use tokio::time::Instant;
 
     use super::{Deadline, shared_end};
-    use crate::filesystem::{StoreActivity, Transfer, Transfers};
+    use crate::filesystem::StoreActivity;
 
     const LIMIT: Duration = Duration::from_secs(30);
 
@@ -202,15 +200,15 @@ mod tests {
 
     /// Returns the seconds until a request that never ends is overdue.
     async fn overdue_after(deadline: &Deadline, operation: &str, is_transferring: bool) -> u64 {
-        let (begun, transfers) = (Instant::now(), Transfers::default());
-        let request = transfers.track(async {
+        let (begun, context) = (Instant::now(), RequestContext::default());
+        let request = context.clone().run(async {
             let _transfer = is_transferring.then(Transfer::begin);
             pending::<()>().await;
         });
         tokio::select! {
             biased;
             () = request => unreachable!("the request never completes"),
-            _ = deadline.expired(operation, begun, &transfers) => begun.elapsed().as_secs(),
+            _ = deadline.expired(operation, begun, &context) => begun.elapsed().as_secs(),
         }
     }
 

@@ -2,16 +2,14 @@
 
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
-use std::pin::pin;
 use std::sync::Arc;
 
-use cairn_client::OnOutage;
+use cairn_client::{OnOutage, RequestContext};
 use cairn_proto::Erased;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, TryFutureExt};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 use super::deadline::Deadline;
 use super::first_connection::FirstConnection;
@@ -19,40 +17,24 @@ use super::lazy_task::{LazySpawner, PollingPermit};
 use super::metrics::record_request;
 use super::mount_end::WaitingCommits;
 use super::tree_copies::TreeCopies;
-use crate::filesystem::{FsError, Transfers, run_for_caller};
+use crate::filesystem::FsError;
 
 /// The result of any operation. Its type is erased so that the code for deadlines is compiled once.
 type AnyResult = Result<Erased, FsError>;
 
-/// An operation whose panics are caught, with a token that signals that its caller has timed out.
-struct GuardedOperation {
-    operation: BoxFuture<'static, std::thread::Result<AnyResult>>,
+/// An operation of any type, and the function that replies with its result.
+struct AnyOperation {
+    operation: BoxFuture<'static, AnyResult>,
     respond: Box<dyn FnOnce(AnyResult) + Send>,
-    timed_out: CancellationToken,
-    transfers: Transfers,
-    begun: Instant,
 }
 
-impl GuardedOperation {
+impl AnyOperation {
     fn new<T: Send + 'static>(
         operation: impl Future<Output = Result<T, FsError>> + Send + 'static,
         respond: impl FnOnce(Result<T, FsError>) + Send + 'static,
     ) -> Self {
-        let operation = operation.map_ok(Erased::new).boxed();
         let respond = move |result: AnyResult| respond(result.map(Erased::restore));
-        Self::of_boxed(operation, Box::new(respond))
-    }
-
-    fn of_boxed(operation: BoxFuture<'static, AnyResult>, respond: Box<dyn FnOnce(AnyResult) + Send>) -> Self {
-        let (timed_out, transfers) = (CancellationToken::new(), Transfers::default());
-        let operation = transfers.track(run_for_caller(timed_out.clone(), operation));
-        Self {
-            operation: Box::pin(AssertUnwindSafe(operation).catch_unwind()),
-            respond,
-            timed_out,
-            transfers,
-            begun: Instant::now(),
-        }
+        Self { operation: operation.map_ok(Erased::new).boxed(), respond: Box::new(respond) }
     }
 }
 
@@ -126,7 +108,7 @@ impl RequestRunner {
         operation: impl Future<Output = Result<T, FsError>> + Send + 'static,
         respond: impl FnOnce(Result<T, FsError>) + Send + 'static,
     ) {
-        self.spawner.start(self.with_deadline(subject, GuardedOperation::new(operation, respond)));
+        self.spawner.start(self.with_deadline(subject, AnyOperation::new(operation, respond)));
     }
 
     /// Runs an operation in a task. Use this for operations that are slow even if they do not wait.
@@ -136,7 +118,7 @@ impl RequestRunner {
         operation: impl Future<Output = Result<T, FsError>> + Send + 'static,
         respond: impl FnOnce(Result<T, FsError>) + Send + 'static,
     ) {
-        self.spawner.runtime.spawn(self.with_deadline(subject, GuardedOperation::new(operation, respond)));
+        self.spawner.runtime.spawn(self.with_deadline(subject, AnyOperation::new(operation, respond)));
     }
 
     /// Runs a request that may wait indefinitely and sends its own reply. After a panic, fuser replies with EIO.
@@ -144,25 +126,24 @@ impl RequestRunner {
         self.spawner.runtime.spawn(request);
     }
 
-    fn with_deadline(&self, subject: RequestLabel, guarded: GuardedOperation) -> BoxFuture<'static, ()> {
-        let GuardedOperation { operation, respond, timed_out, transfers, begun } = guarded;
-        let operation = self.connection.hold(subject.operation, operation, &timed_out);
-        let respond = self.waiting_commits.count(subject.operation, respond);
-        let (deadline, tree_copies) = (self.deadline.clone(), Arc::clone(&self.tree_copies));
-        let writer = match subject.caller {
-            Caller::Writer(thread) => Some(thread),
-            Caller::Thread(thread) => tree_copies.includes(thread, begun).then_some(thread),
-            Caller::Any | Caller::Kernel => None,
+    /// Returns the context of a request that `caller` sends at `now`.
+    fn context_for(&self, caller: Caller, now: Instant) -> RequestContext {
+        let (thread, waits) = match caller {
+            Caller::Writer(thread) => (thread, true),
+            Caller::Thread(thread) => (thread, self.tree_copies.includes(thread, now)),
+            Caller::Any | Caller::Kernel => (0, false),
         };
+        RequestContext::new(thread, if waits { OnOutage::Wait } else { OnOutage::Fail })
+    }
+
+    fn with_deadline(&self, subject: RequestLabel, request: AnyOperation) -> BoxFuture<'static, ()> {
+        let begun = Instant::now();
+        let context = self.context_for(subject.caller, begun);
+        let operation = AssertUnwindSafe(context.clone().run(request.operation)).catch_unwind().boxed();
+        let mut operation = self.connection.hold(subject.operation, operation, &context.timed_out);
+        let respond = self.waiting_commits.count(subject.operation, request.respond);
+        let (deadline, tree_copies) = (self.deadline.clone(), Arc::clone(&self.tree_copies));
         Box::pin(async move {
-            let policy = if writer.is_some() { OnOutage::Wait } else { OnOutage::Fail };
-            let mut operation = pin!(policy.apply_to(operation));
-            let expired = async {
-                match writer {
-                    Some(thread) => deadline.expired_for_writer(thread, subject.operation, begun, &transfers).await,
-                    None => deadline.expired(subject.operation, begun, &transfers).await,
-                }
-            };
             let overdue = tokio::select! {
                 biased;
                 result = operation.as_mut() => {
@@ -171,9 +152,9 @@ impl RequestRunner {
                     }
                     return respond(record_result(&subject, begun, outcome(result)));
                 }
-                overdue = expired => overdue,
+                overdue = deadline.expired(subject.operation, begun, &context) => overdue,
             };
-            timed_out.cancel();
+            context.timed_out.cancel();
             // Cancelling the operation could leave a file half changed, and a commit must never be cancelled.
             if overdue == FsError::Abandoned || subject.caller == Caller::Kernel {
                 // No program sees this error, so only the operation's own result is recorded.

@@ -1,32 +1,27 @@
 //! Cancellation of operations whose caller has timed out. Such an operation keeps running, but it must not make a
 //! visible change after the caller has received the error.
 
-use cairn_client::ClientError;
+use cairn_client::{ClientError, RequestContext};
 use tokio_util::sync::CancellationToken;
 
 use super::error::FsError;
 
-tokio::task_local! {
-    /// Cancelled when the caller of the current operation has been sent a timeout error.
-    static CALLER_TIMED_OUT: CancellationToken;
-}
-
 /// Runs `operation` on behalf of a caller. Cancelling `timed_out` signals that the caller has been sent an error and is
 /// no longer waiting.
 pub async fn run_for_caller<T>(timed_out: CancellationToken, operation: impl Future<Output = T>) -> T {
-    CALLER_TIMED_OUT.scope(timed_out, operation).await
+    RequestContext::run_changed(|context| context.timed_out = timed_out, operation).await
 }
 
 /// Fails with [`FsError::Abandoned`] if the caller has timed out. Call this before any visible, irreversible step. If
 /// the operation does not wait again afterwards, the caller is guaranteed to receive its result.
 pub(crate) fn check_caller() -> Result<(), FsError> {
-    let has_timed_out = CALLER_TIMED_OUT.try_with(CancellationToken::is_cancelled).unwrap_or(false);
+    let has_timed_out = RequestContext::read(|context| context.timed_out.is_cancelled()).unwrap_or(false);
     if has_timed_out { Err(FsError::Abandoned) } else { Ok(()) }
 }
 
 /// Runs a store request, and cancels it with [`FsError::Abandoned`] if the caller times out.
 pub(crate) async fn while_caller_waits<T>(request: impl Future<Output = Result<T, ClientError>>) -> Result<T, FsError> {
-    let Ok(timed_out) = CALLER_TIMED_OUT.try_with(CancellationToken::clone) else { return Ok(request.await?) };
+    let Some(timed_out) = RequestContext::read(|context| context.timed_out.clone()) else { return Ok(request.await?) };
     timed_out.run_until_cancelled(request).await.map_or(Err(FsError::Abandoned), |response| Ok(response?))
 }
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use cairn_client::{
     Anchor, Anchoring, BlobCommit, BlobReader, Client, ClientError, CommitAttributes, CommitOptions, DirectoryChange,
     DirectoryPage, DirectoryTouch, FileChange, FoundBlob, FoundName, KeyView, KeyWatch, ListPage, NameChange,
-    Precondition, SegmentChain, StampedChange, StampedPage, UserAttributeError, WatchEvent,
+    Precondition, SegmentChain, StampedChange, StampedPage, Transfer, UserAttributeError, WatchEvent,
 };
 use cairn_codec::{Digest, Layout};
 use cairn_proto::ids::SegmentId;
@@ -29,7 +29,7 @@ use super::blob_store::{
 use super::cluster::{ClusterAccess, KeyPrefix};
 use super::compat::basic_forms;
 use super::lock_service::SharedLocks;
-use super::progress::{StoreActivity, Transfer};
+use super::progress::StoreActivity;
 
 /// The key under which the key-value service stores the directory's attributes.
 const DIRECTORY_KEY: &str = "cairn/directory";

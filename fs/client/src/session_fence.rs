@@ -10,17 +10,13 @@ use tokio_util::sync::CancellationToken;
 
 use crate::error::ClientError;
 
-tokio::task_local! {
-    static ENCLOSING: SessionFence;
-}
-
 /// The lifetime of one session, which need not be open yet. The default belongs to no session and never ends.
 #[derive(Debug, Clone, Default)]
 #[doc(hidden)]
 pub struct SessionFence(Option<Arc<CancellationToken>>);
 
 impl SessionFence {
-    pub(super) fn new(ended: Arc<CancellationToken>) -> Self {
+    pub(crate) fn new(ended: Arc<CancellationToken>) -> Self {
         Self(Some(ended))
     }
 
@@ -39,16 +35,6 @@ impl SessionFence {
             Some(ended) => ended.cancelled().await,
             None => std::future::pending().await,
         }
-    }
-
-    /// Runs `work`, whose changes fail instead of continuing in a later session. Tasks that it spawns are not included.
-    pub fn enclose<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
-        ENCLOSING.scope(self, work)
-    }
-
-    /// Checks the fence that encloses the caller, if there is one.
-    pub(super) fn check_enclosing(what: &'static str) -> Result<(), ClientError> {
-        ENCLOSING.try_with(|fence| fence.check(what)).unwrap_or(Ok(()))
     }
 }
 
