@@ -62,7 +62,7 @@ use tokio::select;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::filesystem::{ClientStore, DeferredNames, Drained, FileSystem, LostFile, Store};
+use crate::filesystem::{ClientStore, Drained, FileSystem, LostFile, Store};
 use adapter::Adapter;
 use deadline::Deadline;
 use first_connection::FirstConnection;
@@ -180,7 +180,7 @@ impl<S: MountSource> Mount<S> {
         path: &Path,
         connection: FirstConnection,
     ) -> Result<Self, MountError> {
-        let store = Arc::new(DeferredNames::new(store.into_store()));
+        let store = Store::deferring(Arc::new(store.into_store()));
         let attached = Attached::start(store, options, features, path, connection).await?;
         Ok(Self { attached, source_type: PhantomData })
     }
@@ -263,7 +263,7 @@ impl<S: MountSource> Mount<S> {
 impl Attached {
     /// The box makes the compiler generate the file system's code in this crate, and not in each caller's.
     fn start(
-        store: Arc<dyn Store>,
+        store: Store,
         options: MountOptions,
         features: MountFeatures,
         path: &Path,
@@ -273,7 +273,7 @@ impl Attached {
     }
 
     async fn new(
-        store: Arc<dyn Store>,
+        store: Store,
         options: MountOptions,
         features: MountFeatures,
         path: &Path,

@@ -58,7 +58,7 @@ pub(crate) struct Held {
 pub(crate) struct Locks {
     /// `None` if locks apply only within the mount.
     service: Option<Arc<dyn LockService>>,
-    store: Arc<dyn Store>,
+    store: Arc<Store>,
     sessions: Arc<SessionTable>,
     /// Locks that the masters hold change only during their file's [`FileTurn`].
     pub(crate) table: Mutex<LockTable>,
@@ -86,11 +86,7 @@ pub(crate) struct FileTurn {
 pub(crate) struct PendingRelease(Option<JoinHandle<Result<(), FsError>>>);
 
 impl Locks {
-    pub(crate) fn new(
-        service: Option<Arc<dyn LockService>>,
-        store: Arc<dyn Store>,
-        sessions: Arc<SessionTable>,
-    ) -> Self {
+    pub(crate) fn new(service: Option<Arc<dyn LockService>>, store: Arc<Store>, sessions: Arc<SessionTable>) -> Self {
         Self {
             service,
             store,

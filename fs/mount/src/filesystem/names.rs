@@ -36,7 +36,7 @@ pub(crate) use listing::{DirectoryReader, ListedObject};
 
 /// The names and the directories of a mount.
 pub(crate) struct Namespace {
-    store: Arc<dyn Store>,
+    store: Arc<Store>,
     kernel: Arc<KernelCache>,
     sessions: Arc<SessionTable>,
     inodes: Arc<InodeTable>,
@@ -55,7 +55,7 @@ pub(crate) struct Namespace {
 
 impl Namespace {
     pub(crate) fn new(
-        store: Arc<dyn Store>,
+        store: Arc<Store>,
         kernel: Arc<KernelCache>,
         sessions: Arc<SessionTable>,
         inodes: Arc<InodeTable>,

@@ -28,7 +28,7 @@ pub(crate) use versions::RefreshOutcome;
 
 /// Keeps the write sessions, the inodes and the kernel's pages consistent with each other.
 pub(crate) struct OpenFiles {
-    store: Arc<dyn Store>,
+    store: Arc<Store>,
     kernel: Arc<KernelCache>,
     sessions: Arc<SessionTable>,
     inodes: Arc<InodeTable>,
@@ -42,7 +42,7 @@ pub(crate) struct OpenFiles {
 
 impl OpenFiles {
     pub(crate) fn new(
-        store: Arc<dyn Store>,
+        store: Arc<Store>,
         kernel: Arc<KernelCache>,
         sessions: Arc<SessionTable>,
         inodes: Arc<InodeTable>,

@@ -53,7 +53,7 @@ const CAPACITY_TTL: Duration = Duration::from_secs(1);
 ///
 /// `S` is the type of store that [`FileSystem::new`] accepts. It affects nothing else.
 pub struct FileSystem<S: BlobStore = ClientStore> {
-    store: Arc<dyn Store>,
+    store: Arc<Store>,
     store_type: PhantomData<fn() -> S>,
     options: FileSystemOptions,
     features: MountFeatures,
@@ -82,11 +82,12 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Works like [`FileSystem::new`], with optional features.
     pub fn with_features(store: S, options: FileSystemOptions, features: MountFeatures) -> Self {
-        Self::of_store(Arc::new(store), options, features)
+        Self::of_store(Store::direct(store), options, features)
     }
 
     /// Accepts a store of any type, so that all mounts share the code of one `FileSystem` type.
-    pub(crate) fn of_store(store: Arc<dyn Store>, options: FileSystemOptions, features: MountFeatures) -> Self {
+    pub(crate) fn of_store(store: Store, options: FileSystemOptions, features: MountFeatures) -> Self {
+        let store = Arc::new(store);
         store.cluster().set_write_timeout(features.write_timeout);
         let kernel = Arc::new(KernelCache::new(options.inode_limit));
         let sessions = Arc::new(SessionTable::new(Arc::clone(&kernel)));

@@ -18,7 +18,7 @@ const TOUCH_DELAY: Duration = Duration::from_secs(1);
 
 /// Sends the modification times that the directory table has collected.
 pub(crate) struct TouchSender {
-    store: Arc<dyn Store>,
+    store: Arc<Store>,
     directories: Arc<DirectoryTable>,
     touched: Notify,
     turn: AsyncMutex<()>,
@@ -27,7 +27,7 @@ pub(crate) struct TouchSender {
 }
 
 impl TouchSender {
-    pub(crate) fn new(store: Arc<dyn Store>, directories: Arc<DirectoryTable>) -> Self {
+    pub(crate) fn new(store: Arc<Store>, directories: Arc<DirectoryTable>) -> Self {
         Self { store, directories, touched: Notify::new(), turn: AsyncMutex::new(()), unreported: Mutex::default() }
     }
 

@@ -124,7 +124,7 @@ impl OpenFiles {
         if writes {
             let layout = contents.fixed_layout().or(self.layout);
             let target = CommitTarget { key: key.clone(), anchor: None, precondition, only_appends: !overwrites };
-            let begun = while_caller_waits(target.begin(&*self.store, layout, target.only_appends)).await;
+            let begun = while_caller_waits(target.begin(&self.store, layout, target.only_appends)).await;
             contents.adopt(begun.map_err(stale_if_key_changed)?);
         }
         let opening = SessionParams::of_stored(contents, key, precondition, stored)?;

@@ -10,12 +10,7 @@ use crate::filesystem::store::Store;
 use crate::filesystem::writing::SessionTable;
 
 /// Follows the client's sessions until dropped.
-pub(super) async fn follow(
-    store: Arc<dyn Store>,
-    sessions: Arc<SessionTable>,
-    inodes: Arc<InodeTable>,
-    locks: Arc<Locks>,
-) {
+pub(super) async fn follow(store: Arc<Store>, sessions: Arc<SessionTable>, inodes: Arc<InodeTable>, locks: Arc<Locks>) {
     let table = Arc::clone(&sessions);
     let _source = store.cluster().report_open_writes(move || {
         let mut open = table.live();

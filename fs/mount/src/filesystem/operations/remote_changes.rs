@@ -15,7 +15,7 @@ use super::FileSystem;
 use crate::filesystem::inodes::extends;
 use crate::filesystem::kernel::Invalidation;
 use crate::filesystem::posix::{FsError, Inode, OpenMode, while_caller_waits};
-use crate::filesystem::store::{Blob, BlobStore};
+use crate::filesystem::store::{Blob, BlobStore, StoreWatch};
 use crate::filesystem::writing::WriteSession;
 
 /// The delay before retrying a failed watch.

@@ -1,5 +1,5 @@
-//! The file system's private interface to its store. It consists of trait objects, so that the code above it is
-//! compiled once, and has only the full form of each operation. The public traits document the methods.
+//! The trait objects behind [`Store`](super::Store), through which the file system is compiled once for all types of
+//! store. They have only the full form of each operation. The public traits document the methods.
 
 #![allow(clippy::elidable_lifetime_names, clippy::needless_lifetimes, reason = "one signature serves all methods")]
 
@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_client::{
     Anchor, Anchoring, BlobCommit, ClientError, CommitAttributes, DirectoryChange, DirectoryPage, DirectoryTouch,
-    FileChange, FoundName, Precondition, StampedPage, UserAttributeError, WatchEvent,
+    FileChange, FoundName, Precondition, StampedChange, StampedPage, UserAttributeError, WatchEvent,
 };
 use cairn_codec::{Digest, Layout};
 use cairn_proto::ids::SegmentId;
@@ -23,7 +23,9 @@ use cairn_proto::wire;
 use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
 
-use super::blob_store::{BlobStore, Capacity, DirectoryAttributes, OpenBlob, OpenSegment, Placement, StoreWatch};
+use super::blob_store::{
+    BlobStore, Capacity, DirectoryAttributes, NameStore, OpenBlob, OpenSegment, Placement, StoreWatch,
+};
 use super::cluster::ClusterAccess;
 use super::lock_service::SharedLocks;
 use super::progress::StoreActivity;
@@ -59,7 +61,7 @@ macro_rules! dyn_trait {
 }
 
 dyn_trait! {
-    Store: Send + Sync for BlobStore;
+    Backend: Send + Sync for BlobStore;
     sync {
         fn known_stamped_entry(key: &Key) -> Option<StampedEntry>;
         fn made_change(index: u64) -> bool;
@@ -117,6 +119,19 @@ dyn_trait! {
     }
     fn watch(&self) -> Box<dyn Watch> {
         Box::new(BlobStore::watch(self))
+    }
+}
+
+dyn_trait! {
+    BatchBackend: Send + Sync + Backend for NameStore;
+    sync {}
+    async(&'a Self) {
+        fn owns(keys: &'a [&'a Key]) -> bool;
+        fn change_names_masked(changes: &'a [(StampedChange, AttributeMask)]) -> Vec<Result<()>>;
+    }
+    fn open_showing<'a>(&'a self, key: &'a Key, shown: StampedEntry) -> BoxFuture<'a, Result<Option<Arc<dyn Blob>>>> {
+        let show = move |blob| T::with_stamped_entry(blob, shown);
+        Box::pin(BlobStore::open(self, key).map_ok(move |blob| shared(blob.map(show))))
     }
 }
 

@@ -14,8 +14,8 @@ use tokio_util::sync::CancellationToken;
 use super::kernel::{Kernel, READ, TRUNCATE, WRITE};
 use crate::filesystem::testing::{FakeLockState, FakeLocks};
 use crate::filesystem::{
-    DeferredNames, FileSystem, FileSystemOptions, FsError, Lock, LockError, LockFailure, LockFamily, LockKind,
-    LockOwner, LockRange, Unlock, run_for_caller,
+    FileSystem, FileSystemOptions, FsError, Lock, LockError, LockFailure, LockFamily, LockKind, LockOwner, LockRange,
+    MountFeatures, Store, Unlock, run_for_caller,
 };
 
 const CONFLICT: Result<(), LockFailure> = Err(LockFailure::Refused(LockError::Conflict));
@@ -24,7 +24,8 @@ fn two_mounts() -> ([Kernel; 2], watch::Sender<FakeLockState>) {
     let (first, state) = (Kernel::new(), watch::Sender::<FakeLockState>::default());
     let mounts = [0, 1].map(|mount| {
         let mut kernel = first.other_mount();
-        let files = FileSystem::new(DeferredNames::new(kernel.store.clone()), FileSystemOptions::default());
+        let store = Store::deferring(Arc::new(kernel.store.clone()));
+        let files = FileSystem::of_store(store, FileSystemOptions::default(), MountFeatures::default());
         kernel.files = Arc::new(files.with_lock_service(Arc::new(FakeLocks { state: state.clone(), mount })));
         kernel
     });

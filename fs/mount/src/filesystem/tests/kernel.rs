@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use crate::filesystem::testing::FakeStore;
 use crate::filesystem::{
-    AttributeChange, CopyRange, DeferredNames, FileAttributes, FileSystem, FileSystemOptions, FsError, OpenMode,
+    AttributeChange, CopyRange, FileAttributes, FileSystem, FileSystemOptions, FsError, MountFeatures, OpenMode, Store,
 };
 
 /// The row size in tests: two cells.
@@ -37,7 +37,7 @@ pub(super) const EXCLUSIVE: OpenMode = OpenMode { is_exclusive: true, ..WRITE };
 /// A simulated mount with a system-call interface.
 #[derive(Clone)]
 pub(super) struct Kernel {
-    pub(super) files: Arc<FileSystem<DeferredNames<FakeStore>>>,
+    pub(super) files: Arc<FileSystem>,
     pub(super) store: FakeStore,
     /// The handles that were opened with `O_APPEND`.
     appending: Arc<Mutex<HashSet<u64>>>,
@@ -50,7 +50,8 @@ impl Kernel {
     }
 
     pub(super) fn on(store: FakeStore, options: FileSystemOptions) -> Self {
-        let files = Arc::new(FileSystem::new(DeferredNames::new(store.clone()), options));
+        let deferring = Store::deferring(Arc::new(store.clone()));
+        let files = Arc::new(FileSystem::of_store(deferring, options, MountFeatures::default()));
         Self { files, store, appending: Arc::default() }
     }
 

@@ -14,14 +14,14 @@ use super::cluster_locks::request;
 use super::kernel::{CALLER, CELL_BYTES, READ, TRUNCATE};
 use crate::filesystem::testing::{FakeLocks, FakeStore};
 use crate::filesystem::{
-    DeferredNames, FileAttributes, FileSystem, FileSystemOptions, FsError, Inode, LockError, LockFailure, LockKind,
-    MountFeatures, OpenMode, Unlock,
+    FileAttributes, FileSystem, FileSystemOptions, FsError, Inode, LockError, LockFailure, LockKind, MountFeatures,
+    OpenMode, Store, Unlock,
 };
 
 /// A simulated mount with directories. Like the kernel, it keeps every inode that it has looked up.
 #[derive(Clone)]
 pub(super) struct TreeKernel {
-    pub(super) files: Arc<FileSystem<DeferredNames<FakeStore>>>,
+    pub(super) files: Arc<FileSystem>,
     pub(super) store: FakeStore,
     locks: FakeLocks,
     lookups: Arc<Mutex<Vec<Inode>>>,
@@ -44,7 +44,7 @@ impl TreeKernel {
     fn with_locks(store: FakeStore, locks: FakeLocks) -> Self {
         let features = MountFeatures { directories: true, ..MountFeatures::default() };
         let files =
-            FileSystem::with_features(DeferredNames::new(store.clone()), FileSystemOptions::default(), features);
+            FileSystem::of_store(Store::deferring(Arc::new(store.clone())), FileSystemOptions::default(), features);
         let files = Arc::new(files.with_lock_service(Arc::new(locks.clone())));
         Self { files, store, locks, lookups: Arc::default() }
     }

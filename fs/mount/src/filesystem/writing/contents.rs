@@ -54,7 +54,7 @@ impl CommitTarget {
     }
 
     /// Opens the blob that the next commit would replace.
-    pub(crate) async fn open(&self, store: &dyn Store) -> Result<Option<Arc<dyn Blob>>, ClientError> {
+    pub(crate) async fn open(&self, store: &Store) -> Result<Option<Arc<dyn Blob>>, ClientError> {
         match self.anchor {
             Some(anchor) => Box::pin(store.open_anchored(&self.key, anchor)).await,
             None => store.open(&self.key).await,
@@ -65,7 +65,7 @@ impl CommitTarget {
     /// was changed or deleted.
     async fn begin_for_rows(
         &self,
-        store: &dyn Store,
+        store: &Store,
         layout: Layout,
         defers_conflict: bool,
     ) -> Result<Box<dyn NewSegment>, ClientError> {
@@ -80,7 +80,7 @@ impl CommitTarget {
     /// Opens another transaction. If `accepts_any_version` is set, it succeeds even if the key has changed.
     pub(crate) async fn begin(
         &self,
-        store: &dyn Store,
+        store: &Store,
         layout: Option<Layout>,
         accepts_any_version: bool,
     ) -> Result<Box<dyn NewSegment>, ClientError> {
@@ -110,7 +110,7 @@ pub(crate) struct FrozenContents {
 /// - `digest` is the sum over the stored versions of the rows.
 /// - In the open segment, only the row `partial` is not full. At the seal it must be the last row.
 pub(crate) struct Contents {
-    pub(super) store: Arc<dyn Store>,
+    pub(super) store: Arc<Store>,
     budget: Arc<RowBudget>,
     layout: Layout,
     size_bytes: u64,
@@ -139,12 +139,12 @@ pub(crate) struct Contents {
 
 impl Contents {
     /// Creates an empty file that writes to `segment`.
-    pub(crate) fn empty(store: Arc<dyn Store>, budget: Arc<RowBudget>, segment: Box<dyn NewSegment>) -> Self {
+    pub(crate) fn empty(store: Arc<Store>, budget: Arc<RowBudget>, segment: Box<dyn NewSegment>) -> Self {
         let layout = segment.layout();
         Self { segment: Some(segment), ..Self::without_segment(store, budget, layout) }
     }
 
-    fn without_segment(store: Arc<dyn Store>, budget: Arc<RowBudget>, layout: Layout) -> Self {
+    fn without_segment(store: Arc<Store>, budget: Arc<RowBudget>, layout: Layout) -> Self {
         Self {
             store,
             buffers: RowBuffers::new(Arc::clone(&budget)),
@@ -168,7 +168,7 @@ impl Contents {
     }
 
     /// Creates the contents of a committed blob. They are readable, and [`Contents::adopt`] adds a segment for writing.
-    pub(crate) fn from_blob(store: Arc<dyn Store>, budget: Arc<RowBudget>, blob: Arc<dyn Blob>) -> Self {
+    pub(crate) fn from_blob(store: Arc<Store>, budget: Arc<RowBudget>, blob: Arc<dyn Blob>) -> Self {
         let mut contents = Self::without_segment(store, budget, blob.layout().unwrap_or_default());
         contents.committed = Some(blob.entry());
         contents.set_source(blob);
@@ -324,7 +324,7 @@ impl Contents {
             None => self.store.open(&target.key).await?,
         };
         let is_of_file = blob.as_ref().is_some_and(|blob| blob.entry().file == committed.file);
-        let blob = if is_of_file { blob } else { target.open(&*self.store).await? };
+        let blob = if is_of_file { blob } else { target.open(&self.store).await? };
         let blob = match blob {
             // The masters accept a commit that is based on the blob from which the current one was recoded.
             Some(current) if current.entry().is_recoding_of(&committed) => self.store.open_former(committed).await?,

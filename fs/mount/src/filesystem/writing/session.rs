@@ -99,7 +99,7 @@ pub(crate) struct ContentChange {
 /// The boolean fields are independent of each other, so they are not an enum.
 #[allow(clippy::struct_excessive_bools)]
 pub(crate) struct SessionState {
-    store: Arc<dyn Store>,
+    store: Arc<Store>,
     contents: Contents,
     target: CommitTarget,
     /// The key that the file had when the session began.

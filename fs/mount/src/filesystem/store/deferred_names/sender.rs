@@ -6,10 +6,11 @@ use std::time::Duration;
 use cairn_client::{ClientError, NAME_CHANGES_LIMIT};
 use cairn_proto::records::AttributeMask;
 use tokio::time::{Instant, sleep, sleep_until};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::change::{ChangeEvidence, DeferredChange, describe_failure};
 use super::queue::SharedQueue;
-use crate::filesystem::store::blob_store::NameStore;
+use crate::filesystem::store::interface::BatchBackend;
 
 /// The delay before retrying a request that got no response.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -17,8 +18,21 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// The final result of a change, or `None` if it must be sent again.
 type Outcome = Option<Result<(), ClientError>>;
 
+/// A backend that accepts batches, and the task that sends them.
+pub(in crate::filesystem::store) struct Batcher {
+    pub(super) backend: Arc<dyn BatchBackend>,
+    _sender: AbortOnDropHandle<()>,
+}
+
+impl Batcher {
+    pub(in crate::filesystem::store) fn start(backend: Arc<dyn BatchBackend>, pending: &Arc<SharedQueue>) -> Self {
+        let sender = cairn_proto::spawn(send(Arc::clone(&backend), Arc::clone(pending)));
+        Self { backend, _sender: AbortOnDropHandle::new(sender) }
+    }
+}
+
 /// Sends queued changes in batches until the task is aborted.
-pub(super) async fn send<S: NameStore>(store: Arc<S>, pending: Arc<SharedQueue>) {
+async fn send(store: Arc<dyn BatchBackend>, pending: Arc<SharedQueue>) {
     loop {
         let due = pending.queue.lock().due();
         let Some(due) = due else {
@@ -44,7 +58,7 @@ pub(super) async fn send<S: NameStore>(store: Arc<S>, pending: Arc<SharedQueue>)
 
 /// Applies a batch and returns the result of each change. Retries until the client session ends, because the changes
 /// have already been acknowledged to their callers.
-async fn apply<S: NameStore>(store: &S, batch: &[DeferredChange]) -> Vec<Result<(), ClientError>> {
+async fn apply(store: &dyn BatchBackend, batch: &[DeferredChange]) -> Vec<Result<(), ClientError>> {
     let mut outcomes: Vec<Outcome> = vec![None; batch.len()];
     loop {
         let open: Vec<usize> = (0..batch.len()).filter(|index| outcomes[*index].is_none()).collect();
@@ -66,8 +80,8 @@ async fn apply<S: NameStore>(store: &S, batch: &[DeferredChange]) -> Vec<Result<
 }
 
 /// Interprets the response to a change. `later` are the changes that follow it in its batch.
-async fn outcome<S: NameStore>(
-    store: &S,
+async fn outcome(
+    store: &dyn BatchBackend,
     change: &DeferredChange,
     later: &[DeferredChange],
     response: Result<(), ClientError>,

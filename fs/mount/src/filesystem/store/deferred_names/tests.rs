@@ -3,12 +3,13 @@ use std::time::Duration;
 use cairn_client::{BlobCommit, ClientError, FileChange, Precondition, WatchEvent};
 use cairn_codec::{Digest, Layout};
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{Attributes, Key, KeyChange, KeyEntry, KeyEvent};
+use cairn_proto::records::{AttributeMask, Attributes, Key, KeyChange, KeyEntry, KeyEvent};
 use futures_util::FutureExt;
 use tokio::time::{sleep, timeout};
 
-use super::{DeferredNames, ORDERING_TIMEOUT};
+use super::ORDERING_TIMEOUT;
 use crate::filesystem::store::blob_store::{BlobStore, OpenBlob, StoreWatch};
+use crate::filesystem::store::{DeferredNames, Store};
 use crate::filesystem::testing::{Call, FakeStore};
 
 /// Returns a fake store with three files, a deferring store on top of it, and a connected watch.
@@ -249,4 +250,26 @@ async fn watch_omits_own_queued_changes() {
     store.send_event(&Ok(WatchEvent::Changes { changes, applied_index: 2 }));
     let reported = WatchEvent::Changes { changes: vec![replaced("b")], applied_index: 2 };
     assert_eq!(watch.next().await, Ok(reported));
+}
+
+#[tokio::test(start_paused = true)]
+async fn direct_store_waits_for_the_changes_that_its_backend_defers() {
+    let (store, names, _watch) = deferred().await;
+    let direct = Store::direct(names);
+    let defer_chmod = async |name| {
+        let current = direct.stamped_entry(&key(name)).await.unwrap().unwrap();
+        let attributes = Attributes { mode: 0o600, ..current.entry.attributes };
+        direct.set_masked_attributes(&key(name), &current, attributes, AttributeMask::MODE).await.unwrap();
+        assert_eq!(store.attributes(name).unwrap().mode, 0o644);
+    };
+    defer_chmod("a").await;
+    direct.settle_names().await;
+    assert_eq!(stored_modes(&store), [0o600, 0o644, 0o644]);
+    store.fail_next(Call::ChangeNames, ClientError::KeyNotFound { key: "b".to_owned() });
+    defer_chmod("b").await;
+    assert!(direct.sync_key(&key("b")).await.is_err());
+    assert_eq!(direct.lost_changes(Duration::ZERO).await.len(), 1);
+    defer_chmod("c").await;
+    direct.sync_names().await.ok();
+    assert_eq!(stored_modes(&store), [0o600, 0o644, 0o600]);
 }

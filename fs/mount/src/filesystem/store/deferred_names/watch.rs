@@ -5,13 +5,14 @@ use cairn_client::{ClientError, WatchEvent};
 use cairn_proto::records::KeyChange;
 
 use super::queue::SharedQueue;
-use crate::filesystem::store::blob_store::{BlobStore, StoreWatch};
+use crate::filesystem::store::blob_store::StoreWatch;
+use crate::filesystem::store::interface::{Backend, Watch};
 
 /// A watch that filters out the events caused by queued changes. If the kernel may have cached a wrong result, the
 /// watch reports lost history, which invalidates every name.
-pub struct DeferringWatch<S: BlobStore> {
-    store: Arc<S>,
-    watch: S::Watch,
+pub struct DeferringWatch {
+    store: Arc<dyn Backend>,
+    watch: Box<dyn Watch>,
     pending: Arc<SharedQueue>,
     /// The number of invalidations reported so far.
     invalidations: u64,
@@ -19,8 +20,8 @@ pub struct DeferringWatch<S: BlobStore> {
     reported_index: u64,
 }
 
-impl<S: BlobStore> DeferringWatch<S> {
-    pub(super) fn new(store: Arc<S>, pending: Arc<SharedQueue>) -> Self {
+impl DeferringWatch {
+    pub(super) fn new(store: Arc<dyn Backend>, pending: Arc<SharedQueue>) -> Self {
         let invalidations = pending.queue.lock().invalidations();
         Self { watch: store.watch(), store, pending, invalidations, reported_index: 0 }
     }
@@ -38,7 +39,7 @@ impl<S: BlobStore> DeferringWatch<S> {
     }
 }
 
-impl<S: BlobStore> StoreWatch for DeferringWatch<S> {
+impl StoreWatch for DeferringWatch {
     async fn next(&mut self) -> Result<WatchEvent, ClientError> {
         let event = tokio::select! {
             event = self.watch.next() => event,
@@ -61,7 +62,7 @@ impl<S: BlobStore> StoreWatch for DeferringWatch<S> {
     }
 }
 
-impl<S: BlobStore> Drop for DeferringWatch<S> {
+impl Drop for DeferringWatch {
     fn drop(&mut self) {
         self.pending.is_watching.store(false, Ordering::Relaxed);
     }

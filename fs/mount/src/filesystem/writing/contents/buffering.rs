@@ -198,7 +198,7 @@ impl Contents {
     /// Opens a segment if a dirty row needs one. After a refusal, the rows are still readable.
     async fn begin_for_dirty_rows(&mut self, target: &CommitTarget, defers_conflict: bool) -> Result<(), FsError> {
         if self.segment.is_none() && self.buffers.dirty_count() > 0 {
-            let segment = Box::pin(target.begin_for_rows(&*self.store, self.layout, defers_conflict)).await?;
+            let segment = Box::pin(target.begin_for_rows(&self.store, self.layout, defers_conflict)).await?;
             self.adopt(segment);
         }
         Ok(())

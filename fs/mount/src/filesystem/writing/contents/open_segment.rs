@@ -77,7 +77,7 @@ impl Contents {
         let is_old = self.next_open_row == 0 && self.begun.elapsed() > EMPTY_SEGMENT_LIFETIME;
         // A write that has a segment need not wait for an outage.
         if self.segment.is_none() || (is_old && self.has_masters()) {
-            let request = Box::pin(target.begin_for_rows(&*self.store, self.layout, target.only_appends));
+            let request = Box::pin(target.begin_for_rows(&self.store, self.layout, target.only_appends));
             let begun = if self.segment.is_some() { OnOutage::Fail.apply_to(request).await } else { request.await };
             match begun {
                 // Dropping the old segment aborts it in the background.

@@ -18,7 +18,7 @@ impl WriteSession {
         let state = self.lock().await;
         let (store, target, layout) = (Arc::clone(&state.store), state.target.clone(), state.contents.layout());
         drop(state);
-        let segment = target.begin(&*store, Some(layout), target.only_appends).await?;
+        let segment = target.begin(&store, Some(layout), target.only_appends).await?;
         let mut state = self.lock().await;
         let is_same = state.contents.layout() == layout && state.target.precondition == target.precondition;
         // The first transaction of an exclusive create may hold its name.
@@ -178,7 +178,7 @@ impl SessionState {
         if !self.contents.has_segment() && !self.is_unlinked {
             let layout = self.contents.fixed_layout().or(layout);
             let accepts_any_version = mode.truncates || ((mode.appends || is_compared) && self.target.only_appends);
-            let begun = self.target.begin(&*self.store, layout, accepts_any_version);
+            let begun = self.target.begin(&self.store, layout, accepts_any_version);
             self.contents.adopt(while_caller_waits(begun).await?);
         }
         Ok(())

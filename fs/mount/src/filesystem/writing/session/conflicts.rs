@@ -76,7 +76,7 @@ impl SessionState {
     /// Replaces the contents with the file that the key has now, followed by the uncommitted appends. If there is no such
     /// regular file, they go to a successor.
     async fn reapply_appends(&mut self) -> Result<(), FsError> {
-        let current = self.target.open(&*self.store).await?.filter(|_| !self.is_unlinked);
+        let current = self.target.open(&self.store).await?.filter(|_| !self.is_unlinked);
         let current = match current.filter(|blob| blob.entry().attributes.is_regular()) {
             None if !self.is_unlinked => Box::pin(self.open_successor()).await?,
             current => current,
@@ -89,7 +89,7 @@ impl SessionState {
 
     /// Empties the current version of the file, and appends the bytes that were appended since the truncation.
     async fn reapply_truncation(&mut self) -> Result<(), FsError> {
-        let current = self.target.open(&*self.store).await?;
+        let current = self.target.open(&self.store).await?;
         let current = current.filter(|blob| self.stored.is_some_and(|stored| stored.file == blob.entry().file));
         let blob = current.ok_or_else(|| FsError::Replaced { key: self.target.key.to_string() })?;
         let mut old = self.reset_to_blob(blob);
@@ -103,7 +103,7 @@ impl SessionState {
     /// Continues with the current version of the file, unless the session has uncommitted changes.
     pub(crate) async fn reload(&mut self) -> Result<(), FsError> {
         let Some(stored) = self.stored.filter(|_| self.is_clean()) else { return Ok(()) };
-        let current = self.target.open(&*self.store).await?;
+        let current = self.target.open(&self.store).await?;
         if let Some(blob) = current.filter(|blob| blob.entry().file == stored.file && blob.entry().blob != stored.blob)
         {
             self.reset_to_blob(blob);
@@ -139,7 +139,7 @@ impl SessionState {
             let target = CommitTarget { anchor, precondition, ..self.target.clone() };
             // A failed eviction fails the session, so the step that an outage refuses comes first.
             if !self.contents.has_segment() {
-                self.contents.adopt(target.begin(&*self.store, Some(self.contents.layout()), true).await?);
+                self.contents.adopt(target.begin(&self.store, Some(self.contents.layout()), true).await?);
             }
             self.evict_rows(usize::MAX).await?;
             moved.append_from(&target, &mut self.contents, self.unchanged_bytes).await?;
@@ -175,7 +175,7 @@ impl SessionState {
                 Err(FsError::Store(ClientError::KeyExists { .. })) => {}
                 committed => return committed,
             }
-            if let Some(blob) = self.target.open(&*self.store).await? {
+            if let Some(blob) = self.target.open(&self.store).await? {
                 if !blob.entry().attributes.is_regular() {
                     break;
                 }
@@ -220,7 +220,7 @@ impl SessionState {
         };
         let attributes = without_privileges(self.attributes);
         for key in [Some(self.opened_key.clone()), last_key].into_iter().flatten() {
-            match open_or_create(&*self.store, &key, attributes).await {
+            match open_or_create(&self.store, &key, attributes).await {
                 Ok(Some(blob)) if may_succeed(blob.entry().attributes, attributes) => {
                     tracing::info!(%key, "another client deleted an open file; its appends continue under this key");
                     return Ok(Some(blob));
@@ -236,7 +236,7 @@ impl SessionState {
 /// Opens `key`, and creates it empty if it is missing. Returns `None` if its directory is gone, or if a directory has its
 /// name.
 async fn open_or_create(
-    store: &dyn Store,
+    store: &Store,
     key: &Key,
     attributes: Attributes,
 ) -> Result<Option<Arc<dyn Blob>>, ClientError> {
