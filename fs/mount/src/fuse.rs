@@ -32,7 +32,6 @@ mod descriptors;
 mod error;
 mod first_connection;
 mod fusermount;
-mod handle_writers;
 mod kernel_notifier;
 mod last_requests;
 mod lazy_task;
@@ -45,7 +44,6 @@ mod options;
 mod request_runner;
 #[cfg(test)]
 mod tests;
-mod tree_copies;
 
 use std::fs::File;
 use std::io;
@@ -287,6 +285,7 @@ impl Attached {
         }
         let (ended_sender, ended) = watch::channel(false);
         let (mut runner, polling) = RequestRunner::new(Handle::current(), deadline);
+        runner.callers = Arc::clone(&files.callers);
         runner.connection = connection.clone();
         let waiting_commits = runner.waiting_commits.clone();
         let adapter = Adapter {
@@ -295,7 +294,6 @@ impl Attached {
             ended: ended_sender,
             shows_extended_attributes: options.shows_extended_attributes,
             shown: options.shown,
-            writers_by_handle: Arc::default(),
             last_requests: Arc::default(),
             lock_waits: Arc::default(),
             supports_direct_mmap: false,

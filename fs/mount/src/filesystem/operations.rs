@@ -31,7 +31,7 @@ use crate::filesystem::locks::Locks;
 use crate::filesystem::names::Namespace;
 use crate::filesystem::open_files::{HandleTable, LockHolders, OpenFiles};
 use crate::filesystem::options::{FileSystemOptions, LockScope, MountFeatures};
-use crate::filesystem::posix::FsError;
+use crate::filesystem::posix::{CallerTable, FsError};
 use crate::filesystem::store::{Blob, BlobStore, Capacity, ClientStore, Store};
 use crate::filesystem::writing::SessionTable;
 use extended_attributes::UserAttributeCache;
@@ -61,6 +61,7 @@ pub struct FileSystem<S: BlobStore = ClientStore> {
     names: Arc<Namespace>,
     files: OpenFiles,
     handles: HandleTable,
+    pub(crate) callers: Arc<CallerTable>,
     lock_holders: Mutex<LockHolders>,
     links: Mutex<LinkTable>,
     /// Whether the mount has begun to collect mapped pages for its last commits.
@@ -123,6 +124,7 @@ impl<S: BlobStore> FileSystem<S> {
             options,
             features,
             handles: HandleTable::new(),
+            callers: Arc::default(),
             lock_holders: Mutex::default(),
             links: Mutex::default(),
             is_draining: AtomicBool::new(false),

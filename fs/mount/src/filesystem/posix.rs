@@ -2,6 +2,7 @@
 
 mod attributes;
 mod caller;
+mod caller_table;
 mod error;
 mod inode_number;
 mod killed_writer;
@@ -14,10 +15,11 @@ pub(crate) use attributes::{
 };
 pub use caller::run_for_caller;
 pub(crate) use caller::{check_caller, while_caller_waits};
+pub(crate) use caller_table::CallerTable;
 pub use error::FsError;
 pub(crate) use error::{map_key_error, stale_if_key_changed};
 pub use inode_number::Inode;
 pub(crate) use killed_writer::{is_being_killed, terminating_signal};
 pub(crate) use open_mode::NO_CALLER;
 pub use open_mode::OpenMode;
-pub(crate) use process::{process_field, process_of, read_process_file};
+pub(crate) use process::{process_field, read_process_file};

@@ -25,7 +25,6 @@ use fuser::{
 };
 use tokio::sync::watch;
 
-use super::handle_writers::HandleWriters;
 use super::last_requests::LastRequests;
 use super::metrics::READ_BYTES;
 use super::options::ShownAttributes;
@@ -51,7 +50,6 @@ pub(super) struct Adapter {
     pub(super) ended: watch::Sender<bool>,
     pub(super) shows_extended_attributes: bool,
     pub(super) shown: ShownAttributes,
-    pub(super) writers_by_handle: Arc<HandleWriters>,
     pub(super) last_requests: Arc<LastRequests>,
     pub(super) lock_waits: Arc<LockWaits>,
     /// Whether the kernel supports `mmap` on handles that bypass the page cache.
@@ -180,7 +178,7 @@ impl Filesystem for Adapter {
         reply: ReplyAttr,
     ) {
         if let Some(handle) = handle {
-            self.writers_by_handle.record_write(handle.0, request.pid());
+            self.files.callers.record_write(handle.0, request.pid());
         }
         let mtime = mtime.map(|time| match time {
             TimeOrNow::SpecificTime(time) => time,
@@ -304,11 +302,11 @@ impl Filesystem for Adapter {
     fn open(&self, request: &Request, inode: INodeNo, flags: OpenFlags, _drops_privileges: bool, reply: ReplyOpen) {
         let (files, mode) = (self.files.clone(), open_mode(flags, self.supports_direct_mmap, request.pid()));
         let operation = async move { files.open(inode_of(inode), mode).await };
-        let (writers_by_handle, last_requests) = (self.writers_by_handle.clone(), self.last_requests.clone());
+        let (callers, last_requests) = (self.files.callers.clone(), self.last_requests.clone());
         self.runner.run(Self::on_inode("open", inode), operation, move |opened| match opened {
             Ok(opened) => {
                 if mode.writes || mode.truncates {
-                    writers_by_handle.record_open(opened.handle, mode.caller);
+                    callers.record_open(opened.handle, mode.caller);
                     last_requests.record_open(inode_of(inode), opened.handle, mode.caller);
                 }
                 reply.opened(FileHandle(opened.handle), open_flags(opened.pages));
@@ -334,10 +332,10 @@ impl Filesystem for Adapter {
         let (files, name) = (self.files.clone(), name.to_owned());
         let (subject, shown) = (Self::on_name("create", &name).by(request.pid()), self.shown);
         let operation = async move { files.create_in((inode_of(parent), &name), mode, owner, mode_of_open).await };
-        let (writers_by_handle, last_requests) = (self.writers_by_handle.clone(), self.last_requests.clone());
+        let (callers, last_requests) = (self.files.callers.clone(), self.last_requests.clone());
         self.runner.run(subject, operation, move |created| match created {
             Ok(created) => {
-                writers_by_handle.record_open(created.opened.handle, mode_of_open.caller);
+                callers.record_open(created.opened.handle, mode_of_open.caller);
                 last_requests.record_open(created.file.inode, created.opened.handle, mode_of_open.caller);
                 reply.created(
                     &time_to_live(&created.file),
@@ -387,7 +385,7 @@ impl Filesystem for Adapter {
     ) {
         // Writeback of a mapped page can use any handle, and its thread is unknown.
         let is_mapped = write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
-        self.writers_by_handle.record_write(handle.0, if is_mapped { 0 } else { request.pid() });
+        self.files.callers.record_write(handle.0, if is_mapped { 0 } else { request.pid() });
         self.write_bytes((inode, handle), request.pid(), WriteRequest::new(offset, write_flags, flags), data, reply);
     }
 
@@ -399,7 +397,7 @@ impl Filesystem for Adapter {
         };
         let (files, pid) = (self.files.clone(), request.pid());
         let unlocks = files.shares_locks() && files.note_close(handle.0, process.0);
-        let commits = self.writers_by_handle.may_have_written(handle.0, pid);
+        let commits = self.files.callers.may_have_written(handle.0, pid);
         let last_requests = self.last_requests.clone();
         let commits = last_requests.record_close(inode_of(inode), handle.0) || commits;
         if !commits && !unlocks && !files.leaves_empty_file(handle.0) {
@@ -438,7 +436,7 @@ impl Filesystem for Adapter {
         _flush: bool,
         reply: ReplyEmpty,
     ) {
-        self.writers_by_handle.remove(handle.0);
+        self.files.callers.record_release(handle.0);
         self.last_requests.record_release(inode_of(inode), handle.0);
         let files = self.files.clone();
         let operation = async move { files.release(handle.0).await };
@@ -578,7 +576,7 @@ impl Filesystem for Adapter {
         _flags: CopyFileRangeFlags,
         reply: ReplyWrite,
     ) {
-        self.writers_by_handle.record_write(handle_out.0, request.pid());
+        self.files.callers.record_write(handle_out.0, request.pid());
         let range =
             CopyRange { from: handle_in.0, from_offset: offset_in, to: handle_out.0, to_offset: offset_out, length };
         self.copy_bytes(inode_out, request.pid(), range, request.uid() != Some(0), reply);

@@ -16,8 +16,7 @@ use super::first_connection::FirstConnection;
 use super::lazy_task::{LazySpawner, PollingPermit};
 use super::metrics::record_request;
 use super::mount_end::WaitingCommits;
-use super::tree_copies::TreeCopies;
-use crate::filesystem::FsError;
+use crate::filesystem::{CallerTable, FsError};
 
 /// The result of any operation. Its type is erased so that the code for deadlines is compiled once.
 type AnyResult = Result<Erased, FsError>;
@@ -89,16 +88,16 @@ impl RequestLabel {
 pub(super) struct RequestRunner {
     pub(super) connection: FirstConnection,
     pub(super) waiting_commits: WaitingCommits,
+    pub(super) callers: Arc<CallerTable>,
     spawner: Arc<LazySpawner>,
     deadline: Deadline,
-    tree_copies: Arc<TreeCopies>,
 }
 
 impl RequestRunner {
     pub(super) fn new(runtime: Handle, deadline: Deadline) -> (Self, PollingPermit) {
         let (spawner, permit) = LazySpawner::new(runtime);
-        let (connection, waiting_commits) = Default::default();
-        (Self { connection, waiting_commits, spawner, deadline, tree_copies: Arc::new(TreeCopies::new()) }, permit)
+        let (connection, waiting_commits, callers) = Default::default();
+        (Self { connection, waiting_commits, callers, spawner, deadline }, permit)
     }
 
     /// Polls an operation on the calling thread, and moves it to a task if it has to wait.
@@ -130,7 +129,7 @@ impl RequestRunner {
     fn context_for(&self, caller: Caller, now: Instant) -> RequestContext {
         let (thread, waits) = match caller {
             Caller::Writer(thread) => (thread, true),
-            Caller::Thread(thread) => (thread, self.tree_copies.includes(thread, now)),
+            Caller::Thread(thread) => (thread, self.callers.is_copying_tree(thread, now)),
             Caller::Any | Caller::Kernel => (0, false),
         };
         RequestContext::new(thread, if waits { OnOutage::Wait } else { OnOutage::Fail })
@@ -142,13 +141,13 @@ impl RequestRunner {
         let operation = AssertUnwindSafe(context.clone().run(request.operation)).catch_unwind().boxed();
         let mut operation = self.connection.hold(subject.operation, operation, &context.timed_out);
         let respond = self.waiting_commits.count(subject.operation, request.respond);
-        let (deadline, tree_copies) = (self.deadline.clone(), Arc::clone(&self.tree_copies));
+        let (deadline, callers) = (self.deadline.clone(), Arc::clone(&self.callers));
         Box::pin(async move {
             let overdue = tokio::select! {
                 biased;
                 result = operation.as_mut() => {
                     if let Caller::Thread(thread) | Caller::Writer(thread) = subject.caller {
-                        tree_copies.record(thread, subject.operation, begun, Instant::now());
+                        callers.record_request(thread, subject.operation, begun, Instant::now());
                     }
                     return respond(record_result(&subject, begun, outcome(result)));
                 }

@@ -3,7 +3,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use crate::filesystem::posix::process_of;
+use crate::filesystem::posix::CallerTable;
 
 /// The handles that have locked, and the readers whose processes have not. Each reader is examined once.
 #[derive(Debug, Default)]
@@ -21,12 +21,12 @@ pub(crate) struct LockHolders {
 
 impl LockHolders {
     /// Records a read-only handle that `thread` has opened. Returns true if its process uses locks.
-    pub(crate) fn add_reader(&mut self, handle: u64, thread: u32) -> bool {
+    pub(crate) fn add_reader(&mut self, callers: &CallerTable, handle: u64, thread: u32) -> bool {
         if self.holders.is_empty() {
             self.threads.insert(handle, thread);
             return false;
         }
-        let Some(process) = process_of(thread) else { return false };
+        let Some(process) = callers.process_of(thread) else { return false };
         let is_holder = self.holders.contains_key(&process);
         if !is_holder {
             self.assign(handle, process);
@@ -36,17 +36,17 @@ impl LockHolders {
 
     /// Records that `process` locks through `handle`, which the thread `opener` opened. Both hold the lock: after
     /// `flock 9`, only the shell is left. Returns their other read-only handles that are still recorded.
-    pub(crate) fn add_lock(&mut self, handle: u64, process: u32, opener: u32) -> Vec<u64> {
+    pub(crate) fn add_lock(&mut self, callers: &CallerTable, handle: u64, process: u32, opener: u32) -> Vec<u64> {
         for (reader, thread) in std::mem::take(&mut self.threads) {
-            if let Some(process) = process_of(thread) {
+            if let Some(process) = callers.process_of(thread) {
                 self.assign(reader, process);
             }
         }
         if !self.lockers.get(&handle).is_some_and(|known| known.contains(&process)) {
             let mut holders = self.remove_locker(handle);
             // A handle that stays open would otherwise collect one process for each run of `flock 9`.
-            holders.retain(|known| process_of(*known).is_some());
-            holders.extend([Some(process), process_of(opener)].into_iter().flatten());
+            holders.retain(|known| callers.process_of(*known).is_some());
+            holders.extend([Some(process), callers.process_of(opener)].into_iter().flatten());
             for holder in &holders {
                 *self.holders.entry(*holder).or_default() += 1;
             }
@@ -92,19 +92,24 @@ impl LockHolders {
 
 #[cfg(test)]
 mod tests {
-    use super::LockHolders;
+    use super::{CallerTable, LockHolders};
 
     #[test]
     fn process_holds_locks_until_its_last_locking_handle_is_released() {
+        let callers = &CallerTable::default();
         let (mut table, own, other) = (LockHolders::default(), std::process::id(), std::os::unix::process::parent_id());
-        assert!(!table.add_reader(1, own) && !table.add_reader(2, own) && !table.add_reader(3, other));
-        assert_eq!(table.add_lock(2, own, own), [1]);
+        assert!(
+            !table.add_reader(callers, 1, own)
+                && !table.add_reader(callers, 2, own)
+                && !table.add_reader(callers, 3, other)
+        );
+        assert_eq!(table.add_lock(callers, 2, own, own), [1]);
         table.remove_reader(1);
-        assert_eq!(table.add_lock(4, own, own), [2]);
+        assert_eq!(table.add_lock(callers, 4, own, own), [2]);
         table.remove(2);
-        assert!(table.add_reader(5, own) && !table.add_reader(6, other));
+        assert!(table.add_reader(callers, 5, own) && !table.add_reader(callers, 6, other));
         table.remove(4);
-        assert!(!table.add_reader(7, own));
+        assert!(!table.add_reader(callers, 7, own));
         (1..=7).for_each(|handle| table.remove(handle));
         assert_eq!(format!("{table:?}"), format!("{:?}", LockHolders::default()));
     }

@@ -14,7 +14,7 @@ use tokio::sync::OwnedMutexGuard;
 
 use super::FileSystem;
 use crate::filesystem::inodes::InodeFile;
-use crate::filesystem::posix::{AttributeChange, FileAttributes, FsError, Inode, process_of, while_caller_waits};
+use crate::filesystem::posix::{AttributeChange, FileAttributes, FsError, Inode, while_caller_waits};
 use crate::filesystem::store::BlobStore;
 use crate::filesystem::writing::WriteSession;
 use table::{Group, Member};
@@ -24,7 +24,8 @@ pub(super) use table::LinkTable;
 impl<S: BlobStore> FileSystem<S> {
     /// Fails if the mount cannot remember another link without forgetting one that a program may be about to fill.
     pub(super) fn check_link_limit(&self) -> Result<(), FsError> {
-        let may_be_filled = |group: &Group| !group.has_data && group.linker.is_none_or(|id| process_of(id).is_some());
+        let may_be_filled =
+            |group: &Group| !group.has_data && group.linker.is_none_or(|id| self.callers.process_of(id).is_some());
         if self.links.lock().make_space(|group| self.is_written(group) || may_be_filled(group)) {
             return Ok(());
         }
@@ -39,7 +40,7 @@ impl<S: BlobStore> FileSystem<S> {
         writer: Option<Arc<WriteSession>>,
     ) -> Result<(), FsError> {
         self.leave_finished_group(inode, Some(caller));
-        let linker = process_of(caller);
+        let linker = self.callers.process_of(caller);
         self.links.lock().add(source, copy).linker = linker;
         // Another thread may have closed the source during the link.
         let Some(session) = writer else { return Ok(()) };
@@ -53,7 +54,7 @@ impl<S: BlobStore> FileSystem<S> {
         let mut links = self.links.lock();
         let group = links.group(file)?;
         let is_finished = group.has_data && !self.is_written(group);
-        if is_finished && caller.is_none_or(|caller| process_of(caller) != group.linker) {
+        if is_finished && caller.is_none_or(|caller| self.callers.process_of(caller) != group.linker) {
             links.remove(file);
             return None;
         }

@@ -282,7 +282,7 @@ impl<S: BlobStore> FileSystem<S> {
         session: Option<Arc<WriteSession>>,
     ) -> Result<OpenedFile, FsError> {
         let handle = self.handles.add(Handle::Reader { inode, reader: Arc::clone(&reader), session });
-        if self.lock_holders.lock().add_reader(handle, reader.caller()) {
+        if self.lock_holders.lock().add_reader(&self.callers, handle, reader.caller()) {
             reader.mark_lock_holder();
             self.files.show_overwrites(inode, &reader).await;
         }

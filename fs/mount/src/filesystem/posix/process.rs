@@ -20,7 +20,7 @@ pub(crate) fn process_field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
 }
 
 /// Returns the process ID of `thread`, or `None` if the thread has exited or is not visible.
-pub(crate) fn process_of(thread: u32) -> Option<u32> {
+pub(super) fn process_of(thread: u32) -> Option<u32> {
     let status = read_process_file(thread, "status")?;
     process_field(&status, "Tgid:")?.parse().ok()
 }

@@ -123,7 +123,7 @@ impl Adapter {
             FALLOC_FL_PUNCH_HOLE | FALLOC_FL_ZERO_RANGE => true,
             _ => return reply.error(Errno::EOPNOTSUPP),
         };
-        self.writers_by_handle.record_write(handle.0, pid);
+        self.files.callers.record_write(handle.0, pid);
         let (files, keeps_size) = (self.files.clone(), mode & FALLOC_FL_KEEP_SIZE != 0);
         let operation = async move {
             if zeroes {

@@ -195,7 +195,7 @@ impl<S: BlobStore> FileSystem<S> {
         };
         // The kernel releases the handle only after the caller has returned.
         check_caller()?;
-        let readers = self.lock_holders.lock().add_lock(request.handle, request.pid, opener);
+        let readers = self.lock_holders.lock().add_lock(&self.callers, request.handle, request.pid, opener);
         for number in readers {
             let Ok(handle) = self.handles.get(number) else { continue };
             let Handle::Reader { inode, reader, .. } = handle.as_ref() else { continue };
