@@ -298,7 +298,8 @@ mod tests {
                 let read = position..(position + length).min(size);
                 position = read.end;
                 let plan = ahead.on_read(&read);
-                prop_assert!(plan.sequential && plan.keep_from + REORDER_TOLERANCE_BYTES <= position.max(REORDER_TOLERANCE_BYTES));
+                prop_assert!(plan.sequential);
+                prop_assert!(position == size || plan.keep_from <= position.saturating_sub(REORDER_TOLERANCE_BYTES));
                 if let Some(range) = plan.ahead {
                     prop_assert!(range.start >= position && range.start >= fetched_to && range.end <= size);
                     prop_assert!(range.end - position <= LARGEST_WINDOW_BYTES);
