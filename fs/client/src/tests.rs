@@ -15,7 +15,7 @@ use std::time::Duration;
 use cairn_codec::Layout;
 use tokio::time::{Instant, sleep};
 
-/// Upper bound for any wait in these tests on a busy machine. It is shorter than the timeout for a hung node.
+/// Upper bound for any wait in these tests, whose clocks are paused. It is shorter than the timeout for a hung node.
 const TEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Polls until `holds` returns true, and panics after [`TEST_TIMEOUT`].

@@ -6,6 +6,7 @@ use cairn_proto::ids::NodeId;
 use cairn_proto::records::{Attributes, Key, KeyEntry, Segment};
 
 use super::fake_node::Peers;
+use super::pipes::Pipes;
 use super::{FakeMaster, FakeNode, NodeFault};
 use crate::{BlobReader, Client, ClientError, ClientOptions, FoundBlob, Precondition};
 
@@ -17,22 +18,22 @@ pub(crate) struct FakeCluster {
 
 impl FakeCluster {
     /// Starts one node per chunk of the layout; chunk i is placed on node i.
-    pub(crate) async fn start(layout: Layout) -> Self {
-        Self::start_with_spares(layout, 0).await
+    pub(crate) fn start(layout: Layout) -> Self {
+        Self::start_with_spares(layout, 0)
     }
 
     /// Like [`Self::start`], with spare nodes that are used only as replacements.
-    pub(crate) async fn start_with_spares(layout: Layout, spares: usize) -> Self {
+    pub(crate) fn start_with_spares(layout: Layout, spares: usize) -> Self {
         let (mut nodes, peers) = (Vec::new(), Peers::default());
         for number in 1..=layout.chunks() + spares {
-            nodes.push(FakeNode::start(format!("node-{number}"), &peers).await);
+            nodes.push(FakeNode::start(format!("node-{number}"), &peers));
         }
-        let master = FakeMaster::start(layout, nodes.iter().map(|node| node.info.clone()).collect()).await;
+        let master = FakeMaster::start(layout, nodes.iter().map(|node| node.info.clone()).collect());
         Self { master, nodes }
     }
 
     pub(crate) fn options(&self) -> ClientOptions {
-        let options = ClientOptions::new(vec![self.master.address.clone()], "test");
+        let options = options_for(&self.master.address);
         ClientOptions { deadline: Duration::from_secs(10), kept_contents_bytes: 0, cache_bytes: 0, ..options }
     }
 
@@ -43,6 +44,11 @@ impl FakeCluster {
     pub(crate) fn node(&self, id: NodeId) -> &FakeNode {
         self.nodes.iter().find(|node| node.info.id == id.to_wire()).unwrap()
     }
+}
+
+/// Returns the default options for the fake master at `address`.
+pub(crate) fn options_for(address: &str) -> ClientOptions {
+    ClientOptions { connector: Arc::new(Pipes), ..ClientOptions::new(vec![address.to_owned()], "test") }
 }
 
 pub(crate) fn key(text: &str) -> Key {

@@ -1,18 +1,21 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_codec::Layout;
 use cairn_proto::ids::{BlobId, ClusterId, SegmentId};
 use cairn_proto::records::wire_layout;
-use cairn_proto::transport::{Services, serve_all};
+use cairn_proto::transport::{Services, serve};
 use cairn_proto::wire::metadata_server::{Metadata, MetadataServer};
 use cairn_proto::{Refusal, wire};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use parking_lot::Mutex;
-use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Request, Response, Status};
+
+use super::pipes::{STREAMS, listen};
 
 /// Fault injected into a fake master.
 #[derive(Debug, Clone, PartialEq)]
@@ -98,9 +101,8 @@ struct Service {
 }
 
 impl FakeMaster {
-    pub(crate) async fn start(layout: Layout, nodes: Vec<wire::NodeInfo>) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap().to_string();
+    pub(crate) fn start(layout: Layout, nodes: Vec<wire::NodeInfo>) -> Self {
+        let (address, incoming) = listen();
         let state = Arc::new(Mutex::new(FakeMasterState {
             index: 10,
             layout,
@@ -130,7 +132,8 @@ impl FakeMaster {
             fault: None,
         }));
         let service = MetadataServer::new(Service { state: Arc::clone(&state) });
-        let server = tokio::spawn(serve_all(Services::default().with(service), listener));
+        let services = Services::default().with(service);
+        let server = tokio::spawn(serve(services, STREAMS, incoming, CancellationToken::new(), Duration::ZERO));
         Self { address, state, _server: AbortOnDropHandle::new(server) }
     }
 

@@ -9,20 +9,18 @@ use bytes::Bytes;
 use cairn_codec::{CellId, Digest, Frame, encode_slice};
 use cairn_proto::ids::{BootId, IncarnationId, NodeId, SegmentId};
 use cairn_proto::records::{Chunk, ChunkPlace};
-use cairn_proto::transport::{MessageStream, Services, serve, tcp_incoming};
+use cairn_proto::transport::{MessageStream, Services, serve};
 use cairn_proto::wire::chunks_server::{Chunks, ChunksServer};
 use cairn_proto::{BULK_MESSAGE_LIMIT_BYTES, Refusal, wire};
 use futures_util::{Stream, StreamExt};
 use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Request, Response, Status};
 
-/// Maximum number of concurrent streams per connection.
-const STREAMS: u32 = 1024;
+use super::pipes::{STREAMS, listen};
 
 /// Fault injected into a fake node.
 #[derive(Debug, Clone, PartialEq)]
@@ -81,9 +79,8 @@ struct Service {
 
 impl FakeNode {
     /// Starts a node that can relay cells to `peers`.
-    pub(crate) async fn start(name: String, peers: &Peers) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap().to_string();
+    pub(crate) fn start(name: String, peers: &Peers) -> Self {
+        let (address, incoming) = listen();
         let place = ChunkPlace { node: NodeId::generate(), incarnation: IncarnationId::generate() };
         let stored = Arc::<Mutex<FakeNodeState>>::default();
         let info = wire::NodeInfo {
@@ -100,8 +97,8 @@ impl FakeNode {
         let service = Service { place, peers: Arc::clone(peers), stored: Arc::clone(&stored) };
         let service = ChunksServer::new(service).message_limit(BULK_MESSAGE_LIMIT_BYTES);
         let halting = Arc::clone(&stored);
-        let incoming = tcp_incoming(listener)
-            .map(move |accepted| accepted.map(|stream| HaltingStream { stream, stored: Arc::clone(&halting) }));
+        let incoming =
+            incoming.map(move |accepted| accepted.map(|stream| HaltingStream { stream, stored: Arc::clone(&halting) }));
         let services = Services::default().with(service);
         let server = tokio::spawn(serve(services, STREAMS, incoming, CancellationToken::new(), Duration::ZERO));
         Self { info, stored, _server: AbortOnDropHandle::new(server) }
@@ -308,7 +305,7 @@ impl Chunks for Service {
 
 /// Server-side connection that stops reading while its node is stopped.
 struct HaltingStream {
-    stream: TcpStream,
+    stream: DuplexStream,
     stored: Arc<Mutex<FakeNodeState>>,
 }
 

@@ -15,12 +15,12 @@ use crate::{Blobs, Client, ClientError, ClientOptions, Precondition, PutOptions}
 const LARGE_BYTES: usize = (2 << 20) + 12_345;
 
 async fn start() -> (FakeCluster, Blobs) {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     let blobs = cluster.client().await.blobs();
     (cluster, blobs)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn get_clips_ranges_to_the_blob() {
     let (_cluster, blobs) = start().await;
     let (contents, size) = (bytes(LARGE_BYTES), LARGE_BYTES as u64);
@@ -34,7 +34,7 @@ async fn get_clips_ranges_to_the_blob() {
     assert!(matches!(reversed, Err(ClientError::InvalidRequest { .. })), "{reversed:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn missing_invalid_and_existing_keys_are_not_retryable() {
     let (_cluster, blobs) = start().await;
     blobs.put("key", "").await.unwrap();
@@ -47,9 +47,9 @@ async fn missing_invalid_and_existing_keys_are_not_retryable() {
     assert_eq!(kinds, [ErrorKind::AlreadyExists, ErrorKind::NotFound, ErrorKind::InvalidInput]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn list_streams_every_page_and_ends_after_an_error() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     let options = ClientOptions { deadline: std::time::Duration::from_secs(2), ..cluster.options() };
     let blobs = Client::connect(options).await.unwrap().blobs();
     blobs.put("0000", "").await.unwrap();
@@ -64,7 +64,7 @@ async fn list_streams_every_page_and_ends_after_an_error() {
     assert!(matches!(&results[..], [Err(error)] if error.is_retryable()), "{results:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn streamed_blob_is_visible_only_after_shutdown() {
     let (_cluster, blobs) = start().await;
     let contents = bytes(LARGE_BYTES);
@@ -80,7 +80,7 @@ async fn streamed_blob_is_visible_only_after_shutdown() {
     assert_eq!(read, contents);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn dropped_writer_aborts_and_leaves_the_key_unchanged() {
     let (cluster, blobs) = start().await;
     blobs.put("key", "old").await.unwrap();
@@ -91,7 +91,7 @@ async fn dropped_writer_aborts_and_leaves_the_key_unchanged() {
     assert_eq!(blobs.get("key", ..).await.unwrap(), "old");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn failed_write_is_never_committed() {
     let (cluster, blobs) = start().await;
     // Only the first attempt to open the transaction fails, so a writer that continued would store a partial blob.
@@ -105,7 +105,7 @@ async fn failed_write_is_never_committed() {
     assert!(cluster.master.state.lock().entries.is_empty());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn reader_seeks_within_the_version_that_it_opened() {
     let (_cluster, blobs) = start().await;
     let contents = bytes(LARGE_BYTES);
@@ -129,7 +129,7 @@ async fn reader_seeks_within_the_version_that_it_opened() {
     assert_eq!(reader.seek(SeekFrom::Current(i64::MIN)).await.unwrap_err().kind(), ErrorKind::InvalidInput);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn failed_read_can_be_repeated() {
     let (cluster, blobs) = start().await;
     blobs.put("key", bytes(100_000)).await.unwrap();
@@ -144,7 +144,7 @@ async fn failed_read_can_be_repeated() {
     assert_eq!(read, bytes(100_000));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn get_that_is_not_polled_does_not_block_other_reads() {
     let (cluster, blobs) = start().await;
     blobs.put("key", bytes(100)).await.unwrap();

@@ -1,7 +1,6 @@
 //! Node failures during a write: missing chunks, replacement nodes and failed writes.
 
 use std::collections::HashSet;
-use std::time::Instant;
 
 use bytes::Bytes;
 use cairn_codec::Layout;
@@ -9,6 +8,7 @@ use cairn_proto::Refusal;
 use cairn_proto::ids::{BootId, NodeId};
 use cairn_proto::records::Chunk;
 use proptest::prelude::{ProptestConfig, prop_assert_eq, proptest};
+use tokio::time::Instant;
 
 use super::{TEST_TIMEOUT, small_layout, wait_until};
 use crate::testing::{FakeCluster, NodeFault, bytes, find, holes, key, put, put_with_losses, read_all};
@@ -21,10 +21,10 @@ async fn write_rows(segment: &mut SegmentWriter, content: &[u8]) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn two_lost_nodes_leave_one_hole_and_one_replacement() {
     let layout = small_layout();
-    let cluster = FakeCluster::start_with_spares(layout, 1).await;
+    let cluster = FakeCluster::start_with_spares(layout, 1);
     let client = cluster.client().await;
     let content = bytes(100 * layout.row_size_bytes() + 9000);
     let found = put_with_losses(&cluster, &client, &content, &[1, 4]).await;
@@ -35,10 +35,10 @@ async fn two_lost_nodes_leave_one_hole_and_one_replacement() {
     assert_eq!(read_all(&client.reader(found)).await.unwrap(), content);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn layout_with_one_code_chunk_replaces_every_lost_node() {
     let layout = Layout::new(2, 1, 4096, 1 << 20).unwrap();
-    let cluster = FakeCluster::start_with_spares(layout, 2).await;
+    let cluster = FakeCluster::start_with_spares(layout, 2);
     let client = cluster.client().await;
     let content = bytes(40 * layout.row_size_bytes());
     let mut segment = client.begin(&key("key"), Precondition::None, None).await.unwrap();
@@ -54,10 +54,10 @@ async fn layout_with_one_code_chunk_replaces_every_lost_node() {
     assert_eq!(holes(&segment.seal().await.unwrap()), [0; 0]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_node_whose_seal_response_was_lost_keeps_its_chunk() {
     let layout = Layout::new(2, 1, 4096, 1 << 20).unwrap();
-    let cluster = FakeCluster::start_with_spares(layout, 0).await;
+    let cluster = FakeCluster::start_with_spares(layout, 0);
     cluster.master.state.lock().reports_degraded = true;
     cluster.nodes[0].fail(NodeFault::LosesSealResponse);
     let client = cluster.client().await;
@@ -67,10 +67,10 @@ async fn a_node_whose_seal_response_was_lost_keeps_its_chunk() {
 }
 
 /// The healthy nodes have already sealed their chunks, so the rows are read back from sealed chunks.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_node_lost_at_the_seal_is_replaced_from_chunks_that_are_sealed() {
     let layout = small_layout();
-    let cluster = FakeCluster::start_with_spares(layout, 1).await;
+    let cluster = FakeCluster::start_with_spares(layout, 1);
     let client = cluster.client().await;
     let content = bytes(10 * layout.row_size_bytes() + 100);
     let mut segment = client.begin(&key("key"), Precondition::None, None).await.unwrap();
@@ -92,10 +92,10 @@ async fn a_node_lost_at_the_seal_is_replaced_from_chunks_that_are_sealed() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_replacement_waits_a_limited_time_for_an_unreachable_source() {
     for returns in [true, false] {
-        let cluster = FakeCluster::start_with_spares(small_layout(), 1).await;
+        let cluster = FakeCluster::start_with_spares(small_layout(), 1);
         let mut segment = cluster.client().await.begin(&key("key"), Precondition::None, None).await.unwrap();
         write_rows(&mut segment, &bytes(small_layout().row_size_bytes() + 100)).await;
         segment.flush().await.unwrap();
@@ -114,10 +114,10 @@ async fn a_replacement_waits_a_limited_time_for_an_unreachable_source() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn lost_replacement_is_replaced() {
     let layout = small_layout();
-    let cluster = FakeCluster::start_with_spares(layout, 2).await;
+    let cluster = FakeCluster::start_with_spares(layout, 2);
     let client = cluster.client().await;
     for dead in [0, 1, 6] {
         cluster.nodes[dead].fail(NodeFault::Dead);
@@ -136,10 +136,10 @@ fn restart_node(cluster: &FakeCluster, node: usize) {
     cluster.master.state.lock().nodes[node].boot = BootId::generate().to_wire();
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn restarted_nodes_replace_nodes_that_fail_later() {
     let layout = small_layout();
-    let cluster = FakeCluster::start(layout).await;
+    let cluster = FakeCluster::start(layout);
     let client = cluster.client().await;
     let content = bytes(10 * layout.row_size_bytes());
     let mut segment = client.begin(&key("key"), Precondition::None, None).await.unwrap();
@@ -156,10 +156,10 @@ async fn restarted_nodes_replace_nodes_that_fail_later() {
     assert_eq!(nodes.len(), 5, "one chunk is missing, and the others are on distinct nodes");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn unresponsive_node_is_replaced() {
     let layout = Layout::new(2, 1, 4096, 1 << 20).unwrap();
-    let cluster = FakeCluster::start_with_spares(layout, 1).await;
+    let cluster = FakeCluster::start_with_spares(layout, 1);
     let client = cluster.client().await;
     let content = bytes(40 * layout.row_size_bytes());
     let mut segment = client.begin(&key("key"), Precondition::None, None).await.unwrap();
@@ -170,9 +170,9 @@ async fn unresponsive_node_is_replaced() {
     assert!(start.elapsed() < TEST_TIMEOUT, "{:?}", start.elapsed());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn write_fails_with_the_reason_when_no_node_is_left() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     let client = cluster.client().await;
     for dead in [2, 3] {
         cluster.nodes[dead].fail(NodeFault::Dead);
@@ -184,9 +184,9 @@ async fn write_fails_with_the_reason_when_no_node_is_left() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn heartbeats_report_the_replacement_node() {
-    let cluster = FakeCluster::start_with_spares(small_layout(), 1).await;
+    let cluster = FakeCluster::start_with_spares(small_layout(), 1);
     let client = cluster.client().await;
     let mut segment = client.begin(&key("key"), Precondition::None, None).await.unwrap();
     for dead in [0, 1] {
@@ -215,7 +215,7 @@ proptest! {
         writes in proptest::collection::vec((0..70_u64, 1..=16_384_usize, 0..=255_u8), 1..40),
         lost in proptest::sample::subsequence((0..6_usize).collect::<Vec<_>>(), 1..=2),
     ) {
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
         let (model, read) = runtime.block_on(rewrite(writes, &lost));
         prop_assert_eq!(model, read);
     }
@@ -225,7 +225,7 @@ proptest! {
 /// read back before the seal.
 async fn rewrite(writes: Vec<(u64, usize, u8)>, lost: &[usize]) -> (Vec<Vec<u8>>, Vec<Vec<u8>>) {
     let layout = small_layout();
-    let cluster = FakeCluster::start_with_spares(layout, 1).await;
+    let cluster = FakeCluster::start_with_spares(layout, 1);
     let client = cluster.client().await;
     let mut segment = client.begin(&key("key"), Precondition::None, None).await.unwrap();
     let mut model = Vec::new();

@@ -1,12 +1,13 @@
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_codec::{Digest, Layout};
 use cairn_proto::ids::{AccessKeyId, BlobId};
 use cairn_proto::records::{Attributes, Extent, Segment};
+use tokio::time::Instant;
 
 use super::{small_layout, wait_until};
-use crate::testing::{FakeCluster, FakeMaster, MasterFault, bytes, key, put};
+use crate::testing::{FakeCluster, FakeMaster, MasterFault, bytes, key, listen, options_for, put};
 use crate::{BlobCommit, Client, ClientError, ClientOptions, Precondition};
 
 fn commit_of(sealed: Segment) -> BlobCommit {
@@ -30,9 +31,9 @@ async fn sealed(client: &Client) -> Segment {
     segment.seal().await.unwrap()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_commit_whose_reply_is_lost_is_applied_once() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     let client = cluster.client().await;
     let sealed = sealed(&client).await;
     cluster.master.fail(MasterFault::LosesReplies(3));
@@ -42,9 +43,9 @@ async fn a_commit_whose_reply_is_lost_is_applied_once() {
     assert_eq!(cluster.master.state.lock().commits_received, 4);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn request_outlasts_its_deadline_only_while_a_rename_makes_progress() {
-    let (cluster, deadline) = (FakeCluster::start(small_layout()).await, Duration::from_secs(2));
+    let (cluster, deadline) = (FakeCluster::start(small_layout()), Duration::from_secs(2));
     let client = Client::connect(ClientOptions { deadline, ..cluster.options() }).await.unwrap();
     let started = Instant::now();
     let step = || {
@@ -59,10 +60,10 @@ async fn request_outlasts_its_deadline_only_while_a_rename_makes_progress() {
     assert!(started.elapsed() > deadline * 3 / 2);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn lost_reply_is_retried_at_the_same_master() {
-    let cluster = FakeCluster::start(small_layout()).await;
-    let stopped = FakeMaster::start(small_layout(), Vec::new()).await;
+    let cluster = FakeCluster::start(small_layout());
+    let stopped = FakeMaster::start(small_layout(), Vec::new());
     stopped.fail(MasterFault::Stopped);
     let masters = vec![cluster.master.address.clone(), stopped.address.clone()];
     let client = Client::connect(ClientOptions { masters, ..cluster.options() }).await.unwrap();
@@ -73,9 +74,9 @@ async fn lost_reply_is_retried_at_the_same_master() {
     assert_eq!(stopped.state.lock().requests_received, requests_before, "the stopped master must not be tried");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn commit_without_reply_has_unknown_outcome() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     let options = ClientOptions { deadline: Duration::from_millis(300), ..cluster.options() };
     let client = Client::connect(options).await.unwrap();
     let sealed = sealed(&client).await;
@@ -85,9 +86,9 @@ async fn commit_without_reply_has_unknown_outcome() {
     wait_until("an abort settles the outcome", || cluster.master.state.lock().aborted.len() == 1).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_cancelled_commit_is_settled_by_an_abort() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     let client = cluster.client().await;
     let sealed = sealed(&client).await;
     cluster.master.fail(MasterFault::LosesReplies(usize::MAX));
@@ -98,10 +99,10 @@ async fn a_cancelled_commit_is_settled_by_an_abort() {
     wait_until("an abort settles the outcome", || cluster.master.state.lock().aborted.len() == 1).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_elected_master_is_followed() {
-    let cluster = FakeCluster::start(small_layout()).await;
-    let other = FakeMaster::start(small_layout(), Vec::new()).await;
+    let cluster = FakeCluster::start(small_layout());
+    let other = FakeMaster::start(small_layout(), Vec::new());
     other.fail(MasterFault::NotElected(cluster.master.address.clone()));
     let options = ClientOptions { masters: vec![other.address.clone()], ..cluster.options() };
     let client = Client::connect(options).await.unwrap();
@@ -109,32 +110,28 @@ async fn the_elected_master_is_followed() {
     assert!(cluster.master.state.lock().entries.contains_key("key"));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn stopped_master_is_skipped() {
-    let cluster = FakeCluster::start(small_layout()).await;
-    let stopped = FakeMaster::start(small_layout(), Vec::new()).await;
+    let cluster = FakeCluster::start(small_layout());
+    let stopped = FakeMaster::start(small_layout(), Vec::new());
     stopped.fail(MasterFault::Stopped);
     let masters = vec![stopped.address.clone(), cluster.master.address.clone()];
     let client = Client::connect(ClientOptions { masters, ..cluster.options() }).await.unwrap();
     assert_eq!(client.entry(&key("key")).await, Ok(None));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn without_any_master_the_cluster_is_unreachable() {
-    // The port is bound but not listening, so connections are refused and no other test can take it.
-    let socket = tokio::net::TcpSocket::new_v4().unwrap();
-    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-    let address = socket.local_addr().unwrap().to_string();
-    let options = ClientOptions::new(vec![address.clone()], "test");
+    let address = listen().0;
+    let options = options_for(&address);
     let error = Client::connect(ClientOptions { deadline: Duration::from_millis(200), ..options }).await.unwrap_err();
     assert!(matches!(&error, ClientError::Unreachable { masters, .. } if masters.contains(&address)), "{error}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn request_fails_early_if_no_master_responds() {
-    let socket = tokio::net::TcpSocket::new_v4().unwrap();
-    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-    let mut options = ClientOptions::new(vec![socket.local_addr().unwrap().to_string()], "test");
+    let address = listen().0;
+    let mut options = options_for(&address);
     options.deadline = Duration::from_mins(2);
     options.unanswered_limit = Duration::from_millis(500);
     let start = Instant::now();
@@ -143,9 +140,9 @@ async fn request_fails_early_if_no_master_responds() {
     assert!(start.elapsed() < Duration::from_secs(30), "{:?}", start.elapsed());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn listing_has_a_shorter_timeout_if_no_master_responds() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     let limit = Duration::from_millis(500);
     let options = ClientOptions {
         deadline: Duration::from_mins(2),
@@ -161,9 +158,9 @@ async fn listing_has_a_shorter_timeout_if_no_master_responds() {
     assert!(start.elapsed() < Duration::from_secs(30), "{:?}", start.elapsed());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn request_waits_for_an_election_until_its_deadline() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     cluster.master.fail(MasterFault::NotElected(String::new()));
     let deadline = Duration::from_secs(2);
     let options = ClientOptions { deadline, unanswered_limit: Duration::from_millis(1), ..cluster.options() };
@@ -173,9 +170,9 @@ async fn request_waits_for_an_election_until_its_deadline() {
     assert!(start.elapsed() >= deadline / 2, "{:?}", start.elapsed());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn request_after_failed_ones_gives_up_sooner() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     let deadline = Duration::from_secs(3);
     let client = Client::connect(ClientOptions { deadline, ..cluster.options() }).await.unwrap();
     cluster.master.fail(MasterFault::NotElected(String::new()));
@@ -188,18 +185,18 @@ async fn request_after_failed_ones_gives_up_sooner() {
     assert!(waited[0] >= deadline / 2 && waited[1] < deadline / 2, "{waited:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn masters_without_an_elected_one_are_unavailable() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     cluster.master.fail(MasterFault::NotElected(String::new()));
     let options = ClientOptions { deadline: Duration::from_millis(200), ..cluster.options() };
     let error = Client::connect(options).await.unwrap_err();
     assert!(matches!(error, ClientError::Unavailable { .. }), "{error}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_expired_session_loses_its_writes_and_is_replaced() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     let client = cluster.client().await;
     let sealed = sealed(&client).await;
     cluster.master.state.lock().sessions.clear();
@@ -210,9 +207,9 @@ async fn an_expired_session_loses_its_writes_and_is_replaced() {
     client.delete(&key("key"), Precondition::None).await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_open_transaction_is_reported_and_a_committed_one_is_not() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     let client = cluster.client().await;
     let sealed = sealed(&client).await;
     let reported = || cluster.master.state.lock().heartbeats.last().map(|beat| beat.transactions.len());
@@ -221,9 +218,9 @@ async fn an_open_transaction_is_reported_and_a_committed_one_is_not() {
     wait_until("a heartbeat without the transaction", || reported() == Some(0)).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_client_follows_the_settings_of_the_cluster() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     let client = cluster.client().await;
     assert!(!client.is_write_once().await.unwrap());
     {
@@ -237,18 +234,18 @@ async fn a_client_follows_the_settings_of_the_cluster() {
     assert_eq!(client.default_layout().await.unwrap(), Layout::DEFAULT);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_exclusive_write_of_an_existing_key_is_refused_at_open() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     let client = cluster.client().await;
     put(&client, "key", b"x").await.unwrap();
     let error = client.begin(&key("key"), Precondition::Absent, None).await.unwrap_err();
     assert_eq!(error, ClientError::KeyExists { key: "key".to_owned() });
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn keys_are_listed_page_by_page() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     let client = cluster.client().await;
     for name in ["c", "a", "b"] {
         put(&client, name, b"").await.unwrap();
@@ -260,9 +257,9 @@ async fn keys_are_listed_page_by_page() {
     assert_eq!((names(&rest), rest.continue_after), (vec!["c".to_owned()], None));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn explicit_layout_overrides_the_default() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     let client = cluster.client().await;
     let layout = Layout::new(5, 1, 8192, 1 << 20).unwrap();
     let segment = client.begin(&key("key"), Precondition::None, Some(layout)).await.unwrap();
@@ -271,9 +268,9 @@ async fn explicit_layout_overrides_the_default() {
     assert_eq!(cluster.master.state.lock().aborted.len(), 1);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn master_without_directory_calls_causes_a_clear_error() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     let client = cluster.client().await;
     let listed = client.view().list_directory("", None, 1).await.map(drop);
     for result in [listed, client.remove_directory(&key("a/")).await.map(drop)] {
@@ -282,9 +279,9 @@ async fn master_without_directory_calls_causes_a_clear_error() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn master_without_s3_calls_causes_a_clear_error() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     let (client, id) = (cluster.client().await, AccessKeyId::generate());
     for result in [client.set_s3_secret(id, None).await, client.s3_secret(id).await.map(drop)] {
         let error = result.unwrap_err();

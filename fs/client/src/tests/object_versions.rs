@@ -9,9 +9,9 @@ use crate::{
     Attributes, CommitOptions, CommitTarget, LockChange, ObjectDeletion, Precondition, VersionAuthority, VersionLookup,
 };
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn older_master_has_only_null_versions() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     let (client, key) = (cluster.client().await, key("b/a"));
     put(&client, "b/a", b"data").await.unwrap();
     assert_eq!(client.list_object_versions(wire::ListObjectVersionsRequest::default()).await, Ok(None));
@@ -24,9 +24,9 @@ async fn older_master_has_only_null_versions() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn older_master_cannot_ignore_a_lock() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     let (client, marker, key, precondition) = (cluster.client().await, key("b/"), key("b/a"), Precondition::None);
     let lock = Some(wire::ObjectLock { retention: None, legal_hold: Some(true) });
     let options = CommitOptions { lock, ..CommitOptions::default() };

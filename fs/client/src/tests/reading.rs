@@ -1,25 +1,26 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use cairn_codec::Layout;
 use cairn_proto::ids::SegmentId;
 use futures_util::FutureExt;
 use proptest::prelude::{ProptestConfig, Strategy, any, prop_assert_eq, proptest};
+use tokio::time::Instant;
 
 use super::{TEST_TIMEOUT, small_layout, wait_until};
 use crate::testing::{FakeCluster, MasterFault, NodeFault, bytes, find, put, read_all};
 use crate::{ClientError, ClientOptions, FoundBlob};
 
 async fn cluster_with_blob(layout: Layout, length: usize) -> (FakeCluster, crate::Client, Arc<FoundBlob>) {
-    let cluster = FakeCluster::start(layout).await;
+    let cluster = FakeCluster::start(layout);
     let client = cluster.client().await;
     put(&client, "key", &bytes(length)).await.unwrap();
     let found = find(&client, "key").await;
     (cluster, client, found)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn healthy_blob_is_read_only_from_data_chunks() {
     let (cluster, client, found) = cluster_with_blob(small_layout(), 300_000).await;
     assert_eq!(read_all(&client.reader(found)).await.unwrap(), bytes(300_000));
@@ -28,7 +29,7 @@ async fn healthy_blob_is_read_only_from_data_chunks() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn short_random_read_fetches_cells_only_if_its_slice_fails() {
     let (cluster, _, found) = cluster_with_blob(small_layout(), 2 << 20).await;
     let read_caches_cell = async || {
@@ -54,7 +55,7 @@ async fn short_random_read_fetches_cells_only_if_its_slice_fails() {
     assert!(read_caches_cell().await);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn short_reads_decode_any_range_while_nodes_are_dead() {
     for layout in [small_layout(), Layout::new(1, 2, 4096, 1 << 20).unwrap()] {
         // The last row has a full cell and a short one.
@@ -70,7 +71,7 @@ async fn short_reads_decode_any_range_while_nodes_are_dead() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn node_that_the_masters_report_as_dead_is_read_only_if_needed() {
     let (cluster, _, _) = cluster_with_blob(small_layout(), 16_384).await;
     cluster.master.state.lock().nodes[0].state = cairn_proto::wire::NodeState::Dead.into();
@@ -86,7 +87,7 @@ async fn node_that_the_masters_report_as_dead_is_read_only_if_needed() {
     assert!(reads_from_it().await);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn any_two_nodes_may_be_dead() {
     let content = bytes(300_000);
     for first in 0..6 {
@@ -99,7 +100,7 @@ async fn any_two_nodes_may_be_dead() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn read_fails_and_names_the_nodes_when_three_are_dead() {
     let (cluster, _, _) = cluster_with_blob(small_layout(), 300_000).await;
     let options = ClientOptions { deadline: Duration::from_millis(500), ..cluster.options() };
@@ -119,7 +120,7 @@ async fn read_fails_and_names_the_nodes_when_three_are_dead() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_stopped_node_delays_a_reader_once() {
     let (cluster, client, found) = cluster_with_blob(small_layout(), 4 << 20).await;
     cluster.nodes[1].fail(NodeFault::Stopped);
@@ -128,7 +129,7 @@ async fn a_stopped_node_delays_a_reader_once() {
     assert!(start.elapsed() < TEST_TIMEOUT, "{:?}", start.elapsed());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_chunk_that_moved_is_looked_up_again() {
     let (cluster, client, found) = cluster_with_blob(small_layout(), 100_000).await;
     let segment = found.segments()[0].id;
@@ -150,7 +151,7 @@ async fn a_chunk_that_moved_is_looked_up_again() {
     assert_eq!(read_all(&client.reader(found)).await.unwrap(), bytes(100_000));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn moved_chunk_is_decoded_while_no_master_responds() {
     let (cluster, client, found) = cluster_with_blob(small_layout(), 100_000).await;
     let moved = (found.segments()[0].id, 0);
@@ -160,7 +161,7 @@ async fn moved_chunk_is_decoded_while_no_master_responds() {
     assert_eq!(client.reader(found).read(0, 1000).await.unwrap(), bytes(100_000)[..1000]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn read_ahead_memory_is_released_at_end_of_file() {
     let (_cluster, client, found) = cluster_with_blob(small_layout(), 4 << 20).await;
     let reader = client.reader(found);
@@ -169,7 +170,7 @@ async fn read_ahead_memory_is_released_at_end_of_file() {
     drop(reader);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn reader_renews_tokens_until_access_is_revoked() {
     let (cluster, client, found) = cluster_with_blob(small_layout(), 100_000).await;
     let renew = |token: &'static [u8]| {
@@ -189,7 +190,7 @@ async fn reader_renews_tokens_until_access_is_revoked() {
     assert!(matches!(error, ClientError::NotAuthenticated { .. }), "{error}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn chunk_check_renews_an_expired_token() {
     let (cluster, client, found) = cluster_with_blob(small_layout(), 100_000).await;
     let token = bytes::Bytes::from_static(b"second");
@@ -199,7 +200,7 @@ async fn chunk_check_renews_an_expired_token() {
     assert!(checked.is_ok_and(|bytes| bytes > 0));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_wrong_digest_is_found_by_a_verified_read() {
     let (cluster, client, found) = cluster_with_blob(small_layout(), 100_000).await;
     cluster.master.state.lock().blobs.get_mut(&found.blob().id).unwrap().digest = vec![1; 32].into();
@@ -208,7 +209,7 @@ async fn a_wrong_digest_is_found_by_a_verified_read() {
 }
 
 /// Runs on one thread, so that the first read cannot finish before the others have started.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn concurrent_readers_fetch_a_cell_once() {
     let (cluster, client, found) = cluster_with_blob(small_layout(), 4096).await;
     let readers: Vec<_> = (0..8).map(|_| client.reader(Arc::clone(&found))).collect();
@@ -222,7 +223,7 @@ async fn concurrent_readers_fetch_a_cell_once() {
     assert_eq!(fetches(), 1);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn cancelled_read_does_not_fail_others_waiting_for_its_cells() {
     let (cluster, client, found) = cluster_with_blob(small_layout(), 4096).await;
     let all = |fault: Option<NodeFault>| cluster.nodes.iter().for_each(|node| node.set_fault(fault.clone()));
@@ -236,7 +237,7 @@ async fn cancelled_read_does_not_fail_others_waiting_for_its_cells() {
     assert_eq!(second.await.unwrap(), bytes(4096));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_cached_cell_is_not_fetched_again() {
     let (cluster, _, _) = cluster_with_blob(small_layout(), 300_000).await;
     let options = ClientOptions { cache_bytes: 64 << 20, ..cluster.options() };
@@ -249,7 +250,7 @@ async fn a_cached_cell_is_not_fetched_again() {
     assert_eq!(gets(), before);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn open_segments_are_in_heartbeats_until_closed() {
     let (cluster, client, found) = cluster_with_blob(small_layout(), 1000).await;
     let segment = found.segments()[0].id;
@@ -287,7 +288,7 @@ proptest! {
         length in 1..=20 * 16_384_usize,
         reads in proptest::collection::vec((0..20 * 16_384_u64, 0..50_000_usize), 1..10),
     ) {
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
         let content = bytes(length);
         for (offset, wanted, read) in runtime.block_on(read_with_faults(length, faults, reads)) {
             let start = usize::try_from(offset).unwrap().min(length);

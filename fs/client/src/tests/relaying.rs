@@ -14,7 +14,7 @@ fn copies() -> Layout {
 
 /// Starts a cluster in which the node of chunk 2 relays chunk 3, as if both were in one remote datacenter.
 async fn start(spares: usize) -> FakeCluster {
-    let cluster = FakeCluster::start_with_spares(copies(), spares).await;
+    let cluster = FakeCluster::start_with_spares(copies(), spares);
     cluster.master.state.lock().relayed = vec![wire::RelayedChunk { chunk: 3, via_chunk: 2 }];
     cluster
 }
@@ -32,7 +32,7 @@ async fn assert_every_copy_reads(cluster: &FakeCluster, name: &str, content: &[u
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn relayed_chunks_are_sealed_but_not_sent() {
     let cluster = start(0).await;
     let client = cluster.client().await;
@@ -47,7 +47,7 @@ async fn relayed_chunks_are_sealed_but_not_sent() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn rows_written_again_reach_the_relayed_copy() {
     let cluster = start(0).await;
     let client = cluster.client().await;
@@ -66,7 +66,7 @@ async fn rows_written_again_reach_the_relayed_copy() {
     assert_eq!(holes(&sealed), [0; 0]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn s54_copy_that_received_nothing_becomes_a_hole() {
     let cluster = start(0).await;
     cluster.nodes[2].fail(NodeFault::DropsRelayedCells);
@@ -77,7 +77,7 @@ async fn s54_copy_that_received_nothing_becomes_a_hole() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn lost_relay_loses_its_copies() {
     let cluster = start(0).await;
     let client = cluster.client().await;
@@ -87,7 +87,7 @@ async fn lost_relay_loses_its_copies() {
     assert_eq!(read_all(&client.reader(found)).await.unwrap(), content);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn lost_relay_and_copies_are_replaced_when_no_hole_is_allowed() {
     let cluster = start(2).await;
     let client = cluster.client().await;
@@ -98,7 +98,7 @@ async fn lost_relay_and_copies_are_replaced_when_no_hole_is_allowed() {
     assert_eq!(read_all(&client.reader(found)).await.unwrap(), content);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn invalid_transfer_plan_is_refused() {
     let cluster = start(0).await;
     let client = cluster.client().await;

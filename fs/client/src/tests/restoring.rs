@@ -11,7 +11,7 @@ use crate::{Client, ClientOptions, Precondition, SegmentWriter};
 const ROWS: u64 = 100;
 
 async fn start(spares: usize, rows: u64) -> (FakeCluster, SegmentWriter) {
-    let cluster = FakeCluster::start_with_spares(small_layout(), spares).await;
+    let cluster = FakeCluster::start_with_spares(small_layout(), spares);
     cluster.master.state.lock().reports_degraded = true;
     let mut segment = cluster.client().await.begin(&key("key"), Precondition::None, None).await.unwrap();
     for row in 0..rows {
@@ -44,7 +44,7 @@ fn holds_chunk(cluster: &FakeCluster, node: usize) -> bool {
     open.boots.iter().zip(open.roles()).any(|(boot, role)| *boot == state.nodes[node].boot && role == NodeRole::Holds)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_idle_segment_survives_any_number_of_restarts() {
     for rows in [0, 20] {
         let (cluster, mut segment) = start(0, rows).await;
@@ -85,7 +85,7 @@ async fn a_failed_move_leaves_the_chunk_on_its_node() {
 }
 
 /// Rewrites and appends rows until `is_done`, and seals the segment. The seal compares each node's cells with the
-/// writer's digest, so a missed or stale cell becomes a hole.
+/// writer's digest, so a missed or stale cell becomes a hole. The writer never idles, so a paused clock would stop.
 async fn rewrite_until(mut segment: SegmentWriter, is_done: impl Fn() -> bool) {
     let (mut end, deadline) = (ROWS, tokio::time::Instant::now() + super::TEST_TIMEOUT);
     for version in 1.. {
@@ -102,7 +102,7 @@ async fn rewrite_until(mut segment: SegmentWriter, is_done: impl Fn() -> bool) {
     assert_eq!(holes(&segment.seal().await.unwrap()), [0; 0]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_failed_without_a_restart_gets_its_chunk_again() {
     let (cluster, mut segment) = start(0, 20).await;
     cluster.master.state.lock().reports_degraded = false;
@@ -116,9 +116,9 @@ async fn a_node_that_failed_without_a_restart_gets_its_chunk_again() {
     assert_eq!(holes(&segment.seal().await.unwrap()), [0; 0]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_rebuild_with_unreachable_sources_does_not_block_the_writer() {
-    let cluster = FakeCluster::start_with_spares(small_layout(), 0).await;
+    let cluster = FakeCluster::start_with_spares(small_layout(), 0);
     cluster.master.state.lock().reports_degraded = true;
     let client = Client::connect(ClientOptions { deadline: 10 * super::TEST_TIMEOUT, ..cluster.options() }).await;
     let mut segment = client.unwrap().begin(&key("key"), Precondition::None, None).await.unwrap();
@@ -139,7 +139,7 @@ async fn a_rebuild_with_unreachable_sources_does_not_block_the_writer() {
     assert_eq!(holes(&segment.seal().await.unwrap()), [0; 0]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_chunk_of_a_dead_node_moves_to_a_free_one() {
     let (cluster, segment) = start(1, 20).await;
     cluster.nodes[0].fail(NodeFault::Dead);
@@ -148,7 +148,7 @@ async fn the_chunk_of_a_dead_node_moves_to_a_free_one() {
     assert_eq!(holes(&segment.seal().await.unwrap()), [0; 0]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn dead_nodes_keep_their_chunks_while_no_node_is_free() {
     let (cluster, segment) = start(0, 20).await;
     {

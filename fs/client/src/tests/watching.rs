@@ -1,9 +1,10 @@
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use cairn_proto::ids::BlobId;
 use cairn_proto::records::KeyEvent;
 use cairn_proto::wire::ChangeKind;
 use cairn_proto::{Refusal, wire};
+use tokio::time::Instant;
 
 use super::small_layout;
 use crate::testing::{FakeCluster, FakeMaster, MasterFault, StreamEnd, WatchScript, bytes, key, put};
@@ -44,9 +45,9 @@ fn requested_positions(master: &FakeMaster) -> Vec<Option<u64>> {
     master.state.lock().watched.iter().map(|request| request.after_index).collect()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn watch_reports_its_start_and_later_changes() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     let changes = vec![change(12, "a", ChangeKind::Removed), change(12, "b", ChangeKind::Created)];
     script_watch(
         &cluster.master,
@@ -65,19 +66,19 @@ async fn watch_reports_its_start_and_later_changes() {
     assert_eq!(client.entry(&key("key")).await, Ok(None), "the fake refuses an index that it has not reached");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn changes_in_the_first_message_follow_the_start_event() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     script_watch(&cluster.master, vec![created(12, "a")], StreamEnd::Silence);
     let mut watch = cluster.client().await.watch("");
     assert_eq!(watch.next().await, Ok(WatchEvent::Begun { applied_index: 11 }));
     assert_eq!(changes_in(watch.next().await.unwrap()), (vec![(12, "a".to_owned())], 12));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn broken_watch_resumes_at_another_master() {
-    let cluster = FakeCluster::start(small_layout()).await;
-    let next = FakeMaster::start(small_layout(), Vec::new()).await;
+    let cluster = FakeCluster::start(small_layout());
+    let next = FakeMaster::start(small_layout(), Vec::new());
     script_watch(&cluster.master, vec![message(11, vec![]), created(12, "a")], StreamEnd::Break);
     let elected = next.address.clone();
     script_watch(
@@ -98,9 +99,9 @@ async fn broken_watch_resumes_at_another_master() {
     assert_eq!(requested_positions(&next), [Some(13)]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn lost_history_is_reported_and_the_watch_restarts() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     let lost = Refusal::HistoryLost { lost: "20".to_owned() };
     script_watch(&cluster.master, vec![message(11, vec![])], StreamEnd::Refusal(lost));
     script_watch(&cluster.master, vec![message(25, vec![]), created(26, "a")], StreamEnd::Silence);
@@ -111,9 +112,9 @@ async fn lost_history_is_reported_and_the_watch_restarts() {
     assert_eq!(requested_positions(&cluster.master), [None, None]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn silent_master_is_detected_and_no_change_is_missed() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     script_watch(&cluster.master, vec![message(11, vec![])], StreamEnd::Silence);
     script_watch(&cluster.master, vec![created(12, "a")], StreamEnd::Silence);
     let mut watch = cluster.client().await.watch("");
@@ -125,7 +126,7 @@ async fn silent_master_is_detected_and_no_change_is_missed() {
     assert_eq!(requested_positions(&cluster.master), [None, Some(11)]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn invalid_watch_messages_are_refused() {
     for message in [
         created(11, "already reported"),
@@ -135,7 +136,7 @@ async fn invalid_watch_messages_are_refused() {
         message(12, vec![wire::KeyChange { entry: None, ..change(12, "a", ChangeKind::Created) }]),
         message(10, vec![]),
     ] {
-        let cluster = FakeCluster::start(small_layout()).await;
+        let cluster = FakeCluster::start(small_layout());
         script_watch(&cluster.master, vec![self::message(11, vec![]), message], StreamEnd::Silence);
         let mut watch = cluster.client().await.watch("");
         assert_eq!(watch.next().await, Ok(WatchEvent::Begun { applied_index: 11 }));
@@ -144,17 +145,17 @@ async fn invalid_watch_messages_are_refused() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_watch_that_is_refused_fails_with_the_reason() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     script_watch(&cluster.master, vec![], StreamEnd::Refusal(Refusal::TooManyWatchers { limit: "3".to_owned() }));
     let error = cluster.client().await.watch("").next().await.unwrap_err();
     assert!(matches!(&error, ClientError::Refused { why, .. } if why.contains('3')), "{error}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn own_changes_are_recognised_in_the_watch() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     let client = cluster.client().await;
     put(&client, "key", &bytes(100)).await.unwrap();
     let committed = cluster.master.state.lock().index;
@@ -166,9 +167,9 @@ async fn own_changes_are_recognised_in_the_watch() {
     assert!(!client.made_change(foreign));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn known_entries_are_served_while_all_keys_are_watched() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     let begun = cluster.master.state.lock().index;
     script_watch(&cluster.master, vec![message(begun, vec![])], StreamEnd::Silence);
     let client = cluster.client().await;
@@ -191,9 +192,9 @@ async fn known_entries_are_served_while_all_keys_are_watched() {
     assert_eq!(client.known_entry(&key("before")), None);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn every_page_of_a_listing_is_cached() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     let begun = cluster.master.state.lock().index;
     script_watch(&cluster.master, vec![message(begun, vec![])], StreamEnd::Silence);
     let (client, writer) = (cluster.client().await, cluster.client().await);
@@ -213,9 +214,9 @@ async fn every_page_of_a_listing_is_cached() {
     tokio::time::timeout(Duration::from_mins(1), cached).await.expect("the first page is cached");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn parts_of_a_response_are_joined_unless_the_stream_ends_between_them() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     let part = |name| wire::WatchResponse { continues: true, applied_index: 0, ..created(12, name) };
     let not_ready = StreamEnd::Refusal(Refusal::NotReady { why: "stopping".to_owned() });
     script_watch(&cluster.master, vec![message(11, vec![]), part("a")], not_ready);

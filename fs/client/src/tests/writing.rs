@@ -1,20 +1,21 @@
 use std::collections::HashSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_codec::Layout;
 use cairn_proto::Refusal;
 use cairn_proto::records::INLINE_DATA_LIMIT_BYTES;
 use futures_util::future::{join_all, try_join_all};
+use tokio::time::Instant;
 
 use super::{TEST_TIMEOUT, small_layout, wait_until};
 use crate::testing::{FakeCluster, FakeNode, MasterFault, NodeFault, bytes, find, holes, key, put, read_all};
 use crate::{Client, ClientError, ClientOptions, Precondition};
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_blob_of_any_length_reads_back() {
     let layout = small_layout();
-    let cluster = FakeCluster::start(layout).await;
+    let cluster = FakeCluster::start(layout);
     let client = cluster.client().await;
     let (cell, row) = (layout.cell_size_bytes(), layout.row_size_bytes());
     let stripe = 3 * row;
@@ -29,17 +30,17 @@ async fn a_blob_of_any_length_reads_back() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_empty_blob_touches_no_node() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     let client = cluster.client().await;
     put(&client, "empty", b"").await.unwrap();
     assert!(cluster.nodes.iter().all(|node| node.requests().is_empty()));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_small_blob_takes_one_request_at_each_node_it_touches() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     let client = cluster.client().await;
     put(&client, "small", &bytes(1000)).await.unwrap();
     let requests: Vec<_> = cluster.nodes.iter().map(FakeNode::requests).collect();
@@ -54,9 +55,9 @@ async fn inlining_client(cluster: &FakeCluster) -> Client {
     Client::connect(options).await.unwrap()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn blob_up_to_4_kib_is_stored_inline() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     let client = inlining_client(&cluster).await;
     let lengths = [1, 100, 4095, 4096];
     for length in lengths {
@@ -72,10 +73,10 @@ async fn blob_up_to_4_kib_is_stored_inline() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn grown_or_followed_short_row_is_sent_to_nodes() {
     let layout = small_layout();
-    let cluster = FakeCluster::start(layout).await;
+    let cluster = FakeCluster::start(layout);
     let client = inlining_client(&cluster).await;
     let content = bytes(2 * layout.row_size_bytes());
     let (first, second) = content.split_at(layout.row_size_bytes());
@@ -102,10 +103,10 @@ async fn grown_or_followed_short_row_is_sent_to_nodes() {
     assert_eq!((&kept.bytes()[..5], &kept.bytes()[5..]), (&b"again"[..], &[0; 295][..]), "a row keeps its length");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn quick_succession_of_files_uses_prepared_writes() {
     const FILES: usize = 40;
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     let client = cluster.client().await;
     let mut segments = HashSet::new();
     for file in 0..FILES {
@@ -124,9 +125,9 @@ async fn quick_succession_of_files_uses_prepared_writes() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_refuses_becomes_a_hole() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     let client = cluster.client().await;
     cluster.nodes[1].fail(NodeFault::RefusesWrites(Refusal::WrongBoot { current: "another".to_owned() }));
     let content = bytes(100_000);
@@ -138,10 +139,10 @@ async fn a_node_that_refuses_becomes_a_hole() {
     assert_eq!(read_all(&client.reader(found)).await.unwrap(), content);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_stopped_node_becomes_a_hole_in_time() {
     for length in [1000, 8 << 20] {
-        let cluster = FakeCluster::start(small_layout()).await;
+        let cluster = FakeCluster::start(small_layout());
         let client = cluster.client().await;
         cluster.nodes[0].fail(NodeFault::Stopped);
         let start = Instant::now();
@@ -160,9 +161,9 @@ async fn a_stopped_node_becomes_a_hole_in_time() {
 }
 
 /// The layout tolerates one missing chunk, so the write would fail if slow nodes counted as failed.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn slow_seals_lose_neither_file_nor_chunk() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     let client = cluster.client().await;
     for slow in [0, 4, 5] {
         cluster.nodes[slow].fail(NodeFault::SealsAfter(Duration::from_secs(4)));
@@ -174,11 +175,11 @@ async fn slow_seals_lose_neither_file_nor_chunk() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn slow_writers_that_hold_all_streams_do_not_starve_another() {
     const STREAMS_PER_NODE: usize = 32;
     let layout = Layout::new(1, 0, 4096, 1 << 20).unwrap();
-    let cluster = FakeCluster::start(layout).await;
+    let cluster = FakeCluster::start(layout);
     let (client, row) = (cluster.client().await, bytes(layout.row_size_bytes()));
     let write_forever = async |number: usize| {
         let mut writer = client.writer(key(&format!("slow {number}")), Precondition::None, None);
@@ -196,9 +197,9 @@ async fn slow_writers_that_hold_all_streams_do_not_starve_another() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn open_waits_for_late_nodes_and_not_for_dead_ones() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     let client = cluster.client().await;
     let too_few = |state: &str| {
         let missing = format!("node-1 ({state}), node-4 (dead)");
@@ -211,9 +212,9 @@ async fn open_waits_for_late_nodes_and_not_for_dead_ones() {
     assert!(matches!(refused, Err(ClientError::TooFewNodes { .. })), "{refused:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_write_that_loses_too_many_nodes_fails_and_names_them() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     let client = cluster.client().await;
     for node in &cluster.nodes[2..4] {
         node.fail(NodeFault::RefusesWrites(Refusal::NotAdmitted { session: "1".to_owned() }));
@@ -224,9 +225,9 @@ async fn a_write_that_loses_too_many_nodes_fails_and_names_them() {
     assert_eq!(client.entry(&key("key")).await, Ok(None));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn full_nodes_fail_the_write_with_no_space() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     let client = cluster.client().await;
     for node in &cluster.nodes[2..4] {
         node.fail(NodeFault::RefusesWrites(Refusal::NodeRefusesWrites { why: "full".to_owned() }));
@@ -235,18 +236,18 @@ async fn full_nodes_fail_the_write_with_no_space() {
     assert!(matches!(error, ClientError::NoSpace { .. }), "{error}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn layout_with_one_code_chunk_allows_no_hole() {
-    let cluster = FakeCluster::start(Layout::new(2, 1, 4096, 1 << 20).unwrap()).await;
+    let cluster = FakeCluster::start(Layout::new(2, 1, 4096, 1 << 20).unwrap());
     let client = cluster.client().await;
     cluster.nodes[0].fail(NodeFault::Dead);
     let error = put(&client, "key", &bytes(100)).await.unwrap_err();
     assert!(matches!(error, ClientError::TargetsLost { .. }), "{error}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_dropped_writer_aborts_its_transaction() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     let client = cluster.client().await;
     let segment = client.begin(&key("key"), Precondition::None, None).await.unwrap();
     let transaction = segment.transaction();
@@ -255,9 +256,9 @@ async fn a_dropped_writer_aborts_its_transaction() {
         .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn only_a_segment_without_rows_is_aborted_as_unused() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     let client = cluster.client().await;
     for rows in [0, 1] {
         let mut segment = client.begin(&key("key"), Precondition::None, None).await.unwrap();
@@ -269,9 +270,9 @@ async fn only_a_segment_without_rows_is_aborted_as_unused() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn lost_abort_is_retried_after_a_heartbeat() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     let options = ClientOptions { unanswered_limit: Duration::ZERO, ..cluster.options() };
     let client = Client::connect(options).await.unwrap();
     let segment = client.begin(&key("key"), Precondition::None, None).await.unwrap();
@@ -283,9 +284,9 @@ async fn lost_abort_is_retried_after_a_heartbeat() {
         .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_segment_with_a_missing_row_is_not_sealed() {
-    let cluster = FakeCluster::start(small_layout()).await;
+    let cluster = FakeCluster::start(small_layout());
     let client = cluster.client().await;
     let mut segment = client.begin(&key("key"), Precondition::None, None).await.unwrap();
     segment.write_row(1, Bytes::from(bytes(100))).await.unwrap();
