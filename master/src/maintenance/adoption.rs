@@ -7,6 +7,7 @@ mod found_segment;
 mod locked_orphans;
 mod parents;
 mod plan;
+mod recovery_key;
 #[cfg(test)]
 mod tests;
 mod uploads;

@@ -5,6 +5,7 @@
 //! the number stored.
 
 mod affected_files;
+mod checked_page;
 mod comparison;
 mod extent_pages;
 mod history;

@@ -14,6 +14,7 @@ use cairn_proto::{Refusal, wire};
 
 use super::found_segment::FoundSegment;
 use super::parents::{is_placeholder, plan_parents};
+use super::recovery_key::recovery_key;
 use super::uploads::{is_part, recovery_key_of_part, upload_record};
 use super::versions::{lock_of, plan_version};
 use super::{empty_commit, lacking_segment, refused, unrecorded_segments};
@@ -28,9 +29,6 @@ use crate::state::garbage::read_garbage_places;
 use crate::state::keys;
 use crate::state::trim::reconcile_trim;
 use crate::store::StoreSession;
-
-/// The longest file name that a mount shows.
-const NAME_LIMIT_BYTES: usize = 255;
 
 /// An orphaned file to adopt, as found on the nodes.
 pub(super) struct AdoptedFile {
@@ -277,15 +275,4 @@ fn plan_earlier_segment(
     }
     let (segment, layout) = locate_readable(session, found, key)?;
     plan_unused_segment(session, &segment, &layout, context)
-}
-
-/// Returns `KEY.recovered-ID`, where `ID` is the random suffix of the blob id. Truncates `KEY` if the result would
-/// exceed the key length limit, or the file name limit that `key` itself meets.
-pub(super) fn recovery_key(key: &Key, blob: BlobId) -> Result<Key, Refusal> {
-    let id = blob.to_string();
-    let suffix = format!(".recovered-{}", &id[id.len() - 8..]);
-    let key = key.as_str();
-    let limit = if key.len() <= NAME_LIMIT_BYTES { NAME_LIMIT_BYTES } else { cairn_proto::records::KEY_LIMIT_BYTES };
-    let stem = &key[..key.floor_char_boundary(limit - suffix.len())];
-    Ok(format!("{stem}{suffix}").try_into()?)
 }

@@ -8,7 +8,7 @@ use cairn_proto::{Refusal, wire};
 
 use super::AdoptionMode::{KeepBoth, OwnKey};
 use super::SEGMENTS_PER_COMMAND;
-use super::plan::recovery_key;
+use super::recovery_key::recovery_key;
 use crate::fakes::{TestCluster, refusal};
 
 /// Seals a file on the nodes, and returns the commit that the masters never record.

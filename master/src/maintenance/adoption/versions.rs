@@ -5,7 +5,7 @@
 use cairn_proto::records::{ChangeTime, Precondition, UploadKey, VersionId, bucket_of};
 use cairn_proto::wire;
 
-use super::plan::recovery_key;
+use super::recovery_key::recovery_key;
 use crate::metadata::blobs::{CommitContext, CommitRequest, KeyChanges, plan_adopted_version};
 use crate::state::cluster_clock::ClusterTime;
 use crate::state::failure::{Failure, StateError};

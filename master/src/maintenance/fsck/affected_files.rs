@@ -8,7 +8,7 @@ use cairn_proto::ids::{BlobId, SegmentId};
 use cairn_proto::records::VersionId;
 use cairn_proto::wire::FsckProblemKind;
 
-use super::keys_and_blobs::RECORDS_PER_PAGE;
+use super::checked_page::RECORDS_PER_PAGE;
 use super::reporter::{FsckError, Problem, Reporter, run_step};
 use crate::state::State;
 use crate::state::failure::StateError;

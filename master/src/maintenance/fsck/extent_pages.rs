@@ -3,7 +3,8 @@
 use cairn_proto::ids::PageId;
 use cairn_proto::wire::FsckProblemKind;
 
-use super::keys_and_blobs::{CheckedPage, geometry_of};
+use super::checked_page::CheckedPage;
+use super::keys_and_blobs::geometry_of;
 use super::reporter::Problem;
 use crate::metadata::blobs::summarize_page;
 use crate::state::failure::StateError;

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use cairn_proto::wire::{self, FsckProblemKind};
 
-use super::keys_and_blobs::{CheckedPage, RECORDS_PER_PAGE};
+use super::checked_page::{CheckedPage, RECORDS_PER_PAGE};
 use super::reporter::Problem;
 use crate::state::failure::StateError;
 use crate::state::history::{TimelineRecord, Version};

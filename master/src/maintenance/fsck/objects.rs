@@ -2,7 +2,7 @@
 
 use cairn_proto::wire::FsckProblemKind;
 
-use super::keys_and_blobs::{CheckedPage, RECORDS_PER_PAGE};
+use super::checked_page::{CheckedPage, RECORDS_PER_PAGE};
 use super::reporter::Problem;
 use crate::state::failure::StateError;
 use crate::state::objects::ObjectVersion;

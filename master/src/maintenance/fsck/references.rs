@@ -13,7 +13,8 @@ use cairn_proto::ids::{BlobId, PageId, SegmentId};
 use cairn_proto::records::{BlobState, Extent};
 use cairn_proto::wire::FsckProblemKind;
 
-use super::keys_and_blobs::{CheckedPage, RECORDS_PER_PAGE, blob_of};
+use super::checked_page::{CheckedPage, RECORDS_PER_PAGE};
+use super::keys_and_blobs::blob_of;
 use super::reporter::{FsckError, Problem, Reporter, run_step};
 use crate::state::failure::StateError;
 use crate::state::history::Version;

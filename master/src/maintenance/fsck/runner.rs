@@ -9,9 +9,10 @@ use cairn_proto::{Refusal, wire};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 use tonic::Status;
 
+use super::checked_page::CheckedPage;
 use super::extent_pages::check_pages;
 use super::history::{check_usage, check_versions};
-use super::keys_and_blobs::{CheckedPage, check_blobs, check_file_numbers, check_keys};
+use super::keys_and_blobs::{check_blobs, check_file_numbers, check_keys};
 use super::objects::{check_heads, check_objects};
 use super::references::check_references;
 use super::reporter::{FsckError, Problem, Reporter, run_blocking, run_step};
