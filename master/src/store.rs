@@ -7,9 +7,11 @@ mod administration;
 pub mod apply;
 mod backup;
 mod cancellable;
+mod cluster_id;
 #[cfg(test)]
 mod cluster_tests;
 mod commands;
+mod concat;
 mod disk;
 mod disk_space;
 mod introduction;
@@ -58,6 +60,7 @@ pub use view::{Cursor, ReadError, Versioned, View};
 
 pub(crate) use apply::encode_lease;
 pub(crate) use cancellable::run_cancellable;
+pub(crate) use cluster_id::{decode_cluster, encode_cluster};
 pub(crate) use commands::outcome::Outcome;
 pub(crate) use commands::proposal::{CommandNumber, Proposal};
 pub(crate) use commands::recent_commands::RecentCommands;
@@ -69,7 +72,6 @@ pub(crate) use raft::{Admission, Group, ReceiveError, RequestError, SnapshotFile
 pub use raft::{ChangeError, LogLimits, LogSize, RaftProgress, StartError};
 pub(crate) use raft_service::RaftService;
 pub(crate) use state::known_masters::KnownMasters;
-pub(crate) use state::state_store::{decode_cluster, encode_cluster};
 pub(crate) use state::write_watch::WriteWatch;
 pub(crate) use unpacked_backup::{UnpackedBackup, unpack_backup};
 

@@ -10,6 +10,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use cairn_proto::wire;
 use prost::Message;
 
+use super::concat::concat;
 use super::{Epoch, Expected, LEASE_KEY, Operation, RECORD_FORMAT, ReadError, Versioned};
 
 /// Read access to the state that a command is applied to.
@@ -153,12 +154,4 @@ fn condition_holds(overlay: &Overlay<'_>, key: &[u8], expected: &Expected) -> Re
             found.len() == records && found.iter().all(|(_, version)| version <= since)
         }
     })
-}
-
-/// Concatenates two byte strings.
-pub(super) fn concat(front: &[u8], back: &[u8]) -> Bytes {
-    let mut concat = BytesMut::with_capacity(front.len() + back.len());
-    concat.extend_from_slice(front);
-    concat.extend_from_slice(back);
-    concat.freeze()
 }

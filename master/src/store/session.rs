@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::apply::concat;
+use super::concat::concat;
 use super::{COMMAND_LIMIT_BYTES, Command, Expected, ReadError, Versioned, View};
 
 /// Placeholder version of a value that the session has written but not committed.

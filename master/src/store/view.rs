@@ -1,6 +1,6 @@
 use bytes::{Bytes, BytesMut};
 
-use super::apply::concat;
+use super::concat::concat;
 
 /// A consistent snapshot of the applied state. It pins old data, so hold it for only one request.
 pub trait View: Send + Sync {
