@@ -39,6 +39,7 @@ pub mod store;
 pub mod stores;
 mod supervisor;
 mod token_keys;
+mod traffic_counters;
 mod writer_tokens;
 
 pub use config::{Config, InvalidConfig};

@@ -1,9 +1,7 @@
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use cairn_proto::wire;
-use cairn_proto::wire::Traffic;
 
 use crate::node::Node;
 use crate::store::StoreError;
@@ -45,28 +43,5 @@ impl NodeMetricsHandle {
     /// Returns true if the node has joined a cluster.
     pub fn has_cluster(&self) -> bool {
         self.node.cluster().is_some()
-    }
-}
-
-/// Counters of the cell bytes that clients have read and written since the process started.
-#[derive(Debug, Default)]
-pub(crate) struct TrafficCounters {
-    read_bytes: AtomicU64,
-    written_bytes: AtomicU64,
-}
-
-impl TrafficCounters {
-    pub(crate) fn read(&self, bytes: u64) {
-        self.read_bytes.fetch_add(bytes, Ordering::Relaxed);
-    }
-
-    pub(crate) fn wrote(&self, bytes: u64) {
-        self.written_bytes.fetch_add(bytes, Ordering::Relaxed);
-    }
-
-    pub(crate) fn sum(&self) -> Traffic {
-        let [read_bytes, written_bytes] =
-            [&self.read_bytes, &self.written_bytes].map(|count| count.load(Ordering::Relaxed));
-        Traffic { read_bytes, written_bytes }
     }
 }

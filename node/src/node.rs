@@ -13,7 +13,6 @@ use crate::device_set::DeviceSet;
 use crate::epoch_fence::{CommandHeader, EpochFence};
 use crate::identity::IdentityError;
 use crate::last_seen_state::LastSeenState;
-use crate::metrics::TrafficCounters;
 use crate::node_directory::NodeDirectory;
 use crate::rebuild::Peers;
 use crate::relay::Relays;
@@ -21,6 +20,7 @@ use crate::scrub::Scrubbers;
 use crate::space_wait::SpaceWaitPolicy;
 use crate::store::{MemoryShares, StoreError};
 use crate::token_keys::TokenVerifier;
+use crate::traffic_counters::TrafficCounters;
 use crate::writer_tokens::WriterTokens;
 
 /// The state shared by a node's RPC services and its registration task.

@@ -15,7 +15,7 @@ use super::format::key::{chunks, end_of_cells, first_cell, segment_of};
 use super::format::totals::Totals;
 use super::space::reclaim::{UnreclaimedSpace, drop_empty, drop_tables};
 use super::tables::pack;
-use super::writing::suspension::SuspendedChunk;
+use super::writing::suspended_chunk::SuspendedChunk;
 
 /// Maximum number of segments deleted in one write batch during recovery.
 const BATCH_SEGMENTS: usize = 1_024;

@@ -5,4 +5,5 @@ pub(super) mod open_segment;
 pub(super) mod open_segments;
 pub(super) mod packer;
 mod staged_marks;
-pub(super) mod suspension;
+pub(super) mod suspended_chunk;
+mod suspension;

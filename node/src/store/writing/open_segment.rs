@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 
 use super::held_cells::{HeldCell, HeldCells, HoldBudget};
 use super::staged_marks::StagedMarks;
-use super::suspension::{Resumption, SuspendedChunk};
+use super::suspended_chunk::{Resumption, SuspendedChunk};
 use crate::fatal::FatalSignal;
 use crate::store::cells::Cells;
 use crate::store::database::Database;

@@ -5,7 +5,7 @@ use cairn_proto::ids::{SegmentId, SessionId, TransactionId};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::open_segment::OpenSegment;
-use super::suspension::SuspendedChunk;
+use super::suspended_chunk::SuspendedChunk;
 use crate::recent_ids::RecentIds;
 use crate::store::error::StoreError;
 use crate::store::format::rebuild_transaction::is_rebuilt_after;
