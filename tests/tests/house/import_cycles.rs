@@ -1,12 +1,33 @@
-//! Forbids import cycles between sibling modules of the crates in `fs/`.
+//! Forbids import cycles between sibling modules at every depth of the crates outside `tests/`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::SourceTree;
 use crate::source_tree::SourceFile;
 
-/// The modules whose children are checked, in addition to the root of each crate.
-const INNER_PARENTS: [&str; 1] = ["fs/mount/src/filesystem.rs"];
+/// The imports that are allowed to close a cycle: the parent, its importing child, and the imported children. Remove
+/// entries, but add none.
+const EXCEPTIONS: [(&str, &str, &[&str]); 13] = [
+    ("master/src/cluster.rs", "nodes", &["transactions"]),
+    ("master/src/metadata/blobs.rs", "user_attributes", &["key_changes"]),
+    ("master/src/metadata/blobs.rs", "versions", &["commit", "commit_request", "manager"]),
+    ("master/src/state.rs", "blob_record", &["reader"]),
+    ("master/src/state.rs", "cluster_clock", &["history", "ledger"]),
+    ("master/src/state.rs", "objects", &["totals"]),
+    ("master/src/state/history.rs", "horizon", &["snapshots"]),
+    ("master/src/state/totals.rs", "index", &["version_index"]),
+    ("node/src/store.rs", "database", &["space", "tables"]),
+    ("node/src/store.rs", "error", &["format"]),
+    ("node/src/store.rs", "space", &["writing"]),
+    ("node/src/store.rs", "tables", &["space"]),
+    ("proto/src/lib.rs", "security", &["records"]),
+];
+
+/// The module with the names of earlier releases, which its siblings re-export at their former paths.
+const COMPAT: &str = "compat";
+
+/// For each file, the path of its module and the paths that it uses.
+type Modules<'a> = BTreeMap<&'a str, (Vec<&'a str>, Vec<Vec<String>>)>;
 
 /// For each pair of an importing and an imported module, one file that has the import.
 type Imports<'a> = BTreeMap<(&'a str, &'a str), &'a str>;
@@ -54,25 +75,35 @@ fn resolve<'a>(mut module: Vec<&'a str>, path: &'a str) -> Vec<String> {
     module.into_iter().map(str::to_owned).collect()
 }
 
+fn modules_of(tree: &SourceTree) -> Modules<'_> {
+    let is_checked =
+        |file: &&SourceFile| file.path.contains("/src/") && !file.path.starts_with("tests/") && !is_test_code(file);
+    tree.rust_files()
+        .filter(is_checked)
+        .map(|file| (file.path.as_str(), (module_of(file), absolute_paths(file))))
+        .collect()
+}
+
 /// Returns the imports between the children of `parent`. A name that the parent imports from a child counts as that
 /// child.
-fn imports_below<'a>(tree: &'a SourceTree, parent: &SourceFile) -> Imports<'a> {
-    let directory = format!("{}/", parent.path.trim_end_matches(".rs").trim_end_matches("/lib"));
-    let is_below = |file: &&SourceFile| file.path.starts_with(&directory) && file.path != parent.path;
-    let files: Vec<_> = tree.rust_files().filter(is_below).filter(|file| !is_test_code(file)).collect();
-    let prefix = module_of(parent);
+fn imports_below<'a>(modules: &Modules<'a>, parent: &str) -> Imports<'a> {
+    let Some((prefix, parent_paths)) = modules.get(parent) else { return Imports::new() };
+    let directory = format!("{}/", parent.trim_end_matches(".rs").trim_end_matches("/lib"));
+    let below = modules.iter().filter(|(file, _)| file.starts_with(&directory) && **file != parent);
+    let files: Vec<_> = below.collect();
     let depth = prefix.len();
-    let is_inside = |path: &Vec<String>| path.len() > depth && path[..depth] == prefix[..];
-    let children: BTreeSet<&str> = files.iter().map(|file| module_of(file)[depth]).collect();
+    let is_inside = |path: &&Vec<String>| path.len() > depth && path[..depth] == prefix[..];
+    let children: BTreeSet<&str> = files.iter().map(|(_, (module, _))| module[depth]).collect();
     let child_of = |path: &Vec<String>| children.get(path[depth].as_str()).copied();
-    let reexports: Vec<_> = absolute_paths(parent).into_iter().filter(is_inside).collect();
+    let reexports: Vec<_> = parent_paths.iter().filter(is_inside).collect();
     let mut imports = Imports::new();
-    for file in files {
-        let from = module_of(file)[depth];
-        for path in absolute_paths(file).into_iter().filter(is_inside) {
-            let origin = || reexports.iter().filter(|known| known.last() == path.get(depth)).find_map(child_of);
-            if let Some(to) = child_of(&path).or_else(origin).filter(|to| *to != from) {
-                imports.insert((from, to), file.path.as_str());
+    for (file, (module, paths)) in files {
+        let from = module[depth];
+        for path in paths.iter().filter(is_inside) {
+            let origin =
+                || reexports.iter().copied().filter(|known| known.last() == path.get(depth)).find_map(child_of);
+            if let Some(to) = child_of(path).or_else(origin).filter(|to| ![from, COMPAT].contains(to)) {
+                imports.insert((from, to), *file);
             }
         }
     }
@@ -89,12 +120,15 @@ fn reaches(imports: &Imports<'_>, start: &str, goal: &str) -> bool {
     seen.contains(goal)
 }
 
-fn imports_on_cycles(tree: &SourceTree) -> Vec<String> {
-    let is_parent =
-        |path: &str| (path.starts_with("fs/") && path.ends_with("/src/lib.rs")) || INNER_PARENTS.contains(&path);
+fn is_exception(parent: &str, from: &str, to: &str) -> bool {
+    EXCEPTIONS.iter().any(|exception| (exception.0, exception.1) == (parent, from) && exception.2.contains(&to))
+}
+
+fn imports_on_cycles(modules: &Modules<'_>) -> Vec<String> {
     let mut found = Vec::new();
-    for parent in tree.rust_files().filter(|file| is_parent(&file.path)) {
-        let imports = imports_below(tree, parent);
+    for parent in modules.keys() {
+        let mut imports = imports_below(modules, parent);
+        imports.retain(|(from, to), _| !is_exception(parent, from, to));
         for ((from, to), path) in imports.iter().filter(|((from, to), _)| reaches(&imports, to, from)) {
             found.push(format!("{path}: {from} imports {to}, which depends on {from}; move the shared item down"));
         }
@@ -102,21 +136,51 @@ fn imports_on_cycles(tree: &SourceTree) -> Vec<String> {
     found
 }
 
+fn obsolete_exceptions(modules: &Modules<'_>) -> Vec<String> {
+    let mut found = Vec::new();
+    for (path, from, imported) in EXCEPTIONS {
+        let imports = imports_below(modules, path);
+        for to in imported.iter().filter(|to| !imports.contains_key(&(from, to)) || !reaches(&imports, to, from)) {
+            found.push(format!("{path}: {from} and {to} form no cycle; remove the exception"));
+        }
+    }
+    found
+}
+
 #[test]
 fn sibling_modules_have_no_import_cycles() {
-    crate::assert_workspace_passes(imports_on_cycles);
+    crate::assert_workspace_passes(|tree| {
+        let modules = modules_of(tree);
+        [imports_on_cycles(&modules), obsolete_exceptions(&modules)].concat()
+    });
+}
+
+#[test]
+fn exception_allows_only_its_own_cycle() {
+    let (parent, horizon, snapshots) =
+        ("master/src/state/history.rs", "master/src/state/history/horizon.rs", "master/src/state/history/snapshots.rs");
+    let check = |horizon_text: &str| {
+        let other = ("master/src/state/history/other.rs", "use super::horizon;");
+        let files = [(parent, ""), (horizon, horizon_text), (snapshots, "use super::horizon;"), other];
+        let tree = SourceTree::from_files(&files);
+        let modules = modules_of(&tree);
+        (imports_on_cycles(&modules).len(), obsolete_exceptions(&modules).iter().any(|line| line.starts_with(parent)))
+    };
+    assert_eq!(check("use super::snapshots;"), (0, false));
+    assert_eq!(check("use super::{other, snapshots};"), (2, false));
+    assert_eq!(check(""), (0, true));
 }
 
 #[test]
 fn detects_import_cycles() {
     for (parent, directory, prefix) in [
         ("fs/client/src/lib.rs", "fs/client/src", "crate"),
-        (INNER_PARENTS[0], "fs/mount/src/filesystem", "crate::filesystem"),
+        ("node/src/store/writing.rs", "node/src/store/writing", "crate::store::writing"),
     ] {
         let violations = |file: &str, text: &str| {
             let [a, b, last] = ["a.rs", "b.rs", file].map(|name| format!("{directory}/{name}"));
             let files = [(parent, "pub use a::A;"), (&a, "use super::b::B;"), (&b, "use super::c;"), (&last, text)];
-            imports_on_cycles(&SourceTree::from_files(&files)).len()
+            imports_on_cycles(&modules_of(&SourceTree::from_files(&files))).len()
         };
         assert_eq!(violations("c.rs", &format!("use {prefix}::{{\n    other::{{X, Y}},\n    a::A,\n}};")), 3);
         assert_eq!(violations("c.rs", &format!("use {prefix}::A;")), 3);
