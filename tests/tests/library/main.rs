@@ -5,6 +5,7 @@
 
 #![allow(dead_code, deprecated, clippy::all, clippy::pedantic, reason = "frozen code that is only compiled")]
 
+mod release_097b5e7;
 mod release_48d3273;
 mod release_7cf1506;
 mod release_b327958;
