@@ -1,8 +1,11 @@
 //! Compatibility with the data and daemons of earlier releases.
 
+mod bucket_samples;
 pub(crate) mod earlier_formats;
 mod format_3;
 mod format_4;
+mod format_5;
+mod locked_sample;
 mod mixed_versions;
 mod samples;
 mod server_sample;

@@ -1,4 +1,4 @@
-//! Goal: `cairn server` starts on the disks in `formats/4`, and a mount uses the disk cache there.
+//! Goal: `cairn server` starts on the disks in `formats/4` and `formats/5`, and a mount uses their disk caches.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,9 +9,10 @@ use cairn_tests::tools::BULK_DEADLINE;
 use cairn_tests::{COMMAND_DEADLINE, CommandOutput, ForegroundDaemon, Mount, http, wait};
 use nix::sys::signal::Signal;
 
-use super::format_4::{SAMPLES, assert_site, assert_totals, imported_access_key};
-use super::samples::{ALL_COLUMNS, as_root_with_mounts};
+use super::bucket_samples::imported_access_key;
+use super::samples::{ALL_COLUMNS, Samples, as_root_with_mounts};
 
+const PREVIOUS_RELEASE: Samples = Samples(5);
 const MASTER: &str = "127.0.0.1:7001";
 const GATEWAY: &str = "127.0.0.1:9000";
 const GATEWAY_HTTP: &str = "127.0.0.1:7092";
@@ -20,35 +21,44 @@ const CACHED_FILE: &str = "tree/9000001";
 
 #[test]
 fn disks_backup_and_cache_are_readable() {
-    with_host(|host| {
+    check_host(PREVIOUS_RELEASE);
+}
+
+#[test]
+fn server_with_one_master_grows_to_three() {
+    check_host(Samples(4));
+}
+
+fn check_host(samples: Samples) {
+    with_host(samples, |host| {
         let backup = fs::read_dir(host.join("disk2/backups")).unwrap().next().unwrap().unwrap().path();
         cairn(&["master", "verify", backup.to_str().unwrap()]).expect_success();
-        with_server(host, &cairn_binary(), || {
+        with_site(samples, host, &cairn_binary(), || {
             assert_eq!(cairn(&["master", "list"]).text().matches(" voter").count(), 3);
-            assert_totals("server", cairn);
+            samples.assert_totals("server", cairn);
             let mount = mount(host);
             fs::read(mount.path().join(CACHED_FILE)).unwrap();
             let metrics = wait::until("the metrics are served", COMMAND_DEADLINE, || http::get(MOUNT_HTTP, "/metrics"));
             let value = |name| metrics.body.lines().find_map(|line| line.strip_prefix(name)).unwrap();
             assert_ne!(value("cairn_disk_cache_hit_bytes_total "), "0");
             assert_eq!(value("cairn_disk_cache_damaged_cells_total "), "0");
-            SAMPLES.assert_tree(&mount, "server", ALL_COLUMNS);
+            samples.assert_tree(&mount, "server", ALL_COLUMNS);
             cairn(&["undelete", "tree/deleted"]).expect_success();
         });
     });
 }
 
-/// `CAIRN_OTHER` is the path of a binary of 0.4.0 or later; it defaults to the current binary.
+/// `CAIRN_OTHER` is the path of a binary of 0.5.0 or later; it defaults to the current binary.
 #[test]
 #[ignore = "full size"]
 fn upgrade_and_downgrade_keep_files_and_history() {
     let other = std::env::var_os("CAIRN_OTHER").map_or_else(cairn_binary, PathBuf::from);
     let contents = |round: usize| format!("round {round}\n").repeat(50_000);
-    with_host(|host| {
+    with_host(PREVIOUS_RELEASE, |host| {
         for (round, program) in [cairn_binary(), other, cairn_binary()].iter().enumerate() {
-            with_server(host, program, || {
+            with_site(PREVIOUS_RELEASE, host, program, || {
                 let mount = mount(host);
-                SAMPLES.assert_tree(&mount, "server", ALL_COLUMNS);
+                PREVIOUS_RELEASE.assert_tree(&mount, "server", ALL_COLUMNS);
                 fs::create_dir(mount.path().join("new")).unwrap();
                 fs::write(mount.path().join("new/file"), contents(round)).unwrap();
                 fs::rename(mount.path().join("new"), mount.path().join("moved")).unwrap();
@@ -63,33 +73,33 @@ fn upgrade_and_downgrade_keep_files_and_history() {
     });
 }
 
-fn with_host(test: impl FnOnce(&Path) + Send) {
+fn with_host(samples: Samples, test: impl FnOnce(&Path) + Send) {
     as_root_with_mounts(|| {
         let host = tempfile::tempdir_in(clusters_directory()).unwrap();
-        SAMPLES.unpack("server", host.path());
+        samples.unpack("server", host.path());
         test(host.path());
     });
 }
 
-/// Runs `test` while `program` serves the host's disks, then checks the bucket and all data.
-fn with_server(host: &Path, program: &Path, test: impl FnOnce()) {
+/// Runs `test` while `program` serves the disks of the sample `server`, then checks its bucket.
+fn with_site(samples: Samples, host: &Path, program: &Path, test: impl FnOnce()) {
+    with_server(host, program, &["--config", "server.toml"], || {
+        test();
+        wait::until_true("the gateway is ready", COMMAND_DEADLINE, || {
+            http::get(GATEWAY_HTTP, "/readyz").is_some_and(|response| response.status == 200)
+        });
+        samples.assert_site(imported_access_key(GATEWAY.parse().unwrap()), true);
+    });
+}
+
+/// Runs `test` while `program` runs a server in the directory `host`, then checks all data.
+pub(super) fn with_server(host: &Path, program: &Path, arguments: &[&str], test: impl FnOnce()) {
     let mut command = Command::new(program);
-    command.args(["server", "--config", "server.toml"]).current_dir(host);
+    command.arg("server").args(arguments).current_dir(host);
     let mut server = ForegroundDaemon::spawn_command(&mut command, &host.join("server.log"));
-    // A server of 0.4.0 starts only the master of the first disk.
-    let version = CommandOutput::run(Command::new(program).arg("--version"), COMMAND_DEADLINE).text();
-    let start_master = |disk: &str| {
-        let (config, log) = (host.join(disk).join("run/master.toml"), host.join(disk).with_extension("log"));
-        ForegroundDaemon::spawn_command(Command::new(program).args(["master", "--config"]).arg(config), &log)
-    };
-    let _masters = version.contains(" 0.4.").then(|| ["disk2", "disk3"].map(start_master));
     let ready = cairn(&["ready", "--wait", "--redundant", "--timeout", "60s"]);
     assert!(ready.succeeded(), "{ready}\n{}", server.read_log());
     test();
-    wait::until_true("the gateway is ready", COMMAND_DEADLINE, || {
-        http::get(GATEWAY_HTTP, "/readyz").is_some_and(|response| response.status == 200)
-    });
-    assert_site(imported_access_key(GATEWAY.parse().unwrap()), true);
     cairn(&["fsck", "--deep"]).expect_success();
     server.process().signal(Signal::SIGTERM);
     assert!(server.wait_for_exit(BULK_DEADLINE).success(), "{}", server.read_log());
@@ -101,6 +111,7 @@ fn mount(host: &Path) -> Mount {
     Mount::start(&host.join("mount"), MASTER, &["-o", &options], &host.join("mount.log"))
 }
 
-fn cairn(arguments: &[&str]) -> CommandOutput {
+/// Runs a command against the server of [`with_server`].
+pub(super) fn cairn(arguments: &[&str]) -> CommandOutput {
     CommandOutput::run(Command::new(cairn_binary()).args(arguments).env("CAIRN_MASTERS", MASTER), BULK_DEADLINE)
 }
