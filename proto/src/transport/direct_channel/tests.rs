@@ -274,8 +274,11 @@ async fn broken_connection_fails_requests_and_reconnects() {
     let mut waiting = client.clone();
     let append = tokio::spawn(async move { waiting.append(wire::AppendValueRequest::default()).await });
     tokio::task::yield_now().await;
-    // Shutting down the runtime closes the server's connections before the next request.
+    // A stopping server may reset the stream before it closes the connection. The client must read both at once: a
+    // request between the two would fail too, as on any connection whose end has not arrived yet.
+    pipes.0.hold.set(true);
     tokio::task::spawn_blocking(|| server.shutdown_timeout(Duration::from_secs(20))).await.unwrap();
+    pipes.0.hold.set(false);
     pipes.serve_on(&Handle::current());
     append.await.unwrap().unwrap_err();
     client.get(get("key")).await.unwrap();
