@@ -25,6 +25,11 @@ fn write(cluster: &BareCluster, text: &str) -> String {
     wait::until_true("the cluster is ready", COMMAND_DEADLINE, || cluster.run(&["ready"]).succeeded());
     fs::write(cluster.root().join("source"), text).unwrap();
     cluster.run(&["put", "source", "file"]).expect_success();
+    passing_time()
+}
+
+/// Returns a whole second, and waits until it has passed.
+fn passing_time() -> String {
     let second = (SystemClock.unix_ms() + 500).div_ceil(1000);
     wait::until_true("the time has passed", COMMAND_DEADLINE, || SystemClock.unix_ms() > second * 1000 + 500);
     format!("@{second}")
@@ -57,20 +62,29 @@ fn master_with_a_wrong_clock_hands_over_and_leaves_the_times_right() {
 
 #[test]
 fn single_master_that_starts_a_year_ahead_keeps_the_history() {
-    let (mut cluster, mut times) = (start(1), Vec::new());
-    for (text, next_error_ms) in [("before", YEAR_MS), ("during", 0)] {
-        times.push(write(&cluster, text));
-        cluster.kill("master-1");
-        cluster.move_clock("master-1", next_error_ms);
-        cluster.start("master-1");
-    }
+    let mut cluster = start(1);
+    write(&cluster, "before");
+    cluster.kill("master-1");
+    let downtime = passing_time();
+    cluster.move_clock("master-1", YEAR_MS);
+    cluster.start("master-1");
+    let during = write(&cluster, "during");
+    cluster.kill("master-1");
+    cluster.move_clock("master-1", 0);
+    cluster.start("master-1");
     let after = write(&cluster, "after");
-    assert_eq!(cluster.run(&["cat", "file", "--at", &after]).expect_success().text(), "after");
-    let refusal = cluster.run(&["cat", "file", "--at", &times[1]]).expect_failure().to_string();
-    assert!(refusal.contains("ambiguous"), "{refusal}");
-    // The range must include the first version. On a busy machine, it can begin even earlier.
-    if !refusal.contains("from before the history begins") {
-        let first = refusal.split(' ').find(|word| word.starts_with("point:")).unwrap();
-        assert_eq!(cluster.run(&["cat", "file", "--at", first]).expect_success().text(), "before");
-    }
+
+    let read_at = |point: &str| cluster.run(&["cat", "file", "--at", point]);
+    assert_eq!(read_at(&after).expect_success().text(), "after");
+    let offered_versions = |time: &str| -> Vec<String> {
+        let refusal = read_at(time).expect_failure().stderr;
+        assert!(refusal.contains("ambiguous"), "{refusal}");
+        let points = refusal.split([' ', ';']).filter(|word| word.starts_with("point:"));
+        points.map(|point| read_at(point).expect_success().text()).collect()
+    };
+    // The master cannot know how long it was down, so its run with the wrong clock may have included this time.
+    assert_eq!(offered_versions(&downtime), ["before", "during"]);
+    // A time within that run may also be a reading of the wrong clock, and then means a year ago, which has no point.
+    // The master places the run as late as possible, so only the end of this range is independent of timing.
+    assert_eq!(offered_versions(&during).last().unwrap(), "during");
 }
