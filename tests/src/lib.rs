@@ -18,6 +18,7 @@ pub mod host_readings;
 pub mod hosts;
 pub mod http;
 pub mod linearizability;
+pub mod memory_group;
 pub mod network;
 pub mod node_stats;
 pub mod numbered_keys;
