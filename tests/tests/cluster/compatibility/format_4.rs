@@ -16,13 +16,11 @@ fn killed_cluster_is_readable() {
 }
 
 #[test]
-#[ignore = "full size"]
 fn master_backup_verifies_and_restores() {
     SAMPLES.check_master_backup_and_totals();
 }
 
 #[test]
-#[ignore = "full size"]
 fn file_backup_verifies_and_restores() {
     SAMPLES.check_file_backup_and_buckets();
 }

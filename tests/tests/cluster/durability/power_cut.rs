@@ -79,7 +79,6 @@ fn acknowledged_values_survive_power_cuts_of_a_single_master() {
 }
 
 #[test]
-#[ignore = "full size"]
 fn masters_without_sync_lose_data() {
     if PowerCutDisk::is_usable() {
         for masters in [3, 1] {
@@ -241,7 +240,6 @@ fn sealed_blobs_survive_power_cuts_under_running_daemons() {
 }
 
 #[test]
-#[ignore = "full size"]
 fn node_without_sync_loses_data() {
     if PowerCutDisk::is_usable() {
         assert_data_lost(cut_node(DaemonMode::Unsynced, CONTROL_CUTS, ProcessState::Stopped));
