@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    #[should_panic(expected = "inconclusive: 5 responses per second")]
+    #[should_panic(expected = "responses per second before the fault")]
     fn require_load_panics_if_rate_is_too_low() {
         let log = ResponseLog::default();
         log.record(Instant::now());

@@ -70,7 +70,7 @@ pub fn pause(duration: Duration) {
 mod tests {
     use super::within;
     use std::thread;
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
 
     #[test]
     fn probe_runs_even_with_zero_timeout() {
@@ -90,15 +90,13 @@ mod tests {
 
     #[test]
     fn slow_probe_is_polled_less_often() {
-        let mut at_work = Duration::ZERO;
-        let begun = Instant::now();
+        let mut probes = 0;
         let found = within(Duration::from_millis(200), || {
-            let begun = Instant::now();
+            probes += 1;
             thread::sleep(Duration::from_millis(20));
-            at_work += begun.elapsed();
             None::<()>
         });
         assert_eq!(found, None);
-        assert!(2 * at_work < begun.elapsed(), "{at_work:?} of {:?}", begun.elapsed());
+        assert!(probes <= 2, "the first pause must reach the deadline, but there were {probes} probes");
     }
 }

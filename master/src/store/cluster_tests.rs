@@ -57,7 +57,7 @@ async fn new_group_elects_master_and_replicates_commands() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn failed_condition_rejects_whole_command() {
-    let cluster = Cluster::start(1, LogOptions::default()).await;
+    let cluster = Cluster::start_with(1, LogOptions::default(), LONG_LEASE).await;
     let (elected, epoch) = cluster.elected().await;
     let first = elected.commit(epoch, put("key/a", "1")).await.unwrap();
     let mut command = Command::new();
@@ -79,7 +79,7 @@ async fn failed_condition_rejects_whole_command() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn oversized_command_is_refused() {
-    let cluster = Cluster::start(1, LogOptions::default()).await;
+    let cluster = Cluster::start_with(1, LogOptions::default(), LONG_LEASE).await;
     let (elected, epoch) = cluster.elected().await;
     let refused = elected.commit(epoch, put("key/a", &"x".repeat(9 << 20))).await;
     assert!(matches!(refused, Err(CommitError::Unavailable { .. })));
@@ -88,7 +88,7 @@ async fn oversized_command_is_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn view_is_isolated_from_later_commands() {
-    let cluster = Cluster::start(1, LogOptions::default()).await;
+    let cluster = Cluster::start_with(1, LogOptions::default(), LONG_LEASE).await;
     let (elected, epoch) = cluster.elected().await;
     elected.commit(epoch, put("key/a", "1")).await.unwrap();
     let before = elected.view().unwrap();
@@ -171,28 +171,15 @@ async fn state_survives_crash_of_all_masters() {
     cluster.commit(put("key/00", "2")).await;
 }
 
-/// Measures the time from shutting down the elected master until another master serves.
-async fn graceful_stop() -> Duration {
+/// The lease outlasts the wait for a successor, so only a handover can elect one in time.
+#[tokio::test(flavor = "multi_thread")]
+async fn graceful_stop_transfers_leadership_immediately() {
     let cluster = Cluster::start_with(3, LogOptions::default(), LONG_LEASE).await;
     let (elected, epoch) = cluster.stable_leader().await;
     elected.commit(epoch, put("key/a", "1")).await.unwrap();
-    let stopping = Instant::now();
     elected.shutdown().await;
     let (successor, later) = cluster.elected_after(epoch).await;
-    let took = stopping.elapsed();
-    println!("another master served {took:?} after the stop began");
     successor.commit(later, put("key/a", "2")).await.unwrap();
-    took
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn graceful_stop_transfers_leadership_immediately() {
-    // Retry in case the test machine stalls. Without a handover, every attempt would wait two minutes for expiry.
-    let mut all = Vec::new();
-    while all.len() < 3 && all.iter().all(|took| *took >= Duration::from_secs(1)) {
-        all.push(graceful_stop().await);
-    }
-    assert!(all.iter().any(|took| *took < Duration::from_secs(1)), "graceful handovers took {all:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -68,7 +68,7 @@ async fn retried_command_applies_once_across_snapshot_and_leader_change() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn forwarded_command_that_is_malformed_or_of_another_epoch_is_refused() {
-    let cluster = Cluster::start(1, LogOptions::default()).await;
+    let cluster = Cluster::start_with(1, LogOptions::default(), LONG_LEASE).await;
     let (elected, epoch) = cluster.stable_leader().await;
     let header = cluster.header(0, 0);
     let good = append(&elected, epoch, 1);

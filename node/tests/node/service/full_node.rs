@@ -49,10 +49,11 @@ impl FullNode {
         full
     }
 
-    async fn heartbeat(&mut self, reclaims_space: bool) {
+    /// Returns true if a write has waited for space since the last heartbeat.
+    async fn heartbeat(&mut self, reclaims_space: bool) -> bool {
         let order = Some(self.node.order());
         let request = wire::GetStatsRequest { order, reclaims_space, ..wire::GetStatsRequest::default() };
-        self.node.control.get_stats(request).await.unwrap();
+        self.node.control.get_stats(request).await.unwrap().into_inner().wants_space
     }
 
     /// Streams the new chunk, which fills the node midway.
@@ -149,6 +150,10 @@ async fn waiting_write_fails_when_its_session_ends() {
 async fn waiting_write_fails_when_the_node_stops() {
     let mut full = FullNode::start().await;
     let write = full.waiting_seal().await;
+    // A write that is still in transit would get a transport error instead.
+    while !full.heartbeat(true).await {
+        assert!(!write.is_finished(), "the write must wait");
+    }
     full.node.stop().await.unwrap();
     assert_refused(write, "NODE_REFUSES_WRITES").await;
 }
