@@ -5,11 +5,14 @@ use std::fs::File;
 use std::io::{Read, Seek};
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::mpsc;
+use std::thread;
 use std::time::{Duration, Instant};
 
+use nix::errno::Errno;
+use nix::sys::wait::{Id, WaitPidFlag, waitid};
+use nix::unistd::Pid;
 use serde::de::DeserializeOwned;
-
-use crate::wait;
 
 /// Number of output bytes that a failure message includes.
 const MAX_OUTPUT_BYTES: usize = 4096;
@@ -150,11 +153,19 @@ impl fmt::Display for CommandOutput {
 }
 
 fn wait_or_kill(child: &mut Child, deadline: Duration) -> Option<ExitStatus> {
-    let status = wait::within(deadline, || child.try_wait().expect("failed to wait for the child process"));
-    if status.is_none() {
+    let (pid, (sender, exited)) = (Pid::from_raw(child.id().cast_signed()), mpsc::channel());
+    // The thread does not reap the child, so that its id stays valid for the kill.
+    thread::spawn(move || {
+        let wait = || waitid(Id::Pid(pid), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT);
+        while wait() == Err(Errno::EINTR) {}
+        sender.send(())
+    });
+    if exited.recv_timeout(deadline).is_err() {
+        // A process that is blocked on a mount may outlive the signal.
         child.kill().expect("failed to kill the child process");
+        return None;
     }
-    status
+    Some(child.wait().expect("failed to wait for the child process"))
 }
 
 fn unnamed_file() -> File {

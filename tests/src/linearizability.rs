@@ -80,5 +80,5 @@ fn relevant<'h>(operations: &[&'h Operation]) -> Vec<&'h Operation> {
 }
 
 fn contains(value: &[u8], part: &[u8]) -> bool {
-    part.is_empty() || value.windows(part.len()).any(|window| window == part)
+    memchr::memmem::find(value, part).is_some()
 }

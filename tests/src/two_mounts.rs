@@ -125,7 +125,8 @@ impl TwoMounts {
     #[track_caller]
     pub fn run(&self, script: &str) {
         let mut python = Command::new("python3");
-        python.arg("-c").arg(format!("{PRELUDE}\n{script}")).args([self.here.path(), self.there.path()]);
+        // Scripts use only the standard library, and importing `site` can take longer than starting Python.
+        python.args(["-S", "-c", &format!("{PRELUDE}\n{script}")]).args([self.here.path(), self.there.path()]);
         python.arg(self.cluster.cairn(&[]).get_program()).arg(self.here.process().id().to_string());
         python.env("CAIRN_MASTERS", self.cluster.masters());
         let (requests, input) = UnixStream::pair().expect("failed to create sockets");

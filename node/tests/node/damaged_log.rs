@@ -25,7 +25,7 @@ fn logs(dir: &Path) -> Vec<PathBuf> {
 fn find(dir: &Path, bytes: &[u8]) -> (PathBuf, u64) {
     let found = logs(dir).into_iter().find_map(|path| {
         let contents = fs::read(&path).unwrap();
-        let start = contents.windows(64).position(|window| window == &bytes[..64])?;
+        let start = memchr::memmem::find(&contents, &bytes[..64])?;
         Some((path, start as u64))
     });
     found.expect("the cell is in the log")

@@ -70,17 +70,10 @@ pub(crate) fn at(stripe: u32, row: u32) -> Position {
     Position { stripe, row }
 }
 
-/// Returns incompressible pseudo-random bytes derived from `seed`.
+/// Returns incompressible pseudo-random bytes derived from `seed`. BLAKE3 is fast even in unoptimized tests.
 pub(crate) fn payload(seed: u64, length: usize) -> Vec<u8> {
-    let mut state = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1;
-    let mut bytes = Vec::with_capacity(length + 8);
-    while bytes.len() < length {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        bytes.extend_from_slice(&state.to_le_bytes());
-    }
-    bytes.truncate(length);
+    let mut bytes = vec![0; length];
+    blake3::Hasher::new().update(&seed.to_le_bytes()).finalize_xof().fill(&mut bytes);
     bytes
 }
 

@@ -82,7 +82,7 @@ fn length(path: &Path) -> u64 {
 pub(crate) fn find(dir: &Path, bytes: &[u8]) -> (PathBuf, u64) {
     let found = tables(dir).into_iter().find_map(|path| {
         let contents = fs::read(&path).unwrap();
-        let start = contents.windows(64).position(|window| window == &bytes[..64])?;
+        let start = memchr::memmem::find(&contents, &bytes[..64])?;
         Some((path, start as u64))
     });
     found.expect("no table holds the cell")
@@ -363,7 +363,7 @@ async fn compact_damaged_table(threshold_bytes: u64) {
 
 /// Returns the table files of a column family, identified by the family name in the table properties.
 fn tables_of(dir: &Path, family: &str) -> Vec<PathBuf> {
-    let has = |bytes: &[u8], name: &str| bytes.windows(name.len()).any(|window| window == name.as_bytes());
+    let has = |bytes: &[u8], name: &str| memchr::memmem::find(bytes, name.as_bytes()).is_some();
     let is_of = |path: &PathBuf| {
         let bytes = fs::read(path).unwrap();
         has(&bytes, family) && !has(&bytes, &format!("{family}-again"))

@@ -443,7 +443,7 @@ fn flip_bit_in_payload(dir: &std::path::Path, payload: &[u8]) {
             continue;
         }
         let mut bytes = std::fs::read(&path).unwrap();
-        if let Some(start) = bytes.windows(64).position(|window| window == &payload[..64]) {
+        if let Some(start) = memchr::memmem::find(&bytes, &payload[..64]) {
             bytes[start + payload.len() / 2] ^= 1;
             std::fs::write(&path, bytes).unwrap();
             return;

@@ -55,7 +55,7 @@ impl Cluster {
             let payload = self.chunks[node].cells[&position(*row)].payload();
             let found = tables(&dir).into_iter().find_map(|table| {
                 let bytes = fs::read(&table).unwrap();
-                let start = bytes.windows(64).position(|window| window == &payload[..64])?;
+                let start = memchr::memmem::find(&bytes, &payload[..64])?;
                 Some((table, start as u64))
             });
             let (table, start) = found.expect("a table holds the cell");

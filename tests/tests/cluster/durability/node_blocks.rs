@@ -129,7 +129,7 @@ fn locate(nodes: &SmallNodes, block: Block) -> Option<(PathBuf, u64)> {
             paths.reverse();
         }
         paths.into_iter().find_map(|path| {
-            let offset = fs::read(&path).ok()?.windows(bytes.len()).position(|window| window == bytes)?;
+            let offset = memchr::memmem::find(&fs::read(&path).ok()?, bytes)?;
             Some((path, offset as u64))
         })
     };
