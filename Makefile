@@ -21,15 +21,17 @@ PROGRAM_TO_PACKAGE := $(or $(CAIRN),$(PROGRAMS)/cairn)
 # The demo, tests and lints use a profile that compiles quickly (see Cargo.toml).
 QUICK_FEATURES := --no-default-features --features cairn-node/failpoints
 QUICK := $(WORKSPACE) --profile quick $(QUICK_FEATURES),cairn-fs/s3
+QUICK_CARGO := RUSTC_WRAPPER=$${RUSTC_WRAPPER:-$(CURDIR)/tests/rustc} $(CARGO)
 
-# Cluster tests mostly wait for heartbeats, elections and grace periods, so run more tests than there are CPUs.
-export NEXTEST_TEST_THREADS ?= $(shell echo $$((2 * $$(nproc) + 5)))
+# End-to-end tests also wait for heartbeats and elections, so more run than there are CPUs. Still more would only keep
+# more idle daemons alive, which need CPU time too.
+export NEXTEST_TEST_THREADS ?= $(shell echo $$((2 * $$(nproc) + 2)))
 NEXTEST := .setup/rocksdb tests/run
 NEXTEST_QUICK := $(subst --profile,--cargo-profile,$(QUICK))
-DOC_TESTS := $(CARGO) test $(QUICK) --doc
+DOC_TESTS := $(QUICK_CARGO) test $(QUICK) --doc --quiet
 
 .DEFAULT_GOAL := help
-.PHONY: help setup setup-build setup-package setup-load setup-release setup-systemd setup-full build install deb image quick-build bench-build demo test test-all compat compat-api api-list sim soak differential model recovery fuzz verify release-check bench bench-peers bench-files bench-trees bench-amplification bench-kv bench-keys bench-history bench-repair bench-scale bench-s3 figures fmt fix
+.PHONY: help setup setup-build setup-package setup-load setup-release setup-systemd setup-full build install deb image quick-build bench-build demo test-build test test-rest test-all compat compat-api api-list sim soak differential model recovery fuzz verify release-check bench bench-peers bench-files bench-trees bench-amplification bench-kv bench-keys bench-history bench-repair bench-scale bench-s3 figures fmt fix
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-19s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -53,7 +55,7 @@ image: setup-package $(if $(CAIRN),,build) ## build an OCI image in ~/.cache/cai
 	@.package/image "$(PROGRAM_TO_PACKAGE)" "$(CARGO_TARGET_DIR)/image"
 
 quick-build: setup-build ## build `cairn` with the S3 gateway in the quick profile, in ~/.cache/cairn/target/quick
-	RUSTC_WRAPPER=$${RUSTC_WRAPPER:-$(CURDIR)/tests/rustc} $(CARGO) build $(QUICK) --bin cairn
+	$(QUICK_CARGO) build $(QUICK) --bin cairn
 
 bench-build: setup-load ## build `cairn-bench`; its --help lists the benchmarks
 	$(CARGO) build --release $(WORKSPACE) --bin cairn --bin cairn-bench
@@ -66,15 +68,21 @@ demo: setup-build ## start a local cluster, copy a file in and out, kill two nod
 	$(CARGO) build $(DEMO_PACKAGES) $(DEMO_PROFILE) --bin cairn
 	@.demo/run $(CARGO_TARGET_DIR)/quick/cairn
 
-test: setup quick-build ## run the quick tests, or a subset: TESTS='--test cluster dead_nodes'; CAIRN_NO_FUSE=1 skips tests that mount
-	$(NEXTEST) default $(NEXTEST_QUICK) $(TESTS)
-	$(if $(TESTS),,$(DOC_TESTS))
+test-build: setup
+	$(QUICK_CARGO) build $(QUICK) --bin cairn --bin cairn-cpu-time
 
-test-all: setup setup-full quick-build ## run all tests at full size, or the subset TESTS; needs 25 GiB of disk
+test: test-build ## run the unit tests and one test of each feature, or any subset: TESTS='--test cluster dead_nodes'; CAIRN_NO_FUSE=1 skips tests that mount
+	$(NEXTEST) default $(NEXTEST_QUICK) $(if $(TESTS),--ignore-default-filter $(TESTS))
+
+test-rest: test-build ## run the other tests of CI: the examples in the API documentation, and the remaining end-to-end tests
+	$(DOC_TESTS)
+	$(NEXTEST) rest $(NEXTEST_QUICK) --ignore-default-filter -E 'not default()'
+
+test-all: test-build setup-full ## run all tests at full size, or the subset TESTS; needs 25 GiB of disk
+	$(if $(TESTS),,$(DOC_TESTS))
 	CAIRN_FULL=1 CAIRN_SEEDS=200 $(NEXTEST) full $(NEXTEST_QUICK) --run-ignored all $(TESTS)
-	$(if $(TESTS),,$(DOC_TESTS))
 
-compat: setup quick-build compat-api ## run compat-api, and upgrade loaded clusters from the previous release; CAIRN_OTHER=FILE saves building it
+compat: test-build compat-api ## run compat-api, and upgrade loaded clusters from the previous release; CAIRN_OTHER=FILE saves building it
 	other=$(or $(abspath $(CAIRN_OTHER)),$$(.setup/rocksdb tests/compat/run binary $(PREVIOUS_RELEASE))) && \
 	CAIRN_OTHER=$$other $(NEXTEST) full $(NEXTEST_QUICK) --run-ignored all --test library --test cluster upgrade_and_downgrade
 
@@ -111,6 +119,7 @@ verify: setup ## run the CI checks: formatting, lints, documentation, the list o
 	.ci/library
 	.ci/demo $(DEMO_PACKAGES)
 	$(MAKE) test
+	$(MAKE) test-rest
 
 release-check: ## run the checks that are too slow for CI (hours; needs root): PARTS='deb image containers systemd test-all compat sim model differential recovery soak fuzz cargo-install'
 	@tests/release/check $(PARTS)

@@ -1,4 +1,4 @@
-//! Goal: `tests/run` reports each notice once, and no daemon outlives it.
+//! Goal: `tests/run` reports each notice once and ends with the result, and no daemon outlives it.
 
 #![allow(clippy::unwrap_used, reason = "this whole binary is test code, including its helper functions")]
 
@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 use std::{env, fs};
 
-use cairn_tests::binary::workspace_root;
+use cairn_tests::binary::{profile_directory, workspace_root};
 use cairn_tests::{CommandOutput, Process};
 
 const DEADLINE: Duration = Duration::from_mins(1);
@@ -45,13 +45,30 @@ fn only_daemons_of_the_same_run_are_killed() {
 }
 
 #[test]
-fn notice_of_a_failed_test_is_printed_once_without_markup() {
+fn output_has_each_notice_once_and_ends_with_the_result() {
     let root = tempfile::tempdir().unwrap();
-    let nextest = "
+    let nextest = r#"
         mkdir -p target/nextest/fake
-        echo '<testcase><failure>NOTICE a: 1 &lt; 2</failure>
-            <system-err>NOTICE a: 1 &lt; 2</system-err></testcase>' >target/nextest/fake/junit.xml
-        exit 100";
+        echo '<testsuites time="75.2">
+            <testcase classname="unit" name="b" time="0.5"><system-err>CPU time: 400 ms</system-err></testcase>
+            <testcase classname="cluster" name="a" time="9"><failure>NOTICE a: 1 &lt; 2</failure>
+                <system-err>NOTICE a: 1 &lt; 2&#10;CPU time: 2600 ms</system-err></testcase>
+            </testsuites>' >target/nextest/fake/junit.xml
+        exit 100"#;
     let output = run(root.path(), nextest).expect_code(100).text();
     assert_eq!(output.lines().filter(|line| line.contains("NOTICE")).collect::<Vec<_>>(), ["NOTICE a: 1 < 2"]);
+    assert!(output.ends_with("75 s, and 3 s of CPU time\nFAILED cluster a\n1 passed, 1 failed\n"), "{output}");
+    let times = fs::read_to_string(root.path().join("target/nextest/fake/times.tsv")).unwrap();
+    assert_eq!(times, "cpu_s\twall_s\ttest\n2.60\t9.00\tcluster a\n0.40\t0.50\tunit b\n");
+}
+
+#[test]
+fn cpu_time_includes_detached_processes_and_keeps_the_exit_code() {
+    // The daemon spins until it has used 20 ticks of 10 ms. Its output ends when it exits, and then it is reaped.
+    let daemon = "echo $$; until read -a stat </proc/$$/stat; ((stat[13] + stat[14] >= 20)); do :; done";
+    let test = r#"pid=$(setsid --fork bash -c "$0"); while [ -e /proc/$pid ]; do :; done; exit 7"#;
+    let mut command = Command::new(profile_directory().join("cairn-cpu-time"));
+    let stderr = CommandOutput::run(command.args(["bash", "-c", test, daemon]), DEADLINE).expect_code(7).stderr;
+    let ms: u64 = stderr.trim().strip_prefix("CPU time: ").unwrap().strip_suffix(" ms").unwrap().parse().unwrap();
+    assert!(ms >= 200, "{stderr}");
 }
