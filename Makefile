@@ -60,10 +60,11 @@ quick-build: setup-build ## build `cairn` with the S3 gateway in the quick profi
 bench-build: setup-load ## build `cairn-bench`; its --help lists the benchmarks
 	$(CARGO) build --release $(WORKSPACE) --bin cairn --bin cairn-bench
 
-# The demo saves minutes of compilation: it omits the S3 gateway, and optimizes only code that handles every byte.
+# The demo saves minutes of compilation: it omits the S3 gateway, and does not optimize the daemons. Its dependencies
+# are those of `quick-build`, which reuses them.
 DEMO_PACKAGES := $(WORKSPACE) --exclude cairn-s3 --exclude cairn-fuzz $(QUICK_FEATURES)
-DEMO_OPTIMIZED := blake3 crc32c lz4-sys ring
-DEMO_PROFILE := --profile quick --config profile.quick.opt-level=0 $(DEMO_OPTIMIZED:%=--config profile.quick.package.%.opt-level=1)
+DEMO_UNOPTIMIZED := cairn-client cairn-master cairn-mount cairn-node cairn-proto
+DEMO_PROFILE := --profile quick $(DEMO_UNOPTIMIZED:%=--config profile.quick.package.%.opt-level=0)
 demo: setup-build ## start a local cluster, copy a file in and out, kill two nodes and read it again
 	$(CARGO) build $(DEMO_PACKAGES) $(DEMO_PROFILE) --bin cairn
 	@.demo/run $(CARGO_TARGET_DIR)/quick/cairn
@@ -117,7 +118,7 @@ verify: setup ## run the CI checks: formatting, lints, documentation, the list o
 	RUSTDOCFLAGS="--deny warnings" $(CARGO) doc $(QUICK) --no-deps --document-private-items
 	.setup/rocksdb tests/compat/run list check
 	.ci/library
-	.ci/demo $(DEMO_PACKAGES)
+	.ci/demo "$(DEMO_PACKAGES)" "$(WORKSPACE) $(QUICK_FEATURES),cairn-fs/s3"
 	$(MAKE) test
 	$(MAKE) test-rest
 
