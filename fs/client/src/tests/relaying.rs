@@ -13,7 +13,7 @@ fn copies() -> Layout {
 }
 
 /// Starts a cluster in which the node of chunk 2 relays chunk 3, as if both were in one remote datacenter.
-async fn start(spares: usize) -> FakeCluster {
+fn start(spares: usize) -> FakeCluster {
     let cluster = FakeCluster::start_with_spares(copies(), spares);
     cluster.master.state.lock().relayed = vec![wire::RelayedChunk { chunk: 3, via_chunk: 2 }];
     cluster
@@ -34,7 +34,7 @@ async fn assert_every_copy_reads(cluster: &FakeCluster, name: &str, content: &[u
 
 #[tokio::test(start_paused = true)]
 async fn relayed_chunks_are_sealed_but_not_sent() {
-    let cluster = start(0).await;
+    let cluster = start(0);
     let client = cluster.client().await;
     for (name, length) in [("small", 1), ("row", 4096), ("large", 2_000_000)] {
         put(&client, name, &bytes(length)).await.unwrap();
@@ -49,7 +49,7 @@ async fn relayed_chunks_are_sealed_but_not_sent() {
 
 #[tokio::test(start_paused = true)]
 async fn rows_written_again_reach_the_relayed_copy() {
-    let cluster = start(0).await;
+    let cluster = start(0);
     let client = cluster.client().await;
     let mut segment = client.begin(&key("key"), Precondition::None, None).await.unwrap();
     let mut content = bytes(300 * 4096);
@@ -68,7 +68,7 @@ async fn rows_written_again_reach_the_relayed_copy() {
 
 #[tokio::test(start_paused = true)]
 async fn s54_copy_that_received_nothing_becomes_a_hole() {
-    let cluster = start(0).await;
+    let cluster = start(0);
     cluster.nodes[2].fail(NodeFault::DropsRelayedCells);
     let client = cluster.client().await;
     for (name, length) in [("small", 5000), ("large", 1_000_000)] {
@@ -79,7 +79,7 @@ async fn s54_copy_that_received_nothing_becomes_a_hole() {
 
 #[tokio::test(start_paused = true)]
 async fn lost_relay_loses_its_copies() {
-    let cluster = start(0).await;
+    let cluster = start(0);
     let client = cluster.client().await;
     let content = bytes(3_000_000);
     let found = put_with_losses(&cluster, &client, &content, &[2]).await;
@@ -89,7 +89,7 @@ async fn lost_relay_loses_its_copies() {
 
 #[tokio::test(start_paused = true)]
 async fn lost_relay_and_copies_are_replaced_when_no_hole_is_allowed() {
-    let cluster = start(2).await;
+    let cluster = start(2);
     let client = cluster.client().await;
     cluster.nodes[0].fail(NodeFault::Dead);
     let content = bytes(3_000_000);
@@ -100,7 +100,7 @@ async fn lost_relay_and_copies_are_replaced_when_no_hole_is_allowed() {
 
 #[tokio::test(start_paused = true)]
 async fn invalid_transfer_plan_is_refused() {
-    let cluster = start(0).await;
+    let cluster = start(0);
     let client = cluster.client().await;
     let relayed = |chunk, via_chunk| wire::RelayedChunk { chunk, via_chunk };
     for plan in [vec![relayed(1, 1)], vec![relayed(9, 0)], vec![relayed(1, 9)], vec![relayed(1, 2), relayed(2, 3)]] {
