@@ -1,12 +1,13 @@
 //! The basic forms of the store's operations and the wrapper [`DeferredNames`], which earlier releases require.
 
 use std::any::Any;
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_client::{
     Anchor, Anchoring, BlobCommit, ClientError, CommitAttributes, DirectoryChange, DirectoryPage, DirectoryTouch,
-    FileChange, FoundName, ListPage, Precondition, StampedPage, UserAttributeError,
+    FileChange, FoundName, ListPage, Precondition, StampedPage, UserAttributeError, WatchEvent,
 };
 use cairn_codec::Layout;
 use cairn_proto::records::{
@@ -16,9 +17,9 @@ use cairn_proto::security::Right;
 use cairn_proto::wire;
 
 use super::Store;
-use super::blob_store::{BlobStore, Capacity, DirectoryAttributes, NameStore, OpenBlob};
+use super::blob_store::{BlobStore, Capacity, DirectoryAttributes, NameStore, OpenBlob, StoreWatch};
 use super::cluster::ClusterAccess;
-use super::deferred_names::DeferringWatch;
+use super::deferred_names::FilteredWatch;
 use super::interface::Blob;
 use super::lock_service::SharedLocks;
 use super::progress::StoreActivity;
@@ -100,6 +101,15 @@ impl<S: NameStore> DeferredNames<S> {
     }
 }
 
+/// The watch of [`DeferredNames`]. It is a different type for each store, as in earlier releases.
+pub struct DeferringWatch<S: BlobStore>(FilteredWatch, PhantomData<fn() -> S>);
+
+impl<S: BlobStore> StoreWatch for DeferringWatch<S> {
+    async fn next(&mut self) -> Result<WatchEvent, ClientError> {
+        self.0.next().await
+    }
+}
+
 /// Implements each listed method by calling the same method of `self.$to`. A function after `=>` converts the result.
 macro_rules! forward {
     ($to:ident: $(fn $name:ident($($argument:ident: $type:ty),*) -> $output:ty;)+) => {
@@ -115,9 +125,13 @@ macro_rules! forward {
 impl<S: NameStore> BlobStore for DeferredNames<S> {
     type Segment = S::Segment;
     type Blob = S::Blob;
-    type Watch = DeferringWatch;
+    type Watch = DeferringWatch<S>;
 
     basic_forms!();
+
+    fn watch(&self) -> DeferringWatch<S> {
+        DeferringWatch(self.store.watch(), PhantomData)
+    }
 
     forward! { store:
         fn cluster() -> ClusterAccess<'_>;
@@ -127,7 +141,6 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
         fn activity() -> Option<Arc<dyn StoreActivity>>;
         fn shared_locks() -> Option<SharedLocks>;
         fn known_stamped_entry(key: &Key) -> Option<StampedEntry>;
-        fn watch() -> DeferringWatch;
     }
     forward! { backend:
         async fn begin_anchored(key: &Key, anchor: Option<Anchor>, precondition: Precondition, layout: Option<Layout>)

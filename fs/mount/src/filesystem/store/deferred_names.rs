@@ -31,7 +31,7 @@ use queue::MAX_QUEUE_AGE;
 
 pub(super) use queue::SharedQueue;
 pub(super) use sender::Batcher;
-pub(super) use watch::DeferringWatch;
+pub(super) use watch::FilteredWatch;
 
 /// Timeout for earlier deferred changes in a store without a cluster.
 const ORDERING_TIMEOUT: Duration = Duration::from_secs(30);
@@ -210,8 +210,8 @@ impl Store {
         lost
     }
 
-    pub(crate) fn watch(&self) -> DeferringWatch {
-        DeferringWatch::new(Arc::clone(&self.backend), Arc::clone(&self.pending))
+    pub(crate) fn watch(&self) -> FilteredWatch {
+        FilteredWatch::new(Arc::clone(&self.backend), Arc::clone(&self.pending))
     }
 
     pub(crate) async fn open_anchored(&self, key: &Key, anchor: Anchor) -> Result<Option<Arc<dyn Blob>>, ClientError> {

@@ -10,7 +10,7 @@ use crate::filesystem::store::interface::{Backend, Watch};
 
 /// A watch that filters out the events caused by queued changes. If the kernel may have cached a wrong result, the
 /// watch reports lost history, which invalidates every name.
-pub struct DeferringWatch {
+pub(crate) struct FilteredWatch {
     store: Arc<dyn Backend>,
     watch: Box<dyn Watch>,
     pending: Arc<SharedQueue>,
@@ -20,7 +20,7 @@ pub struct DeferringWatch {
     reported_index: u64,
 }
 
-impl DeferringWatch {
+impl FilteredWatch {
     pub(super) fn new(store: Arc<dyn Backend>, pending: Arc<SharedQueue>) -> Self {
         let invalidations = pending.queue.lock().invalidations();
         Self { watch: store.watch(), store, pending, invalidations, reported_index: 0 }
@@ -39,7 +39,7 @@ impl DeferringWatch {
     }
 }
 
-impl StoreWatch for DeferringWatch {
+impl StoreWatch for FilteredWatch {
     async fn next(&mut self) -> Result<WatchEvent, ClientError> {
         let event = tokio::select! {
             event = self.watch.next() => event,
@@ -62,7 +62,7 @@ impl StoreWatch for DeferringWatch {
     }
 }
 
-impl Drop for DeferringWatch {
+impl Drop for FilteredWatch {
     fn drop(&mut self) {
         self.pending.is_watching.store(false, Ordering::Relaxed);
     }
