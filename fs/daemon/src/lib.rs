@@ -1,5 +1,4 @@
-//! What every daemon needs around its own work: the configuration file, the checks before a start, the process with
-//! its signals, and the log filter.
+//! Shared support for daemons: configuration files, startup checks, processes and signals, and the log filter.
 
 #![allow(missing_docs, reason = "the crate is not part of the public API")]
 

@@ -1,5 +1,5 @@
-//! How an operation reports to its user: the error type with its exit code, the text form of values, and the
-//! [`Reporter`] that receives warnings and progress. Nothing here prints.
+//! Errors and their exit codes, text formats, and the [`Reporter`] that receives warnings and progress. This crate
+//! prints nothing.
 
 #![allow(missing_docs, reason = "the crate is not part of the public API")]
 
