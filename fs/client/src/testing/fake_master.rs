@@ -1,21 +1,19 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_codec::Layout;
 use cairn_proto::ids::{BlobId, ClusterId, SegmentId};
 use cairn_proto::records::wire_layout;
-use cairn_proto::transport::{Services, serve};
+use cairn_proto::transport::Services;
 use cairn_proto::wire::metadata_server::{Metadata, MetadataServer};
 use cairn_proto::{Refusal, wire};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use parking_lot::Mutex;
-use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Request, Response, Status};
 
-use super::pipes::{STREAMS, listen};
+use super::pipes::{listen, spawn_server};
 
 /// Fault injected into a fake master.
 #[derive(Debug, Clone, PartialEq)]
@@ -132,9 +130,7 @@ impl FakeMaster {
             fault: None,
         }));
         let service = MetadataServer::new(Service { state: Arc::clone(&state) });
-        let services = Services::default().with(service);
-        let server = tokio::spawn(serve(services, STREAMS, incoming, CancellationToken::new(), Duration::ZERO));
-        Self { address, state, _server: AbortOnDropHandle::new(server) }
+        Self { address, state, _server: spawn_server(Services::default().with(service), incoming) }
     }
 
     pub(crate) fn fail(&self, fault: MasterFault) {

@@ -9,18 +9,17 @@ use bytes::Bytes;
 use cairn_codec::{CellId, Digest, Frame, encode_slice};
 use cairn_proto::ids::{BootId, IncarnationId, NodeId, SegmentId};
 use cairn_proto::records::{Chunk, ChunkPlace};
-use cairn_proto::transport::{MessageStream, Services, serve};
+use cairn_proto::transport::{MessageStream, Services};
 use cairn_proto::wire::chunks_server::{Chunks, ChunksServer};
 use cairn_proto::{BULK_MESSAGE_LIMIT_BYTES, Refusal, wire};
 use futures_util::{Stream, StreamExt};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::time::sleep;
-use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Request, Response, Status};
 
-use super::pipes::{STREAMS, listen};
+use super::pipes::{listen, spawn_server};
 
 /// Fault injected into a fake node.
 #[derive(Debug, Clone, PartialEq)]
@@ -99,9 +98,7 @@ impl FakeNode {
         let halting = Arc::clone(&stored);
         let incoming =
             incoming.map(move |accepted| accepted.map(|stream| HaltingStream { stream, stored: Arc::clone(&halting) }));
-        let services = Services::default().with(service);
-        let server = tokio::spawn(serve(services, STREAMS, incoming, CancellationToken::new(), Duration::ZERO));
-        Self { info, stored, _server: AbortOnDropHandle::new(server) }
+        Self { info, stored, _server: spawn_server(Services::default().with(service), incoming) }
     }
 
     pub(crate) fn fail(&self, fault: NodeFault) {

@@ -3,16 +3,19 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::time::Duration;
 
-use cairn_proto::transport::{ByteStream, Connector, Dialling, lazy_channel};
+use cairn_proto::transport::{ByteStream, Connector, Dialling, Services, lazy_channel, serve};
 use futures_util::{Stream, stream};
 use parking_lot::Mutex;
 use tokio::io::{DuplexStream, duplex};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 use tonic::transport::{Channel, Endpoint};
 
 /// Maximum number of concurrent streams per connection.
-pub(super) const STREAMS: u32 = 1024;
+const STREAMS: u32 = 1024;
 /// Number of bytes that a connection buffers in each direction.
 const BUFFER_BYTES: usize = 256 << 10;
 
@@ -26,6 +29,14 @@ pub(crate) fn listen() -> (String, impl Stream<Item = io::Result<DuplexStream>>)
     let address = format!("127.0.0.1:{}", listeners.len() + 1);
     listeners.insert(address.clone(), sender);
     (address, stream::poll_fn(move |context| receiver.poll_recv(context).map(|stream| stream.map(Ok))))
+}
+
+/// Serves the `incoming` connections until the result is dropped.
+pub(super) fn spawn_server(
+    services: Services,
+    incoming: impl Stream<Item = io::Result<impl ByteStream + 'static>> + Send + 'static,
+) -> AbortOnDropHandle<()> {
+    AbortOnDropHandle::new(tokio::spawn(serve(services, STREAMS, incoming, CancellationToken::new(), Duration::ZERO)))
 }
 
 /// Connects to the addresses that [`listen`] has returned.
