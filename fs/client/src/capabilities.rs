@@ -6,10 +6,7 @@ use cairn_proto::security::Right;
 
 use crate::client::Client;
 use crate::connection::Connection;
-use crate::error::ClientError;
-
-/// The reason why an operation fails if the elected master lacks it.
-pub(crate) const MASTER_TOO_OLD: &str = "the elected master does not support it; upgrade all masters";
+use crate::error::{ClientError, MASTER_TOO_OLD};
 
 /// A feature whose requests an older master would ignore or not answer.
 #[derive(Debug, Clone, Copy)]

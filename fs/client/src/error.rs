@@ -3,6 +3,11 @@ use std::io;
 use cairn_proto::ids::{BlobId, SegmentId, SessionId};
 use cairn_proto::{Refusal, RefusalCause};
 
+/// The reason why an operation fails if the elected master lacks it.
+pub(crate) const MASTER_TOO_OLD: &str = "the elected master does not support it; upgrade all masters";
+/// The reason why a master of an earlier release refuses a call that it lacks.
+pub(crate) const UNKNOWN_CALL: &str = "a master does not support it; upgrade all masters";
+
 /// Error of a client call. Its message names the operation, the cause and, where there is one, the next step.
 ///
 /// Use [`ClientError::is_retryable`] to decide whether to repeat the call.
@@ -204,6 +209,12 @@ impl ClientError {
     /// Returns whether this is [`Self::NoSpace`] because of a quota.
     pub fn is_quota_exceeded(&self) -> bool {
         matches!(self, Self::NoSpace { why } if RefusalCause::QuotaExceeded.labels(why))
+    }
+
+    /// Returns whether this is [`Self::Refused`] only because a master is of an earlier release.
+    #[doc(hidden)]
+    pub fn needs_newer_masters(&self) -> bool {
+        matches!(self, Self::Refused { why, .. } if why == MASTER_TOO_OLD || why == UNKNOWN_CALL)
     }
 
     /// Returns whether the masters refused the request with `cause`.

@@ -1,7 +1,7 @@
 //! Saves and restores the access keys, quotas and snapshot schedules. Only an encrypted backup has them, because they
 //! include the S3 secrets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 
@@ -21,6 +21,8 @@ use crate::restore::RestoreProblem;
 const CONFLICT_MESSAGE: &str = "the setting exists and differs from the backup; replace it with --overwrite";
 const FIRST_ADMINISTRATOR_MESSAGE: &str = "administrator.pem was disabled or had an expiry in the backup, and \
     that is not restored; if this cluster has the old credentials, run: cairn access-key disable administrator.cairn";
+const NAMESAKE_MESSAGE: &str =
+    "but another one has the same name; see cairn access-key list, and disable the one that you do not need by its id";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -109,17 +111,20 @@ impl SavedSettings {
         mut on_problem: impl FnMut(RestoreProblem),
     ) -> Result<SettingCounts, BackupError> {
         let (existing, mut counts) = (Self::read_cluster(client).await?.0, SettingCounts::default());
+        let only_in_cluster = existing.iter().filter(|(setting, _)| !self.0.contains_key(setting));
+        let other_keys = only_in_cluster.filter_map(|((kind, _), message)| access_key(*kind, message));
+        let other_names: BTreeSet<String> = other_keys.map(|key| key.name).collect();
         for (setting @ (kind, name), message) in &self.0 {
-            let key = ImportS3KeyRequest::decode(&**message).ok().and_then(|saved| saved.key).unwrap_or_default();
+            let key = access_key(*kind, message);
             // The record of the first administrator would disable that of a cluster with new credentials.
-            if *kind == Kind::AccessKey && *name == Peer::ADMINISTRATOR_KEY.to_string() {
+            if let Some(key) = key.as_ref().filter(|_| *name == Peer::ADMINISTRATOR_KEY.to_string()) {
                 if (key.disabled || key.expires_at_ms() > 0) && existing.get(setting) != Some(message) {
                     notify(format_args!("backup restore: {FIRST_ADMINISTRATOR_MESSAGE}"));
                 }
                 continue;
             }
             let subject = match kind {
-                Kind::AccessKey => format!("access key {:?} ({name})", key.name),
+                Kind::AccessKey => format!("access key {:?} ({name})", key.as_ref().map_or("", |key| &key.name)),
                 Kind::Quota => format!("quota of {name}"),
                 Kind::Schedule => format!("snapshot schedule {name}"),
             };
@@ -136,6 +141,8 @@ impl SavedSettings {
                         counts.restored += 1;
                         if current.is_some() {
                             notify(format_args!("backup restore: replaced the {subject}"));
+                        } else if key.is_some_and(|key| other_names.contains(&key.name)) {
+                            notify(format_args!("backup restore: restored the {subject}, {NAMESAKE_MESSAGE}"));
                         }
                         continue;
                     }
@@ -150,12 +157,17 @@ impl SavedSettings {
     }
 }
 
-/// Masters that refuse a kind of setting have none of it.
+/// Masters whose release lacks a kind of setting have none of it.
 fn unless_unsupported<T>(listing: Result<Vec<T>, ClientError>) -> Result<Vec<T>, ClientError> {
     match listing {
-        Err(ClientError::Refused { .. }) => Ok(Vec::new()),
+        Err(error) if error.needs_newer_masters() => Ok(Vec::new()),
         listing => listing,
     }
+}
+
+/// Returns `None` for a setting of another kind, and for an invalid message, which [`store`] refuses.
+fn access_key(kind: Kind, message: &[u8]) -> Option<AccessKey> {
+    (kind == Kind::AccessKey).then(|| ImportS3KeyRequest::decode(message).ok()?.key)?
 }
 
 /// Returns true for an access key that an interrupted restore has left without its secret.
@@ -184,4 +196,12 @@ async fn store(client: &Client, kind: Kind, name: &str, message: &[u8], exists: 
             if exists || secret.is_some() { client.set_s3_secret(id, secret).await } else { Ok(()) }
         }
     }
+}
+
+#[test]
+fn only_an_old_master_may_leave_settings_out_of_a_backup() {
+    let listed = |why: &str| unless_unsupported::<()>(Err(ClientError::Refused { what: "list", why: why.to_owned() }));
+    assert_eq!(listed("a master does not support it; upgrade all masters"), Ok(Vec::new()));
+    assert_eq!(listed("the elected master does not support it; upgrade all masters"), Ok(Vec::new()));
+    listed("the group is changing").unwrap_err();
 }

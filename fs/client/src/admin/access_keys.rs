@@ -6,9 +6,9 @@ use cairn_proto::wire;
 use cairn_proto::wire::access_client::AccessClient;
 use cairn_proto::wire::buckets_client::BucketsClient;
 
-use crate::capabilities::{Feature, MASTER_TOO_OLD};
+use crate::capabilities::Feature;
 use crate::client::Client;
-use crate::error::ClientError;
+use crate::error::{ClientError, MASTER_TOO_OLD};
 
 impl Client {
     /// Lists the cluster's access keys, oldest first.

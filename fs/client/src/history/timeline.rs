@@ -7,9 +7,9 @@ use cairn_proto::wire;
 use cairn_proto::wire::history_client::HistoryClient;
 use cairn_proto::wire::resolve_point_request::Point as WirePoint;
 
-use crate::capabilities::{Feature, MASTER_TOO_OLD};
+use crate::capabilities::Feature;
 use crate::client::Client;
-use crate::error::ClientError;
+use crate::error::{ClientError, MASTER_TOO_OLD};
 use crate::keys::KeyView;
 use crate::master_calls::CallKind;
 

@@ -11,8 +11,7 @@ use cairn_proto::wire::{self, UserAttributeOutcome};
 
 use crate::capabilities::Feature;
 use crate::client::Client;
-use crate::error::ClientError;
-use crate::master_calls::UNKNOWN_CALL;
+use crate::error::{ClientError, UNKNOWN_CALL};
 
 /// Error of [`Client::change_user_attributes`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -6,10 +6,9 @@ use cairn_proto::records::{Key, StampedEntry, UserAttributes, literal_start};
 use cairn_proto::wire;
 use cairn_proto::wire::metadata_client::MetadataClient;
 
-use crate::capabilities::MASTER_TOO_OLD;
 use crate::client::Client;
 use crate::connection::Connection;
-use crate::error::ClientError;
+use crate::error::{ClientError, MASTER_TOO_OLD};
 use crate::reading::FoundBlob;
 use crate::responses::{checked_entry, entry_with_attributes, none_if_not_found, optional_key};
 

@@ -19,7 +19,7 @@ use super::call::{AttemptFailure, Call, CallError, CallKind, RESERVED_KEY_TIMEOU
 use super::call_history::CallHistory;
 use super::outage::Outage;
 use super::rename_progress::RenameProgress;
-use crate::error::ClientError;
+use crate::error::{ClientError, UNKNOWN_CALL};
 use crate::outage_wait::OutageWaits;
 use crate::request_context::waits_for_outages;
 use crate::responses::{describe_status, never_sent};
@@ -57,8 +57,6 @@ const RECENT_CALLS: &[&str] = &[
     "/cairn.v1.ObjectVersions/Import",
     "/cairn.v1.ObjectVersions/Set",
 ];
-/// The reason why a master refuses one of [`RECENT_CALLS`] that it lacks.
-pub(crate) const UNKNOWN_CALL: &str = "a master does not support it; upgrade all masters";
 
 /// Outcome of one attempt of a call.
 enum Attempt<T> {

@@ -4,9 +4,8 @@ use cairn_proto::wire::object_versions_client::ObjectVersionsClient;
 pub use cairn_proto::wire::set_object_lock_request::Change as LockChange;
 
 use crate::client::Client;
-use crate::error::ClientError;
+use crate::error::{ClientError, UNKNOWN_CALL};
 use crate::keys::{NameChange, NameChangeKind};
-use crate::master_calls::UNKNOWN_CALL;
 use crate::responses::{none_if_not_found, refusal_in_batch};
 
 const DELETE: &str = "delete the object";

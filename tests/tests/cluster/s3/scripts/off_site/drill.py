@@ -105,7 +105,8 @@ class ToCairn(unittest.TestCase):
         config = SAFE / "vault.toml"
         config.write_text(re.sub(r"http://[\d.:]+", self.open_target()[0], config.read_text()))
         (commands,) = code_blocks("fs/docs/off-site.md", "Restore")
-        shell(commands, {"/etc/cairn": SAFE})
+        source("access-key", "create", "reader", "--read", "other/", "--s3", "--json")
+        self.assertIn("another one has the same name", shell(commands, {"/etc/cairn": SAFE}))
         again = ["backup", "restore", "s3://vault/site", "--target-config", config, "--settings"]
         source(*again, saying="administrator.pem was disabled or had an expiry")
         reader, before = json.loads((SAFE / "before").read_text())

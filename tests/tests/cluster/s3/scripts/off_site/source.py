@@ -46,12 +46,13 @@ def code_blocks(page: str, heading: str) -> list[str]:
     return re.findall(r"```\w+\n(.*?)```", section, re.DOTALL)
 
 
-def shell(script: str, replacements: dict[str, object], **variables: str) -> None:
-    """Runs commands of the manual against the source, with the test's names in place of its examples."""
+def shell(script: str, replacements: dict[str, object], **variables: str) -> str:
+    """Runs commands of the manual against the source, with the test's names in its examples. Returns their messages."""
     script = re.sub("|".join(map(re.escape, replacements)), lambda match: str(replacements[match[0]]), script)
     command, environment = ["bash", "-e"], VARIABLES | variables
     done = subprocess.run(command, input=script, env=environment, capture_output=True, text=True, timeout=DEADLINE_S)
     assert done.returncode == 0, f"{done.stdout}\n{done.stderr}"
+    return done.stderr
 
 
 class TargetTest(RightsTest):
