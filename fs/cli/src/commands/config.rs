@@ -155,6 +155,7 @@ async fn check(path: &Path) -> Result<ConfigKind, Failure> {
 /// masters and nodes have a name and a directory.
 fn detect_kind(file: &toml::Table) -> ConfigKind {
     let has = |names: &[&str]| names.iter().any(|name| file.contains_key(*name));
+    let server_settings = config_file::schema::settings_of::<ServerConfig>();
     if has(&["disks", "hosts"]) {
         ConfigKind::Server
     } else if has(&["id", "members", "join"]) {
@@ -163,6 +164,9 @@ fn detect_kind(file: &toml::Table) -> ConfigKind {
         ConfigKind::Node
     } else if has(&GATEWAY_SETTINGS) {
         ConfigKind::Gateway
+    } else if server_settings.iter().any(|setting| file.contains_key(&setting.path[0])) {
+        // A variable or the command line supplies the disks.
+        ConfigKind::Server
     } else {
         ConfigKind::Client
     }
@@ -199,6 +203,13 @@ mod tests {
         let mut names: Vec<String> = settings.iter().map(|setting| setting.path.join(".")).collect();
         names.retain(|name| !["masters", "access_key", "locality"].contains(&name.as_str()));
         assert_eq!(names, super::GATEWAY_SETTINGS);
+    }
+
+    #[test]
+    fn config_check_detects_server_files_without_disks() {
+        for text in ["[backup]\ntarget = 's3://vault/site'", "s3 = true", "[gateway]\nregion = 'eu'"] {
+            assert_eq!(super::detect_kind(&text.parse().unwrap()), ConfigKind::Server, "{text}");
+        }
     }
 
     #[tokio::test]
