@@ -17,7 +17,7 @@ use crate::master_calls::{Call, CallKind};
 const READ: &str = "read the quotas";
 /// Timeout of the check during a write. It is short, because the write can continue without the masters.
 const CHECK_DEADLINE: Duration = Duration::from_secs(1);
-/// Interval between checks whether the mounts know a new quota.
+/// Interval between checks whether a new quota applies.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Client {
@@ -47,6 +47,20 @@ impl Client {
             let response = self.connection.overview(READ, QuotasClient::LIST_QUOTAS, request).await?;
             if response.known_to_mounts_index.is_none_or(|known| known >= request.min_applied_index) {
                 return Ok(());
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Waits until the masters have counted the keys under `prefix`, and the mounts know its quota. Returns that quota,
+    /// unless it was removed.
+    #[doc(hidden)]
+    pub async fn wait_until_quota_applies(&self, prefix: &str) -> Result<Vec<wire::Quota>, ClientError> {
+        loop {
+            let mut quotas = self.quotas_over(prefix).await?;
+            quotas.retain(|quota| quota.prefix == prefix);
+            if quotas.iter().all(|quota| quota.counted) {
+                return self.wait_until_mounts_know_quotas().await.map(|()| quotas);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }

@@ -36,24 +36,30 @@ function create() {
 }
 
 /** @type {(bucket: Bucket) => Promise<void>} */
-function set_quota({name, quota}) {
+async function set_quota({name, quota}) {
   const limit = quota?.limit_bytes ?? null;
   // The largest unit that divides the limit, so that saving an untouched field changes nothing.
   const factor = limit ? UNITS.findLast(([, bytes]) => limit % bytes === 0)?.[1] ?? 1 : 2 ** 30;
   const amount = el("input", {type: "number", min: "0", step: "any", placeholder: "No limit", value: limit === null ? "" : `${limit / factor}`});
   const files = el("input", {type: "number", min: "0", placeholder: "No limit", value: `${quota?.limit_keys ?? ""}`});
   const unit = choice(UNITS, factor);
-  return change({
+  let applies = false;
+  const is_saved = await ask({
     title: `Quota of ${name}`,
     body: [el("div.copy", {}, field("Total size", amount), field("Unit", unit)), field("Number of files", files),
       el("p.soft", {}, "A write beyond a limit fails. Empty both fields to remove the quota.")],
     confirm: "Save",
-    submit: () => call("PUT", "bucket/quota", {
-      name,
-      limit_bytes: amount.value === "" ? null : Math.round(amount.valueAsNumber * Number(unit.value)),
-      limit_keys: files.value === "" ? null : files.valueAsNumber,
-    }),
-  }, "The quota is saved.");
+    submit: async () => {
+      ({applies} = await call("PUT", "bucket/quota", {
+        name,
+        limit_bytes: amount.value === "" ? null : Math.round(amount.valueAsNumber * Number(unit.value)),
+        limit_keys: files.value === "" ? null : files.valueAsNumber,
+      }));
+    },
+  });
+  if (!is_saved) return;
+  toast(["The quota is saved.", !applies && " It applies once the masters have counted the files."]);
+  refresh();
 }
 
 /** @type {(bucket: Bucket, enabled: boolean) => Promise<void>} */

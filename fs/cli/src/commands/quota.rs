@@ -19,8 +19,7 @@ use crate::connection::{ClusterArguments, QueryArguments};
 use crate::invocation::Invocation;
 use crate::output::{console, number, plain_table};
 
-/// Interval and time limit for waiting until the masters have counted the keys under a new quota.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Time limit for waiting until the masters have counted the keys under a new quota.
 const COUNT_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// Arguments of `cairn quota`.
@@ -126,16 +125,7 @@ fn parse_count(text: &str) -> Result<u64, String> {
 /// Sets a quota, and waits until it applies.
 async fn set(client: &Client, prefix: &str, limits: QuotaLimits) -> Result<Vec<Quota>, ClientError> {
     client.set_quota(prefix, Some(limits)).await?;
-    let counted = async {
-        loop {
-            let mut quotas = client.quotas_over(prefix).await?;
-            quotas.retain(|quota| quota.prefix == prefix);
-            if quotas.iter().all(|quota| quota.counted) {
-                return client.wait_until_mounts_know_quotas().await.map(|()| quotas);
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-    };
+    let counted = client.wait_until_quota_applies(prefix);
     let why =
         "the masters are still counting the existing keys; it applies once cairn quota list shows its usage".to_owned();
     timeout(COUNT_TIMEOUT, counted).await.unwrap_or(Err(ClientError::Unavailable { what: "enforce the quota", why }))

@@ -1,5 +1,7 @@
 //! Lists and creates buckets, and changes their settings.
 
+use std::time::Duration;
+
 use cairn_client::{BucketVersioning, ClientError, CommitOptions, CommitTarget, FoundDirectory};
 use cairn_health::QuotaLine;
 use cairn_proto::records::{ChangeTime, DELIMITER, Key, Precondition, VersioningMode, bucket_of};
@@ -9,6 +11,7 @@ use cairn_s3::for_console::{check_bucket_name, new_attributes, public_read_polic
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tokio::time::timeout;
 
 use super::directory_page;
 use crate::call::{Call, User};
@@ -20,6 +23,8 @@ use crate::reply::{self, Reply};
 const PAGE_LIMIT: u16 = 1000;
 /// Maximum number of buckets whose settings are read at a time.
 const CONCURRENT_BUCKETS: usize = 16;
+/// Time limit for waiting until a new quota applies.
+const COUNT_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Bucket {
     pub(super) name: String,
@@ -133,8 +138,10 @@ struct QuotaChange {
 pub(crate) async fn set_quota(Call { user, mut input, .. }: Call) -> Reply {
     let QuotaChange { name, limit_bytes: bytes, limit_keys: keys } = input.document().await?;
     let limits = bytes.or(keys).map(|_| QuotaLimits { bytes, keys });
-    user.client.set_quota(marker(&name)?.as_str(), limits).await?;
-    Ok(reply::done())
+    let marker = marker(&name)?;
+    user.client.set_quota(marker.as_str(), limits).await?;
+    let counted = timeout(COUNT_TIMEOUT, user.client.wait_until_quota_applies(marker.as_str())).await;
+    Ok(reply::json(&json!({"applies": counted.ok().transpose()?.is_some()})))
 }
 
 #[derive(Deserialize)]

@@ -48,8 +48,7 @@ class Administration(ConsoleTest):
         self.type("Total size", "2")
         self.choose("Unit", "KiB")
         self.confirm("Save")
-        self.see("of 2.0 KiB")
-        self.until("the quota applies", lambda: "counting" not in cairn("quota", "list"))
+        self.see("B of 2.0 KiB")
         with self.assertRaises(OSError) as refused:
             write_tree(self.mounted, {"large": bytes(4096)})
         self.assertEqual(refused.exception.errno, errno.EDQUOT)
