@@ -223,7 +223,8 @@ impl Preview<'_> {
             && lacks_space_for_history(&self.writer.status().await?, self.plan.restored_bytes)
         {
             let why = "the cluster is nearly full, so the history may drop the replaced files within seconds; nothing \
-                       was changed; add --no-undo, after cairn snapshot create NAME if you want to keep them";
+                       was changed; run cairn undo with --no-undo, after cairn snapshot create NAME if you want to \
+                       keep them";
             return Err(Failure::Incomplete(why.to_owned()));
         }
         Ok(CheckedUndo(self))
