@@ -4,7 +4,7 @@
 const TOKEN_ITEM = `cairn-token ${location.pathname}`;
 
 /** @typedef {Record<string, unknown>} Fields */
-/** @typedef {{signal?: AbortSignal, action?: string}} Options `action` joins requests into one change. */
+/** @typedef {{signal?: AbortSignal, action?: string, keepalive?: boolean}} Options `action` joins requests into one change. */
 
 export class ApiError extends Error {
   /** @param {string} code @param {string} message */
@@ -77,7 +77,7 @@ function outcome(status, text, sent_token) {
  * Sends `fields` in the query or as JSON, as the method requires. Fails with an `ApiError`.
  * @type {(method: "GET" | "POST" | "PUT" | "DELETE", route: string, fields?: Fields, options?: Options) => Promise<any>}
  */
-export async function call(method, route, fields = {}, {signal, action} = {}) {
+export async function call(method, route, fields = {}, {signal, action, keepalive} = {}) {
   const has_body = method === "POST" || method === "PUT", sent_token = token.get(), headers = new Headers();
   if (sent_token) headers.set("Authorization", `Bearer ${sent_token}`);
   if (action) headers.set("Cairn-Action", action);
@@ -85,7 +85,7 @@ export async function call(method, route, fields = {}, {signal, action} = {}) {
   const url = `api/${route}${has_body ? "" : query_of(fields)}`;
   let response, text;
   try {
-    response = await fetch(url, {method, headers, signal, body: has_body ? JSON.stringify(fields) : null});
+    response = await fetch(url, {method, headers, signal, keepalive, body: has_body ? JSON.stringify(fields) : null});
     text = await response.text();
   } catch {
     signal?.throwIfAborted();

@@ -1,6 +1,6 @@
 // Lists the buckets, and sets their quota, versioning and public access.
 
-import {call} from "./api.js";
+import {ApiError, call} from "./api.js";
 import {ask} from "./dialog.js";
 import {el, user_text} from "./dom.js";
 import {icon} from "./icons.js";
@@ -50,11 +50,12 @@ async function set_quota({name, quota}) {
       el("p.soft", {}, "A write beyond a limit fails. Empty both fields to remove the quota.")],
     confirm: "Save",
     submit: async () => {
-      ({applies} = await call("PUT", "bucket/quota", {
-        name,
-        limit_bytes: amount.value === "" ? null : Math.round(amount.valueAsNumber * Number(unit.value)),
-        limit_keys: files.value === "" ? null : files.valueAsNumber,
-      }));
+      const limit_bytes = amount.value === "" ? null : Math.round(amount.valueAsNumber * Number(unit.value));
+      const limit_keys = files.value === "" ? null : files.valueAsNumber;
+      if (![limit_bytes, limit_keys].every(value => Number.isSafeInteger(value ?? 0))) {
+        throw new ApiError("invalid", "This limit is too large. Empty the field for no limit.");
+      }
+      ({applies} = await call("PUT", "bucket/quota", {name, limit_bytes, limit_keys}));
     },
   });
   if (!is_saved) return;

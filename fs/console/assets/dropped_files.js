@@ -7,7 +7,7 @@ import {reporting} from "./toast.js";
 
 export const MOST_FILES = 100_000;
 
-/** @typedef {{name: string, file: File | null}} Source A path below the target. An empty directory has no file. */
+/** @typedef {{name: string, file: File | null, is_unreadable?: boolean}} Source A path below the target. An empty directory has no file. */
 /** @typedef {(sources: Source[]) => void} Receiver */
 
 /** @type {() => ApiError} */
@@ -18,6 +18,16 @@ export const too_many_files = () =>
 async function collect(entry, parent, sources) {
   if (sources.length >= MOST_FILES) throw too_many_files();
   const name = parent + entry.name;
+  try {
+    await read_entry(entry, name, sources);
+  } catch (error) {
+    if (!(error instanceof DOMException)) throw error;
+    sources.push({name, file: null, is_unreadable: true});
+  }
+}
+
+/** @type {(entry: FileSystemEntry, name: string, sources: Source[]) => Promise<void>} */
+async function read_entry(entry, name, sources) {
   if (entry.isFile) {
     const file = await new Promise((resolve, reject) => /** @type {FileSystemFileEntry} */ (entry).file(resolve, reject));
     sources.push({name, file});

@@ -1,18 +1,18 @@
 // The actions on files and directories. Each names the contents that were shown, and fails if they have changed.
 
-import {ApiError, call, new_action, null_if_missing} from "./api.js";
-import {load_changes, undo_url} from "./changes.js";
+import {ApiError, call, has_code, new_action, null_if_missing} from "./api.js";
+import {undo_url} from "./changes.js";
 import {ask} from "./dialog.js";
 import {el, fill, user_text} from "./dom.js";
 import {go, is_directory, name_of, parent_of, refresh, url_of, url_of_key} from "./routes.js";
-import {has_history, load_session, may, session, undo_outlook} from "./session.js";
+import {has_history, load_session, may, undo_outlook} from "./session.js";
 import {plural} from "./status_page.js";
 import {toast} from "./toast.js";
 import {button, choice, copy_field, date_text, field, text_input} from "./widgets.js";
 
 // A deletion's dialog names this many of the selected entries.
 const NAMED_ENTRIES = 6;
-// The offer to undo looks for the user's own change among this many.
+// The offer to undo looks for the change of its action among this many.
 const SEARCHED_CHANGES = 20;
 /** @type {[string, number][]} */
 const LINK_LIFETIMES_S = [["15 minutes", 900], ["1 hour", 3600], ["1 day", 86_400], ["7 days", 604_800]];
@@ -28,11 +28,10 @@ const LINK_LIFETIMES_S = [["15 minutes", 900], ["1 hour", 3600], ["1 day", 86_40
  * @property {(key: string | null) => void} moved Runs after a rename, or with null after a deletion.
  */
 
-/** @type {(prefix: string) => Part} Opens the preview of the user's last change in the console. */
-const undo_offer = prefix => has_history() && button({label: "Undo", icon: "undo", run: async () => {
-  const scope = {prefix, all: false}, changes = await load_changes(scope, SEARCHED_CHANGES);
-  const own = changes?.find(({origin}) => origin.program === "console" && origin.user === session.name);
-  go(own ? undo_url(scope, own.change) : url_of("changes", {path: prefix}));
+/** @type {(prefix: string, action: string) => Part} Opens the preview of the undo of `action`. */
+const undo_offer = (prefix, action) => has_history() && button({label: "Undo", icon: "undo", run: async () => {
+  const scope = {prefix, all: false}, {of_action} = await call("GET", "changes", {...scope, limit: SEARCHED_CHANGES, action});
+  go(of_action === null ? url_of("changes", {path: prefix}) : undo_url(scope, of_action));
 }});
 
 /** @type {(versioning: string | null) => Promise<HTMLElement>} Loads the settings again, since they may have changed. */
@@ -51,7 +50,7 @@ export async function download(key, blob, at) {
 /** @type {(entry: Entry) => Promise<void>} */
 async function share({key}) {
   const lifetime = choice(LINK_LIFETIMES_S, 86_400);
-  let link = {url: "", expires_at_ms: 0};
+  let link = {url: "", expires_at_ms: 0, has_public_url: false};
   const is_created = await ask({
     title: "Share by link",
     body: [el("p", {}, "Anyone with the link can download ", user_text(name_of(key)), " without signing in."), field("The link expires after", lifetime)],
@@ -60,7 +59,9 @@ async function share({key}) {
   });
   if (!is_created) return;
   const expiry = `It expires on ${date_text(link.expires_at_ms)}, or when your access key is disabled or rotated.`;
-  await ask({title: "Your link is ready", body: [copy_field("Link", link.url), el("p.soft", {}, expiry)]});
+  const doubt = !link.has_public_url && new URL(link.url).hostname !== location.hostname
+    && el("p.notice", {}, "Others may not reach the address in this link. Ask an administrator to set the gateway’s public_url.");
+  await ask({title: "Your link is ready", body: [copy_field("Link", link.url), el("p.soft", {}, expiry), doubt]});
 }
 
 /** @type {(text: string) => string} */
@@ -72,11 +73,19 @@ function without_final_slash(text) {
   return name;
 }
 
+/** @type {(from: string, to: string) => string} Returns the deepest directory that contains both, or that of `from` if the access key may not list it. */
+function common_directory(from, to) {
+  let directory = parent_of(from);
+  while (!to.startsWith(directory)) directory = parent_of(directory);
+  return may("list", directory) ? directory : parent_of(from);
+}
+
 /** @type {(entry: Entry, place: Place) => Promise<void>} */
 async function rename({key, blob}, place) {
   const slash = is_directory(key) ? "/" : "", old_name = name_of(key).slice(0, name_of(key).length - slash.length);
   const input = text_input({value: old_name, required: true});
   input.setSelectionRange(0, slash || old_name.lastIndexOf(".") < 1 ? old_name.length : old_name.lastIndexOf("."));
+  const action = new_action();
   let to = key;
   const is_done = await ask({
     title: slash ? "Rename directory" : "Rename file",
@@ -84,12 +93,14 @@ async function rename({key, blob}, place) {
     confirm: "Rename",
     submit: async () => {
       const start = input.value.startsWith("/") ? "" : parent_of(key);
-      to = start + without_final_slash(input.value.replace(/^\//, "")) + slash;
-      if (to !== key) await call("POST", "rename", {from: key, to, blob});
+      // As with `mv`, a final slash names the directory that the file moves into.
+      const path = !slash && input.value.endsWith("/") ? input.value + old_name : input.value;
+      to = start + without_final_slash(path.replace(/^\//, "")) + slash;
+      if (to !== key) await call("POST", "rename", {from: key, to, blob}, {action});
     },
   });
   if (!is_done || to === key) return;
-  toast(["Renamed to ", user_text(parent_of(to) === parent_of(key) ? name_of(to) : to), "."], undo_offer(parent_of(key)));
+  toast(["Renamed to ", user_text(parent_of(to) === parent_of(key) ? name_of(to) : to), "."], undo_offer(common_directory(key, to), action));
   place.moved(to);
 }
 
@@ -99,7 +110,7 @@ export async function remove(entries, place) {
   const names = entries.slice(0, NAMED_ENTRIES).map(({key}) =>
     el("li", {}, user_text(name_of(key)), is_directory(key) && el("span.soft", {}, " and everything in it")));
   const rest = entries.length > names.length && el("li.soft", {}, `and ${entries.length - names.length} more`);
-  let deleted = 0;
+  let deleted = 0, is_started = false;
   await ask({
     title: entries.length > 1 ? `Delete ${entries.length} items?` : is_directory(entries[0].key) ? "Delete this directory?" : "Delete this file?",
     body: [el("ul.names", {}, ...names, rest), await undo_notice(place.versioning), progress],
@@ -107,8 +118,15 @@ export async function remove(entries, place) {
     is_dangerous: true,
     submit: async closed => {
       while (pending.length > 0 && !closed.aborted) {
-        const round = await call("POST", "delete", {key: pending[0].key, blob: pending[0].blob}, {action});
+        const [{key, blob}] = pending;
+        const round = await call("POST", "delete", {key, blob}, {action}).catch(error => {
+          // The previous round has deleted the last keys of the directory.
+          if (is_started && has_code(error, "not_found")) return {deleted: 0, done: true};
+          if (entries.length > 1) fill(progress, "The deletion stopped at ", user_text(name_of(key)), ".");
+          throw error;
+        });
         deleted += round.deleted;
+        is_started = !round.done;
         if (round.done) pending.shift();
         fill(progress, `${plural(deleted, "item")} deleted so far. Cancel stops the deletion.`);
       }
@@ -116,7 +134,7 @@ export async function remove(entries, place) {
   });
   if (deleted === 0 && pending.length > 0) return;
   const what = pending.length === 0 && entries.length === 1 ? user_text(name_of(entries[0].key)) : plural(deleted, "item");
-  toast([pending.length > 0 ? "Stopped after deleting " : "Deleted ", what, "."], undo_offer(parent_of(entries[0].key)));
+  toast([pending.length > 0 ? "Stopped after deleting " : "Deleted ", what, "."], undo_offer(parent_of(entries[0].key), action));
   place.moved(null);
 }
 

@@ -17,7 +17,7 @@ import {badge, button, date_text, empty_state, path_title, view_head, when} from
  *   mode: number, uid: number | null, gid: number | null, shareable: boolean}} StoredFile
  */
 /**
- * @typedef {{at: string, blob: string, size: number, modified_ms: number, current: boolean, ended_at_ms: number | null,
+ * @typedef {{at: string, blob: string, size: number, changed_ms: number, current: boolean, ended_at_ms: number | null,
  *   end: string, renamed_to: string | null, snapshots: string[], written_by: Origin | null, ended_by: Origin | null}} Version
  */
 /**
@@ -31,7 +31,7 @@ import {badge, button, date_text, empty_state, path_title, view_head, when} from
 async function preview({key, at, size: bytes}, signal) {
   if (bytes === 0) return [empty_state("file", "This file is empty", "It has no contents to preview.")];
   const shown = await call("GET", "preview", {key, at}, {signal});
-  const none = empty_state("file", "No preview", "Only text and PNG, JPEG, GIF and WebP images are shown. Download the file to open it.");
+  const none = empty_state("file", "No preview", "Only UTF-8 text and PNG, JPEG, GIF and WebP images are shown. Download the file to open it.");
   if (shown.kind === "image") {
     const frame = el("div.card.picture", {}, el("img", {src: shown.url, alt: escaped(name_of(key)), onerror: () => frame.replaceWith(none)}));
     return [frame];
@@ -58,13 +58,13 @@ function version_lists(key, {history, objects, locks, truncated}, shown_at, vers
     !is_current && may("write", key) && button({label: "Restore", run: () => restore(key, at, versioning)}));
   /** @type {(version: Version, index: number) => HTMLElement} */
   const former = (version, index) => el("li", {ariaCurrent: `${shown_at === null ? version.current : version.at === shown_at}`},
-    el("div.pair", {}, el("span", {}, el("b", {}, when(version.modified_ms)), " ", version.current && badge("current", "good")), el("small", {}, size(version.size))),
+    el("div.pair", {}, el("span", {}, el("b", {}, when(version.changed_ms)), " ", version.current && badge("current", "good")), el("small", {}, size(version.size))),
     version.written_by && el("div.soft", {}, history[index + 1]?.end === "attributes" ? "changed by " : "written by ", who(version.written_by)),
     !version.current && el("div.soft", {}, version.end === "attributes" ? "given new attributes" : version.end, version.renamed_to && " to ",
       version.renamed_to && el("a", {href: url_of_key(version.renamed_to)}, user_text(version.renamed_to)), " ",
       when(version.ended_at_ms), version.ended_by && " by ", version.ended_by && who(version.ended_by)),
     version.snapshots.length > 0 && el("div.soft", {}, "kept by ", user_text(version.snapshots.join(", "))),
-    links(version.at, version.blob, version.modified_ms, version.current));
+    links(version.at, version.blob, version.changed_ms, version.current));
   /** @type {(version: ObjectVersion) => HTMLElement} */
   const object = version => el("li", {ariaCurrent: `${shown_at === null ? version.latest : version.at === shown_at}`},
     el("div.pair", {}, el("span", {}, el("b", {}, when(version.created_at_ms)), " ", version.latest && badge("latest", "good")),

@@ -23,7 +23,7 @@ const SKIPPED_PAGES = 10;
 /** @typedef {{path: string, filter: string, after: string | null} & import("./time_travel.js").Moment} Position */
 /**
  * @typedef {{directories: Entry[], files: Entry[], next: string | null, at: string | null, partial: boolean,
- *   versioning: string | null, bucket: string | null}} Listing
+ *   has_marker: boolean, versioning: string | null, bucket: string | null}} Listing
  */
 
 /** @type {(position: Position, signal: AbortSignal) => Promise<Listing>} */
@@ -37,12 +37,13 @@ async function load_listing({path, filter, after, at}, signal) {
 }
 
 /** @type {(position: Position, listing: Listing) => HTMLElement} */
-function empty_listing({path, filter, at}, {partial, next}) {
+function empty_listing({path, filter, at}, {partial, next, has_marker}) {
   if (next !== null) return empty_state("directory", "No files on this page", "Continue with the next page.");
   if (filter) return empty_state("directory", "No name starts with this", "The filter matches the start of a name, and its case.");
-  if (partial) return empty_state("key", "Your access key cannot list this directory", "Ask an administrator for the right to list it.");
+  if (partial) return empty_state("key", "Your access key cannot list this directory",
+    may("write", path) ? "You can still drop files on this page to upload them." : "Ask an administrator for the right to list it.");
   if (at) return empty_state("clock", "Nothing was here at that time", "Choose another time, or return to now.");
-  return empty_state("upload", path ? "This directory is empty" : "There are no files yet",
+  return empty_state("upload", path ? `This directory ${has_marker ? "is empty" : "does not exist"}` : "There are no files yet",
     may("write", path) ? "Drop files or directories on this page to upload them." : "Your access key cannot add files here.");
 }
 
@@ -123,10 +124,12 @@ function filter_input(position, results, signal) {
 /** @type {(path: string, signal: AbortSignal) => HTMLElement} Loads after the listing is shown, and never delays it. */
 function recent_changes(path, signal) {
   const scope = {prefix: path, all: false}, list = el("div", {ariaBusy: "true"}, el("p.soft", {}, "Loading…"));
+  /** @type {(key: string) => string} A move can reach outside the directory. */
+  const shown_path = key => key.startsWith(path) ? key.slice(path.length) : `/${key}`;
   /** @type {(change: import("./changes.js").Change) => HTMLElement} */
   const item = change => el("li", {},
     el("div.pair", {}, who(change.origin), when(started_ms(change))),
-    change.path.length > path.length && el("div.path", {}, user_text(change.path.slice(path.length))),
+    change.path !== path && el("div.path", {}, user_text(shown_path(change.path))),
     el("div.pair", {}, el("span", {}, ...effects(change)), el("span.links", {},
       el("a", {href: before_url(path, change)}, "View before"), el("a", {href: undo_url(scope, change.change)}, "Undo"))));
   load_changes(scope, RECENT_CHANGES, signal)

@@ -37,7 +37,7 @@ const show_secret = (heading, {s3_id, secret}) => ask({
 
 /** @type {() => {element: HTMLElement, value: () => Grant}} */
 function grant_editor() {
-  const prefix = text_input({placeholder: "photos/"});
+  const prefix = text_input({placeholder: "photos/", pattern: "[^\\/].*", title: "A prefix has no slash at its start."});
   const boxes = RIGHTS.map(([right]) => el("input", {checked: right === "read" || right === "list"}));
   return {
     element: el("div.grant", {}, field("Prefix", prefix, "End it with a slash. An empty prefix means all files."),

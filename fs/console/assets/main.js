@@ -3,7 +3,7 @@
 import {explain, has_code, token} from "./api.js";
 import {buckets_view} from "./buckets_view.js";
 import {changes_view} from "./changes_view.js";
-import {close_dialogs} from "./dialog.js";
+import {ask, close_dialogs} from "./dialog.js";
 import {by_id, el, escaped, fill, user_text} from "./dom.js";
 import {file_view} from "./file_view.js";
 import {files_view} from "./files_view.js";
@@ -14,7 +14,7 @@ import {load_session, session} from "./session.js";
 import {sign_in_page} from "./sign_in_view.js";
 import {toast} from "./toast.js";
 import {undo_view} from "./undo_view.js";
-import {cancel_uploads} from "./upload_queue.js";
+import {cancel_uploads, is_uploading} from "./upload_queue.js";
 import {button, empty_state, link_button} from "./widgets.js";
 
 /** @typedef {import("./routes.js").Page} Page */
@@ -38,6 +38,8 @@ let shown = new AbortController();
 let session_token = null;
 
 async function sign_out() {
+  const body = [el("p", {}, "Signing out cancels the unfinished uploads. Finished files stay.")];
+  if (is_uploading() && !await ask({title: "Cancel the uploads?", body, confirm: "Sign out", is_dangerous: true})) return;
   await cancel_uploads();
   token.forget();
   // A new page holds nothing that this access key has seen.
@@ -65,14 +67,19 @@ const failed_page = (heading, advice) => ({
 async function load_page(signal) {
   const present_token = token.get();
   by_id("top").hidden = present_token === null || present_token !== session_token;
+  by_id("uploads").classList.toggle("signed-out", present_token !== session_token);
   if (present_token === null) return sign_in_page(session_token !== null);
   const {name, query} = current_route(), route = VIEWS.get(name);
   try {
+    const former_id = session_token === null ? null : session.id;
     if (present_token !== session_token) await load_session();
+    // Another access key must not inherit the failed uploads of this page.
+    if (former_id !== null && former_id !== session.id) await new Promise(() => location.reload());
     signal.throwIfAborted();
     session_token = present_token;
     show_header(route?.tab);
     by_id("top").hidden = false;
+    by_id("uploads").classList.remove("signed-out");
     return route ? await route.view(query, signal) : failed_page("No such page", "Check the address.");
   } catch (error) {
     return failed_page(has_code(error, "denied") ? "Your access key cannot see this" : "This page did not load", explain(error));
@@ -109,4 +116,5 @@ addEventListener("drop", event => {
   event.preventDefault();
   toast(["Nothing was uploaded. Drop files on the present state of a directory that you can write to."]);
 });
+fill(by_id("view"), el("p.starting", {}, "Loading…"));
 render(true);

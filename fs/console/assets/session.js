@@ -37,7 +37,7 @@ export const has_history = () => session.history_ms > 0 && session.history_oldes
 
 /** @type {(versioning: string | null) => {is_certain: boolean, text: string}} Says whether a loss can be undone. */
 export function undo_outlook(versioning) {
-  if (versioning === "enabled") return {is_certain: true, text: "You can undo this: the bucket keeps earlier versions."};
+  if (versioning === "enabled") return {is_certain: true, text: `You can ${has_history() ? "undo this" : "restore each file from its page"}: the bucket keeps earlier versions.`};
   if (!has_history()) {
     return {is_certain: false, text: "This cannot be undone, because the history is off. Only snapshots and buckets with versioning keep earlier files."};
   }

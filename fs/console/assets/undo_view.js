@@ -37,7 +37,7 @@ function action_list({actions, total_actions}) {
 /** @type {(preview: Preview) => Part[]} */
 function conflict_list({conflicts, total_conflicts}) {
   const rows = conflicts.map(({key, reason}) => [badge("skip"), [user_text(key), el("small", {}, reason)]]);
-  return [el("h2", {}, "Later work stays ", el("span.soft", {}, plural(total_conflicts, "conflict"))),
+  return [el("h2", {}, "Skipped ", el("span.soft", {}, plural(total_conflicts, "step"))),
     table("plan", {step: "Step", name: "Path"}, rows), omitted(conflicts.length, total_conflicts)];
 }
 
@@ -51,15 +51,18 @@ export async function undo_view(query, signal) {
   const change = changes?.find(listed => listed.change === request.change), path = change?.path ?? scope.prefix;
   const files_url = url_of_key(is_directory(scope.prefix) ? scope.prefix : parent_of(scope.prefix));
   const problems = el("div.notices", {role: "alert"});
+  /** @type {() => Part[]} */
+  const place = () => scope.prefix ? [" in ", user_text(scope.prefix)] : [];
 
   async function apply() {
     if (confirm.ariaBusy) return;
     confirm.ariaBusy = "true";
+    fill(problems);
     try {
       /** @type {Outcome} */
       const outcome = await call("POST", "undo", {...request, plan: preview.plan});
       const redo = outcome.undo !== null && el("a.button", {href: undo_url({...scope, all: true}, outcome.undo)}, "Reverse the undo");
-      toast([outcome.complete ? "The change is undone." : "The change is partly undone."], redo);
+      toast([outcome.complete ? "The change is undone" : "The change is partly undone", ...place(), "."], redo);
       if (outcome.problems.length === 0) {
         if (!signal.aborted) go(files_url);
         return;
@@ -86,11 +89,12 @@ export async function undo_view(query, signal) {
         preview.has_work && confirm),
       change && el("p.lead", {}, who(change.origin), " on ", user_text(change.origin.host || "an unknown host"),
         `, ${date_text(started_ms(change))}`, path && ", in ", user_text(path), " ", ...effects(change)),
+      scope.prefix && el("p.soft", {}, "This undo covers only what the command did", ...place(), "."),
       problems,
       el("div.notices", {}, ...preview.warnings.map(text => el("p.notice", {}, text))),
       ...(preview.total_actions > 0 ? action_list(preview) : []),
       !preview.has_work && empty_state("undo", "Nothing to undo",
-        preview.total_conflicts > 0 ? "Everything that remains of this change was changed again later." : "This change is undone already.",
+        preview.total_conflicts > 0 ? "The remaining steps are skipped, for the reasons below." : "This change is undone already.",
         link_button("Show the files", files_url)),
       ...(preview.total_conflicts > 0 ? conflict_list(preview) : []),
       (preview.total_conflicts > 0 || request.overwrite) && checkbox("Also replace files that were written later", overwrite),

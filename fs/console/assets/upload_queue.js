@@ -23,7 +23,7 @@ let waiting = [];
 const running = new Map();
 /** @type {Record<"existing" | "failed", Item[]>} The files that await the user's decision. */
 const held = {existing: [], failed: []};
-const NO_PROGRESS = {files: 0, bytes: 0, stored_files: 0, sent_bytes: 0};
+const NO_PROGRESS = {files: 0, bytes: 0, stored_files: 0, has_directories: false, sent_bytes: 0};
 let totals = {...NO_PROGRESS};
 
 const summary = el("b"), amount = el("small"), bar = el("progress", {ariaLabel: "All uploads"}), rows = el("ul");
@@ -31,7 +31,10 @@ const active = el("div", {}, el("div.pair", {}, summary, button({label: "Cancel 
 const questions = {existing: el("div", {role: "alert"}), failed: el("div", {role: "alert"})};
 by_id("uploads").append(active, questions.existing, questions.failed);
 
-addEventListener("beforeunload", event => { if (running.size > 0) event.preventDefault(); });
+/** @type {() => boolean} */
+export const is_uploading = () => running.size > 0;
+
+addEventListener("beforeunload", event => { if (is_uploading()) event.preventDefault(); });
 
 function show_progress() {
   active.hidden = running.size === 0;
@@ -80,6 +83,7 @@ async function run(item, cancel) {
       show_progress();
     });
     totals.stored_files += 1;
+    totals.has_directories ||= item.file === null;
   } catch (error) {
     totals.files -= 1;
     totals.bytes -= bytes;
@@ -103,7 +107,7 @@ function advance() {
   }
   if (running.size === 0) {
     if (totals.stored_files > 0) {
-      toast([`Uploaded ${plural(totals.stored_files, "file")}.`]);
+      toast([`Uploaded ${plural(totals.stored_files, totals.has_directories ? "item" : "file")}.`]);
       if (current_route().name === "files") refresh();
     }
     totals = {...NO_PROGRESS};
@@ -123,7 +127,7 @@ function enqueue(items) {
 export function upload(path, sources, versioning) {
   if (sources.length + waiting.length + held.existing.length + held.failed.length > MOST_FILES) throw too_many_files();
   const action = new_action();
-  enqueue(sources.map(({name, file}) => ({key: path + name, file, replace: false, action, versioning})));
+  enqueue(sources.map(({name, ...source}) => ({key: path + name, ...source, replace: false, action, versioning})));
 }
 
 /** @type {() => Promise<void>} Returns once the gateway has removed the unfinished uploads. Finished files stay. */

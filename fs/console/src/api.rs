@@ -6,6 +6,7 @@ mod directory_page;
 pub(crate) mod files;
 mod grant;
 pub(crate) mod keys;
+mod paths;
 pub(crate) mod session;
 pub(crate) mod share;
 pub(crate) mod timeline;

@@ -83,6 +83,13 @@ impl RecentChanges {
         self.search.listed(&changes, &self.events, None).into_iter().map(ListedChange::new).collect()
     }
 
+    /// Returns the number of the newest listed change whose origin has `command`.
+    pub fn number_of(&self, command: u64) -> Option<u64> {
+        let changes = self.search.changes(&self.events);
+        let mut listed = self.search.listed(&changes, &self.events, None).into_iter();
+        listed.find(|change| change.first().origin.command == command).map(Change::number)
+    }
+
     /// Returns the number that the undo gets as a change.
     pub const fn undo_number(&self) -> u64 {
         self.now

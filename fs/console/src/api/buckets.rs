@@ -2,20 +2,19 @@
 
 use std::time::Duration;
 
-use cairn_client::{BucketVersioning, ClientError, CommitOptions, CommitTarget, FoundDirectory};
+use cairn_client::{BucketVersioning, ClientError, FoundDirectory};
 use cairn_health::QuotaLine;
-use cairn_proto::records::{ChangeTime, DELIMITER, Key, Precondition, VersioningMode, bucket_of};
+use cairn_proto::records::{ChangeTime, DELIMITER, Key, VersioningMode, bucket_of};
 use cairn_proto::security::Right;
 use cairn_proto::wire::{BucketSetting, BucketSettingKind, ListPublicResponse, Quota, QuotaLimits};
-use cairn_s3::for_console::{check_bucket_name, new_attributes, public_read_policy};
+use cairn_s3::for_console::{check_bucket_name, public_read_policy};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::directory_page;
+use super::{directory_page, paths};
 use crate::call::{Call, User};
-use crate::clock::{now_ms, time_of};
 use crate::error::{Code, Result};
 use crate::reply::{self, Reply};
 
@@ -114,17 +113,8 @@ struct NewBucket {
 }
 
 pub(crate) async fn create(Call { user, mut input, .. }: Call) -> Reply {
-    create_marker(&user, marker(&input.document::<NewBucket>().await?.name)?).await?;
+    paths::create_marker(&user, marker(&input.document::<NewBucket>().await?.name)?).await?;
     Ok(reply::done())
-}
-
-/// Creates a directory, unless it or a file of its name exists. At the top level it is a bucket.
-pub(super) async fn create_marker(user: &User, key: Key) -> Result<()> {
-    let mut options = CommitOptions::default();
-    options.anchoring.excludes_namesake = true;
-    let (writer, precondition) = (user.client.writer(key.clone(), Precondition::Absent, None), Precondition::Absent);
-    let target = CommitTarget { attributes: new_attributes(&key, time_of(now_ms())), key, precondition, options };
-    Ok(writer.commit_to(target).await.map(drop)?)
 }
 
 #[derive(Deserialize)]

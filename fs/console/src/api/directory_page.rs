@@ -19,7 +19,9 @@ pub(super) async fn read(
     after: Option<&Key>,
     limit: u16,
 ) -> Result<(DirectoryPage, bool)> {
-    let ways = ways_to(&account.key.grants, start).filter(|_| !account.expects(Right::List, start));
+    // An access key that may only write gets an empty page, on which it can upload.
+    let ways = ways_to(&account.key.grants, start).or_else(|| account.expects(Right::Write, start).then(Ways::default));
+    let ways = ways.filter(|_| !account.expects(Right::List, start));
     let Some(ways) = ways else { return Ok((view.list_directory(start, after, limit.into()).await?, false)) };
     let mut page = DirectoryPage::default();
     for name in ways.names {

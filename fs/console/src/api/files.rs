@@ -1,15 +1,18 @@
 //! Lists, describes, renames and deletes files and directories.
 
 use cairn_client::{ClientError, DirectoryChange, NameChange, NameChangeKind, Point};
-use cairn_proto::records::{DEFAULT_OWNER, DELIMITER, Key, Precondition, StampedEntry, UploadKey, prefix_pattern};
+use cairn_proto::records::{
+    DEFAULT_OWNER, DELIMITER, Key, Precondition, StampedEntry, UploadKey, bucket_of, prefix_pattern,
+};
 use cairn_report::Failure;
 use cairn_undo::exact_point;
+use cairn_undo::object_versions::VersionsOf;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::buckets::{self, versioning_name};
-use super::directory_page;
 use super::share::check_shareable;
+use super::{directory_page, paths};
 use crate::call::{Call, User};
 use crate::error::{Code, Error, Result, changed};
 use crate::input::{self, required};
@@ -47,6 +50,7 @@ pub(crate) async fn list(Call { user, input, .. }: Call) -> Reply {
         "next": page.continue_after.as_ref().map(Key::as_str),
         "at": at_text,
         "partial": partial,
+        "has_marker": page.keys.iter().any(|(key, _)| key.as_str() == prefix),
         "versioning": bucket.as_ref().and_then(|bucket| bucket.versioning).map(|it| versioning_name(it.mode)),
         "bucket": bucket.map(|bucket| bucket.name),
     })))
@@ -76,8 +80,9 @@ struct NewDirectory {
 }
 
 pub(crate) async fn create_directory(Call { user, mut input, .. }: Call) -> Reply {
-    let NewDirectory { key } = input.document().await?;
-    buckets::create_marker(&user, input::directory_key(&key)?).await?;
+    let key = input::directory_key(&input.document::<NewDirectory>().await?.key)?;
+    paths::prepare(&user, &key).await?;
+    paths::create_marker(&user, key).await?;
     Ok(reply::done())
 }
 
@@ -93,6 +98,10 @@ pub(crate) async fn rename(Call { user, mut input, .. }: Call) -> Reply {
     let Rename { from, to, blob } = input.document().await?;
     if from.ends_with(DELIMITER) {
         let (from, to) = (input::directory_key(&from)?, input::directory_key(&to)?);
+        if to.as_str().starts_with(from.as_str()) {
+            return Err(Code::Invalid.because("a directory cannot move into itself; choose another path"));
+        }
+        paths::prepare(&user, &to).await?;
         return match user.client.rename_directory_into(&from, &to, true, None).await? {
             DirectoryChange::Done => Ok(reply::done()),
             DirectoryChange::NotEmpty => Err(Code::Exists.because("a directory has that name; choose another one")),
@@ -105,6 +114,7 @@ pub(crate) async fn rename(Call { user, mut input, .. }: Call) -> Reply {
     if user.open(&from, &At::Now).await?.entry().blob != shown {
         return Err(changed());
     }
+    paths::prepare(&user, &to).await?;
     user.client.rename_into(&from, &to, true, None).await?;
     Ok(reply::done())
 }
@@ -142,6 +152,9 @@ async fn delete_page(user: &User, directory: &Key) -> Result<(usize, bool)> {
             break;
         }
     }
+    if keys.is_empty() {
+        return Err(Code::NotFound.because("the directory was renamed or deleted since it was shown; reload the page"));
+    }
     let is_marker = |(key, file): &(Key, StampedEntry)| key.as_str().ends_with(DELIMITER) && file.entry.size_bytes == 0;
     let (mut markers, files): (Vec<_>, Vec<_>) = keys.into_iter().partition(is_marker);
     markers.retain(|(marker, _)| after.as_ref().is_none_or(|last| !last.as_str().starts_with(marker.as_str())));
@@ -162,12 +175,21 @@ async fn delete_page(user: &User, directory: &Key) -> Result<(usize, bool)> {
     for (marker, _) in markers.iter().rev() {
         match user.client.remove_directory(marker).await {
             Ok(DirectoryChange::Done) => deleted += 1,
-            Ok(_) => return Err(is_in_use(marker.as_str())),
+            Ok(_) => return Err(why_it_stays(user, marker.as_str()).await?),
             Err(ClientError::KeyNotFound { .. }) => {}
             Err(error) => return Err(error.into()),
         }
     }
     Ok((deleted, after.is_none()))
+}
+
+async fn why_it_stays(user: &User, marker: &str) -> Result<Error> {
+    if bucket_of(marker) != Some(marker) || !VersionsOf::Prefix(marker).exist(&user.client).await? {
+        return Ok(is_in_use(marker));
+    }
+    Ok(Code::Refused.because(
+        "the bucket stays, because it keeps the deleted files as versions; cairn rm -r --purge deletes them permanently",
+    ))
 }
 
 fn is_in_use(key: &str) -> Error {

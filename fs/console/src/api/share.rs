@@ -48,7 +48,11 @@ pub(crate) async fn create_link(Call { shared, headers, user, mut input, .. }: C
     }
     let (now_ms, origin, id) = (now_ms() / 1000 * 1000, s3_origin(&shared.s3, &headers)?, user.account.id.to_string());
     let link = Link { origin: &origin, region: &shared.s3.region, key: key.as_str(), now_ms, expires_s };
-    Ok(reply::json(&json!({"url": link.sign(&id, &user.account.secret), "expires_at_ms": now_ms + expires_s * 1000})))
+    Ok(reply::json(&json!({
+        "url": link.sign(&id, &user.account.secret),
+        "expires_at_ms": (now_ms + expires_s * 1000).min(user.account.key.expiry_ms().unwrap_or(u64::MAX)),
+        "has_public_url": shared.s3.public_url.is_some(),
+    })))
 }
 
 /// Fails unless a link can lead to the file.

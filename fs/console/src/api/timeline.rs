@@ -54,7 +54,7 @@ fn history_line(version: &KeyVersion) -> Value {
         "at": format!("{VERSION_PREFIX}{}", version.since_index),
         "blob": entry.blob.to_string(),
         "size": entry.size_bytes,
-        "modified_ms": reply::modified_ms(&entry.attributes),
+        "changed_ms": version.entry.changed.0 / 1_000_000,
         "current": version.until_index.is_none(),
         "ended_at_ms": version.ended_at_ms,
         "end": end_name(version.end),

@@ -101,13 +101,15 @@ async fn find<'a>(
 }
 
 pub(crate) async fn list(Call { shared, user, input, .. }: Call) -> Reply {
-    let [prefix, all, limit] = input.parameters(["prefix", "all", "limit"])?;
+    let [prefix, all, limit, action] = input.parameters(["prefix", "all", "limit", "action"])?;
+    let action = action.map(|number| input::parsed("action", &number)).transpose()?;
     let includes_all = all.map_or(Ok(false), |all| input::parsed("all", &all))?;
     let limit = input::limit(limit, DEFAULT_CHANGES, CHANGES_LIMIT)?.into();
     let (search, messages) =
         (Search { includes_all, limit, only_lists: true, ..Search::default() }, Messages::default());
     let found = find(&shared, &user, &prefix.unwrap_or_default(), search, &messages).await?;
-    Ok(reply::json(&json!({"changes": found.recent.list(), "warnings": messages.take()})))
+    let of_action = action.and_then(|command| found.recent.number_of(command));
+    Ok(reply::json(&json!({"changes": found.recent.list(), "of_action": of_action, "warnings": messages.take()})))
 }
 
 #[derive(Deserialize)]

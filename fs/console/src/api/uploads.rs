@@ -17,6 +17,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use super::paths;
 use crate::call::{Call, User};
 use crate::clock::{now_ms, time_of};
 use crate::error::{Code, Error, Result};
@@ -32,6 +33,8 @@ const PART_UNIT_BYTES: u64 = 1 << 20;
 const SIZE_LIMIT_BYTES: u64 = 5 << 40;
 /// Maximum number of parts that are looked up at a time.
 const CONCURRENT_PARTS: usize = 16;
+const QUOTA_ADVICE: &str = "have the quota raised, or delete files; unfinished uploads count too, and aws s3api \
+    list-multipart-uploads shows them";
 
 /// The facts of an upload, which the page sends back with each request. They need no signature, because the masters
 /// check each use, and the record of the upload ties the id to the key.
@@ -151,12 +154,14 @@ pub(crate) async fn begin(Call { user, mut input, .. }: Call) -> Reply {
             return Err(Code::Exists.because("a file has this name; replace it, or choose another name"));
         }
         user.client.check_replace(&upload.key, "replace the file").await?;
+    } else {
+        paths::check(&user, &upload.key).await?;
     }
     // Unlike `check_quotas`, this also knows a quota that is newer than the session.
     let limits = user.client.limits_of(&upload.key).await?;
     let growth = Usage { bytes: saturated(size) - saturated(limits.key_bytes), keys: 0 };
     let checked = limits.quotas.iter().try_for_each(|quota| quota.check(growth));
-    checked.map_err(|refusal| Code::NoSpace.because(format!("{refusal}; have the quota raised, or delete files")))?;
+    checked.map_err(|refusal| Code::NoSpace.because(format!("{refusal}; {QUOTA_ADVICE}")))?;
     let (key, precondition, options) = (upload.record.clone(), Precondition::Absent, user.account.commit_options());
     let writer = user.client.writer(key.clone(), precondition, None);
     writer.commit_to(CommitTarget { attributes: internal_attributes(&key), key, precondition, options }).await?;
@@ -211,6 +216,9 @@ pub(crate) async fn complete(Call { user, mut input, .. }: Call) -> Reply {
     // As with `cp`, a replaced file keeps its owner, and does not become more open.
     if let Some((_, old)) = current(&user, &upload.key).await?.filter(|(_, old)| old.is_regular()) {
         attributes = Attributes { mode: old.mode & 0o777, uid: old.uid, gid: old.gid, ..attributes };
+    }
+    if upload.replaces.is_none() {
+        paths::prepare(&user, &upload.key).await?;
     }
     let options = upload.commit_options(&user, upload.record.clone());
     let target = CommitTarget { key: upload.key.clone(), precondition: upload.precondition(), attributes, options };

@@ -36,6 +36,8 @@ fn routes_change_exactly_the_named_files() {
         check_file(&cluster, &tab, &key);
     }
     check_directory_deletion(&cluster, &tab);
+    check_paths(&cluster, &tab);
+    check_versioned_bucket(&tab);
     check_unfinished_uploads(&cluster, &tab);
     check_sharing(&cluster, &tab);
 }
@@ -81,18 +83,53 @@ fn check_directory_deletion(cluster: &DevCluster, tab: &Tab) {
     for key in ["a/", "a/b/", "a/b/0/", "a/b/empty/", "a/*/"] {
         tab.ok("POST directory", &json!({"key": key}));
     }
-    for key in ["a/b", "a/bc", "a/b0/x"] {
+    for key in ["a/bc", "a/b0/x"] {
         tab.upload(key, b"kept");
     }
+    create_keys(cluster, 1, |_| "a/b".to_owned());
     create_keys(cluster, 1200, |number| format!("a/b/{}/{number}", number / 1100));
     cluster.run(&["snapshot", "create", "full"]).expect_success();
     assert_eq!(tab.ok("POST delete", &json!({"key": "a/*/"})), json!({"deleted": 1, "done": true}));
     assert_eq!(tab.ok("POST delete", &json!({"key": "a/b/"}))["done"], false);
     assert_eq!(stored_keys(cluster, "a/b/*")[..2], ["a/b/", "a/b/0/"], "a marker must outlast its contents");
     assert_eq!(tab.ok("POST delete", &json!({"key": "a/b/"}))["done"], true);
-    assert_eq!(stored_keys(cluster, "a/*"), ["a/", "a/b", "a/b0/x", "a/bc"]);
+    assert_eq!(stored_keys(cluster, "a/*"), ["a/", "a/b", "a/b0/", "a/b0/x", "a/bc"]);
+    assert_eq!(tab.error("POST delete", &json!({"key": "a/b/"})), "not_found");
     assert_eq!(tab.list(&json!({"prefix": "a/b/", "at": "snapshot:full"})), ["a/b/0/", "a/b/1/", "a/b/empty/"]);
     assert_eq!(tab.error("POST delete", &json!({"key": ""})), "invalid");
+}
+
+fn check_paths(cluster: &DevCluster, tab: &Tab) {
+    let blob = tab.upload("tree/deep/file", b"1")["blob"].clone();
+    for (route, fields) in [
+        ("POST upload", json!({"key": "tree/deep", "size": 1, "replace": true})),
+        ("POST upload", json!({"key": "tree/deep/file/a/b", "size": 1})),
+        ("POST directory", json!({"key": "tree/deep/file/"})),
+        ("POST directory", json!({"key": "tree/deep/file/a/"})),
+        ("POST rename", json!({"from": "tree/deep/file", "to": "tree", "blob": blob})),
+        ("POST rename", json!({"from": "tree/deep/file", "to": "a/bc/file", "blob": blob})),
+        ("POST rename", json!({"from": "tree/deep/", "to": "a/bc/deep/"})),
+    ] {
+        assert_eq!(tab.error(route, &fields), "refused", "{route} {fields}");
+    }
+    assert_eq!(tab.error("POST rename", &json!({"from": "tree/", "to": "tree/new/tree/"})), "invalid");
+    let overtaken = tab.send_parts("tree/late", b"1");
+    tab.ok("POST rename", &json!({"from": "tree/deep/", "to": "tree/late/deep/"}));
+    assert_eq!(tab.error("POST upload/complete", &overtaken), "refused");
+    tab.ok("DELETE upload", &overtaken);
+    assert_eq!(stored_keys(cluster, "tree*"), ["tree/", "tree/late/", "tree/late/deep/", "tree/late/deep/file"]);
+
+    let writer = tab.new_user("writer", "tree/", &["write"]);
+    assert_eq!(writer.list(&json!({"prefix": "tree/"})), [""; 0]);
+    writer.upload("tree/inbox", b"1");
+}
+
+fn check_versioned_bucket(tab: &Tab) {
+    tab.ok("POST buckets", &json!({"name": "vault"}));
+    tab.ok("PUT bucket/versioning", &json!({"name": "vault", "enabled": true}));
+    tab.upload("vault/file", b"1");
+    let (_, refusal) = tab.call("POST delete", &json!({"key": "vault/"}));
+    assert!(text(&refusal["message"]).contains("keeps the deleted files as versions"), "{refusal}");
 }
 
 fn check_unfinished_uploads(cluster: &DevCluster, tab: &Tab) {

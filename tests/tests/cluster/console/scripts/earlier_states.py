@@ -2,6 +2,7 @@
 
 import fcntl
 import getpass
+import os
 import time
 from datetime import datetime, timedelta, timezone
 
@@ -74,7 +75,7 @@ class EarlierStates(ConsoleTest):
         self.see_names("a", "b")
         self.browser.command("/back")
         self.click("Undo")
-        self.see("Later work stays")
+        self.see("was created again later")
         self.assertIn(f"restore{self.prefix}src/a", self.texts("tbody tr"))
         self.see_mounted({"src/b": b"later", "other": b"3"})
         self.click("Undo this change")
@@ -95,3 +96,27 @@ class EarlierStates(ConsoleTest):
         self.click("Reverse the undo")
         self.click("Undo this change")
         self.see_mounted({})
+
+    def test_offer_undoes_its_own_action_and_not_a_later_one(self) -> None:
+        write_tree(self.mounted, {"a": b"1", "b": b"2"})
+        self.open("files", path=self.prefix)
+        self.act_on("a", "Delete")
+        self.confirm("Delete")
+        self.see_names("b")
+        # The same access key deletes another file in a second tab.
+        script = """const [key, done] = arguments;
+            import("./api.js").then(async ({call}) =>
+              done(await call("POST", "delete", {key, blob: (await call("GET", "file", {key})).blob})));"""
+        self.browser.command("/execute/async", {"script": script, "args": [f"{self.prefix}b"]})
+        self.click("Undo", context="Deleted")
+        self.click("Undo this change")
+        self.see_mounted({"a": b"1"})
+
+    def test_history_dates_a_version_by_its_change(self) -> None:
+        os.utime(write_tree(self.local, {"file": b"1"}) / "file", (1e9, 1e9))
+        self.open("files", path=self.prefix)
+        self.browser.drop(self.local / "file")
+        self.click("file")
+        self.see("written by")
+        self.assertIn("2001", self.texts(".lead")[0])
+        self.assertNotIn("2001", self.texts("aside")[0])

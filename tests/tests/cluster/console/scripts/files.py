@@ -39,7 +39,7 @@ class Files(ConsoleTest):
         write_tree(self.local, files | {"picked": b"3", "chosen/four": b"4"})
         (self.local / "tree/empty").mkdir()
         self.open("files", path=self.prefix)
-        self.see("This directory is empty")
+        self.see("This directory does not exist")
         self.browser.drop(self.local / "tree", self.local / "empty-file")
         self.see_names("tree", "empty-file")
         self.see_mounted(files)
@@ -49,6 +49,15 @@ class Files(ConsoleTest):
         self.pick(self.local / "chosen")
         self.see_names("chosen", "tree", "empty-file", "picked")
         self.see_mounted(files | {"picked": b"3", "chosen/four": b"4"})
+
+    def test_unreadable_name_fails_alone_and_is_named(self) -> None:
+        write_tree(self.local, {"good/one": b"1", os.fsdecode(b"odd/caf\xe9"): b"2"})
+        self.open("files", path=self.prefix)
+        self.browser.drop(self.local / "odd", self.local / "good")
+        self.see("The browser cannot read this")
+        self.assertIn(f"{self.prefix}odd", self.texts("#uploads li")[-1])
+        self.browser.script("document.querySelector('#uploads .tools button').click()")
+        self.see_mounted({"good/one": b"1"})
 
     def test_upload_replaces_only_after_asking(self) -> None:
         write_tree(self.mounted, {"report": b"old"})
@@ -73,7 +82,7 @@ class Files(ConsoleTest):
         self.type("New name", "bc")
         self.click("Rename")
         self.until("the dialog shows the refusal", lambda: "exists" in self.texts("dialog [role=alert]")[0])
-        self.type("New name", "made/new")
+        self.type("New name", "made/")
         self.confirm("Rename")
         self.see_names("b", "made", "bc", "x")
         self.act_on("made/", "Rename")
@@ -85,7 +94,7 @@ class Files(ConsoleTest):
         self.see("You can undo this for")
         self.confirm("Delete")
         self.see_names("moved", "bc", "x")
-        self.see_mounted({"bc": b"2", "moved/new": b"3", "x": b"4"})
+        self.see_mounted({"bc": b"2", "moved/old": b"3", "x": b"4"})
         self.click("Select moved/")
         self.click("Select x")
         self.click("Delete")

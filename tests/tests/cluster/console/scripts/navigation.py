@@ -66,7 +66,7 @@ class Navigation(ConsoleTest):
         self.see("Check that the gateway is running")
         self.proxy.reset()
         self.click("Try again")
-        self.see("This directory is empty")
+        self.see("This directory does not exist")
 
     def test_without_the_history_a_deletion_says_that_it_is_final(self) -> None:
         write_tree(self.mounted, {"file": b"1"})

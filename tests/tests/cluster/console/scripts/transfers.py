@@ -108,6 +108,16 @@ class Transfers(ConsoleTest):
         self.until("the parts are removed", lambda: not has_unfinished_uploads())
         self.see_mounted({})
 
+    def test_reload_removes_the_parts_of_an_upload(self) -> None:
+        reloaded = threading.Event()
+        self.addCleanup(reloaded.set)
+        self.proxy.disturb = lambda request: 502 if is_second_part(request) and reloaded.wait(DEADLINE_S) else None
+        self.open("files", path=self.prefix)
+        self.browser.drop(write_random(self.local / "large", SEVERAL_PARTS_MIB))
+        self.until("the first part is stored", lambda: any(map(is_second_part, self.proxy.requests)))
+        self.browser.command("/refresh")
+        self.until("the parts are removed", lambda: not has_unfinished_uploads())
+
     def test_failed_upload_says_why_and_can_be_repeated(self) -> None:
         self.proxy.disturb = lambda request: 413 if request.method == "PUT" else None
         self.open("files", path=self.prefix)

@@ -46,6 +46,25 @@ fn declarations_are_applied_but_delete_and_enable_nothing() {
 }
 
 #[test]
+fn console_shows_the_disks_and_backups_to_a_declared_administrator() {
+    Hosts::with(1, |hosts| {
+        let key = r#"[{ id = "ann", secret_file = "/srv/secret", administrator = true }]"#;
+        hosts.run(1, &format!("{FUNCTIONS}echo 0123456789abcdef >/srv/secret; CAIRN_S3_KEYS='{key}' serve --console"));
+        hosts.run(
+            1,
+            r#"curl -sf --noproxy '*' -d '{"id": "ann", "secret": "0123456789abcdef"}' 127.0.0.1:9001/api/session |
+            sed 's/.*"token":"\([^"]*\).*/Authorization: Bearer \1/' >/tmp/header"#,
+        );
+        for text in [r#""/mnt/disk1""#, r#""metadata_backups":\[{[^]]*"age_s":[0-9]"#] {
+            hosts.wait_until(
+                1,
+                &format!("curl -sf --noproxy '*' -H @/tmp/header 127.0.0.1:9001/api/overview | grep '{text}'"),
+            );
+        }
+    });
+}
+
+#[test]
 fn invalid_declarations_are_refused_before_a_disk_is_changed() {
     Hosts::with(1, |hosts| {
         hosts.run(1, "echo hunter2 >/srv/short; echo hunter2-0123456789 >/srv/long");

@@ -1,0 +1,83 @@
+//! Keeps new names usable in a mount with directories, where a file and a directory cannot share a name.
+//!
+//! The checks cover only what the user may list. They precede the change, so a concurrent writer can still create both
+//! keys; a mount then shows the file under another name.
+
+use cairn_client::{ClientError, CommitOptions, CommitTarget};
+use cairn_proto::records::{DELIMITER, Key, Precondition, prefix_pattern};
+use cairn_proto::security::Right;
+use cairn_s3::for_console::new_attributes;
+
+use crate::call::User;
+use crate::clock::{now_ms, time_of};
+use crate::error::{Code, Error, Result};
+
+/// Fails if the new file or directory `key` would hide a file or be hidden by a directory. Returns the directories
+/// above it that do not exist, the deepest first.
+pub(super) async fn check(user: &User, key: &Key) -> Result<Vec<Key>> {
+    let name = key.as_str().strip_suffix(DELIMITER);
+    if let Some(name) = name {
+        check_no_file(user, name).await?;
+    } else if has_keys(user, &format!("{key}{DELIMITER}")).await? == Some(true) {
+        return Err(Code::Refused.because(format!("a directory is named {:?}; choose another name", key.as_str())));
+    }
+    let (name, mut missing) = (name.unwrap_or(key.as_str()), Vec::new());
+    for (end, _) in name.rmatch_indices(DELIMITER) {
+        let directory = &name[..=end];
+        if has_keys(user, directory).await? != Some(false) {
+            break;
+        }
+        check_no_file(user, &name[..end]).await?;
+        missing.push(Key::try_from(directory)?);
+    }
+    Ok(missing)
+}
+
+/// Runs [`check`], and creates the missing directories above `key`. Without its marker, a directory has no owner or
+/// time, and is no bucket.
+pub(super) async fn prepare(user: &User, key: &Key) -> Result<()> {
+    let missing = check(user, key).await?;
+    for marker in missing.into_iter().rev().filter(|marker| user.account.expects(Right::Write, marker.as_str())) {
+        match create_marker(user, marker.clone()).await {
+            // The files of one directory are uploaded concurrently.
+            Err(ClientError::KeyExists { .. }) if user.client.view().entry(&marker).await?.is_some() => {}
+            Err(ClientError::KeyExists { .. }) => return Err(is_file(marker.as_str().trim_end_matches(DELIMITER))),
+            created => created?,
+        }
+    }
+    Ok(())
+}
+
+/// Creates a directory, unless it or a file of its name exists. At the top level it is a bucket.
+pub(super) async fn create_marker(user: &User, key: Key) -> std::result::Result<(), ClientError> {
+    let mut options = CommitOptions::default();
+    options.anchoring.excludes_namesake = true;
+    let (writer, precondition) = (user.client.writer(key.clone(), Precondition::Absent, None), Precondition::Absent);
+    let target = CommitTarget { attributes: new_attributes(&key, time_of(now_ms())), key, precondition, options };
+    writer.commit_to(target).await.map(drop)
+}
+
+/// Returns whether a key begins with `directory`, or `None` if the user may not know.
+async fn has_keys(user: &User, directory: &str) -> Result<Option<bool>> {
+    if !user.account.expects(Right::List, directory) {
+        return Ok(None);
+    }
+    // No key is longer than the longest key.
+    if Key::try_from(directory).is_err() {
+        return Ok(Some(false));
+    }
+    let page = user.client.view().list(&prefix_pattern(directory), None, 1).await?;
+    Ok(Some(!page.keys.is_empty()))
+}
+
+async fn check_no_file(user: &User, name: &str) -> Result<()> {
+    let is_file_name = !name.ends_with(DELIMITER) && user.account.expects(Right::List, name);
+    match Key::try_from(name) {
+        Ok(key) if is_file_name && user.client.view().entry(&key).await?.is_some() => Err(is_file(name)),
+        _ => Ok(()),
+    }
+}
+
+fn is_file(name: &str) -> Error {
+    Code::Refused.because(format!("{name:?} is a file or a link, not a directory; choose another name"))
+}
