@@ -37,7 +37,7 @@ use tls::ServerTls;
 const FIRST_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay before the credentials are checked again if no elected master responded.
 const CHECK_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Interval at which an idle gateway replaces an expired session.
+/// Interval at which an idle gateway replaces an expired session, and checks its credentials.
 const SESSION_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Time in which requests in flight may finish after a stop signal. It is below the stop timeouts of `cairn dev` and of
 /// the systemd unit.
@@ -50,17 +50,19 @@ pub async fn run(
     on_ready: impl FnOnce(Gateway, String),
     stop: impl Future<Output = ()>,
 ) -> Result<(), GatewayError> {
-    run_declaring(config, None, WritePath::default(), None, on_ready, stop).await
+    run_declaring(config, None, WritePath::default(), None, false, on_ready, stop).await
 }
 
 /// Like [`run`], but listens only once the cluster has the `declared` buckets and access keys. It writes
-/// over `write_path`, and also serves the `console`.
+/// over `write_path`, and also serves the `console`. If `is_supervised` is set, it fails whenever the masters refuse its
+/// credentials, so that its server reports the cause.
 #[doc(hidden)]
 pub async fn run_declaring(
     config: &GatewayConfig,
     declared: Option<Declared>,
     write_path: WritePath,
     console: Option<ConsolePlan>,
+    is_supervised: bool,
     on_ready: impl FnOnce(Gateway, String),
     stop: impl Future<Output = ()>,
 ) -> Result<(), GatewayError> {
@@ -71,7 +73,7 @@ pub async fn run_declaring(
     {
         tracing::warn!("{error}");
     }
-    let served = serve(config, declared, console, &client, on_ready, stop).await;
+    let served = serve(config, declared, console, is_supervised, &client, on_ready, stop).await;
     client.close().await;
     served
 }
@@ -80,6 +82,7 @@ async fn serve(
     config: &GatewayConfig,
     declared: Option<Declared>,
     console: Option<ConsolePlan>,
+    is_supervised: bool,
     client: &Client,
     on_ready: impl FnOnce(Gateway, String),
     stop: impl Future<Output = ()>,
@@ -135,6 +138,7 @@ async fn serve(
                 Ok(())
             }
             Err(refused) = checked => Err(refused),
+            revoked = Box::pin(wait_for_revocation(&gateway)), if is_supervised => Err(revoked.into()),
             never = expiry => never,
         }
     };
@@ -163,6 +167,16 @@ async fn keep_session_open(client: &Client) {
             tracing::debug!(%error, "cannot open a session; retrying");
         }
         sleep(SESSION_CHECK_INTERVAL).await;
+    }
+}
+
+/// Returns once the gateway's own access key is disabled or has expired.
+async fn wait_for_revocation(gateway: &Gateway) -> ClientError {
+    loop {
+        sleep(SESSION_CHECK_INTERVAL).await;
+        if let Err(error @ ClientError::NotAuthenticated { .. }) = gateway.check_ready().await {
+            return error;
+        }
     }
 }
 

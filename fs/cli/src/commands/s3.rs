@@ -51,7 +51,7 @@ impl S3Arguments {
     #[cfg(feature = "s3")]
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         use cairn_daemon::config_file::gateway::GatewayFile;
-        use cairn_daemon::process::{StopSignals, notify_ready, prepare_process};
+        use cairn_daemon::process::{StopSignals, is_supervised, notify_ready, prepare_process};
         use cairn_daemon::startup_checks;
         use cairn_monitoring::{GatewayMonitor, HttpServer};
 
@@ -77,9 +77,10 @@ impl S3Arguments {
             notify_ready();
         };
         let console = cairn_s3::for_console::ConsolePlan { settings: console, start: cairn_console::start };
-        Box::pin(cairn_s3::run_declaring(&config, declared, write_path, Some(console), on_ready, signals.first()))
-            .await
-            .map_err(cairn_daemon::gateway_failure)?;
+        let stop = signals.first();
+        let run =
+            cairn_s3::run_declaring(&config, declared, write_path, Some(console), is_supervised(), on_ready, stop);
+        Box::pin(run).await.map_err(cairn_daemon::gateway_failure)?;
         Ok(ExitStatus::Done)
     }
 

@@ -58,12 +58,14 @@ fn raise_open_file_limit() -> Result<(), Failure> {
 
 /// Reports that this daemon is ready to serve. Does nothing without a service manager.
 pub fn notify_ready() {
-    let sent = if std::env::var_os(NOTIFY_STDOUT).is_some() {
-        io::stdout().write_all(b"READY=1\n")
-    } else {
-        sd_notify::notify(&[NotifyState::Ready])
-    };
+    let sent =
+        if is_supervised() { io::stdout().write_all(b"READY=1\n") } else { sd_notify::notify(&[NotifyState::Ready]) };
     if let Err(error) = sent {
         tracing::warn!(%error, "cannot notify the service manager of readiness; it may stop this daemon");
     }
+}
+
+/// Returns whether `cairn server` has started this process.
+pub fn is_supervised() -> bool {
+    std::env::var_os(NOTIFY_STDOUT).is_some()
 }

@@ -32,7 +32,12 @@ impl Caller {
         // The sender is not authenticated yet, so only the log gets the cause, which names the masters.
         let unavailable = |error: ClientError| {
             tracing::debug!(%error, %remote, "cannot look up an access key");
-            no_elected_master()
+            match error {
+                ClientError::NotAuthenticated { .. } => {
+                    s3_error!(ServiceUnavailable, "the masters refuse the gateway's own access key; see its /readyz")
+                }
+                _ => no_elected_master(),
+            }
         };
         let found = client.s3_secret_of_signer(id).await.map_err(unavailable)?;
         let key = Arc::new(found.key.ok_or_else(unknown)?);

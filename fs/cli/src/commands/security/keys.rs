@@ -1,14 +1,18 @@
 use cairn_client::Client;
 use cairn_master::format_time;
 use cairn_proto::ids::AccessKeyId;
-use cairn_proto::wire::{AccessKey, Grant, ListAccessKeysResponse};
-use cairn_report::{ExitStatus, Failure, id_text};
+use cairn_proto::security::Peer;
+use cairn_proto::wire::{AccessKey, ClientStatus, Grant, ListAccessKeysResponse};
+use cairn_report::{ExitStatus, Failure, escape, id_text};
 use clap::Args;
 use serde::Serialize;
 
 use super::expiry::Expiry;
 use crate::connection::ClusterArguments;
 use crate::output::{console, plain_table};
+
+/// Maximum number of clients that a warning names.
+const MAX_NAMED_CLIENTS: usize = 10;
 
 /// Arguments of `cairn access-key list`.
 #[derive(Debug, Args)]
@@ -137,7 +141,12 @@ impl ChangeArguments {
             if let Some(expiry) = expires {
                 key.expires_at_ms = Some(expiry.resolve(client).await?);
             }
+            // This client may lose its own rights with the change.
+            let users = if disabled { running_users(client, &key).await } else { None };
             client.put_access_key(key.clone()).await?;
+            if let Some(users) = users {
+                console::warning(format_args!("these clients use the access key, and stop working: {users}"));
+            }
             Ok(key)
         };
         let key = self.cluster.with_client("access-key", change).await?;
@@ -146,6 +155,21 @@ impl ChangeArguments {
         console::line(format_args!("{} ({}) is {state}{}", key.name, key_id(&key), until.unwrap_or_default()))?;
         Ok(ExitStatus::Done)
     }
+}
+
+/// Describes the first other clients that are connected with `key`, if there are any.
+async fn running_users(client: &Client, key: &AccessKey) -> Option<String> {
+    let id = AccessKeyId::from_wire(&key.id).ok()?;
+    let identity = if id == Peer::ADMINISTRATOR_KEY { Peer::Administrator } else { Peer::Key(id) }.name()?;
+    // A revocation must not depend on this listing, which older masters lack.
+    let clients =
+        client.clients().await.inspect_err(|error| tracing::debug!(%error, "cannot list the clients")).ok()?;
+    let own = client.session_ids().borrow().map(|session| session.0);
+    let mut users = clients.iter().filter(|user| user.identity == identity && Some(user.session) != own);
+    let describe = |user: &ClientStatus| format!("{} on {}", escape(&user.purpose, &[]), console::name(&user.host));
+    let named: Vec<String> = users.by_ref().take(MAX_NAMED_CLIENTS).map(describe).collect();
+    let more = if users.next().is_some() { " and others" } else { "" };
+    (!named.is_empty()).then(|| format!("{}{more}", named.join(", ")))
 }
 
 impl EnableArguments {

@@ -60,3 +60,23 @@ fn certificate_that_expires_soon_degrades_the_health_until_it_is_renewed() {
         hosts.wait_until(1, "cairn status --json >/tmp/status && ! grep certificate_expiring /tmp/status");
     });
 }
+
+#[test]
+fn gateway_with_a_disabled_access_key_degrades_the_health() {
+    Hosts::with(1, |hosts| {
+        hosts.set_masters(1, "127.0.0.1:7001");
+        hosts.run(
+            1,
+            "cd /srv; cairn security init security; start --s3 --security security /mnt/disk1
+            first='--access-key security/administrator.pem'; cairn ready --wait $first
+            cairn access-key create ann --administrator --authority security/authority.pem $first
+            echo 'access_key = \"/srv/ann.pem\"' >>/etc/cairn/cairn.toml",
+        );
+        hosts.wait_until(1, "cairn client list | grep -i s3");
+        hosts.run(1, "cairn access-key disable administrator.cairn 2>&1 | grep -i 'stop working: .*s3'");
+        wait_for_status(hosts, " degraded.*s3 has exited: .*disabled");
+        hosts.run(1, "cairn access-key enable administrator.cairn");
+        hosts.wait_until(1, "status=$(cairn status) && [[ $status != *'s3 has exited'* ]]");
+        hosts.run(1, "curl -sf --noproxy '*' http://127.0.0.1:7092/readyz");
+    });
+}
