@@ -1,7 +1,6 @@
 //! The master of one disk. It runs while the disk holds a member of the group, or is invited to add one.
 
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use cairn_master::plan::{ServerDisk, master_name};
@@ -49,8 +48,6 @@ pub(crate) struct Master<'a> {
     claim: Mutex<Option<Claim<'a>>>,
     /// The id of the directory whose master was killed because it is no member.
     expelled: Mutex<Option<String>>,
-    /// The highest Raft id that this disk has had. The status omits the ids of removed members, which stay taken.
-    highest_id: AtomicU64,
 }
 
 impl Daemon for Master<'_> {
@@ -100,8 +97,8 @@ impl Daemon for Master<'_> {
 
 impl<'a> Master<'a> {
     pub(crate) fn new(state: &'a ServerState, views: &'a Views, ports: &'a MasterPorts<'a>, number: u16) -> Self {
-        let (claim, expelled, highest_id) = Default::default();
-        Self { state, views, ports, number, claim, expelled, highest_id }
+        let (claim, expelled) = Default::default();
+        Self { state, views, ports, number, claim, expelled }
     }
 
     fn node_name(&self) -> String {
@@ -118,18 +115,17 @@ impl<'a> Master<'a> {
         if identity.as_ref().is_none_or(|it| it.cluster.is_none() && it.master == FOUNDER_ID) && self.is_founder() {
             return self.check_cluster_is_new().await.map(|()| Some(Start::Found));
         }
-        if let Some(identity) = identity {
-            self.highest_id.fetch_max(identity.master, Ordering::Relaxed);
-            if self.keep_or_discard(disk, &identity).await? {
-                return Ok(Some(Start::Resume(identity.master)));
-            }
+        if let Some(identity) = identity
+            && self.keep_or_discard(disk, &identity).await?
+        {
+            return Ok(Some(Start::Resume(identity.master)));
         }
         let Some(view) = self.views.borrow().clone() else { return Ok(None) };
         if view.invited == Some(self.number) {
             // The directory may have lost only its identity file.
             master_directory::set_aside(disk).await?;
             let ids = view.status.masters.iter().map(|member| member.id);
-            return Ok(Some(Start::Join(ids.fold(self.highest_id.load(Ordering::Relaxed), u64::max) + 1)));
+            return Ok(Some(Start::Join(ids.fold(view.status.highest_master, u64::max) + 1)));
         }
         self.remove_predecessor(&view.status).await?;
         master_directory::delete_expired(disk).await?;

@@ -177,6 +177,7 @@ impl LeaderState {
             plan: None,
             host_faults: Vec::new(),
             refuses_clients: self.guard.refuses_clients(),
+            highest_master: self.context.ledger.highest_master(),
             space: figures.space.map(|space| space.accounts()),
             counting,
             counts_age_s,

@@ -72,3 +72,12 @@ fn all_disks_with_masters_are_retired_together() {
         hosts.run(1, COMPARE);
     });
 }
+
+#[test]
+fn successor_of_the_newest_master_starts_with_an_unused_id() {
+    with_three_masters(|hosts| {
+        hosts.run(1, "stop; rm -r /mnt/disk3/*; cairn server replace-disk --force /mnt/disk3; start /mnt/disk{1..4}");
+        hosts.wait_for_log(1, "master 4 is a member of the group");
+        hosts.run(1, "! grep 'was used before' $LOG");
+    });
+}
