@@ -131,7 +131,7 @@ enum Command {
     Recode(files::RecodeArguments),
     /// Print changes to keys until interrupted
     Watch(files::WatchArguments),
-    /// Back up files to a directory, or restore them
+    /// Back up files to a directory or an S3 bucket, or restore them
     ///
     /// A backup includes the key-value entries. To back up the masters' metadata, use `cairn master backup`.
     Backup(backup::BackupArguments),

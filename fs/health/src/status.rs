@@ -175,8 +175,8 @@ pub fn older_state_text(older: &OlderState) -> String {
     format!(
         "The metadata is outdated: {why}.\n\
          {effect}\n\
-         Either start the masters with their latest data, or recover the newer files (run cairn orphans list and\n\
-         cairn orphans adopt --all) and permanently delete the rest: cairn master accept-older-state --yes"
+         If the masters' latest data still exists, start them with it. Otherwise recover the newer files (run\n\
+         cairn orphans list and cairn orphans adopt --all), and permanently delete the rest: cairn orphans delete --yes"
     )
 }
 

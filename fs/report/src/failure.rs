@@ -185,7 +185,7 @@ impl Failure {
 
     /// Formats the error for the user, with the next step and with private keys redacted.
     pub fn report(&self, subject: &str) -> String {
-        let line = match self.next_step() {
+        let line = match self.next_step().filter(|step| !self.to_string().ends_with(step)) {
             Some(step) => format!("cairn: {subject}: {self} ({step})"),
             None => format!("cairn: {subject}: {self}"),
         };

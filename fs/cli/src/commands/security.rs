@@ -73,8 +73,8 @@ impl InitArguments {
         let files = CredentialsDirectory::at(self.directory);
         files.create()?;
         console::line(format_args!(
-            "{}  for the masters:  credentials = \"...\" in master.toml\n\
-             {}  for the nodes:  credentials = \"...\" in node.toml\n\
+            "{}  for the masters:  cairn server --security DIR, or credentials in master.toml\n\
+             {}  for the nodes:  cairn server --security DIR, or credentials in node.toml\n\
              {}  for administrators:  --access-key FILE\n\
              {}  signs access keys:  keep it on a host that runs no daemon",
             files.master().display(),

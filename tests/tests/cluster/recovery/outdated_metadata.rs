@@ -86,7 +86,7 @@ fn rolled_back_masters_delete_nothing_until_accepted() {
     let ready = cluster.run(&["ready"]).expect_code(5);
     assert!(ready.stderr.contains("metadata is outdated"), "{ready}");
     let refused = cluster.run(&["put", older[0].path.to_str().unwrap(), "new"]).expect_code(5);
-    assert!(refused.stderr.contains("cairn status"), "{refused}");
+    assert_eq!(refused.stderr.matches("cairn status").count(), 1, "{refused}");
     let listing = cluster.run(&["ls"]).expect_code(5);
     assert!(listing.stderr.contains("metadata is outdated"), "{listing}");
     assert!(!cluster.run(&["master", "remove", "3"]).succeeded());
@@ -100,7 +100,7 @@ fn rolled_back_masters_delete_nothing_until_accepted() {
     }
 
     let asked = cluster.run(&["master", "accept-older-state"]).expect_success().text();
-    assert!(asked.contains("accept-older-state --yes"), "{asked}");
+    assert!(asked.contains("cairn orphans delete --yes"), "{asked}");
     assert!(later.iter().all(|file| asked.contains(&file.name)), "{asked}");
     let undecided = cluster.run(&["ready"]).expect_code(5);
     assert!(undecided.stderr.contains("metadata is outdated"), "{undecided}");
