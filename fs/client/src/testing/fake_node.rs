@@ -38,7 +38,7 @@ pub(crate) enum NodeFault {
     DropsRelayedCells,
     /// A stream of rows hangs after its first message; all other requests are served.
     StallsRows,
-    /// The node cannot relay rows, as up to 0.6.0.
+    /// The node cannot relay rows, as up to 0.5.0.
     PredatesRows,
     /// Whole frames are sent instead of slices, as before 0.4.0.
     IgnoresSlices,
