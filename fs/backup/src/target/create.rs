@@ -67,7 +67,7 @@ impl Target {
         client.view().list(&scope.pattern(), None, 1).await?;
         let (run, parent) = self.begin(cluster, client.observed_index(), options).await?;
         self.refuse_own_cluster(client, run).await?;
-        let reusable = reusable::find(self, run, parent.filter(|_| !options.is_full)).await?;
+        let reusable = reusable::find(self, run, parent, options.is_full).await?;
 
         let (packer, files) = (Packer::new(self, run, reusable), temporary_file()?);
         let mut list = ListWriter::in_file(&files, scratch, &cluster.to_string(), scope)?;

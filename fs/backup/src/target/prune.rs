@@ -1,6 +1,6 @@
 //! Deletes a target's expired backups, and the objects that only they need.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use futures_util::{StreamExt, stream};
 
@@ -23,8 +23,16 @@ impl Target {
         let first = first_kept(retained, found.iter().map(|found| found.run.number));
 
         // A listing is not atomic. Only one that starts after the highest number was seen has every confirmed backup.
-        let (expired, kept): (Vec<RunId>, Vec<RunId>) =
+        let (expired, kept): (BTreeSet<RunId>, BTreeSet<RunId>) =
             self.runs().await?.into_iter().map(|(run, _)| run).partition(|run| run.number < first);
+        if let Some(Found { run, .. }) = found.iter().find(|it| it.run.number >= first && !kept.contains(&it.run)) {
+            let why = format!(
+                "nothing was deleted: the target has stopped listing {}; repeat the command, and check the target \
+                 unless another prune was running",
+                run.manifest()
+            );
+            return Err(BackupError::NotReady(why));
+        }
         let needed = self.needed_packs(kept).await?.map_err(|damage| {
             let remedy = damage.local_remedy().unwrap_or("restore it, or delete that backup's object under lists/");
             self.error(format!("nothing was deleted: {damage}, so the data of its backup is unknown; {remedy}"))
@@ -35,7 +43,7 @@ impl Target {
         let (unneeded, listed): (Vec<String>, Vec<Listed>) =
             packs.map(|(id, listed)| (id.object(), listed)).chain(parts).unzip();
 
-        let manifests: Vec<String> = expired.into_iter().map(RunId::manifest).collect();
+        let manifests: Vec<String> = expired.into_iter().rev().map(RunId::manifest).collect();
         if deletes {
             // Manifests go first, so that a crash leaves no backup without its data.
             self.delete(&manifests).await?;
@@ -83,7 +91,7 @@ impl Target {
         Ok(lowest)
     }
 
-    async fn needed_packs(&self, kept: Vec<RunId>) -> Fetched<HashSet<PackId>> {
+    async fn needed_packs(&self, kept: BTreeSet<RunId>) -> Fetched<HashSet<PackId>> {
         let read = async |run| self.packs_of(&intact!(self.backup(run).await)).await;
         let (mut named, mut needed) =
             (stream::iter(kept).map(read).buffer_unordered(CONCURRENT_REQUESTS), HashSet::new());

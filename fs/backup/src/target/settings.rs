@@ -21,6 +21,8 @@ use crate::restore::RestoreProblem;
 const CONFLICT_MESSAGE: &str = "the setting exists and differs from the backup; replace it with --overwrite";
 const FIRST_ADMINISTRATOR_MESSAGE: &str = "administrator.pem was disabled or had an expiry in the backup, and \
     that is not restored; if this cluster has the old credentials, run: cairn access-key disable administrator.cairn";
+const FIRST_SECRET_MESSAGE: &str = "the S3 secret of administrator.cairn is not restored; if S3 clients use it, run: \
+    cairn access-key s3-secret administrator.cairn";
 const NAMESAKE_MESSAGE: &str =
     "but another one has the same name; see cairn access-key list, and disable the one that you do not need by its id";
 
@@ -63,7 +65,12 @@ impl SavedSettings {
     }
 
     async fn read_cluster(client: &Client) -> Result<Self, ClientError> {
-        let (mut settings, listing) = (BTreeMap::new(), client.access_key_listing().await?);
+        let (mut settings, mut listing) = (BTreeMap::new(), client.access_key_listing().await?);
+        // The masters list the first administrator only once its record has changed.
+        let first = AccessKey::of_initial_administrator();
+        if listing.ids_with_s3_secret.contains(&first.id) && listing.keys.iter().all(|key| key.id != first.id) {
+            listing.keys.push(first);
+        }
         for key in listing.keys {
             let id = AccessKeyId::from_wire(&key.id).map_err(|error| ClientError::protocol("master", error))?;
             let has_secret = listing.ids_with_s3_secret.contains(&key.id);
@@ -111,18 +118,18 @@ impl SavedSettings {
         mut on_problem: impl FnMut(RestoreProblem),
     ) -> Result<SettingCounts, BackupError> {
         let (existing, mut counts) = (Self::read_cluster(client).await?.0, SettingCounts::default());
+        let now_ms = client.access_key_listing().await?.now_ms;
         let only_in_cluster = existing.iter().filter(|(setting, _)| !self.0.contains_key(setting));
         let other_keys = only_in_cluster.filter_map(|((kind, _), message)| access_key(*kind, message));
         let other_names: BTreeSet<String> = other_keys.map(|key| key.name).collect();
         for (setting @ (kind, name), message) in &self.0 {
-            let key = access_key(*kind, message);
-            // The record of the first administrator would disable that of a cluster with new credentials.
-            if let Some(key) = key.as_ref().filter(|_| *name == Peer::ADMINISTRATOR_KEY.to_string()) {
-                if (key.disabled || key.expires_at_ms() > 0) && existing.get(setting) != Some(message) {
-                    notify(format_args!("backup restore: {FIRST_ADMINISTRATOR_MESSAGE}"));
+            if *kind == Kind::AccessKey && *name == Peer::ADMINISTRATOR_KEY.to_string() {
+                for warning in first_administrator_warnings(message, existing.get(setting)) {
+                    notify(format_args!("backup restore: {warning}"));
                 }
                 continue;
             }
+            let (key, message) = (access_key(*kind, message), &as_of(*kind, message, now_ms));
             let subject = match kind {
                 Kind::AccessKey => format!("access key {:?} ({name})", key.as_ref().map_or("", |key| &key.name)),
                 Kind::Quota => format!("quota of {name}"),
@@ -133,9 +140,7 @@ impl SavedSettings {
                     counts.present += 1;
                     continue;
                 }
-                Some(current) if !overwrite && !lacks_only_secret(*kind, current, message) => {
-                    RestoreProblem::Conflict(subject, CONFLICT_MESSAGE)
-                }
+                Some(_) if !overwrite => RestoreProblem::Conflict(subject, CONFLICT_MESSAGE),
                 current => match store(client, *kind, name, message, current.is_some()).await {
                     Ok(()) => {
                         counts.restored += 1;
@@ -170,10 +175,27 @@ fn access_key(kind: Kind, message: &[u8]) -> Option<AccessKey> {
     (kind == Kind::AccessKey).then(|| ImportS3KeyRequest::decode(message).ok()?.key)?
 }
 
-/// Returns true for an access key that an interrupted restore has left without its secret.
-fn lacks_only_secret(kind: Kind, current: &[u8], saved: &[u8]) -> bool {
-    let without_secret = |saved| ImportS3KeyRequest { secret: String::new(), ..saved }.encode_to_vec();
-    kind == Kind::AccessKey && ImportS3KeyRequest::decode(saved).is_ok_and(|saved| without_secret(saved) == current)
+/// Disables an access key that has expired by `now_ms`, as the masters do. They refuse to store it otherwise.
+fn as_of(kind: Kind, message: &[u8], now_ms: u64) -> Vec<u8> {
+    match ImportS3KeyRequest::decode(message) {
+        Ok(ImportS3KeyRequest { key: Some(key), imported_id, secret })
+            if kind == Kind::AccessKey && key.is_expired(now_ms) =>
+        {
+            ImportS3KeyRequest { key: Some(AccessKey { disabled: true, ..key }), imported_id, secret }.encode_to_vec()
+        }
+        _ => message.to_vec(),
+    }
+}
+
+/// Returns the warnings about the saved `message` of the first administrator, which is never restored: its record would
+/// disable that of a cluster with new credentials, and its S3 secret may have been revoked.
+fn first_administrator_warnings(message: &[u8], current: Option<&Vec<u8>>) -> Vec<&'static str> {
+    let decode = |message: &[u8]| ImportS3KeyRequest::decode(message).unwrap_or_default();
+    let (saved, current) = (decode(message), current.map(|current| decode(current)).unwrap_or_default());
+    let is_limited = saved.key.as_ref().is_some_and(|key| key.disabled || key.expires_at_ms() > 0);
+    let limit = (is_limited && saved.key != current.key).then_some(FIRST_ADMINISTRATOR_MESSAGE);
+    let secret = (!saved.secret.is_empty() && saved.secret != current.secret).then_some(FIRST_SECRET_MESSAGE);
+    limit.into_iter().chain(secret).collect()
 }
 
 async fn store(client: &Client, kind: Kind, name: &str, message: &[u8], exists: bool) -> Result<(), ClientError> {
@@ -204,4 +226,12 @@ fn only_an_old_master_may_leave_settings_out_of_a_backup() {
     assert_eq!(listed("a master does not support it; upgrade all masters"), Ok(Vec::new()));
     assert_eq!(listed("the elected master does not support it; upgrade all masters"), Ok(Vec::new()));
     listed("the group is changing").unwrap_err();
+}
+
+#[test]
+fn access_key_that_expired_after_the_backup_returns_disabled() {
+    let key = Some(AccessKey { expires_at_ms: Some(10), ..AccessKey::default() });
+    let saved = ImportS3KeyRequest { key, ..ImportS3KeyRequest::default() }.encode_to_vec();
+    assert_eq!(as_of(Kind::AccessKey, &saved, 9), saved);
+    assert!(access_key(Kind::AccessKey, &as_of(Kind::AccessKey, &saved, 11)).unwrap().disabled);
 }

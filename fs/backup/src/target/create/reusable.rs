@@ -18,9 +18,15 @@ use crate::target::table::{Table, read_lines, temporary_file, write_lines};
 /// Number of unneeded bytes at which a pack is no longer reused.
 const MAX_UNUSED_BYTES: u64 = PACK_BYTES as u64 / 2;
 
-pub(super) async fn find(target: &Target, run: RunId, parent: Option<Backup>) -> Result<Reusable, BackupError> {
+/// A full run inherits nothing, and downloads the packs of an interrupted one to check them.
+pub(super) async fn find(
+    target: &Target,
+    run: RunId,
+    parent: Option<Backup>,
+    is_full: bool,
+) -> Result<Reusable, BackupError> {
     let listed = target.packs().await?;
-    let inherited = match &parent {
+    let inherited = match &parent.filter(|_| !is_full) {
         Some(parent) => inherit(target, parent, &listed).await?.inspect_err(|damage| report(target, damage)).ok(),
         None => None,
     };
@@ -33,8 +39,13 @@ pub(super) async fn find(target: &Target, run: RunId, parent: Option<Backup>) ->
         pieces.push(line?.get(POSITION_LENGTH + 1..).unwrap_or_default().to_owned())?;
     }
     let interrupted = listed.iter().filter(|(id, _)| id.run.number == run.number);
-    let read =
-        async |(id, listed): (&PackId, &Listed)| (*id, listed.clone(), pieces_of(target, *id, listed.size).await);
+    let checked_pieces = async |id: PackId, size: u64| {
+        if is_full {
+            intact!(target.check_pack(id).await);
+        }
+        pieces_of(target, id, size).await
+    };
+    let read = async |(id, listed): (&PackId, &Listed)| (*id, listed.clone(), checked_pieces(*id, listed.size).await);
     let mut indexes = stream::iter(interrupted).map(read).buffer_unordered(CONCURRENT_REQUESTS);
     while let Some((id, Listed { size, etag, .. }, index)) = indexes.next().await {
         // No backup needs such a pack yet, so its damage harms nothing.

@@ -116,6 +116,7 @@ impl Transport {
     }
 
     async fn exchange(&self, request: HttpRequest) -> Result<HttpResponse, Fault> {
+        let is_listing = request.uri().query().is_some_and(|query| query.contains("list-type=2"));
         let mut response = self.send(request).await?;
         let expected = response.content_length().and_then(|length| usize::try_from(length).ok()).unwrap_or(0);
         let mut body = BytesMut::with_capacity(expected.min(MAX_RESPONSE_BYTES));
@@ -132,8 +133,16 @@ impl Transport {
         if !response.status().is_success() {
             return Err(Fault::of_response(response.status(), &body));
         }
+        if is_listing && !is_valid_listing(&String::from_utf8_lossy(&body)) {
+            return Err(Fault::Network("the response to a listing is not a page of objects".to_owned()));
+        }
         Ok(http::Response::from(response).map(|_| body.freeze().into()))
     }
+}
+
+/// The S3 library takes any other document for an empty bucket, and a page without a token for the last one.
+fn is_valid_listing(body: &str) -> bool {
+    body.contains("<ListBucket") && (!body.contains("<IsTruncated>true<") || body.contains("<NextContinuationToken>"))
 }
 
 impl std::fmt::Debug for Transport {
@@ -153,4 +162,12 @@ impl HttpConnector for Transport {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
         Ok(HttpClient::new(self.clone()))
     }
+}
+
+#[test]
+fn other_documents_and_pages_without_a_continuation_are_no_listings() {
+    let page = |fields: &str| is_valid_listing(&format!("<ListBucketResult>{fields}</ListBucketResult>"));
+    assert!(page("") && page("<IsTruncated>true</IsTruncated><NextContinuationToken>a</NextContinuationToken>"));
+    assert!(!page("<IsTruncated>true</IsTruncated>"));
+    assert!(!is_valid_listing("<html>Maintenance</html>") && !is_valid_listing("<Error><Code>A</Code></Error>"));
 }

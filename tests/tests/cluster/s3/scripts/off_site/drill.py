@@ -86,6 +86,7 @@ class ToCairn(unittest.TestCase):
         Upload(s3, "records", "deleted").put_all([content(PART), b"end"]).complete()
         s3.delete_object(Bucket="records", Key="deleted")
         source("access-key", "enable", "administrator.cairn", "--expires", "1d")
+        source("access-key", "s3-secret", "administrator.cairn")
         source("quota", "set", "records/", "--bytes", "1GiB")
         source("snapshot", "schedule", "daily", "--every", "1d", "--keep", 3)
         return printed_key(source("access-key", "create", "reader", "--all", "records/", "--s3", "--json"))
@@ -109,8 +110,12 @@ class ToCairn(unittest.TestCase):
         self.assertIn("another one has the same name", shell(commands, {"/etc/cairn": SAFE}))
         again = ["backup", "restore", "s3://vault/site", "--target-config", config, "--settings"]
         source(*again, saying="administrator.pem was disabled or had an expiry")
+        source(*again, saying="the S3 secret of administrator.cairn is not restored")
         reader, before = json.loads((SAFE / "before").read_text())
         self.assertEqual(describe_all(AccessKey(*reader)).split("), "), before.split("), "))
+
+        source("access-key", "s3-secret", reader[0], "--remove")
+        source(*again, code=4, saying="reader.*differs from the backup")
 
         create = ["backup", "create", "s3://vault/site", "--target-config", config, "--json"]
         source(*create, code=1, saying="another cluster")

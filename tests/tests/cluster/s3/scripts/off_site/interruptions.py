@@ -108,3 +108,30 @@ class Interruptions(TargetTest):
         self.backup("prune", "--keep", 1, "--yes")
         self.backup("verify")
         self.assert_restores()
+
+    def test_prune_deletes_nothing_if_a_listing_omits_the_kept_backups(self) -> None:
+        for _ in range(2):
+            self.backup("create")
+        manifests = {key: self.get(key) for key in self.objects("lists")}
+        packs, listings = self.objects("packs"), itertools.count()
+
+        def hide_manifests(data: bytes) -> bool:
+            if b"list-type=2" in data and b"lists" in data and next(listings) == 1:
+                for key in manifests:
+                    self.s3.delete_object(Bucket=self.bucket, Key=key)
+            return True
+
+        self.link.on_request = hide_manifests
+        self.backup("prune", "--keep", 1, "--yes", code=5, saying="nothing was deleted")
+        self.assertEqual(self.objects("packs"), packs)
+
+    def test_full_run_does_not_resume_with_a_changed_pack(self) -> None:
+        earlier = self.objects("packs")
+        self.store_random({"second": 100_000})
+        suspended, _ = self.suspend("create", "PUT lists/")
+        suspended.kill()
+        suspended.communicate()
+        [pack] = set(self.objects("packs")) - set(earlier)
+        self.s3.put_object(Bucket=self.bucket, Key=pack, Body=bytes(1000) + self.get(pack)[1000:])
+        self.backup("create", "--full")
+        self.assert_restores()
