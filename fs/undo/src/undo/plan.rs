@@ -123,7 +123,10 @@ impl Plan {
     fn keep_used_directories(&mut self, events: &Events) -> Vec<Key> {
         let vacated = self.vacated();
         let exists = |key: &Key| events.of_key(key).next_back().is_some_and(|last| last.after.is_some());
-        let remaining = events.by_key.keys().filter(|key| exists(key) && !vacated.contains(*key));
+        let sources = self.actions.iter().filter_map(Action::source).filter(|source| is_marker(source));
+        let moved: HashSet<String> = sources.map(Key::to_string).collect();
+        let is_carried = |key: &Key| parent_markers(key.as_str()).any(|marker| moved.contains(marker));
+        let remaining = events.by_key.keys().filter(|key| exists(key) && !vacated.contains(*key) && !is_carried(key));
         let used: HashSet<&str> = remaining.flat_map(|key| parent_markers(key.as_str())).collect();
         let kept = self.actions.extract_if(.., |action| action.deletes() && used.contains(action.key.as_str()));
         kept.map(|action| action.key).collect()
