@@ -19,7 +19,7 @@ const LINK_LIFETIMES_S = [["15 minutes", 900], ["1 hour", 3600], ["1 day", 86_40
 
 /** @typedef {import("./dom.js").Part} Part */
 /** @typedef {import("./widgets.js").Action} Action */
-/** @typedef {{key: string, blob?: string, size?: number, modified_ms: number | null, kind?: string}} Entry A file or a directory. */
+/** @typedef {{key: string, blob?: string | null, size?: number, modified_ms: number | null, kind?: string}} Entry A file or a directory. */
 /**
  * @typedef {object} Place The circumstances in which an entry is shown.
  * @property {string | null} at The earlier state, or null for the present.

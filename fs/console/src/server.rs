@@ -53,12 +53,14 @@ struct Console {
 }
 
 /// Creates the console of a gateway.
-pub fn start(ConsoleHost { client, config, s3_port, public_url }: ConsoleHost<'_>) -> Arc<dyn ConsoleHandler> {
+pub fn start(host: ConsoleHost<'_>) -> Arc<dyn ConsoleHandler> {
+    let ConsoleHost { client, config, s3_port, public_url, declared_ids } = host;
     let is_https = config.tls_certificate.is_some();
     let shared = Arc::new(Shared {
         accounts: Accounts::new(client.clone()),
         clients: Clients::new(client.clone()),
         s3: S3Address { public_url, is_https, port: s3_port, region: config.region.clone() },
+        declared_ids,
         client_timeout: config.client_timeout,
         searches: Semaphore::new(SEARCHES_LIMIT),
     });

@@ -91,6 +91,7 @@ async fn serve(
     // After its result, a fused future stays pending.
     let mut checked = pin!(check_credentials(&gateway, config).fuse());
     let mut stop = pin!(stop);
+    let declared_ids = declared.as_ref().map(Declared::key_ids).unwrap_or_default();
     if let Some(declared) = declared {
         // An application that finds the port open must also find its bucket and access key.
         let applied = async {
@@ -119,7 +120,8 @@ async fn serve(
         let listener = listener.bind_another(address).map_err(cannot_listen)?;
         let endpoint = format!("{scheme}://{}", listener.address().map_err(cannot_listen)?);
         tracing::info!(endpoint, "serving the console");
-        let host = ConsoleHost { client, config, s3_port: s3_address.port(), public_url: settings.public_url };
+        let host =
+            ConsoleHost { client, config, s3_port: s3_address.port(), public_url: settings.public_url, declared_ids };
         console_parts = Some((listener, start(host)));
     }
     let endpoint = format!("{scheme}://{s3_address}");

@@ -7,6 +7,7 @@ use cairn_proto::records::{
 use cairn_report::Failure;
 use cairn_undo::exact_point;
 use cairn_undo::object_versions::VersionsOf;
+use futures_util::TryFutureExt;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -40,7 +41,11 @@ pub(crate) async fn list(Call { user, input, .. }: Call) -> Reply {
     let at_text = if matches!(at, At::Past(Point::Snapshot(_))) { at_text } else { view.index().map(exact_point) };
     let (page, partial) = directory_page::read(&view, &user.account, &start, after.as_ref(), limit).await?;
     let directories = page.directories.iter().filter(|(key, _)| key.as_str() != UploadKey::ROOT).map(|(key, found)| {
-        json!({"key": key.as_str(), "modified_ms": found.marker.map(|it| reply::modified_ms(&it.entry.attributes))})
+        json!({
+            "key": key.as_str(),
+            "blob": found.marker.map(|it| it.entry.blob.to_string()),
+            "modified_ms": found.marker.map(|it| reply::modified_ms(&it.entry.attributes)),
+        })
     });
     let files = page.keys.iter().filter(|(key, _)| !key.as_str().ends_with(DELIMITER));
     let bucket = buckets::containing(&user, &prefix).await?;
@@ -81,8 +86,7 @@ struct NewDirectory {
 
 pub(crate) async fn create_directory(Call { user, mut input, .. }: Call) -> Reply {
     let key = input::directory_key(&input.document::<NewDirectory>().await?.key)?;
-    paths::prepare(&user, &key).await?;
-    paths::create_marker(&user, key).await?;
+    paths::with_directories(&user, &key, paths::create_marker(&user, key.clone()).err_into()).await?;
     Ok(reply::done())
 }
 
@@ -101,12 +105,15 @@ pub(crate) async fn rename(Call { user, mut input, .. }: Call) -> Reply {
         if to.as_str().starts_with(from.as_str()) {
             return Err(Code::Invalid.because("a directory cannot move into itself; choose another path"));
         }
-        paths::prepare(&user, &to).await?;
-        return match user.client.rename_directory_into(&from, &to, true, None).await? {
-            DirectoryChange::Done => Ok(reply::done()),
-            DirectoryChange::NotEmpty => Err(Code::Exists.because("a directory has that name; choose another one")),
-            DirectoryChange::TooLarge => Err(Failure::DirectoryTooLarge.into()),
+        check_directory(&user, &from, blob.as_deref()).await?;
+        let rename = async {
+            match user.client.rename_directory_into(&from, &to, true, None).await? {
+                DirectoryChange::Done => Ok(reply::done()),
+                DirectoryChange::NotEmpty => Err(Code::Exists.because("a directory has that name; choose another one")),
+                DirectoryChange::TooLarge => Err(Failure::DirectoryTooLarge.into()),
+            }
         };
+        return paths::with_directories(&user, &to, rename).await;
     }
     let (from, to, shown) =
         (input::file_key(&from)?, input::file_key(&to)?, input::parsed("blob", &required("blob", blob)?)?);
@@ -114,9 +121,24 @@ pub(crate) async fn rename(Call { user, mut input, .. }: Call) -> Reply {
     if user.open(&from, &At::Now).await?.entry().blob != shown {
         return Err(changed());
     }
-    paths::prepare(&user, &to).await?;
-    user.client.rename_into(&from, &to, true, None).await?;
+    paths::with_directories(&user, &to, user.client.rename_into(&from, &to, true, None).err_into()).await?;
     Ok(reply::done())
+}
+
+/// Fails unless the marker of `directory` has the blob that was `shown`. A directory without a marker has none.
+async fn check_directory(user: &User, directory: &Key, shown: Option<&str>) -> Result<()> {
+    let Some(shown) = input::blob(shown)? else { return Ok(()) };
+    match user.client.view().entry(directory).await? {
+        Some(marker) if marker.entry.blob == shown => Ok(()),
+        Some(_) => {
+            Err(Code::Changed.because("another directory has this name now; reload the page, and check it first"))
+        }
+        None => Err(directory_is_gone()),
+    }
+}
+
+fn directory_is_gone() -> Error {
+    Code::NotFound.because("the directory was renamed or deleted since it was shown; reload the page")
 }
 
 #[derive(Deserialize)]
@@ -129,7 +151,9 @@ struct Deletion {
 pub(crate) async fn delete(Call { user, mut input, .. }: Call) -> Reply {
     let Deletion { key, blob } = input.document().await?;
     let (deleted, done) = if key.ends_with(DELIMITER) {
-        delete_page(&user, &input::directory_key(&key)?).await?
+        let directory = input::directory_key(&key)?;
+        check_directory(&user, &directory, blob.as_deref()).await?;
+        delete_page(&user, &directory).await?
     } else {
         let shown = input::parsed("blob", &required("blob", blob)?)?;
         user.client.delete(&input::file_key(&key)?, Precondition::Blob(shown)).await?;
@@ -153,7 +177,7 @@ async fn delete_page(user: &User, directory: &Key) -> Result<(usize, bool)> {
         }
     }
     if keys.is_empty() {
-        return Err(Code::NotFound.because("the directory was renamed or deleted since it was shown; reload the page"));
+        return Err(directory_is_gone());
     }
     let is_marker = |(key, file): &(Key, StampedEntry)| key.as_str().ends_with(DELIMITER) && file.entry.size_bytes == 0;
     let (mut markers, files): (Vec<_>, Vec<_>) = keys.into_iter().partition(is_marker);

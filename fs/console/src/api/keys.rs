@@ -104,7 +104,14 @@ pub(crate) async fn rotate(mut call: Call) -> Reply {
     confirm(&call, &secret).await?;
     let (id, listing) = (input::parsed("id", &id)?, call.user.client.access_key_listing().await?);
     find(&listing, id)?;
-    issue_secret(&call.user, id, &s3_id(&listing, id)).await
+    let s3_id = s3_id(&listing, id);
+    if call.shared.declared_ids.contains(&s3_id) {
+        return Err(Code::Refused.because(
+            "the gateway's configuration declares this access key, and would restore the old secret at its next \
+             start; change its secret_file and restart the gateways, or disable the key",
+        ));
+    }
+    issue_secret(&call.user, id, &s3_id).await
 }
 
 #[derive(Deserialize)]

@@ -33,16 +33,35 @@ pub(super) async fn check(user: &User, key: &Key) -> Result<Vec<Key>> {
     Ok(missing)
 }
 
-/// Runs [`check`], and creates the missing directories above `key`. Without its marker, a directory has no owner or
-/// time, and is no bucket.
-pub(super) async fn prepare(user: &User, key: &Key) -> Result<()> {
+/// Runs [`check`], creates the missing directories above `key`, and then runs `change`. Removes them again if it fails.
+///
+/// Without its marker, a directory has no owner or time, and is no bucket.
+pub(super) async fn with_directories<T>(user: &User, key: &Key, change: impl Future<Output = Result<T>>) -> Result<T> {
+    let mut created = Vec::new();
+    let result = match create_directories(user, key, &mut created).await {
+        Ok(()) => Box::pin(change).await,
+        Err(error) => Err(error),
+    };
+    let removable = created.iter().rev().filter(|marker| user.account.expects(Right::Delete, marker.as_str()));
+    for marker in removable.filter(|_| result.is_err()) {
+        // The user needs the first error. A directory that another writer has filled stays.
+        if let Err(error) = user.client.remove_directory(marker).await {
+            tracing::warn!(%error, "cannot remove a directory that a failed action has created");
+            break;
+        }
+    }
+    result
+}
+
+async fn create_directories(user: &User, key: &Key, created: &mut Vec<Key>) -> Result<()> {
     let missing = check(user, key).await?;
     for marker in missing.into_iter().rev().filter(|marker| user.account.expects(Right::Write, marker.as_str())) {
         match create_marker(user, marker.clone()).await {
+            Ok(()) => created.push(marker),
             // The files of one directory are uploaded concurrently.
             Err(ClientError::KeyExists { .. }) if user.client.view().entry(&marker).await?.is_some() => {}
             Err(ClientError::KeyExists { .. }) => return Err(is_file(marker.as_str().trim_end_matches(DELIMITER))),
-            created => created?,
+            Err(error) => return Err(error.into()),
         }
     }
     Ok(())

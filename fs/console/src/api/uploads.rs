@@ -13,7 +13,7 @@ use cairn_proto::security::Right;
 use cairn_s3::for_console::{
     PARTS_LIMIT, layout_for_parts, new_attributes, new_upload_id, part_attributes, part_digest,
 };
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::{StreamExt, TryFutureExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -107,6 +107,9 @@ impl Upload {
     fn explain(&self, error: ClientError) -> Error {
         match &error {
             ClientError::KeyNotFound { key } if key == self.record.as_str() => unknown(),
+            ClientError::KeyExists { .. } if self.replaces.is_none() => {
+                Code::Changed.because("a file or a directory has this name now; check it, or choose another name")
+            }
             ClientError::KeyExists { .. } | ClientError::KeyChanged { .. } | ClientError::KeyNotFound { .. } => {
                 Code::Changed.because("another writer changed the file during the upload; check it, and upload again")
             }
@@ -217,12 +220,15 @@ pub(crate) async fn complete(Call { user, mut input, .. }: Call) -> Reply {
     if let Some((_, old)) = current(&user, &upload.key).await?.filter(|(_, old)| old.is_regular()) {
         attributes = Attributes { mode: old.mode & 0o777, uid: old.uid, gid: old.gid, ..attributes };
     }
-    if upload.replaces.is_none() {
-        paths::prepare(&user, &upload.key).await?;
-    }
-    let options = upload.commit_options(&user, upload.record.clone());
+    let mut options = upload.commit_options(&user, upload.record.clone());
+    options.anchoring.excludes_namesake = upload.replaces.is_none();
     let target = CommitTarget { key: upload.key.clone(), precondition: upload.precondition(), attributes, options };
-    let committed = user.client.commit_composition(contents, target).await.map_err(|error| upload.explain(error))?;
+    let commit = Box::pin(user.client.commit_composition(contents, target)).map_err(|error| upload.explain(error));
+    let committed = if upload.replaces.is_some() {
+        commit.await?
+    } else {
+        paths::with_directories(&user, &upload.key, commit).await?
+    };
     Ok(reply::json(&reply::file(&upload.key, &committed.entry)))
 }
 

@@ -100,6 +100,8 @@ pub struct ConsoleHost<'a> {
     /// The port on which the gateway serves S3.
     pub s3_port: u16,
     pub public_url: Option<String>,
+    /// The S3 ids of the access keys that the gateway's configuration declares.
+    pub declared_ids: Vec<String>,
 }
 
 /// A console that a gateway starts if `console_listen` is set.

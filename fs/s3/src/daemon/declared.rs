@@ -82,6 +82,10 @@ pub struct Declared {
 }
 
 impl Declared {
+    pub(super) fn key_ids(&self) -> Vec<String> {
+        self.keys.iter().map(|(key, _)| key.id.clone()).collect()
+    }
+
     /// Retries until the cluster has all declared buckets and access keys.
     pub(super) async fn apply(&self, client: &Client) {
         let (mut failures, mut logged) = (0, String::new());

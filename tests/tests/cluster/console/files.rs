@@ -119,9 +119,22 @@ fn check_paths(cluster: &DevCluster, tab: &Tab) {
     tab.ok("DELETE upload", &overtaken);
     assert_eq!(stored_keys(cluster, "tree*"), ["tree/", "tree/late/", "tree/late/deep/", "tree/late/deep/file"]);
 
+    let shown = tab.ok("GET files", &json!({"prefix": "tree/late/"}))["directories"][0].clone();
+    tab.ok("POST rename", &json!({"from": shown["key"], "to": "tree/p/q/moved/", "blob": shown["blob"]}));
+    let change = tab.ok("GET changes", &json!({"prefix": "tree/"}))["changes"][0]["change"].clone();
+    let preview = tab.ok("POST undo/preview", &json!({"prefix": "tree/", "change": change}));
+    assert_eq!((&preview["total_actions"], &preview["total_conflicts"]), (&json!(3), &json!(0)), "{preview}");
+    assert_eq!(tab.error("POST rename", &json!({"from": shown["key"], "to": "tree/left/over/dir/"})), "not_found");
+    assert_eq!(stored_keys(cluster, "tree/left*"), [""; 0]);
+    tab.ok("POST directory", &json!({"key": shown["key"]}));
+    assert_eq!(tab.error("POST delete", &json!({"key": shown["key"], "blob": shown["blob"]})), "changed");
+
     let writer = tab.new_user("writer", "tree/", &["write"]);
     assert_eq!(writer.list(&json!({"prefix": "tree/"})), [""; 0]);
     writer.upload("tree/inbox", b"1");
+    let hidden = writer.send_parts("tree/late", b"1");
+    assert_eq!(writer.error("POST upload/complete", &hidden), "changed");
+    writer.ok("DELETE upload", &hidden);
 }
 
 fn check_versioned_bucket(tab: &Tab) {

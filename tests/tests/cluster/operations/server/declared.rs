@@ -46,7 +46,7 @@ fn declarations_are_applied_but_delete_and_enable_nothing() {
 }
 
 #[test]
-fn console_shows_the_disks_and_backups_to_a_declared_administrator() {
+fn declared_administrator_sees_the_disks_and_backups_but_cannot_rotate_its_secret() {
     Hosts::with(1, |hosts| {
         let key = r#"[{ id = "ann", secret_file = "/srv/secret", administrator = true }]"#;
         hosts.run(1, &format!("{FUNCTIONS}echo 0123456789abcdef >/srv/secret; CAIRN_S3_KEYS='{key}' serve --console"));
@@ -61,6 +61,12 @@ fn console_shows_the_disks_and_backups_to_a_declared_administrator() {
                 &format!("curl -sf --noproxy '*' -H @/tmp/header 127.0.0.1:9001/api/overview | grep '{text}'"),
             );
         }
+        hosts.run(
+            1,
+            r#"api() { curl -s --noproxy '*' -H @/tmp/header "${@:2}" 127.0.0.1:9001/api/$1; }
+            id=$(api session | sed 's/.*"id":"\([^"]*\).*/\1/')
+            api key/rotate -d "{\"id\": \"$id\", \"confirm\": \"$(</srv/secret)\"}" | grep 'change its secret_file'"#,
+        );
     });
 }
 
