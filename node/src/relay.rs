@@ -8,12 +8,14 @@ mod row_coder;
 use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use cairn_codec::Frame;
 use cairn_proto::ids::{IncarnationId, NodeId};
 use cairn_proto::wire;
 use futures_util::future::join_all;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
 
 use node_locator::NodeLocator;
 use relay_stream::RelayStream;
@@ -25,6 +27,10 @@ use crate::connectors::Connectors;
 const RELAY_SLOTS: usize = 32;
 /// The slots for a stream of whole rows. Its targets each get only a part of every message.
 const ROW_SLOTS: usize = 2;
+/// Time for which a stream of whole rows waits for its slots. It outlasts the batches of other writers.
+const ROW_SLOT_TIMEOUT: Duration = Duration::from_secs(4);
+/// Time without a message after which a stream of whole rows fails, so that a paused writer frees its slots.
+pub(crate) const ROW_SILENCE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A chunk on another node, to which cells are forwarded.
 #[derive(Debug, Clone)]
@@ -57,17 +63,18 @@ impl Relays {
 
     /// Starts a relay stream to each target, once there is memory for all of them. A writer that held only a part of
     /// its slots could wait forever for another that holds the rest.
+    ///
+    /// Whole rows that get no slots in time are not forwarded. Their writer then sends the other chunks directly.
     pub(crate) async fn start(self: &Arc<Self>, targets: Vec<RelayTarget>, carries_rows: bool) -> RelayGroup {
         if targets.is_empty() {
             return RelayGroup { streams: Vec::new(), _slots: None };
         }
         let count = if carries_rows { ROW_SLOTS } else { targets.len().min(RELAY_SLOTS) };
         let slots = Arc::clone(&self.slots).acquire_many_owned(u32::try_from(count).expect("the limit is small"));
-        let slots = Some(slots.await.expect("the semaphore is never closed"));
-        RelayGroup {
-            streams: targets.into_iter().map(|target| RelayStream::start(self, target)).collect(),
-            _slots: slots,
-        }
+        let slots = if carries_rows { timeout(ROW_SLOT_TIMEOUT, slots).await.ok() } else { Some(slots.await) };
+        let slots = slots.map(|slots| slots.expect("the semaphore is never closed"));
+        let targets = targets.into_iter().filter(|_| slots.is_some());
+        RelayGroup { streams: targets.map(|target| RelayStream::start(self, target)).collect(), _slots: slots }
     }
 
     /// Returns the number of slots that are in use.

@@ -7,6 +7,7 @@ use cairn_proto::transport::MessageStream;
 use cairn_proto::{Refusal, records, wire};
 use fail::fail_point;
 use futures_util::future::join;
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 use wire::chunks_server::Chunks;
@@ -20,7 +21,7 @@ use super::run_detached;
 use crate::admission::not_admitted;
 use crate::device_set::OnlineDevice;
 use crate::node::Node;
-use crate::relay::RowCoder;
+use crate::relay::{ROW_SILENCE_TIMEOUT, RowCoder};
 use crate::store::{StoreError, Tally, Target};
 
 /// Maximum space that is kept for one chunk.
@@ -127,6 +128,9 @@ async fn receive_cells(
             biased;
             () = session.cancelled() => return Err(not_admitted(target.transaction.session).into()),
             next = stream.message() => next?,
+            () = sleep(ROW_SILENCE_TIMEOUT), if coder.is_some() => {
+                return Err(Status::deadline_exceeded("the writer of the relayed rows is silent"));
+            }
         };
         let Some(next) = next else {
             let relayed_chunks = relaying.finish().await;

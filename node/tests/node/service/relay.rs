@@ -1,11 +1,15 @@
 //! Tests of relaying copies of a chunk, and whole rows, to other nodes.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use cairn_codec::{CellId, Frame};
 use cairn_proto::ids::{BootId, ClusterId, IncarnationId, NodeId};
 use cairn_proto::records::wire_layout;
 use cairn_proto::{Refusal, wire};
 use tempfile::TempDir;
+use tokio::time::timeout;
+use tokio_stream::StreamExt;
 use tonic::Status;
 
 use super::cluster::{FakeMaster, JoinResponse, TestNode, config, expected, has_reason};
@@ -149,20 +153,24 @@ async fn put_that_relays_to_the_node_itself_is_refused() {
 impl Pair {
     /// Sends rows of layout 1+5, whose code cells equal their data cell. `error` flips bits of the last checksum.
     async fn put_rows(&mut self, relay: wire::RelayTarget, error: u32) -> Result<wire::PutChunkResponse, Status> {
+        let request = self.rows(relay, error);
+        Ok(self.first.chunks.put_chunk(tokio_stream::iter([request])).await?.into_inner())
+    }
+
+    fn rows(&mut self, relay: wire::RelayTarget, error: u32) -> wire::PutChunkRequest {
         let frames: Vec<Frame> = (0..3).map(|row| self.cell(row)).collect();
         let of_chunk = |frame: &Frame, chunk| Frame::from_payload(&CellId { chunk, ..frame.id() }, &frame.payload());
         let checksums = frames.iter().flat_map(|frame| (1..=5).map(move |chunk| of_chunk(frame, chunk).crc()));
         let mut code_checksums: Vec<u32> = checksums.collect();
         *code_checksums.last_mut().unwrap() ^= error;
-        let request = wire::PutChunkRequest {
+        wire::PutChunkRequest {
             target: Some(self.first.target(&self.chunk)),
             relays: vec![relay],
             layout: Some(wire_layout(&"1+5".parse().unwrap())),
             cells: frames.iter().map(|frame| of_chunk(frame, 0).into_bytes()).collect(),
             code_checksums,
             space: None,
-        };
-        Ok(self.first.chunks.put_chunk(tokio_stream::iter([request])).await?.into_inner())
+        }
     }
 }
 
@@ -173,6 +181,24 @@ async fn rows_are_coded_relayed_and_confirmed() {
     assert_eq!((response.relays_rows, response.stored_cells, response.relayed_chunks), (true, 3, vec![5]));
     pair.first.seal(&pair.chunk, Vec::new()).await.unwrap();
     pair.second.seal(&pair.copy, Vec::new()).await.unwrap();
+}
+
+#[tokio::test]
+async fn rows_are_stored_but_not_relayed_while_silent_writers_hold_all_slots() {
+    let mut pair = Pair::start().await;
+    let (request, mut silent) = (pair.rows(pair.relay(), 0), tokio::task::JoinSet::new());
+    for _ in 0..16 {
+        let (mut chunks, messages) = (pair.first.chunks.clone(), tokio_stream::iter([request.clone()]));
+        silent.spawn(async move { chunks.put_chunk(messages.chain(tokio_stream::pending())).await });
+    }
+    // The first attempts may overtake some of the silent writers.
+    loop {
+        let response = timeout(Duration::from_secs(40), pair.put_rows(pair.relay(), 0)).await.unwrap().unwrap();
+        assert_eq!(response.stored_cells, 3);
+        if response.relayed_chunks.is_empty() {
+            break;
+        }
+    }
 }
 
 #[tokio::test]
