@@ -14,7 +14,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::store::history::History;
+use crate::store::history::{History, is_outdated};
 use crate::store::introduction::PeerResponse;
 use crate::store::raft::Peers;
 use crate::store::state::state_store::StateStore;
@@ -149,9 +149,14 @@ impl Fence {
         let (id, disk) = (self.own.member.id, self.own.disk);
         let applied = self.state.masters().borrow().clone();
         let is_member = applied.standing(id, disk) == MemberStanding::Member;
-        let history = self.state.view().and_then(|view| History::read(view.as_ref(), is_member));
-        let history = history.inspect_err(|error| tracing::debug!(%error, "cannot read the state's history")).ok()?;
+        let read = self
+            .state
+            .view()
+            .and_then(|view| Ok((History::read(view.as_ref(), is_member)?, is_outdated(view.as_ref())?)));
+        let (history, is_outdated) =
+            read.inspect_err(|error| tracing::debug!(%error, "cannot read the state's history")).ok()?;
+        let is_tentative = history.is_provisional && !is_outdated;
         let (group, group_index) = self.group.latest_membership().await?;
-        Some(OwnFacts { id, group, group_index, applied, history })
+        Some(OwnFacts { id, group, group_index, applied, history, is_tentative })
     }
 }

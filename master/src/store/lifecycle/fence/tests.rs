@@ -57,7 +57,7 @@ impl Branch {
         let members = self.voters.iter().map(|it| (id(*it), Peer { disk: disk(*it), ..Peer::default() })).collect();
         let group = StoredGroup { members, voters: vec![self.voters.iter().copied().map(id).collect()] };
         let (applied, history) = (self.masters.clone(), self.history.clone());
-        OwnFacts { id: id(master), group, group_index: self.group_index, applied, history }
+        OwnFacts { id: id(master), group, group_index: self.group_index, applied, history, is_tentative: false }
     }
 
     fn response(&self, master: u8, caller: u8) -> PeerResponse {
@@ -180,4 +180,14 @@ fn group_survives_a_recovery_from_before_its_membership_until_that_is_accepted()
     };
     assert!(!stops(&image, true));
     assert!(stops(&image, false) && stops(&real, true));
+}
+
+#[test]
+fn group_of_an_unaccepted_recovery_gives_way_to_a_later_one() {
+    let backup = Branch::new(&[1]);
+    let first = backup.elect(2).with_epoch(2, true).with_voters(&[1, 2, 3]);
+    let mut second = backup.elect(7).with_voters(&[9]).with_epoch(2, true).response(9, 2);
+    second.introduction.member.id = crate::store::first_id_after(0, 1_800_000_000);
+    let verdict = check(&OwnFacts { is_tentative: true, ..first.facts(2) }, &[second]);
+    assert!(matches!(verdict, Err(Exclusion::Superseded { .. })), "{verdict:?}");
 }

@@ -23,6 +23,8 @@ pub(super) struct OwnFacts {
     pub(super) group_index: u64,
     pub(super) applied: KnownMasters,
     pub(super) history: History,
+    /// Whether the state comes from a recovery or a restore that is not accepted yet.
+    pub(super) is_tentative: bool,
 }
 
 /// The reason why a master must stop. `by` names the master that has shown it.
@@ -83,9 +85,11 @@ impl OwnFacts {
             return None;
         }
         if generation_of(peer.introduction.member.id) > generation_of(self.id) && peer.standing != Member {
-            // A recovery from before this group's membership could not check the group for a quorum.
+            // A recovery from before this group's membership could not check the group for a quorum. An earlier attempt
+            // at a recovery has accepted no writes, so it always gives way.
             let is_unchecked = |theirs: &History| {
-                theirs.is_provisional
+                !self.is_tentative
+                    && theirs.is_provisional
                     && (theirs.lease_index < self.group_index || !theirs.shares(&self.history, self.group_index))
             };
             return (!peer.history.as_ref().is_some_and(is_unchecked)).then_some(Exclusion::Superseded { by });

@@ -113,6 +113,28 @@ fn host_that_is_replaced_before_the_recovery_waits_for_it() {
 }
 
 #[test]
+fn second_recovery_replaces_the_masters_of_an_unaccepted_one() {
+    const TRIO: &str = "--hosts h1,h2,h3 --insecure /mnt/disk1";
+    Hosts::with(3, |hosts| {
+        let on_all = |script: &str| (1..=3).for_each(|host| hosts.run(host, script));
+        (1..=3).for_each(|host| hosts.set_masters(host, "h1:7001,h2:7001,h3:7001"));
+        on_all(&format!("start {TRIO}"));
+        hosts.run(1, &format!("{REDUNDANT}; cairn master backup /srv/old; : | cairn put - newer"));
+        hosts.run(1, "cairn master backup /srv/new");
+        on_all("stop; rm -r /mnt/disk1/master");
+        hosts.run(1, &format!("cairn server recover --yes --backup /srv/old {TRIO}"));
+        on_all(&format!("start {TRIO}"));
+        hosts.wait_until(1, "[ \"$(voters)\" = 'h1 h2 h3' ]");
+        on_all("stop");
+        hosts.run(1, &format!("cairn server recover --yes --backup /srv/new {TRIO}"));
+        on_all(&format!("start {TRIO}"));
+        for host in [2, 3] {
+            hosts.wait_until(host, &format!("cairn ls --masters h{host}:7001 | grep newer"));
+        }
+    });
+}
+
+#[test]
 fn backups_rotate_and_a_failure_is_in_the_status() {
     Hosts::with(1, |hosts| {
         hosts.set_masters(1, "127.0.0.1:7001");
