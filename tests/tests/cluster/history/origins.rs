@@ -240,6 +240,18 @@ for command in [f"python3 {local}/pool.py", "find d -type f | while read f; do r
 }
 
 #[test]
+fn interpreter_in_a_piped_subshell_still_works_in_bursts() {
+    accidents::run(
+        r#"
+change("mkdir d; echo old | tee d/a d/b")
+write(f"{local}/server.py", b"import os, time; os.remove('d/a'); time.sleep(2); os.remove('d/b')")
+change(f"{{ cd .; python3 {local}/server.py; true; }} 2>&1 | cat"), undo("d", code=5)
+assert [stored("d/a"), stored("d/b")] == [None, b"old\n"]
+"#,
+    );
+}
+
+#[test]
 fn closed_pipe_changes_neither_the_work_nor_the_exit_code() {
     accidents::run(
         r#"

@@ -156,7 +156,8 @@ impl Process {
         let (top, parent) = self.top(Self::read);
         let runs_alone = top.kind != Kind::Repeater;
         let is_daemon = parent.as_ref().is_some_and(Self::is_init);
-        let is_script = runs_alone && self.kind == Kind::Interpreter;
+        // A subshell in a pipeline may be the start script of a server.
+        let is_script = (runs_alone || top.is_fork) && self.kind == Kind::Interpreter;
         let mut links = vec![top.link()];
         links
             .extend(parent.as_ref().filter(|_| !is_daemon).map(|parent| pipeline(&top, parent.id)).unwrap_or_default());
