@@ -120,8 +120,8 @@ export async function remove(entries, place) {
       while (pending.length > 0 && !closed.aborted) {
         const [{key, blob}] = pending;
         const round = await call("POST", "delete", {key, blob}, {action}).catch(error => {
-          // The previous round has deleted the last keys of the directory.
-          if (is_started && has_code(error, "not_found")) return {deleted: 0, done: true};
+          // A directory without a marker is gone with the last keys of the previous round.
+          if (is_started && !blob && has_code(error, "not_found")) return {deleted: 0, done: true};
           if (entries.length > 1) fill(progress, "The deletion stopped at ", user_text(name_of(key)), ".");
           throw error;
         });

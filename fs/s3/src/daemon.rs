@@ -54,8 +54,8 @@ pub async fn run(
 }
 
 /// Like [`run`], but listens only once the cluster has the `declared` buckets and access keys. It writes
-/// over `write_path`, and also serves the `console`. If `is_supervised` is set, it fails whenever the masters refuse its
-/// credentials, so that its server reports the cause.
+/// over `write_path`, and also serves the `console`. If `is_supervised` is set, it fails whenever the masters refuse
+/// its credentials, so that its server reports the cause.
 #[doc(hidden)]
 pub async fn run_declaring(
     config: &GatewayConfig,

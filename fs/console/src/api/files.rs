@@ -211,9 +211,8 @@ async fn why_it_stays(user: &User, marker: &str) -> Result<Error> {
     if bucket_of(marker) != Some(marker) || !VersionsOf::Prefix(marker).exist(&user.client).await? {
         return Ok(is_in_use(marker));
     }
-    Ok(Code::Refused.because(
-        "the bucket stays, because it keeps the deleted files as versions; cairn rm -r --purge deletes them permanently",
-    ))
+    Ok(Code::Refused
+        .because("the bucket stays, because it keeps the deleted files as versions; cairn rm -r --purge destroys them"))
 }
 
 fn is_in_use(key: &str) -> Error {

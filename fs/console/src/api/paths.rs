@@ -81,7 +81,7 @@ async fn has_keys(user: &User, directory: &str) -> Result<Option<bool>> {
     if !user.account.expects(Right::List, directory) {
         return Ok(None);
     }
-    // No key is longer than the longest key.
+    // No key can begin with a prefix that exceeds the limit for keys.
     if Key::try_from(directory).is_err() {
         return Ok(Some(false));
     }
