@@ -86,7 +86,7 @@ struct NewDirectory {
 
 pub(crate) async fn create_directory(Call { user, mut input, .. }: Call) -> Reply {
     let key = input::directory_key(&input.document::<NewDirectory>().await?.key)?;
-    paths::with_directories(&user, &key, paths::create_marker(&user, key.clone()).err_into()).await?;
+    paths::with_directories(&user, &key, Box::pin(paths::create_marker(&user, key.clone())).err_into()).await?;
     Ok(reply::done())
 }
 
