@@ -10,7 +10,7 @@ use std::os::unix::fs::MetadataExt;
 use cairn_tests::wait;
 
 use super::state::{Model, within};
-use super::step::{MASTERS, bucket_of, is_directory};
+use super::step::{MASTERS, VERSIONED, bucket_of, is_directory};
 use super::subject::{DEADLINE, FILE_BACKUP, MASTER_BACKUP, Subject, owner};
 use super::versions;
 use super::views::{self, INTERNAL};
@@ -19,7 +19,8 @@ const MASTER: &str = MASTERS[0];
 
 pub(super) fn lose_masters(subject: &mut Subject, before: &Model, after: &Model) {
     let backup = before.master_backup.as_deref().unwrap();
-    restore_master(subject);
+    let has_lock = |model: &Model| model.versions.as_ref().is_some_and(|versions| versions.has_lock);
+    restore_master(subject, has_lock(before) && !has_lock(backup));
     subject.synchronize_mount();
     let found = views::walk(&subject.path(""), "");
     check_recoverable_files(subject, &found, before);
@@ -31,7 +32,8 @@ pub(super) fn lose_masters(subject: &mut Subject, before: &Model, after: &Model)
     restore_files(subject, backup, after);
 }
 
-fn restore_master(subject: &Subject) {
+/// `has_newer_lock` tells that the bucket got object lock after the backup, which the guide repeats before adopting.
+fn restore_master(subject: &Subject, has_newer_lock: bool) {
     let cluster = &subject.cluster;
     for master in MASTERS {
         cluster.dev_kill(master).expect_success();
@@ -40,6 +42,10 @@ fn restore_master(subject: &Subject) {
     let config = cluster.dir().join(format!("config/{MASTER}.toml"));
     subject.run(&["master", "restore", "--config", config.to_str().unwrap(), MASTER_BACKUP]);
     cluster.restart_daemons(&[MASTER]);
+    if has_newer_lock {
+        let lock = ["versioning", VERSIONED.trim_end_matches('/'), "--lock", "--yes"];
+        wait::until_true("the bucket has object lock again", DEADLINE, || cluster.run(&lock).succeeded());
+    }
     // Files that were being collected cannot be adopted, and need --force. The checks show whether any other was lost.
     let mut force = None;
     wait::until_true("the restored metadata is accepted", DEADLINE, || {
