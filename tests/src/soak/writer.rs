@@ -66,10 +66,13 @@ impl Writer {
     }
 
     pub(super) fn write_at(&mut self, offset: usize, bytes: &[u8]) -> Recorded {
+        // A write at or past the end changes no existing byte, so pinned readers see it (S9).
+        if offset < self.bytes.len() {
+            self.kind = ChangeKind::Replace;
+        }
         let end = offset + bytes.len();
         self.bytes.resize(end.max(self.bytes.len()), 0);
         self.bytes[offset..end].copy_from_slice(bytes);
-        self.kind = ChangeKind::Replace;
         self.modify("pwrite", |file| file.write_all_at(bytes, offset as u64))
     }
 
