@@ -159,6 +159,20 @@ for name in "marked", "unmarked":
     assert found == [b"early", b"late", b"", b"target", b"renamed"], found
 until(lambda: os.listdir(two) == ["parent"] and os.listdir(f"{two}/parent") == ["marked-3", "unmarked-3"])
 assert os.stat("parent/marked-3").st_mode == 0o40700
+
+# The watch may report any number of the renames before the lookup.
+for attempt in range(100):
+    os.mkdir(path := f"fast-{attempt}")
+    with contextlib.chdir(path), open("early", "wb", 0) as early:
+        early.write(b"early")
+        for number in range(4):
+            os.rename(f"{two}/{path}", f"{two}/" + (path := f"parent/fast-{attempt}-{number}"))
+            os.mkdir(str(number))
+        try:
+            assert read(f"{one}/{path}/early") == b"early"
+        except OSError as error:
+            # S87 allows this, but not ENOENT.
+            assert error.errno == errno.ESTALE, error
 "#;
 
 const REMOVALS: &str = r#"

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::Namespace;
-use super::directory_path::DirectoryPath;
+use super::directory_path::{DirectoryPath, split_key};
 use super::directory_table::{DirectoryRecord, DirectoryStamp, DirectoryState};
 use super::guards::Turn;
 use crate::filesystem::inodes::InodeFile;
@@ -330,25 +330,41 @@ impl Namespace {
         Ok(followed.is_some_and(|followed| !followed.exists))
     }
 
+    /// Moves the sessions of the new files in `directories` to the present paths of those. The store does not have such
+    /// a file, so no lookup would bring its session along.
+    ///
+    /// They are found by their anchors, because a session may already have followed one of several renames by itself.
+    fn move_new_files(&self, directories: &[Inode]) {
+        let parents: HashMap<u64, Inode> =
+            directories.iter().filter_map(|inode| Some((self.marker_number(*inode)?, *inode))).collect();
+        for session in self.sessions.live() {
+            let (known, Some(anchor @ Anchor::Directory(marker))) = (session.name(), session.anchor()) else {
+                continue;
+            };
+            let Some(path) = parents.get(&marker).and_then(|parent| self.directories.path(*parent).ok()) else {
+                continue;
+            };
+            if known.is_displaced || session.has_failed() {
+                continue;
+            }
+            let name = split_key(known.key.as_str()).1;
+            let followed = FollowedKey::new(self.checked_key(&format!("{path}{name}")).ok(), true);
+            if self.sessions.relocate(&session, (&known, anchor), &followed) && !session.name().is_displaced {
+                self.inodes.relocate(session.inode(), &session.key());
+            }
+            self.suspects.add(Suspect::Session(session.number()));
+        }
+    }
+
     pub(super) fn move_directory(&self, inode: Inode, to: &DirectoryPath, stamp: DirectoryStamp) {
         let Some((from, directories)) = self.directories.relocate(inode, to, stamp) else { return };
         let Some(marker) = from.marker() else { return };
         self.kernel.names_changed();
         let moved = |key: &Key| self.checked_key(&from.moved(key.as_str(), to)).ok();
-        let anchors: Vec<Anchor> = directories.iter().filter_map(|inode| self.anchor_in(*inode)).collect();
         for session in self.sessions.below(&marker) {
-            // The store does not have a new file, so no lookup would bring its session along.
-            let known = session.name();
-            if let Some(anchor) = session.anchor().filter(|anchor| anchors.contains(anchor))
-                && known.key.as_str().starts_with(from.as_str())
-            {
-                let followed = FollowedKey::new(moved(&known.key), true);
-                if self.sessions.relocate(&session, (&known, anchor), &followed) && !session.name().is_displaced {
-                    self.inodes.relocate(session.inode(), &session.key());
-                }
-            }
             self.suspects.add(Suspect::Session(session.number()));
         }
+        self.move_new_files(&directories);
         let new_parent = self.entry_of_directory(to.as_str()).map(|(parent, _)| parent);
         let old_name = self.entry_of_directory(from.as_str()).map(|(parent, name)| {
             // During a rename the kernel cannot move a cached name to another parent, so that name must go.
