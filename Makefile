@@ -14,7 +14,7 @@ CARGO := .setup/rocksdb cargo
 WORKSPACE := --workspace --locked
 PROGRAMS := $(CARGO_TARGET_DIR)/release
 PREFIX ?= /usr/local
-PREVIOUS_RELEASE := 097b5e7
+PREVIOUS_RELEASE := ac021729
 OTHER_PROGRAM := $(if $(CAIRN),CAIRN_PROGRAM=$(abspath $(CAIRN)))
 PROGRAM_TO_PACKAGE := $(or $(CAIRN),$(PROGRAMS)/cairn)
 
