@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cairn_client::{Anchor, BlobCommit, ClientError, FileChange, OnOutage, Precondition};
+use cairn_client::{Anchor, Anchoring, BlobCommit, ClientError, FileChange, OnOutage, Precondition};
 use cairn_codec::Layout;
 use cairn_proto::Origin;
 use cairn_proto::ids::BlobId;
@@ -11,7 +11,11 @@ use cairn_proto::records::{AttributeMask, Key, KeyEntry, StampedEntry};
 use super::losses::ChangeKind;
 use super::{SessionState, WriteSession};
 use crate::filesystem::posix::{FsError, OpenMode, while_caller_waits};
-use crate::filesystem::store::Blob;
+use crate::filesystem::store::{Blob, Store};
+
+/// The number of conflicts without an outage after which a commit is sent without a precondition, so that the other
+/// writers of a busy key cannot starve it.
+const CONDITIONAL_ATTEMPTS: usize = 4;
 
 impl WriteSession {
     /// Opens a segment without holding the session's lock. The session uses it unless it is filling another one.
@@ -131,6 +135,40 @@ impl SessionState {
         (self.attributes, self.own_attributes) = (entry.attributes, AttributeMask::NONE);
         self.is_dirty = false;
         Ok(())
+    }
+
+    /// Sends `commit`. Without a precondition, it still fails with `KeyChanged` if it is late and another client has
+    /// replaced, created, deleted or renamed the file since the last write.
+    async fn send_commit(&mut self, commit: &BlobCommit, change: FileChange) -> Result<KeyEntry, ClientError> {
+        let (attributes, store, is_displaced) = (&self.commit_attributes(), &*self.store, self.is_displaced);
+        let send = |precondition, anchor: Option<Anchor>| {
+            let mut anchoring = Anchoring::from(anchor);
+            anchoring.is_displaced = is_displaced;
+            store.commit_anchored(BlobCommit { precondition, ..commit.clone() }, change, Some(attributes), anchoring)
+        };
+        let anchor = self.target.anchor;
+        if commit.precondition != Precondition::None || !store.cluster().exists() {
+            return send(commit.precondition, anchor).await;
+        }
+        let last = self.last_write.lock().clone();
+        let check_on_time = || {
+            let is_late = store.cluster().had_outage_since(last.at);
+            if is_late { Err(ClientError::KeyChanged { key: commit.key.to_string() }) } else { Ok(()) }
+        };
+        if self.stored.is_some() && last.key != commit.key {
+            check_on_time()?;
+        }
+        // Without the anchor of an existing file, a rename is a conflict too. A new file follows its directory.
+        let mut attempt = (last.precondition(self.stored), anchor.filter(|_| self.stored.is_none()));
+        for _ in 0..CONDITIONAL_ATTEMPTS {
+            match send(attempt.0, attempt.1).await {
+                Err(error) if contradicts(&error, attempt.0) => {}
+                result => return result,
+            }
+            attempt = (Box::pin(current_precondition(store, &commit.key, anchor)).await?, anchor);
+            check_on_time()?;
+        }
+        send(Precondition::None, anchor).await
     }
 
     /// Returns true if all changes since the last commit are appends.
@@ -264,5 +302,32 @@ impl SessionState {
             return committed;
         }
         self.finish_operation(committed).await
+    }
+}
+
+/// Returns true if `error` is the refusal for a key that does not meet `precondition`.
+const fn contradicts(error: &ClientError, precondition: Precondition) -> bool {
+    matches!(
+        (precondition, error),
+        (Precondition::Absent, ClientError::KeyExists { .. })
+            | (Precondition::Blob(_), ClientError::KeyChanged { .. } | ClientError::KeyNotFound { .. })
+    )
+}
+
+/// Returns the condition that the file keeps the version that it has now, or none if the mount may not see that.
+async fn current_precondition(store: &Store, key: &Key, anchor: Option<Anchor>) -> Result<Precondition, ClientError> {
+    let look_up = async {
+        let followed = match anchor {
+            Some(anchor) => store.cluster().follow_key(key, anchor).await?,
+            None => None,
+        };
+        let Some(key) = followed.map_or_else(|| Some(key.clone()), |followed| followed.key) else {
+            return Ok(Precondition::None);
+        };
+        Ok(store.stamped_entry(&key).await?.map_or(Precondition::Absent, |found| Precondition::Blob(found.entry.blob)))
+    };
+    match look_up.await {
+        Err(ClientError::AccessDenied { .. }) => Ok(Precondition::None),
+        found => found,
     }
 }

@@ -4,7 +4,7 @@
 //! sent, and the outage may begin after that. So each attempt names the version that it expects, and only a commit that
 //! is not late continues after a conflict. Masters of all releases check such preconditions.
 
-use cairn_client::{Anchor, Anchoring, BlobCommit, ClientError, FileChange, Precondition};
+use cairn_client::{Anchoring, BlobCommit, ClientError, FileChange, Precondition};
 use cairn_proto::Origin;
 use cairn_proto::ids::BlobId;
 use cairn_proto::records::{DELIMITER, Key, KeyEntry};
@@ -14,9 +14,6 @@ use super::{SessionState, WriteSession};
 use crate::filesystem::posix::{FsError, without_privileges};
 use crate::filesystem::store::Store;
 
-/// The number of conflicts without an outage after which a commit is sent without a precondition, so that the other
-/// writers of a busy key cannot starve it.
-const CONDITIONAL_ATTEMPTS: usize = 4;
 /// The maximum length of a file name.
 const NAME_LIMIT_BYTES: usize = 255;
 
@@ -39,7 +36,7 @@ impl LastWrite {
     }
 
     /// Returns the condition that no client has changed the key since. `stored` is the session's own entry.
-    fn precondition(&self, stored: Option<KeyEntry>) -> Precondition {
+    pub(super) fn precondition(&self, stored: Option<KeyEntry>) -> Precondition {
         // Another file may have the key because the session's file was renamed.
         let seen = self.seen.filter(|(file, _)| stored.is_none_or(|stored| stored.file == *file));
         let blob = seen.map(|(_, blob)| blob).or(stored.map(|stored| stored.blob));
@@ -72,44 +69,6 @@ impl SessionState {
         self.store.cluster().had_outage_since(written_at)
     }
 
-    /// Sends `commit`. Without a precondition, it still fails with `KeyChanged` if it is late and another client has
-    /// replaced, created, deleted or renamed the file since the last write.
-    pub(super) async fn send_commit(
-        &mut self,
-        commit: &BlobCommit,
-        change: FileChange,
-    ) -> Result<KeyEntry, ClientError> {
-        let (attributes, store, is_displaced) = (&self.commit_attributes(), &*self.store, self.is_displaced);
-        let send = |precondition, anchor: Option<Anchor>| {
-            let mut anchoring = Anchoring::from(anchor);
-            anchoring.is_displaced = is_displaced;
-            store.commit_anchored(BlobCommit { precondition, ..commit.clone() }, change, Some(attributes), anchoring)
-        };
-        let anchor = self.target.anchor;
-        if commit.precondition != Precondition::None || !store.cluster().exists() {
-            return send(commit.precondition, anchor).await;
-        }
-        let last = self.last_write.lock().clone();
-        let check_on_time = || {
-            let is_late = store.cluster().had_outage_since(last.at);
-            if is_late { Err(ClientError::KeyChanged { key: commit.key.to_string() }) } else { Ok(()) }
-        };
-        if self.stored.is_some() && last.key != commit.key {
-            check_on_time()?;
-        }
-        // Without the anchor of an existing file, a rename is a conflict too. A new file follows its directory.
-        let mut attempt = (last.precondition(self.stored), anchor.filter(|_| self.stored.is_none()));
-        for _ in 0..CONDITIONAL_ATTEMPTS {
-            match send(attempt.0, attempt.1).await {
-                Err(error) if contradicts(&error, attempt.0) => {}
-                result => return result,
-            }
-            attempt = (Box::pin(current_precondition(store, &commit.key, anchor)).await?, anchor);
-            check_on_time()?;
-        }
-        send(Precondition::None, anchor).await
-    }
-
     /// Commits the contents of a refused commit as a new file beside the session's. Returns the name of that file.
     pub(super) async fn keep_as_conflict_copy(&mut self, refused: BlobCommit) -> Result<String, FsError> {
         let key = conflict_key(refused.key.as_str(), rand::random(), self.store.key_limit_bytes());
@@ -130,33 +89,6 @@ impl SessionState {
             .enclose(Origin::claim(self.origin.clone(), self.store.commit_anchored(commit, change, None, anchoring)))
             .await?;
         Ok(name)
-    }
-}
-
-/// Returns true if `error` is the refusal for a key that does not meet `precondition`.
-const fn contradicts(error: &ClientError, precondition: Precondition) -> bool {
-    matches!(
-        (precondition, error),
-        (Precondition::Absent, ClientError::KeyExists { .. })
-            | (Precondition::Blob(_), ClientError::KeyChanged { .. } | ClientError::KeyNotFound { .. })
-    )
-}
-
-/// Returns the condition that the file keeps the version that it has now, or none if the mount may not see that.
-async fn current_precondition(store: &Store, key: &Key, anchor: Option<Anchor>) -> Result<Precondition, ClientError> {
-    let look_up = async {
-        let followed = match anchor {
-            Some(anchor) => store.cluster().follow_key(key, anchor).await?,
-            None => None,
-        };
-        let Some(key) = followed.map_or_else(|| Some(key.clone()), |followed| followed.key) else {
-            return Ok(Precondition::None);
-        };
-        Ok(store.stamped_entry(&key).await?.map_or(Precondition::Absent, |found| Precondition::Blob(found.entry.blob)))
-    };
-    match look_up.await {
-        Err(ClientError::AccessDenied { .. }) => Ok(Precondition::None),
-        found => found,
     }
 }
 
