@@ -7,6 +7,7 @@ mod create;
 mod extended_attributes;
 mod held_inodes;
 mod linked_files;
+mod listing;
 mod locks;
 mod lookup;
 mod open;
@@ -43,8 +44,8 @@ use linked_files::LinkTable;
 
 pub use close::Drained;
 pub use extended_attributes::EXTENDED_ATTRIBUTES;
+pub use listing::OpenedDirectory;
 pub(crate) use locks::{LockFailure, Unlock};
-pub use lookup::OpenedDirectory;
 pub use open::{CreatedFile, OpenedFile};
 pub use read_write::{CopyRange, SeekTarget};
 pub(crate) use space::Space;

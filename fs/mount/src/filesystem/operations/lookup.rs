@@ -1,31 +1,18 @@
-//! Looking up names, and listing directories.
+//! Looking up names, and counting the kernel's lookups.
 
 use std::ffi::OsStr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Instant;
 
 use cairn_proto::records::{Key, StampedEntry};
 use cairn_proto::security::Right;
 
 use super::FileSystem;
 use crate::filesystem::inodes::InodeFile;
-use crate::filesystem::names::{DirectoryEntry, DirectoryPath, DirectoryReader, ListedObject, NamedKeys, NamedObject};
-use crate::filesystem::open_files::Handle;
+use crate::filesystem::names::{DirectoryEntry, DirectoryPath, ListedObject, NamedKeys, NamedObject};
 use crate::filesystem::posix::{FileAttributes, FsError, Inode, check_caller};
 use crate::filesystem::store::{Blob, BlobStore};
 use crate::filesystem::writing::WriteSession;
-
-/// The result of opening a directory.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct OpenedDirectory {
-    /// The directory handle.
-    pub handle: u64,
-    /// Whether the kernel may cache the listing that is read through this handle.
-    pub caches: bool,
-    /// Whether the listing that the kernel cached earlier is still valid.
-    pub keeps: bool,
-}
 
 /// The file that a name refers to.
 enum FoundFile {
@@ -207,36 +194,6 @@ impl<S: BlobStore> FileSystem<S> {
             return Ok(key.clone());
         }
         self.names.checked_key(&listed_under.moved(key.as_str(), &self.names.directories.get(*directory)?.path))
-    }
-
-    /// Opens a directory.
-    pub fn open_directory_at(&self, inode: Inode) -> OpenedDirectory {
-        let listing = self.kernel.begin_listing(inode, Instant::now(), self.sessions.has_live());
-        let handle = self.handles.add(Handle::Directory(Box::new(DirectoryReader::new(inode, listing))));
-        OpenedDirectory { handle, caches: listing.caches, keeps: listing.keeps }
-    }
-
-    /// Returns the next entries from `position` on, in key order, or none at the end of the directory.
-    /// `with_attributes` is true for a READDIRPLUS request.
-    pub(crate) async fn read_entries(
-        &self,
-        handle: u64,
-        position: u64,
-        with_attributes: bool,
-    ) -> Result<Vec<Arc<DirectoryEntry>>, FsError> {
-        let opened = self.handles.get(handle)?;
-        let Handle::Directory(reader) = opened.as_ref() else { return Err(FsError::NotDirectory) };
-        let entries = reader.read(&self.names, position, with_attributes).await?;
-        self.prefetcher.record_listing(handle, position, &entries);
-        Ok(entries)
-    }
-
-    /// Closes a directory.
-    pub fn release_directory(&self, handle: u64) -> Result<(), FsError> {
-        let handle = self.handles.remove(handle)?;
-        let Handle::Directory(reader) = handle.as_ref() else { return Err(FsError::NotDirectory) };
-        self.kernel.end_listing(reader.listing);
-        Ok(())
     }
 
     /// Finds the file under `name`, trying the key with the same text first and then the unescaped key. Also returns

@@ -1,0 +1,53 @@
+//! Opening, reading and closing directories.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use super::FileSystem;
+use crate::filesystem::names::{DirectoryEntry, DirectoryReader};
+use crate::filesystem::open_files::Handle;
+use crate::filesystem::posix::{FsError, Inode};
+use crate::filesystem::store::BlobStore;
+
+/// The result of opening a directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct OpenedDirectory {
+    /// The directory handle.
+    pub handle: u64,
+    /// Whether the kernel may cache the listing that is read through this handle.
+    pub caches: bool,
+    /// Whether the listing that the kernel cached earlier is still valid.
+    pub keeps: bool,
+}
+
+impl<S: BlobStore> FileSystem<S> {
+    /// Opens a directory.
+    pub fn open_directory_at(&self, inode: Inode) -> OpenedDirectory {
+        let listing = self.kernel.begin_listing(inode, Instant::now(), self.sessions.has_live());
+        let handle = self.handles.add(Handle::Directory(Box::new(DirectoryReader::new(inode, listing))));
+        OpenedDirectory { handle, caches: listing.caches, keeps: listing.keeps }
+    }
+
+    /// Returns the next entries from `position` on, in key order, or none at the end of the directory.
+    /// `with_attributes` is true for a READDIRPLUS request.
+    pub(crate) async fn read_entries(
+        &self,
+        handle: u64,
+        position: u64,
+        with_attributes: bool,
+    ) -> Result<Vec<Arc<DirectoryEntry>>, FsError> {
+        let opened = self.handles.get(handle)?;
+        let Handle::Directory(reader) = opened.as_ref() else { return Err(FsError::NotDirectory) };
+        let entries = reader.read(&self.names, position, with_attributes).await?;
+        self.prefetcher.record_listing(handle, position, &entries);
+        Ok(entries)
+    }
+
+    /// Closes a directory.
+    pub fn release_directory(&self, handle: u64) -> Result<(), FsError> {
+        let handle = self.handles.remove(handle)?;
+        let Handle::Directory(reader) = handle.as_ref() else { return Err(FsError::NotDirectory) };
+        self.kernel.end_listing(reader.listing);
+        Ok(())
+    }
+}
