@@ -1,4 +1,4 @@
-//! Checks that the links in Markdown files resolve, and that the documents which other files name exist.
+//! Checks that the links in Markdown files resolve, and that the documents and functions which files name exist.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -118,6 +118,42 @@ fn missing_documents(tree: &SourceTree) -> Vec<String> {
         }
     }
     found
+}
+
+/// Returns the linked file and the functions in a row such as ``| 1 | [file](file.rs) | `open`, `read` | job |``.
+fn step_of_path(line: &str) -> Option<(&str, impl Iterator<Item = &str>)> {
+    let mut cells = line.strip_prefix('|')?.split('|');
+    cells.next()?.trim().parse::<u32>().ok()?;
+    let file = link_targets(cells.next()?).next()?;
+    Some((file, cells.next()?.split('`').skip(1).step_by(2)))
+}
+
+fn missing_functions(tree: &SourceTree) -> Vec<String> {
+    let mut found = Vec::new();
+    for page in tree.files().filter(|file| file.path.ends_with("DESIGN.md")) {
+        for (number, line) in prose_lines(page) {
+            let Some((target, functions)) = step_of_path(line) else { continue };
+            let path = resolve(Path::new(&page.path).parent().unwrap(), target);
+            let source = tree.files().find(|file| Some(&file.path) == path.as_ref()).map_or("", |file| &file.text);
+            let missing =
+                functions.filter(|name| !['(', '<'].iter().any(|next| source.contains(&format!("fn {name}{next}"))));
+            found.extend(missing.map(|name| format!("{}:{number}: {target} has no function `{name}`", page.path)));
+        }
+    }
+    found
+}
+
+#[test]
+fn request_paths_name_functions_of_their_files() {
+    crate::assert_workspace_passes(missing_functions);
+}
+
+#[test]
+fn detects_function_that_has_left_its_file() {
+    let row = "| 1 | [file](src/file.rs) | `open`, `read`, `seal` | sends `SealBlob` |";
+    let source = "fn open() {} fn read<T>() {} fn seal_all() { seal() }";
+    let tree = SourceTree::from_files(&[("fs/DESIGN.md", row), ("fs/src/file.rs", source)]);
+    assert_eq!(missing_functions(&tree), ["fs/DESIGN.md:1: src/file.rs has no function `seal`"]);
 }
 
 #[test]
