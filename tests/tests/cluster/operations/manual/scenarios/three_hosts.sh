@@ -84,10 +84,17 @@ test "$(count status tar -tf /tmp/bundle.tar)" -gt 0
 
 # Run fs/docs/backup.md
 cairn rm env
-echo changed >/mnt/cairn/photos/env
 
 # Run fs/docs/backup.md: Restore files
 is_intact env
+echo changed >/mnt/cairn/photos/env
+status=0
+cairn backup restore /srv/backup/files 2>skipped || status=$?
+test $status = 4
+grep photos/env skipped
+test "$(cairn cat photos/env)" = changed
+
+# Run fs/docs/backup.md: Replace changed files
 is_intact photos/env
 settle
 
