@@ -129,24 +129,28 @@ verify: setup lint-browser ## run the CI checks: formatting, lints, documentatio
 release-check: ## run the checks that are too slow for CI (hours; needs root): PARTS='deb image containers systemd test-all compat sim model differential recovery soak fuzz cargo-install'
 	@tests/release/check $(PARTS)
 
+# Runs a plan of tests/bench/compare/plans.py, and prints its tables.
+COMPARE = python3 -B tests/bench/figures $(PROGRAMS) $(if $(CAIRN),--cairn $(abspath $(CAIRN))) $(BENCH)
+COMPARE_NEEDS := setup-load $(if $(CAIRN),,build)
+
 bench: bench-build ## benchmark the codec against ISA-L, a mount against the local disk, repair, and the key-value service against etcd (needs root)
 	@.setup/isal
 	$(CARGO) bench --profile release $(WORKSPACE) --bench coding
-	$(PROGRAMS)/cairn-bench run $(BENCH)
+	$(COMPARE) local-disk
 	$(PROGRAMS)/cairn-bench repair
 	$(PROGRAMS)/cairn-bench kv --peer etcd
 
-bench-peers: bench-build ## benchmark a mount against GlusterFS, MooseFS and the local disk (50 minutes; installs missing peers; needs root)
-	$(PROGRAMS)/cairn-bench run --peers gluster,moosefs $(BENCH)
+bench-peers: $(COMPARE_NEEDS) ## benchmark a mount against GlusterFS, MooseFS and the local disk (installs missing peers; needs root); CAIRN=FILE measures another binary
+	$(COMPARE) peers
 
-bench-files: bench-build ## benchmark files of 16 KiB to 8 MiB against four peers (12 minutes; installs missing peers; needs root); CAIRN=FILE measures another binary
-	$(OTHER_PROGRAM) $(PROGRAMS)/cairn-bench run --suite file-sizes --peers gluster,moosefs,seaweedfs,minio --no-baselines --rounds 2 --minutes 13 $(BENCH)
+bench-files: $(COMPARE_NEEDS) ## benchmark files of 16 KiB to 8 MiB against four peers (installs missing peers; needs root); CAIRN=FILE measures another binary
+	$(COMPARE) file-sizes
 
-bench-trees: bench-build ## benchmark unpacking and walking a source tree against four peers (4 minutes; installs missing peers; needs root); CAIRN=FILE measures another binary
-	$(OTHER_PROGRAM) $(PROGRAMS)/cairn-bench run --suite trees --peers gluster,moosefs,seaweedfs,minio --no-baselines --minutes 4 $(BENCH)
+bench-trees: $(COMPARE_NEEDS) ## benchmark unpacking and walking a source tree against four peers (installs missing peers; needs root); CAIRN=FILE measures another binary
+	$(COMPARE) trees
 
-bench-amplification: bench-build ## measure the write amplification of 2 MiB files, a recording and scattered writes (needs root); CAIRN=FILE measures another binary
-	$(OTHER_PROGRAM) $(PROGRAMS)/cairn-bench run --suite amplification --no-baselines $(BENCH)
+bench-amplification: $(COMPARE_NEEDS) ## measure the write amplification of files of 2 and 8 MiB, a recording and scattered writes (needs root); CAIRN=FILE measures another binary
+	$(COMPARE) amplification
 
 bench-kv: bench-build ## benchmark the key-value service against etcd (installs etcd-server if it is missing)
 	$(PROGRAMS)/cairn-bench kv --peer etcd $(BENCH)
@@ -164,8 +168,8 @@ bench-scale: bench-build ## benchmark a million small files, ten million simulat
 	$(PROGRAMS)/cairn-bench node-writes
 	$(PROGRAMS)/cairn-bench scale $(if $(CAIRN_OTHER),--other $(abspath $(CAIRN_OTHER))) $(BENCH)
 
-bench-s3: bench-build ## benchmark PUT and GET through the S3 gateway against MinIO (installs MinIO with micromamba)
-	$(PROGRAMS)/cairn-bench s3 $(BENCH)
+bench-s3: $(COMPARE_NEEDS) ## benchmark PUT and GET through the S3 gateway against MinIO (installs MinIO with micromamba; needs root); CAIRN=FILE measures another binary
+	$(COMPARE) s3
 
 figures: bench-build ## measure the published figures, and rewrite tests/BENCHMARKS.md and the chart (installs missing peers; needs root): PARTS='tls fastest'
 	python3 -B tests/bench/figures $(PROGRAMS) $(PARTS)

@@ -5,6 +5,7 @@ import io
 import mmap
 import os
 import random
+import threading
 import zlib
 from collections.abc import Iterator
 from http.client import HTTPResponse
@@ -20,13 +21,23 @@ PERIOD_BYTES = PAGES * PAGE_BYTES
 
 
 @functools.cache
-def pattern() -> tuple[bytes, memoryview, memoryview]:
-    """Returns the random bytes, a copy of them and a read buffer. Like that of `cp`, the last two are aligned."""
+def pattern() -> tuple[bytes, memoryview]:
+    """Returns the random bytes, and a copy of them that is aligned like the buffer of `cp`."""
     period = random.Random(0).randbytes(PERIOD_BYTES)
     data = period + period[:CALL_BYTES]
     aligned = mmap.mmap(-1, len(data))
     aligned.write(data)
-    return data, memoryview(aligned), memoryview(mmap.mmap(-1, CALL_BYTES))
+    return data, memoryview(aligned)
+
+
+class ReadBuffer(threading.local):
+    """An aligned buffer for each thread."""
+
+    def __init__(self) -> None:
+        self.view = memoryview(mmap.mmap(-1, CALL_BYTES))
+
+
+READ_BUFFER = ReadBuffer()
 
 
 def position(name: str, offset: int) -> int:
@@ -40,9 +51,9 @@ def pieces(name: str, size: int, piece_bytes: int = CALL_BYTES) -> Iterator[memo
 
 def verify(name: str, size: int, source: io.FileIO | HTTPResponse) -> None:
     """Reads `source` to its end, and fails unless it has the contents of `name`."""
-    (data, _, buffer), offset = pattern(), 0
+    data, offset = pattern()[0], 0
     # FUSE pins the whole buffer of a direct read, so a small file gets a small one.
-    buffer = buffer[: size + PAGE_BYTES]
+    buffer = READ_BUFFER.view[: size + PAGE_BYTES]
     while count := source.readinto(buffer):
         if not data.startswith(buffer[:count], position(name, offset)):
             raise CompareError(f"{name} has wrong bytes after offset {offset}")

@@ -1,4 +1,4 @@
-"""The benchmarks whose figures are published."""
+"""The benchmarks that `figures` runs."""
 
 import sys
 from collections.abc import Callable
@@ -17,9 +17,8 @@ class Benchmark:
 
     arguments: str
     render: Callable[[str], str]
-    programs = ("cairn", "cairn-bench")
 
-    def command(self, programs: Path, _options: list[str]) -> list[str]:
+    def command(self, programs: Path, _cairn: Path, _options: list[str]) -> list[str]:
         return [str(programs / "cairn-bench"), *self.arguments.split()]
 
     def caption(self, _output: str) -> list[str]:
@@ -31,11 +30,9 @@ class Comparison:
     """One plan of `compare`."""
 
     plan: str
-    programs = ("cairn",)
 
-    def command(self, programs: Path, options: list[str]) -> list[str]:
-        paths = [str(programs / "cairn"), str(programs / "figures")]
-        return [sys.executable, "-B", str(COMPARE), self.plan, *paths, *options]
+    def command(self, programs: Path, cairn: Path, options: list[str]) -> list[str]:
+        return [sys.executable, "-B", str(COMPARE), self.plan, str(cairn), str(programs / "figures"), *options]
 
     def render(self, output: str) -> str:
         return comparison.render(output)
@@ -44,11 +41,15 @@ class Comparison:
         return comparison.caption(output)
 
 
-PARTS: dict[str, Benchmark | Comparison] = {
+# Each has a section in BENCHMARKS.md.
+PUBLISHED: dict[str, Benchmark | Comparison] = {
     **{plan: Comparison(plan) for plan in ("tls", "fastest", "slow-link", "slow-disks")},
     "round-trips": Benchmark("round-trips", tables.round_trips),
-    "disk-cache": Benchmark("disk-cache", tables.disk_cache),
+    "disk-cache": Comparison("disk-cache"),
     "node-writes": Benchmark("node-writes", tables.node_writes),
     "scale-real": Benchmark("scale --simulated 0 --memory 1GiB", tables.scale),
     "scale-simulated": Benchmark("scale --real 0 --memory 1GiB", tables.scale),
 }
+# The plans of `make bench` and `make bench-*`.
+PRINTED = {plan: Comparison(plan) for plan in ("local-disk", "peers", "file-sizes", "trees", "amplification", "s3")}
+PARTS = {**PUBLISHED, **PRINTED}

@@ -36,10 +36,6 @@ def round_trips(output: str) -> str:
     return markdown(find_table(output, "round trips per file"))
 
 
-def disk_cache(output: str) -> str:
-    return markdown(find_table(output, "network bytes per byte"))
-
-
 def node_writes(output: str) -> str:
     return markdown([row[:2] for row in find_table(output, "measured")])
 

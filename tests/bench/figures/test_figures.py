@@ -11,7 +11,7 @@ from pathlib import Path
 import chart
 import comparison
 import tables
-from parts import PARTS
+from parts import PUBLISHED
 
 HERE = Path(__file__).resolve().parent
 PAGE, CHART = "tests/BENCHMARKS.md", "fs/docs/images/comparison.svg"
@@ -37,7 +37,7 @@ class Figures(unittest.TestCase):
     def test_published_chart_matches_the_published_tables(self) -> None:
         page = (HERE.parents[2] / PAGE).read_text()
         self.assertEqual(chart.draw(page), (HERE.parents[2] / CHART).read_text())
-        for part in PARTS:
+        for part in PUBLISHED:
             self.assertTrue(tables.split_page(page, part)[1].strip(), part)
 
     def test_caption_mentions_thin_lines_only_if_the_chart_has_some(self) -> None:
@@ -64,6 +64,23 @@ class Figures(unittest.TestCase):
         with self.assertRaises(tables.FiguresError):
             comparison.render(output({"Cairn": [None], "A": [1]}))
 
+    def test_local_disk_is_no_peer(self) -> None:
+        self.assertIn("| 0.50 | A |", comparison.render(output({"Cairn": [1], "local disk": [9], "A": [2]})))
+        self.assertNotIn(tables.RATIO, comparison.render(output({"Cairn": [1], "local disk": [9]})))
+
+    def test_counters_and_syncs_have_tables(self) -> None:
+        plan, result = (json.loads(line) for line in output({"Cairn": [1]}).splitlines()[1:])
+        syncs = {"kind": "syncs", "system": "Cairn", "write": "PUT", "is_sufficient": False}
+        records = [
+            {**plan, "counters": {"NETWORK": "Network bytes", "DEVICE_READS": "Reads"}},
+            {**result, "NETWORK": 1.5},
+            {**syncs, "masters": 3, "needed_masters": 2, "stores": 4, "needed_stores": 5},
+        ]
+        text = comparison.render("\n".join(map(json.dumps, records)))
+        for title, cell in [("Network bytes", "1.5"), ("Reads", tables.MISSING)]:
+            self.assertIn(f"{title}, per user byte:\n\n| row | Cairn |\n|---|---:|\n| {ROW} | {cell} |", text)
+        self.assertIn("| Cairn: PUT | 3 (needs 2) | 4 (needs 5) | NO |", text)
+
     def test_failed_part_keeps_its_table_and_later_parts_run(self) -> None:
         with tempfile.TemporaryDirectory() as directory:
             root, original = Path(directory), (HERE.parents[2] / PAGE).read_text()
@@ -76,14 +93,16 @@ class Figures(unittest.TestCase):
             compare = root / "tests/bench/compare"
             compare.write_text(f"import sys\nprint({measured!r})\nsys.exit(sys.argv[1] == 'tls')\n")
 
-            run = subprocess.run([*command, "--trial", "fastest"], capture_output=True, text=True, check=False)
-            self.assertIn("| 0.25 | MooseFS |", run.stdout)
-            self.assertEqual((root / PAGE).read_text(), original)
+            variants = ["--trial", "--peers=moosefs", f"--cairn={root / 'cairn'}"]
+            for arguments in (["trees"], *([flag, "fastest"] for flag in variants)):
+                run = subprocess.run([*command, *arguments], capture_output=True, text=True, check=False)
+                self.assertIn("| 0.25 | MooseFS |", run.stdout)
+                self.assertEqual((root / PAGE).read_text(), original)
 
             run = subprocess.run([*command, "tls", "fastest"], capture_output=True, text=True, check=False)
             self.assertEqual(run.returncode, 1)
             self.assertIn("fastest is incomplete: JuiceFS failed in round 1.\n", run.stderr)
-            self.assertIn("keep their previous tables: tls\n", run.stderr)
+            self.assertIn("changed no table: tls\n", run.stderr)
             page, image = (root / PAGE).read_text(), (root / CHART).read_text()
             before, section, after = tables.split_page(page, "fastest")
             self.assertEqual((before, after), tables.split_page(original, "fastest")[::2])

@@ -1,22 +1,20 @@
 #!/usr/bin/env bash
-# Runs Cairn as the manual installs it: `cairn server` with credentials and default settings on three hosts, which have
+# Runs Cairn as the manual installs it: `cairn server` with default settings on three hosts, which have
 # two disks each. Like the servers of the peers, the hosts are addresses in one network namespace.
 #
-#   cairn.sh up DIR ACCESS   create a new cluster. ACCESS is `flat` or `directories` for a mount at DIR/mnt, `s3` for
-#                            a gateway on the first host, whose address and credentials are written to DIR/s3.env, or
-#                            `both` for the last two
+#   cairn.sh up DIR ACCESS   create a new cluster. ACCESS is `directories` for a mount at DIR/mnt, or `both` to add a
+#                            gateway on the first host, whose address and credentials are written to DIR/s3.env
 #   cairn.sh version         print the version
 #   cairn.sh restart DIR     restart the servers and the mount
-#   cairn.sh lose DIR        kill one host, and thus two nodes and a master
 #   cairn.sh processes DIR   print `name pid` for each process
 #   cairn.sh down DIR        stop all processes and remove the data, even after a partial start
 #
 # CAIRN_PROGRAM names the program, and CAIRN_PEER_MOUNT_OPTION may name a further option of the mount. Needs root.
 set -euo pipefail
 
-action=${1:?missing action: version, up, restart, lose, processes or down}
+action=${1:?missing action: version, up, restart, processes or down}
 if [ "$action" != version ]; then directory=$(realpath -m -- "${2:?missing directory}"); fi
-access=${3:-flat}
+access=${3:-directories}
 peer=cairn
 network=10.213.80
 address=$network.1
@@ -26,13 +24,11 @@ source "$(dirname "$0")/namespace.sh"
 program=$(realpath -- "${CAIRN_PROGRAM:?must name the cairn program}")
 client=("CAIRN_MASTERS=$network.1:7001,$network.2:7001,$network.3:7001")
 security=(--insecure)
-if [ "$tls" != none ]; then
-  client+=("CAIRN_ACCESS_KEY_FILE=${directory:-}/security/administrator.pem")
-  security=(--security "${directory:-}/security")
-fi
 endpoint=http://127.0.0.1:9000
 gateway=(CAIRN_S3_LISTEN=127.0.0.1:9000)
 if [ "$tls" = all ]; then
+  client+=("CAIRN_ACCESS_KEY_FILE=${directory:-}/security/administrator.pem")
+  security=(--security "${directory:-}/security")
   endpoint=https://$address:9000
   gateway=("CAIRN_S3_LISTEN=$address:9000" "CAIRN_S3_TLS_CERTIFICATE=${directory:-}/tls/public.crt"
     "CAIRN_S3_TLS_KEY=${directory:-}/tls/private.key")
@@ -40,7 +36,7 @@ fi
 
 version() { "$program" --version; }
 
-has_gateway() { [ "$access" = s3 ] || [ "$access" = both ]; }
+has_gateway() { [ "$access" = both ]; }
 
 cairn() { run_isolated "$directory" "${client[@]}" "$program" "$@"; }
 
@@ -54,12 +50,7 @@ start_daemons() {
     start_daemon "host-$number" "${settings[@]}" "$program" server "${options[@]}" "$directory/host-$number"/disk{1,2}
   done
   cairn ready --wait --redundant --timeout "${wait_limit_s}s"
-  case $access in
-    flat) start_mount ;;
-    directories | both) start_mount -o directories ;;
-    s3) ;;
-    *) echo "cairn.sh: unknown access $access; use flat, directories, s3 or both" >&2; exit 2 ;;
-  esac
+  start_mount
   if has_gateway; then
     wait_for "the gateway responds" run_isolated "$directory" CURL_CA_BUNDLE="$directory/tls/public.crt" \
       curl -s "$endpoint"
@@ -68,7 +59,7 @@ start_daemons() {
 
 start_mount() {
   mkdir -p "$directory/mnt"
-  as_client start_daemon client "${client[@]}" "$program" mount "$@" \
+  as_client start_daemon client "${client[@]}" "$program" mount -o directories \
     ${CAIRN_PEER_MOUNT_OPTION:+-o "$CAIRN_PEER_MOUNT_OPTION"} "$directory/mnt"
   wait_for_mount
 }
@@ -79,7 +70,7 @@ up() {
   for number in 2 3; do in_namespace ip addr replace "$network.$number/24" dev cairn-a; done
   mkdir -p "$directory"/host-{1,2,3}/disk{1,2}
   echo "$access" > "$directory/access"
-  if [ "$tls" != none ]; then cairn security init "$directory/security"; fi
+  if [ "$tls" = all ]; then cairn security init "$directory/security"; fi
   make_certificate
   start_daemons
   # The check of the syncs expects one for each chunk of this layout.
@@ -102,8 +93,6 @@ restart() {
   wait_for "the servers stop" no_processes
   start_daemons
 }
-
-lose() { end_processes "$directory/host-2/"; }
 
 name_of() {
   if [[ $1 =~ \ (master|node)\ .*/host-([0-9])/disk([0-9])/ ]]; then

@@ -1,18 +1,17 @@
 #!/usr/bin/env bash
-# Runs a local GlusterFS cluster for the mount benchmark: six bricks in a 4+2 dispersed volume, mounted at DIR/mnt.
+# Runs a local GlusterFS cluster: six bricks in a 4+2 dispersed volume, mounted at DIR/mnt.
 #
 #   gluster.sh install         install GlusterFS if it is missing (Debian, Ubuntu)
 #   gluster.sh version         print the version
 #   gluster.sh up DIR          create a new volume and mount it
 #   gluster.sh restart DIR     restart the bricks, the management daemon and the mount
-#   gluster.sh lose DIR        kill two bricks
 #   gluster.sh processes DIR   print `name pid` for each process
 #   gluster.sh down DIR        stop all processes and remove the data, even after a partial start
 #
 # Needs root.
 set -euo pipefail
 
-action=${1:?missing action: install, version, up, restart, lose, processes or down}
+action=${1:?missing action: install, version, up, restart, processes or down}
 peer=gluster
 address=10.213.77.1
 volume=cairn-bench
@@ -90,11 +89,6 @@ restart() {
   start_management
   gluster_command volume start "$volume"
   mount_volume
-}
-
-lose() {
-  end_processes "--brick-name $directory/brick-2 "
-  end_processes "--brick-name $directory/brick-5 "
 }
 
 # Bricks store both data and metadata, so there are no masters.

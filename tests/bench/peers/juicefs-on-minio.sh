@@ -1,12 +1,11 @@
 #!/usr/bin/env bash
-# Runs JuiceFS on MinIO for the mount benchmark, because MinIO has no mount of its own: one MinIO server with six drives
-# and erasure coding 4+2, and one Redis server for the metadata, mounted at DIR/mnt.
+# Runs JuiceFS on MinIO, because MinIO has no mount of its own: one MinIO server with six drives and erasure coding 4+2,
+# and one Redis server for the metadata, mounted at DIR/mnt.
 #
 #   juicefs-on-minio.sh install         install missing programs (Debian, Ubuntu; MinIO needs micromamba)
 #   juicefs-on-minio.sh version         print the versions
 #   juicefs-on-minio.sh up DIR          create a new file system and mount it; DIR/s3.env describes MinIO
 #   juicefs-on-minio.sh restart DIR     restart Redis, MinIO and the mount
-#   juicefs-on-minio.sh lose DIR        remove two drives
 #   juicefs-on-minio.sh processes DIR   print `name pid` for each process
 #   juicefs-on-minio.sh down DIR        stop all processes and remove the data, even after a partial start
 #
@@ -18,7 +17,7 @@
 # metadata. Needs root.
 set -euo pipefail
 
-action=${1:?missing action: install, version, up, restart, lose, processes or down}
+action=${1:?missing action: install, version, up, restart, processes or down}
 peer="juicefs-on-minio"
 address=10.213.79.1
 redis_port=21211
@@ -144,15 +143,6 @@ restart() {
   end_processes
   start_daemons
   start_mount
-}
-
-# A regular file in place of the directory keeps MinIO from creating the drive again.
-lose() {
-  local number
-  for number in 2 5; do
-    mv "$directory/drive-$number" "$directory/drive-$number.lost"
-    : > "$directory/drive-$number"
-  done
 }
 
 name_of() {

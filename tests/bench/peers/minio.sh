@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs MinIO for the S3 benchmark: one server with six drives and erasure coding 4+2.
+# Runs MinIO: one server with six drives and erasure coding 4+2.
 #
 #   minio.sh install         install MinIO if it is missing (needs micromamba)
 #   minio.sh version         print the version
@@ -8,7 +8,7 @@
 #   minio.sh processes DIR   print `name pid` for each process
 #   minio.sh down DIR        stop all processes and remove the data, even after a partial start
 #
-# Clients must join the network namespace /run/netns/cairn-bench-minio. Needs root.
+# Clients must join the server's network namespace. Needs root.
 set -euo pipefail
 
 action=${1:?missing action: install, version, up, restart, processes or down}
@@ -37,7 +37,7 @@ restart() {
   start_minio
 }
 
-name_of() { sed -E 's/.*--address [^ ]*:([0-9]+) .*/minio-\1/' <<< "$1"; }
+name_of() { sed -E 's/.*--address [^ ]*:([0-9]+) .*/node-\1/' <<< "$1"; }
 
 down() {
   end_action

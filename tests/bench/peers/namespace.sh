@@ -11,11 +11,11 @@
 #   CAIRN_PEER_CLIENT_NAMESPACE   an existing namespace for the mount of Cairn, MooseFS or JuiceFS, with a route to
 #                                 10.213.0.0/16 in the first one
 #   CAIRN_PEER_TLS                `all` encrypts the traffic of Cairn, GlusterFS, MinIO and etcd, including S3 requests;
-#                                 `none` encrypts nothing. By default only Cairn's processes use TLS, among themselves.
+#                                 `none`, the default, encrypts nothing
 
 namespace=${CAIRN_PEER_NAMESPACE:-cairn-bench-$peer}
 client_namespace=${CAIRN_PEER_CLIENT_NAMESPACE:-$namespace}
-tls=${CAIRN_PEER_TLS:-}
+tls=${CAIRN_PEER_TLS:-none}
 if [ "$tls" = all ]; then scheme=https; else scheme=http; fi
 wait_limit_s=60
 # Installation directory for programs that Debian does not package.
@@ -122,12 +122,10 @@ namespace_processes() {
 
 no_processes() { [ -z "$(namespace_processes)" ]; }
 
-# end_processes [TEXT]: kills all processes in the namespace, or only those whose command line contains TEXT.
+# Kills all processes in the namespace.
 end_processes() {
-  local text=${1:-} pid pids=()
-  for pid in $(namespace_processes); do
-    if [ -z "$text" ] || tr '\0' ' ' < "/proc/$pid/cmdline" | grep -qF -- "$text"; then pids+=("$pid"); fi
-  done
+  local pid pids=()
+  for pid in $(namespace_processes); do pids+=("$pid"); done
   [ ${#pids[@]} -eq 0 ] && return
   # A process may exit before the signal is sent.
   kill -9 "${pids[@]}" 2> /dev/null || true
@@ -188,11 +186,11 @@ delete_network() {
 run_action() {
   case $action in
     install | version | down) "$action" ;;
-    up | restart | lose)
+    up | restart)
       record_action
       "$action"
       ;;
     processes) print_processes ;;
-    *) echo "$peer.sh: unknown action $action; use install, version, up, restart, lose, processes or down" >&2; exit 2 ;;
+    *) echo "$peer.sh: unknown action $action; use install, version, up, restart, processes or down" >&2; exit 2 ;;
   esac
 }

@@ -1,22 +1,19 @@
 #!/usr/bin/env bash
-# Runs a local SeaweedFS cluster for the mount benchmark: three masters, six volume servers and one filer with
-# replication 002 (three copies), mounted at DIR/mnt.
+# Runs a local SeaweedFS cluster: three masters, six volume servers and one filer with replication 002 (three copies),
+# mounted at DIR/mnt.
 #
-#   seaweedfs.sh install               install SeaweedFS from conda-forge if it is missing (needs micromamba)
-#   seaweedfs.sh version               print the version
-#   seaweedfs.sh up DIR                create a new cluster and mount it
-#   seaweedfs.sh synced-writes DIR     make the kernel sync each write, and wait until the cluster accepts writes
-#   seaweedfs.sh unsynced-writes DIR   undo `synced-writes`, and wait until the cluster accepts writes
-#   seaweedfs.sh restart DIR           restart all daemons and the mount
-#   seaweedfs.sh lose DIR              kill two volume servers
-#   seaweedfs.sh processes DIR         print `name pid` for each process
-#   seaweedfs.sh down DIR              stop all processes and remove the data, even after a partial start
+#   seaweedfs.sh install         install SeaweedFS from conda-forge if it is missing (needs micromamba)
+#   seaweedfs.sh version         print the version
+#   seaweedfs.sh up DIR          create a new cluster and mount it
+#   seaweedfs.sh restart DIR     restart all daemons and the mount
+#   seaweedfs.sh processes DIR   print `name pid` for each process
+#   seaweedfs.sh down DIR        stop all processes and remove the data, even after a partial start
 #
-# An `fsync` on the mount makes no daemon sync. `synced-writes` therefore sets the attribute S (`chattr +S`) on the
-# files of the volume servers and the filer. Needs root, and DIR on a file system with that attribute, such as ext4.
+# An `fsync` on the mount makes no daemon sync. `up` therefore sets the attribute S (`chattr +S`) on the files of the
+# volume servers and the filer. Needs root, and DIR on a file system with that attribute, such as ext4.
 set -euo pipefail
 
-action=${1:?missing action: install, version, up, synced-writes, unsynced-writes, restart, lose, processes or down}
+action=${1:?missing action: install, version, up, restart, processes or down}
 peer=seaweedfs
 address=127.0.0.1
 master_count=3
@@ -38,7 +35,7 @@ install() { install_from_conda_forge weed seaweedfs; }
 
 version() { weed version | awk '$1 == "version" { print "seaweedfs", $3 }'; }
 
-# start_weed NAME ARGUMENT...: `-config_dir` puts the daemon's directory on its command line, for `name_of` and `lose`.
+# start_weed NAME ARGUMENT...: `-config_dir` puts the daemon's directory on its command line, for `name_of`.
 start_weed() { start_daemon "$1" weed -logtostderr=true -config_dir="$directory/$1/" "${@:2}"; }
 
 query_master() { run_isolated "$directory" curl -fsSm "$request_limit_s" "http://${masters%%,*}/$1"; }
@@ -85,12 +82,8 @@ up() {
   start_mount
   # Create the volumes now, so that the first row does not measure their creation.
   query_master "vol/grow?replication=$replication&count=$server_count" > /dev/null
-}
-
-# prepare_writes +S|-S: new files inherit the attribute from their directory.
-prepare_writes() {
-  # Retry, because the filer may delete a file between `find` and `chattr`.
-  wait_for "chattr $1 succeeds" find "$directory/filer" "$directory"/server-*/ -type d,f -exec chattr "$1" {} +
+  # New files inherit the attribute from their directory. The filer may delete a file between `find` and `chattr`.
+  wait_for "chattr succeeds" find "$directory/filer" "$directory"/server-*/ -type d,f -exec chattr +S {} +
   # A master assigns no file ids for 15 s after its election. Reads do not need them, so `restart` does not wait.
   wait_for "the master assigns file ids" master_assigns_ids
 }
@@ -99,11 +92,6 @@ restart() {
   stop_all
   start_daemons
   start_mount
-}
-
-lose() {
-  end_processes "$directory/server-2/"
-  end_processes "$directory/server-3/"
 }
 
 # The filer stores the file metadata. The masters of SeaweedFS only track volumes.
@@ -122,8 +110,4 @@ down() {
   rm -rf "$directory"/master-* "$directory"/server-* "$directory/filer" "$directory/cache" "$directory"/*.log
 }
 
-case $action in
-  synced-writes) prepare_writes +S ;;
-  unsynced-writes) prepare_writes -S ;;
-  *) run_action ;;
-esac
+run_action

@@ -19,11 +19,6 @@ impl Spread {
         let high = values.iter().copied().fold(f64::NEG_INFINITY, f64::max);
         Some(Self { median, low, high })
     }
-
-    /// Returns the ratio of the maximum to the minimum.
-    pub(super) fn factor(self) -> f64 {
-        if self.low > 0.0 { self.high / self.low } else { f64::INFINITY }
-    }
 }
 
 /// Returns the median, or `None` if `values` is empty.
@@ -49,8 +44,6 @@ mod tests {
     fn spread_has_median_minimum_and_maximum() {
         let spread = Spread::of(&[4.0, 2.0, 3.0]).unwrap();
         assert_eq!(spread, Spread { median: 3.0, low: 2.0, high: 4.0 });
-        assert!((spread.factor() - 2.0).abs() < 1e-9);
         assert_eq!(Spread::of(&[]), None);
-        assert!(Spread::of(&[0.0, 1.0]).unwrap().factor().is_infinite());
     }
 }

@@ -6,9 +6,9 @@ use crate::SourceTree;
 /// The forbidden call, split so that this file does not match it.
 const WALL_CLOCK: &str = concat!("SystemTime::", "now");
 
-/// Paths that may read the wall clock, for displayed times, file modification times, certificates, signatures, the
-/// early refusal of a past date, and comparisons with the times of `strace`.
-const ALLOWED_PATHS: [&str; 17] = [
+/// Paths that may read the wall clock, for displayed times, file modification times, certificates, signatures, and the
+/// early refusal of a past date.
+const ALLOWED_PATHS: [&str; 16] = [
     "fs/client/src/blobs/put_options.rs",
     "fs/client/src/history/timeline.rs",
     "master/src/clock.rs",
@@ -24,7 +24,6 @@ const ALLOWED_PATHS: [&str; 17] = [
     "fs/s3/src/uploads/lifecycle.rs",
     "fs/undo/src/settings.rs",
     "proto/src/security/authority.rs",
-    "tests/bench/src/comparison/s3/durability.rs",
     "tests/src/s3_client/signature.rs",
 ];
 

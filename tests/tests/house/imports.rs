@@ -5,7 +5,7 @@ use crate::source_tree::SourceFile;
 
 /// External crates, each with the only paths that may use it.
 const RESTRICTED_CRATES: [(&str, &[&str]); 2] =
-    [("fuser", &["fs/mount/src/fuse", "tests/bench/src/memory_mount"]), ("openraft", &["master/src/store/raft"])];
+    [("fuser", &["fs/mount/src/fuse"]), ("openraft", &["master/src/store/raft"])];
 
 /// Source directories, each with its path in imports and its modules from the lowest layer to the highest. A module must
 /// not import a later one.

@@ -6,17 +6,14 @@ mod keys;
 mod kv;
 mod output;
 mod repair;
-mod rounds;
-mod s3;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use cairn_bench::{HeartbeatsError, HistoryBenchError, KeysError, KvError, RepairError};
-use cairn_bench::{RoundError, SimulationError, SystemError, TablesError, TablesOptions};
-use cairn_bench::{ScaleOptions, measure_disk_cache, measure_round_trips, measure_scale};
-use cairn_bench::{clean_up_when_stdin_closes, measure_node_writes, measure_tables, serve_memory_mount};
+use cairn_bench::{ScaleOptions, SimulationError, TablesError, TablesOptions};
+use cairn_bench::{measure_node_writes, measure_round_trips, measure_scale, measure_tables};
 use clap::{Parser, Subcommand};
 
 use heartbeats::{HeartbeatsArguments, SimulatedNodesArguments};
@@ -24,10 +21,8 @@ use history::HistoryArguments;
 use keys::KeysArguments;
 use kv::KvArguments;
 use repair::RepairArguments;
-use rounds::{RunArguments, WorkArguments};
-use s3::S3Arguments;
 
-/// Benchmark Cairn and compare it with other systems
+/// Benchmark parts of Cairn
 #[derive(Debug, Parser)]
 struct Arguments {
     #[command(subcommand)]
@@ -36,36 +31,8 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run one round of the mount benchmark in an existing directory
-    Work(WorkArguments),
-    /// Compare a Cairn mount with the local disk and other distributed file systems
-    ///
-    /// Set `CAIRN_PROGRAM` to the absolute path of another `cairn` binary to measure that binary.
-    Run(RunArguments),
-    /// Wait until standard input closes, then stop all systems in a working directory of `run` and delete it
-    #[command(hide = true)]
-    Clear {
-        /// The directory to delete
-        dir: PathBuf,
-    },
-    /// Serve an in-memory FUSE mount as a baseline, until standard input closes
-    #[command(hide = true)]
-    MemoryMount {
-        /// The mount point
-        dir: PathBuf,
-    },
-    /// Compare PUT and GET through Cairn's S3 gateway with MinIO; needs root
-    ///
-    /// Set `CAIRN_PROGRAM` to the absolute path of another `cairn` binary to measure that binary.
-    S3(S3Arguments),
     /// Count the round trips per file of tar, cp, rsync, git and cold reads, on a delayed link; needs root
     RoundTrips,
-    /// Measure two passes over a data set with a disk cache, with a remount in between; needs root
-    DiskCache {
-        /// Number of files of 64 MiB
-        #[arg(long, default_value_t = 32, value_parser = clap::value_parser!(u32).range(1..=65_536))]
-        files: u32,
-    },
     /// Measure the key-value service, optionally compared with etcd
     Kv(KvArguments),
     /// Measure creates, listings and lookups in a cluster with many keys
@@ -100,10 +67,6 @@ enum Command {
 #[derive(Debug, thiserror::Error)]
 enum BenchError {
     #[error(transparent)]
-    Round(#[from] RoundError),
-    #[error(transparent)]
-    System(#[from] SystemError),
-    #[error(transparent)]
     Kv(#[from] KvError),
     #[error(transparent)]
     Keys(#[from] KeysError),
@@ -127,13 +90,7 @@ enum BenchError {
 
 fn main() -> ExitCode {
     let result = match Arguments::parse().command {
-        Command::Work(arguments) => arguments.run(),
-        Command::Run(arguments) => arguments.run(),
-        Command::Clear { dir } => clean_up_when_stdin_closes(&dir).map_err(BenchError::from),
-        Command::MemoryMount { dir } => serve_memory_mount(&dir).map_err(BenchError::from),
-        Command::S3(arguments) => arguments.run(),
         Command::RoundTrips => print_table(measure_round_trips()),
-        Command::DiskCache { files } => print_table(measure_disk_cache(files)),
         Command::Kv(arguments) => arguments.run(),
         Command::Keys(arguments) => arguments.run(),
         Command::History(arguments) => arguments.run(),
