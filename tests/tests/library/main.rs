@@ -8,6 +8,7 @@
 mod release_097b5e7;
 mod release_48d3273;
 mod release_7cf1506;
+mod release_ac02172;
 mod release_b327958;
 mod release_fe0907d;
 mod restored_7cf1506;
