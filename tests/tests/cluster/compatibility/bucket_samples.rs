@@ -9,6 +9,8 @@ use serde_json::Value;
 
 use super::samples::{Samples, as_root_with_mounts, s3_client, start_gateway, table};
 
+const FIRST_WITH_ORIGINS: u32 = 6;
+
 impl Samples {
     /// Starts the dev cluster `name` and checks all of it.
     pub(super) fn check_cluster_and_buckets(self, name: &str, is_public: bool) {
@@ -23,7 +25,7 @@ impl Samples {
                 s3.subresource("GET", "owned", "ownershipControls", &[], "").unwrap().contains("BucketOwnerEnforced")
             );
             self.check_cluster(cluster, &gateway, name);
-            undo_last_changes(cluster);
+            self.undo_last_changes(cluster);
         });
     }
 
@@ -32,7 +34,7 @@ impl Samples {
             self.check_master_backup(cluster);
             self.assert_totals("masters", |arguments| cluster.run(arguments));
             self.assert_changes(cluster);
-            undo_last_changes(cluster);
+            self.undo_last_changes(cluster);
         });
     }
 
@@ -61,6 +63,19 @@ impl Samples {
         assert_eq!(table(&changes, &fields), self.recorded("past.changes"));
     }
 
+    /// Changes the sample, so it must follow all comparisons with the recorded files.
+    fn undo_last_changes(self, cluster: &DevCluster) {
+        // A pause separates the last seven changes from the creation of the files.
+        let (changes, listing) = (past_changes(cluster), ["ls", "-l", "tree/past/?*"]);
+        let expected = cluster.run(&[&listing[..], &["--at", changes[6]["before"].as_str().unwrap()]].concat());
+        cluster.run(&["settings", "set", "--overwrite", "replace"]).expect_success();
+        // With origins, they are several commands, which only `--pause` joins.
+        let pause: &[&str] = if self.0 >= FIRST_WITH_ORIGINS { &["--pause", "2s"] } else { &[] };
+        // The disks of the sample are nearly full.
+        cluster.run(&[&["undo", "tree/past", "--yes", "--no-undo"], pause].concat()).expect_success();
+        assert_eq!(cluster.run(&listing).expect_success().text(), expected.expect_success().text());
+    }
+
     /// Checks the settings and the public objects of the bucket `site`.
     pub(super) fn assert_site(self, endpoint: S3Endpoint, is_public: bool) {
         let address = endpoint.address;
@@ -78,17 +93,6 @@ impl Samples {
 
 fn past_changes(cluster: &DevCluster) -> Vec<Value> {
     cluster.run(&["changes", "tree/past/", "--pause", "0s", "--json"]).expect_success().json_lines()
-}
-
-/// Changes the sample, so it must follow all comparisons with the recorded files.
-fn undo_last_changes(cluster: &DevCluster) {
-    // These changes have no origins, so a pause separates the last seven from the creation of the files.
-    let (changes, listing) = (past_changes(cluster), ["ls", "-l", "tree/past/?*"]);
-    let expected = cluster.run(&[&listing[..], &["--at", changes[6]["before"].as_str().unwrap()]].concat());
-    cluster.run(&["settings", "set", "--overwrite", "replace"]).expect_success();
-    // The disks of the sample are nearly full.
-    cluster.run(&["undo", "tree/past", "--yes", "--no-undo"]).expect_success();
-    assert_eq!(cluster.run(&listing).expect_success().text(), expected.expect_success().text());
 }
 
 pub(super) fn imported_access_key(address: SocketAddr) -> S3Endpoint {

@@ -1,4 +1,4 @@
-//! Goal: the encrypted disks and the file backup of the sample `locked` in `formats/5` keep their versions and locks.
+//! Goal: the encrypted disks in `formats/5` and the file backups `locked-files` keep their versions and locks.
 
 use std::fmt::Write;
 use std::fs;
@@ -16,12 +16,10 @@ use super::earlier_formats::run;
 use super::samples::Samples;
 use super::server_sample::{cairn, with_server};
 
-const SAMPLES: Samples = Samples(5);
+const WITH_ENCRYPTED_DISKS: Samples = Samples(5);
 const DISKS: [&str; 4] = ["disk1", "disk2", "disk3", "disk4"];
-/// The length of the prefix of a SHA-256 in `locked.versions`.
-const RECORDED_HASH_BYTES: usize = 8;
 /// Exit code of a command that a version's lock refuses.
-const LOCKED: i32 = 5;
+pub(super) const LOCKED: i32 = 5;
 const YEAR_MS: u64 = 365 * 24 * 3_600_000;
 
 #[test]
@@ -31,13 +29,13 @@ fn encrypted_disks_keep_versions_locks_and_snapshots() {
     }
     in_private_network(|| {
         let host = tempfile::tempdir_in(clusters_directory()).unwrap();
-        SAMPLES.unpack("locked", host.path());
+        WITH_ENCRYPTED_DISKS.unpack("locked", host.path());
         let _disks = DISKS.map(|name| LoopMount::new(&host.path().join(name)));
         let arguments = [&["--encryption-key", "sample.key"], &DISKS[..]].concat();
         with_server(host.path(), &cairn_binary(), &arguments, || {
             let status: Value = cairn(&["status", "--json"]).expect_success().json();
             assert_eq!(status["encryption"]["required"], true, "{status}");
-            assert_versions_and_locks(cairn);
+            assert_versions_and_locks(WITH_ENCRYPTED_DISKS, cairn);
             assert_snapshots();
         });
     });
@@ -45,17 +43,21 @@ fn encrypted_disks_keep_versions_locks_and_snapshots() {
 
 #[test]
 fn file_backup_restores_versions_and_locks() {
+    [Samples(5), Samples(6)].into_iter().for_each(check_file_backup);
+}
+
+fn check_file_backup(samples: Samples) {
     let cluster = DevCluster::start(ClusterOptions::one_master().nodes(4).layout("2+2"));
     let directory = cluster.scratch_dir("backup");
-    SAMPLES.unpack("locked-files", &directory);
+    samples.unpack("locked-files", &directory);
     for action in ["verify", "restore"] {
         run(cluster.cairn(&["backup", action]).arg(&directory));
     }
-    assert_versions_and_locks(|arguments| cluster.run(arguments));
+    assert_versions_and_locks(samples, |arguments| cluster.run(arguments));
 }
 
 /// Compares the buckets with `locked.versions`, and tries to delete each locked version.
-fn assert_versions_and_locks(cairn: impl Fn(&[&str]) -> CommandOutput) {
+fn assert_versions_and_locks(samples: Samples, cairn: impl Fn(&[&str]) -> CommandOutput) {
     let mut found = String::new();
     for bucket in ["vault", "history", "paused"] {
         let mut settings: Value = cairn(&["versioning", bucket, "--json"]).expect_success().json();
@@ -71,15 +73,17 @@ fn assert_versions_and_locks(cairn: impl Fn(&[&str]) -> CommandOutput) {
             }
             write!(found, "{} ", recorded_fields(&version)).unwrap();
             if version["delete_marker"] == false {
-                let contents = cairn(&["cat", key, "--version-id", id]).expect_success().stdout;
-                for byte in &digest(&SHA256, &contents).as_ref()[..RECORDED_HASH_BYTES] {
-                    write!(found, "{byte:02x}").unwrap();
-                }
+                found += &recorded_hash(&cairn(&["cat", key, "--version-id", id]).expect_success().stdout);
             }
             found.push('\n');
         }
     }
-    assert_eq!(found, SAMPLES.recorded("locked.versions"));
+    assert_eq!(found, samples.recorded("locked.versions"));
+}
+
+/// Returns the first eight bytes of the SHA-256 of `contents`, in hexadecimal.
+pub(super) fn recorded_hash(contents: &[u8]) -> String {
+    format!("{:016x}", u64::from_be_bytes(*digest(&SHA256, contents).as_ref().first_chunk().unwrap()))
 }
 
 fn recorded_fields(version: &Value) -> Value {

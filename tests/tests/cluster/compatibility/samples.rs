@@ -115,7 +115,7 @@ impl Samples {
 }
 
 /// The samples have fixed ports, and record what a mount shows to root.
-pub(super) fn as_root_with_mounts(test: impl FnOnce() + Send) {
+pub(crate) fn as_root_with_mounts(test: impl FnOnce() + Send) {
     if fuse::is_usable() {
         in_private_network(test);
     }

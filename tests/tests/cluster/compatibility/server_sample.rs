@@ -1,4 +1,4 @@
-//! Goal: `cairn server` starts on the disks in `formats/4` and `formats/5`, and a mount uses their disk caches.
+//! Goal: `cairn server` starts on the disks in `formats/4` and later, and a mount uses their disk caches.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use nix::sys::signal::Signal;
 use super::bucket_samples::imported_access_key;
 use super::samples::{ALL_COLUMNS, Samples, as_root_with_mounts};
 
-const PREVIOUS_RELEASE: Samples = Samples(5);
+const PREVIOUS_RELEASE: Samples = Samples(6);
 const MASTER: &str = "127.0.0.1:7001";
 const GATEWAY: &str = "127.0.0.1:9000";
 const GATEWAY_HTTP: &str = "127.0.0.1:7092";
@@ -22,6 +22,12 @@ const CACHED_FILE: &str = "tree/9000001";
 #[test]
 fn disks_backup_and_cache_are_readable() {
     check_host(PREVIOUS_RELEASE);
+}
+
+#[test]
+#[ignore = "extends disks_backup_and_cache_are_readable"]
+fn disks_of_format_5_are_readable() {
+    check_host(Samples(5));
 }
 
 #[test]
@@ -48,7 +54,7 @@ fn check_host(samples: Samples) {
     });
 }
 
-/// `CAIRN_OTHER` is the path of a binary of 0.5.0 or later; it defaults to the current binary.
+/// `CAIRN_OTHER` is the path of a binary of 0.6.0 or later; it defaults to the current binary.
 #[test]
 #[ignore = "full size"]
 fn upgrade_and_downgrade_keep_files_and_history() {

@@ -3,6 +3,7 @@
 use cairn_tests::{ClusterOptions, DevCluster, fuse};
 
 use super::script_runner::ScriptRunner;
+use crate::compatibility::samples::as_root_with_mounts;
 
 fn start_source() -> DevCluster {
     DevCluster::start(ClusterOptions::small().secure().s3())
@@ -44,6 +45,18 @@ fn lost_cluster_is_restored_from_a_second_one() {
 #[ignore = "full size"]
 fn lost_cluster_is_restored_from_minio() {
     drill("ToMinio");
+}
+
+#[test]
+fn backups_of_format_6_are_restored_and_continued() {
+    as_root_with_mounts(|| {
+        let runner = ScriptRunner::start(ClusterOptions::small());
+        for step in ["restore_first", "restore_and_continue_second"] {
+            let source = DevCluster::start(ClusterOptions::small().s3());
+            let _mount = source.mount_with("tree", &["-o", "directories"]);
+            run(&runner, &source, &[&format!("sample.Sample.{step}")]);
+        }
+    });
 }
 
 #[test]
