@@ -31,7 +31,7 @@ NEXTEST_QUICK := $(subst --profile,--cargo-profile,$(QUICK))
 DOC_TESTS := $(QUICK_CARGO) test $(QUICK) --doc --quiet
 
 .DEFAULT_GOAL := help
-.PHONY: help setup setup-build setup-package setup-load setup-release setup-systemd setup-full build install deb image quick-build bench-build demo test-build test test-rest test-all compat compat-api api-list sim soak differential model recovery fuzz lint-browser verify release-check bench bench-peers bench-files bench-trees bench-amplification bench-kv bench-keys bench-history bench-repair bench-scale bench-s3 figures fmt fix
+.PHONY: help setup setup-build setup-package setup-load setup-release setup-systemd setup-full build install deb image quick-build bench-build demo test-build test test-rest test-extended test-all compat compat-api api-list sim soak differential model recovery fuzz lint-browser verify release-check bench bench-peers bench-files bench-trees bench-amplification bench-kv bench-keys bench-history bench-repair bench-scale bench-s3 figures fmt fix
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-19s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -78,6 +78,9 @@ test: test-build ## run the unit tests and one test of each feature, or any subs
 test-rest: test-build ## run the other tests of CI: the examples in the API documentation, and the remaining end-to-end tests
 	$(DOC_TESTS)
 	$(NEXTEST) rest $(NEXTEST_QUICK) --ignore-default-filter -E 'not default()'
+
+test-extended: test-build setup-full ## run the tests that extend those of CI, at the same size, or the subset TESTS
+	$(NEXTEST) extended $(NEXTEST_QUICK) --run-ignored only $(TESTS)
 
 test-all: test-build setup-full ## run all tests at full size, or the subset TESTS; needs 25 GiB of disk
 	$(if $(TESTS),,$(DOC_TESTS))
@@ -126,7 +129,7 @@ verify: setup lint-browser ## run the CI checks: formatting, lints, documentatio
 	$(MAKE) test
 	$(MAKE) test-rest
 
-release-check: ## run the checks that are too slow for CI (hours; needs root): PARTS='deb image containers systemd test-all compat sim model differential recovery soak fuzz cargo-install'
+release-check: ## run the checks that are too slow for CI (hours; needs root): PARTS='deb image containers systemd test-extended test-all compat sim model differential recovery soak fuzz cargo-install'
 	@tests/release/check $(PARTS)
 
 # Runs a plan of tests/bench/compare/plans.py, and prints its tables.

@@ -74,13 +74,13 @@ fn upload_of_10000_parts_reads_right() {
 }
 
 #[test]
-#[ignore = "full size"]
+#[ignore = "extends requests_get_the_responses_of_s3"]
 fn page_of_another_origin_uploads_and_shows_images() {
     ScriptRunner::start(ClusterOptions::small()).run(&["browser"]);
 }
 
 #[test]
-#[ignore = "full size"]
+#[ignore = "extends real_clients_round_trip_over_http_and_https"]
 fn bucket_moves_from_minio_and_back() {
     ScriptRunner::start(ClusterOptions::small()).run(&["migration"]);
 }

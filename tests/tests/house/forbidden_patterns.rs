@@ -6,7 +6,7 @@ use crate::SourceTree;
 const MARKERS: [&str; 5] = [
     concat!("to", "do!"),
     concat!("unimple", "mented!"),
-    // Only the form without a reason is forbidden. `make test-all` runs the tests with the reason `full size`.
+    // Only the form without a reason is forbidden. `suites.rs` checks the reasons.
     concat!("#[ign", "ore]"),
     concat!("FIX", "ME"),
     concat!("XX", "X"),

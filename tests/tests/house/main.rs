@@ -13,6 +13,7 @@ mod local_paths;
 mod names;
 mod sizes;
 mod source_tree;
+mod suites;
 mod top_level;
 
 use source_tree::SourceTree;

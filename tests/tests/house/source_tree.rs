@@ -10,6 +10,20 @@ pub(crate) struct SourceFile {
     pub(crate) text: String,
 }
 
+/// A function with a test attribute.
+#[derive(Debug)]
+pub(crate) struct TestFunction<'a> {
+    pub(crate) path: &'a str,
+    pub(crate) name: &'a str,
+    pub(crate) ignore_reason: Option<&'a str>,
+}
+
+impl TestFunction<'_> {
+    pub(crate) fn runs_in_ci(&self) -> bool {
+        self.ignore_reason.is_none()
+    }
+}
+
 /// All text files of the workspace, except those in git-ignored top-level entries.
 #[derive(Debug)]
 pub(crate) struct SourceTree {
@@ -47,6 +61,15 @@ impl SourceTree {
     pub(crate) fn rust_files(&self) -> impl Iterator<Item = &SourceFile> {
         self.files().filter(|file| Path::new(&file.path).extension().is_some_and(|extension| extension == "rs"))
     }
+
+    pub(crate) fn tests(&self) -> impl Iterator<Item = TestFunction<'_>> {
+        self.rust_files().flat_map(SourceFile::tests)
+    }
+
+    /// Returns the text of the file at `path`, which must exist.
+    pub(crate) fn text(&self, path: &str) -> &str {
+        &self.files().find(|file| file.path == path).unwrap_or_else(|| panic!("{path} is missing")).text
+    }
 }
 
 impl SourceFile {
@@ -54,6 +77,22 @@ impl SourceFile {
     pub(crate) fn code_lines(&self) -> impl Iterator<Item = (usize, &str)> {
         let lines = self.text.lines().enumerate().map(|(index, line)| (index + 1, line.trim()));
         lines.filter(|(_, line)| !line.starts_with("//"))
+    }
+
+    fn tests(&self) -> Vec<TestFunction<'_>> {
+        let (mut tests, mut is_test, mut ignore_reason) = (Vec::new(), false, None);
+        for (_, line) in self.code_lines() {
+            is_test |= line.starts_with("#[test") || line.starts_with("#[tokio::test");
+            if let Some(rest) = line.strip_prefix("#[ignore") {
+                ignore_reason = Some(rest.split('"').nth(1).unwrap_or(rest));
+            }
+            if let Some(signature) = line.trim_start_matches("async ").strip_prefix("fn ") {
+                let name = signature.split('(').next().filter(|_| is_test);
+                tests.extend(name.map(|name| TestFunction { path: &self.path, name, ignore_reason }));
+                (is_test, ignore_reason) = (false, None);
+            }
+        }
+        tests
     }
 }
 

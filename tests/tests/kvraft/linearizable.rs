@@ -17,7 +17,7 @@ const ALL_FAULTS: GenericTest =
     GenericTest { servers: 7, clients: 15, unreliable: true, crashes: true, partitions: true, snapshots: false };
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "full size"]
+#[ignore = "extends test_snapshot_unreliable_recover_concurrent_partition_linearizable"]
 async fn test_persist_partition_unreliable_linearizable() {
     run(ALL_FAULTS, use_shared_keys).await;
 }

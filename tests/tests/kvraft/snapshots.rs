@@ -131,31 +131,31 @@ async fn test_snapshot_size() {
 const SNAPSHOTS: GenericTest = GenericTest { snapshots: true, ..GenericTest::RELIABLE };
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "full size"]
+#[ignore = "extends test_snapshot_unreliable_recover_concurrent_partition_linearizable"]
 async fn test_snapshot_recover() {
     GenericTest { clients: 1, crashes: true, ..SNAPSHOTS }.run().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "full size"]
+#[ignore = "extends test_snapshot_unreliable_recover_concurrent_partition_linearizable"]
 async fn test_snapshot_recover_many_clients() {
     GenericTest { clients: 20, crashes: true, ..SNAPSHOTS }.run().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "full size"]
+#[ignore = "extends test_snapshot_unreliable_recover_concurrent_partition_linearizable"]
 async fn test_snapshot_unreliable() {
     GenericTest { unreliable: true, ..SNAPSHOTS }.run().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "full size"]
+#[ignore = "extends test_snapshot_unreliable_recover_concurrent_partition_linearizable"]
 async fn test_snapshot_unreliable_recover() {
     GenericTest { unreliable: true, crashes: true, ..SNAPSHOTS }.run().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "full size"]
+#[ignore = "extends test_snapshot_unreliable_recover_concurrent_partition_linearizable"]
 async fn test_snapshot_unreliable_recover_concurrent_partition() {
     GenericTest { unreliable: true, crashes: true, partitions: true, ..SNAPSHOTS }.run().await;
 }

@@ -158,7 +158,7 @@ impl CredentialFiles {
 }
 
 #[test]
-#[ignore = "full size"]
+#[ignore = "extends authority_is_replaced_without_copying_its_private_key"]
 fn no_request_fails_while_tls_is_enabled_rotated_and_disabled() {
     let mut cluster = BareCluster::with_masters(MASTERS, "2+2", DaemonMode::Cairn);
     for number in 1..=NODES {

@@ -47,7 +47,7 @@ fn has_full_redundancy(cluster: &DevCluster) -> bool {
 }
 
 #[test]
-#[ignore = "full size"]
+#[ignore = "extends dead_node_chunks_are_rebuilt_and_stale_copies_deleted"]
 fn failover_during_repair_loses_and_leaks_nothing() {
     let cluster = DevCluster::start(ClusterOptions::default().nodes(7)).without_history();
     let files = put_files(&cluster);

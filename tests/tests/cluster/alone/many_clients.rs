@@ -15,7 +15,7 @@ const CLIENTS: usize = 1000;
 const ELECTED: &str = "is elected and serving";
 
 #[test]
-#[ignore = "full size"]
+#[ignore = "extends copies_survive_death_of_elected_master"]
 fn thousand_clients_reconnect_without_a_second_election() {
     let (_, descriptors) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
     setrlimit(Resource::RLIMIT_NOFILE, descriptors, descriptors).unwrap();

@@ -21,7 +21,7 @@ const SERVICE_LIMIT: Duration = Duration::from_secs(5);
 const BETWEEN_CHANGES: usize = 100;
 
 #[test]
-#[ignore = "full size"]
+#[ignore = "needs another release"]
 fn rolling_upgrade_and_downgrade_keep_history_consistent() {
     let other = std::env::var_os("CAIRN_OTHER").map_or_else(cairn_binary, PathBuf::from);
     let cluster = DevCluster::start(ClusterOptions::default().nodes(3).layout("2+1"));

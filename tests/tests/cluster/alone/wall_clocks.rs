@@ -22,7 +22,6 @@ const DEADLINE: Duration = Duration::from_secs(10);
 const TRIES: usize = 3;
 
 #[test]
-#[ignore = "full size"]
 fn wall_clock_jumps_do_not_affect_cluster() {
     let mut cluster = BareCluster::with_masters(3, "1+0", DaemonMode::OffsetClock);
     cluster.start_all();

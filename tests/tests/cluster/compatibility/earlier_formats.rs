@@ -15,7 +15,7 @@ use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, f
 use serde_json::Value;
 
 #[test]
-#[ignore = "full size"]
+#[ignore = "extends killed_format_1_cluster_is_readable"]
 fn stopped_format_1_cluster_is_readable() {
     check_sample(1, "stopped");
 }
@@ -26,7 +26,7 @@ fn killed_format_1_cluster_is_readable() {
 }
 
 #[test]
-#[ignore = "full size"]
+#[ignore = "extends killed_format_2_cluster_is_readable"]
 fn stopped_format_2_cluster_is_readable() {
     check_sample(2, "stopped");
 }
@@ -38,7 +38,7 @@ fn killed_format_2_cluster_is_readable() {
 
 /// The backup predates the sample cluster `stopped`, whose nodes this test uses.
 #[test]
-#[ignore = "full size"]
+#[ignore = "extends master_backup_verifies_and_restores"]
 fn format_2_master_backup_verifies_and_restores() {
     if !fuse::is_usable() {
         return;

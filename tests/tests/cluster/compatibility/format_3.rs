@@ -7,7 +7,7 @@ use super::samples::{Samples, as_root_with_mounts, start_gateway};
 const SAMPLES: Samples = Samples(3);
 
 #[test]
-#[ignore = "full size"]
+#[ignore = "extends killed_cluster_is_readable"]
 fn stopped_cluster_is_readable() {
     check_cluster("stopped");
 }
@@ -18,13 +18,13 @@ fn killed_cluster_is_readable() {
 }
 
 #[test]
-#[ignore = "full size"]
+#[ignore = "extends master_backup_verifies_and_restores"]
 fn master_backup_verifies_and_restores() {
     SAMPLES.with_cluster("stopped", |cluster| SAMPLES.check_master_backup(cluster));
 }
 
 #[test]
-#[ignore = "full size"]
+#[ignore = "extends file_backup_verifies_and_restores"]
 fn file_backup_verifies_and_restores() {
     as_root_with_mounts(|| drop(SAMPLES.check_file_backup(ClusterOptions::one_master())));
 }

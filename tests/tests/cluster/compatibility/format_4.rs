@@ -5,7 +5,7 @@ use super::samples::Samples;
 const SAMPLES: Samples = Samples(4);
 
 #[test]
-#[ignore = "full size"]
+#[ignore = "extends killed_cluster_is_readable"]
 fn stopped_cluster_is_readable() {
     SAMPLES.check_cluster_and_buckets("stopped", true);
 }
@@ -16,11 +16,13 @@ fn killed_cluster_is_readable() {
 }
 
 #[test]
+#[ignore = "extends master_backup_verifies_and_restores"]
 fn master_backup_verifies_and_restores() {
     SAMPLES.check_master_backup_and_totals();
 }
 
 #[test]
+#[ignore = "extends file_backup_verifies_and_restores"]
 fn file_backup_verifies_and_restores() {
     SAMPLES.check_file_backup_and_buckets();
 }

@@ -5,7 +5,7 @@ use super::samples::Samples;
 const SAMPLES: Samples = Samples(5);
 
 #[test]
-#[ignore = "full size"]
+#[ignore = "extends killed_cluster_is_readable"]
 fn stopped_cluster_is_readable() {
     SAMPLES.check_cluster_and_buckets("stopped", true);
 }

@@ -111,7 +111,7 @@ impl Cluster<'_> {
 }
 
 #[test]
-#[ignore = "full size"]
+#[ignore = "needs another release"]
 fn rolling_upgrade_and_downgrade_succeed_under_load() {
     let earlier = earlier_binary();
     let root = tempfile::Builder::new().prefix("upgrade-").tempdir_in(profile_directory()).unwrap();

@@ -56,7 +56,7 @@ fn check_host(samples: Samples) {
 
 /// `CAIRN_OTHER` is the path of a binary of 0.6.0 or later; it defaults to the current binary.
 #[test]
-#[ignore = "full size"]
+#[ignore = "needs another release"]
 fn upgrade_and_downgrade_keep_files_and_history() {
     let other = std::env::var_os("CAIRN_OTHER").map_or_else(cairn_binary, PathBuf::from);
     let contents = |round: usize| format!("round {round}\n").repeat(50_000);

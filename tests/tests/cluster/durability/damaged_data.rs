@@ -29,7 +29,6 @@ const LOGGED_FILE_BYTES: u64 = 200_000;
 const REPAIR_DEADLINE: Duration = Duration::from_mins(2);
 
 #[test]
-#[ignore = "extends deep_fsck_reports_a_flipped_bit"]
 fn corrupt_cell_is_logged_and_read_succeeds() {
     let cluster = DevCluster::start(ClusterOptions::small());
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", FILE_BYTES, 1);

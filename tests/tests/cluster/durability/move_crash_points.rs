@@ -185,7 +185,7 @@ impl Fixture {
 }
 
 #[test]
-#[ignore = "full size"]
+#[ignore = "extends crash_at_any_step_leaves_old_or_new_contents"]
 fn drain_and_removal_complete_after_a_crash_at_any_step() {
     let mut fixture = Fixture::start();
     fixture.put("first");

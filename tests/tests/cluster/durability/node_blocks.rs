@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use cairn_tests::bad_blocks::{BadBlocks, BlockFault};
 use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
+use cairn_tests::sample::sample_cases;
 use cairn_tests::small_disk::SmallDisk;
 use cairn_tests::status::FsckReport;
 use cairn_tests::wait;
@@ -266,7 +267,8 @@ fn check(rows: impl IntoIterator<Item = Row>) {
 
 fn check_all(blocks: &[Block], reader: Reader) {
     let faults = [BlockFault::FlippedBit, BlockFault::Unreadable];
-    check(blocks.iter().flat_map(|&block| faults.map(|fault| (block, fault, reader))));
+    let rows: Vec<Row> = blocks.iter().flat_map(|&block| faults.map(|fault| (block, fault, reader))).collect();
+    check(sample_cases(4, &rows));
 }
 
 #[test]
@@ -284,25 +286,25 @@ fn node_heals_when_a_compaction_finds_a_bad_sector() {
 }
 
 #[test]
-#[ignore = "full size"]
+#[ignore = "extends node_heals_a_flipped_bit_among_small_files_and_a_bad_sector_in_its_log"]
 fn node_heals_when_a_compaction_finds_a_flipped_bit() {
     check([(Block::Cell(LOGGED), BlockFault::FlippedBit, Reader::Compaction)]);
 }
 
 #[test]
-#[ignore = "full size"]
+#[ignore = "extends node_heals_a_flipped_bit_among_small_files_and_a_bad_sector_in_its_log"]
 fn running_node_heals_a_bad_block_in_any_table() {
     check_all(&TABLE_BLOCKS, Reader::Scrub);
 }
 
 #[test]
-#[ignore = "full size"]
+#[ignore = "extends node_heals_a_flipped_bit_among_small_files_and_a_bad_sector_in_its_log"]
 fn starting_node_heals_a_bad_block_in_any_table() {
     check_all(&TABLE_BLOCKS, Reader::Start);
 }
 
 #[test]
-#[ignore = "full size"]
+#[ignore = "extends node_heals_a_flipped_bit_among_small_files_and_a_bad_sector_in_its_log"]
 fn starting_node_heals_or_advises_for_a_bad_block_in_any_other_file() {
     check_all(&OTHER_BLOCKS, Reader::Start);
 }

@@ -315,7 +315,6 @@ assert len(lines) == len(names) and commands < 2 * len(names) - 1, (commands, li
 }
 
 #[test]
-#[ignore = "extends random_command_is_undone_as_if_it_had_never_run"]
 fn undo_names_what_it_cannot_reverse() {
     accidents::run(
         r#"

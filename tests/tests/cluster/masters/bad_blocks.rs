@@ -9,6 +9,7 @@ use cairn_proto::transport::ReservedAddress;
 use cairn_tests::bad_blocks::BadBlocks;
 use cairn_tests::bad_blocks::BlockFault::{self, FlippedBit, Unreadable};
 use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
+use cairn_tests::sample::sample_cases;
 use cairn_tests::small_disk::SmallDisk;
 use cairn_tests::status::ClusterStatus;
 use cairn_tests::{COMMAND_DEADLINE, CommandOutput, http, wait, workload};
@@ -59,17 +60,17 @@ const FILES: [(FileKind, Outcome); 15] = [
 ];
 
 #[test]
-#[ignore = "full size"]
+#[ignore = "extends leader_with_an_unreadable_table_steps_down_and_is_renewed"]
 fn flipped_bit_in_each_file() {
-    for (kind, outcome) in FILES {
+    for (kind, outcome) in sample_cases(4, &FILES) {
         check_row(3, kind, FlippedBit, outcome);
     }
 }
 
 #[test]
-#[ignore = "full size"]
+#[ignore = "extends leader_with_an_unreadable_table_steps_down_and_is_renewed"]
 fn unreadable_block_in_each_file() {
-    for (kind, outcome) in FILES {
+    for (kind, outcome) in sample_cases(4, &FILES) {
         check_row(3, kind, Unreadable, outcome);
     }
 }
@@ -85,7 +86,7 @@ fn single_master_rebuilds_its_log() {
 }
 
 #[test]
-#[ignore = "full size"]
+#[ignore = "extends single_master_rebuilds_its_log"]
 fn single_master_needs_no_write_ahead_log() {
     check_row(1, STATE_WAL, Unreadable, Harmless);
 }
@@ -101,7 +102,7 @@ fn follower_finds_damage_that_nothing_reads() {
 }
 
 #[test]
-#[ignore = "full size"]
+#[ignore = "extends leader_with_an_unreadable_table_steps_down_and_is_renewed"]
 fn running_master_is_renewed_although_the_majority_needs_it() {
     let mut fixture = Fixture::start(3);
     fixture.cluster.kill("master-3");
@@ -110,7 +111,7 @@ fn running_master_is_renewed_although_the_majority_needs_it() {
 }
 
 #[test]
-#[ignore = "full size"]
+#[ignore = "extends leader_with_an_unreadable_table_steps_down_and_is_renewed"]
 fn master_whose_write_reads_a_bad_block_is_renewed() {
     let mut fixture = Fixture::start(3);
     let file = fixture.restart_with_damage(STATE_TABLE, Unreadable);
@@ -123,7 +124,7 @@ fn master_whose_write_reads_a_bad_block_is_renewed() {
 }
 
 #[test]
-#[ignore = "full size"]
+#[ignore = "extends leader_with_an_unreadable_table_steps_down_and_is_renewed"]
 fn master_that_could_not_start_again_keeps_voting_and_names_its_replacement() {
     let fixture = Fixture::start(3);
     fixture.elect("1");

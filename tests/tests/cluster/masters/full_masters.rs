@@ -83,7 +83,7 @@ fn value_key(number: u64) -> Key {
 }
 
 #[test]
-#[ignore = "full size"]
+#[ignore = "extends s63_with_full_masters_a_mount_refuses_only_what_needs_space"]
 fn full_masters_refuse_writes_until_space_is_freed() {
     if !fuse::is_usable() || !SmallDisk::is_usable() {
         return;

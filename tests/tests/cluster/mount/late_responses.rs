@@ -62,7 +62,6 @@ fn timed_out_truncation_is_not_applied_later() {
 }
 
 #[test]
-#[ignore = "extends s22_commit_without_a_response_applies_once"]
 fn s22_chunks_of_timed_out_commit_are_deleted() {
     if !fuse::is_usable() {
         return;

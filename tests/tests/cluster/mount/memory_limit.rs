@@ -10,7 +10,7 @@ const WRITERS: usize = 8;
 const FILE_BYTES: u64 = 64 << 20;
 
 #[test]
-#[ignore = "full size"]
+#[ignore = "extends concurrent_large_writes_stay_within_memory_limits"]
 fn eight_writers_and_their_mount_fit_into_256_mib() {
     if !fuse::is_usable() {
         return;

@@ -124,7 +124,7 @@ fn create_fails_immediately_with_two_of_six_nodes_dead() {
 
 /// Copies of a file with many segments stand in for many files.
 #[test]
-#[ignore = "full size"]
+#[ignore = "extends slow_count_is_marked_and_never_stands_in_for_other_nodes"]
 fn status_of_a_large_cluster_shows_no_redundancy_from_before_a_failure() {
     const COPIES: u64 = 600;
     if !fuse::is_usable() {

@@ -42,7 +42,7 @@ fn lost_cluster_is_restored_from_a_second_one() {
 }
 
 #[test]
-#[ignore = "full size"]
+#[ignore = "extends lost_cluster_is_restored_from_a_second_one"]
 fn lost_cluster_is_restored_from_minio() {
     drill("ToMinio");
 }

@@ -146,7 +146,7 @@ impl MembershipTest<'_> {
 }
 
 #[test]
-#[ignore = "full size"]
+#[ignore = "extends dead_master_is_replaced_online_and_cannot_rejoin"]
 fn membership_changes_survive_failover_under_load() {
     let cluster = DevCluster::start(ClusterOptions::default().nodes(1).layout("1+0"));
     let load = ValueLoad::start(cluster.addresses(), CLIENTS);

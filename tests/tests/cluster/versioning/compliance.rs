@@ -50,7 +50,6 @@ fn version_survives_every_request() {
 }
 
 #[test]
-#[ignore = "extends version_survives_every_request"]
 fn version_survives_a_clock_that_is_a_year_ahead() {
     if !fuse::is_usable() {
         return;

@@ -223,7 +223,7 @@ fn hung_disk_fails_neither_heartbeats_nor_writes() {
 }
 
 #[test]
-#[ignore = "full size"]
+#[ignore = "extends disk_with_io_errors_is_rebuilt_and_can_be_remounted"]
 fn node_restarts_beside_a_hung_disk() {
     // Declared first, so that the old process is killed after the disk is thawed.
     let mut old;

@@ -116,7 +116,6 @@ for at in $(cairn versions plain --json | grep -oP '"at":"\K[^"]+') first; do ca
 END"#;
 
 #[test]
-#[ignore = "extends drain_recodes_the_versions_that_do_not_fit_the_remaining_nodes"]
 fn locked_versions_and_the_history_outlive_their_hardware() {
     let install = |hosts: &Hosts, host: u8, list: &str, disks: &str| {
         hosts.run(host, &format!("cairn server install --hosts {list} --security /srv/security {disks}"));

@@ -221,7 +221,6 @@ impl Cluster<'_> {
 }
 
 #[test]
-#[ignore = "extends grown_cluster_is_degraded_until_its_exposed_files_are_recoded"]
 fn all_data_of_a_random_cluster_survives_what_may_fail() {
     for seed in seeds("CAIRN_TOLERANCE_SEEDS").unwrap_or(sized(2, 0)..sized(3, 4)) {
         Hosts::with(CLIENT, |hosts| {
