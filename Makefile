@@ -119,7 +119,7 @@ lint-browser: setup ## lint and type-check the browser code of the console and t
 	cd fs && ../.setup/browser-tools/run biome lint --error-on-warnings
 	.setup/browser-tools/run tsc --project fs
 
-verify: setup lint-browser ## run the CI checks: formatting, lints, documentation, the list of public items, the library-only build and the tests
+verify: setup lint-browser ## run the CI checks: formatting, lints, documentation, the list of public items, the library-only build, the tests, and that no test of a promise was skipped
 	cargo fmt --all --check
 	$(CARGO) clippy $(QUICK) --all-targets -- --deny warnings
 	RUSTDOCFLAGS="--deny warnings" $(CARGO) doc $(QUICK) --no-deps --document-private-items
@@ -128,6 +128,7 @@ verify: setup lint-browser ## run the CI checks: formatting, lints, documentatio
 	.ci/demo "$(DEMO_PACKAGES)" "$(WORKSPACE) $(QUICK_FEATURES),cairn-fs/s3"
 	$(MAKE) test
 	$(MAKE) test-rest
+	tests/promises tests/DESIGN.md target/nextest/default/junit.xml target/nextest/rest/junit.xml
 
 release-check: ## run the checks that are too slow for CI (hours; needs root): PARTS='deb image containers systemd test-extended test-all compat sim model differential recovery soak fuzz cargo-install'
 	@tests/release/check $(PARTS)

@@ -1,4 +1,5 @@
 //! Goal: `tests/run` reports each notice once and ends with the result, and no daemon outlives it.
+//! `tests/promises` fails unless every test of a promise has run whole.
 
 #![allow(clippy::unwrap_used, reason = "this whole binary is test code, including its helper functions")]
 
@@ -60,6 +61,37 @@ fn output_has_each_notice_once_and_ends_with_the_result() {
     assert!(output.ends_with("75 s, and 3 s of CPU time\nFAILED cluster a\n1 passed, 1 failed\n"), "{output}");
     let times = fs::read_to_string(root.path().join("target/nextest/fake/times.tsv")).unwrap();
     assert_eq!(times, "cpu_s\twall_s\ttest\n2.60\t9.00\tcluster a\n0.40\t0.50\tunit b\n");
+}
+
+/// Runs `tests/promises` with a table that names the tests `one` and `two`. The first of two reports has `one`.
+fn check_promises(second_report: &str) -> CommandOutput {
+    let root = tempfile::tempdir().unwrap();
+    let table = "# A\n\n## Promises\n\n| 1 | `put` works. | `one`, `two` |\n\n## Other\n\n| 1 | a | `three` |\n";
+    let first = r#"<testcase name="a::one"><system-err>NOTICE a::one: peak memory: 5 MiB</system-err></testcase>
+        <testcase name="a::other"><system-err>NOTICE a::other: skipped: needs root</system-err></testcase>"#;
+    let [first, second] = [first, second_report].map(|cases| format!("<testsuites>{cases}</testsuites>"));
+    let mut command = Command::new(workspace_root().join("tests/promises"));
+    for (name, text) in [("design", table), ("first", &first), ("second", &second)] {
+        fs::write(root.path().join(name), text).unwrap();
+        command.arg(root.path().join(name));
+    }
+    CommandOutput::run(&mut command, DEADLINE)
+}
+
+#[test]
+fn promise_is_unchecked_if_a_test_is_absent_fails_or_skips_itself() {
+    check_promises(r#"<testcase name="b::two"/>"#).expect_success();
+    let notice = |text| format!(r#"<testcase name="b::two"><system-err>NOTICE {text}</system-err></testcase>"#);
+    for (report, cause) in [
+        (r#"<testcase name="b::twenty_two"/>"#, "did not run"),
+        (r#"<testcase name="b::two"><skipped/></testcase>"#, "did not run"),
+        (r#"<testcase name="b::two"><failure/></testcase>"#, "failed"),
+        (&notice("b::two: skipped: no /dev/fuse"), "skipped: no /dev/fuse"),
+        (&notice("a test: partly skipped: needs root"), "partly skipped: needs root"),
+    ] {
+        let output = check_promises(report).expect_code(1);
+        assert!(output.stderr.starts_with(&format!("promise 1: two: {cause}\n")), "{output}");
+    }
 }
 
 #[test]

@@ -11,6 +11,7 @@ mod imports;
 mod links;
 mod local_paths;
 mod names;
+mod promises;
 mod sizes;
 mod source_tree;
 mod suites;

@@ -123,7 +123,7 @@ fn render_status_page(master: &DaemonStatus) -> Option<String> {
     }
     browser.arg(format!("--user-data-dir={}", profile.path().display())).arg(format!("http://{}", master.http));
     if Command::new("chromium").arg("--version").output().is_err() {
-        fuse::notice("chromium is missing: the status page was not tested in a browser");
+        fuse::notice("partly skipped: the status page needs chromium");
         return None;
     }
     Some(CommandOutput::run(&mut browser, BROWSER_DEADLINE).expect_success().text())
@@ -184,7 +184,7 @@ fn assert_valid_metrics(text: &str) {
     let mut check = Command::new("promtool");
     check.args(["check", "metrics"]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let Ok(mut checking) = check.spawn() else {
-        fuse::notice("promtool is missing: metric names and types were not checked");
+        fuse::notice("partly skipped: the check of metric names and types needs promtool");
         return;
     };
     checking.stdin.take().unwrap().write_all(text.as_bytes()).unwrap();

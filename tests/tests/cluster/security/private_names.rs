@@ -59,7 +59,7 @@ fn unprivileged_callers() -> Vec<(&'static [&'static str], Option<u32>)> {
     if nix::unistd::geteuid().is_root() {
         unprivileged_callers.push((&[], Some(NOBODY)));
     } else {
-        fuse::notice("not root: HTTP requests of another user were not tested");
+        fuse::notice("partly skipped: only root can send HTTP requests as another user");
     }
     unprivileged_callers
 }
