@@ -63,6 +63,9 @@ fn shrunk_cluster_is_degraded_until_its_exposed_files_are_recoded() {
         }
         hosts.wait_until(2, EXPOSED);
         hosts.run(2, "cairn recode --exposed | grep '^1 file .* recoded to 3+2$'");
+        // The health has a fault for each disk that the server still lists and cannot start.
+        hosts.wait_until(1, "cairn status --json | grep server_fault");
+        hosts.run(3, "stop; start --config /tmp/server.toml --insecure --hosts h1,h2,h3 /mnt/disk1");
         read_without(hosts, 1);
     });
 }
