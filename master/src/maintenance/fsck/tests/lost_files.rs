@@ -102,7 +102,7 @@ async fn records_read(count: usize) -> [usize; 2] {
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "full size"]
+#[ignore = "extends names_every_copy_and_version_that_damage_and_a_dead_node_make_unreadable"]
 async fn ten_times_the_files_need_at_most_twelve_times_the_reads() {
     // The larger cluster has several pages of each table, and more copies than a page of problems.
     let (few, many) = (records_read(110).await, records_read(1_100).await);
