@@ -16,7 +16,8 @@ const START: &str = "set -e
     for disk in disk1 disk2; do
         mkdir /mnt/$disk; mount -t tmpfs -o size=2G $disk /mnt/$disk; cp -a /srv/$HOSTNAME/$disk /mnt
     done
-    cairn server --insecure --hosts 10.77.0.1,10.77.0.2,10.77.0.3 /mnt/disk{1,2} >/var/lib/server.log 2>&1 </dev/null &";
+    cairn server --insecure --hosts 10.77.0.1,10.77.0.2,10.77.0.3 /mnt/disk{1,2} \
+        >/var/lib/server.log 2>&1 </dev/null &";
 const MASTERS: &str = "10.77.0.1:7001,10.77.0.2:7001,10.77.0.3:7001";
 const LOCKED_KEY: &str = "vault/locked";
 
