@@ -1,6 +1,6 @@
 use std::ffi::OsStr;
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,8 @@ use std::time::Duration;
 use fuser::{INodeNo, Notifier};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use nix::libc::ENOTSUP;
+use nix::errno::Errno;
+use nix::libc::{ENOTSUP, iovec, writev};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::sync::oneshot;
 
@@ -27,6 +28,10 @@ const TO_THE_END: i64 = 0;
 const NOTIFY_PRUNE: u32 = 9;
 /// The size of that notification for one inode.
 const PRUNE_BYTES: u32 = 40;
+/// The code of `FUSE_NOTIFY_STORE`.
+const NOTIFY_STORE: u32 = 4;
+/// The size of that notification for one byte.
+const STORE_BYTES: u32 = 41;
 /// The time after which a search of the mount tables has no result.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -129,6 +134,25 @@ fn prune(device: &OwnedFd, inode: Inode) -> nix::Result<()> {
     nix::unistd::write(device, &message).map(drop)
 }
 
+/// Makes the length of `inode` include `offset` without changing a page, which no notification offers. The kernel raises
+/// the length before it copies the data of a store, so this stores a byte from an address that cannot be read.
+#[allow(unsafe_code, reason = "a slice cannot have an unreadable address")]
+fn store_without_data(device: &OwnedFd, inode: Inode, offset: u64) -> nix::Result<()> {
+    // The header has the size, the code and the request id 0. The body has the inode, the offset, the count and padding.
+    let header = [STORE_BYTES, NOTIFY_STORE, 0, 0].into_iter().flat_map(u32::to_ne_bytes);
+    let body = [inode.raw(), offset].into_iter().flat_map(u64::to_ne_bytes);
+    let mut message: Vec<u8> = header.chain(body).chain([1, 0].into_iter().flat_map(u32::to_ne_bytes)).collect();
+    let parts = [
+        iovec { iov_base: message.as_mut_ptr().cast(), iov_len: message.len() },
+        iovec { iov_base: std::ptr::null_mut(), iov_len: 1 },
+    ];
+    // SAFETY: `parts` has two elements. The kernel only reads through them, and checks each address.
+    match Errno::result(unsafe { writev(device.as_raw_fd(), parts.as_ptr(), 2) }) {
+        Ok(_) | Err(Errno::EFAULT) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
 impl NameCache for KernelNotifier {
     fn forget_name(&self, name: &str) {
         self.queue_if_possible(Job::Invalidate(Invalidation::Name(name.to_owned())));
@@ -212,6 +236,19 @@ impl NameCache for KernelNotifier {
             match cairn_proto::spawn_blocking(move || notifier.store(INodeNo(inode.raw()), offset, &[byte])).await {
                 // The mount recognizes a reader that follows appends by its READ of this page.
                 Ok(Ok(())) => self.drop_pages(inode, offset).await,
+                Ok(Err(error)) => tracing::debug!(%inode, offset, %error, "cannot raise the kernel's length of a file"),
+                Err(panic) => tracing::warn!(%inode, %panic, "the task that raises a file's length panicked"),
+            }
+        }
+        .boxed()
+    }
+
+    fn raise_length(&self, inode: Inode, size_bytes: u64) -> BoxFuture<'_, ()> {
+        let device = Arc::clone(&self.device);
+        async move {
+            let Some(offset) = size_bytes.checked_sub(1) else { return };
+            match cairn_proto::spawn_blocking(move || store_without_data(&device, inode, offset)).await {
+                Ok(Ok(())) => {}
                 Ok(Err(error)) => tracing::debug!(%inode, offset, %error, "cannot raise the kernel's length of a file"),
                 Err(panic) => tracing::warn!(%inode, %panic, "the task that raises a file's length panicked"),
             }

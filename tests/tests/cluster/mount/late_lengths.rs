@@ -84,6 +84,47 @@ for name, flags in ("log", os.O_RDWR | os.O_APPEND), ("database", os.O_RDWR):
     );
 }
 
+/// Other opens and the watch make the kernel discard replies, so no reply may be needed for the length.
+#[test]
+fn s09_concurrent_opens_beside_an_idle_writer_get_every_closed_append() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    mounts.run(
+        r#"
+import mmap
+from concurrent.futures import ThreadPoolExecutor
+sink = os.open(os.devnull, os.O_WRONLY)
+put("log", b"-")
+idle, closed, final_size = os.open("log", os.O_RDWR), 1, sized(100, 5000)
+
+def sent(handle: int) -> int:
+    return os.sendfile(sink, handle, 0, 1 << 20)
+
+def end(handle: int) -> int:
+    return os.lseek(handle, 0, os.SEEK_END)
+
+def check(flags: int, length: "Callable[[int], int]") -> None:
+    while (size := closed) < final_size:
+        handle = os.open("log", flags)
+        assert (found := length(handle)) >= size, (flags, length, found, size)
+        os.close(handle)
+
+with ThreadPoolExecutor(4) as pool:
+    ways = (os.O_RDONLY, sent), (os.O_RDWR, sent), (os.O_RDONLY, end), (os.O_WRONLY, end)
+    checks = [pool.submit(check, *way) for way in ways]
+    while closed < final_size:
+        write(f"{there}/log", b"x", "ab")
+        closed += 1
+    for result in checks:
+        result.result()
+
+os.close(idle)
+with open("log", "r+b") as log, mmap.mmap(log.fileno(), 0) as pages:
+    pages[-1:] = b"!"
+assert stored("log") == b"-" + b"x" * (final_size - 2) + b"!"
+"#,
+    );
+}
+
 #[test]
 fn s09_first_lseek_after_a_truncation_elsewhere_finds_the_new_end() {
     let Some(mounts) = TwoMounts::start() else { return };

@@ -177,6 +177,13 @@ impl KernelPages {
         self.stale
     }
 
+    /// Records that the kernel gets the length `size_bytes`, although a later change may have left pages marked.
+    pub(super) fn mark_current_up_to(&mut self, size_bytes: u64) {
+        if let Some(stale) = &mut self.stale {
+            stale.size_before = stale.size_before.max(size_bytes);
+        }
+    }
+
     /// Records that the kernel's length may be too small. A reply cannot settle that, because the kernel discards it
     /// after any invalidation.
     pub(super) const fn mark_short(&mut self) {

@@ -120,7 +120,13 @@ pub trait NameCache: Send + Sync {
         Box::pin(std::future::ready(()))
     }
 
-    /// Is never called, because the kernel raises a length only together with data.
+    /// Raises the kernel's length of `inode` to `size_bytes`, and changes no cached byte.
+    #[doc(hidden)]
+    fn raise_length(&self, _inode: Inode, _size_bytes: u64) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
+    /// Is never called, because a caller must wait until the kernel has the length.
     fn extend(&self, _inode: Inode, _size_bytes: u64) {}
 }
 

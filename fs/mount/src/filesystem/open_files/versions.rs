@@ -242,21 +242,29 @@ impl OpenFiles {
         }
     }
 
-    /// Sends the last of `size_bytes` bytes. A new writer of the pages waits for the invalidation lock.
+    /// Raises the kernel's length to `size_bytes`, by sending the last byte if that cannot replace a newer one. A new
+    /// writer of the pages waits for the invalidation lock.
     async fn raise_length(&self, inode: Inode, size_bytes: u64) {
         let Some((kernel, offset)) = self.kernel.kernel().zip(size_bytes.checked_sub(1)) else { return };
         let may_store = || self.inodes.may_store(inode, offset);
-        if !may_store() {
+        let shorter_size = || self.inodes.size_bytes(inode).filter(|current| *current < size_bytes);
+        let peeked = if may_store() { self.peek_inode(inode, offset).await } else { Ok(None) };
+        let byte = peeked.unwrap_or_else(|error| {
+            // The program gets the error when it reads that byte.
+            tracing::debug!(%inode, offset, %error, "cannot read the last byte of a changed file");
+            None
+        });
+        if shorter_size().is_some() {
             return;
         }
-        match self.peek_inode(inode, offset).await {
-            Ok(byte) => {
-                if let Some(byte) = byte.filter(|_| may_store()) {
-                    kernel.store_last_byte(inode, offset, byte).await;
-                }
-            }
-            // The program gets the error when it reads that byte.
-            Err(error) => tracing::debug!(%inode, offset, %error, "cannot read the last byte of a changed file"),
+        self.inodes.mark_current_up_to(inode, size_bytes);
+        match byte.filter(|_| may_store()) {
+            Some(byte) => kernel.store_last_byte(inode, offset, byte).await,
+            None => kernel.raise_length(inode, size_bytes).await,
+        }
+        if let Some(truncated) = shorter_size() {
+            // The truncation may have reached the kernel first. A short READ of the last page then corrects the length.
+            kernel.drop_pages(inode, truncated).await;
         }
     }
 }

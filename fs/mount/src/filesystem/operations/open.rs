@@ -307,7 +307,7 @@ impl<S: BlobStore> FileSystem<S> {
         let inode = inode.unwrap_or_else(|| session.inode());
         let reads = !mode.prefers_bypass && !mode.truncates;
         if reads {
-            // The length cannot be raised once this handle can change the pages.
+            // The last byte cannot be sent once this handle can change the pages.
             self.files.update_pages_and_length(inode).await;
         }
         let usage = self.inodes.add_writer(inode, session, mode)?;
@@ -315,8 +315,8 @@ impl<S: BlobStore> FileSystem<S> {
         if empties_older_version {
             self.inodes.mark_emptied(inode, usage);
         }
-        if usage.may_map || usage.pages == Pages::Kept {
-            // This also waits for a byte that is being stored.
+        if usage.may_map || usage.pages == Pages::Kept || !(mode.truncates || mode.appends) {
+            // This also waits for a byte that is being stored. A handle that only writes needs the length for `lseek`.
             self.files.update_pages_and_length(inode).await;
         } else if !mode.truncates || empties_older_version {
             self.files.drop_stale_pages(inode).await;

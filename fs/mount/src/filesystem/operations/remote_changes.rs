@@ -219,21 +219,16 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Makes the session of `inode` show all that is committed. Returns false if the kernel must look the name up again,
-    /// because the file has lost the name, or has a length that no notification can set.
+    /// because the file has lost the name, or has become shorter, which no notification can report.
     pub(super) async fn update_for_open(&self, inode: Inode, mode: OpenMode) -> Result<bool, FsError> {
         let Some(session) = self.files.session_of_inode(inode) else { return Ok(true) };
-        let is_current = !may_hide_changes(&session) || Box::pin(self.compare_for_open(inode, &session, mode)).await?;
+        let is_current = !may_hide_changes(&session) || Box::pin(self.compare_for_open(&session, mode)).await?;
         // The watch may have taken the name since the lookup. The repeated request of caller 0 cannot be recognised.
         let is_displaced = session.name().is_displaced && session.anchor().is_some() && !session.has_ended();
         Ok(is_current && !(is_displaced && !mode.changes() && mode.caller != 0))
     }
 
-    async fn compare_for_open(
-        &self,
-        inode: Inode,
-        session: &Arc<WriteSession>,
-        mode: OpenMode,
-    ) -> Result<bool, FsError> {
+    async fn compare_for_open(&self, session: &Arc<WriteSession>, mode: OpenMode) -> Result<bool, FsError> {
         let is_write_only_append = mode.writes && mode.appends && mode.prefers_bypass;
         if mode.truncates || is_write_only_append {
             return Ok(true);
@@ -252,11 +247,6 @@ impl<S: BlobStore> FileSystem<S> {
                 Ok(true) => break,
                 Err(error) => return Err(error),
             }
-        }
-        // The repeated open of caller 0 would fail again if the file keeps growing.
-        if mode.caller != 0 && self.inodes.take_length_for_reply(inode) {
-            self.files.drop_stale_pages(inode).await;
-            return Ok(false);
         }
         Ok(session.file_attributes().size_bytes >= size_before)
     }
@@ -315,9 +305,6 @@ impl<S: BlobStore> FileSystem<S> {
             self.files.publish(session, &mut state, None);
         }
         drop(state);
-        if moved.is_ok() {
-            self.inodes.mark_session_short(session);
-        }
         self.files.budget.notify_idle();
         moved.map(|()| true)
     }

@@ -71,6 +71,7 @@ struct StatSnapshot {
     /// Whether the uncommitted changes can be reapplied on another version.
     only_appends: bool,
     has_appends_to_keep: bool,
+    moves: u64,
     uncommitted: UncommittedChanges,
 }
 
@@ -133,6 +134,8 @@ pub(crate) struct SessionState {
     new_file: u64,
     /// The length of the prefix that is unchanged since the last commit.
     unchanged_bytes: u64,
+    /// The number of times that the session has continued on another client's version.
+    moves: u64,
     /// Whether any commit of this session did more than append.
     has_overwritten: bool,
     /// Whether the data differs from the last commit.
@@ -210,6 +213,7 @@ impl WriteSession {
         let state = SessionState {
             store: Arc::clone(&contents.store),
             unchanged_bytes: contents.size_bytes(),
+            moves: 0,
             has_overwritten: false,
             claim,
             figures: None,
@@ -337,6 +341,11 @@ impl WriteSession {
         self.snapshot.lock().stored
     }
 
+    /// Returns the number of moves to another client's version. It changes together with [`Self::stored`].
+    pub(crate) fn moves(&self) -> u64 {
+        self.snapshot.lock().moves
+    }
+
     /// Returns true if the session has uncommitted appends and no other changes.
     pub(crate) fn has_appends_to_keep(&self) -> bool {
         self.snapshot.lock().has_appends_to_keep
@@ -440,6 +449,7 @@ impl SessionState {
             stored_changed: self.stored_changed,
             only_appends: self.target.only_appends,
             has_appends_to_keep: self.has_appends_to_keep(),
+            moves: self.moves,
             uncommitted: match (self.is_clean(), self.has_only_appended()) {
                 (true, _) => UncommittedChanges::Nothing,
                 (false, true) => UncommittedChanges::Appends,

@@ -8,7 +8,6 @@ use super::InodeTable;
 use super::record::InodeRecord;
 use crate::filesystem::inodes::pages::{StalePages, WriterRecord};
 use crate::filesystem::posix::Inode;
-use crate::filesystem::writing::WriteSession;
 
 impl InodeTable {
     /// Returns the lock to hold while dropping the stale pages of `inode` and, if `raises`, while raising its length.
@@ -16,8 +15,9 @@ impl InodeTable {
     /// next open.
     pub(crate) fn invalidation_lock(&self, inode: Inode, if_in_use: bool, raises: bool) -> Option<Arc<AsyncMutex<()>>> {
         let mut nodes = self.nodes.lock();
-        let pages = &mut nodes.by_inode.get_mut(&inode)?.pages;
-        if if_in_use && !pages.are_in_use() { None } else { pages.invalidation_lock(raises) }
+        let record = nodes.by_inode.get_mut(&inode)?;
+        record.mark_short_if_moved();
+        if if_in_use && !record.pages.are_in_use() { None } else { record.pages.invalidation_lock(raises) }
     }
 
     pub(crate) fn stale_pages(&self, inode: Inode) -> Option<StalePages> {
@@ -46,20 +46,17 @@ impl InodeTable {
         })
     }
 
-    /// Records an attempt to raise the length. The mark stays if a writer may have prevented that.
-    pub(crate) fn mark_raised(&self, inode: Inode, generation: u64) {
-        self.change(inode, |record| {
-            if !record.may_be_dirty() {
-                record.pages.mark_raised(generation);
-            }
-        });
+    /// Records that the pages of `inode` are right up to `size_bytes`, so that no listing reports a smaller length.
+    pub(crate) fn mark_current_up_to(&self, inode: Inode, size_bytes: u64) {
+        self.change(inode, |record| record.pages.mark_current_up_to(size_bytes));
     }
 
-    /// Returns true if the kernel's length may be too small and only a reply can raise it. The caller must cause one.
-    pub(crate) fn take_length_for_reply(&self, inode: Inode) -> bool {
-        let mut nodes = self.nodes.lock();
-        let Some(record) = nodes.by_inode.get_mut(&inode).filter(|record| record.may_be_dirty()) else { return false };
-        record.pages.short_at().map(|generation| record.pages.mark_raised(generation)).is_some()
+    pub(crate) fn mark_raised(&self, inode: Inode, generation: u64) {
+        self.change(inode, |record| record.pages.mark_raised(generation));
+    }
+
+    pub(crate) fn size_bytes(&self, inode: Inode) -> Option<u64> {
+        self.nodes.lock().by_inode.get(&inode).map(InodeRecord::size_bytes)
     }
 
     /// Records that a reply with the length of `inode` will be discarded if there are pages to drop before it.
@@ -69,17 +66,6 @@ impl InodeTable {
                 record.pages.mark_short();
             }
         });
-    }
-
-    /// Records that `session` has moved to another client's version, whose length the kernel does not know.
-    pub(crate) fn mark_session_short(&self, session: &WriteSession) {
-        let mut nodes = self.nodes.lock();
-        for inode in nodes.family(session.inode()) {
-            let record = nodes.record(inode);
-            if record.node.is_session(session) {
-                record.pages.mark_short();
-            }
-        }
     }
 
     /// Records that the kernel will empty `inode` for the `O_TRUNC` of `writer`, although it shows an older version.

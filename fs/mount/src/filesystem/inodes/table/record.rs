@@ -63,6 +63,8 @@ pub(super) struct InodeRecord {
     /// A blob of the file and the size of its holes, as the store last reported them.
     pub(super) holes: Option<(BlobId, u64)>,
     pub(super) pages: KernelPages,
+    /// The number of the session's moves for which `pages` has been marked.
+    marked_moves: u64,
     /// Whether a lock was requested through this inode.
     pub(super) was_locked: bool,
     /// Whether another client has taken a name from the file while it was open.
@@ -86,6 +88,13 @@ impl InodeFile {
         match self {
             Self::Committed { entry, .. } => Some(*entry),
             Self::Session(_) => None,
+        }
+    }
+
+    fn moves(&self) -> u64 {
+        match self {
+            Self::Committed { .. } => 0,
+            Self::Session(session) => session.moves(),
         }
     }
 
@@ -122,6 +131,7 @@ impl InodeRecord {
             changed: ChangeTime::default(),
             holes: None,
             pages: KernelPages::default(),
+            marked_moves: 0,
             was_locked: false,
             has_moved: false,
             misses_writes: false,
@@ -164,6 +174,20 @@ impl InodeRecord {
     /// Returns true if a program can change the pages without a request.
     pub(super) fn may_be_dirty(&self) -> bool {
         self.node.entry().is_none() && self.pages.has_mapping_writers()
+    }
+
+    /// Marks the kernel's length as too small if the session has moved to another client's version since the last call.
+    pub(super) fn mark_short_if_moved(&mut self) {
+        let moves = self.node.moves();
+        if std::mem::replace(&mut self.marked_moves, moves) < moves {
+            self.pages.mark_short();
+        }
+    }
+
+    /// Shows `node`, whose length the kernel may not know if it lacks that of the former one.
+    fn set_node(&mut self, node: InodeFile) {
+        self.mark_short_if_moved();
+        (self.marked_moves, self.node) = (node.moves(), node);
     }
 
     /// Returns true if a listing must not switch this inode to the `listed` version.
@@ -247,7 +271,8 @@ impl InodeRecord {
         let (known, size_before) = (self.node.entry(), self.size_bytes());
         // A session under a pinned reader only appends, so the pinned bytes are still in the pages.
         let kept = known.or_else(|| self.pages.pinned()).filter(|old| base.is_some_and(|base| extends(base, old)));
-        (self.node, self.misses_writes) = (node, false);
+        self.set_node(node);
+        self.misses_writes = false;
         let size_bytes = self.size_bytes();
         match kept {
             Some(old) if known.is_some() && old.size_bytes == size_bytes => {}
@@ -273,7 +298,7 @@ impl InodeRecord {
     pub(super) fn revert_to_pinned(&mut self) -> bool {
         let Some(entry) = self.pages.pinned() else { return false };
         self.pages.mark_stale(entry.size_bytes, entry.size_bytes);
-        self.node = InodeFile::Committed { key: self.node.key(), entry };
+        self.set_node(InodeFile::Committed { key: self.node.key(), entry });
         true
     }
 
@@ -293,7 +318,7 @@ impl InodeRecord {
             self.pages.readers().iter().for_each(|reader| reader.pin_if_opened_at(blob.as_ref()));
         }
         self.pages.set_blob(blob);
-        self.node = InodeFile::Committed { key, entry };
+        self.set_node(InodeFile::Committed { key, entry });
         true
     }
 

@@ -131,6 +131,7 @@ impl SessionState {
         (self.target.precondition, self.target.only_appends) = (Precondition::Blob(entry.blob), true);
         self.attributes = self.own_attributes.apply(entry.attributes, self.attributes);
         self.unchanged_bytes = entry.size_bytes;
+        self.moves += 1;
         let contents = self.contents.with_blob(blob);
         std::mem::replace(&mut self.contents, contents)
     }
