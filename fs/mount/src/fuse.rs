@@ -29,6 +29,7 @@
 mod adapter;
 mod deadline;
 mod descriptors;
+mod directory_nodes;
 mod error;
 mod first_connection;
 mod fusermount;
@@ -64,6 +65,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::filesystem::{ClientStore, Drained, FileSystem, LostFile, PayloadBuffer, Store};
 use adapter::Adapter;
 use deadline::Deadline;
+use directory_nodes::DirectoryNodes;
 use first_connection::FirstConnection;
 use kernel_notifier::KernelNotifier;
 use kernel_timeout::KernelTimeout;
@@ -295,8 +297,10 @@ impl Attached {
         runner.callers = Arc::clone(&files.callers);
         runner.connection = connection.clone();
         let waiting_commits = runner.waiting_commits.clone();
+        let nodes = Arc::new(DirectoryNodes::default());
         let adapter = Adapter {
             files: files.clone(),
+            nodes: Arc::clone(&nodes),
             runner,
             ended: ended_sender,
             shows_extended_attributes: options.shows_extended_attributes,
@@ -322,7 +326,7 @@ impl Attached {
         let (point, session, device) = mounting
             .await
             .map_err(|panic| MountError::BadPath { path: path.to_path_buf(), why: panic.to_string() })??;
-        files.set_name_cache(Arc::new(KernelNotifier::start(session.notifier(), &device, &point)?));
+        files.set_name_cache(Arc::new(KernelNotifier::start(session.notifier(), nodes, &device, &point)?));
         let (watcher, connecting) = (files.clone(), connection.clone());
         let following = AbortOnDropHandle::new(tokio::spawn(async move {
             connecting.establish(&watcher).await;

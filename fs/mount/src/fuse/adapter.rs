@@ -1,6 +1,7 @@
 //! Translates FUSE requests into file system operations.
 
 mod busy_files;
+mod entries;
 mod extended_attributes;
 mod file_io;
 mod handshake;
@@ -26,6 +27,7 @@ use fuser::{
 };
 use tokio::sync::watch;
 
+use super::directory_nodes::{DirectoryNodes, Naming};
 use super::kernel_timeout::KernelTimeout;
 use super::last_requests::LastRequests;
 use super::metrics::READ_BYTES;
@@ -35,12 +37,13 @@ use crate::filesystem::{
     self, AttributeChange, CopyRange, FileAttributes, FileSystem, FsError, Inode, LockFamily, LockRange, OpenMode,
     PayloadBuffer, Unlock,
 };
+use entries::reply_entry;
 use file_io::WriteRequest;
 use handshake::negotiate;
 use locks::{LockRequest, split};
 use replies::{
-    attributes, errno, listing_flags, open_flags, reply_attributes, reply_directory_change, reply_empty, reply_entry,
-    reply_space, time_to_live,
+    attributes, errno, listing_flags, open_flags, reply_attributes, reply_directory_change, reply_empty, reply_space,
+    time_to_live,
 };
 
 pub(super) use locks::LockWaits;
@@ -52,6 +55,7 @@ const OPENED_FOR_EXECVE: i32 = 0x20;
 #[derive(Clone)]
 pub(super) struct Adapter {
     pub(super) files: Arc<FileSystem>,
+    pub(super) nodes: Arc<DirectoryNodes>,
     pub(super) runner: RequestRunner,
     pub(super) ended: watch::Sender<bool>,
     pub(super) shows_extended_attributes: bool,
@@ -82,21 +86,20 @@ impl Adapter {
         self.runner.run(subject, operation, move |result| reply_empty(result, reply));
     }
 
-    /// Runs a request that creates the entry `name`.
+    /// Runs a request that creates the entry `name` in `parent`.
     fn run_for_entry<F: Future<Output = Result<FileAttributes, FsError>> + Send + 'static>(
         &self,
         (label, request): (&'static str, &Request),
-        name: &OsStr,
+        (parent, name): (INodeNo, &OsStr),
         reply: ReplyEntry,
-        operation: impl FnOnce(Arc<FileSystem>, OsString) -> F,
+        operation: impl FnOnce(Arc<FileSystem>, Inode, OsString) -> F,
     ) {
-        let (operation, shown) = (operation(self.files.clone(), name.to_owned()), self.shown);
+        let (operation, adapter) =
+            (operation(self.files.clone(), self.nodes.inode(parent), name.to_owned()), self.clone());
         self.runner.run(
             Self::on_name(label, name).by(request.pid()).changing(request.pid(), request.uid()),
             operation,
-            move |found| {
-                reply_entry(found.map(|file| shown.apply_to(file)), reply);
-            },
+            move |found| reply_entry(found.map(|file| adapter.entry(parent, file, Naming::Final)), reply),
         );
     }
 
@@ -143,20 +146,22 @@ impl Filesystem for Adapter {
     }
 
     fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        self.look_up_when_admitted((inode_of(parent), name), request.pid(), reply);
+        self.look_up_when_admitted((parent, name), request.pid(), reply);
     }
 
     fn forget(&self, _request: &Request, inode: INodeNo, lookups: u64) {
-        self.files.forget(inode_of(inode), lookups);
+        self.files.forget(self.nodes.forget(inode, lookups), lookups);
     }
 
     fn getattr(&self, request: &Request, inode: INodeNo, handle: Option<FileHandle>, reply: ReplyAttr) {
         if let Some(root) = self.runner.connection.provisional_root(&self.files, request.uid()) {
             return reply_attributes(Ok(self.shown.apply_to(root)), reply);
         }
-        let (files, shown, caller) = (self.files.clone(), self.shown, request.pid());
-        let found = async move { files.attributes_through(inode_of(inode), caller, handle.map(|it| it.0)).await };
-        let operation = async move { found.await.map(|file| shown.apply_to(file)) };
+        let (files, nodes, shown, caller) = (self.files.clone(), self.nodes.clone(), self.shown, request.pid());
+        let operation = async move {
+            let file = files.attributes_through(nodes.inode(inode), caller, handle.map(|it| it.0)).await?;
+            Ok(nodes.attributes(inode, shown.apply_to(file)))
+        };
         self.runner
             .run(Self::on_inode("getattr", inode).by(caller), operation, move |found| reply_attributes(found, reply));
     }
@@ -197,8 +202,11 @@ impl Filesystem for Adapter {
             TimeOrNow::Now => SystemTime::now(),
         });
         let change = AttributeChange { mode, uid, gid, mtime, size_bytes: size, handle: handle.map(|handle| handle.0) };
-        let (files, shown, target) = (self.files.clone(), self.shown, (inode_of(inode), request.pid()));
-        let operation = async move { files.change_with_links(target, change).await.map(|file| shown.apply_to(file)) };
+        let (files, nodes, shown, caller) = (self.files.clone(), self.nodes.clone(), self.shown, request.pid());
+        let operation = async move {
+            let file = files.change_with_links((nodes.inode(inode), caller), change).await?;
+            Ok(nodes.attributes(inode, shown.apply_to(file)))
+        };
         let (subject, respond) =
             (Self::on_inode("setattr", inode).changing(request.pid(), request.uid()), move |found| {
                 reply_attributes(found, reply);
@@ -223,13 +231,13 @@ impl Filesystem for Adapter {
         owner: Owner,
         reply: ReplyEntry,
     ) {
-        let owner = self.files.owner_in(inode_of(parent), owner.uid, owner.gid);
-        self.run_for_entry(("mknod", request), name, reply, |files, name| async move {
+        let owner = self.files.owner_in(self.nodes.inode(parent), owner.uid, owner.gid);
+        self.run_for_entry(("mknod", request), (parent, name), reply, |files, parent, name| async move {
             let kind = FileKind::of_mode(mode);
             if !kind.is_special() && mode & nix::libc::S_IFMT != nix::libc::S_IFREG {
                 return Err(FsError::NotPermitted { what: "a device file" });
             }
-            files.make_node((inode_of(parent), &name), kind, mode, owner).await
+            files.make_node((parent, &name), kind, mode, owner).await
         });
     }
 
@@ -243,9 +251,9 @@ impl Filesystem for Adapter {
         owner: Owner,
         reply: ReplyEntry,
     ) {
-        let owner = self.files.owner_in(inode_of(parent), owner.uid, owner.gid);
-        self.run_for_entry(("mkdir", request), name, reply, |files, name| async move {
-            files.make_directory(inode_of(parent), &name, mode, owner).await
+        let owner = self.files.owner_in(self.nodes.inode(parent), owner.uid, owner.gid);
+        self.run_for_entry(("mkdir", request), (parent, name), reply, |files, parent, name| async move {
+            files.make_directory(parent, &name, mode, owner).await
         });
     }
 
@@ -258,24 +266,24 @@ impl Filesystem for Adapter {
         owner: Owner,
         reply: ReplyEntry,
     ) {
-        let owner = self.files.owner_in(inode_of(parent), owner.uid, owner.gid);
+        let owner = self.files.owner_in(self.nodes.inode(parent), owner.uid, owner.gid);
         let target = target.as_os_str().as_bytes().to_vec();
-        self.run_for_entry(("symlink", request), name, reply, |files, name| async move {
-            files.make_symlink((inode_of(parent), &name), &target, owner).await
+        self.run_for_entry(("symlink", request), (parent, name), reply, |files, parent, name| async move {
+            files.make_symlink((parent, &name), &target, owner).await
         });
     }
 
     fn link(&self, request: &Request, source: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let source = (inode_of(source), request.pid());
-        self.run_for_entry(("link", request), name, reply, |files, name| async move {
-            files.link_as_copy(source, (inode_of(parent), &name)).await
+        self.run_for_entry(("link", request), (parent, name), reply, |files, parent, name| async move {
+            files.link_as_copy(source, (parent, &name)).await
         });
     }
 
     fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        let (files, name) = (self.files.clone(), name.to_owned());
+        let (files, parent, name) = (self.files.clone(), self.nodes.inode(parent), name.to_owned());
         let subject = Self::on_name("rmdir", &name).changing(request.pid(), request.uid());
-        let operation = async move { files.remove_directory(inode_of(parent), &name).await };
+        let operation = async move { files.remove_directory(parent, &name).await };
         self.runner.run(subject, operation, move |removed| reply_directory_change(removed, reply));
     }
 
@@ -289,9 +297,9 @@ impl Filesystem for Adapter {
     }
 
     fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        let (files, name) = (self.files.clone(), name.to_owned());
+        let (files, parent, name) = (self.files.clone(), self.nodes.inode(parent), name.to_owned());
         let subject = Self::on_name("unlink", &name).changing(request.pid(), request.uid());
-        let operation = async move { files.unlink_in(inode_of(parent), &name).await };
+        let operation = async move { files.unlink_in(parent, &name).await };
         self.run_empty(subject, operation, reply);
     }
 
@@ -306,16 +314,9 @@ impl Filesystem for Adapter {
         _owner: Option<Owner>,
         reply: ReplyEmpty,
     ) {
-        let (files, from, to) = (self.files.clone(), name.to_owned(), new_name.to_owned());
-        let subject = RequestLabel::new("rename", format!("{} to {}", from.display(), to.display()));
+        let subject = RequestLabel::new("rename", format!("{} to {}", name.display(), new_name.display()));
         let subject = subject.changing(request.pid(), request.uid());
-        let operation = async move {
-            if !RenameFlags::RENAME_NOREPLACE.contains(flags) {
-                return Err(FsError::InvalidArgument { why: "exchanging two names is not supported" });
-            }
-            files.rename_in((inode_of(parent), &from), (inode_of(new_parent), &to), !flags.is_empty()).await
-        };
-        self.runner.run(subject, operation, move |renamed| reply_directory_change(renamed, reply));
+        self.rename_entry(subject, (parent, name), (new_parent, new_name), flags, reply);
     }
 
     fn open(&self, request: &Request, inode: INodeNo, flags: OpenFlags, _drops_privileges: bool, reply: ReplyOpen) {
@@ -353,12 +354,12 @@ impl Filesystem for Adapter {
         owner: Owner,
         reply: ReplyCreate,
     ) {
-        let owner = self.files.owner_in(inode_of(parent), owner.uid, owner.gid);
+        let owner = self.files.owner_in(self.nodes.inode(parent), owner.uid, owner.gid);
         let mode_of_open = open_mode(OpenFlags(flags), self.supports_direct_mmap, request.pid());
-        let (files, name) = (self.files.clone(), name.to_owned());
+        let (files, parent, name) = (self.files.clone(), self.nodes.inode(parent), name.to_owned());
         let (subject, shown) =
             (Self::on_name("create", &name).by(request.pid()).opening(request.pid(), request.uid()), self.shown);
-        let operation = async move { files.create_in((inode_of(parent), &name), mode, owner, mode_of_open).await };
+        let operation = async move { files.create_in((parent, &name), mode, owner, mode_of_open).await };
         let (callers, last_requests) = (self.files.callers.clone(), self.last_requests.clone());
         self.runner.run(subject, operation, move |created| match created {
             Ok(created) => {
@@ -478,7 +479,8 @@ impl Filesystem for Adapter {
     }
 
     fn opendir(&self, _request: &Request, inode: INodeNo, _flags: OpenFlags, reply: ReplyOpen) {
-        let opened = self.files.open_directory_at(inode_of(inode));
+        let directory = self.nodes.inode(inode);
+        let opened = self.files.open_listing(directory, !self.nodes.is_shared(directory));
         reply.opened(FileHandle(opened.handle), listing_flags(&opened));
     }
 
@@ -495,8 +497,8 @@ impl Filesystem for Adapter {
     }
 
     fn fsyncdir(&self, _: &Request, inode: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        let files = self.files.clone();
-        self.run_empty(Self::on_inode("fsyncdir", inode), async move { files.sync_names().await }, reply);
+        let (files, directory) = (self.files.clone(), self.nodes.inode(inode));
+        self.run_empty(Self::on_inode("fsyncdir", inode), async move { files.sync_directory(directory).await }, reply);
     }
 
     fn statfs(&self, _request: &Request, inode: INodeNo, reply: ReplyStatfs) {
@@ -648,6 +650,7 @@ const fn lock_owner(family: LockFamily, owner: LockOwner) -> filesystem::LockOwn
     filesystem::LockOwner { family, id: owner.0 }
 }
 
+/// Converts the node id of a file. [`DirectoryNodes::inode`] also converts that of a directory.
 const fn inode_of(number: INodeNo) -> Inode {
     Inode::from_raw(number.0)
 }

@@ -14,6 +14,7 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::sync::oneshot;
 
 use super::MountError;
+use super::directory_nodes::DirectoryNodes;
 use super::mount_point::MountPoint;
 use super::mount_table::is_mount_point_anywhere;
 use crate::filesystem::{Inode, Invalidation, NameCache};
@@ -56,7 +57,12 @@ pub(super) struct KernelNotifier {
 }
 
 impl KernelNotifier {
-    pub(super) fn start(notifier: Notifier, device: &OwnedFd, point: &MountPoint) -> Result<Self, MountError> {
+    pub(super) fn start(
+        notifier: Notifier,
+        nodes: Arc<DirectoryNodes>,
+        device: &OwnedFd,
+        point: &MountPoint,
+    ) -> Result<Self, MountError> {
         let failed = |source| MountError::Mount { path: point.path().to_path_buf(), source };
         let device = Arc::new(device.try_clone().map_err(failed)?);
         let (queue, receiver) = channel(INVALIDATION_QUEUE_LIMIT);
@@ -64,25 +70,30 @@ impl KernelNotifier {
             .name("kernel-names".to_owned())
             .spawn({
                 let (notifier, device) = (notifier.clone(), Arc::clone(&device));
-                move || Self::work(&notifier, &device, receiver)
+                move || Self::work(&notifier, &nodes, &device, receiver)
             })
             .map_err(failed)?;
         Ok(Self { queue, notifier, device, device_number: point.device_number().map(String::from) })
     }
 
-    fn work(notifier: &Notifier, device: &OwnedFd, mut queue: Receiver<Job>) {
-        while let Some(job) = queue.blocking_recv() {
-            let (sent, invalidation) = match job {
-                Job::Invalidate(what) => (invalidate(notifier, &what), what),
-                Job::Expire(what) => (expire(notifier, &what), what),
-                Job::Evict(inode, name) => (prune(device, inode).or_else(|_| invalidate(notifier, &name)), name),
-                Job::Flush(done) => {
-                    drop(done);
-                    continue;
+    fn work(notifier: &Notifier, nodes: &DirectoryNodes, device: &OwnedFd, mut queue: Receiver<Job>) {
+        let send = |what: &Invalidation, notify: fn(&Notifier, INodeNo, &Invalidation) -> io::Result<()>| {
+            for node in nodes.nodes(what.inode()) {
+                if let Err(error) = notify(notifier, node, what) {
+                    tracing::debug!(invalidation = %what, %error, "cannot invalidate the kernel's cache");
                 }
-            };
-            if let Err(error) = sent {
-                tracing::debug!(%invalidation, %error, "cannot invalidate the kernel's cache");
+            }
+        };
+        while let Some(job) = queue.blocking_recv() {
+            match job {
+                Job::Invalidate(what) => send(&what, invalidate),
+                Job::Expire(what) => send(&what, expire),
+                Job::Evict(inode, name) => {
+                    if nodes.nodes(inode).into_iter().try_for_each(|node| prune(device, node)).is_err() {
+                        send(&name, invalidate);
+                    }
+                }
+                Job::Flush(done) => drop(done),
             }
         }
     }
@@ -100,37 +111,33 @@ impl KernelNotifier {
     }
 }
 
-fn invalidate(notifier: &Notifier, what: &Invalidation) -> io::Result<()> {
-    let root = INodeNo(Inode::ROOT.raw());
+/// Sends `what` for `node`, which is a node of [`Invalidation::inode`].
+fn invalidate(notifier: &Notifier, node: INodeNo, what: &Invalidation) -> io::Result<()> {
     match what {
-        Invalidation::Name(name) => notifier.inval_entry(root, OsStr::new(name)),
-        Invalidation::NameIn(parent, name) => notifier.inval_entry(INodeNo(parent.raw()), OsStr::new(name)),
+        Invalidation::Name(name) | Invalidation::NameIn(_, name) => notifier.inval_entry(node, OsStr::new(name)),
         // Before Linux 6.2 this fails, and the name expires within a second.
-        Invalidation::DirectoryName(parent, name) => notifier.expire_entry(INodeNo(parent.raw()), OsStr::new(name)),
-        Invalidation::ListingOf(directory) => notifier.inval_inode(INodeNo(directory.raw()), 0, TO_THE_END),
-        Invalidation::Attributes(inode) => notifier.inval_inode(INodeNo(inode.raw()), ATTRIBUTES_ONLY, TO_THE_END),
-        Invalidation::Listing => notifier.inval_inode(root, 0, TO_THE_END),
+        Invalidation::DirectoryName(_, name) => notifier.expire_entry(node, OsStr::new(name)),
+        Invalidation::Listing | Invalidation::ListingOf(_) => notifier.inval_inode(node, 0, TO_THE_END),
+        Invalidation::Attributes(_) => notifier.inval_inode(node, ATTRIBUTES_ONLY, TO_THE_END),
     }
 }
 
-fn expire(notifier: &Notifier, what: &Invalidation) -> io::Result<()> {
-    let (parent, name) = match what {
-        Invalidation::Name(name) => (Inode::ROOT, name),
-        Invalidation::NameIn(parent, name) => (*parent, name),
-        _ => return invalidate(notifier, what),
+fn expire(notifier: &Notifier, node: INodeNo, what: &Invalidation) -> io::Result<()> {
+    let (Invalidation::Name(name) | Invalidation::NameIn(_, name)) = what else {
+        return invalidate(notifier, node, what);
     };
-    match notifier.expire_entry(INodeNo(parent.raw()), OsStr::new(name)) {
+    match notifier.expire_entry(node, OsStr::new(name)) {
         // Before Linux 6.2. The name of a file would otherwise stay valid for minutes.
-        Err(error) if error.raw_os_error() == Some(ENOTSUP) => invalidate(notifier, what),
+        Err(error) if error.raw_os_error() == Some(ENOTSUP) => invalidate(notifier, node, what),
         sent => sent,
     }
 }
 
-/// Makes the kernel drop the names of `inode` that nothing uses.
-fn prune(device: &OwnedFd, inode: Inode) -> nix::Result<()> {
+/// Makes the kernel drop the names of `node` that nothing uses.
+fn prune(device: &OwnedFd, node: INodeNo) -> nix::Result<()> {
     // The header has the size, the code and the request id 0. The body has the count, padding and the inodes.
     let words = [PRUNE_BYTES, NOTIFY_PRUNE, 0, 0, 1, 0, 0, 0];
-    let message: Vec<u8> = words.into_iter().flat_map(u32::to_ne_bytes).chain(inode.raw().to_ne_bytes()).collect();
+    let message: Vec<u8> = words.into_iter().flat_map(u32::to_ne_bytes).chain(node.0.to_ne_bytes()).collect();
     nix::unistd::write(device, &message).map(drop)
 }
 
@@ -184,7 +191,7 @@ impl NameCache for KernelNotifier {
     /// Bypasses the invalidation thread, which may be waiting for the lock of a directory.
     fn prune(&self, inodes: Vec<Inode>) -> BoxFuture<'_, ()> {
         let device = Arc::clone(&self.device);
-        let prune_all = move || inodes.into_iter().try_for_each(|inode| prune(&device, inode));
+        let prune_all = move || inodes.into_iter().try_for_each(|inode| prune(&device, INodeNo(inode.raw())));
         async move {
             match cairn_proto::spawn_blocking(prune_all).await {
                 Ok(Ok(())) => {}

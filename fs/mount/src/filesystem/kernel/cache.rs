@@ -44,6 +44,17 @@ impl Invalidation {
         if parent == Inode::ROOT { Self::Name(name) } else { Self::NameIn(parent, name) }
     }
 
+    /// Returns the inode that the kernel is notified about. For a name, that is the directory.
+    pub(crate) const fn inode(&self) -> Inode {
+        match self {
+            Self::Name(_) | Self::Listing => Inode::ROOT,
+            Self::NameIn(inode, _)
+            | Self::DirectoryName(inode, _)
+            | Self::Attributes(inode)
+            | Self::ListingOf(inode) => *inode,
+        }
+    }
+
     fn listing(directory: Inode) -> Self {
         if directory == Inode::ROOT { Self::Listing } else { Self::ListingOf(directory) }
     }

@@ -19,9 +19,20 @@ const LATE_LOOKUPS_LIMIT: u8 = 2;
 /// The thread that stands for all callers in other process namespaces.
 const UNKNOWN_CALLER: u32 = 0;
 
-/// The opens that the kernel has not repeated yet, oldest first.
+/// The path walks that the kernel repeats, oldest first.
 #[derive(Default)]
-pub(crate) struct RepeatedOpens(Mutex<VecDeque<PendingOpen>>);
+pub(crate) struct RepeatedOpens {
+    opens: Mutex<VecDeque<PendingOpen>>,
+    retries: Mutex<VecDeque<Retry>>,
+}
+
+/// A path walk that the kernel repeats although no open has failed.
+struct Retry {
+    caller: u32,
+    since: Instant,
+    /// The file that the walk has found.
+    found: Option<Inode>,
+}
 
 struct PendingOpen {
     key: Key,
@@ -50,6 +61,8 @@ pub(crate) enum Attempt {
     InPlace,
     /// The open may be repeated in place, but its caller is unknown.
     MaybeInPlace,
+    /// The first open of a path walk that the kernel has already repeated.
+    Last,
 }
 
 impl Attempt {
@@ -64,18 +77,40 @@ impl PendingOpen {
     }
 }
 
+impl Retry {
+    fn is_recent(&self, now: Instant) -> bool {
+        now.duration_since(self.since) < REPEATED_OPEN_TIMEOUT
+    }
+}
+
 impl RepeatedOpens {
     pub(crate) fn add(&self, (key, inode): (Key, Inode), mode: OpenMode, now: Instant) {
-        let mut opens = self.0.lock();
+        let mut opens = self.opens.lock();
         if opens.len() == OPENS_LIMIT {
             opens.pop_front();
         }
         opens.push_back(PendingOpen { key, unnamed: Some(inode), mode, awaited_since: Some(now), late_lookups: 0 });
     }
 
+    pub(crate) fn add_retry(&self, caller: u32, now: Instant) {
+        let mut retries = self.retries.lock();
+        retries.retain(|retry| retry.caller != caller && retry.is_recent(now));
+        if retries.len() == OPENS_LIMIT {
+            retries.pop_front();
+        }
+        retries.push_back(Retry { caller, since: now, found: None });
+    }
+
+    /// Returns false if `caller` is unknown, or may be in a path walk that the kernel is already repeating.
+    pub(crate) fn may_repeat(&self, caller: u32, now: Instant) -> bool {
+        caller != UNKNOWN_CALLER
+            && !self.opens.lock().iter().any(|open| open.mode.caller == caller && open.is_awaited(now))
+            && !self.retries.lock().iter().any(|retry| retry.caller == caller && retry.is_recent(now))
+    }
+
     /// Records that the thread `caller` looks `key` up, and returns the open that it may be repeating.
     pub(crate) fn record_lookup(&self, key: &Key, caller: u32, now: Instant) -> Option<RepeatedOpen> {
-        let mut opens = self.0.lock();
+        let mut opens = self.opens.lock();
         opens.retain_mut(|open| {
             open.awaited_since.take_if(|since| now.duration_since(*since) >= REPEATED_OPEN_TIMEOUT);
             open.awaited_since.is_some()
@@ -92,8 +127,11 @@ impl RepeatedOpens {
 
     /// Records that a lookup by `caller` has found `inode`.
     pub(crate) fn record_found(&self, caller: u32, inode: Inode) {
-        for open in self.0.lock().iter_mut().filter(|open| caller != UNKNOWN_CALLER && open.mode.caller == caller) {
+        for open in self.opens.lock().iter_mut().filter(|open| caller != UNKNOWN_CALLER && open.mode.caller == caller) {
             open.unnamed.take_if(|unnamed| *unnamed == inode);
+        }
+        if let Some(retry) = self.retries.lock().iter_mut().find(|retry| retry.caller == caller) {
+            retry.found.get_or_insert(inode);
         }
     }
 
@@ -102,13 +140,20 @@ impl RepeatedOpens {
         if caller == UNKNOWN_CALLER {
             let has_failed =
                 |open: &PendingOpen| open.mode.caller == caller && open.unnamed == Some(inode) && open.is_awaited(now);
-            return if self.0.lock().iter().any(has_failed) { Attempt::MaybeInPlace } else { Attempt::First };
+            return if self.opens.lock().iter().any(has_failed) { Attempt::MaybeInPlace } else { Attempt::First };
         }
         match self.take(caller).filter(|open| open.awaited_since.is_some()) {
             Some(open) if open.unnamed == Some(inode) => Attempt::InPlace,
             Some(_) => Attempt::AfterLookup,
+            None if self.take_retry(caller, now).is_some_and(|retry| retry.found == Some(inode)) => Attempt::Last,
             None => Attempt::First,
         }
+    }
+
+    fn take_retry(&self, caller: u32, now: Instant) -> Option<Retry> {
+        let mut retries = self.retries.lock();
+        let at = retries.iter().position(|retry| retry.caller == caller)?;
+        retries.remove(at).filter(|retry| retry.is_recent(now))
     }
 
     /// Records that the open of `caller` has ended.
@@ -117,7 +162,7 @@ impl RepeatedOpens {
     }
 
     fn take(&self, caller: u32) -> Option<PendingOpen> {
-        let mut opens = self.0.lock();
+        let mut opens = self.opens.lock();
         let at = opens.iter().position(|open| caller != UNKNOWN_CALLER && open.mode.caller == caller)?;
         opens.remove(at)
     }

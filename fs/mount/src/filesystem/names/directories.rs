@@ -229,7 +229,13 @@ impl Namespace {
                 _ => record.state != DirectoryState::Stored,
             };
             if let Some(inode) = self.directories.outdate(path, is_affected) {
-                outdated.extend(self.directory_invalidations(path, inode));
+                let file = change.event.entry().filter(|_| path == key).map(|entry| entry.file);
+                if file.is_some() && file == self.marker_number(inode) {
+                    // The name is right, and an early lookup would look like a move that the kernel has refused.
+                    outdated.push(Invalidation::Attributes(inode));
+                } else {
+                    outdated.extend(self.directory_invalidations(path, inode));
+                }
             }
             // A new directory takes the name of a file.
             let file =

@@ -367,7 +367,7 @@ impl Namespace {
         self.move_new_files(&directories);
         let new_parent = self.entry_of_directory(to.as_str()).map(|(parent, _)| parent);
         let old_name = self.entry_of_directory(from.as_str()).map(|(parent, name)| {
-            // During a rename the kernel cannot move a cached name to another parent, so that name must go.
+            // The kernel may fail to move an entry to another parent, so an unused one must go.
             if Some(parent) == new_parent {
                 Invalidation::DirectoryName(parent, name)
             } else {

@@ -69,7 +69,10 @@ impl OpenFiles {
             reservation,
             stored: None,
         };
-        Ok(self.open_or_join(opening, None, true, None)?.session)
+        let own = opening.shown_inode;
+        let session = self.open_or_join(opening, None, true, None)?.session;
+        // The kernel does not order the creates in two nodes of one directory.
+        if is_exclusive && session.shown_inode() != own { Err(FsError::Exists) } else { Ok(session) }
     }
 
     /// Starts a write session for the committed file under `key`.

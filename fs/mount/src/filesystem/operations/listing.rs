@@ -23,7 +23,15 @@ pub struct OpenedDirectory {
 impl<S: BlobStore> FileSystem<S> {
     /// Opens a directory.
     pub fn open_directory_at(&self, inode: Inode) -> OpenedDirectory {
-        let listing = self.kernel.begin_listing(inode, Instant::now(), self.sessions.has_live());
+        self.open_listing(inode, true)
+    }
+
+    /// Opens a directory. Unless `may_cache`, the kernel neither uses nor fills its copy of the listing.
+    pub(crate) fn open_listing(&self, inode: Inode, may_cache: bool) -> OpenedDirectory {
+        let listing = self.kernel.begin_listing(inode, Instant::now(), !may_cache || self.sessions.has_live());
+        if listing.keeps {
+            self.names.record_listing(inode);
+        }
         let handle = self.handles.add(Handle::Directory(Box::new(DirectoryReader::new(inode, listing))));
         OpenedDirectory { handle, caches: listing.caches, keeps: listing.keeps }
     }

@@ -9,7 +9,8 @@ use cairn_proto::security::Right;
 
 use super::FileSystem;
 use crate::filesystem::inodes::InodeFile;
-use crate::filesystem::names::{DirectoryEntry, DirectoryPath, ListedObject, NamedKeys, NamedObject};
+use crate::filesystem::kernel::Invalidation;
+use crate::filesystem::names::{DirectoryEntry, DirectoryPath, ListedObject, NamedKeys, NamedObject, split_key};
 use crate::filesystem::posix::{FileAttributes, FsError, Inode, check_caller};
 use crate::filesystem::store::{Blob, BlobStore};
 use crate::filesystem::writing::WriteSession;
@@ -135,6 +136,36 @@ impl<S: BlobStore> FileSystem<S> {
     /// starts with its own lookup, so only an open in this one gets the blob that came with the name.
     pub(crate) fn may_cache_name(&self, caller: u32, inode: Inode) -> bool {
         !(self.features.directories && self.recent.holds_blob(caller, inode))
+    }
+
+    /// Returns true if the kernel would repeat the path walk of `caller` after ESTALE, as far as the mount knows.
+    pub(crate) fn kernel_would_retry(&self, caller: u32) -> bool {
+        self.files.repeated_opens.may_repeat(caller, tokio::time::Instant::now())
+    }
+
+    /// Records that the kernel is repeating the path walk of `caller` for a reason of its own.
+    pub(crate) fn record_retry(&self, caller: u32) {
+        self.files.repeated_opens.add_retry(caller, tokio::time::Instant::now());
+    }
+
+    /// Returns the subdirectory that the kernel has looked up as `name` in `parent`.
+    pub(crate) async fn subdirectory_named(&self, (parent, name): (Inode, &OsStr)) -> Option<Inode> {
+        let marker = self.names.keys_of(parent, name).await.ok()?.marker?;
+        self.names.directories.inode_at(marker.as_str())
+    }
+
+    /// Makes the kernel look `name` up again before its next use.
+    pub(crate) fn expire_entry(&self, (parent, name): (Inode, &OsStr)) {
+        self.kernel.expire_later(vec![Invalidation::name(parent, name.to_string_lossy().into_owned())]);
+    }
+
+    /// Makes the kernel request the attributes of `directory` and the names of its files again.
+    pub(crate) fn expire_directory(&self, directory: Inode) {
+        let Some(marker) = self.names.directories.path(directory).ok().and_then(|path| path.marker()) else { return };
+        let files =
+            self.inodes.keys_below(&marker).into_iter().filter(|key| split_key(key.as_str()).0 == marker.as_str());
+        let names = files.filter_map(|key| self.names.name_invalidation(&key));
+        self.kernel.expire_later([Invalidation::Attributes(directory)].into_iter().chain(names).collect());
     }
 
     /// Records that the kernel got a listed entry without attributes, so that its lookup needs no request.

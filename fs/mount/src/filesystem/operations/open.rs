@@ -52,6 +52,7 @@ impl<S: BlobStore> FileSystem<S> {
         let is_repeated = attempt.is_repeated();
         if mode.changes()
             && !is_repeated
+            && attempt != Attempt::Last
             && let Some(key) = self.names.key_if_moved(inode, mode.caller).await?
         {
             // The caller may have come by a name that the file has lost. Its lookup decides which file it gets.
@@ -78,8 +79,9 @@ impl<S: BlobStore> FileSystem<S> {
                 (key, opened)
             }
         };
-        // A writer that came by a name must never get a file that has lost it.
-        let is_in_place = attempt == Attempt::InPlace || (attempt == Attempt::MaybeInPlace && !mode.changes());
+        // A writer that came by a cached name must never get a file that has lost it.
+        let is_in_place = matches!(attempt, Attempt::InPlace | Attempt::Last)
+            || (attempt == Attempt::MaybeInPlace && !mode.changes());
         let opened = match opened {
             Err(FsError::LookAgain) if is_in_place => Box::pin(self.open_in_place(inode, mode)).await,
             opened => opened,

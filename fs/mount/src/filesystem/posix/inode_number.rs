@@ -51,6 +51,15 @@ impl Inode {
         Self(DIRECTORY_BIT | PATH_BIT | (hash % PATH_BIT))
     }
 
+    /// Returns a further node id for a directory. Only the kernel and the FUSE adapter use these.
+    pub(crate) const fn directory_alias(number: u64) -> Self {
+        Self::mount_local(DIRECTORY_BIT | number)
+    }
+
+    pub(crate) const fn is_directory_alias(self) -> bool {
+        self.0 & MOUNT_LOCAL_BIT != 0 && self.is_directory()
+    }
+
     /// Returns true for the root directory and its subdirectories.
     pub const fn is_directory(self) -> bool {
         self.0 == Self::ROOT.0 || self.0 & DIRECTORY_BIT != 0

@@ -2,12 +2,11 @@
 
 use std::ffi::OsStr;
 
-use fuser::{FileHandle, ReplyEntry};
+use fuser::{FileHandle, INodeNo, ReplyEntry};
 use futures_util::future::BoxFuture;
 
 use super::Adapter;
 use super::replies::errno;
-use crate::filesystem::Inode;
 
 impl Adapter {
     /// Marks an operation during which the kernel locks the file of `handle`.
@@ -22,8 +21,8 @@ impl Adapter {
 
     /// Looks a name up, unless the caller would then block the directory. That error must reach the kernel even if the
     /// name is known, so the wait is a step of its own.
-    pub(super) fn look_up_when_admitted(&self, (parent, name): (Inode, &OsStr), caller: u32, reply: ReplyEntry) {
-        let Some(session) = self.files.busy_file(parent, name) else {
+    pub(super) fn look_up_when_admitted(&self, (parent, name): (INodeNo, &OsStr), caller: u32, reply: ReplyEntry) {
+        let Some(session) = self.files.busy_file(self.nodes.inode(parent), name) else {
             return self.look_up((parent, name), caller, reply);
         };
         let (adapter, files, name) = (self.clone(), self.files.clone(), name.to_owned());

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::Adapter;
 use super::replies::{errno, reply_empty};
-use crate::filesystem::{EXTENDED_ATTRIBUTES, FsError, Inode};
+use crate::filesystem::{EXTENDED_ATTRIBUTES, FsError};
 use crate::fuse::metrics::record_request;
 
 const UNSUPPORTED: FsError = FsError::Unsupported { what: "this extended attribute" };
@@ -34,7 +34,7 @@ impl Adapter {
         if !self.shows_extended_attributes && !stores {
             return reply.error(Errno::ENOSYS);
         }
-        let (files, file) = (self.files.clone(), Inode::from_raw(inode.0));
+        let (files, file) = (self.files.clone(), self.nodes.inode(inode));
         match self.classify(name) {
             AttributeName::Computed(name) if self.shows_extended_attributes => {
                 let operation = async move { files.extended_attribute(file, name).await.map(Bytes::from) };
@@ -55,7 +55,7 @@ impl Adapter {
         if !self.shows_extended_attributes && !features.user_attributes {
             return reply.error(Errno::ENOSYS);
         }
-        let (files, file) = (self.files.clone(), Inode::from_raw(inode.0));
+        let (files, file) = (self.files.clone(), self.nodes.inode(inode));
         // Programs that copy trees would try to set every listed attribute on the copy.
         let lists_computed = self.shows_extended_attributes && !features.directories;
         let operation = async move {
@@ -118,9 +118,8 @@ impl Adapter {
         change: UserAttributeChange,
         reply: ReplyEmpty,
     ) {
-        let files = self.files.clone();
-        let changed =
-            async move { files.change_user_attributes_with_links((Inode::from_raw(inode.0), caller), &change).await };
+        let (files, file) = (self.files.clone(), self.nodes.inode(inode));
+        let changed = async move { files.change_user_attributes_with_links((file, caller), &change).await };
         self.run_empty(Self::on_inode(operation, inode).changing(caller, None), changed, reply);
     }
 

@@ -4,9 +4,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use cairn_client::DirectoryChange;
 use cairn_proto::records::FileKind;
-use fuser::{
-    Errno, FileAttr, FileType, FopenFlags, Generation, INodeNo, ReplyAttr, ReplyEmpty, ReplyEntry, ReplyStatfs,
-};
+use fuser::{Errno, FileAttr, FileType, FopenFlags, INodeNo, ReplyAttr, ReplyEmpty, ReplyStatfs};
 
 use crate::filesystem::{FileAttributes, FsError, Inode, OpenedDirectory, Pages, Space};
 
@@ -58,13 +56,6 @@ pub(super) fn reply_directory_change(result: Result<DirectoryChange, FsError>, r
         Ok(DirectoryChange::NotEmpty) => reply.error(Errno::ENOTEMPTY),
         // `mv` then copies the tree and deletes the source.
         Ok(DirectoryChange::TooLarge) => reply.error(Errno::EXDEV),
-        Err(error) => reply.error(errno(&error)),
-    }
-}
-
-pub(super) fn reply_entry(found: Result<FileAttributes, FsError>, reply: ReplyEntry) {
-    match found {
-        Ok(file) => reply.entry(&time_to_live(&file), &attributes(&file), Generation(0)),
         Err(error) => reply.error(errno(&error)),
     }
 }
