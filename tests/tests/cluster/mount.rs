@@ -24,6 +24,7 @@ mod late_responses;
 mod links_and_attributes;
 mod locks;
 mod memory_limit;
+mod moved_directories;
 mod moved_files;
 mod one_version;
 mod open_files;

@@ -168,11 +168,7 @@ for attempt in range(100):
         for number in range(4):
             os.rename(f"{two}/{path}", f"{two}/" + (path := f"parent/fast-{attempt}-{number}"))
             os.mkdir(str(number))
-        try:
-            assert read(f"{one}/{path}/early") == b"early"
-        except OSError as error:
-            # S87 allows this, but not ENOENT.
-            assert error.errno == errno.ESTALE, error
+        assert read(f"{one}/{path}/early") == b"early"
 "#;
 
 const REMOVALS: &str = r#"
