@@ -71,6 +71,40 @@ with mounted("-o", "directories", "--prefix", "made/", "--at", "before") as past
 }
 
 #[test]
+fn s86_tree_does_not_change_after_its_writer_has_exited() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    run_on_trees(
+        &mounts,
+        r#"
+def times(tree: str) -> dict[str, tuple[int, int]]:
+    return {path: (os.stat(path).st_mtime_ns, os.stat(path).st_ctime_ns) for path, _, _ in os.walk(tree)}
+
+source = tempfile.mkdtemp(dir=os.path.dirname(here))
+os.mkdir(f"{source}/below")
+for number in range(10):
+    write(f"{source}/{'below/' * (number % 2)}{number}", os.urandom(50_000))
+os.makedirs("old/below")
+for path in "old", "old/below":
+    os.utime(path, (5, 5))
+shell(f"sync old; cp -r {source}/. old; cp -r {source} new")
+before = [times(f"{mount}/{tree}") for mount in (two, one) for tree in ("old", "new")]
+assert all(mtime > 5e9 for tree in before for mtime, _ in tree.values()), before
+# The pipe is full, so `tar` has the directory open for longer than a stored time stands.
+shell(f"set -o pipefail; tar c -C {two} new old | (sleep 1.5; cat >/dev/null)")
+assert [times(f"{mount}/{tree}") for mount in (two, one) for tree in ("old", "new")] == before
+
+os.mkdir("polled")
+for number in range(3):
+    listed = os.stat(f"{two}/polled").st_mtime_ns, os.listdir(f"{two}/polled")
+    write(f"polled/{number}", b"")
+    until(lambda: os.stat(f"{two}/polled").st_mtime_ns != listed[0])
+shell("sync polled")
+until(lambda: os.stat(f"{two}/polled").st_mtime_ns == os.stat("polled").st_mtime_ns)
+"#,
+    );
+}
+
+#[test]
 fn s85_s87_directory_rename_moves_open_files_on_all_mounts() {
     let Some(mounts) = TwoMounts::start() else { return };
     run_on_trees(

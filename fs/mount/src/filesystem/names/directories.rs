@@ -5,7 +5,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 
 use cairn_client::{Anchor, Anchoring, BlobCommit, ClientError, FileChange, FoundDirectory, FoundName};
-use cairn_proto::records::{Attributes, DEFAULT_OWNER, Key, KeyChange, KeyEvent, StampedEntry};
+use cairn_proto::records::{Attributes, ChangeTime, DEFAULT_OWNER, Key, KeyChange, KeyEvent, StampedEntry};
 use tokio::sync::MutexGuard;
 
 use super::Namespace;
@@ -207,6 +207,11 @@ impl Namespace {
         }
     }
 
+    /// Records that a program gets a listing of `directory` that is as new as the store's latest response.
+    pub(crate) fn record_listing(&self, directory: Inode) {
+        self.directories.record_listing(directory, self.store.cluster().observed_index());
+    }
+
     /// Returns the attributes of a directory without contacting the store.
     pub(crate) fn known_directory(&self, inode: Inode) -> Result<FileAttributes, FsError> {
         Ok(self.shown(inode, &self.directories.get(inode)?))
@@ -243,12 +248,17 @@ impl Namespace {
             let file = file.filter(|file| self.inodes.inode_for_key(file).is_some());
             outdated.extend(file.and_then(|file| self.name_invalidation(&file)));
         }
-        // The mount that made the change stores the new modification time only in a marker.
         let entry = key.strip_suffix('/').unwrap_or(key);
-        let parent = self.directories.at(paths_above(entry).last().unwrap_or_default());
-        if let Some((inode, _)) = parent.filter(|(_, record)| changes_names && record.marker.is_none()) {
-            self.directories.touch(inode, next_change_time);
-            outdated.push(Invalidation::Attributes(inode));
+        let parent = changes_names.then(|| self.directories.at(paths_above(entry).last().unwrap_or_default()));
+        if let Some((inode, record)) = parent.flatten() {
+            let now = next_change_time(ChangeTime::default());
+            // The mount that made the change stores a modification time only in a marker.
+            if record.marker.is_none() {
+                self.directories.touch(inode, now);
+            }
+            if record.marker.is_none() || self.directories.notice(inode, change.index, now) {
+                outdated.push(Invalidation::Attributes(inode));
+            }
         }
         outdated
     }

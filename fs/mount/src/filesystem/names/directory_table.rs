@@ -247,21 +247,29 @@ impl DirectoryTable {
         records.below("")
     }
 
-    /// Sets the modification time of a directory to the time that `next` gives for its last change.
-    pub(crate) fn touch(&self, inode: Inode, next: impl FnOnce(ChangeTime) -> ChangeTime) {
-        let mut records = self.records.lock();
-        let Some(record) = records.by_inode.get_mut(&inode) else { return };
-        record.modified = Some(next(record.changed()));
-        if record.touch().is_some() {
-            records.touched.insert(inode);
-        }
+    /// Records that a name was added to a directory or removed from it. Returns true if the time must be sent.
+    pub(super) fn touch(&self, inode: Inode, now: ChangeTime) -> bool {
+        self.records.lock().change_times(inode, |record| record.modify(now))
+    }
+
+    /// Makes the next batch store the exact modification time of a directory.
+    pub(crate) fn publish_time(&self, inode: Inode) {
+        self.records.lock().change_times(inode, |record| record.published = record.modified);
     }
 
     /// Discards the modification time that [`DirectoryTable::touch`] has set.
     pub(crate) fn untouch(&self, inode: Inode) {
-        if let Some(record) = self.records.lock().by_inode.get_mut(&inode) {
-            record.modified = None;
-        }
+        self.records.lock().change_times(inode, |record| (record.modified, record.published) = (None, None));
+    }
+
+    /// See [`DirectoryRecord::record_listing`].
+    pub(super) fn record_listing(&self, inode: Inode, index: u64) {
+        self.records.lock().change_times(inode, |record| record.record_listing(index));
+    }
+
+    /// See [`DirectoryRecord::notice`].
+    pub(super) fn notice(&self, inode: Inode, index: u64, now: ChangeTime) -> bool {
+        self.records.lock().by_inode.get_mut(&inode).is_some_and(|record| record.notice(index, now))
     }
 
     /// Returns up to `limit` modification times that must be sent to the store, and regards them as sent.
@@ -340,6 +348,18 @@ impl Records {
 
     fn record(&mut self, inode: Inode) -> &mut DirectoryRecord {
         self.by_inode.get_mut(&inode).expect("the inode was found under the same lock")
+    }
+
+    /// Applies `change` to a directory. Returns true if that gives it another time to send.
+    fn change_times(&mut self, inode: Inode, change: impl FnOnce(&mut DirectoryRecord)) -> bool {
+        let Some(record) = self.by_inode.get_mut(&inode) else { return false };
+        let before = record.published;
+        change(record);
+        let is_due = record.published != before && record.touch().is_some();
+        if is_due {
+            self.touched.insert(inode);
+        }
+        is_due
     }
 
     /// Returns a record for a change by this mount, which responses to earlier requests must not undo.

@@ -209,6 +209,7 @@ impl DirectoryReader {
         let files = listing.read(&scope, position).await?;
         if position == 0 {
             *stats = ListingStats::default();
+            names.record_listing(inode);
         }
         if files.is_empty() {
             let read = ListingStats { entries: position.saturating_sub(DOT_ENTRIES), ..*stats };

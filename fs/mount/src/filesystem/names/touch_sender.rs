@@ -1,11 +1,11 @@
 //! Stores the modification times of directories in their markers. One command per created or deleted file would halve
-//! the rate of both, so the times are sent in batches.
+//! the rate of both, so a directory gets at most one time per second, and those of all directories are sent in batches.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_client::{ClientError, DIRECTORY_TOUCHES_LIMIT, DirectoryTouch};
-use cairn_proto::records::{KeyChange, KeyEvent};
+use cairn_proto::records::{ChangeTime, KeyChange, KeyEvent};
 use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, MutexGuard, Notify};
 
@@ -13,8 +13,10 @@ use super::directory_table::DirectoryTable;
 use crate::filesystem::posix::{Inode, next_change_time};
 use crate::filesystem::store::Store;
 
-/// Delay before a modification time is sent. Each time that is sent adds a version to the marker's history.
-const TOUCH_DELAY: Duration = Duration::from_secs(1);
+/// The pause after a batch, which limits the requests of a program that changes many directories.
+const BATCH_INTERVAL: Duration = Duration::from_millis(10);
+/// The pause after a batch has failed.
+const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 
 /// Sends the modification times that the directory table has collected.
 pub(crate) struct TouchSender {
@@ -31,10 +33,11 @@ impl TouchSender {
         Self { store, directories, touched: Notify::new(), turn: AsyncMutex::new(()), unreported: Mutex::default() }
     }
 
-    /// Sets the modification time of `directory` to now, and schedules sending it.
+    /// Sets the modification time of `directory` to now, and schedules sending it if the stored one is old.
     pub(crate) fn touch(&self, directory: Inode) {
-        self.directories.touch(directory, next_change_time);
-        self.touched.notify_one();
+        if self.directories.touch(directory, next_change_time(ChangeTime::default())) {
+            self.touched.notify_one();
+        }
     }
 
     /// Waits until no time is in flight, and sends none until the guard is dropped. A time in flight could overwrite
@@ -81,15 +84,16 @@ impl TouchSender {
         }
     }
 
-    /// Sends the collected times after each delay. Runs until dropped.
+    /// Sends the collected times as they arrive. Runs until dropped.
     pub(crate) async fn run(self: Arc<Self>) {
         loop {
             self.touched.notified().await;
-            tokio::time::sleep(TOUCH_DELAY).await;
             if let Err(error) = self.flush().await {
                 tracing::warn!(%error, "cannot store the modification times of directories");
                 self.touched.notify_one();
+                tokio::time::sleep(FAILURE_PAUSE).await;
             }
+            tokio::time::sleep(BATCH_INTERVAL).await;
         }
     }
 }

@@ -162,6 +162,12 @@ impl<S: BlobStore> FileSystem<S> {
         while_caller_waits(self.names.touches.flush()).await
     }
 
+    /// Works like [`Self::sync_names`], and stores the exact modification time of `directory`.
+    pub(crate) async fn sync_directory(&self, directory: Inode) -> Result<(), FsError> {
+        self.names.directories.publish_time(directory);
+        self.sync_names().await
+    }
+
     /// Releases a handle. Releasing the last writable handle commits the remaining data. A failure of that commit
     /// cannot be returned to the program, so it is logged and recorded in [`FileSystem::lost_files`].
     pub async fn release(&self, handle: u64) -> Result<(), FsError> {

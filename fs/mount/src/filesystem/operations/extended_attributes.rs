@@ -76,6 +76,7 @@ impl<S: BlobStore> FileSystem<S> {
         match self.attribute_owner(inode).await? {
             AttributeOwner::Subdirectory => {
                 // The masters would ignore a modification time that is older than the marker's new change time.
+                self.names.directories.publish_time(inode);
                 while_caller_waits(self.names.touches.flush()).await?;
                 let (key, marker) = self.names.ensure_marker(inode, Anchoring::default()).await?;
                 let changed = self.change_stored_user_attributes(&key, marker.entry.file, change).await;

@@ -54,6 +54,11 @@ impl<'a> ClusterAccess<'a> {
         self.0.map(|(view, _)| view.client().request_deadline())
     }
 
+    /// Returns the highest log index in any response so far.
+    pub(crate) fn observed_index(self) -> u64 {
+        self.0.map_or(0, |(view, _)| view.client().observed_index())
+    }
+
     /// Reserves `key` for an exclusive create. Returns `None` if the store has no reservations.
     pub(crate) async fn reserve(self, key: &Key, anchoring: Anchoring) -> Result<Option<KeyReservation>, ClientError> {
         let Some((view, prefix)) = self.0 else { return Ok(None) };

@@ -6,6 +6,9 @@ use crate::filesystem::names::directory_path::DirectoryPath;
 use crate::filesystem::posix::{FileAttributes, Inode};
 
 const NANOSECONDS_PER_SECOND: u64 = 1_000_000_000;
+/// The time for which a stored modification time also stands for later changes. Each time that is stored adds a version
+/// to the marker's history.
+const STORED_TIME_RESOLUTION_NS: u64 = NANOSECONDS_PER_SECOND;
 
 /// The relation between a directory's inode and its path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,6 +34,14 @@ pub(crate) struct DirectoryRecord {
     pub(crate) is_kept: bool,
     /// The time at which this mount last saw a name added or removed.
     pub(super) modified: Option<ChangeTime>,
+    /// The latest value of `modified` that is to be stored in the marker.
+    pub(super) published: Option<ChangeTime>,
+    /// This host's clock at the last change that set `published`, which is later if another host's clock is ahead.
+    pub(super) published_at: ChangeTime,
+    /// The time at which the watch reported a name that a listing lacked. It lasts until the marker changes.
+    pub(super) noticed: Option<ChangeTime>,
+    /// The change time that the directory had at its last listing, and the log index that the listing includes.
+    pub(super) listed: Option<(ChangeTime, u64)>,
     pub(super) lookups: u64,
     /// The stamp of the latest response that the record reflects.
     pub(super) verified_at: DirectoryStamp,
@@ -48,6 +59,10 @@ impl DirectoryRecord {
             marker: None,
             is_kept: false,
             modified: None,
+            published: None,
+            published_at: ChangeTime::default(),
+            noticed: None,
+            listed: None,
             lookups: 0,
             verified_at: DirectoryStamp::default(),
             outdated_at: now,
@@ -68,12 +83,16 @@ impl DirectoryRecord {
 
     pub(super) fn update(&mut self, found: Option<FoundDirectory>, stamp: DirectoryStamp) {
         self.state = if found.is_some() { DirectoryState::Stored } else { DirectoryState::Emptied };
-        self.marker = found.and_then(|found| found.marker);
+        let marker = found.and_then(|found| found.marker);
+        if marker.map(|marker| marker.changed) != self.marker.map(|marker| marker.changed) {
+            self.noticed = None;
+        }
+        self.marker = marker;
         self.verified_at = stamp;
     }
 
     pub(super) fn set_own_marker(&mut self, marker: StampedEntry) {
-        self.marker = Some(marker);
+        (self.marker, self.noticed) = (Some(marker), None);
         self.modified.take_if(|modified| *modified <= marker.changed);
         if self.state == DirectoryState::Emptied {
             self.state = DirectoryState::Stored;
@@ -82,24 +101,54 @@ impl DirectoryRecord {
 
     /// Returns the directory's change time.
     pub(crate) fn changed(&self) -> ChangeTime {
-        self.marker.map(|marker| marker.changed).max(self.modified).unwrap_or_default()
+        self.marker.map(|marker| marker.changed).max(self.modified).max(self.noticed).unwrap_or_default()
     }
 
-    /// Returns the modification time if the marker does not reflect it yet.
-    fn newer_modification(&self) -> Option<ChangeTime> {
-        self.modified.filter(|modified| self.marker.is_none_or(|marker| marker.changed < *modified))
+    /// Returns `time` if the marker does not reflect it yet.
+    fn if_newer(&self, time: Option<ChangeTime>) -> Option<ChangeTime> {
+        time.filter(|time| self.marker.is_none_or(|marker| marker.changed < *time))
+    }
+
+    /// Records that a name was added or removed at `now`. The time is stored immediately or never, because a time that
+    /// is stored after its writer has exited looks like another change.
+    pub(super) fn modify(&mut self, now: ChangeTime) {
+        self.modified = Some(now.after(self.changed()));
+        let of_marker = self.marker.and_then(|marker| modification_time(&marker.entry.attributes));
+        let stored = self.if_newer(self.published).map(|_| self.published_at).or(of_marker);
+        if stored.is_none_or(|stored| stored.0.abs_diff(now.0) >= STORED_TIME_RESOLUTION_NS) {
+            (self.published, self.published_at) = (self.modified, now);
+        }
+    }
+
+    /// Records a listing that includes all changes up to the log index `index`.
+    pub(super) fn record_listing(&mut self, index: u64) {
+        self.listed = Some((self.changed(), index));
+    }
+
+    /// Records that another client has added or removed a name at the log index `index`. That client may store no time,
+    /// but a program that has listed the directory must see one change. Returns true if the time has changed.
+    pub(super) fn notice(&mut self, index: u64, now: ChangeTime) -> bool {
+        let is_missed = self.listed.is_some_and(|(changed, listed)| changed == self.changed() && listed < index);
+        if is_missed {
+            self.noticed = Some(now.after(self.changed()));
+        }
+        is_missed
     }
 
     /// Returns the request that stores the modification time in the marker, if one is needed.
     pub(super) fn touch(&self) -> Option<DirectoryTouch> {
         let marker = self.marker.filter(|_| self.state == DirectoryState::Stored)?;
-        Some(DirectoryTouch { marker: self.path.marker()?, file: marker.entry.file, time: self.newer_modification()? })
+        Some(DirectoryTouch {
+            marker: self.path.marker()?,
+            file: marker.entry.file,
+            time: self.if_newer(self.published)?,
+        })
     }
 
     /// Returns the attributes that the marker would have if it were written now. `defaults` apply if there is none.
     pub(crate) fn stored_attributes(&self, defaults: Attributes) -> Attributes {
         let stored = self.marker.map_or(defaults, |marker| marker.entry.attributes);
-        self.newer_modification().map_or(stored, |ChangeTime(time)| Attributes {
+        self.if_newer(self.modified.max(self.noticed)).map_or(stored, |ChangeTime(time)| Attributes {
             mtime_seconds: (time / NANOSECONDS_PER_SECOND).cast_signed(),
             mtime_nanoseconds: u32::try_from(time % NANOSECONDS_PER_SECOND).expect("the remainder is below 10^9"),
             ..stored
@@ -124,4 +173,10 @@ impl DirectoryRecord {
             is_watched: false,
         }
     }
+}
+
+/// Returns `None` for a time that no change can have.
+fn modification_time(attributes: &Attributes) -> Option<ChangeTime> {
+    let whole = u64::try_from(attributes.mtime_seconds).ok()?.checked_mul(NANOSECONDS_PER_SECOND)?;
+    whole.checked_add(attributes.mtime_nanoseconds.into()).map(ChangeTime)
 }

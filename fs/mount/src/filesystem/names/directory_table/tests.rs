@@ -60,12 +60,40 @@ fn directory_without_a_marker_stays_usable_when_it_is_emptied() {
 fn forgotten_directory_stays_until_its_modification_time_is_taken() {
     let table = DirectoryTable::new(10);
     let (inode, _) = table.count_found(&path("a/"), marked(1), table.stamp());
-    table.touch(inode, |last| ChangeTime(last.0 + 1));
+    assert!(table.touch(inode, ChangeTime::at(5_000)));
     table.forget(inode, 1);
     table.rename(&path("a/"), &path("b/"));
     let touches = table.take_touches(10);
     assert_eq!(touches.iter().map(|touch| touch.marker.as_str()).collect::<Vec<_>>(), ["b/"]);
     assert_eq!(table.count(), 0);
+}
+
+#[test]
+fn stored_time_stands_for_the_changes_of_one_second() {
+    let table = DirectoryTable::new(10);
+    let (inode, record) = table.count_found(&path("a/"), marked(1), table.stamp());
+    let after = |ms: u64| ChangeTime(record.changed().0 + ms * 1_000_000);
+    let sent = || table.take_touches(10).iter().map(|touch| touch.time).collect::<Vec<_>>();
+    let is_due = [5_000, 5_999, 6_000, 6_500].map(|ms| table.touch(inode, after(ms)));
+    assert_eq!((is_due, sent()), ([true, false, true, false], vec![after(6_000)]));
+    assert_eq!(table.get(inode).unwrap().changed(), after(6_500));
+    table.publish_time(inode);
+    assert_eq!(sent(), [after(6_500)]);
+
+    let is_due = [5_000, 5_999, 6_000].map(|unix_ms| table.touch(inode, ChangeTime::at(unix_ms)));
+    assert_eq!(is_due, [true, false, true], "a clock that is behind the marker's stores no further times");
+}
+
+#[test]
+fn only_a_change_that_a_listing_lacks_is_noticed() {
+    let table = DirectoryTable::new(10);
+    let (inode, record) = table.count_found(&path("a/"), marked(1), table.stamp());
+    let now = ChangeTime(record.changed().0 + 5);
+    let notice = |index| table.notice(inode, index, now);
+    assert!(!notice(3));
+    table.record_listing(inode, 7);
+    assert_eq!([7, 8, 9].map(notice), [false, true, false]);
+    assert_eq!((table.get(inode).unwrap().changed(), table.take_touches(10).len()), (now, 0));
 }
 
 #[test]
