@@ -4,6 +4,7 @@ mod attributes;
 mod client_session;
 mod close;
 mod create;
+mod deleted_writes;
 mod extended_attributes;
 mod held_inodes;
 mod linked_files;
@@ -82,7 +83,7 @@ pub struct FileSystem<S: BlobStore = ClientStore> {
     prefetcher: Arc<Prefetcher>,
     user_attribute_cache: UserAttributeCache,
     locks: Arc<Locks>,
-    _tasks: [AbortOnDropHandle<()>; 5],
+    _tasks: [AbortOnDropHandle<()>; 6],
 }
 
 impl<S: BlobStore> FileSystem<S> {
@@ -122,6 +123,7 @@ impl<S: BlobStore> FileSystem<S> {
             cairn_proto::spawn(client_session::follow(store.clone(), sessions.clone(), inodes.clone(), locks.clone())),
             cairn_proto::spawn(names.touches.clone().run()),
             cairn_proto::spawn(sessions.clone().reclaim_memory(files.budget.clone())),
+            cairn_proto::spawn(sessions.clone().record_losses()),
             cairn_proto::spawn(recent.clone().expire()),
             cairn_proto::spawn(prefetcher.clone().expire()),
         ];

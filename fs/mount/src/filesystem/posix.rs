@@ -17,7 +17,7 @@ pub(crate) use attributes::{
     PERMISSION_BITS, new_attributes, next_change_time, with_current_mtime, with_mtime, without_privileges,
 };
 pub use caller::run_for_caller;
-pub(crate) use caller::{check_caller, release_caller, while_caller_waits};
+pub(crate) use caller::{calling_thread, check_caller, release_caller, while_caller_waits};
 pub(crate) use caller_table::CallerTable;
 pub use error::FsError;
 pub(crate) use error::{file_is_waiting, map_key_error, stale_if_key_changed};
@@ -27,5 +27,7 @@ pub(crate) use open_mode::NO_CALLER;
 pub use open_mode::OpenMode;
 pub use origins::origin_of_this_process;
 pub(crate) use origins::{ChangingThread, Origins};
-pub(crate) use process::{may_have_descriptor, parent_of, process_field, process_of, read_process_file};
+pub(crate) use process::{
+    has_writable_descriptor, may_have_descriptor, parent_of, process_field, process_of, read_process_file,
+};
 pub(crate) use system_call::is_changing_name;

@@ -162,7 +162,10 @@ impl RequestRunner {
             request.operation = Box::pin(async move { Origin::claim(origin.await, operation).await });
         }
         let begun = Instant::now();
-        let context = self.context_for(subject.caller, begun);
+        let mut context = self.context_for(subject.caller, begun);
+        if let (Caller::Any, Some(changer)) = (subject.caller, subject.changer) {
+            context.thread = changer.id;
+        }
         let operation = AssertUnwindSafe(context.clone().run(request.operation)).catch_unwind().boxed();
         let mut operation = self.connection.hold(subject.operation, operation, &context.timed_out);
         let respond = self.waiting_commits.count(subject.operation, request.respond);

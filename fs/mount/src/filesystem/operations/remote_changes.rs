@@ -317,7 +317,7 @@ impl<S: BlobStore> FileSystem<S> {
             && !(session.has_positional_handles() && self.is_locked_here(session))
     }
 
-    fn is_locked_here(&self, session: &WriteSession) -> bool {
+    pub(super) fn is_locked_here(&self, session: &WriteSession) -> bool {
         let home = self.inodes.home(session.inode());
         let stored = session.stored().and_then(|stored| Inode::of_file(stored.file).ok());
         self.locks.is_locked(home) || stored.is_some_and(|id| self.locks.is_locked(id))

@@ -13,7 +13,7 @@ use crate::filesystem::store::BlobStore;
 use crate::filesystem::writing::{SessionGuard, WriteSession};
 
 impl<S: BlobStore> FileSystem<S> {
-    /// Deletes a file. If the file is being written, its handles keep working, but it is never committed again.
+    /// Deletes a file. If the file is being written, its handles keep working, but commit nothing afterwards.
     pub async fn unlink_in(&self, parent: Inode, name: &OsStr) -> Result<(), FsError> {
         let _held = self.names.hold_names(&[(parent, name)]).await?;
         let keys = self.names.keys_of(parent, name).await?;
@@ -46,7 +46,7 @@ impl<S: BlobStore> FileSystem<S> {
         if session.key() != *key {
             return Err(FsError::LookAgain);
         }
-        state.keep_last_commit().await;
+        self.prepare_removal(session, &mut state).await?;
         if state.is_in_store() {
             match while_caller_waits(self.store.delete(key)).await {
                 // Another client deleted the key first, which has the same result.

@@ -105,12 +105,12 @@ impl<S: BlobStore> FileSystem<S> {
         // If the session ended or failed during the wait, the name refers to a committed file.
         let moved = moved.as_ref().filter(|session| !session.has_ended() && !session.has_failed());
         let mut moved_state = moved_state.filter(|_| moved.is_some());
-        if let Some(state) = &mut replaced_state {
-            state.keep_last_commit().await;
-        }
         if let (Some(session), Some(state)) = (moved, &mut moved_state) {
             // The masters can only rename what is committed, and the new name must never show older bytes.
             self.commit_unless_stalled(session, state).await?;
+        }
+        if let (Some(session), Some(state)) = (&replaced, &mut replaced_state) {
+            self.prepare_removal(session, state).await?;
         }
         let renamed = self.store.rename_into(&from, &to, no_replace, self.names.marker_number(parent));
         let renamed = while_caller_waits(renamed).await.map_err(map_key_error);

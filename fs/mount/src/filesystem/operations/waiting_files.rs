@@ -105,18 +105,23 @@ impl<S: BlobStore> FileSystem<S> {
     /// Completes when `session` has stalled. The time counts from the start of its own wait, so all requests that queue
     /// for the directory share one deadline.
     async fn stall_of(&self, session: &WriteSession) {
-        let Some((limit, activity)) = self.stall_limit.zip(self.store.activity()) else {
+        let Some(limit) = self.stall_limit.filter(|_| self.store.activity().is_some()) else {
             return std::future::pending().await;
         };
         loop {
-            // The transfers of other files do not help a file whose servers are down.
-            let last_transfer = activity.last_transfer().filter(|_| !self.store.cluster().has_waiting_writes());
+            let last_transfer = self.last_useful_transfer();
             let waiting_since = session.busy_since().map(|since| last_transfer.map_or(since, |at| at.max(since)));
             if waiting_since.is_some_and(|since| Instant::now() >= since + limit) {
                 return;
             }
             sleep(CHECK_INTERVAL).await;
         }
+    }
+
+    /// Returns the time of the mount's last transfer, unless a write waits for an outage. The transfers of other files
+    /// do not help a file whose servers are down.
+    pub(super) fn last_useful_transfer(&self) -> Option<Instant> {
+        self.store.activity()?.last_transfer().filter(|_| !self.store.cluster().has_waiting_writes())
     }
 }
 

@@ -19,6 +19,11 @@ pub(crate) fn check_caller() -> Result<(), FsError> {
     if has_timed_out { Err(FsError::Abandoned) } else { Ok(()) }
 }
 
+/// Returns the thread that waits for the current request, if it is known.
+pub(crate) fn calling_thread() -> Option<u32> {
+    RequestContext::read(|context| context.thread).filter(|thread| *thread != 0)
+}
+
 /// Lets the caller fail now because a file is waiting. The operation continues as after a timeout.
 pub(crate) fn release_caller() {
     RequestContext::read(|context| context.timed_out.cancel());

@@ -4,11 +4,13 @@ use std::fs::{self, File};
 use std::io::Read;
 use std::time::Duration;
 
+use nix::libc::{O_ACCMODE, O_RDONLY};
+
 use super::inode_number::Inode;
 
 /// A buffer of this size receives the usual `/proc/PID/status` in one read.
 const PROCESS_FILE_BYTES: usize = 4096;
-/// The maximum number of descriptors that [`may_have_descriptor`] examines.
+/// The maximum number of descriptors that one search examines.
 const DESCRIPTORS_LIMIT: usize = 1024;
 /// The time after which that search has no result. A kernel may block it on a process that waits for this mount.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -39,15 +41,34 @@ pub(crate) fn parent_of(process: u32) -> Option<u32> {
 
 /// Returns false only if `/proc` shows that `thread` has no descriptor with one of these inode numbers.
 pub(crate) async fn may_have_descriptor(thread: u32, inodes: [Inode; 2]) -> bool {
+    has_descriptor(thread, inodes, |_, _| true).await != Some(false)
+}
+
+/// Returns true only if `/proc` shows that `thread` can write one of these inodes. Its standard streams do not count,
+/// because a process rarely knows where those lead.
+pub(crate) async fn has_writable_descriptor(thread: u32, inodes: [Inode; 2]) -> bool {
+    let selects = |descriptor: u32, info: &str| {
+        let flags = process_field(info, "flags:").and_then(|flags| i32::from_str_radix(flags, 8).ok());
+        descriptor > 2 && flags.is_some_and(|flags| flags & O_ACCMODE != O_RDONLY)
+    };
+    has_descriptor(thread, inodes, selects).await == Some(true)
+}
+
+/// Searches for a descriptor of `inodes` whose number and `fdinfo` text `selects` accepts. Returns `None` if `/proc`
+/// does not reveal whether there is one.
+async fn has_descriptor(thread: u32, inodes: [Inode; 2], selects: fn(u32, &str) -> bool) -> Option<bool> {
     let search = move || {
         for (count, descriptor) in fs::read_dir(format!("/proc/{thread}/fdinfo")).ok()?.enumerate() {
-            let info = fs::read_to_string(descriptor.ok().filter(|_| count < DESCRIPTORS_LIMIT)?.path()).ok()?;
+            let descriptor = descriptor.ok().filter(|_| count < DESCRIPTORS_LIMIT)?;
+            let info = fs::read_to_string(descriptor.path()).ok()?;
             // Linux reports the inode since 5.14.
-            if inodes.contains(&Inode::from_raw(process_field(&info, "ino:")?.parse().ok()?)) {
+            if inodes.contains(&Inode::from_raw(process_field(&info, "ino:")?.parse().ok()?))
+                && selects(descriptor.file_name().to_str()?.parse().ok()?, &info)
+            {
                 return Some(true);
             }
         }
         Some(false)
     };
-    !matches!(tokio::time::timeout(SEARCH_TIMEOUT, cairn_proto::spawn_blocking(search)).await, Ok(Ok(Some(false))))
+    tokio::time::timeout(SEARCH_TIMEOUT, cairn_proto::spawn_blocking(search)).await.ok()?.ok()?
 }

@@ -155,6 +155,12 @@ impl<'a> ClusterAccess<'a> {
         view.client().keep_refused(prefix.prepend_to_commit(&commit)?, source, anchor).await
     }
 
+    /// Returns true if the masters keep the versions of deleted files.
+    pub(crate) async fn keeps_history(self) -> Result<bool, ClientError> {
+        let Some((view, _)) = self.0 else { return Ok(false) };
+        Ok(view.client().cluster_settings().await?.history_ms() > 0)
+    }
+
     /// Returns true if the store has a cluster, and so can have outages.
     pub(crate) const fn exists(self) -> bool {
         self.0.is_some()

@@ -30,6 +30,8 @@ use open_segment::PartialRow;
 use row_buffers::RowBuffers;
 use row_map::RowMap;
 
+pub(super) use open_segment::Checkpoint;
+
 /// The most zeros that one operation stores in place of holes, unless `fallocate` has reserved the range.
 const ZERO_FILL_LIMIT_BYTES: u64 = 1 << 30;
 

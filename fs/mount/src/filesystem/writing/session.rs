@@ -5,6 +5,7 @@ mod attributes;
 mod commits;
 mod conflicts;
 mod data;
+mod deletion;
 mod handles;
 mod late_commits;
 mod limits;
@@ -142,6 +143,8 @@ pub(crate) struct SessionState {
     is_dirty: bool,
     /// The origin of the last change of the data. Its process may have exited by the time of the commit.
     origin: Option<Origin>,
+    /// The last known thread that changed the data.
+    last_writer: Option<u32>,
     /// Whether the file was truncated, synced or given attributes. A flush then commits it even if it is empty.
     commits_if_empty: bool,
     is_unlinked: bool,
@@ -232,6 +235,7 @@ impl WriteSession {
             committed,
             is_dirty: committed.is_none(),
             origin: Origin::current(),
+            last_writer: None,
             commits_if_empty: false,
             is_unlinked: false,
             is_displaced: false,

@@ -1,7 +1,7 @@
 //! The write sessions of a mount, indexed by key.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,6 +10,7 @@ use std::time::Duration;
 use cairn_client::{Anchor, FollowedKey};
 use cairn_proto::records::Key;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -29,13 +30,18 @@ pub(crate) struct SessionTable {
     sessions: Mutex<LiveSessions>,
     /// Notified whenever a key is bound to a session or unbound.
     kernel: Arc<KernelCache>,
+    /// Notified when [`LiveSessions::deleted`] grows.
+    deletions: Notify,
 }
 
+#[derive(Default)]
 struct LiveSessions {
     /// The sessions that are bound to a key.
     by_key: BTreeMap<Key, Arc<WriteSession>>,
     /// All sessions by number, including unlinked ones.
     live: HashMap<u64, Arc<WriteSession>>,
+    /// The numbers of the sessions whose files other clients have deleted or replaced, until they are examined.
+    deleted: HashSet<u64>,
 }
 
 impl LiveSessions {
@@ -64,8 +70,9 @@ impl SessionTable {
         Self {
             next_number: AtomicU64::new(0),
             claims: Arc::default(),
-            sessions: Mutex::new(LiveSessions { by_key: BTreeMap::new(), live: HashMap::new() }),
+            sessions: Mutex::default(),
             kernel,
+            deletions: Notify::new(),
         }
     }
 
@@ -126,6 +133,10 @@ impl SessionTable {
             sessions.unbind(session);
             session.set_name(SessionName { key: key.clone(), is_displaced: true });
         }
+        if matches!(anchor, Anchor::File(_)) && !followed.exists {
+            sessions.deleted.insert(session.number());
+            self.deletions.notify_one();
+        }
         if session.name() != *known {
             self.kernel.names_changed();
         }
@@ -175,6 +186,20 @@ impl SessionTable {
         below.map(|(_, session)| session.clone()).filter(|session| !session.has_failed()).collect()
     }
 
+    /// Writes the loss records of the open files that other clients delete. Runs until dropped.
+    pub(crate) async fn record_losses(self: Arc<Self>) {
+        // Each file has a task of its own, because its lock may wait for an outage.
+        let mut tasks = JoinSet::new();
+        loop {
+            self.deletions.notified().await;
+            while tasks.try_join_next().is_some() {}
+            let deleted = std::mem::take(&mut self.sessions.lock().deleted);
+            for session in deleted.into_iter().filter_map(|number| self.get(number)) {
+                tasks.spawn(record_loss(session));
+            }
+        }
+    }
+
     /// Evicts the buffered rows of idle files while memory is short, from the largest holder on. Runs until dropped.
     pub(crate) async fn reclaim_memory(self: Arc<Self>, budget: Arc<RowBudget>) {
         let mut evictions = JoinSet::new();
@@ -194,6 +219,13 @@ impl SessionTable {
                 }
             }
         }
+    }
+}
+
+async fn record_loss(session: Arc<WriteSession>) {
+    let mut state = session.lock().await;
+    if let Err(error) = state.record_loss_after_remote_deletion().await {
+        tracing::info!(key = %session.key(), %error, "cannot record that a deleted file has uncommitted data");
     }
 }
 

@@ -1,5 +1,6 @@
 //! Committing a write session.
 
+use std::future::pending;
 use std::sync::Arc;
 
 use cairn_client::{Anchor, Anchoring, BlobCommit, ClientError, FileChange, OnOutage, Precondition};
@@ -7,11 +8,14 @@ use cairn_codec::Layout;
 use cairn_proto::Origin;
 use cairn_proto::ids::BlobId;
 use cairn_proto::records::{AttributeMask, Key, KeyEntry, StampedEntry};
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 
 use super::losses::ChangeKind;
 use super::{SessionState, WriteSession};
-use crate::filesystem::posix::{FsError, OpenMode, while_caller_waits};
+use crate::filesystem::posix::{FsError, OpenMode, file_is_waiting, while_caller_waits};
 use crate::filesystem::store::{Blob, Store};
+use crate::filesystem::writing::contents::Checkpoint;
 
 /// The number of conflicts without an outage after which a commit is sent without a precondition, so that the other
 /// writers of a busy key cannot starve it.
@@ -75,6 +79,15 @@ impl SessionState {
 
     /// Makes one attempt to commit. After a refusal the contents are as before.
     pub(super) async fn try_commit(&mut self, killed_by: u32) -> Result<(), FsError> {
+        self.try_commit_unless(killed_by, pending().boxed()).await
+    }
+
+    /// Works like [`Self::try_commit`], but fails without sending the commit if `give_up` completes before the seal.
+    pub(super) async fn try_commit_unless(
+        &mut self,
+        killed_by: u32,
+        give_up: BoxFuture<'_, ()>,
+    ) -> Result<(), FsError> {
         self.pending.refused = None;
         // A write that queues behind this attempt must not make its refusal look like an ordinary one.
         let written_at = self.last_write.lock().at;
@@ -84,19 +97,11 @@ impl SessionState {
         } else {
             None
         };
-        let frozen = self.contents.freeze(&self.target).await?;
-        let mut commit = BlobCommit {
-            key: self.target.key.clone(),
-            precondition: self.commit_precondition(),
-            blob: BlobId::generate(),
-            extents: frozen.extents,
-            sealed: None,
-            size_bytes: frozen.size_bytes,
-            digest: frozen.digest,
-            attributes: self.attributes,
-            writer_killed_by_signal: killed_by,
+        let commit = tokio::select! {
+            biased;
+            sealed = self.seal_contents(killed_by) => sealed?,
+            () = give_up => return Err(file_is_waiting()),
         };
-        commit.sealed = self.contents.seal(&commit).await?;
         let blob = commit.blob;
         // After `O_TRUNC` of an empty file, the commit may replace any version.
         let appends = self.has_only_appended() && matches!(commit.precondition, Precondition::Blob(_));
@@ -135,6 +140,24 @@ impl SessionState {
         (self.attributes, self.own_attributes) = (entry.attributes, AttributeMask::NONE);
         self.is_dirty = false;
         Ok(())
+    }
+
+    /// Makes the data durable on its nodes, and returns the commit for it.
+    async fn seal_contents(&mut self, killed_by: u32) -> Result<BlobCommit, FsError> {
+        let frozen = self.contents.freeze(&self.target).await?;
+        let mut commit = BlobCommit {
+            key: self.target.key.clone(),
+            precondition: self.commit_precondition(),
+            blob: BlobId::generate(),
+            extents: frozen.extents,
+            sealed: None,
+            size_bytes: frozen.size_bytes,
+            digest: frozen.digest,
+            attributes: self.attributes,
+            writer_killed_by_signal: killed_by,
+        };
+        commit.sealed = self.contents.seal(&commit).await?;
+        Ok(commit)
     }
 
     /// Sends `commit`. Without a precondition, it still fails with `KeyChanged` if it is late and another client has
@@ -294,14 +317,20 @@ impl SessionState {
         self.is_changing = true;
         let attempt = self.try_commit(0).await;
         let committed = self.resolve_conflicts(attempt, 0).await;
-        if committed.as_ref().is_err_and(FsError::is_temporary)
-            && self.committed == base
-            && checkpoint.is_some_and(|checkpoint| self.contents.roll_back(checkpoint))
-        {
-            (self.is_changing, self.pending.refused) = (false, None);
+        if committed.as_ref().is_err_and(FsError::is_temporary) && self.roll_back(checkpoint, base) {
             return committed;
         }
         self.finish_operation(committed).await
+    }
+
+    /// Finishes a failed commit by returning to `checkpoint`, which was taken on the blob `base`. Returns false if that
+    /// is impossible.
+    pub(super) fn roll_back(&mut self, checkpoint: Option<Checkpoint>, base: Option<BlobId>) -> bool {
+        let is_intact = self.committed == base && checkpoint.is_some_and(|state| self.contents.roll_back(state));
+        if is_intact {
+            (self.is_changing, self.pending.refused) = (false, None);
+        }
+        is_intact
     }
 }
 

@@ -11,7 +11,7 @@ use cairn_proto::Origin;
 use super::limits::PlannedSize;
 use super::losses::ChangeKind;
 use super::{ContentChange, SessionState};
-use crate::filesystem::posix::{FsError, check_caller};
+use crate::filesystem::posix::{FsError, calling_thread, check_caller};
 use crate::filesystem::store::{Blob, NewSegment, REPLACE_RIGHTS};
 use crate::filesystem::writing::payload::Payload;
 
@@ -259,6 +259,7 @@ impl SessionState {
         let writer = Origin::current().filter(|writer| !(is_replacing && writer.fields().works_in_bursts));
         self.is_dirty = true;
         self.origin = writer.or(self.origin.take());
+        self.last_writer = calling_thread().or(self.last_writer);
     }
 
     async fn end_change(&mut self, result: Result<(), FsError>) -> Result<(), FsError> {

@@ -36,6 +36,8 @@ pub(super) struct PendingChanges {
     pub(super) kind: ChangeKind,
     /// The last attempt to commit the contents, if it lost a conflict, and the time of the last write before it.
     pub(super) refused: Option<(BlobCommit, Instant)>,
+    /// Whether the history has a record that it lacks the changes.
+    pub(super) is_loss_recorded: bool,
     kept_as: Option<KeptContents>,
     /// Whether the commit was refused because an outage had delayed it.
     was_late: bool,
