@@ -1,12 +1,18 @@
 //! The steps that bring keys back, and their order. Each step has a precondition, so it never replaces later work.
 
-use cairn_client::{Client, ClientError, DirectoryChange, NameChange, NameChangeKind, StampedChange};
+use std::sync::Arc;
+
+use cairn_client::{
+    Client, ClientError, CommitOptions, CommitTarget, Composition, DirectoryChange, NameChange, NameChangeKind,
+    StampedChange,
+};
 use cairn_proto::records::{
     AttributeMask, Attributes, CLOSED_MODE, ChangeTime, Key, KeyEntry, Precondition, StampedEntry, parent_markers,
 };
 use cairn_proto::security::Right;
 use cairn_report::Reporter;
 
+use crate::journals::database_of;
 use crate::key_streams::is_marker;
 use crate::parents::{Span, restore_key};
 
@@ -38,6 +44,7 @@ impl Phase {
                 if common_access(old, wanted.entry.attributes) == old { Self::Finish } else { Self::Protect }
             }
             None if is_marker(key) => Self::Protect,
+            _ if database_of(key).is_some() => Self::Journals,
             Some(current) if wanted.stored_bytes() <= current.stored_bytes() => Self::Shrink,
             _ => Self::Grow,
         }
@@ -74,7 +81,8 @@ pub(crate) enum Operation {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Outcome {
     Done {
-        restored_bytes: u64,
+        /// The new entry, if the action restored a version.
+        restored: Option<KeyEntry>,
     },
     /// An optional action found its key taken, or its directory in use.
     Skipped,
@@ -89,6 +97,8 @@ pub(crate) struct Action {
     pub(crate) span: Span,
     pub(crate) phase: Phase,
     pub(crate) operation: Operation,
+    /// The blob and the attributes that a restore uses in place of those in `span`. They are from a refused version.
+    pub(crate) refused: Option<Box<KeyEntry>>,
     /// The keys whose earlier actions must have succeeded, apart from this key and its directories.
     pub(crate) requires: Vec<Key>,
     /// Whether the action may end as [`Outcome::Skipped`].
@@ -106,6 +116,7 @@ impl Action {
             span,
             phase,
             operation,
+            refused: None,
             requires: Vec::new(),
             is_optional: false,
             is_final: true,
@@ -136,6 +147,18 @@ impl Action {
         matches!(self.operation, Operation::Delete(_) | Operation::RemoveDirectory)
     }
 
+    pub(crate) fn changes_contents(&self) -> bool {
+        matches!(self.operation, Operation::Restore(_) | Operation::Delete(_))
+    }
+
+    /// Returns the state that a restore expects of its key.
+    pub(crate) fn precondition(&self) -> Precondition {
+        match self.operation {
+            Operation::Restore(Some(old)) => Precondition::Blob(old.blob),
+            _ => Precondition::Absent,
+        }
+    }
+
     pub(crate) fn removes_contents(&self) -> bool {
         matches!(self.operation, Operation::Restore(Some(old)) | Operation::Delete(old) if old.size_bytes > 0)
     }
@@ -162,21 +185,33 @@ impl Action {
         }
     }
 
+    /// Runs an action whose operation is a restore, and returns the new entry.
+    pub(crate) async fn restore(&self, client: &Client, reporter: &dyn Reporter) -> Result<KeyEntry, ClientError> {
+        let (key, precondition) = (&self.key, self.precondition());
+        let Some(refused) = self.refused.as_deref() else {
+            return restore_key(client, reporter, key, self.span.start, precondition).await;
+        };
+        let expired = || ClientError::Refused { what: "restore the key", why: "its version has expired".to_owned() };
+        let source = client.look_up_blob(*refused).await?.ok_or_else(expired)?;
+        // A refused version has no extended attributes.
+        let former = client.view_at_index(self.span.start).user_attributes(key).await?;
+        let options = CommitOptions { user_attributes: former.map(|(_, all)| all), ..CommitOptions::default() };
+        let target = CommitTarget { key: key.clone(), precondition, attributes: refused.attributes, options };
+        Ok(Box::pin(client.commit_composition(Composition::of_blob(Arc::new(source)), target)).await?.entry)
+    }
+
     pub(crate) async fn run(&self, client: &Client, reporter: &dyn Reporter) -> Result<Outcome, ClientError> {
-        let (key, done) = (&self.key, Outcome::Done { restored_bytes: 0 });
+        let (key, done) = (&self.key, Outcome::Done { restored: None });
         let of_directory = |change, why: &str| match change {
             DirectoryChange::Done => Ok(done),
             _ if self.is_optional => Ok(Outcome::Skipped),
             _ => Err(ClientError::Refused { what: "change the directory", why: why.to_owned() }),
         };
         match &self.operation {
-            Operation::Restore(old) => {
-                let unchanged = old.map_or(Precondition::Absent, |old| Precondition::Blob(old.blob));
-                match restore_key(client, reporter, key, self.span.start, unchanged).await {
-                    Err(ClientError::KeyExists { .. }) if self.is_optional => Ok(Outcome::Skipped),
-                    restored => Ok(Outcome::Done { restored_bytes: restored?.size_bytes }),
-                }
-            }
+            Operation::Restore(_) => match self.restore(client, reporter).await {
+                Err(ClientError::KeyExists { .. }) if self.is_optional => Ok(Outcome::Skipped),
+                restored => Ok(Outcome::Done { restored: Some(restored?) }),
+            },
             Operation::Move(source) if is_marker(key) => of_directory(
                 client.rename_directory_into(source, key, true, None).await?,
                 "it is too large; start and upgrade all masters",

@@ -10,6 +10,7 @@ use cairn_report::{Counter, ExitStatus, Failure, KeyLoop, Reporter, stops_every_
 use futures_util::StreamExt;
 
 use crate::action::{Action, Outcome};
+use crate::decision::Conflict;
 use crate::key_streams::{CONCURRENT_KEYS, concurrently};
 use crate::parents::{FailedParents, ParentRestorer};
 use crate::settings::SettingCounts;
@@ -112,6 +113,17 @@ impl<'a> Executor<'a> {
             let why = "another client changed the key meanwhile, so it stays as it is; stop that client and resume";
             self.key_loop.fail(key.as_str(), Failure::of_conditional_change(error, why))?;
         }
+        self.check_failed_keys()
+    }
+
+    /// Reports a missing key that cannot return. Fails if the command must stop.
+    pub(crate) fn refuse(&mut self, key: &Key, conflict: Conflict) -> Result<(), Failure> {
+        self.failed.insert(key.to_string());
+        self.key_loop.fail(key.as_str(), Failure::Incomplete(format!("the key {conflict}")))?;
+        self.check_failed_keys()
+    }
+
+    fn check_failed_keys(&self) -> Result<(), Failure> {
         match self.failed.len() {
             ..FAILED_KEYS_LIMIT => Ok(()),
             count => Err(Failure::new(

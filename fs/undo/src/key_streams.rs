@@ -43,13 +43,17 @@ pub fn entries<'a>(view: &'a KeyView, pattern: &'a str) -> Keys<'a, StampedEntry
 
 /// Lists the matching keys that have former or refused versions.
 pub fn keys_in_history<'a>(client: &'a Client, pattern: &'a str) -> Keys<'a, ()> {
-    let [former, refused] = [FormerKeys::WithVersions, FormerKeys::WithRefusedVersions].map(|selection| {
-        paged(move |after| async move {
-            let page = client.former_keys(selection, pattern, after.as_ref()).await?;
-            Ok((page.versions.into_iter().map(|version| (version.key, ())).collect(), page.continue_after))
-        })
-    });
+    let [former, refused] = [FormerKeys::WithVersions, FormerKeys::WithRefusedVersions]
+        .map(|selection| former_keys(client, selection, pattern));
     merge(former, refused).map_ok(|(key, _)| (key, ())).boxed()
+}
+
+/// Lists the matching keys in `selection`.
+pub(crate) fn former_keys<'a>(client: &'a Client, selection: FormerKeys, pattern: &'a str) -> Keys<'a, ()> {
+    paged(move |after| async move {
+        let page = client.former_keys(selection, pattern, after.as_ref()).await?;
+        Ok((page.versions.into_iter().map(|version| (version.key, ())).collect(), page.continue_after))
+    })
 }
 
 /// Joins the pages that `fetch` returns for a cursor, each with the next cursor.
@@ -106,22 +110,29 @@ pub(crate) fn by_depth<T>(keys: impl IntoIterator<Item = (Key, T)>) -> Vec<Vec<(
     groups.into_values().collect()
 }
 
-/// Returns batches in which each marker precedes the keys below it.
+/// Returns batches in which each marker precedes the keys below it, and no database precedes its journals.
 pub(crate) fn parents_first<'a, T: Send + 'a>(keys: Keys<'a, T>) -> Batches<'a, T> {
-    pages(keys).map_ok(|page| stream::iter(by_depth(page)).map(Ok)).try_flatten().boxed()
+    let pages = pages_with_delay(keys, |key| !is_marker(key));
+    pages.map_ok(|page| stream::iter(by_depth(page)).map(Ok)).try_flatten().boxed()
 }
 
 /// Returns batches in which each marker follows the keys below it.
 pub fn children_first<'a, T: Send + 'a>(keys: Keys<'a, T>) -> Batches<'a, T> {
+    let pages = pages_with_delay(keys, is_marker);
+    pages.map_ok(|page| stream::iter(by_depth(page).into_iter().rev()).map(Ok)).try_flatten().boxed()
+}
+
+/// Returns pages in which each key that `waits` is delayed until all keys that begin with it have been listed.
+fn pages_with_delay<'a, T: Send + 'a>(keys: Keys<'a, T>, waits: fn(&Key) -> bool) -> Batches<'a, T> {
     let mut pending: Vec<(Key, T)> = Vec::new();
-    let batches = pages(keys).chain(stream::iter([Ok(Vec::new())])).map_ok(move |page| {
-        // Only the directories of a page's last key can continue on the next page.
+    let delayed = pages(keys).chain(stream::iter([Ok(Vec::new())])).map_ok(move |page| {
+        // Only the starts of a page's last key can continue on the next page.
         let last = page.last().map(|(key, _)| key.to_string()).unwrap_or_default();
         pending.extend(page);
-        let complete = pending.extract_if(.., |(key, _)| !is_marker(key) || !last.starts_with(key.as_str()));
-        stream::iter(by_depth(complete).into_iter().rev()).map(Ok)
+        let is_open = |key: &Key| waits(key) && last.starts_with(key.as_str());
+        pending.extract_if(.., |(key, _)| !is_open(key)).collect()
     });
-    batches.try_flatten().boxed()
+    delayed.boxed()
 }
 
 /// Returns batches in key order.
@@ -135,7 +146,7 @@ mod tests {
 
     use futures_util::{StreamExt, TryStreamExt, stream};
 
-    use super::{ClientError, Key, Keys, children_first, merge, parent_markers, parents_first};
+    use super::{ClientError, Key, Keys, PAGE_KEYS, children_first, merge, parent_markers, parents_first};
 
     fn keys<'a>(names: impl Iterator<Item = &'a str> + Send + 'a) -> Keys<'a, ()> {
         stream::iter(names.map(|name| Ok((Key::try_from(name).unwrap(), ())))).boxed()
@@ -147,6 +158,15 @@ mod tests {
         let failing = keys("b c".split(' ')).chain(stream::iter([Err(error.clone())])).boxed();
         let merged: Vec<_> = merge(keys("a c d".split(' ')), failing).map_ok(|(_, values)| values).collect().await;
         assert_eq!(merged, [Ok((Some(()), None)), Ok((None, Some(()))), Ok((Some(()), Some(()))), Err(error)]);
+    }
+
+    #[tokio::test]
+    async fn database_waits_for_its_journal_on_the_next_page() {
+        let names: Vec<String> = (1..PAGE_KEYS).map(|number| format!("a{number:04}")).collect();
+        let all = keys(names.iter().map(String::as_str).chain(["db", "db-wal", "e"]));
+        let batches: Vec<_> = parents_first(all).try_collect().await.unwrap();
+        let place = |name| batches.iter().position(|batch| batch.iter().any(|(key, ())| key.as_str() == name)).unwrap();
+        assert_eq!(["a0001", "db", "db-wal"].map(place), [0, 1, 1]);
     }
 
     #[tokio::test]

@@ -6,8 +6,8 @@
 //!   history.
 //! - [`Undelete`] restores deleted files, and changes no existing key.
 //!
-//! An undo and a revert turn the differences between states into the same actions, in the same order, and one executor
-//! applies those of all three commands. All futures are `Send`.
+//! Each command only yields keys with their wanted and current states. One function chooses the action or the conflict
+//! for each, and one executor applies the actions. All futures are `Send`.
 //!
 //! The caller shows the previews and asks for confirmation. Warnings and progress go to its [`cairn_report::Reporter`].
 
@@ -15,10 +15,12 @@
 
 mod action;
 mod actor;
+mod decision;
 mod deleted_files;
 mod executor;
 mod journals;
 pub mod key_streams;
+mod namesakes;
 pub mod object_versions;
 mod parents;
 mod point;
@@ -45,6 +47,7 @@ pub use undelete::{Undelete, UndeleteReport};
 pub use undo::outcome::{Outcome, Remainder};
 pub use undo::report::{ListedAction, ListedChange, ListedConflict, Report};
 pub use undo::search::Search;
+pub use undo::uncommitted::is_loss_record;
 pub use undo::{CheckedUndo, Chosen, Consent, Preview, RecentChanges};
 
 /// Does not compile unless a server with several threads can run each command.

@@ -1,12 +1,15 @@
 //! Returns one file to an earlier state.
 
-use cairn_client::{Client, ClientError, Point, Precondition, Scope};
-use cairn_proto::records::{Key, KeyEntry, VersioningMode, bucket_of};
+use cairn_client::{Client, ClientError, Point, Scope};
+use cairn_proto::records::{Key, KeyEntry, StampedEntry, VersioningMode, bucket_of};
 use cairn_proto::wire::VersionEnd;
 use cairn_report::{Failure, Reporter, size};
 use serde::Serialize;
 
-use crate::parents::{ParentRestorer, restore_key};
+use crate::action::Action;
+use crate::decision::{Extent, KeyCase, Obstacles, Pass, decide, refusal};
+use crate::namesakes::find_taken_names;
+use crate::parents::{ParentRestorer, Span, span_at};
 use crate::point::{VERSION_PREFIX, check_version, inexactness};
 use crate::settings::SettingCounts;
 use crate::states::Comparison;
@@ -63,25 +66,44 @@ pub async fn revert_file(
         let settings = parents.settings.counts();
         Ok::<_, Failure>(RevertReport { replaced, settings, ..RevertReport::new(key, &entry, changed) })
     };
-    let Some(current) = current else {
-        parents.restore_above(key, at_index).await?;
-        return finish(restore_key(client, reporter, key, at_index, Precondition::Absent).await?, true, None).await;
-    };
-    let entry = current.entry.entry;
-    let comparison = Comparison { wanted: &view, current: &client.view() };
-    if entry.attributes == wanted.entry.attributes && comparison.has_same_contents(key, &wanted, &current.entry).await?
-    {
-        return finish(entry, false, None).await;
+    let (comparison, mut is_same) = (Comparison { wanted: &view, current: &client.view() }, false);
+    if let Some(current) = current.as_ref().filter(|it| it.entry.entry.attributes == wanted.entry.attributes) {
+        is_same = comparison.has_same_contents(key, &wanted, &current.entry).await?;
     }
-    client.check_replace(key, "revert the file").await?;
-    let is_kept = !current.snapshots.is_empty() || client.cluster_settings().await?.history_ms() > 0;
-    if !is_kept && !is_confirmed && !keeps_versions(client, key.as_str()).await? {
-        let why = format!("the history is off, so the current file ({}) would be lost", size(entry.size_bytes));
-        return Err(Failure::Unconfirmed(why));
+    let states = [Some(wanted), current.as_ref().map(|version| version.entry)];
+    let Some(action) = plan_file(client, reporter, (key, span_at(at_index)), states, is_same).await? else {
+        return finish(states[1].unwrap_or(wanted).entry, false, None).await;
+    };
+    let mut replaced = None;
+    if let Some(current) = current {
+        client.check_replace(key, "revert the file").await?;
+        let is_kept = !current.snapshots.is_empty() || client.cluster_settings().await?.history_ms() > 0;
+        if !is_kept && !is_confirmed && !keeps_versions(client, key.as_str()).await? {
+            let size = size(current.entry.entry.size_bytes);
+            return Err(Failure::Unconfirmed(format!(
+                "the history is off, so the current file ({size}) would be lost"
+            )));
+        }
+        replaced = is_kept.then(|| format!("{VERSION_PREFIX}{}", current.since_index));
     }
     parents.restore_above(key, at_index).await?;
-    let restored = restore_key(client, reporter, key, at_index, Precondition::Blob(entry.blob)).await?;
-    finish(restored, true, is_kept.then(|| format!("{VERSION_PREFIX}{}", current.since_index))).await
+    finish(action.restore(client, reporter).await?, true, replaced).await
+}
+
+/// Returns the restore that gives `key` the first of its `states`, which it had during `span`, in place of the second.
+/// Returns `None` if both are the same file with the same attributes. Fails if the key has a conflict.
+pub(crate) async fn plan_file(
+    client: &Client,
+    reporter: &dyn Reporter,
+    (key, span): (&Key, Span),
+    states: [Option<StampedEntry>; 2],
+    is_same: bool,
+) -> Result<Option<Action>, Failure> {
+    let arrival = states[1].is_none().then(|| (key, span.clone()));
+    let obstacles = Obstacles { taken_names: find_taken_names(client, arrival).await?, ..Obstacles::default() };
+    let extent = Extent::Everything(Pass { is_last: true, ..Pass::default() });
+    let case = KeyCase { has_wanted_contents: is_same, ..KeyCase::new(key, span, states, extent) };
+    decide(&case, &obstacles).map_err(|conflict| refusal(key, conflict, reporter))
 }
 
 /// Returns whether the bucket of `key` is known to keep every deleted or replaced file as a version.

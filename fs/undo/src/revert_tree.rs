@@ -9,16 +9,18 @@ use std::collections::BTreeSet;
 
 use cairn_client::{Client, ClientError, KeyView, Point, Scope};
 use cairn_health::lacks_space_for_history;
-use cairn_proto::records::{Attributes, CLOSED_MODE, Key, Usage, prefix_pattern};
+use cairn_proto::records::{Key, Usage, prefix_pattern};
 use cairn_proto::wire::Quota;
 use cairn_report::{Failure, Reporter, plural};
 use futures_util::{StreamExt, TryStreamExt, future};
 use serde::Serialize;
 
 use self::border::BorderMoves;
-use crate::action::{Action, Operation, Outcome, Phase, access, common_access};
+use crate::action::{Action, Operation, Outcome, Phase};
+use crate::decision::{Extent, KeyCase, Obstacles, Pass, decide, refusal};
 use crate::executor::{Applied, Executor};
 use crate::key_streams::{Batches, Keys, children_first, entries, is_marker, pages, parents_first};
+use crate::namesakes::find_taken_names;
 use crate::parents::span_at;
 use crate::settings::{ReturningSetting, SettingsRestorer};
 use crate::states::{Comparison, Difference, HeldState};
@@ -116,6 +118,8 @@ pub struct TreeRevert<'a> {
     pub is_exact: bool,
     pub ignores_moves: bool,
     moves: BorderMoves,
+    /// The names at and above the tree that files have. Those in the tree are freed by the revert.
+    obstacles: Obstacles,
 }
 
 impl<'a> TreeRevert<'a> {
@@ -142,7 +146,21 @@ impl<'a> TreeRevert<'a> {
             } else {
                 BorderMoves::find(states, prefix, reporter).await?
             };
-            return Ok(Self { client, reporter, prefix, pattern, target, start, is_exact, ignores_moves, moves });
+            let top = if prefix.is_empty() { None } else { Some(Key::try_from(prefix)?) };
+            let taken_names = find_taken_names(client, top.as_ref().map(|top| (top, span_at(target.index)))).await?;
+            let obstacles = Obstacles { taken_names, ..Obstacles::default() };
+            return Ok(Self {
+                client,
+                reporter,
+                prefix,
+                pattern,
+                target,
+                start,
+                is_exact,
+                ignores_moves,
+                moves,
+                obstacles,
+            });
         }
         let why = "no such directory exists now or existed at that point; omit -r for a file, or write '' for all keys";
         Err(Failure::NotFound(why.to_owned()))
@@ -198,7 +216,8 @@ impl<'a> TreeRevert<'a> {
         Ok(Err(why))
     }
 
-    /// Examines the differences, and passes each to `preview`. Fails if a right or `worm` forbids one of them.
+    /// Examines the differences, and passes each to `preview`. Fails if a right or `worm` forbids one of them, or if
+    /// the tree would hide a file.
     pub async fn survey(&self, mut preview: impl FnMut(PlannedChange<'_>)) -> Result<Survey, Failure> {
         let mut survey = Survey::default();
         let mut quotas = self.client.quotas().await?;
@@ -208,7 +227,7 @@ impl<'a> TreeRevert<'a> {
         let mut progress = self.reporter.counter("keys differ");
         let mut differences = self.differences(&self.start.view, |_, _| true);
         while let Some((key, difference)) = differences.try_next().await? {
-            let action = self.action(Phase::of(&key, difference.wanted, difference.current), key.clone(), &difference);
+            let Some(action) = self.action(&key, &difference, Pass::default())? else { continue };
             action.check(self.client, "revert the tree").await?;
             survey.phases.insert(action.phase);
             if !difference.is_in_attributes {
@@ -313,18 +332,15 @@ impl<'a> TreeRevert<'a> {
         while let Some(batch) = batches.try_next().await? {
             let (mut actions, mut differences) = (Vec::new(), Vec::new());
             for (key, difference) in batch {
-                let mut action = self.action(phase, key, &difference);
-                if let (None, Some(current)) = (difference.wanted, difference.current)
-                    && is_marker(&action.key)
+                let is_new_directory = difference.wanted.is_none() && is_marker(&key);
+                let is_wanted_unknown = is_new_directory && self.is_unknown(&key).await?;
+                let pass = Pass { is_last: phase == Phase::Finish, is_wanted_unknown };
+                let Some(action) = self.action(&key, &difference, pass)? else { continue };
+                // Older masters cannot remove only an empty directory, so the last pass deletes its marker.
+                if matches!(action.operation, Operation::RemoveDirectory)
+                    && !self.client.allows_links_and_user_attributes().await?
                 {
-                    if self.is_unknown(&action.key).await? {
-                        // The directory may have been private, and would be open without its marker.
-                        let old = current.entry.attributes;
-                        let closed = Attributes { mode: old.mode & CLOSED_MODE, ..old };
-                        (action.operation, action.is_final) = (Operation::AllAttributes(current.entry, closed), false);
-                    } else if phase == Phase::Delete && !self.client.allows_links_and_user_attributes().await? {
-                        continue;
-                    }
+                    continue;
                 }
                 actions.push(action);
                 differences.push(difference);
@@ -345,32 +361,13 @@ impl<'a> TreeRevert<'a> {
             && self.target.view.gaps(Scope::Key(key), "").await?.is_some_and(|page| !page.gaps.is_empty()))
     }
 
-    /// Returns the action for a key in `phase`.
-    fn action(&self, phase: Phase, key: Key, difference: &Difference) -> Action {
-        let [wanted, current] = [difference.wanted, difference.current].map(|file| file.map(|file| file.entry));
-        let mut is_final = true;
-        let operation = match (wanted, current) {
-            (None, _) if phase == Phase::Delete && is_marker(&key) => Operation::RemoveDirectory,
-            (None, Some(current)) => Operation::Delete(current),
-            (Some(wanted), Some(current)) if phase == Phase::Protect => {
-                let common = common_access(current.attributes, wanted.attributes);
-                is_final = difference.is_in_attributes && common == wanted.attributes;
-                Operation::AllAttributes(current, common)
-            }
-            (Some(wanted), Some(current)) if difference.is_in_attributes => {
-                Operation::AllAttributes(current, wanted.attributes)
-            }
-            (_, None) if !is_marker(&key) && self.moves.returning.contains_key(&key) => {
-                Operation::Move(self.moves.returning[&key].clone())
-            }
-            (_, current) => Operation::Restore(current),
+    fn action(&self, key: &Key, difference: &Difference, pass: Pass) -> Result<Option<Action>, Failure> {
+        let states = [difference.wanted, difference.current];
+        let case = KeyCase {
+            has_wanted_contents: difference.is_in_attributes,
+            source: self.moves.returning.get(key).filter(|_| !is_marker(key)),
+            ..KeyCase::new(key, span_at(self.target.index), states, Extent::Everything(pass))
         };
-        let changes_access = difference.wanted.as_ref().map(access) != difference.current.as_ref().map(access);
-        Action {
-            is_final,
-            is_optional: matches!(operation, Operation::RemoveDirectory),
-            opens_directory: phase == Phase::Finish && changes_access,
-            ..Action::new(key, span_at(self.target.index), phase, operation)
-        }
+        decide(&case, &self.obstacles).map_err(|conflict| refusal(key, conflict, self.reporter))
     }
 }

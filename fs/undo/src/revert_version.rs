@@ -4,29 +4,33 @@ use std::future::ready;
 use std::sync::Arc;
 
 use cairn_client::{Client, ClientError, CommitOptions, CommitTarget, Composition, FoundBlob, VersionLookup};
-use cairn_proto::records::{Key, KeyEntry, Precondition, VersionId, parent_markers};
-use cairn_report::Failure;
+use cairn_proto::records::{Key, KeyEntry, Precondition, VersionId, VersionedPoint, parent_markers};
+use cairn_report::{Failure, Reporter};
 use futures_util::TryStreamExt;
 
 use crate::object_versions::{VersionsOf, find_version};
-use crate::revert_file::keeps_versions;
+use crate::parents::{Span, span_at};
+use crate::revert_file::{keeps_versions, plan_file};
 
 /// Gives `key` the contents and attributes of its version `id`. Returns the key's entry, and whether it has changed.
 pub async fn revert_to_version(
     client: &Client,
+    reporter: &dyn Reporter,
     key: &Key,
     id: VersionId,
     is_confirmed: bool,
 ) -> Result<(KeyEntry, bool), Failure> {
     let wanted = find_version(client, key, id).await?;
-    let precondition = match client.view().entry(key).await? {
-        Some(current) if current.entry.blob == wanted.entry().blob => return Ok((current.entry, false)),
-        Some(current) => {
-            client.check_replace(key, "revert the file").await?;
-            Precondition::Blob(current.entry.blob)
-        }
-        None => Precondition::Absent,
+    let (former, current) = (wanted.stamped_entry(), client.view().entry(key).await?);
+    let same = current.filter(|current| current.entry.blob == former.entry.blob);
+    let span = span_of_version(client, key, id).await?;
+    let states = [same.or(Some(former)), current];
+    let Some(action) = plan_file(client, reporter, (key, span), states, same.is_some()).await? else {
+        return Ok((same.unwrap_or(former).entry, false));
     };
+    if current.is_some() {
+        client.check_replace(key, "revert the file").await?;
+    }
     if !is_confirmed
         && !keeps_versions(client, key.as_str()).await?
         && matches!(client.version_attributes(key, Some(VersionId::Null)).await?, VersionLookup::Found(..))
@@ -37,7 +41,20 @@ pub async fn revert_to_version(
     for marker in parent_markers(key.as_str()) {
         restore_directory(client, &Key::try_from(marker)?).await?;
     }
-    Ok((commit_copy(client, key, wanted, precondition).await?, true))
+    Ok((commit_copy(client, key, wanted, action.precondition()).await?, true))
+}
+
+/// Returns the versioned points at which the version `id` was current, as far as the access key may list them.
+async fn span_of_version(client: &Client, key: &Key, id: VersionId) -> Result<Span, ClientError> {
+    let (mut versions, mut end) = (VersionsOf::Key(key.as_str()).recorded(client), 0);
+    while let Some(listed) = versions.try_next().await? {
+        let start = VersionedPoint { at_ms: listed.version.created_at_ms }.index();
+        if listed.version.id() == id {
+            return Ok(start..end.max(start + 1));
+        }
+        end = start;
+    }
+    Ok(span_at(VersionedPoint { at_ms: 0 }.index()))
 }
 
 /// Restores the last version of a deleted directory, because a directory without a marker is open to all users.

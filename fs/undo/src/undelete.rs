@@ -1,19 +1,29 @@
 //! Restores deleted files. It changes no key that exists.
 
+use std::collections::HashMap;
+
 use cairn_client::{Client, ClientError, Key, Point};
-use cairn_proto::records::literal_start;
+use cairn_proto::records::{StampedEntry, literal_start};
 use cairn_report::{ExitStatus, Failure, Reporter};
 use futures_util::{StreamExt, TryStreamExt};
 use serde::Serialize;
 
-use crate::action::{Action, Operation, Outcome, Phase};
+use crate::action::{Action, Outcome};
+use crate::decision::{Extent, KeyCase, LONE_JOURNAL, Obstacles, decide};
 use crate::deleted_files::DeletedFiles;
 use crate::executor::Executor;
 use crate::journals::is_stale_journal;
-use crate::key_streams::{Keys, parents_first};
+use crate::key_streams::{Keys, is_marker, parents_first};
+use crate::namesakes::{find_taken_names, namesake_of};
 use crate::parents::{Span, span_at, span_of};
 use crate::settings::SettingCounts;
 use crate::states::{Comparison, HeldState};
+
+/// The wanted state of a missing key.
+struct Deleted {
+    span: Span,
+    entry: Option<StampedEntry>,
+}
 
 /// The output of `undelete --json`.
 #[derive(Debug, Default, Serialize)]
@@ -40,7 +50,9 @@ pub struct Undelete<'a> {
 impl Undelete<'_> {
     /// Restores the last version of each deleted file.
     pub async fn restore_deleted(&self, deleted: &DeletedFiles<'_>) -> Result<(UndeleteReport, ExitStatus), Failure> {
-        self.restore_all(deleted.stream().map_ok(|(key, last)| (key, span_of(&last))).boxed(), false).await
+        let keys =
+            deleted.stream().map_ok(|(key, last)| (key, Deleted { span: span_of(&last), entry: Some(last.entry) }));
+        self.restore_all(keys.boxed(), false).await
     }
 
     /// Restores the matching keys that existed at `point` and are missing now.
@@ -58,7 +70,8 @@ impl Undelete<'_> {
         }
         let comparison = Comparison { wanted: &past.view, current: &present };
         let missing = comparison.differences(pattern, |_, difference| difference.current.is_none());
-        let result = self.restore_all(missing.map_ok(|(key, _)| (key, span_at(past.index))).boxed(), true).await?;
+        let keys = missing.map_ok(|(key, found)| (key, Deleted { span: span_at(past.index), entry: found.wanted }));
+        let result = self.restore_all(keys.boxed(), true).await?;
         past.release().await.map(|()| result)
     }
 
@@ -74,36 +87,56 @@ impl Undelete<'_> {
         Ok(skips)
     }
 
+    async fn find_obstacles(&self, batch: &[(Key, Deleted)], is_one_state: bool) -> Result<Obstacles, ClientError> {
+        let arrivals: Vec<_> = batch.iter().map(|(key, deleted)| (key, deleted.span.clone())).collect();
+        let taken_names = find_taken_names(self.client, arrivals).await?;
+        let mut obstacles = Obstacles { taken_names, ..Obstacles::default() };
+        let spans: HashMap<&str, &Span> = batch.iter().map(|(key, deleted)| (key.as_str(), &deleted.span)).collect();
+        for (key, Deleted { span, .. }) in batch {
+            // Of a file and a directory that had one name at different times, the directory returns.
+            let rival = spans.get(namesake_of(key.as_str()).as_str()).filter(|_| !is_marker(key));
+            if rival.is_some_and(|other| other.end <= span.start || span.end <= other.start) {
+                obstacles.taken_names.insert(key.to_string());
+            }
+            if self.skips_journal(key, span, is_one_state).await? {
+                obstacles.lone_journals.insert(key.clone());
+            }
+        }
+        Ok(obstacles)
+    }
+
     /// Restores the keys, continuing after a failure of one. The last failure determines the exit code.
     async fn restore_all(
         &self,
-        keys: Keys<'_, Span>,
+        keys: Keys<'_, Deleted>,
         is_one_state: bool,
     ) -> Result<(UndeleteReport, ExitStatus), Failure> {
         let (mut report, mut batches) = (UndeleteReport::default(), parents_first(keys));
         let mut executor = Executor::new(self.client, self.reporter, "undelete", "files restored");
         while let Some(listed) = batches.try_next().await? {
-            let (mut batch, mut returned) = (Vec::new(), Vec::new());
-            for (key, span) in listed {
-                if self.skips_journal(&key, &span, is_one_state).await? {
-                    report.skipped_journals += 1;
-                } else {
-                    batch.push(Action {
-                        is_optional: true,
-                        ..Action::new(key, span, Phase::Grow, Operation::Restore(None))
-                    });
+            let obstacles = self.find_obstacles(&listed, is_one_state).await?;
+            let (mut actions, mut returned) = (Vec::new(), Vec::new());
+            for (key, Deleted { span, entry }) in listed {
+                match decide(&KeyCase::new(&key, span, [entry, None], Extent::MissingKeys), &obstacles) {
+                    Ok(action) => actions.extend(action),
+                    Err(LONE_JOURNAL) => report.skipped_journals += 1,
+                    Err(conflict) => executor.refuse(&key, conflict)?,
                 }
             }
-            let outcomes = executor.run_with_parents(&batch).await?;
-            for (action, outcome) in batch.into_iter().zip(outcomes) {
-                match outcome {
-                    Outcome::Done { restored_bytes } => {
-                        returned.push((action.key, action.span.start));
-                        report.restored_files += 1;
-                        report.restored_bytes += restored_bytes;
+            actions.sort_by_cached_key(Action::rank);
+            let batches: Vec<&[Action]> = actions.chunk_by(|one, next| one.rank() == next.rank()).collect();
+            for batch in batches {
+                let outcomes = executor.run_with_parents(batch).await?;
+                for (action, outcome) in batch.iter().zip(outcomes) {
+                    match outcome {
+                        Outcome::Done { restored } => {
+                            returned.push((action.key.clone(), action.span.start));
+                            report.restored_files += 1;
+                            report.restored_bytes += restored.map_or(0, |entry| entry.size_bytes);
+                        }
+                        Outcome::Skipped => report.existing_files += 1,
+                        Outcome::Failed => {}
                     }
-                    Outcome::Skipped => report.existing_files += 1,
-                    Outcome::Failed => {}
                 }
             }
             executor.parents.settings.restore(&returned).await?;

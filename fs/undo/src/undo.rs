@@ -6,6 +6,7 @@
 
 mod events;
 mod grouping;
+mod moved_parents;
 pub(crate) mod outcome;
 mod plan;
 pub(crate) mod report;
@@ -13,6 +14,7 @@ pub(crate) mod search;
 mod survey;
 #[cfg(test)]
 mod tests;
+pub(crate) mod uncommitted;
 
 use std::collections::HashSet;
 

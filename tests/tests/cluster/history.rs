@@ -3,6 +3,7 @@
 mod accidents;
 mod clocks;
 mod maintenance;
+mod open_files;
 mod origins;
 mod points;
 mod quotas;
@@ -12,5 +13,6 @@ mod rights;
 mod shortening;
 mod snapshots;
 mod space;
+mod taken_names;
 mod trees;
 mod undo;

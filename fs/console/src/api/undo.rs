@@ -226,7 +226,7 @@ pub(crate) async fn restore(Call { user, mut input, .. }: Call) -> Reply {
     let messages = Messages::default();
     match At::parse(Some(&at))? {
         At::Past(point) => drop(Box::pin(revert_file(&user.client, &messages, &key, &point, true)).await?),
-        At::Object(id) => drop(Box::pin(revert_to_version(&user.client, &key, id, true)).await?),
+        At::Object(id) => drop(Box::pin(revert_to_version(&user.client, &messages, &key, id, true)).await?),
         At::Now => {}
     }
     Ok(reply::json(&json!({"warnings": messages.take()})))

@@ -10,8 +10,10 @@ use cairn_report::{Failure, Reporter};
 use futures_util::{StreamExt, TryStreamExt};
 
 use crate::action::{Action, Operation, Phase};
+use crate::decision::{Obstacles, refusal};
 use crate::executor::Executor;
 use crate::key_streams::{by_depth, entries, is_marker};
+use crate::namesakes::{find_taken_names, namesake_of};
 use crate::parents::span_at;
 use crate::states::{Comparison, Difference};
 
@@ -162,7 +164,21 @@ impl BorderMoves {
                 moves.add_arrival(states.wanted.client(), key, origin, is_first, reporter).await?;
             }
         }
+        moves.check_former_names(states.wanted.client(), prefix, reporter).await?;
         Ok(moves)
+    }
+
+    /// Fails if a leaving key would hide a later file outside the tree, or be hidden by a later directory.
+    async fn check_former_names(&self, client: &Client, prefix: &str, reporter: &dyn Reporter) -> Result<(), Failure> {
+        let arrivals: Vec<_> = self.leaving.values().map(|(former, index)| (former, span_at(*index))).collect();
+        let mut taken_names = find_taken_names(client, arrivals).await?;
+        // The revert itself removes the tree from the name of a file that was moved into it.
+        taken_names.retain(|name| namesake_of(name) != prefix);
+        let obstacles = Obstacles { taken_names, ..Obstacles::default() };
+        for (key, (former, index)) in &self.leaving {
+            obstacles.check(&departure(key, former, *index)).map_err(|why| refusal(former, why, reporter))?;
+        }
+        Ok(())
     }
 
     async fn add_departure(
@@ -235,11 +251,7 @@ impl BorderMoves {
         for level in by_depth(self.leaving.iter().map(|(key, (former, index))| (former.clone(), (key, *index)))) {
             let (mut actions, mut returned) = (Vec::new(), Vec::new());
             for (former, (key, index)) in level {
-                let operation = if is_marker(key) { Operation::Restore(None) } else { Operation::Move(key.clone()) };
-                actions.push(Action {
-                    is_final: false,
-                    ..Action::new(former.clone(), span_at(index), Phase::Move, operation)
-                });
+                actions.push(departure(key, &former, index));
                 returned.push((former, index));
             }
             executor.run_with_parents(&actions).await?;
@@ -265,4 +277,10 @@ impl BorderMoves {
         }
         Ok(())
     }
+}
+
+/// Returns the action that gives `key` the name `former` again, which it had at log `index`.
+fn departure(key: &Key, former: &Key, index: u64) -> Action {
+    let operation = if is_marker(key) { Operation::Restore(None) } else { Operation::Move(key.clone()) };
+    Action { is_final: false, ..Action::new(former.clone(), span_at(index), Phase::Move, operation) }
 }

@@ -1,23 +1,25 @@
-//! Decides what an undo does with each key. A key returns only if it is as the change left it.
+//! Collects the decisions for the keys of a change, and keeps those consistent that depend on each other.
 
 use std::collections::{BTreeMap, HashSet};
 
-use cairn_proto::records::{AttributeMask, DELIMITER, Key, StampedEntry, parent_markers};
+use cairn_proto::records::{Attributes, Key, KeyEntry, StampedEntry, parent_markers};
 
 use super::events::{Events, is_restore};
 use super::survey::{Contents, KeyStates, Survey, number};
+use super::uncommitted::Uncommitted;
 use crate::action::{Action, Operation, Phase, access};
-use crate::journals::{database_of, journals_of};
+use crate::decision::{ChangeTrace, Conflict, Extent, KeyCase, Obstacles, decide, reset_attributes};
+use crate::journals::database_of;
 use crate::key_streams::is_marker;
+use crate::namesakes::namesake_of;
 use crate::parents::span_at;
 use crate::settings::ReturningSetting;
 
-/// The reason why a key stays as it is.
-type Conflict = &'static str;
-const LATER_ACCESS: Conflict = "got another mode or owner later";
 const THINNED: Conflict = "is no longer known as it was then, because its versions were thinned out";
-const MOVED_PARENT: Conflict = "was in a directory that was moved later; move that back first";
-const LONE_JOURNAL: Conflict = "is a journal, and can damage its database";
+const MISSING_DATA: Conflict = "was open, and lacks its uncommitted data; if its writer still runs on another mount, \
+    let that close the file and repeat the undo";
+const DIVERGED_DATA: Conflict = "was open, and lacks its uncommitted data, which --overwrite restores from its refused \
+    version";
 
 #[derive(Debug, Default)]
 pub(super) struct Plan {
@@ -40,14 +42,18 @@ impl Plan {
             plan.actions.push(Action::new(key, span_at(former.index), Phase::Move, operation));
         }
         plan.conflicts.extend(survey.thinned.iter().map(|key| (key.clone(), THINNED)));
+        let unrecorded = survey
+            .uncommitted
+            .iter()
+            .filter(|(key, data)| matches!(data, Uncommitted::Missing) && !survey.keys.contains_key(*key));
+        let mut lacking: Vec<_> = unrecorded.map(|(key, _)| (key, MISSING_DATA)).collect();
         for (key, states) in survey.keys.iter().filter(|(key, _)| !survey.thinned.contains(*key)) {
-            plan.add_key(key, states, survey, events, overwrites);
+            lacking.extend(plan.add_with_uncommitted(key, states, survey, events, overwrites).map(|why| (key, why)));
         }
-        if !overwrites {
-            plan.find_moved_parents(survey);
-        }
+        let moved_directories = if overwrites { HashSet::new() } else { survey.moved_parents.clone() };
+        plan.drop_obstructed(&Obstacles { moved_directories, ..Obstacles::default() });
         let mut used = plan.keep_used_directories(events);
-        plan.find_taken_names(events);
+        plan.drop_obstructed(&Obstacles { taken_names: plan.still_taken(survey, events), ..Obstacles::default() });
         plan.drop_dependent_actions();
         plan.drop_lone_journals(survey, events, overwrites);
         plan.returned.retain(|(key, _)| !plan.conflicts.contains_key(key));
@@ -64,15 +70,63 @@ impl Plan {
                 plan.conflicts.insert(marker, "contains files of other commands");
             }
         }
+        // These keys return as far as they can, so nothing that depends on them was dropped.
+        for (key, why) in lacking {
+            plan.conflicts.entry(key.clone()).or_insert(why);
+        }
         plan.actions.sort_by_cached_key(Action::rank);
         plan
     }
 
+    /// Plans a key with the data that its writer had not committed. Returns the reason if the key will lack that data.
+    fn add_with_uncommitted(
+        &mut self,
+        key: &Key,
+        states: &KeyStates,
+        survey: &Survey,
+        events: &Events,
+        overwrites: bool,
+    ) -> Option<Conflict> {
+        let (refused, lack) = match states.wanted.file.and(survey.uncommitted.get(key)) {
+            None => (None, None),
+            Some(Uncommitted::Missing) => (None, Some(MISSING_DATA)),
+            Some(&Uncommitted::Appended(entry)) => (Some(entry), None),
+            Some(&Uncommitted::Diverged(entry)) => {
+                let is_chosen = overwrites || was_undone(key, &with_contents(states, entry), true, events);
+                if is_chosen { (Some(entry), None) } else { (None, Some(DIVERGED_DATA)) }
+            }
+        };
+        let (completed, start) = (refused.map(|entry| with_contents(states, entry)), self.actions.len());
+        self.add_key(key, completed.as_ref().unwrap_or(states), survey, events, overwrites);
+        for action in &mut self.actions[start..] {
+            action.refused = completed.as_ref().and_then(|states| Some(Box::new(states.wanted.file?.entry)));
+        }
+        lack
+    }
+
     fn add_key(&mut self, key: &Key, states: &KeyStates, survey: &Survey, events: &Events, overwrites: bool) {
         let is_damaged = number(states.wanted.file).is_some_and(|file| survey.damaged.contains(&file));
-        let action = |phase, operation| Action::new(key.clone(), span_at(states.wanted.index), phase, operation);
-        let mut decision = decide(states, is_damaged, false);
-        let resets = is_damaged && matches!(decision, Ok(Some(Operation::Attributes(..))));
+        let span = span_at(states.wanted.index);
+        // The obstacles depend on the actions of the other keys, so they are checked once all are known.
+        let decide = |overwrites| {
+            let change = ChangeTrace {
+                left: states.left.file,
+                is_as_left: states.contents == Contents::AsLeft,
+                is_damaged,
+                lost_user_attributes: states.lost_user_attributes,
+                origin: states.origin.as_ref(),
+                doubt: states.doubt,
+                overwrites,
+            };
+            let case = KeyCase {
+                has_wanted_contents: states.contents == Contents::AsWanted,
+                may_be_database: events.databases.contains(key),
+                ..KeyCase::new(key, span.clone(), [states.wanted.file, states.current.file], Extent::OneChange(change))
+            };
+            decide(&case, &Obstacles::default())
+        };
+        let mut decision = decide(false);
+        let resets = is_damaged && matches!(decision, Ok(Some(Action { operation: Operation::Attributes(..), .. })));
         // Another command may have repeated the change after its undo, so that the key looks as the change left it.
         let may_be_repeated = (!matches!(decision, Ok(None)) || states.current.key != *key)
             && events.of_key(key).next_back().is_some_and(|last| !is_restore(last));
@@ -80,37 +134,27 @@ impl Plan {
             return;
         }
         if overwrites {
-            decision = decide(states, is_damaged, true);
+            decision = decide(true);
         }
         if states.current.key != *key {
-            self.actions.push(action(Phase::Move, Operation::Move(states.current.key.clone())));
+            let operation = Operation::Move(states.current.key.clone());
+            self.actions.push(Action::new(key.clone(), span, Phase::Move, operation));
         }
-        let operation = match decision {
+        let action = match decision {
             Ok(None) if was_moved_later(states, events) => {
                 return self.conflicts.extend([(key.clone(), "was moved later")]);
             }
-            Ok(operation) => operation,
+            Ok(action) => action,
             Err(conflict) => return self.conflicts.extend([(key.clone(), conflict)]),
         };
-        let is_restored = matches!(operation, Some(Operation::Restore(_)));
+        let is_restored = matches!(action, Some(Action { operation: Operation::Restore(_), .. }));
         if let Some(wanted) = states.wanted.file.filter(|_| is_restored || states.contents == Contents::AsWanted) {
             self.returned.extend(
                 (is_damaged || is_restored || states.left.key != *key).then(|| (key.clone(), states.wanted.index)),
             );
             self.restored_bytes += if is_restored { wanted.stored_bytes() } else { 0 };
         }
-        let Some(operation) = operation else { return };
-        let phase = match &operation {
-            Operation::RemoveDirectory => Phase::Finish,
-            _ if is_marker(key) && is_damaged => Phase::Protect,
-            _ if states.origin.is_some() => Phase::Vacate,
-            _ if events.is_journal(key) => Phase::Journals,
-            _ => Phase::of(key, states.wanted.file, states.current.file),
-        };
-        let journals = (is_restored && events.databases.contains(key)).then(|| journals_of(key)).into_iter().flatten();
-        let requires = journals.chain(states.origin.clone()).collect();
-        let opens_directory = phase == Phase::Finish && states.wanted.file.is_some();
-        self.actions.push(Action { requires, opens_directory, ..action(phase, operation) });
+        self.actions.extend(action);
     }
 
     /// Returns the keys that the actions delete or move away.
@@ -119,43 +163,46 @@ impl Plan {
         deleted.map(|action| &action.key).chain(self.actions.iter().filter_map(Action::source)).cloned().collect()
     }
 
-    /// Drops the deletion of each directory in which a key remains, and returns those directories.
-    fn keep_used_directories(&mut self, events: &Events) -> Vec<Key> {
+    /// Returns the markers of the directories in which a key of `events` remains.
+    fn used_directories<'a>(&self, events: &'a Events) -> HashSet<&'a str> {
         let vacated = self.vacated();
         let exists = |key: &Key| events.of_key(key).next_back().is_some_and(|last| last.after.is_some());
         let sources = self.actions.iter().filter_map(Action::source).filter(|source| is_marker(source));
-        let moved: HashSet<String> = sources.map(Key::to_string).collect();
+        let moved: HashSet<&str> = sources.map(Key::as_str).collect();
         let is_carried = |key: &Key| parent_markers(key.as_str()).any(|marker| moved.contains(marker));
         let remaining = events.by_key.keys().filter(|key| exists(key) && !vacated.contains(*key) && !is_carried(key));
-        let used: HashSet<&str> = remaining.flat_map(|key| parent_markers(key.as_str())).collect();
+        remaining.flat_map(|key| parent_markers(key.as_str())).collect()
+    }
+
+    /// Drops the deletion of each directory in which a key remains, and returns those directories.
+    fn keep_used_directories(&mut self, events: &Events) -> Vec<Key> {
+        let used = self.used_directories(events);
         let kept = self.actions.extract_if(.., |action| action.deletes() && used.contains(action.key.as_str()));
         kept.map(|action| action.key).collect()
     }
 
-    /// Finds the keys that would return to the former name of their directory.
-    fn find_moved_parents(&mut self, survey: &Survey) {
-        let is_left_behind = |action: &mut Action| {
-            action.arrives() && parent_markers(action.key.as_str()).any(|marker| survey.moved_parents.contains(marker))
+    /// Returns the taken names that the actions do not free. A directory without a marker ends with its last key.
+    fn still_taken(&self, survey: &Survey, events: &Events) -> HashSet<String> {
+        if survey.taken_names.is_empty() {
+            return HashSet::new();
+        }
+        let (vacated, used) = (self.vacated(), self.used_directories(events));
+        let has_marker = |marker: &str| {
+            Key::try_from(marker).is_ok_and(|key| events.of_key(&key).next_back().is_some_and(|it| it.after.is_some()))
         };
-        self.conflicts.extend(self.actions.extract_if(.., is_left_behind).map(|action| (action.key, MOVED_PARENT)));
+        let parents: HashSet<&str> = vacated.iter().flat_map(|key| parent_markers(key.as_str())).collect();
+        let emptied = parents.into_iter().filter(|marker| !used.contains(marker) && !has_marker(marker));
+        let freed: HashSet<&str> = vacated.iter().map(Key::as_str).chain(emptied).collect();
+        survey.taken_names.iter().filter(|name| !freed.contains(namesake_of(name).as_str())).cloned().collect()
     }
 
-    /// Finds the files whose names later directories have, and the reverse. A mount could show only one of the two.
-    fn find_taken_names(&mut self, events: &Events) {
-        let vacated = self.vacated();
-        let is_taken = |action: &mut Action| {
-            let key = action.key.as_str();
-            let namesake = key.strip_suffix(DELIMITER).map_or_else(|| format!("{key}{DELIMITER}"), str::to_owned);
-            let namesake = Key::try_from(namesake).ok().filter(|namesake| !vacated.contains(namesake));
-            action.arrives()
-                && namesake.is_some_and(|namesake| {
-                    let later = || events.of_key(&namesake).filter(|event| event.index > action.span.start);
-                    later().next().is_some_and(|first| first.before.is_none() && !is_restore(first))
-                        && later().next_back().is_some_and(|last| last.after.is_some())
-                })
-        };
-        let why = "has the name of a later file or directory; rename that one";
-        self.conflicts.extend(self.actions.extract_if(.., is_taken).map(|action| (action.key, why)));
+    /// Turns the actions that `obstacles` forbid into conflicts.
+    fn drop_obstructed(&mut self, obstacles: &Obstacles) {
+        self.actions.retain(|action| {
+            let conflict = obstacles.check(action).err();
+            self.conflicts.extend(conflict.map(|why| (action.key.clone(), why)));
+            conflict.is_none()
+        });
     }
 
     /// Drops the actions that depend on a key which does not return.
@@ -179,94 +226,34 @@ impl Plan {
     /// Drops the actions that would change a journal without its database. A journal of a damaged database only follows
     /// that. Any other is a key of the change, so it is a conflict, or changes with `overwrites`.
     fn drop_lone_journals(&mut self, survey: &Survey, events: &Events, overwrites: bool) {
-        let changes_contents =
-            |action: &Action| matches!(action.operation, Operation::Restore(_) | Operation::Delete(_));
-        let databases =
-            self.actions.iter().filter(|action| changes_contents(action) && events.databases.contains(&action.key));
-        let databases: HashSet<Key> = databases.map(|action| action.key.clone()).collect();
-        self.actions.retain(|action| {
-            let database = database_of(&action.key).filter(|_| events.is_journal(&action.key));
-            let Some(database) = database.filter(|key| changes_contents(action) && !databases.contains(key)) else {
-                return true;
-            };
-            let is_own = !survey.databases.contains(&database);
-            self.conflicts.extend((is_own && !overwrites).then(|| (action.key.clone(), LONE_JOURNAL)));
-            is_own && overwrites
-        });
-    }
-}
-
-/// Returns the operation that a key needs after its file has moved back. `is_damaged` is set if the change replaced or
-/// deleted the wanted contents.
-fn decide(states: &KeyStates, is_damaged: bool, overwrites: bool) -> Result<Option<Operation>, Conflict> {
-    let (wanted, left, current) = (states.wanted.file, states.left.file, states.current.file);
-    let is_directory = is_marker(&states.wanted.key);
-    // Only a restore brings back extended attributes.
-    let only_resets = is_directory && !states.lost_user_attributes;
-    let keeps_contents = !is_damaged && wanted.is_some() && number(wanted) == number(left);
-    let operation = match (wanted, current) {
-        (None, None) => return Ok(None),
-        // The change only set attributes, and the file was deleted later.
-        (Some(_), None) if keeps_contents => return Ok(None),
-        (Some(wanted), Some(current)) if keeps_contents || only_resets || states.contents == Contents::AsWanted => {
-            // A directory that was created again must protect the returning files as the old one did.
-            let left = left.unwrap_or(if is_directory { current } else { wanted });
-            return reset_attributes(&wanted, &left, &current, is_directory, overwrites);
-        }
-        (Some(_), current) => Operation::Restore(current.map(|current| current.entry)),
-        // The moved file is back, and a later one has its place.
-        (None, Some(_)) if left.is_none() => return Ok(None),
-        (None, Some(_)) if is_directory => Operation::RemoveDirectory,
-        (None, Some(current)) => Operation::Delete(current.entry),
-    };
-    let conflict = match (left, current) {
-        (Some(left), Some(current))
-            if states.contents == Contents::AsLeft && wanted.is_some() && access(&left) != access(&current) =>
-        {
-            Some(LATER_ACCESS)
-        }
-        _ if states.contents == Contents::AsLeft => states.doubt,
-        (None, _) => Some("was created again later"),
-        (_, None) => Some("was deleted or moved later"),
-        _ => Some("was written later"),
-    };
-    conflict.filter(|_| !overwrites).map_or(Ok(Some(operation)), Err)
-}
-
-/// Resets the attributes that the change has set.
-fn reset_attributes(
-    wanted: &StampedEntry,
-    left: &StampedEntry,
-    current: &StampedEntry,
-    is_directory: bool,
-    overwrites: bool,
-) -> Result<Option<Operation>, Conflict> {
-    let mut mask = AttributeMask::NONE;
-    for (field, bit) in [AttributeMask::MODE, AttributeMask::UID, AttributeMask::GID].into_iter().enumerate() {
-        let [wanted, left, current] = [wanted, left, current].map(|file| access(file)[field]);
-        if wanted != left && current != wanted {
-            if current != left && !overwrites {
-                return Err(LATER_ACCESS);
+        let changed = self.actions.iter().filter(|action| action.changes_contents());
+        let changed: HashSet<&Key> = changed.map(|action| &action.key).collect();
+        let (mut followers, mut lone_journals) = (HashSet::new(), HashSet::new());
+        for &journal in changed.iter().filter(|key| events.is_journal(key)) {
+            match database_of(journal).filter(|database| !changed.contains(database)) {
+                Some(database) if survey.databases.contains(&database) => _ = followers.insert(journal.clone()),
+                Some(_) if !overwrites => _ = lone_journals.insert(journal.clone()),
+                _ => {}
             }
-            mask = mask.with(bit);
         }
+        self.actions.retain(|action| !(action.changes_contents() && followers.contains(&action.key)));
+        self.drop_obstructed(&Obstacles { lone_journals, ..Obstacles::default() });
     }
-    if !is_directory
-        && wanted.entry.blob == current.entry.blob
-        && mtime(current) == mtime(left)
-        && mtime(left) != mtime(wanted)
-    {
-        mask = mask.with(AttributeMask::MTIME);
-    }
-    Ok((mask != AttributeMask::NONE).then_some(Operation::Attributes(
-        current.entry.file,
-        wanted.entry.attributes,
-        mask,
-    )))
 }
 
-fn mtime(file: &StampedEntry) -> (i64, u32) {
-    (file.entry.attributes.mtime_seconds, file.entry.attributes.mtime_nanoseconds)
+/// Returns `states` for a wanted file that has the bytes and the modification time of the version `refused`.
+fn with_contents(states: &KeyStates, refused: KeyEntry) -> KeyStates {
+    let mut states = states.clone();
+    if let Some(wanted) = &mut states.wanted.file {
+        let Attributes { mtime_seconds, mtime_nanoseconds, .. } = refused.attributes;
+        let attributes = Attributes { mtime_seconds, mtime_nanoseconds, ..wanted.entry.attributes };
+        wanted.entry = KeyEntry { attributes, file: wanted.entry.file, ..refused };
+    }
+    if states.contents == Contents::AsWanted {
+        // An earlier undo has restored the last commit, which is no later work.
+        (states.left.file, states.contents) = (states.current.file, Contents::AsLeft);
+    }
+    states
 }
 
 /// Returns whether the file that the change left has moved on, so that it keeps the change under another key.

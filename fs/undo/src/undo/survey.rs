@@ -4,14 +4,17 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use cairn_client::{ChangedKey, Client, ClientError, FoundName, KeyView};
 use cairn_proto::records::{Key, StampedEntry, parent_markers};
-use cairn_proto::wire::VersionEnd;
 use futures_util::TryStreamExt;
 
 use super::events::{Events, is_thinned};
 use super::grouping::Change;
+use super::moved_parents::find_moved_parents;
+use super::uncommitted::{Uncommitted, find_uncommitted};
 use crate::action::access;
 use crate::journals::{ROLLBACK_SUFFIX, journals_of};
 use crate::key_streams::{concurrently, is_marker};
+use crate::namesakes::find_taken_names;
+use crate::parents::span_at;
 use crate::states::have_same_contents;
 
 /// A journal that was deleted longer than this before its database was damaged is no part of the same accident.
@@ -68,6 +71,10 @@ pub(super) struct Survey {
     pub(super) databases: HashSet<Key>,
     /// The former keys of the directories above the change that other commands have moved away since.
     pub(super) moved_parents: HashSet<String>,
+    /// The missing keys and their directories whose names the other kind has now.
+    pub(super) taken_names: HashSet<String>,
+    /// The removed files that had uncommitted data.
+    pub(super) uncommitted: BTreeMap<Key, Uncommitted>,
 }
 
 impl Survey {
@@ -98,22 +105,25 @@ impl Survey {
         concurrently(survey.keys.values_mut().map(|states| states.compare(client))).try_collect::<()>().await?;
         let stripped = survey.keys.values().filter(|states| states.lost_user_attributes);
         survey.damaged.extend(stripped.filter_map(|states| number(states.wanted.file)));
-        survey.find_moved_parents(client, change.last().index).await?;
+        survey.find_obstacles(client, (change.last().index, now)).await?;
+        survey.uncommitted = find_uncommitted(client, events, &change.events).await?;
         Ok(survey)
     }
 
-    /// Finds the directories above missing keys that were moved away after log index `index`.
-    async fn find_moved_parents(&mut self, client: &Client, index: u64) -> Result<(), ClientError> {
-        let missing =
-            self.keys.iter().filter(|(key, states)| states.current.file.is_none() || states.current.key != **key);
-        let missing = missing.map(|(key, _)| key).chain(self.directories.iter().map(|(former, _)| &former.key));
-        let parents: BTreeSet<&str> = missing.flat_map(|key| parent_markers(key.as_str())).collect();
+    /// Examines the names and the directories of the missing keys. `since` has the log indexes of the change's end and
+    /// of the present.
+    async fn find_obstacles(&mut self, client: &Client, since: (u64, u64)) -> Result<(), ClientError> {
+        let is_missing = |states: &&KeyStates| states.current.file.is_none() || states.current.key != states.wanted.key;
+        let missing = self.keys.values().filter(is_missing).map(|states| &states.wanted);
+        let missing: Vec<&Moment> = missing.chain(self.directories.iter().map(|(former, _)| former)).collect();
+        let parents: BTreeSet<&str> = missing.iter().flat_map(|former| parent_markers(former.key.as_str())).collect();
         let parents = parents.into_iter().filter_map(|marker| Key::try_from(marker).ok());
         // The directories of the change itself are examined like its other keys.
         let parents: Vec<Key> = parents.filter(|marker| !self.keys.contains_key(marker)).collect();
-        let lookups: Vec<_> = parents.into_iter().map(|marker| if_moved(client, marker, index)).collect();
-        let moved: Vec<Option<String>> = concurrently(lookups).try_collect().await?;
-        self.moved_parents = moved.into_iter().flatten().collect();
+        let arrivals = missing.into_iter().filter(|former| former.file.is_some());
+        let arrivals: Vec<_> = arrivals.map(|former| (&former.key, span_at(former.index))).collect();
+        self.taken_names = find_taken_names(client, arrivals).await?;
+        self.moved_parents = find_moved_parents(client, parents, since).await?;
         Ok(())
     }
 
@@ -294,19 +304,6 @@ impl KeyStates {
         }
         Ok(())
     }
-}
-
-/// Returns `marker` if the directory that had this key at log `index` has another one since.
-async fn if_moved(client: &Client, marker: Key, index: u64) -> Result<Option<String>, ClientError> {
-    let versions = match client.versions(&marker).await {
-        // The directory is above the access key's prefix.
-        Err(ClientError::AccessDenied { .. }) => return Ok(None),
-        versions => versions?,
-    };
-    let then = versions.iter().find(|version| version.since_index <= index);
-    let last = then.and_then(|then| versions.iter().find(|version| version.entry.entry.file == then.entry.entry.file));
-    let is_moved = last.is_some_and(|last| last.end == VersionEnd::Renamed && last.until_index > Some(index));
-    Ok(is_moved.then(|| marker.to_string()))
 }
 
 pub(super) fn number(file: Option<StampedEntry>) -> Option<u64> {

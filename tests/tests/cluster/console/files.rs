@@ -129,6 +129,12 @@ fn check_paths(cluster: &DevCluster, tab: &Tab) {
     tab.ok("POST directory", &json!({"key": shown["key"]}));
     assert_eq!(tab.error("POST delete", &json!({"key": shown["key"], "blob": shown["blob"]})), "changed");
 
+    let deleted = tab.upload("taken/file", b"1");
+    let at = tab.ok("GET versions", &json!({"key": "taken/file"}))["history"][0]["at"].clone();
+    tab.ok("POST delete", &json!({"key": "taken/file", "blob": deleted["blob"]}));
+    tab.ok("POST directory", &json!({"key": "taken/file/"}));
+    assert_eq!(tab.error("POST restore", &json!({"key": "taken/file", "at": at})), "refused");
+
     let writer = tab.new_user("writer", "tree/", &["write"]);
     assert_eq!(writer.list(&json!({"prefix": "tree/"})), [""; 0]);
     writer.upload("tree/inbox", b"1");

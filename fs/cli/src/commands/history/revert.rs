@@ -85,7 +85,8 @@ impl RevertArguments {
 
     async fn run_with_id(&self) -> Result<ExitStatus, Failure> {
         let (key, id) = (Key::try_from(self.key.as_str())?, self.version_id.expect("clap requires it without --at"));
-        let revert = async |client: &Client| Box::pin(revert_to_version(client, &key, id, self.yes)).await;
+        let revert =
+            async |client: &Client| Box::pin(revert_to_version(client, &ConsoleReporter, &key, id, self.yes)).await;
         let (entry, changed) = self.cluster.with_client("revert", revert).await?;
         let report = RevertReport::new(&key, &entry, changed);
         console::print_result(self.json, &report, || report_text(&report))

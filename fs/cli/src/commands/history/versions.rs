@@ -103,6 +103,7 @@ impl VersionsArguments {
             return print_versions(objects.all(client), self.json, "").await;
         };
         let mut history = client.all_versions(key).await?;
+        history.retain(|version| !cairn_undo::is_loss_record(version));
         let has_history = !history.is_empty();
         inherit_writers(&mut history);
         if self.filter.is_set() {

@@ -1,0 +1,84 @@
+//! Finds the returning files and directories whose names are taken by the other kind.
+//!
+//! The keys `a` and `a/b` can exist together, but a mount then shows the file only as `a%file`. So neither may return
+//! beside the other, unless they were together in the wanted state too.
+
+use std::collections::{HashMap, HashSet};
+
+use cairn_client::{Client, ClientError, FoundName};
+use cairn_proto::records::{DELIMITER, Key, parent_markers};
+use futures_util::TryStreamExt;
+
+use crate::key_streams::{by_depth, concurrently, is_marker};
+use crate::parents::Span;
+
+/// Returns the marker for the name of a file, and the key of a file for a marker.
+pub(crate) fn namesake_of(key: &str) -> String {
+    key.strip_suffix(DELIMITER).map_or_else(|| format!("{key}{DELIMITER}"), str::to_owned)
+}
+
+/// Examines the keys that are about to return with the states of their spans, and the directories above them. Returns
+/// those that are missing now, and whose namesakes exist.
+pub(crate) async fn find_taken_names<'a>(
+    client: &Client,
+    arrivals: impl IntoIterator<Item = (&'a Key, Span)>,
+) -> Result<HashSet<String>, ClientError> {
+    // Masters without links have no directories either, and cannot look a name up.
+    if !client.allows_links_and_user_attributes().await? {
+        return Ok(HashSet::new());
+    }
+    let mut names: HashMap<&str, Span> = HashMap::new();
+    for (key, span) in arrivals {
+        for name in parent_markers(key.as_str()).chain([key.as_str()]) {
+            names.entry(name).or_insert_with(|| span.clone());
+        }
+    }
+    let names: Vec<_> = names.into_iter().filter_map(|(name, span)| Some((Key::try_from(name).ok()?, span))).collect();
+    let (mut taken, mut missing) = (HashSet::new(), HashSet::new());
+    for mut level in by_depth(names) {
+        // Nothing exists in a missing directory, so a deleted tree costs one lookup.
+        level.retain(|(key, _)| !parent_markers(key.as_str()).any(|marker| missing.contains(marker)));
+        let mut lookups = concurrently(level.into_iter().map(|(key, span)| examine(client, key, span)));
+        while let Some((key, name)) = lookups.try_next().await? {
+            taken.extend((name == Name::Taken).then(|| key.to_string()));
+            missing.extend((name != Name::Exists && is_marker(&key)).then(|| key.to_string()));
+        }
+    }
+    Ok(taken)
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Name {
+    /// The key exists, or the access key may not examine it.
+    Exists,
+    Free,
+    Taken,
+}
+
+async fn examine(client: &Client, key: Key, span: Span) -> Result<(Key, Name), ClientError> {
+    // A key of the maximum length has no namesake.
+    let marker = if is_marker(&key) { Ok(key.clone()) } else { Key::try_from(namesake_of(key.as_str())) };
+    let Ok(marker) = marker else { return Ok((key, Name::Free)) };
+    let own_and_namesake = |found: FoundName| {
+        let (file, directory) = (found.file.is_some(), found.directory.is_some());
+        if is_marker(&key) { (directory, file) } else { (file, directory) }
+    };
+    let name = match client.view().find_name(&marker).await.map(own_and_namesake) {
+        Ok((true, _)) | Err(ClientError::AccessDenied { .. }) => Name::Exists,
+        Ok((false, false)) => Name::Free,
+        Ok((false, true)) => {
+            let mut were_together = false;
+            for index in [span.start, span.end - 1] {
+                were_together |= match client.view_at_index(index).find_name(&marker).await {
+                    Ok(found) => found.file.is_some() && found.directory.is_some(),
+                    Err(error) if error.is_no_answer() => return Err(error),
+                    // The history may not reach back that far.
+                    Err(_) => false,
+                };
+            }
+            if were_together { Name::Free } else { Name::Taken }
+        }
+        Err(error) => return Err(error),
+    };
+    Ok((key, name))
+}
