@@ -2,24 +2,19 @@
 
 use std::sync::Arc;
 
-use http::HeaderValue;
 use prost::Message;
 use tonic::metadata::{BinaryMetadataValue, MetadataMap};
 
 use crate::wire;
 
 /// The header that carries the origin of a request.
-pub(crate) const ORIGIN_HEADER: &str = "cairn-origin-bin";
+const ORIGIN_HEADER: &str = "cairn-origin-bin";
 /// Maximum length of each text in an origin. The masters store one with every command.
 const TEXT_LIMIT_BYTES: usize = 64;
 
-tokio::task_local! {
-    static CLAIMED: Option<Origin>;
-}
-
 /// A [`wire::Origin`] of limited size, with its header. Cloning is cheap.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Origin(Arc<(wire::Origin, HeaderValue)>);
+pub struct Origin(Arc<(wire::Origin, BinaryMetadataValue)>);
 
 impl Origin {
     /// Creates an origin, and truncates its texts.
@@ -28,8 +23,7 @@ impl Origin {
         for text in [&mut fields.host, &mut fields.user, &mut fields.program, &mut fields.invoker] {
             text.truncate(text.floor_char_boundary(TEXT_LIMIT_BYTES));
         }
-        let encoded = BinaryMetadataValue::from_bytes(&fields.encode_to_vec());
-        let header = HeaderValue::from_bytes(encoded.as_encoded_bytes()).expect("Base64 is valid in a header");
+        let header = BinaryMetadataValue::from_bytes(&fields.encode_to_vec());
         Self(Arc::new((fields, header)))
     }
 
@@ -38,25 +32,15 @@ impl Origin {
         wire::Origin::decode(metadata.get_bin(ORIGIN_HEADER)?.to_bytes().ok()?).ok().map(Self::new)
     }
 
-    /// Runs `work`, whose requests claim `origin`. Tasks that it spawns are not included.
-    pub fn claim<F: Future>(origin: Option<Self>, work: F) -> impl Future<Output = F::Output> {
-        CLAIMED.scope(origin, work)
-    }
-
-    /// Returns the origin of the enclosing [`Self::claim`].
-    #[must_use]
-    pub fn current() -> Option<Self> {
-        CLAIMED.try_with(Clone::clone).ok().flatten()
-    }
-
     /// Returns the fields.
     #[must_use]
     pub fn fields(&self) -> &wire::Origin {
         &self.0.0
     }
 
-    pub(crate) fn header(&self) -> HeaderValue {
-        self.0.1.clone()
+    /// Makes the request with `metadata` claim this origin.
+    pub(crate) fn add_to(&self, metadata: &mut MetadataMap) {
+        metadata.insert_bin(ORIGIN_HEADER, self.0.1.clone());
     }
 }
 

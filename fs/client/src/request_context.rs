@@ -1,4 +1,4 @@
-//! The context of a mount's request: its caller, its outage policy and the state of its deadline.
+//! The context of a request to a mount or a gateway: its caller, its outage policy and the state of its deadline.
 //!
 //! The released signatures of the file system, its store and the client have no parameter for it, so one task-local
 //! value carries it through them. A spawned task does not inherit it.
@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use cairn_proto::Origin;
+use cairn_proto::security::Requester;
 use futures_util::FutureExt;
 use futures_util::future::lazy;
 use tokio_util::sync::CancellationToken;
@@ -34,6 +35,8 @@ pub enum OnOutage {
 pub struct RequestContext {
     /// The calling thread, or 0 if it is unknown.
     pub thread: u32,
+    /// The origin that the changes claim.
+    pub origin: Option<Origin>,
     /// The outage policy.
     pub on_outage: OnOutage,
     /// Cancelled when the caller has been sent an error and no longer waits.
@@ -71,6 +74,21 @@ impl RequestContext {
     /// Applies `read` to the context of the current operation. Returns `None` if that has none.
     pub fn read<T>(read: impl FnOnce(&Self) -> T) -> Option<T> {
         CONTEXT.try_with(read).ok()
+    }
+
+    /// Returns the origin of the current operation.
+    pub fn origin() -> Option<Origin> {
+        Self::read(|context| context.origin.clone()).flatten()
+    }
+
+    /// Runs `step`, whose changes claim `origin`.
+    pub fn with_origin<F: Future>(origin: Option<Origin>, step: F) -> impl Future<Output = F::Output> {
+        Self::run_changed(|context| context.origin = origin, step)
+    }
+
+    /// Runs `work` for the caller of a gateway. Its requests name `requester`, and its changes claim that one's origin.
+    pub fn on_behalf_of<F: Future>(requester: &Requester, work: F) -> impl Future<Output = F::Output> + use<F> {
+        requester.attribute(Self::with_origin(requester.origin().cloned(), work))
     }
 
     /// Returns true while the request waits for a [`Transfer`].

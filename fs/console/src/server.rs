@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use cairn_client::RequestContext;
 use cairn_proto::{Origin, wire};
 use cairn_s3::for_console::{Body, ConsoleHandler, ConsoleHost};
 use futures_util::future::BoxFuture;
@@ -123,7 +124,7 @@ impl Console {
         let (account, claims) = self.shared.accounts.check_token::<()>(&visit.visitor, Purpose::SignIn, token).await?;
         let call = visit.signed_in(account, claims.expires_at_ms);
         let requester = call.visitor.requester(Some(call.user.account.id)).with_origin(origin(&call)?);
-        let work = requester.attribute(handler(call));
+        let work = RequestContext::on_behalf_of(&requester, handler(call));
         if head.method == Method::GET {
             return work.await;
         }

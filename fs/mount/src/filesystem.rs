@@ -34,7 +34,7 @@ pub use options::{FileSystemOptions, KilledWriter, LockScope, MountFeatures};
 pub use posix::origin_of_this_process;
 pub use posix::{AttributeChange, FileAttributes, FsError, Inode, OpenMode, run_for_caller};
 pub(crate) use posix::{CallerTable, file_is_waiting, is_being_killed, process_field, read_process_file};
-pub(crate) use posix::{ChangingThread, Origins};
+pub(crate) use posix::{ChangingThread, Opener, last_process};
 pub(crate) use store::Store;
 pub use store::{
     BlobStore, Capacity, ClientBlob, ClientStore, ClusterAccess, DeferredNames, DirectoryAttributes, NameStore,

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock, OnceLock};
 
 use async_trait::async_trait;
+use cairn_client::RequestContext;
 use cairn_proto::security::{Peer, Requester};
 use cairn_proto::{Origin, wire};
 use chrono::Utc;
@@ -124,7 +125,11 @@ impl Exchange {
             let (caller, form) = Box::pin(forms::authenticate(store, &head, body, *remote)).await?;
             let caller = self.0.caller.get_or_init(|| caller);
             self.0.operation.get_or_init(|| forms::OPERATION);
-            return self.requester().attribute(Box::pin(forms::post(store, caller, &head, bucket, form))).await;
+            return RequestContext::on_behalf_of(
+                &self.requester(),
+                Box::pin(forms::post(store, caller, &head, bucket, form)),
+            )
+            .await;
         }
         let body = self.authenticate(&head).await?.decode(body, &mut head.headers)?;
         head.keep_effective_headers()?;
@@ -159,7 +164,7 @@ impl Exchange {
         // `s3s` sees no signature, but would skip the admission without a source of secrets.
         service.set_auth(SimpleAuth::new());
         service.set_access(self.clone());
-        let response = self.requester().attribute(service.build().call(request)).await;
+        let response = RequestContext::on_behalf_of(&self.requester(), service.build().call(request)).await;
         let response = response.map_err(|error| s3_error!(InternalError, "cannot write the response: {error:?}"))?;
         let mut response = append_last_elements(response);
         if let Some((caller, operation)) = self.caller().zip(self.operation()) {

@@ -74,7 +74,6 @@ impl Requester {
 
     /// Runs `work`, and names this requester as the caller in its requests. Tasks that it spawns are not included.
     pub fn attribute<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
-        let work = Origin::claim(self.origin.clone(), work);
         CALLER.scope(format!("{} {}", self.identity(), self.address()).try_into().ok(), work)
     }
 

@@ -42,7 +42,6 @@ use super::{
 };
 use crate::Refusal;
 use crate::dial::{CONNECT_STAGGER, with_step_timeout};
-use crate::origin::{ORIGIN_HEADER, Origin};
 use crate::security::{CALLER_HEADER, Delegation, attributed_caller};
 
 type AnyError = Box<dyn Error + Send + Sync>;
@@ -235,9 +234,6 @@ impl ChannelState {
         uri.authority = Some(self.peer.clone());
         head.uri = Uri::from_parts(uri)?;
         head.headers.insert(USER_AGENT, USER_AGENT_VALUE.clone());
-        if let Some(origin) = Origin::current() {
-            head.headers.insert(ORIGIN_HEADER, origin.header());
-        }
         let ConnectionHandle { mut sender, probes, driver } = self.connection().await?;
         let mut exchange = pin!(async move {
             let sent = sender.send_request(Request::from_parts(head, ()), false);

@@ -23,6 +23,7 @@ use tower::ServiceExt;
 use super::messages::{UntypedCodec, request_body};
 use super::{AnyMessage, DirectChannel, MessageStream, WireMessage};
 use crate::MESSAGE_LIMIT_BYTES;
+use crate::origin::Origin;
 
 type AnyError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -104,18 +105,26 @@ impl Service<http::Request<Body>> for Route {
 pub struct RpcClient {
     route: Route,
     limit_bytes: usize,
+    origin: Option<Origin>,
 }
 
 impl RpcClient {
     /// Creates a client that accepts messages of up to [`MESSAGE_LIMIT_BYTES`].
     pub fn new(route: impl Into<Route>) -> Self {
-        Self { route: route.into(), limit_bytes: MESSAGE_LIMIT_BYTES }
+        Self { route: route.into(), limit_bytes: MESSAGE_LIMIT_BYTES, origin: None }
     }
 
     /// Sets the maximum size of request and response messages.
     #[must_use]
     pub fn message_limit(self, limit_bytes: usize) -> Self {
         Self { limit_bytes, ..self }
+    }
+
+    /// Sets the origin that unary requests claim.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_origin(self, origin: Option<Origin>) -> Self {
+        Self { origin, ..self }
     }
 
     /// Sends a unary request and returns its response.
@@ -130,9 +139,13 @@ impl RpcClient {
 
     /// Sends a type-erased unary request and returns the undecoded response.
     pub async fn send(&mut self, path: &'static str, message: AnyMessage) -> Result<Response<Bytes>, Status> {
+        let mut request = Request::new(message);
+        if let Some(origin) = &self.origin {
+            origin.add_to(request.metadata_mut());
+        }
         let limit = self.limit_bytes;
         let mut grpc = Grpc::new(self.ready().await?).max_decoding_message_size(limit).max_encoding_message_size(limit);
-        grpc.unary(Request::new(message), PathAndQuery::from_static(path), UntypedCodec).await
+        grpc.unary(request, PathAndQuery::from_static(path), UntypedCodec).await
     }
 
     /// Sends a unary request without copying its large fields.

@@ -74,7 +74,7 @@ impl TryFrom<wire::ChangedKey> for ChangedKey {
 
 #[doc(hidden)]
 impl Client {
-    /// Sets the origin of the changes that are sent outside [`Origin::claim`]. Only the first call has an effect.
+    /// Sets the origin of the changes whose request context has none. Only the first call has an effect.
     pub fn set_origin(&self, origin: Origin) {
         self.connection.masters.origin.get_or_init(|| origin);
     }

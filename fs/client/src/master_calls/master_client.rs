@@ -21,7 +21,7 @@ use super::outage::Outage;
 use super::rename_progress::RenameProgress;
 use crate::error::{ClientError, UNKNOWN_CALL};
 use crate::outage_wait::OutageWaits;
-use crate::request_context::waits_for_outages;
+use crate::request_context::{RequestContext, waits_for_outages};
 use crate::responses::{describe_status, never_sent};
 
 /// Time without progress after which an attempt moves to another master. It also limits the wait for a connection, and
@@ -176,7 +176,7 @@ impl MasterClient {
         Box::pin(async move {
             let request = &request;
             let response = self.call_by(call, |channel| async move {
-                match send(channel, path, Arc::clone(request)).await {
+                match send(RpcClient::new(channel), path, Arc::clone(request)).await {
                     Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
                     response => response.map(|response| response.map(Some)),
                 }
@@ -197,9 +197,10 @@ impl MasterClient {
         request: AnyMessage,
     ) -> BoxFuture<'_, Result<Bytes, CallError>> {
         let origin =
-            Origin::current().or_else(|| self.origin.get().cloned()).filter(|_| call.kind == CallKind::Mutation);
-        let attempt = move |channel| send(channel, path, Arc::clone(&request));
-        Box::pin(Origin::claim(origin, self.retry(call, waits_for_rename, attempt)))
+            RequestContext::origin().or_else(|| self.origin.get().cloned()).filter(|_| call.kind == CallKind::Mutation);
+        let attempt =
+            move |channel| send(RpcClient::new(channel).with_origin(origin.clone()), path, Arc::clone(&request));
+        Box::pin(self.retry(call, waits_for_rename, attempt))
     }
 
     /// Like [`Self::call`], for arbitrary requests such as streams. `request` is invoked once per attempt.
@@ -343,7 +344,7 @@ impl MasterClient {
         let mut history = CallHistory::default();
         for (index, address) in addresses.iter().enumerate() {
             let channel = self.channel(address)?;
-            let responding = pin!(send(channel.clone(), method.path(), Arc::clone(&request)));
+            let responding = pin!(send(RpcClient::new(channel.clone()), method.path(), Arc::clone(&request)));
             match attempt(&channel, || self.channels_to(&addresses[index + 1..]), responding, call).await {
                 Attempt::Done(response) => return decode(response),
                 Attempt::Refused(refusal) => return Err(ClientError::from_refusal(call.what, refusal)),
@@ -417,8 +418,8 @@ impl MasterClient {
     }
 }
 
-async fn send(channel: DirectChannel, path: &'static str, request: AnyMessage) -> Result<Response<Bytes>, Status> {
-    RpcClient::new(channel).send(path, request).await.map_err(|status| match status.code() {
+async fn send(mut client: RpcClient, path: &'static str, request: AnyMessage) -> Result<Response<Bytes>, Status> {
+    client.send(path, request).await.map_err(|status| match status.code() {
         // Without a refusal, the call would be retried until its deadline.
         Code::Unimplemented if status.message().ends_with(&[Delegation::PATH_PREFIX, path].concat()) => {
             Refusal::GroupRefused { why: "a master does not support the console; upgrade all masters".to_owned() }

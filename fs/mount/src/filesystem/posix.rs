@@ -8,7 +8,6 @@ mod error;
 mod inode_number;
 mod killed_writer;
 mod open_mode;
-mod origins;
 mod process;
 mod system_call;
 
@@ -18,16 +17,15 @@ pub(crate) use attributes::{
 };
 pub use caller::run_for_caller;
 pub(crate) use caller::{calling_thread, check_caller, release_caller, while_caller_waits};
-pub(crate) use caller_table::CallerTable;
+pub use caller_table::origin_of_this_process;
+pub(crate) use caller_table::{CallerTable, ChangingThread, Opener};
 pub use error::FsError;
 pub(crate) use error::{file_is_waiting, map_key_error, stale_if_key_changed};
 pub use inode_number::Inode;
 pub(crate) use killed_writer::{is_being_killed, terminating_signal};
 pub(crate) use open_mode::NO_CALLER;
 pub use open_mode::OpenMode;
-pub use origins::origin_of_this_process;
-pub(crate) use origins::{ChangingThread, Origins};
 pub(crate) use process::{
-    has_writable_descriptor, may_have_descriptor, parent_of, process_field, process_of, read_process_file,
+    has_writable_descriptor, last_process, may_have_descriptor, parent_of, process_field, process_of, read_process_file,
 };
 pub(crate) use system_call::is_changing_name;

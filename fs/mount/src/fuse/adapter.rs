@@ -327,14 +327,13 @@ impl Filesystem for Adapter {
                 _ => Box::pin(files.open_executable(inode_of(inode), mode)).await,
             }
         };
-        let (callers, last_requests) = (self.files.callers.clone(), self.last_requests.clone());
+        let callers = self.files.callers.clone();
         let subject = Self::on_inode("open", inode).until_killed(request.pid());
         let subject = if mode.writes || mode.truncates { subject.opening(mode.caller, request.uid()) } else { subject };
         self.runner.run(subject, operation, move |opened| match opened {
             Ok(opened) => {
                 if mode.writes || mode.truncates {
-                    callers.record_open(opened.handle, mode.caller);
-                    last_requests.record_open(inode_of(inode), opened.handle, mode.caller);
+                    callers.record_open((inode_of(inode), opened.handle), mode.caller);
                 }
                 reply.opened(FileHandle(opened.handle), open_flags(opened.pages));
             }
@@ -360,11 +359,10 @@ impl Filesystem for Adapter {
         let (subject, shown) =
             (Self::on_name("create", &name).by(request.pid()).opening(request.pid(), request.uid()), self.shown);
         let operation = async move { files.create_in((parent, &name), mode, owner, mode_of_open).await };
-        let (callers, last_requests) = (self.files.callers.clone(), self.last_requests.clone());
+        let callers = self.files.callers.clone();
         self.runner.run(subject, operation, move |created| match created {
             Ok(created) => {
-                callers.record_open(created.opened.handle, mode_of_open.caller);
-                last_requests.record_open(created.file.inode, created.opened.handle, mode_of_open.caller);
+                callers.record_open((created.file.inode, created.opened.handle), mode_of_open.caller);
                 reply.created(
                     &time_to_live(&created.file),
                     &attributes(&shown.apply_to(created.file)),
@@ -434,7 +432,7 @@ impl Filesystem for Adapter {
         let unlocks = files.shares_locks() && files.note_close(handle.0, process.0);
         let commits = self.files.callers.may_have_written(handle.0, pid);
         let last_requests = self.last_requests.clone();
-        let commits = last_requests.record_close(inode_of(inode), handle.0) || commits;
+        let commits = self.files.callers.record_close(handle.0) || commits;
         if !commits && !unlocks && !files.leaves_empty_file(handle.0) {
             return respond(Ok(()));
         }
@@ -472,7 +470,6 @@ impl Filesystem for Adapter {
         reply: ReplyEmpty,
     ) {
         self.files.callers.record_release(handle.0);
-        self.last_requests.record_release(inode_of(inode), handle.0);
         let files = self.files.clone();
         let operation = async move { files.release(handle.0).await };
         self.run_empty(Self::on_inode("release", inode).by_kernel(), operation, reply);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use nix::libc::{ESRCH, O_ACCMODE, O_RDONLY};
 
 use super::mount_table::mount_with_id;
-use crate::filesystem::{process_field, read_process_file};
+use crate::filesystem::{last_process, process_field, read_process_file};
 
 /// The maximum number of descriptors that one pass examines.
 const DESCRIPTORS_LIMIT: usize = 16_384;
@@ -33,11 +33,6 @@ pub(super) struct Candidates {
     pub(super) threads: Vec<u32>,
     /// The result of [`last_process`] at the open. Only later processes can inherit the descriptor.
     pub(super) started_after: Option<u32>,
-}
-
-/// Returns the process ID that the kernel assigned last.
-pub(super) fn last_process() -> Option<u32> {
-    fs::read_to_string("/proc/sys/kernel/ns_last_pid").ok()?.trim().parse().ok()
 }
 
 /// Returns whether a candidate has `file` open for writing, or `None` if `/proc` does not reveal that.

@@ -5,7 +5,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use cairn_client::{OnOutage, RequestContext};
-use cairn_proto::{Erased, Origin};
+use cairn_proto::Erased;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, TryFutureExt};
 use tokio::runtime::Handle;
@@ -16,7 +16,7 @@ use super::first_connection::FirstConnection;
 use super::lazy_task::{LazySpawner, PollingPermit};
 use super::metrics::record_request;
 use super::mount_end::WaitingCommits;
-use crate::filesystem::{CallerTable, ChangingThread, FsError, Origins, file_is_waiting};
+use crate::filesystem::{CallerTable, ChangingThread, FsError, file_is_waiting};
 
 /// The result of any operation. Its type is erased so that the code for deadlines is compiled once.
 type AnyResult = Result<Erased, FsError>;
@@ -108,7 +108,6 @@ pub(super) struct RequestRunner {
     pub(super) connection: FirstConnection,
     pub(super) waiting_commits: WaitingCommits,
     pub(super) callers: Arc<CallerTable>,
-    origins: Arc<Origins>,
     spawner: Arc<LazySpawner>,
     deadline: Deadline,
 }
@@ -117,7 +116,7 @@ impl RequestRunner {
     pub(super) fn new(runtime: Handle, deadline: Deadline) -> (Self, PollingPermit) {
         let (spawner, permit) = LazySpawner::new(runtime);
         let (connection, waiting_commits, callers) = Default::default();
-        (Self { connection, waiting_commits, callers, origins: Arc::default(), spawner, deadline }, permit)
+        (Self { connection, waiting_commits, callers, spawner, deadline }, permit)
     }
 
     /// Polls an operation on the calling thread, and moves it to a task if it has to wait.
@@ -158,8 +157,8 @@ impl RequestRunner {
 
     fn with_deadline(&self, subject: RequestLabel, mut request: AnyOperation) -> BoxFuture<'static, ()> {
         if let Some(changer) = subject.changer {
-            let (origin, operation) = (Arc::clone(&self.origins).of(changer), request.operation);
-            request.operation = Box::pin(async move { Origin::claim(origin.await, operation).await });
+            let (origin, operation) = (Arc::clone(&self.callers).origin_of(changer), request.operation);
+            request.operation = Box::pin(async move { RequestContext::with_origin(origin.await, operation).await });
         }
         let begun = Instant::now();
         let mut context = self.context_for(subject.caller, begun);

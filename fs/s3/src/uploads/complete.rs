@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use cairn_client::{ClientError, ETag, FoundBlob, Layout, Part, Precondition, UserAttributes, VersionLookup};
+use cairn_client::{
+    ClientError, ETag, FoundBlob, Layout, Part, Precondition, RequestContext, UserAttributes, VersionLookup,
+};
 use cairn_proto::records::VersionId;
 use cairn_proto::security::Requester;
 use cairn_proto::wire::ObjectLock;
@@ -95,7 +97,7 @@ pub(crate) async fn complete(
         ..Default::default()
     };
     // A task of its own, so that the parts are also deleted if the client disconnects.
-    let task = cairn_proto::spawn(requester.attribute(async move { completion.run().await }));
+    let task = cairn_proto::spawn(RequestContext::on_behalf_of(&requester, async move { completion.run().await }));
     let completed = task.await.map_err(S3Error::internal_error)??;
     output.version_id = written_id(completed.version);
     if let Some(checksum) = completed.checksum {

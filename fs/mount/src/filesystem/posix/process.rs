@@ -23,6 +23,11 @@ pub(crate) fn read_process_file(pid: u32, file: &str) -> Option<String> {
     Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
+/// Returns the process ID that the kernel assigned last.
+pub(crate) fn last_process() -> Option<u32> {
+    fs::read_to_string("/proc/sys/kernel/ns_last_pid").ok()?.trim().parse().ok()
+}
+
 /// Returns the value after `name` in the text of a `status` or `fdinfo` file.
 pub(crate) fn process_field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     text.lines().find_map(|line| line.strip_prefix(name)).map(str::trim)

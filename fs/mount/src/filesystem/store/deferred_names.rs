@@ -18,9 +18,8 @@ use std::time::Duration;
 
 use cairn_client::{
     Anchor, Anchoring, BlobCommit, ClientError, CommitAttributes, DirectoryChange, DirectoryPage, DirectoryTouch,
-    FileChange, FoundName, StampedPage, UserAttributeError,
+    FileChange, FoundName, RequestContext, StampedPage, UserAttributeError,
 };
-use cairn_proto::Origin;
 use cairn_proto::records::{AttributeMask, Attributes, Key, KeyEntry, StampedEntry, UserAttributeChange};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -162,7 +161,7 @@ impl Store {
         };
         let fence = self.backend.cluster().session_fence();
         self.pending
-            .push(DeferredChange { key: key.clone(), result: new, mask, fence, origin: Origin::current() })
+            .push(DeferredChange { key: key.clone(), result: new, mask, fence, origin: RequestContext::origin() })
             .await;
         Ok(new)
     }

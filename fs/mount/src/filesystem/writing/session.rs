@@ -15,7 +15,7 @@ mod progress;
 
 use std::sync::{Arc, OnceLock};
 
-use cairn_client::{Anchor, KeyReservation, Precondition};
+use cairn_client::{Anchor, KeyReservation, Precondition, RequestContext};
 use cairn_proto::Origin;
 use cairn_proto::ids::BlobId;
 use cairn_proto::records::{AttributeMask, Attributes, ChangeTime, Key, KeyEntry, StampedEntry};
@@ -234,7 +234,7 @@ impl WriteSession {
             user_attributes: None,
             committed,
             is_dirty: committed.is_none(),
-            origin: Origin::current(),
+            origin: RequestContext::origin(),
             last_writer: None,
             commits_if_empty: false,
             is_unlinked: false,

@@ -77,8 +77,9 @@ async fn with_origins<T>(changes: &[DeferredChange], work: impl Future<Output = 
         let origin = change.origin.clone().unwrap_or_else(|| Origin::new(wire::Origin::default()));
         others.insert(change.result.entry.file, origin);
     }
-    RequestContext::run_changed(|context| context.other_origins = Some(Arc::new(others)), Origin::claim(first, work))
-        .await
+    let claim =
+        |context: &mut RequestContext| (context.origin, context.other_origins) = (first, Some(Arc::new(others)));
+    RequestContext::run_changed(claim, work).await
 }
 
 /// Applies a batch and returns the result of each change. Retries until the client session ends, because the changes

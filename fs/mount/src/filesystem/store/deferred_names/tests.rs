@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use cairn_client::{BlobCommit, ClientError, FileChange, Precondition, WatchEvent};
+use cairn_client::{BlobCommit, ClientError, FileChange, Precondition, RequestContext, WatchEvent};
 use cairn_codec::{Digest, Layout};
 use cairn_proto::ids::BlobId;
 use cairn_proto::records::{AttributeMask, Attributes, Key, KeyChange, KeyEntry, KeyEvent};
@@ -58,7 +58,7 @@ async fn commands_share_a_batch_unless_they_change_the_same_file() {
     for (steps, requests) in [([(1, "a"), (2, "b"), (1, "a")], 1), ([(1, "a"), (2, "b"), (2, "a")], 3)] {
         for (command, name) in steps {
             let origin = Origin::new(wire::Origin { command, ..wire::Origin::default() });
-            Origin::claim(Some(origin), chmod(&names, name, 0o600)).await;
+            RequestContext::with_origin(Some(origin), chmod(&names, name, 0o600)).await;
         }
         names.sync_names().await.unwrap();
         assert_eq!(store.calls(Call::ChangeNames), requests);

@@ -1,7 +1,6 @@
 //! The attributes and extended attributes that a session has set, on top of the stored ones.
 
-use cairn_client::{ClientError, CommitAttributes, UserAttributeError};
-use cairn_proto::Origin;
+use cairn_client::{ClientError, CommitAttributes, RequestContext, UserAttributeError};
 use cairn_proto::records::{
     AttributeMask, AttributeMerge, KeyEntry, StampedEntry, UserAttributeChange, UserAttributes,
 };
@@ -54,7 +53,7 @@ impl SessionState {
 
     /// Returns whether `change` sets only the mode or owner, and comes from another command than the uncommitted data.
     fn is_foreign_access(&self, change: &AttributeChange) -> bool {
-        let (caller, writer) = (Origin::current(), self.origin.as_ref());
+        let (caller, writer) = (RequestContext::origin(), self.origin.as_ref());
         let is_foreign = caller.zip(writer).is_some_and(|(one, other)| one.fields().command != other.fields().command);
         is_foreign && !self.is_displaced && change.size_bytes.is_none() && change.mtime.is_none()
     }

@@ -3,9 +3,8 @@
 use std::future::pending;
 use std::sync::Arc;
 
-use cairn_client::{Anchor, Anchoring, BlobCommit, ClientError, FileChange, OnOutage, Precondition};
+use cairn_client::{Anchor, Anchoring, BlobCommit, ClientError, FileChange, OnOutage, Precondition, RequestContext};
 use cairn_codec::Layout;
-use cairn_proto::Origin;
 use cairn_proto::ids::BlobId;
 use cairn_proto::records::{AttributeMask, Key, KeyEntry, StampedEntry};
 use futures_util::FutureExt;
@@ -108,7 +107,10 @@ impl SessionState {
         // The source blob can be omitted if it is the blob that the key already points to.
         let source = self.contents.source().filter(|blob| self.target.precondition != Precondition::Blob(*blob));
         let change = FileChange { number: self.new_file, appends, source };
-        let entry = match fence.enclose(Origin::claim(self.origin.clone(), self.send_commit(&commit, change))).await {
+        let entry = match fence
+            .enclose(RequestContext::with_origin(self.origin.clone(), self.send_commit(&commit, change)))
+            .await
+        {
             Ok(entry) => entry,
             Err(error) => {
                 // A segment that stayed readable is aborted with the contents.

@@ -4,9 +4,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_client::{ClientError, OnOutage, Precondition};
+use cairn_client::{ClientError, OnOutage, Precondition, RequestContext};
 use cairn_codec::Digest;
-use cairn_proto::Origin;
 
 use super::limits::PlannedSize;
 use super::losses::ChangeKind;
@@ -256,7 +255,7 @@ impl SessionState {
     fn mark_dirty(&mut self) {
         // A server that keeps writing to its log does not become the author of another command's truncation.
         let is_replacing = self.is_dirty && self.stored.is_some() && !self.has_only_appended();
-        let writer = Origin::current().filter(|writer| !(is_replacing && writer.fields().works_in_bursts));
+        let writer = RequestContext::origin().filter(|writer| !(is_replacing && writer.fields().works_in_bursts));
         self.is_dirty = true;
         self.origin = writer.or(self.origin.take());
         self.last_writer = calling_thread().or(self.last_writer);

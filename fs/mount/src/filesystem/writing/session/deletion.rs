@@ -2,8 +2,7 @@
 //!
 //! That *loss record* is an empty refused version. It needs no node, and `cairn undo` names the files that have one.
 
-use cairn_client::{Anchoring, BlobCommit, ClientError, FileChange, OnOutage, Precondition};
-use cairn_proto::Origin;
+use cairn_client::{Anchoring, BlobCommit, ClientError, FileChange, OnOutage, Precondition, RequestContext};
 use cairn_proto::records::StampedEntry;
 use futures_util::future::BoxFuture;
 
@@ -50,7 +49,7 @@ impl SessionState {
         if self.stored.is_none() {
             let change = FileChange { number: self.new_file, ..FileChange::default() };
             let commit = self.store.commit_anchored(placeholder, change, None, Anchoring::from(self.target.anchor));
-            let entry = OnOutage::Wait.apply_to(Origin::claim(self.origin.clone(), commit)).await?;
+            let entry = OnOutage::Wait.apply_to(RequestContext::with_origin(self.origin.clone(), commit)).await?;
             self.set_stored(StampedEntry::committed(entry, Some(self.stored_changed)));
             self.target.precondition = Precondition::None;
             if let Some(reservation) = self.reservation.take() {

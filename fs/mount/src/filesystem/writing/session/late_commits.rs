@@ -4,8 +4,7 @@
 //! sent, and the outage may begin after that. So each attempt names the version that it expects, and only a commit that
 //! is not late continues after a conflict. Masters of all releases check such preconditions.
 
-use cairn_client::{Anchoring, BlobCommit, ClientError, FileChange, Precondition};
-use cairn_proto::Origin;
+use cairn_client::{Anchoring, BlobCommit, ClientError, FileChange, Precondition, RequestContext};
 use cairn_proto::ids::BlobId;
 use cairn_proto::records::{DELIMITER, Key, KeyEntry};
 use tokio::time::Instant;
@@ -86,7 +85,10 @@ impl SessionState {
         anchoring.is_displaced = true;
         let fence = self.bind_to_client_session().clone();
         fence
-            .enclose(Origin::claim(self.origin.clone(), self.store.commit_anchored(commit, change, None, anchoring)))
+            .enclose(RequestContext::with_origin(
+                self.origin.clone(),
+                self.store.commit_anchored(commit, change, None, anchoring),
+            ))
             .await?;
         Ok(name)
     }
