@@ -2,6 +2,7 @@
 //! lease ends.
 
 mod jobs;
+mod listing;
 mod status;
 mod writers;
 

@@ -9,7 +9,7 @@ use crate::clock::Clock;
 use crate::cluster::cluster_settings::contradictions;
 use crate::cluster::encryption::is_encrypted_at_rest;
 use crate::cluster::scheduler::{DomainLimit, domain_limit, placeable_bytes};
-use crate::cluster::status::{Hardware, retain_exposed};
+use crate::cluster::status::Hardware;
 use crate::cluster::transactions::RedundancyCheck;
 use crate::maintenance::jobs::history_reserve_bytes;
 use crate::metadata::history::oldest_time;
@@ -48,17 +48,6 @@ impl LeaderState {
     pub(crate) fn s3_secret(&self, request: &wire::GetS3SecretRequest) -> Result<wire::GetS3SecretResponse, Failure> {
         let is_encrypted_at_rest = is_encrypted_at_rest(&self.context)?;
         Ok(wire::GetS3SecretResponse { is_encrypted_at_rest, ..self.access_keys.s3_secret(request)? })
-    }
-
-    /// Lists one page of keys, or of the keys of exposed files.
-    pub(crate) async fn list(&self, request: wire::ListRequest) -> Result<wire::ListResponse, Failure> {
-        let only_exposed = request.only_exposed;
-        let page = self.blobs.list(request).await?;
-        if !only_exposed {
-            return Ok(page);
-        }
-        let hardware = Hardware::of(&self.nodes);
-        self.context.ledger.scan(page.applied_index, move |state| retain_exposed(*state, &hardware, page)).await
     }
 
     /// Returns the capacity and the free space that keep the tolerance of new files.

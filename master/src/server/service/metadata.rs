@@ -16,7 +16,7 @@ use tonic::{Request, Response, Status, async_trait};
 use super::request_gate::RequestGate;
 use super::sender::{Sender, commit_permissions, drop_forbidden_key_locks, has_right, overwrite_audit, peer_of};
 use super::state_check::admit_listing;
-use super::{LeaderService, RpcResult, further_lookups, plain_handlers};
+use super::{LeaderService, RpcResult, lookups, plain_handlers};
 use crate::cluster::transactions::{AbortRequest, OpenRequest, ReplaceRequest};
 use crate::maintenance::fsck::FSCK_CHANNEL_CAPACITY;
 use crate::metadata::watch::{WatchRequest, Watcher};
@@ -39,7 +39,7 @@ impl LeaderService {
 impl Metadata for LeaderService {
     plain_handlers! {
         look_up(LookUpRequest) -> LookUpResponse:
-            read |leader, request| further_lookups::look_up(&leader, request).await;
+            read |leader, request| lookups::look_up(&leader, request).await;
         list(ListRequest) -> ListResponse:
             read |leader, request| {
                 admit_listing(&leader, &request)?;

@@ -1,4 +1,5 @@
-//! Lookups that name further keys, so that a client needs one request for the files that it expects to read next.
+//! Serves `LookUp`. A request may name further keys, so that a client needs only one for the files that it expects to
+//! read next.
 
 use cairn_proto::{Refusal, wire};
 use prost::Message;
