@@ -49,6 +49,8 @@ struct Records {
     order: VecDeque<Inode>,
     /// The directories whose modification time has not been sent to the store.
     touched: BTreeSet<Inode>,
+    /// The directories that show a later modification time than they store.
+    inexact: BTreeSet<Inode>,
     plain_names: PlainNames<DirectoryStamp>,
     now: DirectoryStamp,
 }
@@ -252,9 +254,12 @@ impl DirectoryTable {
         self.records.lock().change_times(inode, |record| record.modify(now))
     }
 
-    /// Makes the next batch store the exact modification time of a directory.
+    /// Makes the next batch store the exact modification time of a directory, or of all directories for the root.
     pub(crate) fn publish_time(&self, inode: Inode) {
-        self.records.lock().change_times(inode, |record| record.published = record.modified);
+        let mut records = self.records.lock();
+        for inode in if inode == Inode::ROOT { std::mem::take(&mut records.inexact) } else { [inode].into() } {
+            records.change_times(inode, |record| record.published = record.modified);
+        }
     }
 
     /// Discards the modification time that [`DirectoryTable::touch`] has set.
@@ -356,6 +361,11 @@ impl Records {
         let before = record.published;
         change(record);
         let is_due = record.published != before && record.touch().is_some();
+        if record.published == record.modified {
+            self.inexact.remove(&inode);
+        } else {
+            self.inexact.insert(inode);
+        }
         if is_due {
             self.touched.insert(inode);
         }
@@ -473,6 +483,7 @@ impl Records {
             return;
         }
         self.unindex(inode);
+        self.inexact.remove(&inode);
         let removed = self.by_inode.remove(&inode).filter(|record| self.by_path.get(&record.path) == Some(&inode));
         if let Some(record) = removed {
             self.by_path.remove(&record.path);

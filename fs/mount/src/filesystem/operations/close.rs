@@ -162,7 +162,7 @@ impl<S: BlobStore> FileSystem<S> {
         while_caller_waits(self.names.touches.flush()).await
     }
 
-    /// Works like [`Self::sync_names`], and stores the exact modification time of `directory`.
+    /// Works like [`Self::sync_names`], and stores the exact modification time of `directory`, or all for the root.
     pub(crate) async fn sync_directory(&self, directory: Inode) -> Result<(), FsError> {
         self.names.directories.publish_time(directory);
         self.sync_names().await

@@ -5,7 +5,7 @@ use cairn_proto::records::{Attributes, ChangeTime, Key, KeyEntry, StampedEntry};
 use super::DirectoryTable;
 use super::record::DirectoryState;
 use crate::filesystem::names::directory_path::DirectoryPath;
-use crate::filesystem::posix::FsError;
+use crate::filesystem::posix::{FsError, Inode};
 
 fn path(text: &str) -> DirectoryPath {
     DirectoryPath::of_marker(&Key::try_from(text).unwrap())
@@ -79,6 +79,9 @@ fn stored_time_stands_for_the_changes_of_one_second() {
     assert_eq!(table.get(inode).unwrap().changed(), after(6_500));
     table.publish_time(inode);
     assert_eq!(sent(), [after(6_500)]);
+    table.touch(inode, after(6_700));
+    table.publish_time(Inode::ROOT);
+    assert_eq!(sent(), [after(6_700)]);
 
     let is_due = [5_000, 5_999, 6_000].map(|unix_ms| table.touch(inode, ChangeTime::at(unix_ms)));
     assert_eq!(is_due, [true, false, true], "a clock that is behind the marker's stores no further times");
