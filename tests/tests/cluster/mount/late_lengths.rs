@@ -126,6 +126,25 @@ assert stored("log") == b"-" + b"x" * (final_size - 2) + b"!"
 }
 
 #[test]
+fn s09_open_beside_an_idle_writer_gets_no_zeros_after_a_shorter_version() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    mounts.run(
+        r#"
+import random
+put("f", b"")
+idle, sink = os.open("f", os.O_RDWR), os.open(os.devnull, os.O_WRONLY)
+for number in range(sized(200, 5000)):
+    write(f"{there}/f", b"x" * (size := (9000, 5000)[number % 2]))
+    # The watch's report then arrives at any step of the open.
+    time.sleep(random.random() / 1000)
+    handle = os.open("f", os.O_RDWR)
+    assert (sent := os.sendfile(sink, handle, 0, 1 << 20)) == size, (number, sent)
+    os.close(handle)
+"#,
+    );
+}
+
+#[test]
 fn s09_first_lseek_after_a_truncation_elsewhere_finds_the_new_end() {
     let Some(mounts) = TwoMounts::start() else { return };
     mounts.run(

@@ -50,6 +50,9 @@ impl<S: BlobStore> FileSystem<S> {
         let _held = self.names.hold_inode(inode, Turn::AfterRenames).await?;
         let attempt = self.files.repeated_opens.record_open(mode.caller, inode, Instant::now());
         let is_repeated = attempt.is_repeated();
+        if is_repeated {
+            self.inodes.confirm_length(inode, attempt == Attempt::AfterLookup);
+        }
         if mode.changes()
             && !is_repeated
             && attempt != Attempt::Last

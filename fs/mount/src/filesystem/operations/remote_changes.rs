@@ -222,13 +222,18 @@ impl<S: BlobStore> FileSystem<S> {
     /// because the file has lost the name, or has become shorter, which no notification can report.
     pub(super) async fn update_for_open(&self, inode: Inode, mode: OpenMode) -> Result<bool, FsError> {
         let Some(session) = self.files.session_of_inode(inode) else { return Ok(true) };
-        let is_current = !may_hide_changes(&session) || Box::pin(self.compare_for_open(&session, mode)).await?;
+        let is_current = !may_hide_changes(&session) || Box::pin(self.compare_for_open(inode, &session, mode)).await?;
         // The watch may have taken the name since the lookup. The repeated request of caller 0 cannot be recognised.
         let is_displaced = session.name().is_displaced && session.anchor().is_some() && !session.has_ended();
         Ok(is_current && !(is_displaced && !mode.changes() && mode.caller != 0))
     }
 
-    async fn compare_for_open(&self, session: &Arc<WriteSession>, mode: OpenMode) -> Result<bool, FsError> {
+    async fn compare_for_open(
+        &self,
+        inode: Inode,
+        session: &Arc<WriteSession>,
+        mode: OpenMode,
+    ) -> Result<bool, FsError> {
         let is_write_only_append = mode.writes && mode.appends && mode.prefers_bypass;
         if mode.truncates || is_write_only_append {
             return Ok(true);
@@ -247,6 +252,11 @@ impl<S: BlobStore> FileSystem<S> {
                 Ok(true) => break,
                 Err(error) => return Err(error),
             }
+        }
+        // The repeated open of caller 0 cannot be recognized, and would fail again.
+        if mode.caller != 0 && self.inodes.may_be_too_long(inode) {
+            self.files.drop_stale_pages(inode).await;
+            return Ok(false);
         }
         Ok(session.file_attributes().size_bytes >= size_before)
     }

@@ -72,8 +72,16 @@ struct StatSnapshot {
     /// Whether the uncommitted changes can be reapplied on another version.
     only_appends: bool,
     has_appends_to_keep: bool,
-    moves: u64,
+    moves: Moves,
     uncommitted: UncommittedChanges,
+}
+
+/// The number of times that a session has continued on another client's version.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Moves {
+    pub(crate) all: u64,
+    /// The moves to a version that replaces longer contents.
+    pub(crate) shortening: u64,
 }
 
 /// The key of a session's file as far as this mount knows. It can change during an operation, which still reaches
@@ -135,8 +143,7 @@ pub(crate) struct SessionState {
     new_file: u64,
     /// The length of the prefix that is unchanged since the last commit.
     unchanged_bytes: u64,
-    /// The number of times that the session has continued on another client's version.
-    moves: u64,
+    moves: Moves,
     /// Whether any commit of this session did more than append.
     has_overwritten: bool,
     /// Whether the data differs from the last commit.
@@ -216,7 +223,7 @@ impl WriteSession {
         let state = SessionState {
             store: Arc::clone(&contents.store),
             unchanged_bytes: contents.size_bytes(),
-            moves: 0,
+            moves: Moves::default(),
             has_overwritten: false,
             claim,
             figures: None,
@@ -345,8 +352,8 @@ impl WriteSession {
         self.snapshot.lock().stored
     }
 
-    /// Returns the number of moves to another client's version. It changes together with [`Self::stored`].
-    pub(crate) fn moves(&self) -> u64 {
+    /// Returns the moves to other clients' versions. They change together with [`Self::stored`].
+    pub(crate) fn moves(&self) -> Moves {
         self.snapshot.lock().moves
     }
 

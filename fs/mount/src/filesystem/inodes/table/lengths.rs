@@ -55,6 +55,22 @@ impl InodeTable {
         self.change(inode, |record| record.pages.mark_raised(generation));
     }
 
+    /// Returns true if the kernel's length may be too large. Only a reply can lower it.
+    pub(crate) fn may_be_too_long(&self, inode: Inode) -> bool {
+        self.nodes.lock().by_inode.get(&inode).is_some_and(InodeRecord::may_be_too_long)
+    }
+
+    /// Records that the kernel has repeated an open after the stale pages were dropped, and so has accepted the length
+    /// from its lookup, or else from the GETATTR that checks the permissions.
+    pub(crate) fn confirm_length(&self, inode: Inode, was_looked_up: bool) {
+        self.change(inode, |record| {
+            if !was_looked_up {
+                record.report_length();
+            }
+            record.confirm_length();
+        });
+    }
+
     pub(crate) fn size_bytes(&self, inode: Inode) -> Option<u64> {
         self.nodes.lock().by_inode.get(&inode).map(InodeRecord::size_bytes)
     }

@@ -8,7 +8,7 @@ use cairn_proto::records::{ChangeTime, Key, KeyEntry};
 use crate::filesystem::inodes::pages::{KernelPages, extends};
 use crate::filesystem::posix::{FileAttributes, FsError, Inode};
 use crate::filesystem::store::Blob;
-use crate::filesystem::writing::WriteSession;
+use crate::filesystem::writing::{Moves, WriteSession};
 
 /// The version of a file that an inode shows.
 #[derive(Clone)]
@@ -65,6 +65,10 @@ pub(super) struct InodeRecord {
     pub(super) pages: KernelPages,
     /// The number of the session's moves for which `pages` has been marked.
     marked_moves: u64,
+    /// The number of the session's shortening moves that the last lookup has reported.
+    reported_cuts: u64,
+    /// The number of those that the kernel's length is known to reflect.
+    confirmed_cuts: u64,
     /// Whether a lock was requested through this inode.
     pub(super) was_locked: bool,
     /// Whether another client has taken a name from the file while it was open.
@@ -91,9 +95,9 @@ impl InodeFile {
         }
     }
 
-    fn moves(&self) -> u64 {
+    fn moves(&self) -> Moves {
         match self {
-            Self::Committed { .. } => 0,
+            Self::Committed { .. } => Moves::default(),
             Self::Session(session) => session.moves(),
         }
     }
@@ -132,6 +136,8 @@ impl InodeRecord {
             holes: None,
             pages: KernelPages::default(),
             marked_moves: 0,
+            reported_cuts: 0,
+            confirmed_cuts: 0,
             was_locked: false,
             has_moved: false,
             misses_writes: false,
@@ -178,7 +184,7 @@ impl InodeRecord {
 
     /// Marks the kernel's length as too small if the session has moved to another client's version since the last call.
     pub(super) fn mark_short_if_moved(&mut self) {
-        let moves = self.node.moves();
+        let moves = self.node.moves().all;
         if std::mem::replace(&mut self.marked_moves, moves) < moves {
             self.pages.mark_short();
         }
@@ -187,7 +193,24 @@ impl InodeRecord {
     /// Shows `node`, whose length the kernel may not know if it lacks that of the former one.
     fn set_node(&mut self, node: InodeFile) {
         self.mark_short_if_moved();
-        (self.marked_moves, self.node) = (node.moves(), node);
+        let Moves { all, shortening } = node.moves();
+        (self.marked_moves, self.reported_cuts, self.confirmed_cuts) = (all, shortening, shortening);
+        self.node = node;
+    }
+
+    /// Returns true if the session has moved to a shorter version, and the kernel may have discarded that length.
+    pub(super) fn may_be_too_long(&self) -> bool {
+        self.node.moves().shortening > self.confirmed_cuts
+    }
+
+    /// Records that a lookup is about to report the session's length.
+    pub(super) fn report_length(&mut self) {
+        self.reported_cuts = self.node.moves().shortening;
+    }
+
+    /// Records that the kernel has accepted the length from the last lookup.
+    pub(super) const fn confirm_length(&mut self) {
+        self.confirmed_cuts = self.reported_cuts;
     }
 
     /// Returns true if a listing must not switch this inode to the `listed` version.

@@ -55,6 +55,7 @@ impl InodeTable {
         let (mut nodes, inode) = self.lock_session_record(session);
         let record = nodes.record(inode);
         record.lookups += 1;
+        record.report_length();
         record.file_attributes(inode)
     }
 

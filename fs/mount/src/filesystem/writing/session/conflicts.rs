@@ -131,7 +131,8 @@ impl SessionState {
         (self.target.precondition, self.target.only_appends) = (Precondition::Blob(entry.blob), true);
         self.attributes = self.own_attributes.apply(entry.attributes, self.attributes);
         self.unchanged_bytes = entry.size_bytes;
-        self.moves += 1;
+        self.moves.all += 1;
+        self.moves.shortening += u64::from(kept.is_none() && entry.size_bytes < self.contents.size_bytes());
         let contents = self.contents.with_blob(blob);
         std::mem::replace(&mut self.contents, contents)
     }
