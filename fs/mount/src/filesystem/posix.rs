@@ -16,7 +16,7 @@ pub(crate) use attributes::{
     PERMISSION_BITS, new_attributes, next_change_time, with_current_mtime, with_mtime, without_privileges,
 };
 pub use caller::run_for_caller;
-pub(crate) use caller::{calling_thread, check_caller, release_caller, while_caller_waits};
+pub(crate) use caller::{calling_command, calling_thread, check_caller, release_caller, while_caller_waits};
 pub use caller_table::origin_of_this_process;
 pub(crate) use caller_table::{CallerTable, ChangingThread, Opener};
 pub use error::FsError;

@@ -98,6 +98,17 @@ for number in range(3):
     listed = os.stat(f"{two}/polled").st_mtime_ns, os.listdir(f"{two}/polled")
     write(f"polled/{number}", b"")
     until(lambda: os.stat(f"{two}/polled").st_mtime_ns != listed[0])
+os.mkdir("input")
+for number in range(2):
+    # `make` compares a directory's time without listing it, and takes longer than the resolution of two commands.
+    time.sleep(0.06)
+    shell(f"touch stamp; touch input/{number}")
+    until(lambda: os.stat(f"{two}/input").st_mtime_ns >= os.stat("stamp").st_mtime_ns)
+
+for number in range(3):
+    shell(f"cp -a {source} kept-{number}")
+    assert os.stat(f"{two}/kept-{number}").st_mtime_ns == os.stat(source).st_mtime_ns
+
 shell("sync polled")
 until(lambda: os.stat(f"{two}/polled").st_mtime_ns == os.stat("polled").st_mtime_ns)
 "#,

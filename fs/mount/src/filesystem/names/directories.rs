@@ -254,7 +254,7 @@ impl Namespace {
             let now = next_change_time(ChangeTime::default());
             // The mount that made the change stores a modification time only in a marker.
             if record.marker.is_none() {
-                self.directories.touch(inode, now);
+                self.directories.touch(inode, now, 0);
             }
             if record.marker.is_none() || self.directories.notice(inode, change.index, now) {
                 outdated.push(Invalidation::Attributes(inode));

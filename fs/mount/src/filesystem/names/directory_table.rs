@@ -249,9 +249,13 @@ impl DirectoryTable {
         records.below("")
     }
 
-    /// Records that a name was added to a directory or removed from it. Returns true if the time must be sent.
-    pub(super) fn touch(&self, inode: Inode, now: ChangeTime) -> bool {
-        self.records.lock().change_times(inode, |record| record.modify(now))
+    /// Records that `command` added or removed a name in a directory. Returns true if the time must be sent.
+    pub(super) fn touch(&self, inode: Inode, now: ChangeTime, command: u64) -> bool {
+        self.records.lock().change_times(inode, |record| record.modify(now, command))
+    }
+
+    pub(crate) fn set_creator(&self, inode: Inode, command: u64) {
+        self.records.lock().change_times(inode, |record| record.created_by = Some(command));
     }
 
     /// Makes the next batch store the exact modification time of a directory, or of all directories for the root.

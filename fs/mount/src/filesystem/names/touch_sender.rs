@@ -1,5 +1,5 @@
 //! Stores the modification times of directories in their markers. One command per created or deleted file would halve
-//! the rate of both, so a directory gets at most one time per second, and those of all directories are sent in batches.
+//! the rate of both, so one stored time stands for many changes, and the times of all directories are sent in batches.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, MutexGuard, Notify};
 
 use super::directory_table::DirectoryTable;
-use crate::filesystem::posix::{Inode, next_change_time};
+use crate::filesystem::posix::{Inode, calling_command, next_change_time};
 use crate::filesystem::store::Store;
 
 /// The pause after a batch, which limits the requests of a program that changes many directories.
@@ -35,7 +35,7 @@ impl TouchSender {
 
     /// Sets the modification time of `directory` to now, and schedules sending it if the stored one is old.
     pub(crate) fn touch(&self, directory: Inode) {
-        if self.directories.touch(directory, next_change_time(ChangeTime::default())) {
+        if self.directories.touch(directory, next_change_time(ChangeTime::default()), calling_command()) {
             self.touched.notify_one();
         }
     }

@@ -1,20 +1,26 @@
 //! Reading and changing attributes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use cairn_client::{Anchoring, ClientError};
 use cairn_proto::records::{AttributeMask, Key, KeyEntry, StampedEntry};
 use futures_util::FutureExt;
+use tokio::time::timeout;
 
 use super::FileSystem;
 use crate::filesystem::inodes::{InodeFile, SwitchCause};
-use crate::filesystem::names::Turn;
+use crate::filesystem::names::{DirectoryPath, Turn};
 use crate::filesystem::open_files::{Handle, InitialContents, RefreshOutcome};
 use crate::filesystem::posix::{
-    AttributeChange, FileAttributes, FsError, Inode, NO_CALLER, check_caller, stale_if_key_changed, while_caller_waits,
+    AttributeChange, FileAttributes, FsError, Inode, NO_CALLER, calling_command, check_caller, stale_if_key_changed,
+    while_caller_waits,
 };
 use crate::filesystem::store::BlobStore;
 use crate::filesystem::writing::{SessionGuard, WriteSession};
+
+/// The longest time for which the change of a directory waits for the deferred changes.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl<S: BlobStore> FileSystem<S> {
     /// Returns the attributes of `inode` for `caller`, which is a thread ID or 0. If the key now points to another
@@ -303,8 +309,18 @@ impl<S: BlobStore> FileSystem<S> {
             self.names.directories.untouch(inode);
             self.names.directories.set_marker(inode, changed);
             self.kernel.entry_changed();
+            if !self.is_in_new_tree(&record.path) && timeout(SETTLE_TIMEOUT, self.store.settle_names()).await.is_err() {
+                tracing::debug!(%key, "the attributes of a directory stay deferred");
+            }
         }
         self.names.known_directory(inode)
+    }
+
+    /// Returns true if the caller has created the parent of `directory`. `cp -a`, `tar` and `rsync` set the attributes of
+    /// a tree's top last. If that change waits for all deferred ones, the tree is final when they exit.
+    fn is_in_new_tree(&self, directory: &DirectoryPath) -> bool {
+        let parent = directory.split().and_then(|(parent, _)| self.names.directories.at(parent));
+        parent.is_some_and(|(_, record)| record.created_by == Some(calling_command()))
     }
 }
 

@@ -16,7 +16,8 @@ use super::FileSystem;
 use crate::filesystem::inodes::InodeFile;
 use crate::filesystem::names::{DirectoryPath, Turn};
 use crate::filesystem::posix::{
-    FileAttributes, FsError, Inode, check_caller, new_attributes, stale_if_key_changed, while_caller_waits,
+    FileAttributes, FsError, Inode, calling_command, check_caller, new_attributes, stale_if_key_changed,
+    while_caller_waits,
 };
 use crate::filesystem::store::{Blob, BlobStore};
 
@@ -150,6 +151,7 @@ impl<S: BlobStore> FileSystem<S> {
         // Also after a failure: the response may have been lost.
         self.kernel.names_changed();
         let (inode, record) = self.names.directories.count_created(&DirectoryPath::of_marker(&marker), written?, stamp);
+        self.names.directories.set_creator(inode, calling_command());
         self.names.touch(parent);
         self.names.limit_directories();
         Ok(self.names.shown(inode, &record))

@@ -24,6 +24,11 @@ pub(crate) fn calling_thread() -> Option<u32> {
     RequestContext::read(|context| context.thread).filter(|thread| *thread != 0)
 }
 
+/// Returns the command in the origin of the current request, or 0.
+pub(crate) fn calling_command() -> u64 {
+    RequestContext::origin().map_or(0, |origin| origin.fields().command)
+}
+
 /// Lets the caller fail now because a file is waiting. The operation continues as after a timeout.
 pub(crate) fn release_caller() {
     RequestContext::read(|context| context.timed_out.cancel());

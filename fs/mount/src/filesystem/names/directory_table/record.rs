@@ -6,9 +6,11 @@ use crate::filesystem::names::directory_path::DirectoryPath;
 use crate::filesystem::posix::{FileAttributes, Inode};
 
 const NANOSECONDS_PER_SECOND: u64 = 1_000_000_000;
-/// The time for which a stored modification time also stands for later changes. Each time that is stored adds a version
-/// to the marker's history.
-const STORED_TIME_RESOLUTION_NS: u64 = NANOSECONDS_PER_SECOND;
+/// The time for which a stored modification time also stands for the later changes of the same command. Each time that
+/// is stored adds a version to the marker's history.
+const COMMAND_RESOLUTION_NS: u64 = NANOSECONDS_PER_SECOND;
+/// The same for other commands. `make` may run between two commands, but a loop must not store a time for each file.
+const RESOLUTION_NS: u64 = NANOSECONDS_PER_SECOND / 20;
 
 /// The relation between a directory's inode and its path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,6 +40,10 @@ pub(crate) struct DirectoryRecord {
     pub(super) published: Option<ChangeTime>,
     /// This host's clock at the last change that set `published`, which is later if another host's clock is ahead.
     pub(super) published_at: ChangeTime,
+    /// The command that made that change.
+    pub(super) published_by: Option<u64>,
+    /// The command that created the directory through this mount.
+    pub(crate) created_by: Option<u64>,
     /// The time at which the watch reported a name that a listing lacked. It lasts until the marker changes.
     pub(super) noticed: Option<ChangeTime>,
     /// The change time that the directory had at its last listing, and the log index that the listing includes.
@@ -61,6 +67,8 @@ impl DirectoryRecord {
             modified: None,
             published: None,
             published_at: ChangeTime::default(),
+            published_by: None,
+            created_by: None,
             noticed: None,
             listed: None,
             lookups: 0,
@@ -109,14 +117,16 @@ impl DirectoryRecord {
         time.filter(|time| self.marker.is_none_or(|marker| marker.changed < *time))
     }
 
-    /// Records that a name was added or removed at `now`. The time is stored immediately or never, because a time that
+    /// Records that `command` added or removed a name at `now`. The time is stored immediately or never, because a time that
     /// is stored after its writer has exited looks like another change.
-    pub(super) fn modify(&mut self, now: ChangeTime) {
+    pub(super) fn modify(&mut self, now: ChangeTime, command: u64) {
         self.modified = Some(now.after(self.changed()));
         let of_marker = self.marker.and_then(|marker| modification_time(&marker.entry.attributes));
         let stored = self.if_newer(self.published).map(|_| self.published_at).or(of_marker);
-        if stored.is_none_or(|stored| stored.0.abs_diff(now.0) >= STORED_TIME_RESOLUTION_NS) {
-            (self.published, self.published_at) = (self.modified, now);
+        let is_same_command = self.published_by.or(self.created_by) == Some(command);
+        let resolution = if is_same_command { COMMAND_RESOLUTION_NS } else { RESOLUTION_NS };
+        if stored.is_none_or(|stored| stored.0.abs_diff(now.0) >= resolution) {
+            (self.published, self.published_at, self.published_by) = (self.modified, now, Some(command));
         }
     }
 

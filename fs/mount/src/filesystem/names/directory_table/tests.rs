@@ -60,7 +60,7 @@ fn directory_without_a_marker_stays_usable_when_it_is_emptied() {
 fn forgotten_directory_stays_until_its_modification_time_is_taken() {
     let table = DirectoryTable::new(10);
     let (inode, _) = table.count_found(&path("a/"), marked(1), table.stamp());
-    assert!(table.touch(inode, ChangeTime::at(5_000)));
+    assert!(table.touch(inode, ChangeTime::at(5_000), 1));
     table.forget(inode, 1);
     table.rename(&path("a/"), &path("b/"));
     let touches = table.take_touches(10);
@@ -74,16 +74,19 @@ fn stored_time_stands_for_the_changes_of_one_second() {
     let (inode, record) = table.count_found(&path("a/"), marked(1), table.stamp());
     let after = |ms: u64| ChangeTime(record.changed().0 + ms * 1_000_000);
     let sent = || table.take_touches(10).iter().map(|touch| touch.time).collect::<Vec<_>>();
-    let is_due = [5_000, 5_999, 6_000, 6_500].map(|ms| table.touch(inode, after(ms)));
+    let is_due = [5_000, 5_999, 6_000, 6_500].map(|ms| table.touch(inode, after(ms), 1));
     assert_eq!((is_due, sent()), ([true, false, true, false], vec![after(6_000)]));
     assert_eq!(table.get(inode).unwrap().changed(), after(6_500));
     table.publish_time(inode);
     assert_eq!(sent(), [after(6_500)]);
-    table.touch(inode, after(6_700));
+    table.touch(inode, after(6_700), 1);
     table.publish_time(Inode::ROOT);
     assert_eq!(sent(), [after(6_700)]);
 
-    let is_due = [5_000, 5_999, 6_000].map(|unix_ms| table.touch(inode, ChangeTime::at(unix_ms)));
+    let is_due = [7_000, 7_049, 7_050].map(|ms| table.touch(inode, after(ms), ms));
+    assert_eq!(is_due, [true, false, true], "other commands get a finer resolution");
+
+    let is_due = [5_000, 5_999, 6_000].map(|unix_ms| table.touch(inode, ChangeTime::at(unix_ms), 1));
     assert_eq!(is_due, [true, false, true], "a clock that is behind the marker's stores no further times");
 }
 
