@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::FileSystem;
 use crate::filesystem::inodes::{InodeFile, Pages, Reader, VersionSwitch};
-use crate::filesystem::kernel::{Attempt, Invalidation};
+use crate::filesystem::kernel::Attempt;
 use crate::filesystem::names::Turn;
 use crate::filesystem::open_files::{Handle, InitialContents, ReadOpen, Writer};
 use crate::filesystem::posix::{
@@ -93,8 +93,9 @@ impl<S: BlobStore> FileSystem<S> {
             self.files.expect_repeated_open(&key, mode).await?;
             self.files.repeated_opens.add((key, inode), mode, Instant::now());
             if mode.changes() {
-                // The watch does not report this mount's own commits, so readers must not rely on cached attributes.
-                self.kernel.invalidate(Invalidation::Attributes(inode)).await;
+                // The watch does not report this mount's own commits, so readers must not rely on cached attributes. A
+                // queued invalidation could arrive later, and discard the length that the repeated open needs.
+                self.kernel.discard_replies(inode).await;
             }
         }
         opened
