@@ -100,7 +100,7 @@ for number in range(3):
     until(lambda: os.stat(f"{two}/polled").st_mtime_ns != listed[0])
 os.mkdir("input")
 for number in range(2):
-    # `make` compares a directory's time without listing it, and takes longer than the resolution of two commands.
+    # `make` compares a directory's time without listing it, and takes longer than the first resolution.
     time.sleep(0.06)
     shell(f"touch stamp; touch input/{number}")
     until(lambda: os.stat(f"{two}/input").st_mtime_ns >= os.stat("stamp").st_mtime_ns)

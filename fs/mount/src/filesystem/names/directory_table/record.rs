@@ -6,11 +6,11 @@ use crate::filesystem::names::directory_path::DirectoryPath;
 use crate::filesystem::posix::{FileAttributes, Inode};
 
 const NANOSECONDS_PER_SECOND: u64 = 1_000_000_000;
-/// The time for which a stored modification time also stands for the later changes of the same command. Each time that
-/// is stored adds a version to the marker's history.
-const COMMAND_RESOLUTION_NS: u64 = NANOSECONDS_PER_SECOND;
-/// The same for other commands. `make` may run between two commands, but a loop must not store a time for each file.
-const RESOLUTION_NS: u64 = NANOSECONDS_PER_SECOND / 20;
+/// The time for which a stored modification time also stands for later changes, in a directory that was idle. Each time
+/// that is stored costs a request and adds a version to the marker's history, so this doubles while the changes continue.
+const FIRST_RESOLUTION_NS: u64 = NANOSECONDS_PER_SECOND / 20;
+/// The limit of that resolution. It also applies to the command that has created the directory.
+const LAST_RESOLUTION_NS: u64 = NANOSECONDS_PER_SECOND;
 
 /// The relation between a directory's inode and its path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,8 +40,8 @@ pub(crate) struct DirectoryRecord {
     pub(super) published: Option<ChangeTime>,
     /// This host's clock at the last change that set `published`, which is later if another host's clock is ahead.
     pub(super) published_at: ChangeTime,
-    /// The command that made that change.
-    pub(super) published_by: Option<u64>,
+    /// The time for which `published` stands for later changes.
+    pub(super) resolution_ns: u64,
     /// The command that created the directory through this mount.
     pub(crate) created_by: Option<u64>,
     /// The time at which the watch reported a name that a listing lacked. It lasts until the marker changes.
@@ -67,7 +67,7 @@ impl DirectoryRecord {
             modified: None,
             published: None,
             published_at: ChangeTime::default(),
-            published_by: None,
+            resolution_ns: 0,
             created_by: None,
             noticed: None,
             listed: None,
@@ -120,13 +120,16 @@ impl DirectoryRecord {
     /// Records that `command` added or removed a name at `now`. The time is stored immediately or never, because a time that
     /// is stored after its writer has exited looks like another change.
     pub(super) fn modify(&mut self, now: ChangeTime, command: u64) {
+        if self.modified.is_none_or(|last| now.0.saturating_sub(last.0) >= LAST_RESOLUTION_NS) {
+            self.resolution_ns = 0;
+        }
         self.modified = Some(now.after(self.changed()));
         let of_marker = self.marker.and_then(|marker| modification_time(&marker.entry.attributes));
         let stored = self.if_newer(self.published).map(|_| self.published_at).or(of_marker);
-        let is_same_command = self.published_by.or(self.created_by) == Some(command);
-        let resolution = if is_same_command { COMMAND_RESOLUTION_NS } else { RESOLUTION_NS };
-        if stored.is_none_or(|stored| stored.0.abs_diff(now.0) >= resolution) {
-            (self.published, self.published_at, self.published_by) = (self.modified, now, Some(command));
+        let least = if self.created_by == Some(command) { LAST_RESOLUTION_NS } else { FIRST_RESOLUTION_NS };
+        if stored.is_none_or(|stored| stored.0.abs_diff(now.0) >= self.resolution_ns.max(least)) {
+            (self.published, self.published_at) = (self.modified, now);
+            self.resolution_ns = (2 * self.resolution_ns).clamp(FIRST_RESOLUTION_NS, LAST_RESOLUTION_NS);
         }
     }
 

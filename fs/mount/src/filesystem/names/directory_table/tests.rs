@@ -1,3 +1,5 @@
+use std::ops::Range;
+
 use cairn_client::FoundDirectory;
 use cairn_proto::ids::BlobId;
 use cairn_proto::records::{Attributes, ChangeTime, Key, KeyEntry, StampedEntry};
@@ -69,24 +71,26 @@ fn forgotten_directory_stays_until_its_modification_time_is_taken() {
 }
 
 #[test]
-fn stored_time_stands_for_the_changes_of_one_second() {
+fn stored_time_stands_for_more_changes_while_they_continue() {
     let table = DirectoryTable::new(10);
     let (inode, record) = table.count_found(&path("a/"), marked(1), table.stamp());
     let after = |ms: u64| ChangeTime(record.changed().0 + ms * 1_000_000);
+    let stored_of = |changes: Range<u64>, command| -> Vec<u64> {
+        changes.step_by(10).filter(|ms| table.touch(inode, after(*ms), command)).collect()
+    };
     let sent = || table.take_touches(10).iter().map(|touch| touch.time).collect::<Vec<_>>();
-    let is_due = [5_000, 5_999, 6_000, 6_500].map(|ms| table.touch(inode, after(ms), 1));
-    assert_eq!((is_due, sent()), ([true, false, true, false], vec![after(6_000)]));
-    assert_eq!(table.get(inode).unwrap().changed(), after(6_500));
+    assert_eq!(stored_of(5_000..9_000, 1), [5_000, 5_050, 5_150, 5_350, 5_750, 6_550, 7_550, 8_550]);
+    assert_eq!((sent(), table.get(inode).unwrap().changed()), (vec![after(8_550)], after(8_990)));
     table.publish_time(inode);
-    assert_eq!(sent(), [after(6_500)]);
-    table.touch(inode, after(6_700), 1);
+    assert_eq!(sent(), [after(8_990)]);
+
+    assert_eq!(stored_of(10_000..10_100, 1), [10_000, 10_050]);
     table.publish_time(Inode::ROOT);
-    assert_eq!(sent(), [after(6_700)]);
+    assert_eq!(sent(), [after(10_090)]);
+    table.set_creator(inode, 2);
+    assert_eq!(stored_of(20_000..21_500, 2), [20_000, 21_000]);
 
-    let is_due = [7_000, 7_049, 7_050].map(|ms| table.touch(inode, after(ms), ms));
-    assert_eq!(is_due, [true, false, true], "other commands get a finer resolution");
-
-    let is_due = [5_000, 5_999, 6_000].map(|unix_ms| table.touch(inode, ChangeTime::at(unix_ms), 1));
+    let is_due = [5_000, 5_999, 6_000].map(|unix_ms| table.touch(inode, ChangeTime::at(unix_ms), 2));
     assert_eq!(is_due, [true, false, true], "a clock that is behind the marker's stores no further times");
 }
 
