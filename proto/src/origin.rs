@@ -17,11 +17,17 @@ const TEXT_LIMIT_BYTES: usize = 64;
 pub struct Origin(Arc<(wire::Origin, BinaryMetadataValue)>);
 
 impl Origin {
-    /// Creates an origin, and truncates its texts.
+    /// Maximum number of processes in an ancestry. Each has a bit in `shells`.
+    pub const PROCESSES_LIMIT: usize = 32;
+
+    /// Creates an origin, and truncates its texts and its ancestry.
     #[must_use]
     pub fn new(mut fields: wire::Origin) -> Self {
         for text in [&mut fields.host, &mut fields.user, &mut fields.program, &mut fields.invoker] {
             text.truncate(text.floor_char_boundary(TEXT_LIMIT_BYTES));
+        }
+        if let Some(ancestry) = &mut fields.ancestry {
+            ancestry.processes.truncate(Self::PROCESSES_LIMIT);
         }
         let header = BinaryMetadataValue::from_bytes(&fields.encode_to_vec());
         Self(Arc::new((fields, header)))
