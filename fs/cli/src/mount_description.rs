@@ -7,7 +7,7 @@ use std::os::unix::net::{SocketAddr, UnixListener as BlockingListener, UnixStrea
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use cairn_mount::fuse::mounted_at;
+use cairn_mount::fuse::{MountEntry, mounted_at, read_description};
 use cairn_mount::tree_names;
 use cairn_proto::records::DELIMITER;
 use cairn_proto::transport::AcceptRetry;
@@ -66,8 +66,16 @@ impl MountDescription {
         let root = mount_point_of(path)?;
         let mount = mounted_at(root).ok()??;
         // The socket is named after the mount point that the mount was started with.
-        let description = mount.whole_mount_points().ok()?.iter().find_map(|original| Self::request(original))?;
+        let description = mount.whole_mount_points().ok()?.iter().find_map(|original| Self::request(original));
+        let description = description.or_else(|| Self::of_volume(&mount, root))?;
         Some((description, mount.bound_directory().join(path.strip_prefix(root).ok()?)))
+    }
+
+    /// Asks the file system itself. A container sees neither the mount's socket nor its access key.
+    fn of_volume(mount: &MountEntry, root: &Path) -> Option<Self> {
+        mount.owner().filter(|owner| [0, geteuid().as_raw()].contains(owner))?;
+        let description: Self = serde_json::from_slice(&read_description(root).ok()?).ok()?;
+        Some(Self { access_key: None, ..description })
     }
 
     fn request(mount_point: &Path) -> Option<Self> {

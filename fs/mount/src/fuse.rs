@@ -28,6 +28,7 @@
 
 mod adapter;
 mod deadline;
+mod description;
 mod descriptors;
 mod directory_nodes;
 mod error;
@@ -52,7 +53,7 @@ use std::io;
 use std::marker::PhantomData;
 use std::os::fd::OwnedFd;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use fuser::{BackgroundSession, Config, Session, SessionACL};
@@ -75,6 +76,8 @@ use mount_point::MountPoint;
 use request_runner::RequestRunner;
 
 pub use crate::filesystem::{LockScope, MountFeatures};
+#[doc(hidden)]
+pub use description::read_description;
 pub use error::MountError;
 #[doc(hidden)]
 pub use mount_end::Terminator;
@@ -84,7 +87,7 @@ pub use mount_point::clear_stale;
 pub use mount_point::is_disconnected;
 pub use mount_source::MountSource;
 #[doc(hidden)]
-pub use mount_table::{mount_points, mounted_at};
+pub use mount_table::{MountEntry, mount_points, mounted_at};
 pub use options::{MountOptions, ShownAttributes};
 
 /// The number of threads that read FUSE requests.
@@ -109,6 +112,7 @@ struct Attached {
     point: MountPoint,
     session: BackgroundSession,
     device: OwnedFd,
+    description: Arc<OnceLock<Vec<u8>>>,
     connection: FirstConnection,
     waiting_commits: WaitingCommits,
     ended: watch::Receiver<bool>,
@@ -244,6 +248,12 @@ impl<S: MountSource> Mount<S> {
         self.attached.point.abort_switch()
     }
 
+    /// Publishes the bytes that [`read_description`] returns. Returns false if they are too long or not the first.
+    #[doc(hidden)]
+    pub fn describe(&self, bytes: Vec<u8>) -> bool {
+        bytes.len() <= description::LIMIT_BYTES && self.attached.description.set(bytes).is_ok()
+    }
+
     /// Removes the mount from the directory tree immediately, even if programs are using it.
     pub async fn detach(self) -> Result<Detached<S>, MountError> {
         let Attached { files, point, session, device, ended, following, polling, .. } = self.attached;
@@ -297,6 +307,7 @@ impl Attached {
         runner.callers = Arc::clone(&files.callers);
         runner.connection = connection.clone();
         let waiting_commits = runner.waiting_commits.clone();
+        let description = Arc::new(OnceLock::new());
         let nodes = Arc::new(DirectoryNodes::default());
         let adapter = Adapter {
             files: files.clone(),
@@ -306,6 +317,7 @@ impl Attached {
             shows_extended_attributes: options.shows_extended_attributes,
             shown: options.shown,
             last_requests: Arc::default(),
+            description: Arc::clone(&description),
             lock_waits: Arc::default(),
             payloads: Arc::new(PayloadBuffer::open()),
             kernel_timeout,
@@ -338,7 +350,7 @@ impl Attached {
                 tracing::warn!("watch not connected yet; caching names for 1 s until it connects");
             }
         }
-        Ok(Self { files, point, session, device, connection, waiting_commits, ended, following, polling })
+        Ok(Self { files, point, session, device, description, connection, waiting_commits, ended, following, polling })
     }
 }
 

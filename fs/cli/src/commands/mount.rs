@@ -205,7 +205,11 @@ impl MountArguments {
             detach::release_descriptors(access_key.as_deref(), self.detach_without_log).map_err(MountFailure::Start)?;
         }
         let (prefix, directories) = (prefix.as_str().to_owned(), MountOption::features(&self.options).directories);
-        if let Err(error) = control.describe(path, &MountDescription { masters, access_key, prefix, directories }) {
+        let description = MountDescription { masters, access_key, prefix, directories };
+        if !serde_json::to_vec(&description).is_ok_and(|json| mount.describe(json)) {
+            tracing::warn!("the mount's description is too long; commands in a container need keys instead of paths");
+        }
+        if let Err(error) = control.describe(path, &description) {
             tracing::warn!(%error, "cannot publish the mount's description; commands inside it need --masters");
         }
         if let Some(http) = &http {

@@ -14,7 +14,7 @@ use std::io;
 use std::io::IoSlice;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::SystemTime;
 
 use cairn_proto::records::FileKind;
@@ -27,6 +27,7 @@ use fuser::{
 };
 use tokio::sync::watch;
 
+use super::description::DESCRIBE;
 use super::directory_nodes::{DirectoryNodes, Naming};
 use super::kernel_timeout::KernelTimeout;
 use super::last_requests::LastRequests;
@@ -61,6 +62,8 @@ pub(super) struct Adapter {
     pub(super) shows_extended_attributes: bool,
     pub(super) shown: ShownAttributes,
     pub(super) last_requests: Arc<LastRequests>,
+    /// The response to [`DESCRIBE`].
+    pub(super) description: Arc<OnceLock<Vec<u8>>>,
     pub(super) lock_waits: Arc<LockWaits>,
     pub(super) payloads: Arc<PayloadBuffer>,
     pub(super) kernel_timeout: KernelTimeout,
@@ -621,12 +624,16 @@ impl Filesystem for Adapter {
         _: INodeNo,
         _: FileHandle,
         _: IoctlFlags,
-        _: u32,
+        code: u32,
         _: &[u8],
         _: u32,
         reply: ReplyIoctl,
     ) {
-        reply.error(Errno::ENOTTY);
+        let description = self.description.get().filter(|_| u32::try_from(DESCRIBE) == Ok(code));
+        match description.and_then(|bytes| Some((i32::try_from(bytes.len()).ok()?, bytes))) {
+            Some((length, bytes)) => reply.ioctl(length, bytes),
+            None => reply.error(Errno::ENOTTY),
+        }
     }
 
     fn poll(

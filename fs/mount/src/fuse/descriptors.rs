@@ -1,5 +1,5 @@
-//! Searches `/proc` for the descriptors of a file. The kernel does not say whether a flush is the last one, and sends the
-//! release only after `close` has returned.
+//! Searches `/proc` for the descriptors of a file. The kernel does not say whether a flush is the last one, and sends
+//! the release only after `close` has returned.
 //!
 //! Nothing here follows a descriptor's link, which would send a request to its file system.
 

@@ -39,6 +39,16 @@ impl MountEntry {
         self.root.strip_prefix("/").unwrap_or(&self.root)
     }
 
+    /// Returns the ID of the user who has mounted this FUSE file system.
+    #[doc(hidden)]
+    pub fn owner(&self) -> Option<u32> {
+        let table = std::fs::read(MOUNT_TABLE).ok()?;
+        let mut lines = table.split(|byte| *byte == b'\n');
+        let line = lines.find(|line| parse(line).is_some_and(|other| other.device == self.device))?;
+        let options = str::from_utf8(line.rsplit(|byte| *byte == b' ').next()?).ok()?;
+        options.split(',').find_map(|option| option.strip_prefix("user_id="))?.parse().ok()
+    }
+
     /// Returns the mount points that show the whole file system, of which this mount may show a part.
     #[doc(hidden)]
     pub fn whole_mount_points(&self) -> io::Result<Vec<PathBuf>> {
