@@ -3,13 +3,14 @@
 mod attributes;
 mod caller;
 mod caller_table;
-mod command_tree;
 mod error;
 mod inode_number;
 mod killed_writer;
+mod lineage;
 mod open_mode;
 mod process;
 mod system_call;
+mod typed_lines;
 
 pub use attributes::{AttributeChange, FileAttributes};
 pub(crate) use attributes::{

@@ -13,8 +13,9 @@ use lru::LruCache;
 use parking_lot::{Mutex, RwLock};
 
 use super::process::{process_field, read_process_file};
+use super::typed_lines::TypedLines;
 use handle_writers::WritableHandles;
-use origins::{Commands, KnownOrigin};
+use origins::{KnownOrigin, UserNames};
 use tree_copies::TreeCopy;
 
 pub(crate) use handle_writers::Opener;
@@ -32,7 +33,8 @@ pub(crate) struct CallerTable {
     threads: Mutex<LruCache<u32, CallingThread>>,
     /// These records last until the release, because `close` needs them to decide whether it commits.
     handles: RwLock<WritableHandles>,
-    commands: Commands,
+    lines: TypedLines,
+    users: UserNames,
 }
 
 #[derive(Debug, Default)]
@@ -55,8 +57,8 @@ struct Identity {
 
 impl Default for CallerTable {
     fn default() -> Self {
-        let (handles, commands) = Default::default();
-        Self { threads: Mutex::new(LruCache::new(THREAD_LIMIT)), handles, commands }
+        let (handles, lines, users) = Default::default();
+        Self { threads: Mutex::new(LruCache::new(THREAD_LIMIT)), handles, lines, users }
     }
 }
 

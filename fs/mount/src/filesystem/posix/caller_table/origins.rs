@@ -1,8 +1,7 @@
-//! The origins of the changes that threads make: their users, programs and commands.
+//! The origins of the changes that threads make: their users, programs, ancestors and typed lines.
 
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::num::NonZeroUsize;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::{Origin, wire};
@@ -12,17 +11,14 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::{CallerTable, Identity};
-use crate::filesystem::posix::command_tree::{Link, Process};
+use crate::filesystem::posix::lineage::Lineage;
 use crate::filesystem::posix::process::{process_field, read_process_file};
+use crate::filesystem::posix::typed_lines::{Line, TypedLines, current_tick, line_number, reads_and_writes, time_of};
 
-/// Maximum number of cached links and user names.
+/// Maximum number of cached user names.
 const NAMES_LIMIT: NonZeroUsize = NonZeroUsize::new(4096).expect("not 0");
 /// Time after which a change continues without an origin, for example because the directory of users does not respond.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Distinguishes processes that had the same ID and start time in another boot.
-static BOOT_ID: LazyLock<Vec<u8>> =
-    LazyLock::new(|| std::fs::read("/proc/sys/kernel/random/boot_id").unwrap_or_default());
 
 /// The thread that waits for a request that changes a file.
 #[derive(Debug, Clone, Copy)]
@@ -39,20 +35,27 @@ pub(crate) struct ChangingThread {
 #[derive(Debug)]
 pub(super) struct KnownOrigin {
     user: u32,
-    is_shell: bool,
+    /// Whether each redirection begins a command.
+    runs_commands: bool,
+    job: Option<TypedJob>,
     origin: Origin,
 }
 
-/// The facts that the threads of a command share.
+/// A job of an interactive shell, as it was when its origin was made.
 #[derive(Debug)]
-pub(super) struct Commands {
-    numbers: Mutex<LruCache<Link, u64>>,
-    users: Mutex<LruCache<u32, String>>,
+struct TypedJob {
+    line: Arc<Line>,
+    /// The process group, or `None` for the shell itself, which outlasts its lines.
+    group: Option<u32>,
+    was_interactive: bool,
 }
 
-impl Default for Commands {
+#[derive(Debug)]
+pub(super) struct UserNames(Mutex<LruCache<u32, String>>);
+
+impl Default for UserNames {
     fn default() -> Self {
-        Self { numbers: Mutex::new(LruCache::sparse(NAMES_LIMIT)), users: Mutex::new(LruCache::sparse(NAMES_LIMIT)) }
+        Self(Mutex::new(LruCache::sparse(NAMES_LIMIT)))
     }
 }
 
@@ -64,72 +67,98 @@ impl CallerTable {
             return Some(origin);
         }
         if thread.id == 0 {
-            let name = self.commands.users.lock().get(&thread.user?).cloned();
+            let name = self.users.0.lock().get(&thread.user?).cloned();
             if let Some(user) = name {
                 return Some(of_user(user));
             }
         }
-        let look_up =
-            move || self.look_up_origin(thread).or_else(|| Some(of_user(self.commands.user_name(thread.user?))));
+        let look_up = move || self.look_up_origin(thread).or_else(|| Some(of_user(self.users.name_of(thread.user?))));
         timeout(LOOKUP_TIMEOUT, cairn_proto::spawn_blocking(look_up)).await.ok()?.ok()?
     }
 
     fn look_up_origin(&self, thread: ChangingThread) -> Option<Origin> {
-        let (identity, commands) = (self.identity(thread.id)?, &self.commands);
+        let identity = self.identity(thread.id)?;
         let user = thread.user.or_else(|| file_user(thread.id))?;
-        let process = Process::read(identity.process)?;
-        let command = process.command();
-        let origin = Origin::new(wire::Origin {
-            user: commands.user_name(user),
-            program: process.program().to_owned(),
-            command: commands.number_of(&command.links),
-            works_in_bursts: command.works_in_bursts,
-            has_terminal: command.has_terminal,
-            invoker: command.invoker(user).map(|invoker| commands.user_name(invoker)).unwrap_or_default(),
-            ..wire::Origin::default()
-        });
-        *identity.origin.lock() = Some(KnownOrigin { user, is_shell: command.is_shell, origin });
-        identity.origin_for(thread)
+        let known = KnownOrigin::read(identity.process, user, &self.users, Some(&self.lines))?;
+        Some(identity.origin.lock().insert(known).for_request(thread))
     }
 }
 
-impl Commands {
-    /// Returns the number of the command with `links`. A new one is derived from the topmost process, so that all
-    /// mounts of a host agree on it.
-    fn number_of(&self, links: &[Link]) -> u64 {
-        let mut hasher = DefaultHasher::new();
-        (&*BOOT_ID, links.first()).hash(&mut hasher);
-        let mut numbers = self.numbers.lock();
-        let number = links.iter().find_map(|link| numbers.get(&link.counterpart()).copied());
-        let number = number.unwrap_or_else(|| hasher.finish().max(1));
-        for link in links {
-            numbers.put(*link, number);
+impl Identity {
+    /// Returns the origin of a request, unless it must be looked up.
+    fn origin_for(&self, thread: ChangingThread) -> Option<Origin> {
+        let mut known = self.origin.lock();
+        known.as_mut().filter(|known| known.applies_to(thread)).map(|known| known.for_request(thread))
+    }
+}
+
+impl KnownOrigin {
+    /// Reads the origin of `process` from `/proc`. Without `lines`, its job counts as a line of its own.
+    fn read(process: u32, user: u32, users: &UserNames, lines: Option<&TypedLines>) -> Option<Self> {
+        let lineage = Lineage::read(process, user)?;
+        let (mut ancestry, mut typed) = (lineage.ancestry(), None);
+        if let Some(((shell, job), now)) = lineage.shell_and_job().zip(current_tick()) {
+            let (started, group) = (job.map_or(now, |job| job.started), job.map(|job| job.group));
+            typed = lines.map(|lines| {
+                let line = lines.line_at(shell, started);
+                TypedJob { was_interactive: group.is_some_and(|group| line.is_interactive(group)), line, group }
+            });
+            ancestry.line = typed.as_ref().map_or_else(|| line_number(shell, started), |job| job.line.number);
+            ancestry.started_ms = time_of(started, now);
+            // The shell may have read further lines since it started a background job.
+            if group.is_none() || group == shell.foreground {
+                (ancestry.shell_reads, ancestry.shell_writes) = reads_and_writes(shell).unwrap_or_default();
+            }
+            // A program such as `sudo` relays single keys to a terminal of its own, whatever runs there.
+            ancestry.is_interactive = typed.as_ref().is_some_and(|job| job.was_interactive)
+                && [0, shell.terminal].contains(&lineage.process().terminal);
+            if ancestry.is_interactive && lineage.is_helper() {
+                ancestry.processes.pop();
+            }
         }
-        number
+        let origin = Origin::new(wire::Origin {
+            host: String::new(),
+            user: users.name_of(user),
+            program: lineage.program().to_owned(),
+            command: command_number(lineage.hash()),
+            works_in_bursts: typed.as_ref().map_or_else(|| lineage.is_server(), |job| job.was_interactive),
+            has_terminal: lineage.process().terminal != 0,
+            invoker: lineage.invoker().map(|invoker| users.name_of(invoker)).unwrap_or_default(),
+            ancestry: Some(ancestry),
+        });
+        Some(Self { user, runs_commands: lineage.runs_commands(), job: typed, origin })
     }
 
-    fn user_name(&self, user: u32) -> String {
-        let known = self.users.lock().get(&user).cloned();
+    fn applies_to(&self, thread: ChangingThread) -> bool {
+        let is_current =
+            |job: &TypedJob| job.group.is_some_and(|group| job.was_interactive || !job.line.is_interactive(group));
+        thread.user.is_none_or(|user| user == self.user) && self.job.as_ref().is_none_or(is_current)
+    }
+
+    fn for_request(&mut self, thread: ChangingThread) -> Origin {
+        if self.runs_commands && thread.opens {
+            let command = command_number(rand::random());
+            self.origin = Origin::new(wire::Origin { command, ..self.origin.fields().clone() });
+        }
+        self.origin.clone()
+    }
+}
+
+impl UserNames {
+    fn name_of(&self, user: u32) -> String {
+        let known = self.0.lock().get(&user).cloned();
         known.unwrap_or_else(|| {
             let name =
                 User::from_uid(Uid::from_raw(user)).ok().flatten().map_or_else(|| user.to_string(), |found| found.name);
-            self.users.lock().put(user, name.clone());
+            self.0.lock().put(user, name.clone());
             name
         })
     }
 }
 
-impl Identity {
-    /// Returns the origin of a request, if it is known. Each redirection of a shell begins a command.
-    fn origin_for(&self, thread: ChangingThread) -> Option<Origin> {
-        let mut known = self.origin.lock();
-        let known = known.as_mut().filter(|known| thread.user.is_none_or(|user| user == known.user))?;
-        if known.is_shell && thread.opens {
-            let command = rand::random::<u64>().max(1);
-            known.origin = Origin::new(wire::Origin { command, ..known.origin.fields().clone() });
-        }
-        Some(known.origin.clone())
-    }
+/// Sets the upper 16 bits, by which an undo recognizes that an older master has dropped the ancestry.
+const fn command_number(hash: u64) -> u64 {
+    hash | (u64::MAX << 48)
 }
 
 /// Returns the user ID with which `thread` accesses files. It is the last of the four.
@@ -137,13 +166,14 @@ fn file_user(thread: u32) -> Option<u32> {
     process_field(&read_process_file(thread, "status")?, "Uid:")?.split_whitespace().last()?.parse().ok()
 }
 
-/// Returns the user and the command of this process, as a mount would find them.
+/// Returns the user and the ancestry of this process, as a mount would find them.
 #[doc(hidden)]
 pub fn origin_of_this_process() -> Origin {
-    let (commands, user) = (Commands::default(), Uid::effective().as_raw());
-    let found = Process::read(std::process::id()).map(|process| process.command());
-    let (command, has_terminal) = found.map_or((0, false), |it| (commands.number_of(&it.links), it.has_terminal));
-    Origin::new(wire::Origin { user: commands.user_name(user), command, has_terminal, ..wire::Origin::default() })
+    let (users, user) = (UserNames::default(), Uid::effective().as_raw());
+    let found = KnownOrigin::read(std::process::id(), user, &users, None).map(|known| known.origin.fields().clone());
+    // The masters add the subcommand as the program.
+    let (user, program) = (users.name_of(user), String::new());
+    Origin::new(wire::Origin { user, program, works_in_bursts: false, ..found.unwrap_or_default() })
 }
 
 #[cfg(test)]
@@ -170,7 +200,7 @@ mod tests {
         input.write_all(b"exec\nechoed\n").unwrap();
         output.next().unwrap().unwrap();
         let (first, second) = (origin().await, origin().await);
-        assert!(first.program == "cat" && first == second && !first.works_in_bursts, "{first:?}");
+        assert!(first.program == "cat" && first == second, "{first:?}");
         drop(input);
         child.wait().unwrap();
         let unknown = origin().await;

@@ -209,8 +209,8 @@ impl SessionState {
         Some((entry, self.is_clean() && !self.has_overwritten))
     }
 
-    /// Releases the row buffers and the open segment after the last writer has closed. Keeps the description of the last
-    /// commit.
+    /// Releases the row buffers and the open segment after the last writer has closed. Keeps the description of the
+    /// last commit.
     pub(crate) async fn release_buffers(&mut self) {
         self.claim.release();
         self.reservation = None;

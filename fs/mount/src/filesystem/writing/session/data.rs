@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cairn_client::{ClientError, OnOutage, Precondition, RequestContext};
 use cairn_codec::Digest;
+use cairn_proto::Origin;
 
 use super::limits::PlannedSize;
 use super::losses::ChangeKind;
@@ -255,7 +256,9 @@ impl SessionState {
     fn mark_dirty(&mut self) {
         // A server that keeps writing to its log does not become the author of another command's truncation.
         let is_replacing = self.is_dirty && self.stored.is_some() && !self.has_only_appended();
-        let writer = RequestContext::origin().filter(|writer| !(is_replacing && writer.fields().works_in_bursts));
+        let is_author =
+            |writer: &Origin| !is_replacing || self.origin.as_ref().is_none_or(|own| continues(writer, own));
+        let writer = RequestContext::origin().filter(is_author);
         self.is_dirty = true;
         self.origin = writer.or(self.origin.take());
         self.last_writer = calling_thread().or(self.last_writer);
@@ -302,4 +305,11 @@ impl SessionState {
         self.contents.abandon().await;
         first
     }
+}
+
+/// Returns whether `writer` continues the work of `author`: as the same process, or as its descendant in the same line.
+fn continues(writer: &Origin, author: &Origin) -> bool {
+    let ancestries = writer.fields().ancestry.as_ref().zip(author.fields().ancestry.as_ref());
+    ancestries
+        .is_none_or(|(writer, author)| writer.line == author.line && writer.processes.starts_with(&author.processes))
 }
