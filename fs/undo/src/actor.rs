@@ -1,6 +1,6 @@
 //! Decides which changes belong to one command, from their origins.
 
-use cairn_proto::wire::Origin;
+use cairn_proto::wire::{Ancestry, Origin};
 use serde::Serialize;
 
 /// The start of the purpose of an undo's client. The number of its change follows.
@@ -26,7 +26,7 @@ impl<'a> Actor<'a> {
             0 => &origin.program,
             _ => "",
         };
-        Self { host: &origin.host, user: &origin.user, command: origin.command, program }
+        Self { host: &origin.host, user: &origin.user, command: command_of(origin), program }
     }
 
     /// Returns the author whose commands an explicit pause joins: one user of one client.
@@ -47,6 +47,21 @@ impl From<&Origin> for OriginFields {
     fn from(origin: &Origin) -> Self {
         Self { host: origin.host.clone(), user: origin.user.clone(), program: program_of(origin).to_owned() }
     }
+}
+
+/// Returns the command of `origin`. That of a program such as `find` or `xargs` includes its children.
+fn command_of(origin: &Origin) -> u64 {
+    let repeater = origin.ancestry.as_ref().and_then(|ancestry| {
+        let own = ancestry.processes.len().checked_sub(1)?;
+        let is_command = |at: &usize| *at > 0 && !is_shell(ancestry, *at) && is_shell(ancestry, at - 1);
+        (own.saturating_sub(1)..=own).find(is_command).map(|at| ancestry.processes[at])
+    });
+    repeater.map_or(origin.command, u64::from)
+}
+
+/// Returns whether the process at `position` is a shell.
+pub(crate) fn is_shell(ancestry: &Ancestry, position: usize) -> bool {
+    position < u32::BITS as usize && (ancestry.shells >> position) & 1 == 1
 }
 
 /// Returns whether all work of `origin` has one purpose. A server works in bursts, and an unknown origin may too.

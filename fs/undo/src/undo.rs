@@ -1,13 +1,17 @@
 //! Reverses one recent change, and keeps all other work.
 //!
-//! `grouping` finds the events of a command by their origins, and `search` chooses the command. `survey` and `plan`
-//! reverse exactly those events. This module upholds the rule: an undo succeeds only if everything that the chosen
-//! command did in the place is reversed, and nothing else.
+//! `search` reads the events, `lanes` and `grouping` form changes of them, and `choice` selects one. `survey` and
+//! `plan` reverse exactly its events. This module upholds the rule: an undo succeeds only if everything that the chosen
+//! change did in the place is reversed, and nothing else.
 
+mod choice;
+pub(crate) mod elsewhere;
 mod events;
 mod grouping;
+mod lanes;
 mod moved_parents;
 pub(crate) mod outcome;
+mod own_files;
 mod plan;
 pub(crate) mod report;
 pub(crate) mod search;
@@ -24,6 +28,8 @@ use cairn_proto::records::{Key, prefix_pattern};
 use cairn_proto::security::Right;
 use cairn_report::{Failure, Reporter, plural};
 
+use self::choice::Doubt;
+use self::elsewhere::Elsewhere;
 use self::events::Events;
 use self::grouping::Change;
 use self::outcome::{Outcome, Remainder};
@@ -82,14 +88,14 @@ impl RecentChanges {
     /// Lists the changes that can be chosen, newest first.
     pub fn list(&self) -> Vec<ListedChange<'_>> {
         let changes = self.search.changes(&self.events);
-        self.search.listed(&changes, &self.events, None).into_iter().map(ListedChange::new).collect()
+        self.search.listed(&changes, &self.events, None).iter().map(ListedChange::new).collect()
     }
 
     /// Returns the number of the newest listed change whose origin has `command`.
     pub fn number_of(&self, command: u64) -> Option<u64> {
         let changes = self.search.changes(&self.events);
         let mut listed = self.search.listed(&changes, &self.events, None).into_iter();
-        listed.find(|change| change.first().origin.command == command).map(Change::number)
+        listed.find(|change| change.first().origin.command == command).as_ref().map(Change::number)
     }
 
     /// Returns the number that the undo gets as a change.
@@ -108,11 +114,14 @@ impl RecentChanges {
         let choice = search.choose(&changes, &self.events)?;
         Some(Chosen {
             recent: self,
-            change: choice.change.clone(),
-            is_ambiguous: choice.is_ambiguous,
-            listed: search.listed(&changes, &self.events, Some(choice.change)).into_iter().cloned().collect(),
-            parts: search.parts(&changes, choice.change).into_iter().cloned().collect(),
-            neighbor: Search::neighbor(&changes, choice.change).map(Change::number),
+            doubt: choice.doubt,
+            alternatives: choice.alternatives.iter().map(Change::number).collect(),
+            listed: search.listed(&changes, &self.events, Some(&choice)),
+            parts: search.parts(&changes, &choice.change).into_iter().cloned().collect(),
+            neighbor: Search::neighbor(&changes, &choice.change).map(Change::number),
+            older: search.older(&changes, &self.events, &choice.change).cloned(),
+            elsewhere: Elsewhere::default(),
+            change: choice.change,
         })
     }
 }
@@ -131,14 +140,31 @@ async fn may_be_file(client: &Client, name: &str) -> Result<bool, Failure> {
 pub struct Chosen<'a> {
     recent: &'a RecentChanges,
     change: Change<'a>,
-    is_ambiguous: bool,
+    doubt: Option<Doubt>,
+    /// The numbers of the other changes that the user may mean.
+    alternatives: Vec<u64>,
     listed: Vec<Change<'a>>,
     /// The other changes that may belong to its command.
     parts: Vec<Change<'a>>,
     neighbor: Option<u64>,
+    older: Option<Change<'a>>,
+    elsewhere: Elsewhere,
 }
 
 impl<'a> Chosen<'a> {
+    /// Examines the keys that begin with `scope` and are outside the place. If the user has not named the place, a
+    /// later change there makes it unclear whether data may be replaced here.
+    pub async fn look_around(&mut self, client: &Client, scope: &str, is_named: bool) -> Result<(), Failure> {
+        let RecentChanges { search, events, now, .. } = self.recent;
+        if events.prefix == scope || self.change.is_undo() {
+            return Ok(());
+        }
+        let checks_later = !is_named && search.number.is_none() && !search.includes_all && !self.change.only_deletes();
+        self.elsewhere = Elsewhere::read(client, (search, events), &self.change, (scope, *now), checks_later).await?;
+        self.doubt = self.doubt.or(self.elsewhere.may_have_later.then_some(Doubt::Elsewhere));
+        Ok(())
+    }
+
     /// Plans the reversal. With `overwrites`, it also replaces later work.
     ///
     /// `writer` is a second client with the [`RecentChanges::writer_purpose`]. Its session holds the former state.
@@ -183,8 +209,19 @@ pub struct Preview<'a> {
 
 impl Preview<'_> {
     pub fn report(&self) -> Report<'_> {
-        let Chosen { recent, change, is_ambiguous, listed, .. } = self.chosen;
-        Report { ambiguous: *is_ambiguous, ..Report::new(listed, change, &self.plan, &recent.events) }
+        let Chosen { recent, change, doubt, alternatives, listed, older, elsewhere, .. } = self.chosen;
+        Report {
+            ambiguous: doubt.is_some(),
+            alternatives: alternatives.clone(),
+            older: older.as_ref().map(ListedChange::new),
+            elsewhere: elsewhere.rest.clone(),
+            ..Report::new(listed, change, &self.plan, &recent.events)
+        }
+    }
+
+    /// Returns the reason why the choice is unclear, if it is.
+    pub fn doubt(&self) -> Option<&'static str> {
+        self.chosen.doubt.map(Doubt::text)
     }
 
     /// Returns the keys that the steps change.
@@ -208,19 +245,23 @@ impl Preview<'_> {
 
     /// Returns whether [`Self::check`] fails because the user must name a change.
     pub const fn needs_number(&self, consent: Consent) -> bool {
-        self.chosen.is_ambiguous && !(consent.confirms_preview && self.has_work())
+        self.chosen.doubt.is_some() && !(consent.confirms_preview && self.has_work())
     }
 
     /// Fails if the choice is unclear, if a step is forbidden, or if the history would not keep the contents that the
     /// steps remove.
     pub async fn check(&self, consent: Consent) -> Result<CheckedUndo<'_>, Failure> {
-        if self.needs_number(consent) {
+        if let Some(doubt) = self.chosen.doubt.filter(|_| self.needs_number(consent)) {
             let former = self.chosen.recent.events.renaming().and_then(|renaming| renaming.moved_from.as_ref());
             let former = former.map(|key| self.reporter.name(key.as_str()));
             let hint = former.map(|key| format!("; the changes before the rename are under the former key {key}"));
+            let next_step = match doubt {
+                Doubt::Elsewhere => "name the path of the accident, or . for this directory",
+                _ => "choose a change with --change NUMBER",
+            };
             return Err(Failure::usage(format!(
-                "it is unclear which of the destructive changes here is your last one; nothing was changed; choose \
-                 one with --change NUMBER{}",
+                "{}; nothing was changed; {next_step}{}",
+                doubt.text(),
                 hint.unwrap_or_default()
             )));
         }

@@ -6,15 +6,19 @@ use cairn_proto::records::{Key, common_directory};
 use cairn_report::precise_time;
 use serde::Serialize;
 
+use super::elsewhere::OtherKeys;
 use super::events::{Events, destroys, is_thinned};
 use super::grouping::Change;
 use super::plan::Plan;
 use super::survey::number;
 use crate::action::Action;
-use crate::actor::OriginFields;
+use crate::actor::{OriginFields, program_of};
 use crate::key_streams::is_marker;
 use crate::point::exact_point;
 use crate::settings::SettingCounts;
+
+/// Maximum number of programs that are named for a change.
+const PROGRAMS_LIMIT: usize = 4;
 
 /// The output of `undo --json`.
 #[derive(Debug, Serialize)]
@@ -24,7 +28,13 @@ pub struct Report<'a> {
     pub change: u64,
     /// True if another change may be the caller's last one.
     pub ambiguous: bool,
+    /// The numbers of the other changes that the caller may mean.
+    pub alternatives: Vec<u64>,
     pub changes: Vec<ListedChange<'a>>,
+    /// The caller's destructive change before the chosen one.
+    pub older: Option<ListedChange<'a>>,
+    /// The keys that the chosen change has affected outside the place. They stay as they are.
+    pub elsewhere: Option<OtherKeys>,
     pub actions: Vec<ListedAction<'a>>,
     pub conflicts: Vec<ListedConflict<'a>>,
     /// The keys that were written during the change, but do not count as a part of it.
@@ -42,10 +52,14 @@ pub struct ListedChange<'a> {
     /// The value for `--at` that selects the state just before the change.
     pub before: String,
     pub started_at: String,
+    #[serde(skip)]
+    pub started_at_ms: u64,
     /// The host and the first word of the purpose of the client that sent the change, such as `mount`.
     pub host: &'a str,
     pub program: &'a str,
     pub origin: OriginFields,
+    /// The first programs that took part, each once.
+    pub programs: Vec<&'a str>,
     /// The only affected key, or the deepest directory that contains all.
     pub path: &'a str,
     pub counts: BTreeMap<&'static str, u64>,
@@ -90,7 +104,11 @@ impl<'a> ListedChange<'a> {
             *counts.entry(kind).or_default() += 1;
             path = Some(path.filter(|path| *path != key).map_or(key, |path| common_directory(path, key)));
         }
+        let mut seen = HashSet::new();
+        let programs = change.events.iter().map(|&event| program_of(&event.origin)).filter(|name| seen.insert(*name));
         Self {
+            programs: programs.take(PROGRAMS_LIMIT).collect(),
+            started_at_ms: first.at_ms,
             change: change.number(),
             before: exact_point(first.index - 1),
             started_at: precise_time(first.at_ms),
@@ -124,6 +142,9 @@ impl<'a> Report<'a> {
             preview: true,
             change: chosen.number(),
             ambiguous: false,
+            alternatives: Vec::new(),
+            older: None,
+            elsewhere: None,
             changes: listed.iter().map(ListedChange::new).collect(),
             actions: plan.actions.iter().map(action).collect(),
             conflicts: plan

@@ -7,8 +7,9 @@ use cairn_proto::records::Key;
 use cairn_proto::wire::{ListKeyChangesRequest, Origin};
 use cairn_report::{Failure, Reporter};
 
-use super::events::{Events, actor_of};
-use super::grouping::{Change, group};
+use super::events::Events;
+use super::grouping::{Change, Work, group, split_number};
+use super::lanes::{ACTION_PAUSE_MS, Lane, STALL_MS, Vantage, ancestry_of, is_own, lacks_line, share_session};
 use crate::actor::{COMMAND_PAUSE_MS, is_one_command};
 use crate::journals::{database_of, database_versions};
 
@@ -18,9 +19,6 @@ const EVENTS_LIMIT: usize = 2_000_000;
 const LISTED_EVENTS_LIMIT: usize = 500_000;
 /// Number of pages that are read before the first attempt to find the change. Each further attempt doubles it.
 const FIRST_PAGES: usize = 8;
-const ROOT: &str = "root";
-/// The first word of the purpose of an S3 gateway's client.
-const GATEWAY: &str = "s3";
 
 /// The options that select a change.
 #[derive(Debug, Clone, Default)]
@@ -38,33 +36,35 @@ pub struct Search {
     pub host: String,
     /// The user name of the caller, and then that of the user who ran `sudo`.
     pub users: Vec<String>,
-}
-
-/// The change to undo.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Choice<'a, 'b> {
-    pub(super) change: &'a Change<'b>,
-    /// True if another change may be the caller's last one. The user must then confirm it.
-    pub(super) is_ambiguous: bool,
-    /// False if the caller has no change in the events that were read.
-    is_own: bool,
-}
-
-/// The evidence that the caller ran a command by hand, weakest first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Evidence {
-    /// A daemon may have done the work.
-    Burst,
-    /// The caller is root only through `sudo`, so the command may be a job of the system.
-    OtherUser,
-    Command,
-    Terminal,
+    /// The origin of the calling process. It is empty for the console.
+    pub caller: Origin,
+    /// Whether the command was typed at a prompt.
+    pub is_typed: bool,
 }
 
 impl Search {
     /// Returns all changes, the one that ended last first. The start of the oldest may not have been read.
     pub(super) fn changes<'a>(&self, events: &'a Events) -> Vec<Change<'a>> {
-        group(events, self.pause_ms, self.includes_all)
+        let vantage = match self.number.map(split_number) {
+            None => Vantage::of_caller(self.caller.ancestry.as_ref(), &events.all),
+            Some((depth, start)) => {
+                let first = events.all.iter().find(|event| (event.index, u64::from(event.part)) == start);
+                first.and_then(ancestry_of).map(|ancestry| Vantage::above(ancestry, depth)).unwrap_or_default()
+            }
+        };
+        group(events, &vantage, self.pause_ms, self.includes_all)
+    }
+
+    /// Returns whether the events since the start of the typed line of `change` were read. A line may pause for any
+    /// time.
+    pub(super) fn has_start(&self, events: &Events, change: &Change<'_>) -> bool {
+        let ends = events.reached_ms.zip(self.line_start_ms(change));
+        ends.is_none_or(|(reached_ms, started_ms)| reached_ms + COMMAND_PAUSE_MS <= started_ms)
+    }
+
+    fn line_start_ms(&self, change: &Change<'_>) -> Option<u64> {
+        let is_whole = matches!(change.lane, Lane::Line(_)) && !change.first().origin.works_in_bursts;
+        ancestry_of(change.first()).filter(|_| is_whole && self.pause_ms.is_none()).map(|ancestry| ancestry.started_ms)
     }
 
     /// Returns whether the start of `change` was read. Later changes can have earlier times, if the date has stepped
@@ -77,137 +77,102 @@ impl Search {
     /// Returns whether the history may have dropped the start of `change`.
     pub(super) fn may_be_cut(&self, events: &Events, change: &Change<'_>) -> bool {
         let pause_ms = self.pause_ms.unwrap_or(COMMAND_PAUSE_MS);
-        events.dropped_ms.is_some_and(|dropped_ms| dropped_ms.abs_diff(change.first().at_ms) < pause_ms)
+        events.dropped_ms.is_some_and(|dropped_ms| {
+            dropped_ms.abs_diff(change.first().at_ms) < pause_ms
+                || self.line_start_ms(change).is_some_and(|started_ms| started_ms <= dropped_ms)
+        })
     }
 
-    /// Returns the change with the number, or else the caller's last destructive one. That is never an undo, so that a
-    /// repeated command resumes.
-    pub(super) fn choose<'a, 'b>(&self, changes: &'a [Change<'b>], events: &Events) -> Option<Choice<'a, 'b>> {
-        if let Some(number) = self.number {
-            let change = changes.iter().find(|change| change.number() == number)?;
-            return Some(Choice { change, is_ambiguous: false, is_own: true });
-        }
-        let candidates = changes.iter().filter(|change| change.is_destructive() && !change.is_undo());
-        let own = candidates.clone().filter(|change| {
-            let origin = &change.first().origin;
-            self.includes_all || (origin.host == self.host && self.users.contains(&origin.user))
-        });
-        let Some(change) = own.max_by_key(|change| change.destroyed_at) else {
-            let is_ambiguous =
-                candidates.clone().count() > 1 || events.reached_ms.is_some() || events.renaming().is_some();
-            return Some(Choice { change: candidates.clone().next()?, is_ambiguous, is_own: false });
-        };
-        // A server or an editor is older than its last change, and does not hide the commands that ran meanwhile.
-        let (actor, origin) = (actor_of(change.first()), &change.first().origin);
-        let starts = changes.iter().map(Change::first).filter(|first| origin.command != 0 && actor_of(first) == actor);
-        let begun_at = starts.map(|first| first.index).min().unwrap_or(change.first().index);
-        let is_hidden = change.only_writes_hidden(&events.prefix);
-        let is_rival = |other: &Change<'_>| {
-            let first = other.first();
-            let is_later = first.index > begun_at || other.destroyed_at > change.destroyed_at;
-            let is_likelier = (self.users.contains(&first.origin.user)
-                && self.evidence(&first.origin) > self.evidence(origin))
-                || (is_hidden && self.may_be_own(first) && !other.only_writes_hidden(&events.prefix));
-            actor_of(first) != actor && (is_likelier || (is_later && self.may_be_own(first)))
-        };
-        let is_replaced = events.renaming().is_some_and(|renaming| renaming.index > change.last().index);
-        let is_ambiguous = !self.includes_all && (is_replaced || candidates.clone().any(is_rival));
-        Some(Choice { change, is_ambiguous, is_own: true })
-    }
-
-    /// Returns whether the caller may be behind `event`: on any host, through `sudo` or `su`, through S3, whose users
-    /// have other names, or as an unknown user. The masters' own changes have no client.
-    fn may_be_own(&self, event: &ChangedKey) -> bool {
-        let origin = &event.origin;
-        let is_switched = origin.user == ROOT || self.users.contains(&origin.invoker);
-        self.users.contains(&origin.user)
-            || event.client == GATEWAY
-            || (origin.user.is_empty() && !event.client.is_empty())
-            || (origin.host == self.host && is_switched && is_one_command(origin))
-    }
-
-    fn evidence(&self, origin: &Origin) -> Evidence {
-        let is_login = self.users.last() == Some(&origin.user);
-        if origin.has_terminal {
-            Evidence::Terminal
-        } else if !is_one_command(origin) {
-            Evidence::Burst
-        } else if is_login {
-            Evidence::Command
-        } else {
-            Evidence::OtherUser
-        }
-    }
-
-    /// Selects the changes to show, newest first. They include `chosen`.
-    pub(super) fn listed<'a, 'b>(
-        &self,
-        changes: &'a [Change<'b>],
-        events: &Events,
-        chosen: Option<&Change<'_>>,
-    ) -> Vec<&'a Change<'b>> {
-        let mut others = self.limit.saturating_sub(chosen.iter().len());
-        let is_listed = |change: &&Change<'_>| {
-            let is_other = chosen.is_none_or(|chosen| chosen.number() != change.number());
-            let is_offered = self.includes_all || change.is_destructive() || change.is_undo();
-            let is_shown = !is_other || (others > 0 && is_offered && self.is_complete(events, change));
-            others -= usize::from(is_other && is_shown);
-            is_shown
-        };
-        changes.iter().filter(is_listed).take(self.limit).collect()
-    }
-
-    /// Returns the other changes that may belong to the command of `chosen`, newest first. An undo is not complete
+    /// Returns the other changes that may belong to the accident of `chosen`, newest first. An undo is not complete
     /// while one of them remains.
     pub(super) fn parts<'a, 'b>(&self, changes: &'a [Change<'b>], chosen: &Change<'_>) -> Vec<&'a Change<'b>> {
-        let (first, last) = (chosen.first(), chosen.last());
-        let pause_ms = self.pause_ms.unwrap_or(COMMAND_PAUSE_MS);
-        let is_whole = self.pause_ms.is_none() && is_one_command(&first.origin);
+        let (origin, pause_ms) = (&chosen.first().origin, self.pause_ms.unwrap_or(COMMAND_PAUSE_MS));
+        let is_whole = self.pause_ms.is_none() && is_one_command(origin) && !is_own(chosen.lane);
         let is_part = |other: &&Change<'_>| {
-            let start = other.first();
-            let is_near = start.at_ms < last.at_ms.saturating_add(pause_ms)
-                && first.at_ms < other.last().at_ms.saturating_add(pause_ms);
-            if actor_of(start) == actor_of(first) {
-                return is_whole || (is_near && first.origin.command != 0);
+            let (start, gap_ms) = (&other.first().origin, gap_ms(chosen, other));
+            let is_near = gap_ms < pause_ms;
+            let may_continue = is_near && (other.is_destructive() || gap_ms < STALL_MS);
+            let has_lost_origin = is_whole && is_near && start.user.is_empty() && other.is_destructive();
+            match chosen.lane {
+                // The user has selected only the last actions of this change.
+                _ if other.events.iter().any(|event| std::ptr::eq(*event, chosen.first())) => false,
+                Lane::Actor(_) if other.lane == chosen.lane => is_whole || (is_near && origin.command != 0),
+                // Only a certain boundary divides the main work of a line.
+                Lane::Line(_) if other.lane == chosen.lane => other.work != chosen.work && is_whole,
+                // These are separate commands of one server.
+                Lane::Job { program, .. } if other.lane == chosen.lane && !program.is_empty() => {
+                    may_continue && (self.number.is_none() || start.command == origin.command)
+                }
+                _ if other.lane == chosen.lane => is_whole || may_continue,
+                _ if other.is_undo() || start.host != origin.host => false,
+                _ if has_lost_origin => true,
+                Lane::Actor(_) => {
+                    // `sudo` gives a part of a command another user.
+                    let is_same_line = lacks_line(origin) && lacks_line(start) && start.user == origin.user;
+                    is_whole
+                        && (start.command == origin.command
+                            || (is_same_line && other.is_destructive() && gap_ms < ACTION_PAUSE_MS))
+                }
+                // The program that started both may be `make`, and not a server.
+                Lane::Job { .. } => {
+                    self.number.is_none()
+                        && may_continue
+                        && start.user == origin.user
+                        && share_session(ancestry_of(chosen.first()), ancestry_of(other.first()))
+                }
+                Lane::Line(_) | Lane::Step { .. } => false,
             }
-            // `sudo` gives a part of a command another user.
-            let is_same_command = start.origin.command == first.origin.command;
-            let has_lost_origin = is_near && start.origin.user.is_empty() && other.is_destructive();
-            is_whole
-                && !other.is_undo()
-                && start.origin.host == first.origin.host
-                && (is_same_command || has_lost_origin)
         };
-        changes.iter().filter(|other| !chosen.is_undo() && other.number() != chosen.number()).filter(is_part).collect()
+        let others =
+            changes.iter().filter(|other| other.work != Work::RecordOfUse && other.number() != chosen.number());
+        others.filter(|_| !chosen.is_undo()).filter(is_part).collect()
     }
 
     /// Returns the nearest other change of the same program that a pause has separated from `chosen`.
     pub(super) fn neighbor<'a, 'b>(changes: &'a [Change<'b>], chosen: &Change<'_>) -> Option<&'a Change<'b>> {
-        let (first, last) = (chosen.first(), chosen.last());
-        let gap_ms =
-            |other: &Change<'_>| other.last().at_ms.abs_diff(first.at_ms).min(other.first().at_ms.abs_diff(last.at_ms));
         let parts = changes.iter().filter(|other| {
-            let may_belong =
-                is_one_command(&first.origin) || (other.is_destructive() && gap_ms(other) < COMMAND_PAUSE_MS);
-            other.number() != chosen.number() && actor_of(other.first()) == actor_of(first) && may_belong
+            let is_close = other.is_destructive() && gap_ms(chosen, other) < COMMAND_PAUSE_MS;
+            let may_belong = is_close || (is_one_command(&chosen.first().origin) && !is_own(chosen.lane));
+            other.number() != chosen.number()
+                && other.lane == chosen.lane
+                && other.work != Work::RecordOfUse
+                && may_belong
         });
-        parts.min_by_key(|other| gap_ms(other))
+        parts.min_by_key(|other| gap_ms(chosen, other))
+    }
+
+    /// Returns the caller's destructive change before `chosen`.
+    pub(super) fn older<'a, 'b>(
+        &self,
+        changes: &'a [Change<'b>],
+        events: &Events,
+        chosen: &Change<'_>,
+    ) -> Option<&'a Change<'b>> {
+        let older = changes.iter().filter(|other| {
+            other.first().index < chosen.first().index
+                && self.is_own(other.first())
+                && self.is_candidate(other, events)
+                && self.is_complete(events, other)
+        });
+        older.max_by_key(|other| other.first().index)
     }
 
     /// Returns whether `events` suffice. With `is_full`, no more can be read.
     pub(super) fn is_satisfied(&self, events: &Events, is_full: bool) -> bool {
-        let changes = self.changes(events);
+        let (changes, is_long) = (self.changes(events), events.all.len() >= LISTED_EVENTS_LIMIT);
         if self.only_lists {
-            return events.all.len() >= LISTED_EVENTS_LIMIT || self.listed(&changes, events, None).len() >= self.limit;
+            return is_long || self.listed(&changes, events, None).len() >= self.limit;
         }
-        let Some(Choice { change, is_ambiguous, is_own }) = self.choose(&changes, events) else { return false };
+        let Some(choice) = self.choose(&changes, events) else { return false };
+        let change = &choice.change;
         let has_parts = self.parts(&changes, change).into_iter().all(|part| self.is_complete(events, part));
         // The bursts of a server can fill the list, and hide the command before them.
-        let is_plain = is_one_command(&change.first().origin) && !change.only_writes_hidden(&events.prefix);
-        let is_settled = self.number.is_some() || self.includes_all || is_ambiguous || is_plain;
-        let is_list_done = events.all.len() >= LISTED_EVENTS_LIMIT
-            || (is_settled && self.listed(&changes, events, Some(change)).len() >= self.limit);
-        self.is_complete(events, change) && (is_full || (is_own && has_parts && is_list_done))
+        let is_plain = (is_one_command(&change.first().origin) || self.is_near(change.first()))
+            && !change.only_writes_hidden(&events.prefix);
+        let is_settled = self.number.is_some() || self.includes_all || choice.doubt.is_some() || is_plain;
+        let is_list_done = is_settled && self.listed(&changes, events, Some(&choice)).len() >= self.limit;
+        let is_done = is_long || (is_list_done && self.has_start(events, change));
+        self.is_complete(events, change) && (is_full || (choice.is_own && has_parts && is_done))
     }
 
     /// Reads the events of the key `name` and of the keys that begin with `prefix`, up to log index `through_index`.
@@ -270,4 +235,10 @@ impl Search {
             }
         }
     }
+}
+
+/// Returns the time between two changes, or 0 if they overlap.
+fn gap_ms(one: &Change<'_>, other: &Change<'_>) -> u64 {
+    let after = |earlier: &Change<'_>, later: &Change<'_>| later.first().at_ms.saturating_sub(earlier.last().at_ms);
+    after(one, other).max(after(other, one))
 }

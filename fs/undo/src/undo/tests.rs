@@ -4,9 +4,10 @@ use std::collections::HashMap;
 
 use cairn_client::{BlobId, ChangedKey};
 use cairn_proto::records::{Attributes, Key, KeyEntry, StampedEntry};
-use cairn_proto::wire::{Origin, ThinnedChange};
+use cairn_proto::wire::{Ancestry, Origin, ThinnedChange};
 
 use super::events::Events;
+use super::grouping::Change;
 use super::plan::Plan;
 use super::search::Search;
 use super::survey::{Contents, KeyStates, Moment, Survey};
@@ -14,7 +15,8 @@ use super::survey::{Contents, KeyStates, Moment, Survey};
 /// Returns the events of steps that are 10 ms apart. A number is a pause. A file that is not `new` is old.
 ///
 /// `as USER N` sets the origin of the following steps: the command N, a server if N is 9, or none if it is 0.
-/// `tty`, `remote`, `s3` or `su`, by which `ann` became that user, may follow.
+/// `tty`, `remote`, `s3` or `su`, by which `ann` became that user, may follow. `in LINE READS PROCESS...` sets an
+/// origin like that of [`process`].
 fn events(script: &str) -> Events {
     let key = |name: &str| Key::try_from(name).unwrap();
     let entry = |file, serial| {
@@ -34,6 +36,10 @@ fn events(script: &str) -> Events {
             let host = if words.contains(&"remote") { "other" } else { "" }.to_owned();
             origin = Origin { host, user, command, works_in_bursts: command == 9, has_terminal, ..Origin::default() };
             origin.invoker = if words.contains(&"su") { "ann" } else { "" }.to_owned();
+            continue;
+        }
+        if words[0] == "in" {
+            origin = Origin { user: origin.user, ..process(&words[1..].join(" ")) };
             continue;
         }
         let old = files.remove(name).unwrap_or_else(|| entry(index, 0));
@@ -79,12 +85,136 @@ fn assert_chosen(script: &str, expected: &str) {
 #[track_caller]
 fn assert_chosen_by(users: &[&str], script: &str, expected: &str) {
     let users = users.iter().map(ToString::to_string).collect();
-    let (events, search) = (events(script), Search { users, ..Search::default() });
+    assert_found(&Search { users, ..Search::default() }, script, expected);
+}
+
+/// Like [`assert_chosen`], for the caller [`process`].
+#[track_caller]
+fn assert_chosen_in(caller: &str, script: &str, expected: &str) {
+    let (users, caller) = (vec!["ann".to_owned()], process(caller));
+    let is_typed = caller.ancestry.as_ref().is_some_and(|own| own.line != 0 && own.processes.len() == 2);
+    assert_found(&Search { users, caller, is_typed, ..Search::default() }, &format!("as ann 1; {script}"), expected);
+}
+
+/// Parses `LINE READS PROCESS...`. Line 0 is not typed. The names of shells end with `sh` or with `sh` and a number,
+/// and a `!` after the last name marks an interactive program.
+fn process(text: &str) -> Origin {
+    let words: Vec<&str> = text.trim_end_matches('!').split(' ').collect();
+    let (line, reads, names) = (words[0].parse().unwrap(), words[1].parse().unwrap(), &words[2..]);
+    let hash = |name: &&str| name.bytes().fold(1_u32, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into()));
+    let program = |name: &str| name.trim_end_matches(|last: char| last.is_ascii_digit()).to_owned();
+    let ancestry = Ancestry {
+        processes: names.iter().map(hash).collect(),
+        shells: names.iter().rev().fold(0, |bits, name| (bits << 1) | u32::from(program(name).ends_with("sh"))),
+        line,
+        started_ms: line * 1000,
+        shell_reads: reads,
+        shell_writes: reads,
+        is_interactive: text.ends_with('!'),
+    };
+    let own = names.last().unwrap();
+    Origin {
+        program: program(own),
+        command: hash(own).into(),
+        works_in_bursts: ancestry.is_interactive,
+        has_terminal: line != 0,
+        ancestry: Some(ancestry),
+        ..Origin::default()
+    }
+}
+
+#[track_caller]
+fn assert_found(search: &Search, script: &str, expected: &str) {
+    let events = events(script);
     let changes = search.changes(&events);
     let choice = search.choose(&changes, &events);
     let mut keys: Vec<_> = choice.iter().flat_map(|it| &it.change.events).map(|event| event.key.as_str()).collect();
-    keys.extend(choice.filter(|choice| choice.is_ambiguous).map(|_| "?"));
+    keys.extend(choice.iter().filter(|choice| choice.doubt.is_some()).map(|_| "?"));
     assert_eq!(keys.join(" "), expected, "{script}");
+}
+
+/// An undo that is typed after all other lines.
+const TYPED: &str = "99 999 bash cairn";
+
+#[test]
+fn typed_line_is_one_change() {
+    let edit = "in 1 10 bash sed; write notes";
+    assert_chosen_in(TYPED, &format!("{edit}; in 2 30 bash mv; write a; 500000; in 2 32 bash rm; rm b"), "a b");
+    assert_chosen_in(TYPED, &format!("{edit}; in 2 30 bash sh mv; write a; 5000; in 2 30 bash sh rm; rm b"), "a b");
+    assert_chosen_in(TYPED, "in 1 10 bash rsync; write a; 9000; write b", "a b");
+    assert_chosen_in(TYPED, "in 1 10 bash rm; rm a; in 2 10 bash mv; write b", "a b");
+    assert_chosen_in(TYPED, "in 1 10 bash rm; rm a; as root 1; in 2 30 bash sudo rm; rm b", "b");
+}
+
+#[test]
+fn readings_that_differ_in_what_they_replace_need_a_choice() {
+    for (first, expected) in [("rm a", "a b"), ("write a", "b ?"), ("new a", "b ?"), ("new b", "b ?")] {
+        assert_chosen_in(TYPED, &format!("in 1 10 bash one; {first}; in 1 30 bash two; rm b"), expected);
+        assert_chosen_in(
+            TYPED,
+            &format!("in 1 10 bash make one; {first}; 2000; in 1 10 bash make two; rm b"),
+            expected,
+        );
+    }
+    assert_chosen_in(TYPED, "in 1 10 zsh server; new a; 9000; rm b", "b ?");
+    assert_chosen_in(TYPED, "in 1 10 bash sed; write a; in 2 10 zsh rm; rm b", "b ?");
+    assert_chosen_in(TYPED, "in 1 10 bash sed; write a; in 0 0 sh job; write b", "a ?");
+    assert_chosen_in(TYPED, "in 1 10 bash rm; rm a; in 0 0 sh job; write b", "a");
+}
+
+#[test]
+fn line_that_only_added_data_is_passed_only_to_bring_files_back() {
+    assert_chosen_in(TYPED, "in 1 10 bash rm; rm a; in 2 30 bash tar; new b", "a");
+    assert_chosen_in(TYPED, "in 1 10 bash sed; write a; in 2 30 bash tar; new b", "b ?");
+    assert_chosen_in(TYPED, "in 2 30 bash cat; append b", "b ?");
+    assert_chosen_in("0 0 sh cairn", "in 0 0 sh sed; write a; in 0 0 sh tar; new b", "b ?");
+}
+
+#[test]
+fn own_hidden_files_are_never_the_default() {
+    let edit = "in 1 10 bash sed; write a";
+    assert_chosen_in(
+        TYPED,
+        &format!("{edit}; in 1 10 bash; write .bash_history; in 2 30 bash less; write .lesshst"),
+        "a",
+    );
+    assert_chosen_in(TYPED, &format!("{edit}; in 2 30 bash git; write p/.git/index"), "a");
+    assert_chosen_in(TYPED, &format!("{edit}; in 2 30 bash tool; write .state"), ".state ?");
+    assert_chosen_in(TYPED, &format!("{edit}; in 2 30 bash; write .bashrc"), ".bashrc");
+}
+
+#[test]
+fn pause_separates_the_actions_of_an_editor() {
+    assert_chosen_in(TYPED, "in 1 10 bash vim!; write a; 2000; rm b; rm c; 2000; rm .a.swp", "b c");
+}
+
+#[test]
+fn undo_in_a_job_reverses_its_last_step_and_the_number_selects_that_for_anyone() {
+    let steps = "in 1 10 bash agent sh1 sed; write a; in 1 10 bash agent sh2 mv; write b; 9000; \
+        in 1 10 bash agent sh2 rm; rm c";
+    let caller = "1 10 bash agent sh3 cairn";
+    assert_chosen_in(caller, steps, "b c");
+    assert_chosen_in(
+        caller,
+        &format!("{steps}; in 1 10 bash agent sh3 rm1; rm d; in 1 10 bash agent sh3 rm2; rm e"),
+        "e",
+    );
+    let (events, search) = (events(steps), Search { caller: process(caller), ..Search::default() });
+    let numbers: Vec<u64> = search.changes(&events).iter().map(Change::number).collect();
+    for (number, expected) in [(numbers[0], "b c"), (numbers[1], "a"), (events.all[0].index, "a b c")] {
+        assert_found(&Search { number: Some(number), ..Search::default() }, steps, expected);
+    }
+}
+
+#[test]
+fn quick_commands_without_an_ancestry_may_be_one_line() {
+    for (script, parts) in
+        [("as ann 1 tty; rm a; as ann 2 tty; rm b", 1), ("as ann 1 tty; rm a; 2000; as ann 2 tty; rm b", 0)]
+    {
+        let (events, search) = (events(script), Search::default());
+        let changes = search.changes(&events);
+        assert_eq!(search.parts(&changes, &changes[0]).len(), parts, "{script}");
+    }
 }
 
 #[test]
@@ -119,7 +249,7 @@ fn write_in_a_hidden_directory_does_not_hide_a_command() {
     );
     assert_chosen("as bob 1; rm a; as ann 2; write .git/index", ".git/index");
     assert_chosen("as ann 1; rm a; as ann 2; rm .git/index", ".git/index");
-    assert_chosen("as ann 1; rm a; as ann 2; write .profile", ".profile");
+    assert_chosen("as ann 1; rm a; as ann 2; write .profile", ".profile ?");
 }
 
 #[test]

@@ -81,9 +81,10 @@ for project, accident in zip(projects, accidents):
     with project.live() as advance:
         write(f"{project.root}/notes.txt", b"wanted")
         expected |= files(f"{project.root}/notes.txt")
-        shell(f"cd {project.root}; {accident}; echo later > later"), advance()
-        undo(project.root), advance()
-        assert "already undone" in undo(project.root)
+        shell(f"cd {project.root}; {accident}"), advance()
+        number = re.search(r"to resume: .*--change (\d+)", undo(project.root))[1]
+        shell(f"echo later > {project.root}/later"), advance()
+        assert "already undone" in undo(project.root, "--change", number)
     assert shell(f"cat {project.root}/later; rm {project.root}/later") == b"later\n"
     project.check(expected, project.rows)
 "#);
@@ -166,7 +167,7 @@ for root, cure in [("b", ["undo"]), ("c", ["undelete", "-r"])]:
 fn undo_keeps_later_work_resumes_and_can_be_undone() {
     run(r#"
 change("mkdir -m 700 d d/sub d2; echo old | tee d/a d/b d/c d/sub/e d2/f")
-os.chdir("d/sub"), shell(f"rm -r {tree}/d {tree}/d2/f; mkdir {tree}/d; echo new > {tree}/d/a")
+os.chdir("d/sub"), shell(f"rm -r {tree}/d {tree}/d2/f"), shell(f"mkdir {tree}/d; echo new > {tree}/d/a")
 preview = subprocess.run([cairn, "undo", ".."], env={}, capture_output=True, text=True)
 assert preview.returncode == 2 and "d/a (conflict" in preview.stdout and "d2" not in preview.stdout, preview
 os.chdir("/")
@@ -208,9 +209,12 @@ fn undo_moves_files_back_with_their_later_contents() {
     run(r#"
 change("mkdir thesis project a b s x; for f in thesis/1 a/f b/f s/1 s/2 x/1 x/2; do echo $f > $f; done")
 for place in ["project", "thesis"]:
-    change(f"mv thesis project/; echo more >> project/thesis/1; touch project/thesis/{place}")
-    undo(place), until(lambda: os.path.exists(f"thesis/{place}") and not os.path.exists("project/thesis"))
-    assert "already undone" in undo(place)
+    change("mv thesis project/")
+    number = re.search(r"--change (\d+)", run("undo", place, code=2))[1]
+    change(f"echo more >> project/thesis/1; touch project/thesis/{place}")
+    undo(place, "--change", number)
+    until(lambda: os.path.exists(f"thesis/{place}") and not os.path.exists("project/thesis"))
+    assert "already undone" in undo(place, "--change", number)
 assert stored("thesis/1") == b"thesis/1\nmore\nmore\n"
 
 change("mv a/f b/f")

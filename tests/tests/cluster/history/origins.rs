@@ -18,7 +18,8 @@ names = [str(user or pwd.getpwuid(os.geteuid()).pw_name) for user in users]
 
 def start(user: int, directory: str, script: str) -> subprocess.Popen:
     account = dict(user=users[user], group=users[user], extra_groups=[]) if is_root else {}
-    return subprocess.Popen(["bash", "-ec", script], cwd=directory, env=os.environ | {"HOME": "/"}, **account)
+    return subprocess.Popen(["bash", "-ec", script], cwd=directory, env=os.environ | {"HOME": "/"},
+                            start_new_session=True, **account)
 
 def act(user: int, directory: str, script: str) -> None:
     assert start(user, directory, script).wait() == 0, script
@@ -110,7 +111,7 @@ shell("mkdir -p p/src p/one p/two; mkdir -m 777 q; for f in p/{src,one,two}/{1,2
 give(1, "p/report"), shell("sync ."), act(1, mounts[1], "echo old > q/f")
 everything = keys("*")
 
-shell("rm -r p/src; echo new > p/added")
+shell("rm -r p/src"), shell("echo new > p/added")
 [line] = output("changes", "p/", "--program", "rm")
 assert (line["origin"]["user"], line["program"], line["deleted"]) == (pwd.getpwuid(os.geteuid()).pw_name, "mount", 4), line
 [version] = output("versions", "p/src/1", "--program", "rm")
@@ -132,21 +133,24 @@ if is_root:
     assert keys("*") == everything
 
 # Two commands at once, of which one has several processes and pauses for longer than a server may.
-shell("(echo p/one/1; sleep 1.2; echo p/one/2) | xargs -n1 rm & find p/two -type f -exec rm {} ';'; wait")
+with subprocess.Popen("(echo p/one/1; sleep 1.2; echo p/one/2) | xargs -n1 rm", shell=True):
+    shell("find p/two -type f -exec rm {} ';'")
 _, preview = report("p")
 counts = {one["path"]: one["counts"] for one in preview["changes"][:2]}
 assert counts == {"p/one/": {"deleted": 2}, "p/two/": {"deleted": 3}}, preview
 undo("p/one"), undo("p/two"), until(lambda: os.path.exists("p/one/2") and os.path.exists("p/two/3"))
 
-# The stages of a pipeline are one command. The successive commands of a script that writes to a pipe are not.
-write(f"{local}/clean", b"\n".join([b'#!/bin/bash', b"rm -v p/one/1", b"rm -v p/one/2 | cat | tee p/one/3", b"true"]))
-shell(f"chmod +x {local}/clean; {local}/clean | cat"), undo("p")
-assert [stored(f"p/one/{name}") for name in "123"] == [None, b"old\n", b"old\n"]
+# A script that runs the undo reverses its last step. Its caller reverses all its steps.
+write(f"{local}/clean", b'#!/bin/bash\nrm -v p/one/1\necho new > p/one/3\nrm -v p/one/2\n"$@"\n')
+shell(f"chmod +x {local}/clean; {local}/clean {cairn} undo p --yes | cat")
+assert [stored(f"p/one/{name}") for name in "123"] == [None, b"old\n", b"new\n"]
+undo("p")
+assert [stored(f"p/one/{name}") for name in "123"] == [b"old\n"] * 3
 shell(f"ls p/two/* | xargs -n1 {cairn} rm"), undo("p")
 assert len(keys("p/two/?")) == 3
 
 # The origin of a deferred change is that of its own process, even if the batch has others.
-shell("chmod 600 p/two/1 & chmod 600 p/two/2 & wait; sync .")
+[process.wait() for process in [subprocess.Popen(["chmod", "600", f"p/two/{name}"]) for name in "12"]], shell("sync .")
 assert len({one["change"] for one in report("p/two")[1]["changes"] if one["origin"]["program"] == "chmod"}) == 2
 run("settings", "set", "--history", "off")
 assert "snapshot list" in undo("p", code=3)
@@ -158,7 +162,7 @@ assert "snapshot list" in undo("p", code=3)
 fn success_means_that_no_part_of_the_command_remains() {
     let script = r#"
 change("mkdir d; echo old | tee d/a d/b d/open 'd/r[1]' d/r1")
-change("python3 -Sc 'import os, time; os.unlink(\"d/a\"); time.sleep(1.5); os.unlink(\"d/b\")'")
+os.unlink("d/a"), time.sleep(1.5), os.unlink("d/b")
 partial = undo("d", code=5)
 assert (stored("d/a"), stored("d/b")) == (None, b"old\n")
 run(*printed(partial, "if so, run:"))
@@ -172,7 +176,7 @@ assert (found["program"], found["host"]) == ("mount", os.uname().nodename), foun
 undo("d", "--change", str(found["change"])), has_mode("d/open", 0o644)
 assert stored("d/open") == b"new\n"
 
-change("mkdir loop; echo old | tee loop/a loop/b"), change("for name in a b; do rm loop/$name; done")
+change("mkdir loop; echo old | tee loop/a loop/b"), change("rm loop/a"), change("rm loop/b")
 assert [line["deleted"] for line in output("changes", "loop/", "--pause", "1h")] == [2]
 undo("loop", "--pause", "1h")
 assert [stored("loop/a"), stored("loop/b")] == [b"old\n"] * 2
@@ -210,8 +214,8 @@ if is_root:
     os.chdir(mounts[0]), shell("mkdir -m 777 s s/p; echo old | tee s/p/a s/b s/c; rm s/p/a")
     give(1, "s/p"), shell("sync ."), act(1, mounts[1], "mv s/p s/q")
     assert "former key s/p/" in undo("s/q", code=2) and keys("s/q/*") == ["s/q/"]
-    shell("rm s/b; runuser -u nobody -- rm -f s/c; true")
-    assert "--change" in undo("s", code=2) and stored("s/b") is None
+    shell("rm s/b"), shell("runuser -u nobody -- rm -f s/c; true")
+    assert "before that, rm deleted s/b" in undo("s") and (stored("s/b"), stored("s/c")) == (None, b"old\n")
 "#;
     accidents::run(&format!("{USERS}{script}"));
 }
@@ -240,13 +244,58 @@ for command in [f"python3 {local}/pool.py", "find d -type f | while read f; do r
 }
 
 #[test]
-fn interpreter_in_a_piped_subshell_still_works_in_bursts() {
+fn script_keeps_its_scope_but_replaces_nothing_on_a_guess() {
     accidents::run(
         r#"
-change("mkdir d; echo old | tee d/a d/b")
-write(f"{local}/server.py", b"import os, time; os.remove('d/a'); time.sleep(2); os.remove('d/b')")
-change(f"{{ cd .; python3 {local}/server.py; true; }} 2>&1 | cat"), undo("d", code=5)
-assert [stored("d/a"), stored("d/b")] == [None, b"old\n"]
+change("mkdir project data; echo old | tee project/notes project/a data/a"), os.chdir("project")
+for accident in ["rm -r ../data", "echo wrong > ../new", "echo wrong >> a"]:
+    change(f"echo {len(accident)} > notes"), change(accident)
+    assert "nothing was changed" in undo(code=2) and stored("project/notes") == b"%d\n" % len(accident), accident
+
+change("rm a ../new")
+done = undo()
+assert stored("project/a") and not stored("new")
+run(*printed(done, "to undo all of it, run:"))
+assert stored("new") == b"wrong\n"
+"#,
+    );
+}
+
+#[test]
+fn person_at_a_terminal_chooses_by_number() {
+    accidents::run(
+        r#"
+change("mkdir d; echo old | tee d/a d/b"), change("rm d/a"), change("rm d/b")
+keyboard, terminal = pty.openpty()
+process = subprocess.Popen([cairn, "undo", "d"], stdin=terminal, stdout=terminal, stderr=terminal)
+def question() -> str:
+    shown = b""
+    while b"another number:" not in shown:
+        shown += os.read(keyboard, 4096)
+    return shown.decode()
+number = re.search(r"(\d+) .* ago .* rm +deleted d/a", question())[1]
+os.write(keyboard, b"1\n")
+assert "no change 1" in question()
+os.write(keyboard, number.encode() + b"\n")
+assert "restore d/a" in question()
+os.write(keyboard, b"y\n")
+assert process.wait() == 0 and (stored("d/a"), stored("d/b")) == (b"old\n", None)
+"#,
+    );
+}
+
+#[test]
+fn undo_in_a_container_accepts_a_path_in_the_volume() {
+    accidents::run(
+        r#"
+if os.geteuid() != 0:
+    print("NOTICE: containers need root"), sys.exit()
+change("mkdir -p site/volume/data; echo old | tee site/volume/data/a site/volume/b")
+with mounted("-o", "directories,prefix=site/") as site:
+    inside = f"""mount --bind {site}/volume {local}/wrong; umount -l {site}; hostname container; cd {local}/wrong
+        rm b; rm -r data; {cairn} undo {local}/wrong --yes; true"""
+    subprocess.run([*"unshare --mount --uts --pid --fork --mount-proc sh -ec".split(), inside], check=True, cwd="/")
+assert (stored("site/volume/data/a"), stored("site/volume/b")) == (b"old\n", None)
 "#,
     );
 }
@@ -324,7 +373,8 @@ def conflicts(accident: str, later: str) -> dict:
     before = int(change("true").removeprefix("point:"))
     change(accident), change(later)
     result = subprocess.run([cairn, "undo", "d", "--all", "--json"], stdout=subprocess.PIPE)
-    number = min(one["change"] for one in json.loads(result.stdout.splitlines()[0])["changes"] if one["change"] > before)
+    listed = json.loads(result.stdout.splitlines()[0])["changes"]
+    number = min(one["change"] for one in listed if int(one["before"].removeprefix("point:")) >= before)
     result = subprocess.run([cairn, "undo", "d", "--change", str(number), "--yes", "--json"], stdout=subprocess.PIPE)
     found = {one["key"]: one["reason"] for one in json.loads(result.stdout.splitlines()[0])["conflicts"]}
     assert result.returncode == (5 if found else 0), result

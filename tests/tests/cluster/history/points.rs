@@ -30,14 +30,14 @@ good, expected = objects("changes")[0]["after"], run("ls", "-l", "tree/?*")
 time.sleep(1)
 write("tree/note", b"pay"), write("tree/a", b"bad"), os.rename("tree/a", "tree/a.locked"), os.unlink("tree/b")
 write("other", b"unrelated"), present()
-groups = objects("changes", "tree/")
+groups = objects("changes", "tree/", "--pause", "500ms")
 damage = groups[:[group["after"] for group in groups].index(good)]
 assert [sum(group[kind] for group in damage) for kind in ["created", "overwritten", "renamed", "deleted"]] == [1] * 4, groups
 assert {(group["host"], group["program"], group["directory"]) for group in damage} == {(os.uname().nodename, "mount", "tree/")}
 assert run("ls", "-l", "tree/?*", "--at", damage[-1]["before"]) == expected
 assert run("cat", "tree/a", "--at", damage[-1]["before"]) == "good"
-assert objects("changes", "tree/", "--before", good) == groups[len(damage):]
-assert "--before point:" in run("changes", "--limit", "1")
+assert objects("changes", "tree/", "--pause", "500ms", "--before", good) == groups[len(damage):]
+assert "--before point:" in run("changes", "--limit", "1", "--pause", "500ms")
 before = present()
 os.utime("tree", (1, 1))
 assert present() != before, "rsync begins with the time of the directory"

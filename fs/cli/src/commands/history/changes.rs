@@ -32,7 +32,7 @@ pub(crate) struct ChangesArguments {
     prefix: Option<KeyPrefix>,
 
     /// Group the commands of a user until this long without a change; 0s shows every step [default: one command, up to
-    /// a pause of 1m; 500ms for a server or an unknown origin]
+    /// a pause of 1m; 500ms for a server, an editor or an unknown origin]
     #[arg(long, value_name = "TIME", value_parser = values::duration)]
     pause: Option<Duration>,
 

@@ -44,11 +44,20 @@ impl Preview {
 
 /// Asks `question` and returns whether the user agrees, or `None` without a terminal.
 pub(super) async fn ask(question: &str) -> Result<Option<bool>, Failure> {
+    Ok(read_reply(&format!("{question} [y/N]")).await?.map(|reply| is_yes(&reply)))
+}
+
+pub(super) fn is_yes(reply: &str) -> bool {
+    ["y", "yes"].contains(&reply.to_lowercase().as_str())
+}
+
+/// Prints `prompt` and returns the user's reply, or `None` without a terminal.
+pub(super) async fn read_reply(prompt: &str) -> Result<Option<String>, Failure> {
     if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
         return Ok(None);
     }
-    console::message(format_args!("{question} [y/N]"));
+    console::message(format_args!("{prompt}"));
     let reply = cairn_proto::spawn_blocking(|| io::stdin().lines().next().transpose()).await;
     let reply = reply.unwrap_or_else(|error| Err(error.into())).map_err(Failure::Input)?.unwrap_or_default();
-    Ok(Some(["y", "yes"].contains(&reply.trim().to_lowercase().as_str())))
+    Ok(Some(reply.trim().to_owned()))
 }

@@ -8,13 +8,14 @@ use std::time::Duration;
 use cairn_client::Client;
 use cairn_mount::filesystem::origin_of_this_process;
 use cairn_proto::values;
+use cairn_proto::wire::Origin;
 use cairn_report::{ExitStatus, Failure, plural, quote};
 use cairn_undo::{Consent, Outcome, Preview, RecentChanges, Remainder, Report, Search};
 use clap::Args;
 
-use self::listing::print_preview;
+use self::listing::{effect, print_preview, programs};
 use self::place::Place;
-use super::preview::ask;
+use super::preview::{is_yes, read_reply};
 use crate::connection::ClusterArguments;
 use crate::output::{ConsoleReporter, console};
 
@@ -28,11 +29,11 @@ const HOST_NAME_FILE: &str = "/proc/sys/kernel/hostname";
 )]
 #[expect(clippy::struct_excessive_bools, reason = "each is a command-line flag")]
 pub(crate) struct UndoArguments {
-    /// File or directory, which need not exist any more: a path in a mount, or else a key [default: the working
-    /// directory in a mount, or else all keys]
+    /// File or directory, which need not exist any more: a path in a mount, or else a key [default: the whole
+    /// mount at a prompt, the working directory in a script, and all keys outside a mount]
     path: Option<String>,
 
-    /// Undo this change from the list [default: your last destructive command]
+    /// Undo this change from the list [default: your last line, or in a script its last step]
     #[arg(long, value_name = "NUMBER")]
     change: Option<u64>,
 
@@ -48,8 +49,8 @@ pub(crate) struct UndoArguments {
     #[arg(long)]
     all: bool,
 
-    /// Join the destructive commands of a user until this long without activity [default: one command, up to a pause of
-    /// 1m; 1s for a server or an unknown origin]
+    /// End each change after this long without activity, and join the destructive changes of a user that follow each
+    /// other sooner [default: one typed line; 1s inside a server or an editor]
     #[arg(long, value_name = "TIME", value_parser = values::duration)]
     pause: Option<Duration>,
 
@@ -69,28 +70,48 @@ pub(crate) struct UndoArguments {
     cluster: ClusterArguments,
 }
 
+/// The end of one preview.
+enum Decision {
+    Done(ExitStatus),
+    /// The user wants to see this change instead.
+    Other(u64),
+}
+
 impl UndoArguments {
     pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
-        let place = Place::resolve(self.path.as_deref())?;
+        let caller = origin_of_this_process().fields().clone();
+        let mut place = Place::resolve(self.path.as_deref())?;
+        if self.path.is_none() && is_typed(&caller) {
+            place = place.whole_mount()?.unwrap_or(place);
+        }
         if let Some((mount, _)) = &place.mount {
             self.cluster.prefer_mount(mount);
         }
         place.flush();
-        self.cluster.with_client("undo", async |client| Box::pin(self.undo(client, &place)).await).await
+        loop {
+            let undo = async |client: &Client| Box::pin(self.undo(client, &place, &caller)).await;
+            let decision = self.cluster.with_client("undo", undo).await?;
+            match decision {
+                Decision::Done(status) => return Ok(status),
+                Decision::Other(number) => self.change = Some(number),
+            }
+        }
     }
 
-    async fn undo(&self, client: &Client, place: &Place) -> Result<ExitStatus, Failure> {
-        let recent = RecentChanges::read(client, &ConsoleReporter, (&place.name, &place.prefix), self.search()).await?;
-        let chosen = recent.choose().ok_or_else(|| self.explain_no_change(place, &recent))?;
+    async fn undo(&self, client: &Client, place: &Place, caller: &Origin) -> Result<Decision, Failure> {
+        let search = self.search(caller);
+        let recent = RecentChanges::read(client, &ConsoleReporter, (&place.name, &place.prefix), search).await?;
+        let mut chosen = recent.choose().ok_or_else(|| self.explain_no_change(place, &recent))?;
+        let whole = place.whole_mount()?.map_or_else(|| Place::resolve(Some("")), Ok)?;
+        chosen.look_around(client, &whole.prefix, self.path.is_some()).await?;
         let reverse = async |writer: &Client| {
             let preview = chosen.preview(writer, &ConsoleReporter, self.overwrite).await?;
-            Box::pin(self.confirm_and_apply(place, &preview, recent.undo_number())).await
+            Box::pin(self.confirm_and_apply((place, &whole), &preview, recent.undo_number())).await
         };
         Box::pin(self.cluster.with_client(&recent.writer_purpose(), reverse)).await
     }
 
-    fn search(&self) -> Search {
-        let own = origin_of_this_process().fields().user.clone();
+    fn search(&self, caller: &Origin) -> Search {
         Search {
             number: self.change,
             pause_ms: self.pause.map(|pause| u64::try_from(pause.as_millis()).unwrap_or(u64::MAX)),
@@ -98,31 +119,100 @@ impl UndoArguments {
             limit: self.limit,
             only_lists: false,
             host: std::fs::read_to_string(HOST_NAME_FILE).unwrap_or_default().trim().to_owned(),
-            users: [own].into_iter().chain(std::env::var("SUDO_USER").ok().filter(|user| !user.is_empty())).collect(),
+            users: [caller.user.clone()].into_iter().chain(sudo_user()).collect(),
+            caller: caller.clone(),
+            is_typed: is_typed(caller),
+        }
+    }
+
+    /// Asks whether to undo the chosen change, until the reply is not an unlisted number. Returns `None` without a
+    /// terminal.
+    async fn ask(&self, report: &Report<'_>, has_work: bool) -> Result<Option<String>, Failure> {
+        let (number, has_others) = (report.change, report.changes.len() > 1);
+        let question = match (has_work, has_others) {
+            _ if self.yes || self.json => return Ok(None),
+            (true, true) => format!("Undo change {number} ({})? [y/N] or another number:", report.summary()),
+            (true, false) => format!("Undo change {number} ({})? [y/N]", report.summary()),
+            (false, true) => format!("Nothing of change {number} can be undone. Another number, or Enter to stop:"),
+            (false, false) => return Ok(None),
+        };
+        loop {
+            let reply = read_reply(&question).await?;
+            match reply.as_ref().and_then(|reply| reply.parse::<u64>().ok()) {
+                Some(other) if report.changes.iter().all(|listed| listed.change != other) => {
+                    console::message(format_args!("the list has no change {other}"));
+                }
+                _ => return Ok(reply),
+            }
+        }
+    }
+
+    /// Prints the preview's JSON, or the command that applies each reading.
+    fn print_unapplied(&self, place: &Place, report: &Report<'_>) -> Result<(), Failure> {
+        console::print_result(self.json, report, || {
+            let others = report
+                .alternatives
+                .iter()
+                .map(|other| format!("\nor:       {}", self.command(&place.argument, *other)));
+            format!("to apply: {}{}", self.command(&place.argument, report.change), others.collect::<Vec<_>>().concat())
+        })
+        .map(drop)
+    }
+
+    /// Names what the undo leaves: the rest of its change in `whole`, and the next older change.
+    fn print_next_steps(&self, (place, whole): (&Place, &Place), report: &Report<'_>) {
+        if let Some(rest) = &report.elsewhere {
+            let path = if rest.path.is_empty() {
+                String::new()
+            } else {
+                format!(" ({})", console::name_in_message(&rest.path))
+            };
+            console::warning(format_args!(
+                "the change also affected {} elsewhere{path}; to undo all of it, run: {}",
+                plural(rest.keys, "key"),
+                self.command(&whole.argument, rest.change)
+            ));
+        }
+        if let Some(older) = report.older.as_ref().filter(|_| !report.preview) {
+            console::message(format_args!(
+                "before that, {} {}; to undo that too: {}",
+                programs(older),
+                effect(older),
+                self.command(&place.argument, older.change)
+            ));
         }
     }
 
     async fn confirm_and_apply(
         &self,
-        place: &Place,
+        (place, whole): (&Place, &Place),
         preview: &Preview<'_>,
         own_number: u64,
-    ) -> Result<ExitStatus, Failure> {
+    ) -> Result<Decision, Failure> {
         let mut report = preview.report();
         let (number, command) = (report.change, self.command(&place.argument, report.change));
         if !self.json {
             print_preview(&report, preview.settings())?;
         }
         let consent = Consent { confirms_preview: !self.yes, waives_undo: self.no_undo };
+        if let Some(doubt) = preview.doubt().filter(|_| !preview.needs_number(consent)) {
+            console::warning(format_args!("{doubt}"));
+        }
+        let reply = self.ask(&report, preview.has_work()).await?.unwrap_or_default();
+        if let Ok(other) = reply.parse::<u64>()
+            && (other != number || (!preview.has_work() && report.ambiguous))
+        {
+            return Ok(Decision::Other(other));
+        }
         if preview.needs_number(consent) {
-            console::print_result(self.json, &report, || format!("to apply: {command}"))?;
+            self.print_unapplied(place, &report)?;
         }
         let checked = preview.check(consent).await?;
-        let question = format!("Undo change {number} ({})?", report.summary());
-        if preview.has_work() && !self.yes && (self.json || ask(&question).await? != Some(true)) {
+        if preview.has_work() && !self.yes && !is_yes(&reply) && reply.parse() != Ok(number) {
             report.settings.restored = preview.settings().len() as u64;
-            console::print_result(self.json, &report, || format!("to apply: {command}"))?;
+            self.print_unapplied(place, &report)?;
             self.warn_of_neighbor(place, preview.neighbor());
+            self.print_next_steps((place, whole), &report);
             return Err(Failure::Unconfirmed(format!("this would undo change {number} ({})", report.summary())));
         }
         if !report.actions.is_empty() {
@@ -135,9 +225,13 @@ impl UndoArguments {
         let Outcome { applied, remainders, neighbor } = &outcome;
         (report.preview, report.failed_keys, report.settings) = (false, applied.failed_keys, applied.settings);
         console::print_result(self.json, &report, || result_text(&report, preview.has_work(), remainders))?;
-        self.warn_of_neighbor(place, *neighbor);
+        self.warn_of_neighbor(
+            place,
+            neighbor.filter(|other| report.older.as_ref().is_none_or(|older| older.change != *other)),
+        );
+        self.print_next_steps((place, whole), &report);
         if remainders.is_empty() {
-            return Ok(outcome.status());
+            return Ok(Decision::Done(outcome.status()));
         }
         let reasons: Vec<_> = remainders.iter().map(|remainder| self.explain(place, number, *remainder)).collect();
         Err(Failure::Incomplete(reasons.join("; also, ")))
@@ -207,6 +301,19 @@ impl UndoArguments {
         };
         Failure::NotFound(format!("the history has no destructive change at {subject}; {next_step}"))
     }
+}
+
+fn sudo_user() -> Option<String> {
+    std::env::var("SUDO_USER").ok().filter(|user| !user.is_empty())
+}
+
+/// Returns whether an interactive shell has started this process, directly or through `sudo`.
+fn is_typed(caller: &Origin) -> bool {
+    let limit = 2 + usize::from(sudo_user().is_some());
+    caller
+        .ancestry
+        .as_ref()
+        .is_some_and(|ancestry| ancestry.line != 0 && ancestry.shells == 1 && ancestry.processes.len() <= limit)
 }
 
 /// Returns the last line of an undo that was applied.

@@ -1,32 +1,59 @@
 //! The text that `cairn undo` prints before it asks.
 
-use cairn_report::Failure;
-use cairn_undo::{ListedAction, ListedConflict, OriginFields, Report, ReturningSetting};
+use std::time::SystemTime;
+
+use cairn_report::{Failure, duration, plural};
+use cairn_undo::{ListedAction, ListedChange, ListedConflict, OriginFields, Report, ReturningSetting};
 
 use crate::commands::history::preview::Preview;
 use crate::output::{console, plain_table};
 
+/// Describes what `change` did, as in `deleted 3 files in src/`.
+pub(super) fn effect(change: &ListedChange<'_>) -> String {
+    let counts = change.counts.iter().map(|(kind, count)| {
+        format!(
+            "{} {}",
+            kind.replace("attributes", "set attributes of").replace("overwritten", "changed"),
+            plural(*count, "file")
+        )
+    });
+    let path = console::name_in_message(change.path);
+    match change.counts.iter().collect::<Vec<_>>()[..] {
+        [] => "left no change".to_owned(),
+        [(_, 1)] => format!("{}{path}", counts.collect::<String>().trim_end_matches("1 file")),
+        _ if path.is_empty() => counts.collect::<Vec<_>>().join(", "),
+        _ => format!("{} in {path}", counts.collect::<Vec<_>>().join(", ")),
+    }
+}
+
+/// Names the programs of `change`, as in `sed, rm`.
+pub(super) fn programs(change: &ListedChange<'_>) -> String {
+    change.programs.iter().map(|program| name_or_dash(program)).collect::<Vec<_>>().join(", ")
+}
+
+fn name_or_dash(name: &str) -> String {
+    if name.is_empty() { "-".to_owned() } else { console::name_in_message(name).into_owned() }
+}
+
+/// Formats the time since `at_ms`, in whole seconds during the first minute, and then in whole minutes.
+fn age(at_ms: u64) -> String {
+    let seconds = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |now| now.as_secs()).saturating_sub(at_ms / 1000);
+    format!("{} ago", duration(if seconds < 60 { seconds } else { seconds - seconds % 60 }))
+}
+
 /// Prints the recent changes, and the steps that undo the chosen one.
 pub(super) fn print_preview(report: &Report<'_>, settings: &[ReturningSetting]) -> Result<(), Failure> {
-    let mut table = plain_table(&["CHANGE", "STARTED AT", "HOST", "USER", "PROGRAM", "PATH", "KEYS"]);
+    let mut table = plain_table(&["CHANGE", "WHEN", "WHO", "PROGRAMS", "EFFECT"]);
     for change in &report.changes {
-        let number = format!("{}{}", change.change, if change.change == report.change { " *" } else { "" });
-        let counts = change
-            .counts
-            .iter()
-            .map(|(kind, count)| format!("{count} {}", kind.replace("attributes", "with new attributes")));
-        let OriginFields { host, user, program } = &change.origin;
-        let [host, user, program, path] = [host.as_str(), user, program, change.path]
-            .map(|name| if name.is_empty() { "-".to_owned() } else { console::name_in_message(name).into_owned() });
-        table.add_row([
-            &number,
-            &change.started_at,
-            &host,
-            &user,
-            &program,
-            &path,
-            &counts.collect::<Vec<_>>().join(", "),
-        ]);
+        let mark = match change.change {
+            number if number == report.change => " *",
+            number if report.alternatives.contains(&number) => " ?",
+            _ => "",
+        };
+        let OriginFields { host, user, .. } = &change.origin;
+        let who = format!("{}@{}", name_or_dash(user), name_or_dash(host));
+        let number = format!("{}{mark}", change.change);
+        table.add_row([&number, &age(change.started_at_ms), &who, &programs(change), &effect(change)]);
     }
     console::line(table.trim_fmt())?;
     console::line("")?;

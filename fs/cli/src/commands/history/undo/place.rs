@@ -53,6 +53,12 @@ impl Place {
         Ok(Self { name, prefix, mount: Some((mount, root.to_owned())), argument })
     }
 
+    /// Returns the whole mount or volume that contains this place, if it was named by a path.
+    pub(super) fn whole_mount(&self) -> Result<Option<Self>, Failure> {
+        let root = self.mount.as_ref().and_then(|(_, root)| root.to_str());
+        root.map(|root| Self::resolve(Some(root))).transpose()
+    }
+
     fn contains(&self, key: &Key) -> bool {
         key.as_str() == self.name || key.as_str().starts_with(&self.prefix)
     }
