@@ -15,4 +15,5 @@ mod snapshots;
 mod space;
 mod taken_names;
 mod trees;
+mod typed_lines;
 mod undo;
