@@ -183,9 +183,13 @@ impl<'a> Chosen<'a> {
         if changes_access && let Some(why) = inexactness(&past.view, Scope::Pattern(pattern), reporter).await? {
             reporter.warning(&format_args!("{why}; check their modes and owners afterwards"));
         }
-        let mut plan = Plan::new(&Survey::take(writer, events, change, *now).await?, events, overwrites);
+        let survey = Survey::take(writer, events, change, *now).await?;
+        let mut plan = Plan::new(&survey, events, overwrites);
+        let needs_overwrite = !overwrites
+            && !plan.conflicts.is_empty()
+            && Plan::new(&survey, events, true).conflicts.len() < plan.conflicts.len();
         plan.settings = SettingsRestorer::new(writer, reporter).preview(&plan.returned).await?;
-        Ok(Preview { chosen: self, writer, reporter, past, plan })
+        Ok(Preview { chosen: self, writer, reporter, past, plan, needs_overwrite })
     }
 }
 
@@ -205,6 +209,7 @@ pub struct Preview<'a> {
     reporter: &'a dyn Reporter,
     past: HeldState,
     plan: Plan,
+    needs_overwrite: bool,
 }
 
 impl Preview<'_> {
@@ -312,7 +317,7 @@ pub struct CheckedUndo<'a>(&'a Preview<'a>);
 impl CheckedUndo<'_> {
     /// Applies the steps, and reports each failed key.
     pub async fn apply(self) -> Result<Outcome, Failure> {
-        let Preview { chosen, writer, reporter, plan, .. } = self.0;
+        let Preview { chosen, writer, reporter, plan, needs_overwrite, .. } = self.0;
         let subject = format!("of {} done", plural(plan.actions.len() as u64, "step"));
         let mut executor = Executor::new(writer, *reporter, "undo", &subject);
         let batches: Vec<&[Action]> = plan
@@ -328,7 +333,10 @@ impl CheckedUndo<'_> {
         }
         let (applied, RecentChanges { search, events, .. }) = (executor.applied(), chosen.recent);
         let remainders = [
-            (!plan.conflicts.is_empty()).then_some(Remainder::Conflicts(plan.conflicts.len() as u64)),
+            (!plan.conflicts.is_empty()).then_some(Remainder::Conflicts {
+                count: plan.conflicts.len() as u64,
+                needs_overwrite: *needs_overwrite,
+            }),
             (applied.settings.unrestored > 0).then_some(Remainder::Settings),
             self.0.remaining_part().await?.map(Remainder::Part),
             search.may_be_cut(events, &chosen.change).then_some(Remainder::DroppedStart),

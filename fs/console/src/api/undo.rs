@@ -196,7 +196,9 @@ fn fingerprint(preview: &Preview<'_>) -> String {
 
 fn explain(remainder: Remainder) -> String {
     match remainder {
-        Remainder::Conflicts(count) => format!("skipped {} with later work", plural(count, "conflict")),
+        Remainder::Conflicts { count, needs_overwrite } => {
+            format!("skipped {}{}", plural(count, "conflict"), if needs_overwrite { " with later work" } else { "" })
+        }
         Remainder::Settings => "some S3 settings are missing; an administrator can undo the change again".to_owned(),
         Remainder::Part(other) => format!("change {other} may be another part of the same command; if so, undo it too"),
         Remainder::DroppedStart => {

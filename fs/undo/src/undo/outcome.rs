@@ -8,7 +8,11 @@ use crate::executor::Applied;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Remainder {
     /// This many keys were skipped.
-    Conflicts(u64),
+    Conflicts {
+        count: u64,
+        /// Whether `--overwrite` would resolve one of them.
+        needs_overwrite: bool,
+    },
     /// Some public ACLs or bucket settings did not return.
     Settings,
     /// The change with this number may be another part of the command, and is not undone.

@@ -9,7 +9,8 @@ good = change("mkdir -p report/sub; echo old | tee report/sub/a other")
 change("rm -r report other"), change("echo new > report")
 for command in ["undelete -r report", f"undelete -r report --at {good}", "undelete report/sub/a",
                 f"revert report/sub/a --at {good}", f"revert -r report --at {good} --yes", "undo report/sub/a --yes"]:
-    assert "rename that" in run(*command.split(), code=5), command
+    printed = run(*command.split(), code=5)
+    assert "rename that" in printed and "--overwrite" not in printed, printed
     assert keys("*") == ["report"] and read("report") == b"new\n", command
 run("undelete", "*", "--yes", code=5)
 assert keys("*") == ["other", "report"]

@@ -250,8 +250,8 @@ impl UndoArguments {
     /// Describes a remainder of the change `number`, with the next step.
     fn explain(&self, place: &Place, number: u64, remainder: Remainder) -> String {
         match remainder {
-            Remainder::Conflicts(count) if self.overwrite => format!("skipped {}", plural(count, "conflict")),
-            Remainder::Conflicts(count) => format!(
+            Remainder::Conflicts { count, needs_overwrite: false } => format!("skipped {}", plural(count, "conflict")),
+            Remainder::Conflicts { count, needs_overwrite: true } => format!(
                 "skipped {}; to replace later work, stop its writers and repeat with --change {number} --overwrite",
                 plural(count, "conflict")
             ),
