@@ -142,7 +142,10 @@ fn choose_operation(case: &KeyCase<'_>) -> Result<Option<Operation>, Conflict> {
     // Only a restore brings back extended attributes.
     let only_resets = is_directory && change.is_some_and(|change| !change.lost_user_attributes);
     let operation = match (case.wanted, case.current, case.extent) {
-        (None, None, _) | (_, Some(_), Extent::MissingKeys) => return Ok(None),
+        // In the last case, the moved file is back, and a later one has its place.
+        (None, None, _)
+        | (_, Some(_), Extent::MissingKeys)
+        | (None, Some(_), Extent::OneChange(ChangeTrace { left: None, .. })) => return Ok(None),
         (Some(_), None, _) if keeps_contents => return Ok(None),
         (Some(_), None, _) => case.source.cloned().map_or(Operation::Restore(None), Operation::Move),
         (Some(wanted), Some(current), Extent::OneChange(change))
@@ -159,8 +162,6 @@ fn choose_operation(case: &KeyCase<'_>) -> Result<Option<Operation>, Conflict> {
             Operation::AllAttributes(current.entry, wanted.entry.attributes)
         }
         (Some(_), Some(current), _) => Operation::Restore(Some(current.entry)),
-        // The moved file is back, and a later one has its place.
-        (None, Some(_), Extent::OneChange(ChangeTrace { left: None, .. })) => return Ok(None),
         (None, Some(current), Extent::Everything(Pass { is_wanted_unknown: true, .. })) if is_directory => {
             // The directory may have been private, and would be open without its marker.
             let old = current.entry.attributes;

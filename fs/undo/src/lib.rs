@@ -1,9 +1,10 @@
 //! Brings files back from the history: plans and applies `cairn undo`, `cairn revert` and `cairn undelete`.
 //!
 //! - An undo lists the changes with [`RecentChanges`], plans one with [`Chosen::preview`], and then calls
-//!   [`Preview::check`] and [`CheckedUndo::apply`]. [`Outcome::status`] is success only if the whole command is
-//! reversed. - [`revert_file()`] and [`TreeRevert`] return a file or a tree to an earlier state. [`revert_to_version`]
-//! needs no   history. - [`Undelete`] restores deleted files, and changes no existing key.
+//!   [`Preview::check`] and [`CheckedUndo::apply`]. [`Outcome::status`] is success only if the whole change is reversed.
+//! - [`revert_file()`] and [`TreeRevert`] return a file or a tree to an earlier state. [`revert_to_version`] needs no
+//!   history.
+//! - [`Undelete`] restores deleted files, and changes no existing key.
 //!
 //! Each command only yields keys with their wanted and current states. One function chooses the action or the conflict
 //! for each, and one executor applies the actions. All futures are `Send`.

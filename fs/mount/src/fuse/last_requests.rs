@@ -28,8 +28,8 @@ impl LastRequests {
         if !files.leaves_empty_file(handle) {
             return Ok(());
         }
-        let opened = files.callers.opener_of(handle);
-        let Some(Opener { thread: opener, last_process: started_after @ Some(_), .. }) = opened else { return Ok(()) };
+        let record = files.callers.opener_of(handle);
+        let Some(Opener { thread: opener, last_process: started_after @ Some(_), .. }) = record else { return Ok(()) };
         let threads = if closer == opener { vec![closer] } else { vec![closer, opener] };
         if self.is_open(files, (inode, handle), Candidates { threads, started_after }).await == Some(false) {
             files.flush_last(handle, closer).await?;
