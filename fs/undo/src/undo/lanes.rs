@@ -148,14 +148,15 @@ pub(super) fn boundary(lane: Lane<'_>, last: &ChangedKey, next: &ChangedKey) -> 
     let (Some(one), Some(other)) = (ancestry_of(last), ancestry_of(next)) else { return Boundary::None };
     let common = common_length(&one.processes, &other.processes).max(1);
     let is_line = matches!(lane, Lane::Line(_));
+    let pause_ms = last.at_ms.abs_diff(next.at_ms);
     if is_line && common == 1 {
-        return if may_be_two_lines(one, other) { Boundary::Unclear } else { Boundary::None };
+        let borders_editor = (one.is_interactive || other.is_interactive) && pause_ms >= ACTION_PAUSE_MS;
+        return if borders_editor || may_be_two_lines(one, other) { Boundary::Unclear } else { Boundary::None };
     }
     let written = next.after.filter(|new| next.before.is_none_or(|old| old.entry.file == new.entry.file));
     let writing_ms = written.filter(|_| next.moved_from.is_none()).map_or(0, |new| {
         new.entry.size_bytes.abs_diff(next.before.map_or(0, |old| old.entry.size_bytes)) / BYTES_PER_MS
     });
-    let pause_ms = last.at_ms.abs_diff(next.at_ms);
     let is_script = is_shell(one, common - 1) || is_shell(other, common - 1);
     let is_one_process = one.processes == other.processes;
     let is_resident = next.origin.works_in_bursts;
@@ -201,7 +202,8 @@ pub(super) fn common_length(one: &[u32], other: &[u32]) -> usize {
     one.iter().zip(other).take_while(|(one, other)| one == other).count()
 }
 
-const fn has_counts(ancestry: &Ancestry) -> bool {
+/// Returns whether the job ran in the foreground of a shell whose counts of reads and writes are known.
+pub(super) const fn has_counts(ancestry: &Ancestry) -> bool {
     ancestry.shell_reads != 0
 }
 
@@ -213,11 +215,12 @@ fn is_same_input(one: &Ancestry, other: &Ancestry) -> bool {
         && (one.shell_reads == other.shell_reads || one.shell_writes == other.shell_writes)
 }
 
-/// Returns whether the shell may have read another line between two jobs, although it did not wait for one.
+/// Returns whether the shell may have read another line between two jobs, although no prompt was certain.
 const fn may_be_two_lines(one: &Ancestry, other: &Ancestry) -> bool {
     if has_counts(one) && has_counts(other) {
-        one.shell_reads.abs_diff(other.shell_reads) >= LINE_READS
-            && one.shell_writes.abs_diff(other.shell_writes) >= LINE_WRITES
+        one.unclear_inputs != other.unclear_inputs
+            || (one.shell_reads.abs_diff(other.shell_reads) >= LINE_READS
+                && one.shell_writes.abs_diff(other.shell_writes) >= LINE_WRITES)
     } else {
         one.started_ms.abs_diff(other.started_ms) > TYPING_MS
     }

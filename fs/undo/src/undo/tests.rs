@@ -111,6 +111,7 @@ fn process(text: &str) -> Origin {
         shell_reads: reads,
         shell_writes: reads,
         is_interactive: text.ends_with('!'),
+        unclear_inputs: 0,
     };
     let own = names.last().unwrap();
     Origin {

@@ -3,6 +3,9 @@
 //! The kernel knows no lines, but it shows when a shell waits at its prompt. After the first change of a line, a thread
 //! samples the shell until then. If the thread misses a prompt, two lines get one number, and the shell's counts of
 //! reads and writes tell an undo that it must ask.
+//!
+//! A shell also waits for the reply to a question, as in `read` or before zsh's `rm *`. So a line continues if the shell
+//! has read too little since, and counts that input as unclear.
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -33,11 +36,15 @@ const PROMPT_SAMPLES: u32 = 4;
 const TICK_MS: u64 = 10;
 /// Jobs that start within this many ticks are one line, because no person types that fast.
 const BURST_TICKS: u64 = 20;
+/// The most read calls for a reply of one key and Enter. A line editor reads each key singly.
+const KEY_REPLY_READS: u32 = 2;
+/// The same in the terminal's line mode, where each line takes one call, and each command substitution two.
+const LINE_REPLY_READS: u32 = 16;
 /// The end of a line that is still running.
 const RUNNING: u64 = u64::MAX;
 
 /// A line that has changed files.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Line {
     pub(super) number: u64,
     /// The tick at which the first job that changed a file started.
@@ -46,13 +53,19 @@ pub(super) struct Line {
     ended: AtomicU64,
     /// The process group of the last job that read single keys.
     interactive_group: AtomicU32,
+    /// The shell's count of reads up to which its last wait may have been for a reply, or 0.
+    reply_reads: AtomicU32,
+    unclear_inputs: AtomicU32,
     /// Wakes the sampling thread when the line is dropped.
-    _alive: Sender<()>,
+    alive: Mutex<Option<Sender<()>>>,
 }
 
-/// The recent lines of each shell, oldest first. A shell is identified by its process ID and its start.
+/// The process ID of a shell, and its start.
+type ShellId = (u32, u64);
+
+/// The recent lines of each shell, oldest first.
 #[derive(Debug)]
-pub(super) struct TypedLines(Mutex<LruCache<(u32, u64), VecDeque<Arc<Line>>>>);
+pub(super) struct TypedLines(Mutex<LruCache<ShellId, VecDeque<Arc<Line>>>>);
 
 impl Default for TypedLines {
     fn default() -> Self {
@@ -63,11 +76,17 @@ impl Default for TypedLines {
 impl TypedLines {
     /// Returns the line of a job that `shell` started at the tick `started`.
     pub(super) fn line_at(&self, shell: &Process, started: u64) -> Arc<Line> {
+        let reads = reads_and_writes(shell).map(|(reads, _)| reads);
         let mut shells = self.0.lock();
         let lines = shells.get_or_insert_mut((shell.id, shell.started), VecDeque::new);
-        let (line, dropped) = find_or_add(lines, line_number(shell, started), started);
+        let is_resumed = lines.back().is_some_and(|last| last.resume(started, reads));
+        let (line, is_new) = find_or_add(lines, line_number(shell, started), started);
         drop(shells);
-        if let Some(dropped) = dropped.filter(|_| line.ended.load(Ordering::Relaxed) == RUNNING) {
+        if (is_new || is_resumed) && line.ended.load(Ordering::Relaxed) == RUNNING {
+            // The first change of an editor must already count as one of its actions.
+            line.sample(shell);
+            let (alive, dropped) = channel();
+            *line.alive.lock() = Some(alive);
             let (shell, watched) = (shell.clone(), Arc::downgrade(&line));
             let thread = std::thread::Builder::new().name("prompt-watch".to_owned());
             if let Err(error) = thread.spawn(move || watch(&shell, &watched, &dropped)) {
@@ -83,25 +102,59 @@ impl Line {
     pub(super) fn is_interactive(&self, group: u32) -> bool {
         self.interactive_group.load(Ordering::Relaxed) == group
     }
+
+    /// Returns the number of inputs so far that may have been replies, or else further lines.
+    pub(super) fn unclear_inputs(&self) -> u32 {
+        self.unclear_inputs.load(Ordering::Relaxed)
+    }
+
+    /// Continues the line with a job from the tick `started`, if the shell's count of `reads` allows that it has only
+    /// waited for a reply. Returns true if it has done so.
+    fn resume(&self, started: u64, reads: Option<u32>) -> bool {
+        let resumes = self.ended.load(Ordering::Relaxed) <= started
+            && reads.is_some_and(|reads| reads <= self.reply_reads.load(Ordering::Relaxed));
+        if resumes {
+            self.unclear_inputs.fetch_add(1, Ordering::Relaxed);
+            self.ended.store(RUNNING, Ordering::Relaxed);
+        }
+        resumes
+    }
+
+    /// Records whether the foreground job reads single keys. If the shell waits for input, returns the number of reads
+    /// that a mere reply could take.
+    fn sample(&self, shell: &Process) -> Option<u32> {
+        let reads_keys = reads_single_keys(shell.id);
+        let job = shell.foreground.filter(|group| *group != shell.group);
+        // A pager at the end of a pipeline does not make the first stage interactive.
+        if let Some(job) = job.filter(|job| reads_keys == Some(true) && !is_piped(*job)) {
+            self.interactive_group.store(job, Ordering::Relaxed);
+        }
+        match reads_keys {
+            _ if job.is_some() || !shell.is_asleep => None,
+            _ if !shell.edits_lines() => Some(0),
+            // The shell may also sleep for a glob or in `wait`. Its line editor may be turned off.
+            Some(false) => reads_terminal(shell.id).then_some(LINE_REPLY_READS),
+            _ => Some(KEY_REPLY_READS),
+        }
+    }
 }
 
-/// Returns the line that contains the tick `started`, or adds one with `number`. A new one has a receiver.
-fn find_or_add(lines: &mut VecDeque<Arc<Line>>, number: u64, started: u64) -> (Arc<Line>, Option<Receiver<()>>) {
+/// Returns the line that contains the tick `started`, or adds one with `number`. The flag is true for a new line.
+fn find_or_add(lines: &mut VecDeque<Arc<Line>>, number: u64, started: u64) -> (Arc<Line>, bool) {
     let position = lines.partition_point(|line| line.started <= started);
     let contains = |line: &&Arc<Line>| line.started == started || started < line.ended.load(Ordering::Relaxed);
     let next = lines.get(position);
     let known = position.checked_sub(1).map(|earlier| &lines[earlier]).filter(contains);
     if let Some(line) = known.or_else(|| next.filter(|next| next.started - started <= BURST_TICKS)) {
-        return (Arc::clone(line), None);
+        return (Arc::clone(line), false);
     }
     let ended = AtomicU64::new(if next.is_some() { started + BURST_TICKS } else { RUNNING });
-    let (alive, dropped) = channel();
-    let line = Arc::new(Line { number, started, ended, interactive_group: AtomicU32::new(0), _alive: alive });
+    let line = Arc::new(Line { number, started, ended, ..Line::default() });
     lines.insert(position, Arc::clone(&line));
     if lines.len() > LINES_LIMIT {
         lines.pop_front();
     }
-    (line, Some(dropped))
+    (line, true)
 }
 
 /// Samples `shell` until it waits at its prompt or exits, or until `line` is forgotten.
@@ -110,15 +163,13 @@ fn watch(shell: &Process, line: &Weak<Line>, dropped: &Receiver<()>) {
     while let Some(line) = line.upgrade() {
         let Some(now) = current_tick() else { return };
         let Some(state) = Process::read(shell.id).filter(|state| state.started == shell.started) else { return };
-        let reads_keys = reads_single_keys(shell.id);
-        let job = state.foreground.filter(|group| *group != state.group);
-        // A pager at the end of a pipeline does not make the first stage interactive.
-        if let Some(job) = job.filter(|job| reads_keys == Some(true) && !is_piped(*job)) {
-            line.interactive_group.store(job, Ordering::Relaxed);
+        let reply = line.sample(&state);
+        (samples, since) = if reply.is_some() { (samples + 1, if samples == 0 { now } else { since }) } else { (0, 0) };
+        if samples == 1 {
+            let reads = reply.filter(|reply| *reply > 0).zip(reads_and_writes(&state));
+            line.reply_reads
+                .store(reads.map_or(0, |(reply, (reads, _))| reads.saturating_add(reply)), Ordering::Relaxed);
         }
-        // A line editor leaves the terminal's line mode only at the prompt, and not for a glob or for `wait`.
-        let is_at_prompt = job.is_none() && state.is_asleep && !(state.edits_lines() && reads_keys == Some(false));
-        (samples, since) = if is_at_prompt { (samples + 1, if samples == 0 { now } else { since }) } else { (0, 0) };
         if samples == PROMPT_SAMPLES {
             return line.ended.store(since, Ordering::Relaxed);
         }
@@ -126,6 +177,11 @@ fn watch(shell: &Process, line: &Weak<Line>, dropped: &Receiver<()>) {
         // The kernel reports no change of a terminal's mode, so the usual result is the timeout.
         _ = dropped.recv_timeout(SAMPLE_INTERVAL);
     }
+}
+
+/// Returns whether `process` sleeps in a read of a terminal, by the name of the kernel's function.
+fn reads_terminal(process: u32) -> bool {
+    read_process_file(process, "wchan").is_some_and(|function| ["wait_woken", "n_tty_read"].contains(&function.trim()))
 }
 
 fn is_piped(process: u32) -> bool {
@@ -196,8 +252,19 @@ mod tests {
         assert_eq!([100, 110, 500].map(|tick| line_at(tick).number), [100, 100, 500]);
         for tick in (30_000..).step_by(100).take(2 * LINES_LIMIT) {
             lines.back().unwrap().ended.store(tick, Ordering::Relaxed);
-            assert!(find_or_add(&mut lines, tick, tick).1.is_some());
+            assert!(find_or_add(&mut lines, tick, tick).1);
         }
         assert_eq!(lines.len(), LINES_LIMIT);
+    }
+
+    #[test]
+    fn line_continues_only_if_the_shell_has_read_no_more_than_a_reply() {
+        let line = find_or_add(&mut VecDeque::new(), 1, 1000).0;
+        line.reply_reads.store(50, Ordering::Relaxed);
+        assert!(!line.resume(2000, Some(50)), "it is still running");
+        line.ended.store(1500, Ordering::Relaxed);
+        let jobs = [(1499, Some(50)), (2000, Some(51)), (2000, None), (2000, Some(50))];
+        assert_eq!(jobs.map(|(started, reads)| line.resume(started, reads)), [false, false, false, true]);
+        assert_eq!(line.unclear_inputs(), 1);
     }
 }

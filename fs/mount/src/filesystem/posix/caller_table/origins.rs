@@ -79,8 +79,13 @@ impl CallerTable {
     fn look_up_origin(&self, thread: ChangingThread) -> Option<Origin> {
         let identity = self.identity(thread.id)?;
         let user = thread.user.or_else(|| file_user(thread.id))?;
-        let known = KnownOrigin::read(identity.process, user, &self.users, Some(&self.lines))?;
-        Some(identity.origin.lock().insert(known).for_request(thread))
+        let mut known = KnownOrigin::read(identity.process, user, &self.users, Some(&self.lines))?;
+        let mut last = identity.origin.lock();
+        if let Some(last) = last.as_ref().filter(|_| known.runs_commands) {
+            // A write belongs to the redirection that opened its file.
+            known.set_command(last.origin.fields().command);
+        }
+        Some(last.insert(known).for_request(thread))
     }
 }
 
@@ -109,6 +114,9 @@ impl KnownOrigin {
             if group.is_none() || group == shell.foreground {
                 (ancestry.shell_reads, ancestry.shell_writes) = reads_and_writes(shell).unwrap_or_default();
             }
+            // Without a line editor, any read may get a line that was typed ahead.
+            let unclear = typed.as_ref().map_or(0, |job| job.line.unclear_inputs());
+            ancestry.unclear_inputs = if shell.edits_lines() { unclear } else { ancestry.shell_reads };
             // A program such as `sudo` relays single keys to a terminal of its own, whatever runs there.
             ancestry.is_interactive = typed.as_ref().is_some_and(|job| job.was_interactive)
                 && [0, shell.terminal].contains(&lineage.process().terminal);
@@ -137,10 +145,13 @@ impl KnownOrigin {
 
     fn for_request(&mut self, thread: ChangingThread) -> Origin {
         if self.runs_commands && thread.opens {
-            let command = command_number(rand::random());
-            self.origin = Origin::new(wire::Origin { command, ..self.origin.fields().clone() });
+            self.set_command(command_number(rand::random()));
         }
         self.origin.clone()
+    }
+
+    fn set_command(&mut self, command: u64) {
+        self.origin = Origin::new(wire::Origin { command, ..self.origin.fields().clone() });
     }
 }
 
