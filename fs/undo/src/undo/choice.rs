@@ -9,13 +9,14 @@ use cairn_proto::wire::Origin;
 
 use super::events::{Events, is_restore};
 use super::grouping::{Change, Work};
-use super::lanes::{Boundary, Lane, ancestry_of, lacks_line, share_session};
+use super::lanes::{Boundary, Lane, ancestry_of, has_counts, is_own, lacks_line, share_session};
 use super::search::Search;
 use crate::actor::{COMMAND_PAUSE_MS, is_one_command};
 
 const ROOT: &str = "root";
 /// The first word of the purpose of an S3 gateway's client.
 const GATEWAY: &str = "s3";
+const INDEX_SUFFIX: &str = "/index";
 /// Maximum number of other readings that are shown.
 const ALTERNATIVES_LIMIT: usize = 3;
 
@@ -36,6 +37,7 @@ pub(super) struct Choice<'a> {
 pub(super) enum Doubt {
     Rival,
     OnlyAdded,
+    Transactions,
     HiddenFiles,
     Extent,
     Renamed,
@@ -54,10 +56,16 @@ enum Evidence {
 }
 
 impl Doubt {
+    /// Returns the doubt about a last change that is not destructive.
+    fn of_addition(change: &Change<'_>) -> Self {
+        if change.work == Work::Main { Self::OnlyAdded } else { Self::Transactions }
+    }
+
     pub(super) const fn text(self) -> &'static str {
         match self {
             Self::Rival => "it is unclear which of the destructive changes here is your last one",
             Self::OnlyAdded => "your last change only added data, so it may not be the accident",
+            Self::Transactions => "your last change wrote to a SQLite database, and may not be the accident",
             Self::HiddenFiles => "your last change only wrote hidden files, so it may not be the accident",
             Self::Extent => "it is unclear where your last change begins",
             Self::Renamed => "this path got its name after your last change here",
@@ -104,7 +112,7 @@ impl Search {
         let candidates: Vec<&Change<'a>> = changes.iter().filter(|change| self.is_candidate(change, events)).collect();
         let Some(mut choice) = self.last_destructive(&candidates, changes, events) else {
             let added = self.later_addition(changes, events, None).filter(|_| self.is_typed)?;
-            return Some(Choice { doubt: Some(Doubt::OnlyAdded), ..Choice::new(added, false) });
+            return Some(Choice { doubt: Some(Doubt::of_addition(added)), ..Choice::new(added, false) });
         };
         if events.renaming().is_some_and(|renaming| !choice.is_own || renaming.index > choice.change.last().index) {
             choice.add_doubt(Doubt::Renamed, None);
@@ -121,8 +129,9 @@ impl Search {
             changes.iter().map(Change::first).any(|first| is_restore(first) && between.contains(&first.index))
         };
         let added = self.later_addition(changes, events, Some(&last));
-        if let Some(added) = added.filter(|added| !last.only_deletes() || is_undone(added)) {
-            choice.prefer(Doubt::OnlyAdded, added.clone());
+        let may_destroy = |added: &Change<'_>| self.is_typed && added.work == Work::Background;
+        if let Some(added) = added.filter(|added| !last.only_deletes() || is_undone(added) || may_destroy(added)) {
+            choice.prefer(Doubt::of_addition(added), added.clone());
         }
         Some(choice)
     }
@@ -241,7 +250,7 @@ impl Search {
         (!is_harmless).then_some(position)
     }
 
-    /// Returns the caller's last change that only added data, if it began after `chosen`.
+    /// Returns the caller's last change that only added data or made SQLite transactions, if it began after `chosen`.
     fn later_addition<'a, 'b>(
         &self,
         changes: &'b [Change<'a>],
@@ -251,12 +260,23 @@ impl Search {
         let is_near = chosen.is_some_and(|chosen| self.is_near(chosen.first()));
         let is_addition = |change: &&Change<'_>| {
             let first = change.first();
-            // A command that merely looks refreshes at most one file of its own.
-            let has_effect = || change.effects().count() > usize::from(change.is_routine(&events.prefix));
+            // A command that merely looks, such as `git status`, refreshes at most its index.
+            let has_effect = || {
+                !change.is_routine(&events.prefix)
+                    || change.effects().any(|(event, _)| !event.key.as_str().ends_with(INDEX_SUFFIX))
+            };
+            // The transactions of a server or a background job are no step of the caller.
+            let is_query = || {
+                let is_awaited = match change.lane {
+                    Lane::Line(_) => ancestry_of(first).is_some_and(has_counts),
+                    lane => matches!(lane, Lane::Step { .. }) && !is_own(lane) && is_one_command(&first.origin),
+                };
+                is_awaited && chosen.is_none_or(|chosen| chosen.lane != change.lane)
+            };
             chosen.is_none_or(|chosen| first.index > chosen.first().index)
                 && (self.is_near(first) || (!is_near && self.is_own(first)))
                 && (first.origin.ancestry.is_some() || lacks_line(&first.origin))
-                && change.work == Work::Main
+                && (change.work == Work::Main || (change.work == Work::Background && is_query()))
                 && !is_restore(first)
                 && !self.is_caller(change.last())
                 && !self.is_candidate(change, events)

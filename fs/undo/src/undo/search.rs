@@ -149,7 +149,9 @@ impl Search {
         chosen: &Change<'_>,
     ) -> Option<&'a Change<'b>> {
         let older = changes.iter().filter(|other| {
-            other.first().index < chosen.first().index
+            // Undoing the accident again would reverse what the user has just asked for.
+            !chosen.is_undo()
+                && other.first().index < chosen.first().index
                 && self.is_own(other.first())
                 && self.is_candidate(other, events)
                 && self.is_complete(events, other)

@@ -9,7 +9,7 @@ const SCRIPT: [&str; 3] = [
 ];
 
 fn run(call: &str) {
-    for program in ["fish", "git", "less", "make", "npm", "rsync", "script", "vim", "zsh"] {
+    for program in ["dash", "fish", "git", "less", "make", "npm", "rsync", "script", "sqlite3", "vim", "zsh"] {
         tools::assert_installed(program);
     }
     if let Some(mounts) = TwoMounts::start() {
@@ -23,10 +23,15 @@ fn typed_accidents_are_undone_as_if_they_had_never_run() {
 }
 
 #[test]
+fn undo_asks_if_the_last_line_is_unclear() {
+    run("check([(accident, accident.shells[0]) for accident in MISLEADING], cairn, least_undone=0)");
+}
+
+#[test]
 #[ignore = "extends typed_accidents_are_undone_as_if_they_had_never_run"]
 fn all_accidents_are_undone_in_bash_zsh_and_fish() {
-    run(r#"
+    run(r"
 assert len(ACCIDENTS) >= 60
 check([(accident, name) for accident in ACCIDENTS for name in accident.shells], cairn)
-"#);
+");
 }

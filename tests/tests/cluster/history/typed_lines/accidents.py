@@ -136,3 +136,15 @@ ACCIDENTS = [
     Accident("detached 'rm -r data'", answer=0, shells=("bash",)),
     Accident(f"agent '{EDIT}' 'rm -r data'", before="", wanted=EDIT, answer=0, shells=("zsh",)),
 ]
+
+# The wanted edit looks like the last line or like a part of it, or the accident looks like two lines.
+MISLEADING = [
+    Accident("sqlite3 db 'drop table t'", before=f"sqlite3 db 'create table t(x)'; {EDIT}", answer=0, shells=("bash",)),
+    Accident("git config user.name oops", answer=0, shells=("zsh",)),
+    Accident("rm 1.txt", before=f"set +o emacs; {EDIT}", answer=0, shells=("bash",)),
+    Accident(f"sleep 1; {EDIT}{ENTER}rm 1.txt", before="", wanted=EDIT, answer=0, shells=("dash",)),
+    Accident("vim -n notes; rm 1.txt", keys=(":s/final/saved/|w\r", ":q\r"), wanted="sed -i s/final/saved/ notes",
+             answer=0, shells=("bash",)),
+    Accident("echo oops > 1.txt; read -n1 reply; rm 2.txt", keys=("y",), answer=1, shells=("bash",)),
+    Accident("unsetopt rm_star_silent; echo oops > 1.txt; rm data/sub/*", keys=("y",), answer=1, shells=("zsh",)),
+]

@@ -25,7 +25,8 @@ SETTINGS = {
     ".config/fish/config.fish": "function report --on-event fish_prompt; echo \"<done $status>\"; end\n"
                                 "function fish_prompt; echo '$ '; end",
 }
-COMMANDS = {"bash": ["bash", "--noprofile", "-i"], "zsh": ["zsh", "-d", "-i"], "fish": ["fish", "-i"]}
+COMMANDS = {"bash": ["bash", "--noprofile", "-i"], "zsh": ["zsh", "-d", "-i"], "fish": ["fish", "-i"],
+            "dash": ["env", "PS1=<done $?> ", "dash", "-i"]}
 
 TOOLS = {
     "detached": """

@@ -40,6 +40,8 @@ def files_in(home: str) -> Files:
                     found[os.path.relpath(path, home)] = (mode, data)
     # The index has inode numbers.
     found.pop("project/.git/index", None)
+    # A database returns with the journal of its moment, which SQLite removes at the next open.
+    found.pop("project/db-journal", None)
     return found
 
 
@@ -140,8 +142,8 @@ def undo_typed(accident: Accident, name: str, terminal: Terminal, home: str, exp
     return outcome
 
 
-def check(cases: list[tuple[Accident, str]], program: str) -> None:
-    """Runs each accident in its shell. None may end wrong, and nine of ten must need no help."""
+def check(cases: list[tuple[Accident, str]], program: str, least_undone: float = 0.9) -> None:
+    """Runs each accident in its shell. None may end wrong, and the share `least_undone` must need no help."""
     def run_case(number: int) -> str:
         (accident, name), keys = cases[number], f"case{number}"
         copy = f"{directory}/{keys}"
@@ -168,4 +170,4 @@ def check(cases: list[tuple[Accident, str]], program: str) -> None:
         outcomes = list(pool.map(run_case, range(len(cases))))
     undone, asked = outcomes.count("undone"), outcomes.count("asked")
     print(f"of {len(cases)} accidents, {undone} were undone, and {asked} needed a choice")
-    assert undone + asked == len(cases) and undone >= 0.9 * len(cases)
+    assert undone + asked == len(cases) and undone >= least_undone * len(cases)
