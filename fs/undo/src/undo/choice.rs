@@ -57,8 +57,12 @@ enum Evidence {
 
 impl Doubt {
     /// Returns the doubt about a last change that is not destructive.
-    fn of_addition(change: &Change<'_>) -> Self {
-        if change.work == Work::Main { Self::OnlyAdded } else { Self::Transactions }
+    fn of_addition(change: &Change<'_>, events: &Events) -> Self {
+        match change.work {
+            Work::Background => Self::Transactions,
+            _ if change.is_routine(&events.prefix) => Self::HiddenFiles,
+            _ => Self::OnlyAdded,
+        }
     }
 
     pub(super) const fn text(self) -> &'static str {
@@ -112,7 +116,7 @@ impl Search {
         let candidates: Vec<&Change<'a>> = changes.iter().filter(|change| self.is_candidate(change, events)).collect();
         let Some(mut choice) = self.last_destructive(&candidates, changes, events) else {
             let added = self.later_addition(changes, events, None).filter(|_| self.is_typed)?;
-            return Some(Choice { doubt: Some(Doubt::of_addition(added)), ..Choice::new(added, false) });
+            return Some(Choice { doubt: Some(Doubt::of_addition(added, events)), ..Choice::new(added, false) });
         };
         if events.renaming().is_some_and(|renaming| !choice.is_own || renaming.index > choice.change.last().index) {
             choice.add_doubt(Doubt::Renamed, None);
@@ -131,7 +135,7 @@ impl Search {
         let added = self.later_addition(changes, events, Some(&last));
         let may_destroy = |added: &Change<'_>| self.is_typed && added.work == Work::Background;
         if let Some(added) = added.filter(|added| !last.only_deletes() || is_undone(added) || may_destroy(added)) {
-            choice.prefer(Doubt::of_addition(added), added.clone());
+            choice.prefer(Doubt::of_addition(added, events), added.clone());
         }
         Some(choice)
     }
@@ -271,7 +275,9 @@ impl Search {
                     Lane::Line(_) => ancestry_of(first).is_some_and(has_counts),
                     lane => matches!(lane, Lane::Step { .. }) && !is_own(lane) && is_one_command(&first.origin),
                 };
-                is_awaited && chosen.is_none_or(|chosen| chosen.lane != change.lane)
+                is_awaited
+                    && change.effects().next().is_some()
+                    && chosen.is_none_or(|chosen| chosen.lane != change.lane)
             };
             chosen.is_none_or(|chosen| first.index > chosen.first().index)
                 && (self.is_near(first) || (!is_near && self.is_own(first)))

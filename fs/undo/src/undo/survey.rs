@@ -21,6 +21,7 @@ use crate::states::have_same_contents;
 const JOURNAL_AGE_MS: u64 = 60_000;
 /// SQLite deletes a journal within this time of writing the database.
 const COMMIT_MS: u64 = 1000;
+const CHANGED_MEANWHILE: &str = "was also changed by another command meanwhile";
 
 /// The entry of a key at a log index.
 #[derive(Debug, Clone)]
@@ -97,7 +98,7 @@ impl Survey {
         }
         survey.keys.retain(|_, states| states.wanted.file.is_some() || states.left.file.is_some());
         for database in &events.databases {
-            survey.add_journals(client, events, database).await?;
+            survey.add_journals(client, (events, change), database).await?;
         }
         let present = &client.view_at_index(now);
         concurrently(survey.keys.values_mut().map(|states| states.read_current(present))).try_collect::<()>().await?;
@@ -198,7 +199,7 @@ impl Survey {
             });
             let outline = |file: Option<StampedEntry>| file.map(|file| (file.entry.blob, access(&file)));
             if outline(states.left.file) != outline(event.before) {
-                states.doubt = Some("was also changed by another command meanwhile");
+                states.doubt = Some(CHANGED_MEANWHILE);
             }
             states.left = at(event.index, event.after);
             if event.has_hidden_source {
@@ -210,13 +211,31 @@ impl Survey {
     }
 
     /// If the change damaged `database`, makes it and its journals return as they were at one moment.
-    async fn add_journals(&mut self, client: &Client, events: &Events, database: &Key) -> Result<(), ClientError> {
+    async fn add_journals(
+        &mut self,
+        client: &Client,
+        (events, change): (&Events, &Change<'_>),
+        database: &Key,
+    ) -> Result<(), ClientError> {
         let is_damaged =
             |states: &&KeyStates| number(states.wanted.file).is_some_and(|file| self.damaged.contains(&file));
-        let Some(states) = self.keys.get(database).filter(is_damaged).cloned() else { return Ok(()) };
+        let Some(mut states) = self.keys.get(database).filter(is_damaged).cloned() else { return Ok(()) };
         self.databases.insert(database.clone());
-        let index = moment_of_database(events, database, states.wanted.index);
         let keys: Vec<Key> = journals_of(database).chain([database.clone()]).collect();
+        // A transaction is in the write-ahead log before it reaches the database, and would be replayed from there.
+        let own = change.events.iter().take_while(|event| event.index <= states.wanted.index);
+        let own: Vec<&ChangedKey> = own.copied().filter(|event| keys.contains(&event.key)).collect();
+        let index = match own.first().filter(|first| first.after.is_some()) {
+            Some(first) => {
+                let meanwhile = keys.iter().flat_map(|key| events.of_key(key));
+                let span = first.index..=states.wanted.index;
+                if meanwhile.filter(|event| span.contains(&event.index)).count() > own.len() {
+                    states.doubt = Some(CHANGED_MEANWHILE);
+                }
+                first.index - 1
+            }
+            None => moment_of_database(events, database, states.wanted.index),
+        };
         for key in keys {
             let wanted = Moment { key: key.clone(), index, file: client.view_at_index(index).entry(&key).await? };
             self.damaged.extend(number(wanted.file));

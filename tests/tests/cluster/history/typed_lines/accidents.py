@@ -140,6 +140,8 @@ ACCIDENTS = [
 # The wanted edit looks like the last line or like a part of it, or the accident looks like two lines.
 MISLEADING = [
     Accident("sqlite3 db 'drop table t'", before=f"sqlite3 db 'create table t(x)'; {EDIT}", answer=0, shells=("bash",)),
+    Accident("sqlite3 db 'drop table t'", before=f"sqlite3 db 'pragma journal_mode = wal; create table t(x)'; {EDIT}",
+             answer=0, shells=("zsh",)),
     Accident("git config user.name oops", answer=0, shells=("zsh",)),
     Accident("rm 1.txt", before=f"set +o emacs; {EDIT}", answer=0, shells=("bash",)),
     Accident(f"sleep 1; {EDIT}{ENTER}rm 1.txt", before="", wanted=EDIT, answer=0, shells=("dash",)),

@@ -40,8 +40,6 @@ def files_in(home: str) -> Files:
                     found[os.path.relpath(path, home)] = (mode, data)
     # The index has inode numbers.
     found.pop("project/.git/index", None)
-    # A database returns with the journal of its moment, which SQLite removes at the next open.
-    found.pop("project/db-journal", None)
     return found
 
 
