@@ -222,7 +222,7 @@ done = undo("a")
 assert (stored("a/f"), stored("b/f")) == (b"a/f\n", b"b/f\n") and "already undone" in undo("a")
 run(*printed(done, "to undo:"))
 assert (stored("a/f"), stored("b/f")) == (None, b"a/f\n")
-put("a/f", b"taken"), undo("a", code=5)
+put("a/f", b"taken"), undo("a", code=2), run(*printed(done, "to resume:"), code=5)
 assert (stored("a/f"), stored("b/f")) == (b"taken", b"a/f\n")
 
 for place, accident in [("s", "mv 1 t; mv 2 1; mv t 2"), ("x", "for f in *; do echo ruined > $f; mv $f $f.locked; done")]:
