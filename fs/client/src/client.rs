@@ -187,6 +187,11 @@ impl Client {
         self.connection.open_segments.applied_index()
     }
 
+    /// The start of the cause with which a mount reports a deleted file whose loss the history could not record. An undo
+    /// finds such reports by it.
+    #[doc(hidden)]
+    pub const UNRECORDED_DELETION: &str = "deleted while open";
+
     /// Reports to the masters that an acknowledged change of `key` was not stored.
     #[doc(hidden)]
     pub fn report_lost_write(&self, key: String, cause: String) {

@@ -19,9 +19,7 @@ use crate::key_streams::{former_keys, is_marker};
 /// The size of the largest deleted file that is compared with its refused version.
 const COMPARED_LIMIT_BYTES: u64 = 64 << 20;
 const PIECE_BYTES: usize = 1 << 20;
-/// The start of the cause with which a mount reports a deleted file for which it could not write a loss record.
-const UNRECORDED_DELETION: &str = "deleted while open";
-/// The longest time between such a report and a change to which it may belong. It exceeds the deadline of a deletion.
+/// The longest time between a mount's report of a loss and the change that caused it. It exceeds a deletion's deadline.
 const REPORT_MARGIN_MS: u64 = 60_000;
 
 /// The uncommitted data of a file that the change removed.
@@ -77,7 +75,7 @@ async fn reported_losses(
     let mut losses = client.status_for(StatusScope::Health).await?.lost_writes;
     losses.retain(|loss| {
         let is_in_place = loss.key == events.name || loss.key.starts_with(&events.prefix);
-        is_in_place && loss.cause.starts_with(UNRECORDED_DELETION) && period.contains(&loss.at_ms)
+        is_in_place && loss.cause.starts_with(Client::UNRECORDED_DELETION) && period.contains(&loss.at_ms)
     });
     Ok(losses.into_iter().filter_map(|loss| Some((Key::try_from(loss.key).ok()?, Uncommitted::Missing))).collect())
 }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_client::Client;
 use futures_util::FutureExt;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -20,8 +21,6 @@ const SAVE_TIMEOUT: Duration = Duration::from_secs(10);
 const OUTAGE_SAVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time for which an outage counts as recent.
 const RECENT_OUTAGE: Duration = Duration::from_secs(30);
-/// The start of the cause by which `cairn undo` recognizes the lost write of a file that has no loss record.
-const UNRECORDED_DELETION: &str = "deleted while open";
 
 impl<S: BlobStore> FileSystem<S> {
     /// Prepares the deletion or the replacement of the file of `session`. Fails only if the caller has timed out.
@@ -39,7 +38,7 @@ impl<S: BlobStore> FileSystem<S> {
             if let Err(error) = saved {
                 let key = session.key();
                 tracing::warn!(%key, %error, "the history gets no record of a deleted file's uncommitted data");
-                let cause = format!("{UNRECORDED_DELETION}, and the history cannot record that: {error}");
+                let cause = format!("{}, and the history cannot record that: {error}", Client::UNRECORDED_DELETION);
                 self.store.cluster().report_lost_write(&key, cause);
             }
         }
