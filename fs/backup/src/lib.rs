@@ -2,8 +2,8 @@
 //! directory format.
 //!
 //! A backup directory stores each blob once, as a plain file named by its id, and one checksummed list per backup. The
-//! module `target` stores the same lists, and the contents in encrypted packs, in an S3 bucket. The engine prints
-//! nothing: each operation returns a report, and passes messages and progress to its caller.
+//! module `off_site` stores the same lists, and the contents in encrypted packs, in an S3 bucket. The engine
+//! prints nothing: each operation returns a report, and passes messages and progress to its caller.
 
 #![allow(missing_docs, reason = "the crate is not part of the public API")]
 
@@ -14,13 +14,13 @@ mod error;
 mod fingerprint;
 mod list;
 mod locks;
+#[cfg(feature = "s3")]
+#[doc(hidden)]
+pub mod off_site;
 mod prune;
 mod restore;
 mod scope;
 mod sorter;
-#[cfg(feature = "s3")]
-#[doc(hidden)]
-pub mod target;
 mod verify;
 
 pub use create::{CreateReport, FinishedBackup, create};
@@ -33,6 +33,10 @@ pub use list::saved_file::{SpecialFile, to_hex};
 pub use list::saved_setting::disable_past_rules;
 #[doc(hidden)]
 pub use list::saved_version::VersionCounts;
+/// The name of [`off_site`] in 0.6.0.
+#[cfg(feature = "s3")]
+#[doc(hidden)]
+pub use off_site as target;
 pub use prune::{PruneReport, prune};
 #[doc(hidden)]
 pub use prune::{Retention, prune_by};

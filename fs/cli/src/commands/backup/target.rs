@@ -5,7 +5,7 @@ use std::path::Path;
 use std::pin::pin;
 use std::time::{Duration, SystemTime};
 
-use cairn_backup::target::{CreateOptions, ListedBackup, Location, SettingCounts, Target, TargetConfig, Traffic};
+use cairn_backup::off_site::{CreateOptions, ListedBackup, Location, SettingCounts, Target, TargetConfig, Traffic};
 use cairn_backup::{CreateReport, Retention};
 use cairn_client::Client;
 use cairn_report::{ExitStatus, Failure, plural, size};

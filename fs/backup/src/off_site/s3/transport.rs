@@ -21,7 +21,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::fault::Fault;
 use super::trust::{provider, trusting};
-use crate::target::config::TargetConfig;
+use crate::off_site::config::TargetConfig;
 
 /// Maximum size of a response. The largest object is a pack.
 const MAX_RESPONSE_BYTES: usize = 32 << 20;

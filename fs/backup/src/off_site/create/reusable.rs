@@ -5,15 +5,15 @@ use std::collections::HashMap;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use crate::error::BackupError;
+use crate::off_site::format::catalog::{POSITION_LENGTH, Piece};
+use crate::off_site::format::manifest::{PIECES_STREAM, PackRecord};
+use crate::off_site::format::names::{PackId, RunId};
+use crate::off_site::format::pack::{PACK_BYTES, TRAILER_BYTES, read_index, tail_bytes};
+use crate::off_site::packer::{Reusable, ReusablePack};
+use crate::off_site::s3::Listed;
+use crate::off_site::storage::{Backup, CONCURRENT_REQUESTS, Damage, Fetched, Target, intact};
+use crate::off_site::table::{Table, read_lines, temporary_file, write_lines};
 use crate::sorter::Sorter;
-use crate::target::format::catalog::{POSITION_LENGTH, Piece};
-use crate::target::format::manifest::{PIECES_STREAM, PackRecord};
-use crate::target::format::names::{PackId, RunId};
-use crate::target::format::pack::{PACK_BYTES, TRAILER_BYTES, read_index, tail_bytes};
-use crate::target::packer::{Reusable, ReusablePack};
-use crate::target::s3::Listed;
-use crate::target::storage::{Backup, CONCURRENT_REQUESTS, Damage, Fetched, Target, intact};
-use crate::target::table::{Table, read_lines, temporary_file, write_lines};
 
 /// Number of unneeded bytes at which a pack is no longer reused.
 const MAX_UNUSED_BYTES: u64 = PACK_BYTES as u64 / 2;
