@@ -82,6 +82,8 @@ curl --silent --fail --request PUT --data info "http://$(hostname -i):7091/log"
 # Run fs/docs/troubleshooting.md
 test "$(count status tar -tf /tmp/bundle.tar)" -gt 0
 
+# Run fs/docs/metadata-backup.md
+
 # Run fs/docs/backup.md
 cairn rm env
 
