@@ -34,6 +34,10 @@ pub(crate) use keys::NamedKeys;
 pub use listing::DirectoryEntry;
 pub(crate) use listing::{DirectoryReader, ListedObject};
 
+/// The evictions that a new name causes above the inode limit. An eviction fails if its inode is in use or the queue of
+/// invalidations is full, so with only one the excess could never shrink.
+const MAX_EVICTIONS_PER_NAME: usize = 2;
+
 /// The names and the directories of a mount.
 pub(crate) struct Namespace {
     store: Arc<Store>,

@@ -286,12 +286,15 @@ impl InodeTable {
         self.nodes.lock().by_inode.len()
     }
 
-    /// Returns the oldest inode and its key if the table exceeds its limit, so that the caller can have the kernel
-    /// evict it.
+    /// Returns the number of inodes above the limit.
+    pub(crate) fn excess(&self) -> usize {
+        self.count().saturating_sub(self.limit)
+    }
+
+    /// Returns the oldest inode and its key, so that the caller can have the kernel evict it.
     pub(crate) fn eviction_candidate(&self) -> Option<(Inode, Key)> {
         let mut nodes = self.nodes.lock();
-        while nodes.by_inode.len() > self.limit {
-            let oldest = nodes.order.pop_front()?;
+        while let Some(oldest) = nodes.order.pop_front() {
             if let Some(record) = nodes.by_inode.get(&oldest) {
                 let key = record.node.key();
                 nodes.order.push_back(oldest);

@@ -8,10 +8,10 @@ use cairn_client::{Anchor, Anchoring, BlobCommit, ClientError, FileChange, Found
 use cairn_proto::records::{Attributes, ChangeTime, DEFAULT_OWNER, Key, KeyChange, KeyEvent, StampedEntry};
 use tokio::sync::MutexGuard;
 
-use super::Namespace;
 use super::directory_path::{DirectoryPath, paths_above};
 use super::directory_table::{DirectoryRecord, DirectoryStamp, DirectoryState};
 use super::keys::NamedKeys;
+use super::{MAX_EVICTIONS_PER_NAME, Namespace};
 use crate::filesystem::kernel::Invalidation;
 use crate::filesystem::posix::{AttributeChange, FileAttributes, FsError, Inode, check_caller, next_change_time};
 use crate::filesystem::store::Blob;
@@ -75,12 +75,13 @@ impl Namespace {
         (known.entry.file == own.entry.file && self.kernel.is_watched()).then_some(found)
     }
 
-    /// Asks the kernel to evict an old directory if the inode limit is exceeded.
+    /// Asks the kernel to evict old directories if the inode limit is exceeded.
     pub(crate) fn limit_directories(&self) {
-        if let Some(path) = self.directories.eviction_candidate()
-            && let Some(inode) = self.directories.inode_at(path.as_str())
-        {
-            self.evict(inode, self.entry_of_directory(path.as_str()));
+        let count = self.directories.excess().min(MAX_EVICTIONS_PER_NAME);
+        for path in (0..count).map_while(|_| self.directories.eviction_candidate()) {
+            if let Some(inode) = self.directories.inode_at(path.as_str()) {
+                self.evict(inode, self.entry_of_directory(path.as_str()));
+            }
         }
     }
 

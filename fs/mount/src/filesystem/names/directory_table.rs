@@ -330,12 +330,16 @@ impl DirectoryTable {
         self.records.lock().by_inode.len() - 1
     }
 
-    /// Returns the path of an old directory if the table exceeds its limit, so that the caller can have the kernel
-    /// evict it. Directories with known subdirectories are spared, because they are more likely to be in use.
+    /// Returns the number of directories above the limit.
+    pub(crate) fn excess(&self) -> usize {
+        self.records.lock().by_path.len().saturating_sub(self.limit)
+    }
+
+    /// Returns the path of an old directory, so that the caller can have the kernel evict it. Directories with known
+    /// subdirectories are spared, because they are more likely to be in use.
     pub(crate) fn eviction_candidate(&self) -> Option<DirectoryPath> {
         let mut records = self.records.lock();
-        let excess = records.by_path.len() > self.limit;
-        for _ in 0..if excess { records.order.len() } else { 0 } {
+        for _ in 0..records.order.len() {
             let oldest = records.order.pop_front()?;
             let Some(path) = records.by_inode.get(&oldest).map(|record| record.path.clone()) else { continue };
             records.order.push_back(oldest);

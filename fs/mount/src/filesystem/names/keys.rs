@@ -5,11 +5,11 @@ use std::ffi::OsStr;
 use cairn_client::ClientError;
 use cairn_proto::records::{Key, StampedEntry};
 
-use super::Namespace;
 use super::directory_path::{DirectoryPath, split_key};
 use super::directory_table::DirectoryState;
 use super::flat_names::{escaped_key, key_of, name_of, text_of};
 use super::guards::{SubtreeGuard, Turn};
+use super::{MAX_EVICTIONS_PER_NAME, Namespace};
 use crate::filesystem::kernel::Invalidation;
 use crate::filesystem::posix::{FileAttributes, FsError, Inode};
 use crate::tree_names::{self, ParsedName};
@@ -251,9 +251,10 @@ impl Namespace {
         }
     }
 
-    /// Asks the kernel to evict the oldest inode if the inode limit is exceeded.
+    /// Asks the kernel to evict the oldest inodes if the inode limit is exceeded.
     pub(crate) fn limit_inodes(&self) {
-        if let Some((inode, key)) = self.inodes.eviction_candidate() {
+        let count = self.inodes.excess().min(MAX_EVICTIONS_PER_NAME);
+        for (inode, key) in (0..count).map_while(|_| self.inodes.eviction_candidate()) {
             self.evict(inode, self.entry_of_file(&key));
         }
     }

@@ -1,5 +1,6 @@
 //! Tests that memory use is bounded and that writers never deadlock waiting for memory.
 
+use std::collections::HashMap;
 use std::ffi::OsStr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -106,11 +107,32 @@ async fn oldest_inodes_are_evicted_above_limit() {
     let kernel = Kernel::on(FakeStore::new(layout), options);
     let forgotten = Arc::new(ForgottenNames::default());
     kernel.files.set_name_cache(forgotten.clone());
-    for name in ["a", "b", "c", "d"] {
+    for name in ["a", "b", "c"] {
         kernel.store.put(name, b"");
         kernel.files.lookup(OsStr::new(name), CALLER).await.unwrap();
     }
-    assert_eq!(*forgotten.0.lock(), ["a", "b"]);
+    assert_eq!(*forgotten.0.lock(), ["a"]);
+}
+
+#[tokio::test]
+async fn inode_count_returns_to_the_limit_after_failed_evictions() {
+    let layout = Layout::new(2, 1, CELL_BYTES, 1 << 20).unwrap();
+    let options = FileSystemOptions { inode_limit: 4, ..FileSystemOptions::default() };
+    let kernel = Kernel::on(FakeStore::new(layout), options);
+    let forgotten = Arc::new(ForgottenNames::default());
+    kernel.files.set_name_cache(forgotten.clone());
+    let mut inodes = HashMap::new();
+    for number in 0..40 {
+        let name = number.to_string();
+        kernel.store.put(&name, b"");
+        inodes.insert(name.clone(), kernel.files.lookup(OsStr::new(&name), CALLER).await.unwrap().inode);
+        let evicted = std::mem::take(&mut *forgotten.0.lock());
+        // The kernel ignores the evictions of the first half.
+        for name in evicted.iter().filter(|_| number >= 20) {
+            kernel.files.forget(inodes[name], 1);
+        }
+    }
+    assert_eq!(kernel.files.inode_count(), 4);
 }
 
 #[tokio::test]

@@ -112,7 +112,8 @@ fn only_directories_without_known_subdirectories_are_evicted() {
     for (file, text) in [(1, "a/"), (2, "a/b/")] {
         table.count_found(&path(text), marked(file), table.stamp());
     }
-    assert_eq!(table.eviction_candidate(), None);
+    assert_eq!(table.excess(), 0);
     table.count_found(&path("c/"), marked(3), table.stamp());
+    assert_eq!(table.excess(), 1);
     assert_eq!([table.eviction_candidate(), table.eviction_candidate()], [Some(path("a/b/")), Some(path("c/"))]);
 }
