@@ -19,6 +19,10 @@ pub use may_fail::MayFail;
 use problem::Problem;
 pub use problem::{Level, ProblemKind, Requirement};
 
+const NO_MASTER_ADVICE: &str = "if this lasts, start or reconnect a majority of the masters. If most are lost \
+    permanently, stop a survivor and run cairn server recover on its host (separate daemons: cairn master recover \
+    --config FILE)";
+
 /// The health of a cluster, computed only from the elected master's status response.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Health {
@@ -38,7 +42,8 @@ impl Health {
 
     /// Returns the health of a cluster whose status request failed with the error `why`.
     pub fn without_status(why: &str) -> Self {
-        Self::new(vec![Problem::new(ProblemKind::NoMaster, format!("the elected master is unavailable: {why}"))], 0)
+        let message = format!("the elected master is unavailable: {why}; {NO_MASTER_ADVICE}");
+        Self::new(vec![Problem::new(ProblemKind::NoMaster, message)], 0)
     }
 
     fn new(mut problems: Vec<Problem>, unreported_sessions: u64) -> Self {

@@ -7,6 +7,17 @@ use cairn_report::size;
 
 /// Advice appended to every message about a full disk.
 const NEXT_STEP: &str = "delete files or add disk space";
+/// The steps that add a master to separate daemons.
+pub(crate) const ADD_MASTER: &str =
+    "start a master with a new id, an empty directory and the setting join, and run cairn master add ADDRESS";
+
+/// Returns the steps that replace the running master `id`.
+pub(crate) fn master_replacement(id: u64) -> String {
+    format!(
+        "replace one master at a time: run cairn master remove {id}, and wait until its successor votes. cairn server \
+         starts the successor (separate daemons: {ADD_MASTER})"
+    )
+}
 
 /// Returns an error message if the masters refuse new data because their disks are full.
 pub(crate) fn shortage(status: &GetStatusResponse) -> Option<String> {
@@ -23,9 +34,9 @@ pub(crate) fn outdated_master_warnings(masters: &[MasterStatus]) -> impl Iterato
     masters.iter().filter(|master| master.lapsed).map(|master| {
         format!(
             "{} has lost changes that it acknowledged, because its data directory was replaced with an older \
-             copy; replace one master at a time: run cairn master remove {}, and wait until its successor votes. \
-             cairn server starts the successor (separate daemons: add it with an empty directory and a new id)",
-            master.name, master.id
+             copy; {}",
+            master.name,
+            master_replacement(master.id)
         )
     })
 }
@@ -56,7 +67,8 @@ pub(crate) fn recovery_warnings(status: &GetStatusResponse) -> impl Iterator<Ite
     let unreviewed = (!status.unreviewed_nodes.is_empty()).then(|| {
         format!(
             "files missing from the restored metadata may be on {}; orphans are kept until you review them \
-             with cairn orphans list",
+             with cairn orphans list. Start those nodes, recover the files with cairn orphans adopt --all, and \
+             permanently delete the rest with cairn orphans delete --yes",
             status.unreviewed_nodes.join(", ")
         )
     });

@@ -12,14 +12,18 @@ use super::lag::lagging_master;
 use super::problem::{Problem, ProblemKind, Requirement};
 use crate::disk::with_disk;
 use crate::heal::active_and_needed_nodes;
-use crate::warnings::{low_disk_warnings, outdated_master_warnings, recovery_warnings, shortage};
+use crate::warnings::{
+    ADD_MASTER, low_disk_warnings, master_replacement, outdated_master_warnings, recovery_warnings, shortage,
+};
 
 /// Percentage of free space below which a cluster is nearly full. The `CairnFillsUp` alert uses the same threshold.
 const NEARLY_FULL_PERCENT: u64 = 10;
 /// Maximum number of daemon names in one message.
 const MAX_LISTED_NAMES: usize = 8;
 /// Advice for a group of fewer than three masters.
-const MORE_MASTERS: &str = "cairn server adds masters once it has three disks; separate daemons need cairn master add";
+const MORE_MASTERS: &str = "cairn server adds masters once it has three disks";
+/// Advice for a disk of `cairn server` that does not return.
+const REPLACE_DISK: &str = "If a disk is lost, mount an empty one and run cairn server replace-disk DISK on its host";
 
 pub(super) fn problems(status: &GetStatusResponse) -> Vec<Problem> {
     let recovery = recovery_warnings(status).map(|message| Problem::new(ProblemKind::RecoveryUnfinished, message));
@@ -125,7 +129,7 @@ fn spread_advice(status: &GetStatusResponse) -> String {
 
 fn unreadable_files(status: &GetStatusResponse) -> Option<Problem> {
     let advice = "start any missing nodes; cairn fsck lists the files; if their disks are lost, replace them and run cairn \
-                  backup restore as an administrator";
+                  backup restore BACKUP as an administrator";
     let has_versions = status.versioning.as_ref().is_some_and(|versioning| versioning.lost_blobs > 0);
     let in_snapshots = status.history.map_or(0, |history| history.lost_snapshot_blobs);
     let subject = match (status.lost_blobs, in_snapshots, has_versions) {
@@ -149,19 +153,22 @@ fn unreadable_files(status: &GetStatusResponse) -> Option<Problem> {
 }
 
 fn damaged_masters(status: &GetStatusResponse) -> Option<Problem> {
+    let first = status.masters.iter().find(|master| master.damaged)?;
     let (kind, advice) = if status.masters.iter().all(|master| master.damaged) {
         let advice = "no intact master is left; first copy the readable files out through a mount, because a restore \
-                      loses changes since its backup. Then try cairn master backup, and restart them. If the damage \
-                      remains, stop them and run cairn server recover (separate daemons: move their directories aside \
-                      and run cairn master restore with the latest backup)";
-        (ProblemKind::MetadataDamaged, advice)
+                      loses changes since its backup. Then try cairn master backup BACKUP, and restart them. If the \
+                      damage remains, stop them and run cairn server recover (separate daemons: move their directories \
+                      aside, and run cairn master restore --config FILE BACKUP with the latest backup). Then copy the \
+                      files back";
+        (ProblemKind::MetadataDamaged, advice.to_owned())
     } else {
-        let advice = "they are copying it from another master. If this lasts, their log has the cause; replace them \
-                      with cairn master remove and cairn master add";
+        let replace = master_replacement(first.id);
+        let advice =
+            format!("they are copying it from another master. If this lasts, their log has the cause; {replace}");
         (ProblemKind::MasterDamaged, advice)
     };
     let names = status.masters.iter().filter(|master| master.damaged).map(|master| master.name.as_str());
-    problem_with_names(kind, names, "masters with damaged metadata", advice)
+    problem_with_names(kind, names, "masters with damaged metadata", &advice)
 }
 
 fn clock_problems(clocks: &ClockStatus) -> Vec<Problem> {
@@ -174,7 +181,10 @@ fn clock_problems(clocks: &ClockStatus) -> Vec<Problem> {
     let wrong = problem_with_names(ProblemKind::ClockWrong, names.iter().map(String::as_str), subject, advice);
     let stepped = (clocks.corrected_ms != 0).then(|| {
         let step = offset(clocks.corrected_ms, "back");
-        let message = format!("the masters' clocks were set {step} in the last hour; check that they are right now");
+        let message = format!(
+            "the masters' clocks were set {step} in the last hour; if they are wrong, synchronize them with NTP; \
+             otherwise this ends within an hour"
+        );
         Problem::new(ProblemKind::ClockStepped, message)
     });
     wrong.into_iter().chain(stepped).collect()
@@ -192,28 +202,31 @@ fn write_problems(status: &GetStatusResponse) -> Vec<Problem> {
 
 fn capacity_problems(status: &GetStatusResponse) -> Vec<Problem> {
     let WriteCapacity { writable, serving, minimum, chunks } = WriteCapacity::of(status);
-    let unwritable = match status.unwritable_nodes.as_slice() {
-        [] => String::new(),
-        nodes => format!("; not writable: {}", nodes.join(", ")),
+    let advice = match status.unwritable_nodes.as_slice() {
+        [] if status.nodes.len() < chunks => {
+            "add nodes, or choose fewer chunks with cairn settings set --layout N+M".to_owned()
+        }
+        [] => "delete files or add nodes".to_owned(),
+        nodes => format!("not writable: {}; return them to service, or add nodes", nodes.join(", ")),
     };
     if serving < minimum {
-        let message =
-            format!("too few writable nodes: {writable} available, and the layout needs {minimum}{unwritable}");
+        let message = format!("too few writable nodes: {writable} available, and the layout needs {minimum}; {advice}");
         return vec![Problem::new(ProblemKind::TooFewNodes, message)];
     }
     let versions = noncurrent_space_note(status).unwrap_or_default();
     if writable < minimum {
         let message = format!(
             "the cluster is full: free space is left on {}, and the layout needs {minimum}; delete files or \
-             add nodes{versions}",
-            plural(writable as u64, "node")
+             add nodes{versions}{}",
+            plural(writable as u64, "node"),
+            history_space_note(status).unwrap_or_default()
         );
         return vec![Problem::new(ProblemKind::NodesFull, message)];
     }
     let short = (writable < chunks).then(|| {
         let message = format!(
             "new files get fewer code chunks: {writable} of the {chunks} nodes that the layout needs are \
-             writable{unwritable}"
+             writable; {advice}"
         );
         Problem::new(ProblemKind::NewFilesDegraded, message)
     });
@@ -231,6 +244,12 @@ fn capacity_problems(status: &GetStatusResponse) -> Vec<Problem> {
         Problem::new(ProblemKind::NearlyFull, message)
     });
     short.into_iter().chain(nearly_full).collect()
+}
+
+/// Returns a note on the space that deletions have not freed yet, so that the operator deletes no more than needed.
+fn history_space_note(status: &GetStatusResponse) -> Option<String> {
+    let bytes = size(Some(status.history?.reclaimable_bytes).filter(|bytes| *bytes > 0)?);
+    Some(format!("; the history holds {bytes}, and yields it as needed after 5 minutes, or sooner if a writer waits"))
 }
 
 /// Returns a note on the space that deletions in buckets with versioning have not freed, if there is any.
@@ -273,7 +292,6 @@ fn daemon_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> 
     let (replaced, unreachable): (Vec<_>, Vec<_>) =
         status.nodes.iter().filter(|node| UNREACHABLE.contains(&node.state())).partition(is_replaced);
     let [replaced, down] = [&replaced, &unreachable].map(|nodes| nodes.iter().copied().map(label).collect::<Vec<_>>());
-    let masters = status.masters.iter().filter(|master| master.state() == MasterState::Unreachable);
     // The old identity of a wiped node stays active until its heartbeats time out, although its chunks are gone.
     let mut seats = HashSet::new();
     let active = status.nodes.iter().filter(|node| node.state() == NodeState::Active);
@@ -289,36 +307,46 @@ fn daemon_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> 
             ProblemKind::NodesDown,
             down.iter().map(String::as_str),
             "unreachable nodes",
-            if unreachable.iter().all(|node| node.intended_state() == NodeState::Maintenance) {
-                "their stop is planned, so repair waits for them; start them before you stop another node"
-            } else {
-                "the log on their host has the cause; start them, or replace lost ones with cairn server replace-disk \
-                 or cairn node remove"
-            },
+            &unreachable_node_advice(&unreachable),
         ),
         problem_with_names(
             ProblemKind::NodesDown,
             replaced.iter().map(String::as_str),
             "replaced nodes",
-            "cairn server removes them once their chunks are rebuilt (separate daemons: cairn node remove); see cairn \
-             heal status",
+            "cairn server removes them once their chunks are rebuilt (separate daemons: run cairn node drain ID --yes, \
+             and cairn node remove ID --yes once it is drained); see cairn heal status",
         ),
         problem_with_names(
             ProblemKind::NodesInMaintenance,
             in_maintenance.iter().map(String::as_str),
             "nodes in maintenance",
-            "start them, or run cairn node undrain",
+            "start them, or run cairn node undrain NODE",
         ),
-        problem_with_names(
-            ProblemKind::MastersDown,
-            masters.map(|master| master.name.as_str()),
-            "unreachable masters",
-            "start them before quorum is lost, or replace them with cairn server replace-disk or retire (separate \
-             daemons: cairn master remove and cairn master add)",
-        ),
+        unreachable_masters(status),
     ]
     .into_iter()
     .flatten()
+}
+
+fn unreachable_node_advice(nodes: &[&NodeInfo]) -> String {
+    if nodes.iter().all(|node| node.intended_state() == NodeState::Maintenance) {
+        return "their stop is planned, so repair waits for them; start them before you stop another node".to_owned();
+    }
+    format!(
+        "the log on their host has the cause; start them. {REPLACE_DISK} (separate daemons: add a node, run cairn node \
+         drain NODE --yes, and cairn node remove NODE --yes once it is drained)"
+    )
+}
+
+fn unreachable_masters(status: &GetStatusResponse) -> Option<Problem> {
+    let masters = status.masters.iter().filter(|master| master.state() == MasterState::Unreachable);
+    let advice = format!(
+        "start them before quorum is lost. {REPLACE_DISK}; to give up a host, run cairn server retire HOST --yes \
+         (separate daemons: run cairn master remove {}, {ADD_MASTER})",
+        masters.clone().next()?.id
+    );
+    let names = masters.map(|master| master.name.as_str());
+    problem_with_names(ProblemKind::MastersDown, names, "unreachable masters", &advice)
 }
 
 /// Returns the problems of nodes that respond but have failed in part.
@@ -336,7 +364,8 @@ fn hardware_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem
             ProblemKind::DevicesOffline,
             offline.iter().map(String::as_str),
             "offline devices",
-            "repair and mount them, or restart their nodes with --without-device",
+            "repair and mount them. To give one up, stop its node, run cairn node --config FILE --without-device \
+             DEVICE until the node is active, remove the device from that file, and start the node",
         ),
         problem_with_names(
             ProblemKind::ScrubFailing,
@@ -363,13 +392,15 @@ fn redundancy_problems(status: &GetStatusResponse) -> impl Iterator<Item = Probl
         && !status.counting_repairs
         && status.nodes.iter().all(|node| node.state() == NodeState::Active && node.offline_devices.is_empty());
     let (kind, advice) = match status.default_layout {
-        Some(layout) if layout.code == 0 => {
-            (ProblemKind::NoCodeChunks, "the default layout has no code chunks; see cairn settings")
-        }
+        Some(layout) if layout.code == 0 => (
+            ProblemKind::NoCodeChunks,
+            "the default layout has no code chunks; add disks if there is only one. Unless cairn server then changes \
+             the layout, run cairn settings set --layout N+M. Then run cairn recode --exposed",
+        ),
         _ if is_complete => (
             ProblemKind::NoSpareChunk,
             "their layout has no code chunks; do not stop any node; run cairn recode --exposed, or for a layout that \
-             you chose, cairn recode --layout",
+             you chose, cairn recode PATTERN --layout N+M",
         ),
         _ => (ProblemKind::NoSpareChunk, "do not stop any node; see cairn heal status"),
     };
@@ -402,8 +433,8 @@ fn redundancy_problems(status: &GetStatusResponse) -> impl Iterator<Item = Probl
             ProblemKind::OpenFilesDegraded,
             status.degraded_writes,
             "open files that stay poorly spread or cannot rebuild a lost chunk",
-            "no node is available, or the writer is not responding or needs an upgrade; if the layout has changed, \
-             close the files and run cairn recode --exposed",
+            "start or add nodes, and resume or upgrade the writers that cairn client list shows; if the layout has \
+             changed, close the files and run cairn recode --exposed",
         ),
     ]
     .into_iter()
@@ -415,21 +446,22 @@ fn master_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> 
     let outdated =
         outdated_master_warnings(&status.masters).map(|message| Problem::new(ProblemKind::MasterOutdated, message));
     let voters: Vec<_> = status.masters.iter().filter(|master| master.voter).collect();
+    let more = format!("{MORE_MASTERS} (separate daemons: {ADD_MASTER})");
     let single = (voters.len() == 1).then(|| {
-        let message =
-            format!("{} is the only master, so its failure stops the cluster; {MORE_MASTERS}", voters[0].name);
+        let message = format!("{} is the only master, so its failure stops the cluster; {more}", voters[0].name);
         Problem::new(ProblemKind::SingleMaster, message)
     });
     let two = (voters.len() == 2).then(|| {
-        let message = format!("only two masters vote, so the failure of either stops the cluster; {MORE_MASTERS}");
+        let message = format!("only two masters vote, so the failure of either stops the cluster; {more}");
         Problem::new(ProblemKind::TwoMasters, message)
     });
     let learners = status.masters.iter().filter(|master| !master.voter).map(|master| master.name.as_str());
     let advice = "wait until they have caught up; see cairn master list";
     let joining = problem_with_names(ProblemKind::MastersJoining, learners, "masters that do not vote yet", advice);
     let missing = u64::from(status.expected_masters).saturating_sub(status.masters.len() as u64);
-    let advice = "start their hosts, and wait until cairn master list shows them";
-    let absent = problem_with_count(ProblemKind::MastersJoining, missing, "masters that have not joined yet", advice);
+    let advice =
+        format!("start their hosts, and wait until cairn master list shows them (separate daemons: {ADD_MASTER})");
+    let absent = problem_with_count(ProblemKind::MastersJoining, missing, "masters that have not joined yet", &advice);
     low.chain(outdated).chain(single).chain(two).chain(joining).chain(absent.or_else(|| planned_step(status)))
 }
 

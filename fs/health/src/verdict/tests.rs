@@ -221,7 +221,8 @@ fn blocker_reports_write_failure_before_lost_files() {
     let health = Health::of(&status);
     assert_eq!(
         health.blocker(FullRedundancy).unwrap(),
-        "too few writable nodes: 4 available, and the layout needs 5; not writable: n1 (stopped), n2 (stopped)"
+        "too few writable nodes: 4 available, and the layout needs 5; not writable: n1 (stopped), n2 (stopped); \
+         return them to service, or add nodes"
     );
     assert!(health.messages().all(|message| !message.contains("private")));
 }
@@ -309,7 +310,8 @@ fn moves_without_space_get_no_advice_to_wait() {
 fn json_fields_are_stable() {
     assert_eq!(
         serde_json::to_string(&Health::without_status("why")).unwrap(),
-        r#"{"level":"critical","problems":[{"kind":"no_master","level":"critical","message":"the elected master is unavailable: why"}]}"#
+        r#"{"level":"critical","problems":[{"kind":"no_master","level":"critical","message":"TEXT"}]}"#
+            .replace("TEXT", &format!("the elected master is unavailable: why; {}", super::NO_MASTER_ADVICE))
     );
 }
 

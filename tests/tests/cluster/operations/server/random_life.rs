@@ -32,7 +32,7 @@ compare() {
 "#;
 /// Succeeds if the cluster is redundant, and otherwise follows the advice of the status.
 const UNTIL_HEALTHY: &str = "cairn ready --redundant 2>/tmp/advice || { cat /tmp/advice >&2; cairn recode --exposed; \
-    $(grep -om1 'cairn master remove [0-9]\\+' /tmp/advice); false; }";
+    $(grep 'has lost changes' /tmp/advice | grep -om1 'cairn master remove [0-9]\\+'); false; }";
 
 #[derive(Debug, Deserialize)]
 struct Status {
