@@ -142,8 +142,14 @@ impl BareCluster {
 
     /// Lets `blocks` make files unreadable for the daemons. Call this before starting them.
     #[must_use]
-    pub fn with_bad_blocks(mut self, blocks: &BadBlocks) -> Self {
-        self.preload = Some(blocks.library());
+    pub fn with_bad_blocks(self, blocks: &BadBlocks) -> Self {
+        self.preloading(blocks.library())
+    }
+
+    /// Loads `library` into the daemons. Call this before starting them.
+    #[must_use]
+    pub fn preloading(mut self, library: PathBuf) -> Self {
+        self.preload = Some(library);
         self
     }
 
@@ -185,6 +191,23 @@ impl BareCluster {
         fs::write(self.config(name), config).expect("failed to write to the test directory");
         self.held.push(held);
         self.daemons.push(Daemon { name: name.to_owned(), kind: "node", program, running: None });
+    }
+
+    /// Starts a master with an unused id that waits for `cairn master add`. Returns its address.
+    ///
+    /// # Panics
+    /// Panics if the configuration file cannot be written.
+    pub fn start_joining_master(&mut self) -> String {
+        let id = self.daemons.iter().filter(|daemon| daemon.kind == "master").count() as u64 + 1;
+        let (name, held) = (master_name(id), hold_address());
+        let (dir, listen, join) = (self.data(&name), held.address().to_string(), self.addresses());
+        let dir = path_str(&dir);
+        let config = format!("id = {id}\nname = {name:?}\ndir = {dir:?}\nlisten = {listen:?}\njoin = {join:?}\n");
+        fs::write(self.config(&name), config).expect("failed to write to the test directory");
+        self.held.push(held);
+        self.daemons.push(Daemon { name: name.clone(), kind: "master", program: DaemonMode::Cairn, running: None });
+        self.start(&name);
+        listen
     }
 
     /// Sets a node's storage limit, which takes effect at the next start.

@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used, reason = "the whole binary is test code, including its helper functions")]
 #![allow(clippy::print_stdout, reason = "the effects of injected faults are printed when a test fails")]
 
+mod advice;
 mod alone;
 mod commands;
 mod compatibility;

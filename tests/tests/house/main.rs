@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "this whole binary is test code, including its helper functions")]
 
+mod advice;
 mod clocks;
 mod dependencies;
 mod forbidden_patterns;

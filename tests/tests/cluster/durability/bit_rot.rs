@@ -12,6 +12,8 @@ use cairn_tests::workload::SourceFile;
 use cairn_tests::{ClusterOptions, DevCluster, tools, wait, workload};
 use serde::Deserialize;
 
+use crate::advice::Operator;
+
 /// Time limit for repairing all damage on a busy machine.
 const REPAIR_DEADLINE: Duration = Duration::from_mins(8);
 /// Time limit for restarting a damaged node, which may take several starts.
@@ -318,17 +320,19 @@ fn running_node_reports_lost_records_although_a_bulk_table_is_damaged_too() {
 
 #[test]
 fn health_is_degraded_while_the_database_of_a_running_node_could_not_be_reopened() {
-    let cluster = DevCluster::start(ClusterOptions::one_master());
+    let cluster = DevCluster::start(ClusterOptions::small().masters(3));
+    let operator = Operator::local(cluster.cairn(&[]));
+    operator.store_files();
     let [name, _] = DAMAGED;
     let current = cluster.data(name).join("db/CURRENT");
     flip(&current, 0);
     cluster.run(&["scrub", "start", name]).expect_success();
     await_failing_scrub(&cluster, name);
-    let status = cluster.run(&["scrub", "status"]).expect_success().text();
-    assert!(status.contains(&format!("{name}: the last scrub pass failed; check the disk")), "{status}");
+    let advice = operator.follow(&operator.wait_for("scrub_failing"), "cairn scrub status", &[]);
+    advice.says(&format!("{name}: the last scrub pass failed; check the disk, and restart the node"));
     flip(&current, 0);
-    cluster.run(&["scrub", "start", name]).expect_success();
-    cluster.run(&["ready", "--wait", "--redundant", "--timeout", "50s"]).expect_success();
+    flush_logs(&cluster, &[name]);
+    operator.assert_healthy();
 }
 
 #[test]

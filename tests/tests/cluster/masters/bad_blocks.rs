@@ -12,9 +12,10 @@ use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
 use cairn_tests::sample::sample_cases;
 use cairn_tests::small_disk::SmallDisk;
 use cairn_tests::status::ClusterStatus;
-use cairn_tests::{COMMAND_DEADLINE, CommandOutput, http, wait, workload};
+use cairn_tests::{COMMAND_DEADLINE, CommandOutput, Mount, fuse, http, wait, workload};
 use nix::sys::signal::Signal;
 
+use crate::advice::{Operator, accept_metadata, add_master, grow_to_three_masters};
 use Outcome::{Harmless, NeedsReplacement, Renewed};
 
 const VICTIM: &str = "master-1";
@@ -126,35 +127,60 @@ fn master_whose_write_reads_a_bad_block_is_renewed() {
 #[test]
 #[ignore = "extends leader_with_an_unreadable_table_steps_down_and_is_renewed"]
 fn master_that_could_not_start_again_keeps_voting_and_names_its_replacement() {
-    let fixture = Fixture::start(3);
+    let mut fixture = Fixture::start(3);
+    let operator = Operator::local(fixture.cluster.cairn(&[]));
+    operator.store_files();
     fixture.elect("1");
     fixture.damage(("log", "MANIFEST"), Unreadable);
-    fixture.wait_for_problem("master_damaged", "cairn master remove");
+    let advice = operator.wait_for("master_damaged");
     wait::until_true("the damaged master steps down", COMMAND_DEADLINE, || !fixture.is_elected("1"));
     assert_eq!(fixture.run(&["ready", "--redundant"]).code(), Some(5));
     fixture.check_data();
+    operator.follow(&advice, "cairn master remove", &[]);
+    add_master(&mut fixture.cluster, &operator, &advice);
+    operator.assert_healthy();
 }
 
 #[test]
 #[ignore = "extends leader_with_an_unreadable_table_steps_down_and_is_renewed"]
 fn single_master_keeps_its_damaged_state_and_names_the_restore() {
+    if !fuse::is_usable() {
+        return;
+    }
     let mut fixture = Fixture::start(1);
+    let operator = Operator::local(fixture.cluster.cairn(&[]));
     fixture.run(&["master", "backup", "backup"]).expect_success();
     let file = fixture.restart_with_damage(STATE_TABLE, Unreadable);
     fixture.elect("1");
+    operator.store_files();
     assert!(!fixture.run(&["master", "backup", "backup"]).succeeded());
+    let advice = operator.wait_for("metadata_damaged");
+    advice.says("first copy the readable files out through a mount");
+    let (root, masters) = (fixture.cluster.root().to_owned(), fixture.cluster.addresses().join(","));
+    let mount = || Mount::start(&root.join("mount"), &masters, &[], &root.join("mount.log"));
+    let first = mount();
+    operator.run("mkdir saved; cp -a mount/* saved");
+    drop(first);
+    operator.run(&format!("! {}", advice.command("cairn master backup", &[("BACKUP", "backup")])));
     fixture.restart();
-    fixture.wait_for_problem("metadata_damaged", "cairn master restore");
+    operator.wait_for("metadata_damaged");
     assert!(!fixture.run(&["fsck"]).succeeded());
     fixture.run(&["put", "file", "new"]).expect_success();
     assert!(file.metadata().unwrap().nlink() > 0);
 
     fixture.cluster.kill(VICTIM);
     fs::remove_dir_all(&fixture.dir).unwrap();
-    fixture.run(&["master", "restore", "--config", "master-1.toml", "backup"]).expect_success();
+    operator.follow(&advice, "cairn master restore", &[("FILE", "master-1.toml"), ("BACKUP", "backup")]);
     fixture.cluster.start(VICTIM);
     wait::until_true("the restored master is elected", COMMAND_DEADLINE, || fixture.is_elected("1"));
     fixture.check_values();
+    accept_metadata(&operator);
+    advice.says("copy the files back");
+    let second = mount();
+    operator.run("cp -a saved/* mount");
+    drop(second);
+    grow_to_three_masters(&mut fixture.cluster, &operator);
+    operator.assert_healthy();
 }
 
 fn check_row(masters: u64, kind: FileKind, fault: BlockFault, outcome: Outcome) {
@@ -198,8 +224,9 @@ impl Fixture {
     /// Starts a cluster in which [`VICTIM`] has values in its tables, and a deleted file in its journal.
     fn start(masters: u64) -> Self {
         let (blocks, http) = (BadBlocks::compile(), ReservedAddress::on_loopback().unwrap());
-        let mut cluster = BareCluster::with_masters(masters, "1+0", DaemonMode::Cairn).with_bad_blocks(&blocks);
-        cluster.add_node("node", DaemonMode::Cairn);
+        let mut cluster = BareCluster::with_masters(masters, "1+1", DaemonMode::Cairn).with_bad_blocks(&blocks);
+        cluster.add_node("node-1", DaemonMode::Cairn);
+        cluster.add_node("node-2", DaemonMode::Cairn);
         let mount = cluster.root().join("small");
         let (disk, dir) = (SmallDisk::is_usable().then(|| SmallDisk::new(&mount, DISK_BYTES)), mount.join(VICTIM));
         if let Some(disk) = &disk {

@@ -9,6 +9,8 @@ use cairn_tests::hosts::Hosts;
 use cairn_tests::status::KeyStatus;
 use cairn_tests::{ForegroundDaemon, fuse, tools, wait, workload};
 
+use crate::advice::Operator;
+
 /// The faulty node, which is the only daemon on its host.
 const NODE: &str = "node-1";
 const HOST: usize = 1;
@@ -20,11 +22,15 @@ const FILES: usize = 8;
 
 /// Starts a cluster with one host for each node, and creates the local file `source`.
 fn start() -> Option<HostCluster> {
+    start_with_masters_on(&[NODES])
+}
+
+fn start_with_masters_on(hosts: &[usize]) -> Option<HostCluster> {
     if !fuse::is_usable() || !Hosts::is_supported() {
         return None;
     }
     let mut cluster = HostCluster::new(NODES);
-    cluster.start_masters(&[NODES], "history = '0s'\n[timing]\ncollection_grace = '1s'");
+    cluster.start_masters(hosts, "history = '0s'\n[timing]\ncollection_grace = '1s'");
     for host in 1..=NODES {
         cluster.add_node(host, "");
     }
@@ -105,11 +111,15 @@ fn node_with_a_slow_link_is_avoided_by_writers_and_readers_until_it_recovers() {
 
 #[test]
 fn node_with_slow_syncs_is_avoided_until_it_recovers() {
-    let Some(cluster) = start() else { return };
+    let Some(cluster) = start_with_masters_on(&[NODES - 2, NODES - 1, NODES]) else { return };
+    let operator = Operator::local(cluster.cairn_on(cluster.client_host(), &[]));
+    operator.store_files();
     let tracer = delay_syncs(&cluster);
     assert_named_and_avoided(&cluster);
+    operator.wait_for("slow_nodes").says("check their disks");
     drop(tracer);
     assert_used_again(&cluster);
+    operator.assert_healthy();
 }
 
 #[test]

@@ -98,19 +98,6 @@ fn backups_are_not_healthy_while_their_share_is_unmounted() {
     status(&cluster, "the problem ends", |status| !is_failing(status));
 }
 
-#[test]
-fn failing_backups_degrade_the_health_until_one_succeeds() {
-    let cluster = DevCluster::start(ClusterOptions::small());
-    let dir = cluster.scratch_dir("backup").join("blocked");
-    fs::write(&dir, "").unwrap();
-    let _master = restart_master_with_backups(&cluster, &dir);
-    let failing = status(&cluster, "the health names the job", is_failing);
-    assert_eq!(failing["failing_jobs"][0]["job"], "automatic backup");
-    assert!(failing["failing_jobs"][0]["cause"].to_string().contains("blocked"), "{failing}");
-    fs::remove_file(&dir).unwrap();
-    status(&cluster, "the problem ends", |status| !is_failing(status));
-}
-
 /// The default grace period is longer than every timeout of a write, so the test needs its full length.
 fn writers_wait_for_deleted_data(history: &str) {
     let cluster = DevCluster::start(ClusterOptions::small().mounted().s3());

@@ -1,5 +1,6 @@
 //! Goal: `cairn server` runs a cluster that survives the loss of hosts and disks, and refuses dangerous starts.
 
+mod advice;
 mod declared;
 mod disks;
 mod encryption;
@@ -17,6 +18,8 @@ mod tolerance;
 use std::time::Duration;
 
 use cairn_tests::simulated_machines::SimulatedMachines;
+
+use crate::advice::Operator;
 
 const DEADLINE: Duration = Duration::from_mins(3);
 /// Shell definitions for all scripts. `start` runs a server without systemd, and `stop` signals it and waits.
@@ -72,6 +75,11 @@ impl Hosts {
     #[track_caller]
     fn wait_for_log(&self, host: u8, pattern: &str) {
         self.wait_until(host, &format!("grep -q '{pattern}' $LOG"));
+    }
+
+    /// Returns an operator who types on `host`.
+    fn operator(&self, host: u8) -> Operator<'_> {
+        Operator::new(move |script| self.0.run(&format!("h{host}"), &format!("{PRELUDE}{script}"), DEADLINE))
     }
 
     /// Asserts that `cairn server` exits with `code` and reports `cause`.

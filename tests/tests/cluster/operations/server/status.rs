@@ -43,25 +43,6 @@ fn failed_disk_is_named_by_its_present_path() {
 }
 
 #[test]
-fn certificate_that_expires_soon_degrades_the_health_until_it_is_renewed() {
-    let issue = |days: u8| {
-        format!(
-            "openssl req -x509 -key /tmp/key.pem -subj /CN=s3 -addext subjectAltName=DNS:s3 -days {days} \
-             -out /tmp/new.pem; mv /tmp/new.pem /tmp/s3.pem"
-        )
-    };
-    Hosts::with(1, |hosts| {
-        hosts.set_masters(1, "127.0.0.1:7001");
-        hosts.run(1, &format!("openssl genpkey -algorithm ed25519 -out /tmp/key.pem; {}", issue(2)));
-        hosts.run(1, r#"echo 'gateway = { tls_certificate = "s3.pem", tls_key = "key.pem" }' >/tmp/server.toml"#);
-        hosts.run(1, "start --config /tmp/server.toml --s3 /mnt/disk1");
-        wait_for_status(hosts, "host 127.0.0.1, /tmp/s3.pem: the certificate expires at");
-        hosts.run(1, &issue(90));
-        hosts.wait_until(1, "cairn status --json >/tmp/status && ! grep certificate_expiring /tmp/status");
-    });
-}
-
-#[test]
 fn gateway_with_a_disabled_access_key_degrades_the_health() {
     Hosts::with(1, |hosts| {
         hosts.set_masters(1, "127.0.0.1:7001");

@@ -1,0 +1,15 @@
+//! Goal: an operator who does what a health problem advises reaches `healthy`, and loses no file.
+//!
+//! The table "Advice" in `tests/DESIGN.md` names the test of each kind of problem. The tests here run separate daemons.
+
+mod daemons;
+mod masters;
+mod message;
+mod nodes;
+mod operator;
+mod recovery;
+mod settings;
+mod space;
+
+pub(crate) use daemons::{accept_metadata, add_master, grow_to_three_masters};
+pub(crate) use operator::Operator;

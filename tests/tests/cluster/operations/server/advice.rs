@@ -1,0 +1,105 @@
+//! The advice of health problems leads a cluster of `cairn server` to `healthy`.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use cairn_tests::CommandOutput;
+use cairn_tests::binary::workspace_root;
+
+use super::Hosts;
+use crate::advice::Operator;
+
+/// Runs `test` on a host whose four disks are separate file systems, once `start` has started its server.
+fn with_server(start: &str, test: impl FnOnce(&Operator) + Send) {
+    Hosts::with(1, |hosts| {
+        hosts.set_masters(1, "127.0.0.1:7001");
+        hosts.run(1, &format!("for disk in /mnt/disk?; do mount -t tmpfs -o size=2G disk $disk; done; {start}"));
+        let operator = hosts.operator(1);
+        operator.store_files();
+        test(&operator);
+    });
+}
+
+#[test]
+fn single_disk_grows_and_lost_disks_are_replaced() {
+    with_server("start /mnt/disk1", |operator| {
+        operator.wait_for("single_master").says("cairn server adds masters once it has three disks");
+        operator.store("inline", 5000, "");
+        let advice = operator.wait_for("no_code_chunks");
+        advice.says("add disks");
+        operator.run("stop; start /mnt/disk{1..3}");
+        operator.run_until_success("active 3 && cairn status | grep 'layout [12]+[12]'");
+        operator.follow(&advice, "cairn recode", &[]);
+        operator.assert_healthy();
+
+        operator.run("mount -t tmpfs -o size=2G empty /mnt/disk2");
+        let commands = [
+            operator.wait_for_text("server_fault", "it is empty").command("cairn server replace-disk", &[]),
+            operator.wait_for("nodes_down").command("cairn server replace-disk", &[("DISK", "/mnt/disk2")]),
+            operator.wait_for("masters_down").command("cairn server replace-disk", &[("DISK", "/mnt/disk2")]),
+        ];
+        assert!(commands.iter().all(|command| *command == commands[0]), "{commands:?}");
+        operator.run(&commands[0]);
+        operator.assert_healthy();
+    });
+}
+
+#[test]
+fn directories_that_share_a_drive_are_retired() {
+    with_server("mkdir /mnt/disk1/{a,b}; start /mnt/disk1/{a,b} /mnt/disk2", |operator| {
+        let advice = operator.wait_for("shared_drive");
+        advice.says("add disks");
+        operator.run("stop; start /mnt/disk1/{a,b} /mnt/disk{2,3}");
+        operator.run_until_success("active 4");
+        operator.run(&format!("{} disk2 --yes", advice.command("cairn server retire", &[])));
+        operator.assert_healthy();
+    });
+}
+
+#[test]
+fn certificate_that_expires_soon_degrades_the_health_until_it_is_renewed() {
+    let issue = |days: u8| {
+        format!(
+            "openssl req -x509 -key /tmp/key.pem -subj /CN=s3 -addext subjectAltName=DNS:s3 -days {days} \
+             -out /tmp/new.pem; mv /tmp/new.pem /tmp/s3.pem"
+        )
+    };
+    let start = format!(
+        r#"openssl genpkey -algorithm ed25519 -out /tmp/key.pem; {}
+        echo 'gateway = {{ tls_certificate = "s3.pem", tls_key = "key.pem" }}' >/tmp/server.toml
+        start --config /tmp/server.toml --s3 /mnt/disk{{1..3}}"#,
+        issue(2)
+    );
+    with_server(&start, |operator| {
+        let cause = "host 127.0.0.1, /tmp/s3.pem: the certificate expires at";
+        operator.wait_for_text("certificate_expiring", cause).says("renew it");
+        operator.run(&issue(90));
+        operator.assert_healthy();
+    });
+}
+
+/// `CAIRN_0_5` is the path of a binary of 0.5.0, the last release whose masters do not check the hosts. By default, the
+/// test builds it.
+#[test]
+#[ignore = "needs another release"]
+fn upgrade_and_downgrade_with_0_5_0_are_degraded_until_finished() {
+    let earlier = std::env::var("CAIRN_0_5").unwrap_or_else(|_| {
+        let mut build = Command::new(workspace_root().join("tests/compat/run"));
+        let built = CommandOutput::run(build.args(["binary", "097b5e7"]), Duration::from_hours(1));
+        built.expect_success().text().trim_end().to_owned()
+    });
+    Hosts::with(1, |hosts| {
+        hosts.set_masters(1, "127.0.0.1:7001");
+        hosts.0.share(earlier.as_ref());
+        let name = Path::new(&earlier).file_name().unwrap().display();
+        hosts.run(1, "for disk in /mnt/disk?; do mount -t tmpfs -o size=2G disk $disk; done");
+        hosts
+            .run(1, &format!("mkdir /tmp/old; ln -s /srv/{name} /tmp/old/cairn; PATH=/tmp/old:$PATH start /mnt/disk?"));
+        let operator = hosts.operator(1);
+        operator.store_files();
+        operator.wait_for("upgrade_unfinished").says("finish the upgrade");
+        operator.run("stop; start /mnt/disk?");
+        operator.assert_healthy();
+    });
+}
