@@ -4,7 +4,9 @@
 
 use prost_build::Config;
 
-const MESSAGES: [&str; 15] = [
+const MESSAGES: [&str; 17] = [
+    "BackupCheck",
+    "BackupNumbers",
     "CollectionProgress",
     "Device",
     "DomainLevel",
@@ -43,6 +45,10 @@ pub(crate) fn config() -> Config {
     let mut config = Config::new();
     for message in MESSAGES {
         config.message_attribute(format!(".cairn.v1.{message}"), "#[derive(serde::Serialize)]");
+    }
+    // The server reads these from the output of its child process.
+    for message in ["BackupCheck", "BackupNumbers"] {
+        config.message_attribute(format!(".cairn.v1.{message}"), "#[derive(serde::Deserialize)]");
     }
     for (field, attribute) in FIELDS {
         config.field_attribute(format!(".cairn.v1.{field}"), format!("#[serde({attribute})]"));

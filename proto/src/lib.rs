@@ -1,6 +1,7 @@
 //! Cairn's gRPC protocol: generated messages and services, typed ids and records, errors, transport and TLS.
 
 mod backoff;
+mod backup_numbers;
 mod compat;
 mod dial;
 mod encryption;

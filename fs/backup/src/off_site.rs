@@ -1,7 +1,9 @@
 //! Encrypted backups in an S3 bucket. `fs/docs/reference/s3-backups.md` has the format and the protocol.
 
+mod check;
 mod config;
 mod create;
+mod damage_notes;
 mod format;
 mod inventory;
 mod packer;
@@ -13,6 +15,7 @@ mod s3;
 mod settings;
 mod storage;
 mod table;
+mod vanished;
 mod verify;
 
 #[doc(hidden)]

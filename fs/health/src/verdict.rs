@@ -1,5 +1,6 @@
 //! Cluster health evaluation, shared by `status`, `ready`, `/readyz`, the status page and the metrics.
 
+mod backups;
 mod checks;
 mod hosts;
 mod lag;
@@ -37,7 +38,10 @@ pub struct Health {
 
 impl Health {
     pub fn of(status: &GetStatusResponse) -> Self {
-        Self::new([checks::problems(status), hosts::problems(status)].concat(), status.unreported_sessions)
+        Self::new(
+            [checks::problems(status), hosts::problems(status), backups::problems(status)].concat(),
+            status.unreported_sessions,
+        )
     }
 
     /// Returns the health of a cluster whose status request failed with the error `why`.

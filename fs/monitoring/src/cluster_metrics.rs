@@ -1,5 +1,5 @@
 use cairn_health::{Health, Level, ProblemKind, SpaceLine};
-use cairn_proto::wire::{GetHealStatusResponse, GetStatusResponse, MasterState, NodeState};
+use cairn_proto::wire::{BackupNumbers, GetHealStatusResponse, GetStatusResponse, MasterState, NodeState};
 use cairn_report::{master_state, node_state};
 
 use crate::metrics_snapshot::MetricsSnapshot;
@@ -46,11 +46,17 @@ pub(crate) fn add_cluster_metrics(
 
 fn add_file_backup_metrics(snapshot: &MetricsSnapshot, status: &GetStatusResponse) {
     let ages = status.file_backups.iter().filter_map(|backup| Some((&backup.target, backup.age_s?)));
-    let age = "Time since the start of the last complete scheduled backup of the files; absent before the first";
+    let age = "Time since the start of the last complete backup of the files; absent before the first";
     snapshot.gauges("cairn_file_backup_age_seconds", age, "target", ages);
     let intervals = status.file_backups.iter().map(|backup| (&backup.target, backup.interval_s));
     let interval = "Configured time between scheduled backups of the files";
     snapshot.gauges("cairn_file_backup_interval_seconds", interval, "target", intervals);
+    let proofs = status.file_backups.iter().filter_map(|backup| Some((&backup.target, backup.proof_age_s?)));
+    let proof = "Time within which all data at the target was written or read back; absent while it is unverified";
+    snapshot.gauges("cairn_file_backup_proof_age_seconds", proof, "target", proofs);
+    let counts = status.file_backups.iter().map(|backup| (&backup.target, BackupNumbers::count(&backup.damaged)));
+    let count = "Number of backups that cannot be fully restored, without the acknowledged ones";
+    snapshot.gauges("cairn_file_backups_damaged", count, "target", counts);
 }
 
 fn add_health_metrics(snapshot: &MetricsSnapshot, health: &Health) {

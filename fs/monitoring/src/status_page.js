@@ -345,10 +345,18 @@ function gateways(view) {
 /** @type {(age_s: number | null | undefined) => string} */
 const backup_age = age_s => typeof age_s === "number" ? `${time(age_s)} ago` : "none yet";
 
+/** @type {(backup: Json) => string} */
+function backup_proof({verify_within_s, proof_age_s}) {
+  if (!verify_within_s) return "unverified";
+  return typeof proof_age_s === "number" ? `verified in the last ${time(proof_age_s)}` : "not fully verified yet";
+}
+
 /** @type {(backup: Json) => Element} */
-const file_backup = ({target, age_s, interval_s, running_on, error, overdue}) => el("div", {class: "item"},
-  pair(el("span", {}, "Files to ", user_text(target)), el("small", {class: overdue ? "warn" : ""},
-    `${overdue ? "overdue, " : ""}${backup_age(age_s)}, every ${time(interval_s)}${running_on ? ", running" : ""}`)),
+const file_backup = ({target, age_s, interval_s, running_on, error, overdue, ...proof}) => el("div", {class: "item"},
+  pair(el("span", {}, "Files to ", user_text(target)),
+    el("small", {class: overdue || proof.proof_overdue || proof.damaged?.length ? "warn" : ""},
+      `${overdue ? "overdue, " : ""}${backup_age(age_s)}, every ${time(interval_s)}${running_on ? ", running" : ""}`,
+      `, ${proof.damaged?.length ? "damaged" : backup_proof(proof)}`)),
   error ? el("p", {class: "notice"}, error) : null);
 
 /** @type {(backup: Json) => Element} */

@@ -6,12 +6,17 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use cairn_proto::values;
+use cairn_proto::wire::{BackupOptions, ReportFileBackupResponse};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_INTERVAL: Duration = Duration::from_hours(366 * 24);
 const MAX_TARGET_BYTES: usize = 517;
+const DAY_S: u64 = 86_400;
+/// The period in which all data at a target is read back, unless another is set.
+#[doc(hidden)]
+pub const DEFAULT_VERIFICATION_PERIOD: &str = "30days";
 
 /// Scheduled backups of all files. The elected master assigns each run to one of the hosts that have this table.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
@@ -20,11 +25,15 @@ pub(crate) struct BackupSchedule {
     /// The target, such as `s3://vault/site`.
     target: String,
     /// File with the target's endpoint, credentials and encryption key.
-    target_config: PathBuf,
+    pub(crate) target_config: PathBuf,
     /// Time between the starts of two backups.
     #[serde(default = "one_day", with = "humantime_serde")]
     #[schemars(with = "String")]
     pub(crate) every: Duration,
+    /// Time of day at which the backups start, in UTC, such as `02:30`.
+    at: Option<String>,
+    /// Period in which the runs read all stored data back, `30days` by default; or `off`.
+    verify_within: Option<String>,
     /// Number of complete backups to keep. Without this and `keep_for`, the server deletes none.
     keep: Option<NonZeroU32>,
     /// Time for which backups are kept, such as `30d`.
@@ -39,6 +48,17 @@ pub(crate) struct BackupSchedule {
 
 fn one_day() -> Duration {
     Duration::from_hours(24)
+}
+
+/// Parses `HH:MM` or `HH:MM:SS`, optionally followed by `UTC`, into seconds since midnight.
+fn time_of_day(text: &str) -> Option<u32> {
+    let fields = text.trim_end_matches("UTC").trim().split(':').map(|field| field.parse().ok());
+    let (hour, minute, second) = match fields.collect::<Option<Vec<u32>>>()?[..] {
+        [hour, minute] => (hour, minute, 0),
+        [hour, minute, second] => (hour, minute, second),
+        _ => return None,
+    };
+    (hour < 24 && minute < 60 && second < 60).then(|| (hour * 60 + minute) * 60 + second)
 }
 
 impl BackupSchedule {
@@ -62,8 +82,29 @@ impl BackupSchedule {
         if !(MIN_INTERVAL..=MAX_INTERVAL).contains(&self.every) {
             return Err("backup.every must be between 1s and 366days".to_owned());
         }
+        self.options()?;
         let invalid = self.bandwidth.as_deref().and_then(|text| values::bandwidth(text).err());
         invalid.map_or(Ok(()), |error| Err(format!("invalid backup.bandwidth: {error}")))
+    }
+
+    pub(crate) fn options(&self) -> Result<BackupOptions, String> {
+        let period = values::retention(self.verify_within.as_deref().unwrap_or(DEFAULT_VERIFICATION_PERIOD))
+            .map_err(|error| format!("invalid backup.verify_within: {error}"))?;
+        let parse = |text| time_of_day(text).ok_or("backup.at must be a time of day in UTC, such as \"02:30\"");
+        let (at_s, every_s) = (self.at.as_deref().map(parse).transpose()?, self.every.as_secs());
+        if at_s.is_some() && !(DAY_S.is_multiple_of(every_s) || every_s.is_multiple_of(DAY_S)) {
+            return Err("with backup.at, backup.every must be whole days, or divide a day, as 6h does".to_owned());
+        }
+        Ok(BackupOptions { verify_within_ms: u64::try_from(period.as_millis()).unwrap_or(u64::MAX), at_s })
+    }
+
+    /// Returns the arguments of `cairn` for the check that `assignment` asks for.
+    pub(crate) fn check_arguments(&self, assignment: &ReportFileBackupResponse) -> Vec<OsString> {
+        let options =
+            [format!("--sectors={}", assignment.sectors), format!("--last-backup={}", assignment.last_backup)];
+        let options = options.into_iter().chain(self.bandwidth.as_ref().map(|limit| format!("--bandwidth={limit}")));
+        let command = ["backup", "verify", self.target(), "--json", "--target-config"].map(OsString::from);
+        command.into_iter().chain([self.target_config.clone().into()]).chain(options.map(OsString::from)).collect()
     }
 
     /// Returns the arguments of `cairn`, without those that select the cluster.

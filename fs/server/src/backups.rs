@@ -77,6 +77,7 @@ async fn report(state: &ServerState, mut inventory: watch::Receiver<Inventory<'_
                 age_s: times.iter().min().map_or(0, |oldest| unix_seconds().saturating_sub(*oldest)),
                 interval_s: *interval_s,
                 error: error.clone(),
+                ..HostBackups::default()
             }
         };
         if let Err(error) = state.client.report_backups(backups).await {

@@ -1,19 +1,20 @@
-//! Runs `cairn backup create` when the elected master assigns a run to this host, and reports the result.
+//! Checks the kept backups and makes a new one when the elected master assigns a run to this host, and reports both.
 
+use std::ffi::OsString;
 use std::io;
 use std::path::Path;
-use std::pin::pin;
-use std::process::Stdio;
+use std::process::{Output, Stdio};
 use std::time::Duration;
 
 use cairn_daemon::process::{daemon_command, kill_with_parent};
-use cairn_proto::wire::{FileBackupEvent, ReportFileBackupRequest};
+use cairn_proto::wire::{BackupCheck, FileBackupEvent, ReportFileBackupRequest, ReportFileBackupResponse};
 use serde::Deserialize;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::process::ChildStderr;
 use tokio::time::{Instant, sleep};
 
 use crate::backup_schedule::BackupSchedule;
+use crate::backup_store::backup_store;
 use crate::state::ServerState;
 
 /// Maximum time between reports. The master gives up the run of a host that is silent for much longer.
@@ -27,65 +28,161 @@ const MAX_ERROR_BYTES: usize = 1024;
 /// The fields of the command's result that the report needs.
 #[derive(Deserialize)]
 struct Outcome {
+    backup: String,
     complete: bool,
     unsaved_files: u64,
     not_pruned: Option<String>,
+}
+
+/// This host's side of the schedule of one destination.
+struct Runner<'a> {
+    state: &'a ServerState,
+    schedule: &'a BackupSchedule,
+    program: &'a Path,
+    store: String,
+    /// The time between reports.
+    pause: Duration,
 }
 
 /// Never returns.
 pub(crate) async fn run(state: &ServerState, program: &Path) {
     let Some(schedule) = &state.host.config.backup else { return std::future::pending().await };
     let pause = MAX_REPORT_INTERVAL.min(schedule.every / REPORTS_PER_INTERVAL);
-    let report = |event: FileBackupEvent| ReportFileBackupRequest {
-        target: schedule.target().to_owned(),
-        host: state.host.name.clone(),
-        event: event.into(),
-        interval_ms: whole_ms(schedule.every),
-        ..ReportFileBackupRequest::default()
-    };
+    let mut runner = Runner { state, schedule, program, store: String::new(), pause };
     loop {
-        if send(state, report(FileBackupEvent::Idle)).await == Some(true) {
-            let (started, mut command) = (Instant::now(), pin!(run_command(state, schedule, program)));
-            let keep_alive = async {
-                loop {
-                    sleep(pause).await;
-                    send(state, report(FileBackupEvent::Running)).await;
-                }
-            };
-            let (event, mut error) = tokio::select! {
-                result = &mut command => result.unwrap_or_else(|error| (FileBackupEvent::Failed, format!("cannot run the backup: {error}"))),
-                never = keep_alive => never,
-            };
-            error.truncate(error.floor_char_boundary(MAX_ERROR_BYTES));
-            tracing::info!(
-                complete = event == FileBackupEvent::Completed,
-                "the backup to {} has ended",
-                schedule.target()
-            );
-            let result = || ReportFileBackupRequest {
-                duration_ms: whole_ms(started.elapsed()),
-                error: error.clone(),
-                ..report(event)
-            };
-            while send(state, result()).await.is_none() {
-                sleep(pause).await;
-            }
+        // Each run reads the file again. While it is unusable, the failures belong to the store that it last named.
+        let store = backup_store(schedule.target_config.clone()).await;
+        if !store.is_empty() {
+            runner.store = store;
+        }
+        if let Some(assignment) = send(state, runner.report(FileBackupEvent::Idle)).await.filter(|it| it.is_assigned) {
+            Box::pin(runner.run_once(&assignment)).await;
         }
         sleep(pause).await;
     }
+}
+
+impl Runner<'_> {
+    fn report(&self, event: FileBackupEvent) -> ReportFileBackupRequest {
+        ReportFileBackupRequest {
+            target: self.schedule.target().to_owned(),
+            store: self.store.clone(),
+            host: self.state.host.name.clone(),
+            event: event.into(),
+            interval_ms: whole_ms(self.schedule.every),
+            options: Some(self.schedule.options().expect("the start has checked the schedule")),
+            ..ReportFileBackupRequest::default()
+        }
+    }
+
+    /// Repeats a report until the master has accepted it.
+    async fn deliver(&self, report: ReportFileBackupRequest, started: Instant) {
+        let timed = || ReportFileBackupRequest { duration_ms: whole_ms(started.elapsed()), ..report.clone() };
+        while send(self.state, timed()).await.is_none() {
+            sleep(self.pause).await;
+        }
+    }
+
+    async fn run_once(&self, assignment: &ReportFileBackupResponse) {
+        let started = Instant::now();
+        // The check comes first, so that the backup replaces what it finds damaged, and the prune hides nothing.
+        let work = async {
+            let check = self.check(assignment).await.unwrap_or_else(|error| BackupCheck {
+                error: format!("cannot run the check: {error}"),
+                ..BackupCheck::default()
+            });
+            let check = Some(BackupCheck { error: shortened(check.error.clone()), ..check });
+            self.deliver(ReportFileBackupRequest { check, ..self.report(FileBackupEvent::Running) }, started).await;
+            self.back_up().await.unwrap_or_else(|error| self.failure(format!("cannot run the backup: {error}")))
+        };
+        let keep_alive = async {
+            loop {
+                sleep(self.pause).await;
+                send(self.state, self.report(FileBackupEvent::Running)).await;
+            }
+        };
+        let result = tokio::select! {
+            result = work => result,
+            never = keep_alive => never,
+        };
+        let complete = result.event() == FileBackupEvent::Completed;
+        tracing::info!(complete, "the backup to {} has ended", self.schedule.target());
+        self.deliver(result, started).await;
+    }
+
+    fn failure(&self, error: String) -> ReportFileBackupRequest {
+        ReportFileBackupRequest { error: shortened(error), ..self.report(FileBackupEvent::Failed) }
+    }
+
+    async fn check(&self, assignment: &ReportFileBackupResponse) -> io::Result<BackupCheck> {
+        let (output, failure) = self.run_command("check", self.schedule.check_arguments(assignment)).await?;
+        Ok(serde_json::from_slice(&output.stdout).unwrap_or(BackupCheck { error: failure, ..BackupCheck::default() }))
+    }
+
+    /// Returns the report of the run's end.
+    async fn back_up(&self) -> io::Result<ReportFileBackupRequest> {
+        let (host, mut arguments) = (&self.state.host, self.schedule.arguments());
+        arguments.extend(["--masters".into(), host.master_addresses().join(",").into()]);
+        if let Some(key) = self.schedule.access_key.clone().or_else(|| Some(host.credentials()?.administrator())) {
+            arguments.extend(["--access-key".into(), key.into()]);
+        }
+        let (output, failure) = self.run_command("backup", arguments).await?;
+        Ok(match serde_json::from_slice::<Outcome>(&output.stdout) {
+            Ok(Outcome { complete: true, backup, not_pruned, .. }) if output.status.success() => {
+                let error = not_pruned.map(|why| format!("old backups were not pruned: {why}")).unwrap_or_default();
+                ReportFileBackupRequest { backup, error: shortened(error), ..self.report(FileBackupEvent::Completed) }
+            }
+            Ok(Outcome { unsaved_files, .. }) => self.failure(format!(
+                "the backup is partial, with {unsaved_files} unsaved files; the server's log has the causes"
+            )),
+            Err(_) => self.failure(failure),
+        })
+    }
+
+    /// Runs `cairn`. Returns its output, and the error to report if that has no result.
+    async fn run_command(&self, job: &str, arguments: Vec<OsString>) -> io::Result<(Output, String)> {
+        // A master of another cluster may have assigned the run.
+        self.state.status().await.map_err(|failure| io::Error::other(failure.to_string()))?;
+        let mut command = daemon_command(self.program);
+        command.args(arguments);
+        // The temporary files have the names of all keys. A disk has space for them, and is encrypted if the data is.
+        for number in self.state.disks.keys() {
+            if let Ok(disk) = self.state.usable_disk(*number).await {
+                command.env("TMPDIR", disk.root());
+                break;
+            }
+        }
+        kill_with_parent(&mut command);
+        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true).spawn()?;
+        tracing::info!(pid = child.id(), "started the {job} for {}", self.schedule.target());
+        let messages = child.stderr.take().expect("standard error is a pipe");
+        let (last_message, output) = tokio::try_join!(log_messages(messages), child.wait_with_output())?;
+        // Only the message with which the command ends is free of key names.
+        let failure = if output.status.code().is_some() && !last_message.is_empty() {
+            last_message
+        } else {
+            format!("the command ended with {}; see the server's log", output.status)
+        };
+        Ok((output, failure))
+    }
+}
+
+fn shortened(mut error: String) -> String {
+    error.truncate(error.floor_char_boundary(MAX_ERROR_BYTES));
+    error
 }
 
 fn whole_ms(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Returns whether the master assigns a run, or `None` if it has not accepted the report.
-async fn send(state: &ServerState, report: ReportFileBackupRequest) -> Option<bool> {
+/// Returns the response, or `None` if the master has not accepted the report.
+async fn send(state: &ServerState, report: ReportFileBackupRequest) -> Option<ReportFileBackupResponse> {
     let fault = state.faults.of("backup");
     match state.client.report_file_backup(report).await {
         Ok(Some(response)) => {
             fault.clear();
-            return Some(response.is_assigned);
+            return Some(response);
         }
         Ok(None) => tracing::warn!("no backup is scheduled while the elected master is older; finish the upgrade"),
         Err(error @ cairn_client::ClientError::InvalidRequest { .. }) => fault.set(error),
@@ -93,46 +190,6 @@ async fn send(state: &ServerState, report: ReportFileBackupRequest) -> Option<bo
         Err(error) => tracing::debug!(%error, "cannot report the backup of the files"),
     }
     None
-}
-
-/// Returns the event and the error to report.
-async fn run_command(
-    state: &ServerState,
-    schedule: &BackupSchedule,
-    program: &Path,
-) -> io::Result<(FileBackupEvent, String)> {
-    // A master of another cluster may have assigned the run.
-    state.status().await.map_err(|failure| io::Error::other(failure.to_string()))?;
-    let mut command = daemon_command(program);
-    command.args(schedule.arguments()).arg("--masters").arg(state.host.master_addresses().join(","));
-    if let Some(key) = schedule.access_key.clone().or_else(|| Some(state.host.credentials()?.administrator())) {
-        command.arg("--access-key").arg(key);
-    }
-    // The temporary files have the names of all keys. A disk has space for them, and is encrypted if the data is.
-    for number in state.disks.keys() {
-        if let Ok(disk) = state.usable_disk(*number).await {
-            command.env("TMPDIR", disk.root());
-            break;
-        }
-    }
-    kill_with_parent(&mut command);
-    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true).spawn()?;
-    tracing::info!(pid = child.id(), "started the backup to {}", schedule.target());
-    let messages = child.stderr.take().expect("standard error is a pipe");
-    let (last_message, output) = tokio::try_join!(log_messages(messages), child.wait_with_output())?;
-    Ok(match serde_json::from_slice::<Outcome>(&output.stdout) {
-        Ok(Outcome { complete: true, not_pruned, .. }) if output.status.success() => (
-            FileBackupEvent::Completed,
-            not_pruned.map(|why| format!("old backups were not pruned: {why}")).unwrap_or_default(),
-        ),
-        Ok(Outcome { unsaved_files, .. }) => (
-            FileBackupEvent::Failed,
-            format!("the backup is partial, with {unsaved_files} unsaved files; the server's log has the causes"),
-        ),
-        // Only the message with which the command ends is free of key names.
-        Err(_) if output.status.code().is_some() && !last_message.is_empty() => (FileBackupEvent::Failed, last_message),
-        Err(_) => (FileBackupEvent::Failed, format!("the command ended with {}; see the server's log", output.status)),
-    })
 }
 
 /// Logs the command's messages, and returns the last.

@@ -8,6 +8,7 @@
 mod agreement;
 mod arrival;
 mod backup_schedule;
+mod backup_store;
 mod backups;
 mod config;
 mod daemon;
@@ -52,6 +53,10 @@ use cairn_report::Failure;
 use daemon::Launcher;
 use host::Host;
 
+#[doc(hidden)]
+pub use backup_schedule::DEFAULT_VERIFICATION_PERIOD;
+#[doc(hidden)]
+pub use backup_store::backup_store;
 pub use config::{ConfigOverrides, ServerConfig};
 pub use daemon::ServerOutput;
 pub use host_list::{HostList, parse_host};

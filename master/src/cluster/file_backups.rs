@@ -1,8 +1,10 @@
-//! Assigns the scheduled backups of the files to hosts, and tells how old the last complete one is.
+//! Assigns the scheduled backups of the files to hosts, and records for each destination how old the last complete
+//! one is, and whether its backups restore.
 //!
 //! The records are replicated, so a backup becomes overdue even if every server has lost its schedule. Two hosts may
 //! run at once after a partition, which the targets tolerate.
 
+mod evidence;
 mod record;
 
 use std::collections::HashMap;
@@ -19,6 +21,7 @@ use crate::cluster::context::Context;
 use crate::state::failure::{Failure, StateError};
 use crate::state::{State, decode, encode, keys};
 use crate::store::StoreSession;
+use evidence::Evidence;
 use record::{Now, Record};
 
 const MAX_TARGETS: usize = 16;
@@ -34,13 +37,34 @@ pub(crate) struct FileBackups {
     changing: tokio::sync::Mutex<()>,
 }
 
-fn read_all(state: State<'_>) -> Result<Vec<Record>, StateError> {
-    let mut records = Vec::new();
+fn read_all(state: State<'_>) -> Result<Vec<(Record, Evidence)>, StateError> {
+    let (mut records, mut evidence) = (Vec::new(), HashMap::<Vec<u8>, Evidence>::new());
+    state.each(keys::BACKUP_EVIDENCE, |at, found| {
+        evidence.insert(at[keys::BACKUP_EVIDENCE.len()..].to_vec(), decode(at, &found.record)?);
+        Ok(())
+    })?;
     state.each(keys::FILE_BACKUPS, |at, found| {
-        records.push(decode(at, &found.record)?);
+        let record: Record = decode(at, &found.record)?;
+        let evidence = evidence.remove(record.target.as_bytes()).unwrap_or_default();
+        records.push((record, evidence));
         Ok(())
     })?;
     Ok(records)
+}
+
+fn has_schedule(event: FileBackupEvent) -> bool {
+    matches!(event, FileBackupEvent::Idle | FileBackupEvent::Started)
+}
+
+/// Returns the name of the destination that `report` is about. The first store with a URL has only that URL as its
+/// name, under which older masters and servers know it.
+fn destination_of(report: &ReportFileBackupRequest, all: &[(Record, Evidence)]) -> String {
+    let with_store = format!("{}@{}", report.target, report.store);
+    let needs_store = |(record, evidence): &(Record, Evidence)| {
+        record.target == with_store
+            || (record.target == report.target && !evidence.store.is_empty() && evidence.store != report.store)
+    };
+    if !report.store.is_empty() && all.iter().any(needs_store) { with_store } else { report.target.clone() }
 }
 
 impl FileBackups {
@@ -54,49 +78,77 @@ impl FileBackups {
 
     pub(crate) async fn report(&self, report: ReportFileBackupRequest) -> Result<ReportFileBackupResponse, Failure> {
         let event = report.event();
-        let lacks_schedule = event == FileBackupEvent::Idle && (report.interval_ms == 0 || report.host.is_empty());
+        let lacks_schedule = has_schedule(event) && (report.interval_ms == 0 || report.host.is_empty());
         if lacks_schedule || event == FileBackupEvent::Unspecified || report.encoded_len() > REPORT_LIMIT_BYTES {
             let why = format!("a report needs an event, a host, an interval and at most {REPORT_LIMIT_BYTES} bytes");
             return Err(Refusal::invalid(why).into());
         }
         let _guard = self.changing.lock().await;
-        let key = keys::named(keys::FILE_BACKUPS, &report.target);
-        let plan = |session: &mut StoreSession| {
-            let (all, time) = (read_all(State(session))?, self.context.clock.read(&State(session))?);
-            let stored = all.iter().find(|record| record.target == report.target);
-            let now = Now { stamp: time.deadline_after(Duration::ZERO), since: &|stamp| time.longest_since(stamp) };
-            let mut record = match (stored, event) {
-                (Some(_), FileBackupEvent::Forget) => {
-                    session.delete(key.clone());
-                    return Ok((true, None));
-                }
-                (Some(stored), _) => stored.clone(),
-                (None, FileBackupEvent::Idle) if all.len() < MAX_TARGETS => Record::new(&report.target, &now),
-                (None, FileBackupEvent::Idle) => {
-                    let why = format!("{MAX_TARGETS} targets are scheduled; remove one with cairn backup forget");
-                    return Err(Refusal::invalid(why).into());
-                }
-                (None, _) => return Ok((false, None)),
-            };
-            record.apply(&report, self.is_silent(&report.target), &now);
-            if stored != Some(&record) {
-                session.put(key.clone(), encode(&record));
+        let (response, record) = self.context.ledger.transact(|session| self.plan(session, &report)).await?.result;
+        match record {
+            Ok(record) if record.running_on == report.host => {
+                self.heard.lock().insert(record.target, self.context.clock.now());
             }
-            Ok((stored.is_some(), Some(record.running_on)))
-        };
-        let (existed, running_on) = self.context.ledger.transact(plan).await?.result;
-        let is_running = running_on.as_ref() == Some(&report.host);
-        if is_running {
-            self.heard.lock().insert(report.target, self.context.clock.now());
-        } else if running_on.is_none() {
-            self.heard.lock().remove(&report.target);
+            Ok(_) => {}
+            Err(absent) => drop(self.heard.lock().remove(&absent)),
         }
-        Ok(ReportFileBackupResponse { is_assigned: is_running && event == FileBackupEvent::Idle, existed })
+        Ok(response)
+    }
+
+    /// Applies a report. Returns the response, and the destination's record, or its name if it has none.
+    fn plan(
+        &self,
+        session: &mut StoreSession,
+        report: &ReportFileBackupRequest,
+    ) -> Result<(ReportFileBackupResponse, Result<Record, String>), Failure> {
+        let (all, time) = (read_all(State(session))?, self.context.clock.read(&State(session))?);
+        let now = Now { stamp: time.deadline_after(Duration::ZERO), since: &|stamp| time.longest_since(stamp) };
+        let (name, event) = (destination_of(report, &all), report.event());
+        let stored = all.iter().find(|(record, _)| record.target == name);
+        let [record_key, evidence_key] = [keys::FILE_BACKUPS, keys::BACKUP_EVIDENCE].map(|at| keys::named(at, &name));
+        let mut response = ReportFileBackupResponse { existed: stored.is_some(), ..Default::default() };
+        let (mut record, mut evidence) = match stored {
+            Some(_) if event == FileBackupEvent::Forget => {
+                session.delete(record_key);
+                session.delete(evidence_key);
+                return Ok((response, Err(name)));
+            }
+            Some(stored) => stored.clone(),
+            None if !has_schedule(event) => return Ok((response, Err(name))),
+            None if all.len() < MAX_TARGETS => (Record::new(&name, &now), Evidence::default()),
+            None => {
+                let why = format!("{MAX_TARGETS} targets are scheduled; remove one with cairn backup forget");
+                return Err(Refusal::invalid(why).into());
+            }
+        };
+        if event == FileBackupEvent::Acknowledge {
+            response.acknowledged = evidence.acknowledge();
+        } else {
+            record.apply(report, self.is_silent(&name), &now);
+            evidence.apply(report, &now);
+        }
+        response.is_assigned = event == FileBackupEvent::Idle && record.running_on == report.host;
+        if response.is_assigned || event == FileBackupEvent::Started {
+            response.sectors = evidence.due_sectors(record.interval(), &now);
+            response.last_backup.clone_from(&evidence.last_backup);
+        }
+        if stored.is_none_or(|stored| stored.0 != record) {
+            session.put(record_key, encode(&record));
+        }
+        // A new record replaces the evidence that an older master has left when it forgot the destination.
+        if stored.is_none_or(|stored| stored.1 != evidence) {
+            session.put(evidence_key, encode(&evidence));
+        }
+        Ok((response, Ok(record)))
     }
 
     pub(crate) fn status(&self, state: State<'_>) -> Result<Vec<FileBackupStatus>, Failure> {
         let time = self.context.clock.read(&state)?;
         let now = Now { stamp: time.deadline_after(Duration::ZERO), since: &|stamp| time.longest_since(stamp) };
-        Ok(read_all(state)?.iter().map(|record| record.status(self.is_silent(&record.target), &now)).collect())
+        let status = |(record, evidence): &(Record, Evidence)| {
+            let schedule = record.status(self.is_silent(&record.target), evidence.added, &now);
+            evidence.add_to(schedule, record.interval(), &now)
+        };
+        Ok(read_all(state)?.iter().map(status).collect())
     }
 }

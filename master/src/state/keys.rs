@@ -139,6 +139,8 @@ pub const SNAPSHOTS: &[u8] = b"snapshot/";
 pub(crate) const SCHEDULES: &[u8] = b"schedule/";
 /// `file-backup/<target>`: the scheduled backups of the files to one target.
 pub(crate) const FILE_BACKUPS: &[u8] = b"file-backup/";
+/// `backup-evidence/<target>`: the results of checking those backups.
+pub(crate) const BACKUP_EVIDENCE: &[u8] = b"backup-evidence/";
 /// `quota/<prefix>`: the limits for the keys under a prefix.
 pub const QUOTAS: &[u8] = b"quota/";
 /// `job/count/<prefix>`: a marker that the keys under a quota must be counted.

@@ -183,7 +183,9 @@ needs! {
     };
     ChangeSettingsRequest: |it| Needs::of(Role::Administrator).in_request_session(it.request.as_ref());
     ReportFileBackupRequest: |it| {
-        Needs::of(if it.event() == FileBackupEvent::Forget { Role::Administrator } else { Role::Master })
+        use FileBackupEvent::{Acknowledge, Added, Forget, Started};
+        let is_command = it.is_unassigned || matches!(it.event(), Forget | Started | Added | Acknowledge);
+        Needs::of(if is_command { Role::Administrator } else { Role::Master })
     };
     SupplyBlobRequest: |it| Needs::of(Role::Administrator).in_session(it.session);
     HeartbeatRequest: |it| Needs::of(Role::Client).in_session(it.session);

@@ -88,6 +88,9 @@ struct ConfigFile {
     ca_file: Option<PathBuf>,
     #[serde(default, with = "humantime_serde")]
     timeout: Option<Duration>,
+    /// Only the reports to the cluster use this name.
+    #[serde(rename = "store")]
+    _store: Option<String>,
 }
 
 /// The contents of `--target-config`, and of the files that it names.

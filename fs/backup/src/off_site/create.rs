@@ -140,6 +140,9 @@ impl Target {
                 )));
             }
             if *scope != options.scope {
+                // The status page shows the error of a scheduled run, which saves all keys.
+                let scope =
+                    if options.scope == Scope::All { "one prefix or key".to_owned() } else { scope.to_string() };
                 return Err(self.error(format!(
                     "the target holds backups of {scope}; nothing was changed. Use another prefix of the bucket for {}",
                     options.scope
@@ -169,6 +172,9 @@ impl Target {
 
     async fn publish(&self, run: RunId, manifest: &Manifest) -> Result<(), BackupError> {
         let plain = serde_json::to_vec(manifest).expect("the manifest has only text and numbers");
+        if run.number > 1 {
+            self.put_sealed(&run.link(), &[]).await?;
+        }
         self.put_sealed(&run.manifest(), &plain).await?;
         let runs = self.runs().await?;
         if !is_confirmed(run.number, runs.iter().map(|(run, _)| run.number)) {

@@ -9,6 +9,7 @@ use super::inventory::Found;
 use super::protocol::first_kept;
 use super::s3::Listed;
 use super::storage::{Backup, CONCURRENT_REQUESTS, Fetched, Target, intact};
+use super::vanished::witnesses_of;
 use crate::error::BackupError;
 use crate::prune::{PruneReport, Retention};
 
@@ -37,6 +38,7 @@ impl Target {
             let remedy = damage.local_remedy().unwrap_or("restore it, or delete that backup's object under lists/");
             self.error(format!("nothing was deleted: {damage}, so the data of its backup is unknown; {remedy}"))
         })?;
+        let witnesses = witnesses_of(&expired, parts.iter().map(|((_, name), _)| name));
         let packs = packs.into_iter().filter(|(id, _)| id.run.number < first && !needed.contains(id));
         let parts =
             parts.into_iter().filter(|((run, _), _)| run.number < first).map(|((_, name), listed)| (name, listed));
@@ -45,6 +47,7 @@ impl Target {
 
         let manifests: Vec<String> = expired.into_iter().rev().map(RunId::manifest).collect();
         if deletes {
+            self.delete(&witnesses).await?;
             // Manifests go first, so that a crash leaves no backup without its data.
             self.delete(&manifests).await?;
             self.delete(&unneeded).await?;

@@ -43,6 +43,15 @@ pub(super) struct Listed {
     pub(super) size: u64,
     pub(super) etag: Option<String>,
     pub(super) modified: SystemTime,
+    /// Whether its storage class forbids reading it.
+    pub(super) is_archived: bool,
+}
+
+impl Listed {
+    /// Returns whether the object has `etag`; `None` if either ETag is unknown.
+    pub(super) fn has_etag(&self, etag: Option<&str>) -> Option<bool> {
+        Some(self.etag.as_deref()?.trim_matches('"') == etag?.trim_matches('"'))
+    }
 }
 
 impl Bucket {
@@ -134,7 +143,9 @@ impl Bucket {
         let (path, start) = (self.path(directory), format!("{}{directory}/", self.prefix));
         let convert = |found: ObjectMeta| {
             let name = parse(found.location.as_ref().strip_prefix(&start)?)?;
-            Some((name, Listed { size: found.size, etag: found.e_tag, modified: found.last_modified.into() }))
+            let (is_archived, modified) =
+                (self.transport.is_archived(found.location.as_ref()), found.last_modified.into());
+            Some((name, Listed { size: found.size, etag: found.e_tag, modified, is_archived }))
         };
         self.retry(|| async {
             let (mut objects, mut listing) = (Vec::new(), self.store.list(Some(&path)));

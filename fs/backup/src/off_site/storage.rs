@@ -15,7 +15,7 @@ use miniz_oxide::inflate::decompress_to_vec_zlib_with_limit;
 use super::config::{Location, TargetConfig};
 use super::format::cipher::{Key, Keys, OpenError};
 use super::format::manifest::{FORMAT, Manifest, PACKS_STREAM, PackRecord};
-use super::format::names::{LISTS, PACKS, PackId, RunId};
+use super::format::names::{LISTS, PACKS, PARTS, PackId, RunId};
 use super::format::pack;
 use super::s3::{Bucket, Fault, Listed, Traffic};
 use super::table::{read_lines, temporary_error, temporary_file};
@@ -55,6 +55,10 @@ pub(super) enum Damage {
     Missing(String),
     #[error("the object {0} has been altered or replaced")]
     Altered(String),
+    #[error("the object {0} is in an archive storage class; thaw it, and end the lifecycle rule that moved it")]
+    Archived(String),
+    #[error("the object {0} was damaged or unreadable when it was last verified")]
+    Noted(String),
     #[error("the object {0} is encrypted with a key that is not in the key file")]
     UnknownKey(String),
     #[error("the object {0} has the format of a later release")]
@@ -88,7 +92,7 @@ impl Damage {
         match self {
             Self::UnknownKey(_) => Some("set encryption_key to the key file of these backups, or add their key to it"),
             Self::NewerFormat(_) => Some("upgrade cairn"),
-            Self::Missing(_) | Self::Altered(_) => None,
+            Self::Missing(_) | Self::Altered(_) | Self::Archived(_) | Self::Noted(_) => None,
         }
     }
 }
@@ -122,6 +126,7 @@ impl Target {
         match result {
             Ok(value) => Ok(Ok(value)),
             Err(Fault::TooLarge) => Ok(Err(Damage::Altered(name.to_owned()))),
+            Err(fault) if fault.is_archived() => Ok(Err(Damage::Archived(name.to_owned()))),
             Err(fault) if fault.is_damage() => Ok(Err(Damage::Missing(name.to_owned()))),
             Err(fault) => Err(self.failed(&fault)),
         }
@@ -146,6 +151,11 @@ impl Target {
         Ok(self.list(PACKS, |name| name.parse().ok()).await?.into_iter().collect())
     }
 
+    /// Returns the parts by the names of their objects.
+    pub(super) async fn listed_parts(&self) -> Result<HashMap<String, Listed>, BackupError> {
+        Ok(self.list(PARTS, |name| Some(format!("{PARTS}/{name}"))).await?.into_iter().collect())
+    }
+
     /// Stores an object as it is, and returns its ETag.
     pub(super) async fn put(&self, name: &str, body: Vec<Bytes>) -> Result<Option<String>, BackupError> {
         self.bucket.put(name, body).await.map_err(|fault| self.failed(&fault))
@@ -164,7 +174,7 @@ impl Target {
         self.put(name, vec![self.keys.first().seal_object(name, plain).into()]).await.map(drop)
     }
 
-    async fn get_sealed(&self, name: &str) -> Fetched<(&Key, Vec<u8>)> {
+    pub(super) async fn get_sealed(&self, name: &str) -> Fetched<(&Key, Vec<u8>)> {
         let object = intact!(self.checked(name, self.bucket.get(name).await));
         Ok(self.keys.open_object(name, &object).map_err(|error| Damage::of(name, error)))
     }

@@ -1,12 +1,13 @@
-//! Downloads and authenticates everything that a target's backups need, without modifying it.
+//! Downloads and authenticates everything that a target's backups need. It writes only notes about damaged packs.
 
 use std::collections::{BTreeSet, HashMap};
 
 use futures_util::{StreamExt, stream};
 use serde::Serialize;
 
+use super::damage_notes::DamageNotes;
 use super::format::manifest::{FILES_STREAM, SETTINGS_STREAM};
-use super::format::names::{PackId, RunId};
+use super::format::names::{LISTS, PackId, RunId};
 use super::inventory::Found;
 use super::pieces::PackedCopies;
 use super::storage::{Backup, CONCURRENT_REQUESTS, Fetched, Target, intact};
@@ -42,6 +43,9 @@ impl Target {
         let mut verifier =
             Verifier { target: self, verified: Verified::default(), packs: HashMap::new(), damaged_keys };
         verifier.verified.report.backups = found.len() as u64;
+        if !self.location.names_one_backup() {
+            verifier.report_vanished(&found).await?;
+        }
         verifier.verified.report.restores_partially = found[0].backup.as_ref().is_ok_and(|it| !it.manifest.complete);
         for Found { run, backup, .. } in found {
             let checked = match backup {
@@ -62,6 +66,12 @@ impl Target {
         if verifier.verified.report.backups == 0 {
             return Err(BackupError::NotReady("a prune has deleted the backups meanwhile; verify again".to_owned()));
         }
+        if let Err(error) = verifier.record_notes().await {
+            (self.notify)(format_args!(
+                "backup verify: cannot record the result at the target: {error}. After damage, run cairn backup create \
+                 --full, because other runs may reuse the damaged packs"
+            ));
+        }
         let (mut result, mut previous) = (verifier.verified, None);
         for key in verifier.damaged_keys.finish()? {
             let key = key?;
@@ -76,6 +86,37 @@ impl Target {
 }
 
 impl Verifier<'_> {
+    /// Reports the backups that the target has lost, except those among `found`.
+    async fn report_vanished(&mut self, found: &[Found]) -> Result<(), BackupError> {
+        let target = self.target;
+        for vanished in target.vanished().await? {
+            if found.iter().all(|found| Some(found.run) != vanished.run) {
+                let (cause, witness) = (vanished.cause(), &vanished.witness);
+                (target.notify)(format_args!(
+                    "backup verify: {cause}; restore that at the target, or accept the loss by deleting the \
+                     object {witness}"
+                ));
+                let numbered = || format!("{LISTS}/{:010}", vanished.numbers.last);
+                self.verified
+                    .report
+                    .damaged_lists
+                    .push(target.url(&vanished.run.map_or_else(numbered, RunId::manifest)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Keeps later runs from reusing the damaged packs.
+    async fn record_notes(&self) -> Result<(), BackupError> {
+        let notes = DamageNotes::list(self.target).await?;
+        for (id, listed) in self.target.packs().await? {
+            if let Some(is_intact) = self.packs.get(&id) {
+                notes.record(self.target, &id.object(), &listed, *is_intact).await?;
+            }
+        }
+        Ok(())
+    }
+
     async fn check(&mut self, backup: &Backup) -> Fetched<()> {
         let (target, url) = (self.target, self.target.url(&backup.run.manifest()));
         let named: BTreeSet<PackId> = intact!(target.packs_of(backup).await).into_iter().map(|(id, _)| id).collect();
@@ -138,7 +179,7 @@ impl Verifier<'_> {
             self.verified.report.blobs += 1;
             self.verified.damaged_packs += 1;
             (target.notify)(format_args!(
-                "backup verify: {damage}; restore that object at the target, or run cairn backup create --full"
+                "backup verify: {damage}; restore that object at the target, or make a new backup"
             ));
         }
         Ok(Ok(()))

@@ -2,6 +2,8 @@
 
 mod arguments;
 mod directory;
+#[cfg(feature = "s3")]
+mod monitored_run;
 mod report;
 #[cfg(feature = "s3")]
 mod target;
@@ -9,13 +11,17 @@ mod target;
 use std::path::Path;
 
 use cairn_client::Client;
-use cairn_proto::wire::{FileBackupEvent, ReportFileBackupRequest};
+use cairn_proto::wire::{BackupNumbers, FileBackupEvent, ReportFileBackupRequest, ReportFileBackupResponse};
 use cairn_report::{ExitStatus, Failure};
 use clap::{Args, Subcommand};
 
+use crate::connection::ClusterArguments;
 use crate::invocation::Invocation;
 use crate::output::console;
-use arguments::{CreateArguments, ForgetArguments, ListArguments, PruneArguments, RestoreArguments, VerifyArguments};
+use arguments::{
+    AcknowledgeArguments, CreateArguments, ForgetArguments, ListArguments, PruneArguments, RestoreArguments,
+    VerifyArguments,
+};
 
 /// Arguments of `cairn backup`.
 #[derive(Debug, Args)]
@@ -45,6 +51,8 @@ enum BackupCommand {
     Prune(PruneArguments),
     /// List the backups at an s3:// target, newest first
     List(ListArguments),
+    /// Accept that the backups which the status names are damaged, so that they stop degrading the health
+    Acknowledge(AcknowledgeArguments),
     /// Remove a target from the status, after its schedule has been removed from all servers; deletes no backup
     Forget(ForgetArguments),
 }
@@ -57,6 +65,7 @@ impl BackupArguments {
             BackupCommand::Restore(it) => ("restore", &*it.backup, Some(&it.target)),
             BackupCommand::Prune(it) => ("prune", &*it.directory, Some(&it.target)),
             BackupCommand::List(it) => ("list", &*it.url, Some(&it.target)),
+            BackupCommand::Acknowledge(it) => ("acknowledge", Path::new(&it.url), None),
             BackupCommand::Forget(it) => ("forget", Path::new(&it.url), None),
         };
         let config = target.map_or(Ok(None), |target| target.config_for(place)).map(|it| it.map(Path::to_owned));
@@ -76,6 +85,7 @@ impl BackupArguments {
                 (BackupCommand::List(_), None) => Err(Failure::usage(
                     "only an s3:// target is listed; in a directory, each keys-TIME.jsonl is a backup",
                 )),
+                (BackupCommand::Acknowledge(it), _) => acknowledge(it).await,
                 (BackupCommand::Forget(it), _) => forget(it).await,
                 #[cfg(feature = "s3")]
                 (BackupCommand::Create(it), Some(config)) => target::create(it, &config).await,
@@ -94,13 +104,34 @@ impl BackupArguments {
     }
 }
 
-async fn forget(arguments: ForgetArguments) -> Result<ExitStatus, Failure> {
-    let target = arguments.url.trim_end_matches('/').to_owned();
-    let request = ReportFileBackupRequest { target, event: FileBackupEvent::Forget.into(), ..Default::default() };
+/// Sends an administrator's event about the destination `url`. Fails if the cluster has no record of that.
+async fn send_event(
+    cluster: &ClusterArguments,
+    purpose: &str,
+    url: &str,
+    event: FileBackupEvent,
+) -> Result<ReportFileBackupResponse, Failure> {
+    let target = url.trim_end_matches('/').to_owned();
+    let request = ReportFileBackupRequest { target, event: event.into(), ..Default::default() };
     let send = async |client: &Client| client.report_file_backup(request).await;
-    if !arguments.cluster.with_client("backup forget", send).await?.is_some_and(|response| response.existed) {
-        return Err(Failure::new(ExitStatus::NotFound, "no backup is scheduled to that target; see cairn status"));
-    }
+    let response = cluster.with_client(purpose, send).await?.filter(|response| response.existed);
+    response
+        .ok_or_else(|| Failure::new(ExitStatus::NotFound, "no backup is scheduled to that target; see cairn status"))
+}
+
+async fn acknowledge(AcknowledgeArguments { url, cluster }: AcknowledgeArguments) -> Result<ExitStatus, Failure> {
+    let response = send_event(&cluster, "backup acknowledge", &url, FileBackupEvent::Acknowledge).await?;
+    console::line(match &response.acknowledged[..] {
+        [] => "no damaged backup awaits an acknowledgement".to_owned(),
+        backups => {
+            format!("acknowledged the damage of {}; nothing was repaired or deleted", BackupNumbers::text(backups))
+        }
+    })?;
+    Ok(ExitStatus::Done)
+}
+
+async fn forget(ForgetArguments { url, cluster }: ForgetArguments) -> Result<ExitStatus, Failure> {
+    send_event(&cluster, "backup forget", &url, FileBackupEvent::Forget).await?;
     console::line("the target is no longer in the status; it returns if a server still has its schedule")?;
     Ok(ExitStatus::Done)
 }

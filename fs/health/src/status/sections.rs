@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use cairn_proto::ids::NodeId;
 use cairn_proto::wire::{
-    FileBackupStatus, GetStatusResponse, HistoryStatus, HostBackups, MasterStatus, MountLosses, NodeEvent, NodeInfo,
-    SpaceAccounts,
+    BackupNumbers, FileBackupStatus, GetStatusResponse, HistoryStatus, HostBackups, MasterStatus, MountLosses,
+    NodeEvent, NodeInfo, SpaceAccounts,
 };
 use cairn_report::{duration, escape, id_text, node_state, plural, precise_time, size};
 use serde::{Serialize, Serializer};
@@ -60,15 +60,25 @@ impl BackupLine {
 }
 
 /// Returns the line of a target of scheduled file backups.
-pub fn file_backup_text(
-    FileBackupStatus { target, interval_s, age_s, running_on, error, overdue }: &FileBackupStatus,
-) -> String {
+pub fn file_backup_text(backups: &FileBackupStatus) -> String {
+    let FileBackupStatus { target, interval_s, age_s, running_on, error, check_error, acknowledged, .. } = backups;
+    let at = backups.at_s.map(|at_s| format!(" at {:02}:{:02} UTC", at_s / 3600, at_s / 60 % 60)).unwrap_or_default();
+    let proof = match (backups.verify_within_s, backups.proof_age_s) {
+        (0, _) => "unverified".to_owned(),
+        (period, None) => format!("the first verification ends within {}", duration(period)),
+        (_, Some(age)) => format!("all data was verified in the last {}", duration(age)),
+    };
+    // The problems have the errors that degrade the health.
     let parts = [
-        Some(format!("File backups: {target}, every {}", duration(*interval_s))),
+        Some(format!("File backups: {target}, every {}{at}", duration(*interval_s))),
         Some(age_s.map_or("none is complete yet".to_owned(), |age| format!("the last is {} old", duration(age)))),
+        Some(proof),
+        (!acknowledged.is_empty()).then(|| format!("acknowledged as damaged: {}", BackupNumbers::text(acknowledged))),
         (!running_on.is_empty()).then(|| format!("running on {running_on}")),
-        // The problem of an overdue backup has the error.
-        (!error.is_empty() && !overdue).then(|| format!("the last run reported: {error}")),
+        (!error.is_empty() && !backups.overdue && !backups.prune_failing)
+            .then(|| format!("the last run reported: {error}")),
+        (!check_error.is_empty() && !backups.overdue && !backups.proof_overdue)
+            .then(|| format!("the last check reported: {check_error}")),
     ];
     escape(&parts.into_iter().flatten().collect::<Vec<_>>().join("; "), &[]).into_owned()
 }

@@ -1,7 +1,7 @@
 //! Health checks of the hosts that `cairn server` runs.
 
-use cairn_proto::wire::{FileBackupStatus, GetStatusResponse, HostFault, NodeInfo};
-use cairn_report::{duration, escape};
+use cairn_proto::wire::{GetStatusResponse, HostFault, NodeInfo};
+use cairn_report::escape;
 
 use super::checks::problem_with_names;
 use super::problem::{Problem, ProblemKind};
@@ -27,23 +27,7 @@ pub(super) fn problems(status: &GetStatusResponse) -> Vec<Problem> {
     }
     found.extend(shared_drives(status));
     found.extend(missing_plan(status));
-    found.extend(status.file_backups.iter().filter(|backup| backup.overdue).map(overdue_backup));
     found
-}
-
-fn overdue_backup(FileBackupStatus { target, age_s, running_on, error, .. }: &FileBackupStatus) -> Problem {
-    let state = match age_s {
-        Some(age) => format!("the last complete backup to {target} is {} old", duration(*age)),
-        None => format!("no backup to {target} has completed"),
-    };
-    let advice = match (error.as_str(), running_on.as_str()) {
-        ("", "") => format!("no server runs it; restore the table [backup], or run: cairn backup forget {target}"),
-        ("", host) => format!(
-            "one is running on {host}; if runs take this long, raise backup.every or the bandwidth; if it hangs, restart that server"
-        ),
-        (error, _) => format!("the last run reported: {error}"),
-    };
-    Problem::new(ProblemKind::BackupOverdue, escape(&format!("{state}; {advice}"), &[]).into_owned())
 }
 
 fn shared_drives(status: &GetStatusResponse) -> Option<Problem> {

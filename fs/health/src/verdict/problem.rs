@@ -73,13 +73,18 @@ pub enum ProblemKind {
     SharedDrive,
     ServerFault,
     CertificateExpiring,
-    /// A scheduled backup of the files has not completed in time.
+    /// A scheduled backup of the files or the metadata has not completed in time.
     BackupOverdue,
+    /// A kept backup cannot be fully restored, and no administrator has acknowledged that.
+    BackupDamaged,
+    /// The checks of the kept backups keep failing or are late.
+    BackupProofOverdue,
+    BackupPruneFailing,
     UpgradeUnfinished,
 }
 
 impl ProblemKind {
-    pub const ALL: [Self; 41] = [
+    pub const ALL: [Self; 44] = [
         Self::NoMaster,
         Self::OlderState,
         Self::MastersFull,
@@ -120,6 +125,9 @@ impl ProblemKind {
         Self::ServerFault,
         Self::CertificateExpiring,
         Self::BackupOverdue,
+        Self::BackupDamaged,
+        Self::BackupProofOverdue,
+        Self::BackupPruneFailing,
         Self::UpgradeUnfinished,
     ];
 
@@ -169,6 +177,9 @@ impl ProblemKind {
             Self::ServerFault => ("server_fault", Degraded, None),
             Self::CertificateExpiring => ("certificate_expiring", Degraded, None),
             Self::BackupOverdue => ("backup_overdue", Degraded, None),
+            Self::BackupDamaged => ("backup_damaged", Degraded, None),
+            Self::BackupProofOverdue => ("backup_proof_overdue", Degraded, None),
+            Self::BackupPruneFailing => ("backup_prune_failing", Degraded, None),
             // An upgrade waits for full redundancy after each host.
             Self::UpgradeUnfinished => ("upgrade_unfinished", Degraded, None),
             Self::TwoMasters => ("two_masters", Degraded, None),

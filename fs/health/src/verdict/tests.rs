@@ -1,7 +1,7 @@
 use cairn_proto::wire::{
-    ClusterPlan, Device, DiskInfo, DiskRoom, DiskTolerance, FileBackupStatus, GetStatusResponse, HostFault, Label,
-    Layout, MasterState, MasterStatus, MasterStep, MasterStepKind, NodeInfo, NodeState, OfflineDevice, OlderState,
-    RedundancyCount, Tolerance, ToleratedDomain,
+    ClusterPlan, Device, DiskInfo, DiskRoom, DiskTolerance, FileBackupStatus, GetStatusResponse, HostBackups,
+    HostFault, Label, Layout, MasterState, MasterStatus, MasterStep, MasterStepKind, NodeInfo, NodeState,
+    OfflineDevice, OlderState, RedundancyCount, Tolerance, ToleratedDomain,
 };
 
 use super::Requirement::{FullRedundancy, OpenFilesRestored, Writes};
@@ -131,6 +131,11 @@ fn degraded_states_accept_writes() {
             (|status| status.host_faults.push(HostFault::default()), &["server_fault"], None),
             (
                 |status| status.file_backups.push(FileBackupStatus { overdue: true, ..FileBackupStatus::default() }),
+                &["backup_overdue"],
+                None,
+            ),
+            (
+                |status| status.backups.push(HostBackups { overdue: true, ..HostBackups::default() }),
                 &["backup_overdue"],
                 None,
             ),

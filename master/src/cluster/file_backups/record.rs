@@ -9,14 +9,20 @@ use crate::state::cluster_clock::Deadline;
 /// The first and the longest pause after a failure. It doubles with each, and never exceeds the interval.
 const FIRST_PAUSE: Duration = Duration::from_secs(30);
 const MAX_PAUSE: Duration = Duration::from_mins(15);
-/// Number of failed runs in a row that make a due backup overdue. One may be only an election or a restart.
-const OVERDUE_FAILURES: u32 = 2;
+/// Number of failed runs, checks or prunes in a row that degrade the health. One may be only an election or a restart.
+pub(super) const REPORTED_FAILURES: u32 = 2;
 const SILENT_MESSAGE: &str = "the host has stopped reporting; check its server";
 
 pub(super) struct Now<'a> {
     pub(super) stamp: Deadline,
     /// Returns the time since an earlier stamp.
     pub(super) since: &'a dyn Fn(Deadline) -> Duration,
+}
+
+impl Now<'_> {
+    pub(super) fn before(&self, ms: u64) -> Deadline {
+        Deadline { date_ms: self.stamp.date_ms.saturating_sub(ms), run_ms: self.stamp.run_ms.saturating_sub(ms) }
+    }
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -49,7 +55,7 @@ impl Record {
         Self { target: target.to_owned(), completed: now.stamp, ..Self::default() }
     }
 
-    fn interval(&self) -> Duration {
+    pub(super) fn interval(&self) -> Duration {
         Duration::from_millis(self.interval_ms)
     }
 
@@ -58,15 +64,23 @@ impl Record {
         self.duration_ms.map(|duration| (now.since)(self.completed).saturating_add(Duration::from_millis(duration)))
     }
 
-    fn is_due(&self, now: &Now<'_>) -> bool {
-        self.age(now).is_none_or(|age| age >= self.interval())
+    /// With a time of day, a run is due at that time and at each multiple of the interval from it.
+    fn is_due(&self, at_s: Option<u32>, now: &Now<'_>) -> bool {
+        let (Some(age), Some(duration_ms)) = (self.age(now), self.duration_ms) else { return true };
+        let Some(at_s) = at_s else { return age >= self.interval() };
+        let slot = |date_ms: u64| date_ms.saturating_sub(u64::from(at_s) * 1000) / self.interval_ms.max(1);
+        // A date that has stepped back must not suspend the backups.
+        slot(now.stamp.date_ms) > slot(self.completed.date_ms.saturating_sub(duration_ms))
+            || age >= self.interval().saturating_mul(3) / 2
     }
 
     /// The host that has failed waits twice as long, so that another one gets the next run.
-    fn may_start(&self, host: &str, now: &Now<'_>) -> bool {
+    fn may_start(&self, host: &str, at_s: Option<u32>, now: &Now<'_>) -> bool {
         let doubled = FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(self.failures.saturating_sub(1)));
         let pause = doubled.min(MAX_PAUSE).min(self.interval()) * if self.failed_on == host { 2 } else { 1 };
-        self.running_on.is_empty() && self.is_due(now) && (self.failures == 0 || (now.since)(self.failed) >= pause)
+        self.running_on.is_empty()
+            && self.is_due(at_s, now)
+            && (self.failures == 0 || (now.since)(self.failed) >= pause)
     }
 
     fn fail(&mut self, host: String, error: &str, now: &Now<'_>) {
@@ -87,11 +101,14 @@ impl Record {
         match event {
             FileBackupEvent::Idle => {
                 self.interval_ms = report.interval_ms;
-                if self.may_start(host, now) {
+                if self.may_start(host, report.options.and_then(|options| options.at_s), now) {
                     self.running_on.clone_from(host);
                 }
             }
-            FileBackupEvent::Running if self.running_on.is_empty() => self.running_on.clone_from(host),
+            FileBackupEvent::Started => self.interval_ms = report.interval_ms,
+            FileBackupEvent::Running if self.running_on.is_empty() && !report.is_unassigned => {
+                self.running_on.clone_from(host);
+            }
             FileBackupEvent::Completed
                 if self.age(now).is_none_or(|age| age.as_millis() >= report.duration_ms.into()) =>
             {
@@ -103,8 +120,11 @@ impl Record {
         }
     }
 
-    pub(super) fn status(&self, is_silent: bool, now: &Now<'_>) -> FileBackupStatus {
-        let (age, is_abandoned) = (self.age(now), is_silent && !self.running_on.is_empty());
+    /// `added` is the start of the last complete run outside the schedule.
+    pub(super) fn status(&self, is_silent: bool, added: Option<Deadline>, now: &Now<'_>) -> FileBackupStatus {
+        let age = self.age(now).into_iter().chain(added.map(now.since)).min();
+        let (is_abandoned, is_due) =
+            (is_silent && !self.running_on.is_empty(), age.is_none_or(|age| age >= self.interval()));
         let has_missed_a_run = age.unwrap_or_else(|| (now.since)(self.completed)) > self.interval().saturating_mul(2);
         FileBackupStatus {
             target: self.target.clone(),
@@ -112,7 +132,8 @@ impl Record {
             age_s: age.map(|age| age.as_secs()),
             running_on: if is_abandoned { String::new() } else { self.running_on.clone() },
             error: if is_abandoned { format!("on {}: {SILENT_MESSAGE}", self.running_on) } else { self.error.clone() },
-            overdue: has_missed_a_run || (self.is_due(now) && self.failures >= OVERDUE_FAILURES),
+            overdue: has_missed_a_run || (is_due && self.failures >= REPORTED_FAILURES),
+            ..FileBackupStatus::default()
         }
     }
 }
@@ -140,9 +161,21 @@ mod tests {
             };
             let record = record.get_or_insert_with(|| Record::new("s3://t", &now));
             record.apply(&report, seconds == silent_at, &now);
-            let status = record.status(false, &now);
+            let status = record.status(false, None, &now);
             assert_eq!((&*status.running_on, status.overdue), (running_on, overdue), "at {seconds} s");
         }
+    }
+
+    #[test]
+    fn time_of_day_decides_when_a_run_is_due() {
+        let date = |hour: u64| Deadline { date_ms: hour * 3_600_000, run_ms: 0 };
+        let record = Record { interval_ms: 86_400_000, completed: date(40), duration_ms: Some(1), ..Record::default() };
+        let is_due = |hour, at_s| {
+            let since = |earlier: Deadline| Duration::from_millis(date(hour).date_ms - earlier.date_ms);
+            record.is_due(at_s, &Now { stamp: date(hour), since: &since })
+        };
+        assert_eq!([49, 50].map(|hour| is_due(hour, Some(7200))), [false, true]);
+        assert_eq!([63, 64].map(|hour| is_due(hour, None)), [false, true]);
     }
 
     #[test]

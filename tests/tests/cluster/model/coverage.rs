@@ -28,7 +28,7 @@ const EXEMPT: [(&str, &str); 15] = [
          ListObjects, ListObjectsV2, ListObjectVersions, ListParts, ListMultipartUploads, GetObjectAttributes, \
          GetBucketCors",
     ),
-    ("ends the monitoring of a schedule, and changes no key", "backup forget"),
+    ("changes the monitoring of a schedule, and no key", "backup forget, backup acknowledge"),
     (
         "starts or stops daemons, and changes no key",
         "dev, dev start, dev stop, dev kill, server, server install, master, node, s3, mount, umount",

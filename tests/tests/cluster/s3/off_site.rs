@@ -68,3 +68,13 @@ fn backups_are_incremental_encrypted_and_pruned() {
 fn faults_of_the_target_damage_no_backup() {
     run(&ScriptRunner::start(ClusterOptions::small().secure()), &start_source(), &["faults", "interruptions"]);
 }
+
+#[test]
+fn health_covers_only_backups_with_evidence() {
+    run(&ScriptRunner::start(ClusterOptions::small()), &start_source(), &["evidence.Commands", "evidence.Health"]);
+}
+
+#[test]
+fn health_names_each_backup_that_a_changed_target_does_not_restore() {
+    run(&ScriptRunner::start(ClusterOptions::small()), &start_source(), &["evidence.Seeded"]);
+}

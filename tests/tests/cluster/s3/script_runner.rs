@@ -16,7 +16,7 @@ pub(super) const MOUNT: &str = "bucket-mount";
 /// Timeout for the scripts of one test at full size. It ends before the cluster's watchdog does.
 const SCRIPTS_DEADLINE: Duration = Duration::from_mins(25);
 /// The only variables that scripts inherit. Others could direct a client to the developer's proxy or account.
-const INHERITED: [&str; 2] = ["PATH", "CAIRN_FULL"];
+const INHERITED: [&str; 3] = ["PATH", "CAIRN_FULL", "CAIRN_SEED"];
 
 /// A cluster with the HTTP gateway of `cairn dev` and a second gateway that serves HTTPS.
 pub(super) struct ScriptRunner {

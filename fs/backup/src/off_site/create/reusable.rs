@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use crate::error::BackupError;
+use crate::off_site::damage_notes::DamageNotes;
 use crate::off_site::format::catalog::{POSITION_LENGTH, Piece};
 use crate::off_site::format::manifest::{PIECES_STREAM, PackRecord};
 use crate::off_site::format::names::{PackId, RunId};
@@ -18,16 +19,18 @@ use crate::sorter::Sorter;
 /// Number of unneeded bytes at which a pack is no longer reused.
 const MAX_UNUSED_BYTES: u64 = PACK_BYTES as u64 / 2;
 
-/// A full run inherits nothing, and downloads the packs of an interrupted one to check them.
+/// A full run inherits nothing. The packs of an interrupted run are downloaded, because nothing records their ETags.
 pub(super) async fn find(
     target: &Target,
     run: RunId,
     parent: Option<Backup>,
     is_full: bool,
 ) -> Result<Reusable, BackupError> {
-    let listed = target.packs().await?;
+    let (notes, listed) = (DamageNotes::list(target).await?, target.packs().await?);
     let inherited = match &parent.filter(|_| !is_full) {
-        Some(parent) => inherit(target, parent, &listed).await?.inspect_err(|damage| report(target, damage)).ok(),
+        Some(parent) => {
+            inherit(target, parent, &listed, &notes).await?.inspect_err(|damage| report(target, damage)).ok()
+        }
         None => None,
     };
     let (copies, mut packs) = match inherited {
@@ -38,11 +41,9 @@ pub(super) async fn find(
     for line in read_lines(copies.file()) {
         pieces.push(line?.get(POSITION_LENGTH + 1..).unwrap_or_default().to_owned())?;
     }
-    let interrupted = listed.iter().filter(|(id, _)| id.run.number == run.number);
+    let interrupted = listed.iter().filter(|(id, listed)| id.run.number == run.number && !listed.is_archived);
     let checked_pieces = async |id: PackId, size: u64| {
-        if is_full {
-            intact!(target.check_pack(id).await);
-        }
+        intact!(target.check_pack(id).await);
         pieces_of(target, id, size).await
     };
     let read = async |(id, listed): (&PackId, &Listed)| (*id, listed.clone(), checked_pieces(*id, listed.size).await);
@@ -65,13 +66,16 @@ async fn inherit(
     target: &Target,
     parent: &Backup,
     listed: &HashMap<PackId, Listed>,
+    notes: &DamageNotes,
 ) -> Fetched<(Table, HashMap<PackId, ReusablePack>)> {
     let catalog = Table::new(intact!(target.get_stream(parent, PIECES_STREAM).await))?;
     let confirm = async |(id, record): (PackId, PackRecord)| -> Fetched<(PackId, ReusablePack)> {
         let Some(found) = listed.get(&id) else { return Ok(Err(Damage::Missing(id.object()))) };
-        let unquoted = |etag: &Option<String>| etag.as_deref().map(|etag| etag.trim_matches('"').to_owned());
+        if let Some(damage) = notes.damage_of(&id.object(), found) {
+            return Ok(Err(damage));
+        }
         // A copy of the bucket may have other ETags.
-        if found.size != record.size || found.etag.is_none() || unquoted(&found.etag) != unquoted(&record.etag) {
+        if found.size != record.size || found.has_etag(record.etag.as_deref()) != Some(true) {
             intact!(target.check_pack(id).await);
         }
         let is_sparse = record.size.saturating_sub(record.used) > MAX_UNUSED_BYTES;

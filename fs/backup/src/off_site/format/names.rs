@@ -7,6 +7,7 @@ use std::str::FromStr;
 pub(crate) const LISTS: &str = "lists";
 pub(crate) const PARTS: &str = "parts";
 pub(crate) const PACKS: &str = "packs";
+pub(crate) const DAMAGED: &str = "damaged";
 /// The highest number that fits the ten digits of a name.
 pub(crate) const MAX_NUMBER: u64 = 9_999_999_999;
 const RUN_LENGTH: usize = 44;
@@ -39,6 +40,11 @@ impl RunId {
     /// Returns the name of the empty part that follows the manifest, and so shows that it has existed.
     pub(crate) fn receipt(self) -> String {
         self.part("done", 0)
+    }
+
+    /// Returns the name of the empty part which shows that the number before has a backup, unless a prune deleted both.
+    pub(crate) fn link(self) -> String {
+        self.part("follows", 0)
     }
 
     pub(crate) fn part(self, stream: &str, index: u32) -> String {

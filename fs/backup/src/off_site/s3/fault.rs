@@ -53,6 +53,10 @@ impl Fault {
         }
     }
 
+    pub(crate) fn is_archived(&self) -> bool {
+        matches!(self, Self::Refused { code, .. } if code == "InvalidObjectState")
+    }
+
     fn is_full(&self) -> bool {
         let Self::Refused { status, code, .. } = self else { return false };
         *status == 507 || ["Quota", "StorageFull", "InsufficientStorage"].iter().any(|word| code.contains(word))

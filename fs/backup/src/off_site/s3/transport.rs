@@ -1,6 +1,7 @@
 //! The HTTP client below the S3 library. It limits the rate, counts the traffic, and ends a request that is idle, but
 //! none that is merely slow.
 
+use std::collections::HashSet;
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
@@ -43,6 +44,8 @@ pub(super) struct Transport {
     limit: Option<Arc<RateLimit>>,
     idle_timeout: Duration,
     traffic: Arc<Mutex<Traffic>>,
+    /// The keys that a listing has shown in an archive class. The S3 library drops the class.
+    archived: Arc<Mutex<HashSet<String>>>,
 }
 
 impl Transport {
@@ -60,11 +63,15 @@ impl Transport {
         let client = client.user_agent("cairn-backup").build().map_err(
             |_| "no certificate of an authority can be loaded; install the package ca-certificates, or set ca_file",
         )?;
-        Ok(Self { client, limit, idle_timeout: config.timeout, traffic: Arc::default() })
+        Ok(Self { client, limit, idle_timeout: config.timeout, traffic: Arc::default(), archived: Arc::default() })
     }
 
     pub(super) fn traffic(&self) -> Traffic {
         *self.traffic.lock()
+    }
+
+    pub(super) fn is_archived(&self, key: &str) -> bool {
+        self.archived.lock().contains(key)
     }
 
     async fn pace(&self, bytes: usize) {
@@ -136,6 +143,9 @@ impl Transport {
         if is_listing && !is_valid_listing(&String::from_utf8_lossy(&body)) {
             return Err(Fault::Network("the response to a listing is not a page of objects".to_owned()));
         }
+        if is_listing {
+            self.archived.lock().extend(archived_keys(&String::from_utf8_lossy(&body)).map(str::to_owned));
+        }
         Ok(http::Response::from(response).map(|_| body.freeze().into()))
     }
 }
@@ -143,6 +153,14 @@ impl Transport {
 /// The S3 library takes any other document for an empty bucket, and a page without a token for the last one.
 fn is_valid_listing(body: &str) -> bool {
     body.contains("<ListBucket") && (!body.contains("<IsTruncated>true<") || body.contains("<NextContinuationToken>"))
+}
+
+/// Returns the keys in the classes that must be thawed before a read. Other stores name theirs only in the error.
+fn archived_keys(listing: &str) -> impl Iterator<Item = &str> {
+    listing.split("<Contents>").filter_map(|entry| {
+        let element = |tag: &str| entry.split_once(tag)?.1.split('<').next();
+        element("<Key>").filter(|_| matches!(element("<StorageClass>"), Some("GLACIER" | "DEEP_ARCHIVE")))
+    })
 }
 
 impl std::fmt::Debug for Transport {

@@ -47,6 +47,16 @@ pub(super) struct CreateArguments {
     #[arg(long, requires = "target_config")]
     pub(super) full: bool,
 
+    /// State that a timer repeats this command every TIME: the cluster's health then covers the s3:// target, and each
+    /// run first checks the earlier backups; needs an administrator
+    #[arg(long, value_name = "TIME", value_parser = values::period, requires = "target_config")]
+    pub(super) every: Option<Duration>,
+
+    /// With --every, read a share of the stored data back in each run, so that all is read within TIME; or off
+    #[arg(long, value_name = "TIME", value_parser = values::retention, requires = "every")]
+    #[arg(default_value = cairn_server::DEFAULT_VERIFICATION_PERIOD)]
+    pub(super) verify_within: Duration,
+
     /// Continue these backups with the cluster that has this id, after a restore to that cluster; a directory keeps
     /// the backups of the old cluster, and at an s3:// target they expire as usual
     #[arg(long, value_name = "CLUSTER_ID")]
@@ -74,6 +84,14 @@ pub(super) struct VerifyArguments {
     /// Limit the downloads from an s3:// target to SIZE per second; 0 for no limit
     #[arg(long, value_name = "SIZE", value_parser = values::bandwidth, requires = "target_config")]
     pub(super) bandwidth: Option<ByteSize>,
+
+    /// Make the check of a scheduled run, and read only the sectors with these bits
+    #[arg(long, hide = true, requires = "target_config")]
+    pub(super) sectors: Option<u64>,
+
+    /// The URL of a backup that has existed at the target
+    #[arg(long, hide = true, requires = "sectors")]
+    pub(super) last_backup: Option<String>,
 
     /// Print the result as JSON
     #[arg(long)]
@@ -247,6 +265,17 @@ pub(super) struct ListArguments {
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  cairn backup forget s3://vault/site")]
 pub(super) struct ForgetArguments {
+    /// The target, as cairn status shows it
+    pub(super) url: String,
+
+    #[command(flatten)]
+    pub(super) cluster: ClusterArguments,
+}
+
+/// Arguments of `cairn backup acknowledge`.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  cairn backup acknowledge s3://vault/site")]
+pub(super) struct AcknowledgeArguments {
     /// The target, as cairn status shows it
     pub(super) url: String,
 

@@ -12,6 +12,7 @@ use cairn_report::{ExitStatus, Failure, plural, size};
 use serde::Serialize;
 
 use super::arguments::{CreateArguments, ListArguments, PruneArguments, RestoreArguments, VerifyArguments, retention};
+use super::monitored_run::MonitoredRun;
 use super::report::{
     WithVersions, create_status, create_text, failure_of, finish, nothing_matches, notify, prune_text, report_problem,
     restore_text, suggest_prefix, verify_status, verify_text, warn_of_locked_snapshots,
@@ -76,6 +77,7 @@ async fn with_progress<T>(work: impl Future<Output = T>, text: impl Fn() -> Stri
 }
 
 pub(super) async fn create(arguments: CreateArguments, config: &Path) -> Result<ExitStatus, Failure> {
+    let mut run = MonitoredRun::new(&arguments, config).await;
     let (cluster, bandwidth) = arguments.copying.split();
     let target = open(&arguments.directory, &Accepts::Target, config, bandwidth)?;
     let (mut options, saved) = (CreateOptions::new(arguments.scope.scope()?, SystemTime::now()), Finished::default());
@@ -84,17 +86,19 @@ pub(super) async fn create(arguments: CreateArguments, config: &Path) -> Result<
         arguments.scope.prefix.warn_by_keys(client).await;
         warn_of_locked_snapshots(client, &options.scope).await;
         let text = || format!("backup: {} read, {} sent", saved.text(), size(target.traffic().sent_bytes));
-        with_progress(Box::pin(target.create(client, &options, |bytes| saved.add(bytes))), text)
-            .await
-            .map_err(failure_of)
+        with_progress(run.begin(client, &target), || verify_progress(&target)).await;
+        let mut created =
+            with_progress(Box::pin(target.create(client, &options, |bytes| saved.add(bytes))), text).await;
+        if let (Ok(Some(created)), Some(retention)) = (&mut created, retention(arguments.keep, arguments.keep_for)) {
+            prune_after(&target, retention, &mut created.report).await;
+        }
+        run.end(client, created.as_ref().ok().and_then(Option::as_ref).map(|created| &created.report)).await;
+        created.map_err(failure_of)
     };
     let outcome = cluster.with_client("backup create", create).await;
-    let Some(mut created) = outcome.map_err(|failure| suggest_prefix(failure, &options.scope))? else {
+    let Some(created) = outcome.map_err(|failure| suggest_prefix(failure, &options.scope))? else {
         return Ok(nothing_matches(&arguments.directory, &options.scope));
     };
-    if let Some(retention) = retention(arguments.keep, arguments.keep_for) {
-        prune_after(&target, retention, &mut created.report).await;
-    }
     let traffic = target.traffic();
     let text = || {
         let (sent, requests) = (size(traffic.sent_bytes), plural(traffic.requests, "request"));
@@ -119,11 +123,20 @@ async fn prune_after(target: &Target, retention: Retention, report: &mut CreateR
     }
 }
 
+fn verify_progress(target: &Target) -> String {
+    format!("verify: {} received", size(target.traffic().received_bytes))
+}
+
 pub(super) async fn verify(arguments: &VerifyArguments, config: &Path) -> Result<ExitStatus, Failure> {
     let bandwidth = arguments.bandwidth.map_or(0, |limit| limit.as_u64());
     let target = open(&arguments.directory, &Accepts::AlsoOneBackup, config, bandwidth)?;
-    let text = || format!("verify: {} received", size(target.traffic().received_bytes));
-    let verified = with_progress(target.verify(), text).await.map_err(failure_of)?;
+    if let Some(sectors) = arguments.sectors {
+        let check = Box::pin(target.check(sectors, arguments.last_backup.as_deref().unwrap_or_default())).await;
+        let status =
+            if check.damaged.is_empty() && check.error.is_empty() { ExitStatus::Done } else { ExitStatus::Failed };
+        return finish(true, &check, String::new, status);
+    }
+    let verified = with_progress(target.verify(), || verify_progress(&target)).await.map_err(failure_of)?;
     let (status, suffix) = match verified.damaged_packs {
         0 => (verify_status(&verified.report), String::new()),
         packs => (ExitStatus::Failed, format!("; damaged packs: {packs}")),

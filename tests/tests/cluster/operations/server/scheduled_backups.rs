@@ -35,15 +35,32 @@ secret_access_key = "a-secret-of-this-test"
 encryption_key = "vault.key"
 timeout = "3s"
 END
-echo 'backup = { target = "s3://vault/site", target_config = "vault.toml", every = "5s", keep = 2 }' >/tmp/server.toml
+cat >/tmp/server.toml <<END
+[backup]
+target = "s3://vault/site"
+target_config = "vault.toml"
+every = "5s"
+at = "02:30"
+verify_within = "15s"
+keep = 4
+END
 start --config /tmp/server.toml --hosts h1,h2 --insecure /mnt/disk{1,2}"#,
             );
         }
         hosts.run(1, &format!("cairn ready --wait --timeout 100s; {PUT}"));
         hosts.wait_until(1, &format!("cairn backup list {TARGET} --json | grep -q '^.[^}}]*\"files\":1,'"));
-        hosts.wait_until(1, "cairn status | grep 'File backups: s3://vault/site, every 5s; the last is'");
+        hosts.wait_until(1, "cairn status | grep 'File backups: s3://vault/site, every 5s at 02:30 UTC; the last is'");
         let metrics = "for host in h1 h2; do curl -s --noproxy '*' http://$host:7091/metrics; done";
         hosts.wait_until(1, &format!("{metrics} | grep '^cairn_file_backup_age_seconds.*s3://vault/site'"));
+        hosts.wait_until(1, &format!("{metrics} | grep '^cairn_file_backup_proof_age_seconds.*s3://vault/site'"));
+
+        // The store loses the data. The status says so until its advice is followed, and the next backup is whole.
+        hosts.run(3, &format!("{STORE} cairn rm -r vault/site/packs/ --yes"));
+        hosts.wait_until(1, "cairn status --json | grep -o 'cairn backup acknowledge [^\"]*' >/tmp/advice");
+        hosts.run(
+            1,
+            "bash /tmp/advice; cairn status --json >/tmp/status; [ $(grep -c backup_damaged /tmp/status) = 0 ]",
+        );
 
         hosts.run(3, "stop");
         hosts.wait_until(1, "cairn status | tr -s ' \\n' ' ' | grep 'last complete backup to .* does not respond'");

@@ -22,7 +22,7 @@ class Faults(TargetTest):
         self.backup("create", url="s3://no-such-bucket/site", code=1, saying="NoSuchBucket.*create the bucket")
         source("backup", "create", "s3:/vault/site", code=2, saying="has the form s3://")
         source("backup", "create", self.url, code=2, saying="needs --target-config")
-        source("backup", "create", self.url, "--target-config", self.config, code=1, saying="backups of prefix")
+        source("backup", "create", self.url, "--target-config", self.config, code=1, saying="backups of one prefix")
         self.configure(key=AccessKey(DEV_KEY.id, "another secret"))
         self.backup("create", code=1, saying="SignatureDoesNotMatch.*check access_key_id")
         self.configure(HTTPS)
@@ -84,4 +84,8 @@ class Faults(TargetTest):
         self.backup("verify", code=1, saying="lists/.* is missing")
         self.assertEqual(self.backup("restore", code=5, saying="restoring an earlier")["backups"], [self.first])
         self.backup("create")
+        receipts = [key for key in self.objects("parts") if key.endswith("-done-0")]
+        (lost,) = [key for key in receipts if key[:-7].replace("parts", "lists") not in self.objects("lists")]
+        self.backup("verify", code=1, saying=f"deleting the object {lost.removeprefix('site/')}")
+        self.s3.delete_object(**self.at(lost))
         self.backup("verify")

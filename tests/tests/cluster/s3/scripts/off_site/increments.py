@@ -16,7 +16,7 @@ class Increments(TargetTest):
         count = 10_000 if FULL else 200
         self.store_random({f"small-{number}": 1000 for number in range(count)} | {"large": 5 * MIB})
         first = self.backup("create")
-        self.assertLess(first["requests"], 12)
+        self.assertLess(first["requests"], 13)
         self.store_random({f"small-{number}": 20_000 for number in range(8)})
         self.store({"large": self.files["large"] + b"appended", "copy": self.files["large"][: 4 * MIB]})
         source("mv", f"{self.prefix}small-9", f"{self.prefix}renamed")
@@ -24,7 +24,7 @@ class Increments(TargetTest):
         second = self.backup("create")
         self.assertEqual(second["copied_files"], 10)
         self.assertLess(second["sent_bytes"], 8 * 20_000 + MIB + count * LIST_BYTES_PER_FILE)
-        self.assertLess(second["requests"], 15)
+        self.assertLess(second["requests"], 17)
 
         source("rm", f"{self.prefix}renamed")
         one = self.backup("restore", "--key", f"{self.prefix}renamed")

@@ -1,0 +1,98 @@
+//! Reports a run of `backup create` to the cluster, so that runs by hand or from a timer count for its health.
+//!
+//! No failure here fails the backup.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use cairn_backup::CreateReport;
+use cairn_backup::off_site::Target;
+use cairn_client::Client;
+use cairn_proto::wire::{BackupOptions, FileBackupEvent, ReportFileBackupRequest, ReportFileBackupResponse};
+
+use super::arguments::CreateArguments;
+use crate::output::console;
+
+/// Maximum length of a reported error.
+const MAX_ERROR_BYTES: usize = 1024;
+
+pub(super) struct MonitoredRun {
+    /// The fields of all reports. The interval is 0 for a run by hand.
+    base: ReportFileBackupRequest,
+    started: Instant,
+}
+
+fn whole_ms(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+impl MonitoredRun {
+    pub(super) async fn new(arguments: &CreateArguments, config: &Path) -> Self {
+        let options = BackupOptions { verify_within_ms: whole_ms(arguments.verify_within), at_s: None };
+        let base = ReportFileBackupRequest {
+            target: arguments.directory.to_string_lossy().trim_end_matches('/').to_owned(),
+            store: cairn_server::backup_store(config.to_owned()).await,
+            host: "a client".to_owned(),
+            interval_ms: arguments.every.map_or(0, whole_ms),
+            options: arguments.every.map(|_| options),
+            ..ReportFileBackupRequest::default()
+        };
+        Self { base, started: Instant::now() }
+    }
+
+    fn report(&self, event: FileBackupEvent, error: &str) -> ReportFileBackupRequest {
+        let (event, error) = (event.into(), error[..error.floor_char_boundary(MAX_ERROR_BYTES)].to_owned());
+        ReportFileBackupRequest { event, error, duration_ms: whole_ms(self.started.elapsed()), ..self.base.clone() }
+    }
+
+    /// With `--every`, records the schedule, and checks the earlier backups.
+    pub(super) async fn begin(&mut self, client: &Client, target: &Target) {
+        if self.base.interval_ms == 0 {
+            return;
+        }
+        let Some(plan) = send(client, self.report(FileBackupEvent::Started, "")).await else { return };
+        self.base.is_unassigned = true;
+        let mut check = Box::pin(target.check(plan.sectors, &plan.last_backup)).await;
+        if !check.error.is_empty() {
+            console::warning(format_args!("the earlier backups were not fully checked: {}", check.error));
+            check.error.truncate(check.error.floor_char_boundary(MAX_ERROR_BYTES));
+        }
+        send(client, ReportFileBackupRequest { check: Some(check), ..self.report(FileBackupEvent::Running, "") }).await;
+    }
+
+    /// Reports the end of the run. `published` is its backup, if it has one.
+    pub(super) async fn end(&self, client: &Client, published: Option<&CreateReport>) {
+        match (published.filter(|report| report.complete), self.base.is_unassigned) {
+            (Some(CreateReport { backup, not_pruned, .. }), true) => {
+                let error = not_pruned.as_ref().map(|why| format!("old backups were not pruned: {why}"));
+                let report = self.report(FileBackupEvent::Completed, &error.unwrap_or_default());
+                send(client, ReportFileBackupRequest { backup: backup.clone(), ..report }).await;
+            }
+            // The cause may name a key.
+            (None, true) => {
+                let error = "cairn backup create has failed or saved only some files; its output has the cause";
+                send(client, self.report(FileBackupEvent::Failed, error)).await;
+            }
+            // Only an administrator's run counts, and only if the target has a schedule.
+            (Some(_), false) => {
+                if let Err(error) = client.report_file_backup(self.report(FileBackupEvent::Added, "")).await {
+                    tracing::debug!(%error, "cannot report the backup");
+                }
+            }
+            (None, false) => {}
+        }
+    }
+}
+
+async fn send(client: &Client, report: ReportFileBackupRequest) -> Option<ReportFileBackupResponse> {
+    let why = match client.report_file_backup(report).await {
+        Ok(Some(response)) => return Some(response),
+        Ok(None) => "the elected master is too old".to_owned(),
+        Err(error) => error.to_string(),
+    };
+    console::warning(format_args!(
+        "this run does not count for the health: {why}; --every needs an administrator's access key and upgraded \
+         masters"
+    ));
+    None
+}
