@@ -9,6 +9,8 @@ use parking_lot::Mutex;
 use prost::Message;
 use tokio::time::Instant;
 
+use super::backups::MIN_DELAY;
+
 /// Time after which a silent host's backups are no longer listed. Servers report every 10 s.
 const REPORT_LIFETIME: Duration = Duration::from_secs(35);
 /// Limits of the number of reports, and of the size of each.
@@ -19,6 +21,7 @@ struct Report {
     backups: HostBackups,
     received: Instant,
     failing_since: Option<Instant>,
+    due_since: Option<Instant>,
 }
 
 /// The latest report of each host.
@@ -37,9 +40,11 @@ impl BackupReports {
                  {MAX_REPORTS} hosts may report"
             )));
         }
-        let since = previous.and_then(|report| report.failing_since).unwrap_or(now);
+        let since = previous.as_ref().and_then(|report| report.failing_since).unwrap_or(now);
         let failing_since = (!backups.error.is_empty()).then_some(since);
-        reports.insert(backups.host.clone(), Report { backups, received: now, failing_since });
+        let is_due = backups.disks == 0 || backups.age_s > backups.interval_s;
+        let due_since = is_due.then(|| previous.and_then(|report| report.due_since).unwrap_or(now));
+        reports.insert(backups.host.clone(), Report { backups, received: now, failing_since, due_since });
         Ok(())
     }
 
@@ -49,6 +54,8 @@ impl BackupReports {
             let mut backups = report.backups.clone();
             backups.age_s = backups.age_s.saturating_add((now - report.received).as_secs());
             let cause = std::mem::take(&mut backups.error);
+            let limit = Duration::from_secs(backups.interval_s).max(MIN_DELAY);
+            backups.overdue = cause.is_empty() && report.due_since.is_some_and(|since| now - since > limit);
             status.failing_jobs.extend(report.failing_since.map(|since| FailingJob {
                 failures: 0,
                 job: format!("automatic backup on {}", backups.host),
@@ -75,4 +82,16 @@ fn reports_age_and_expire() {
     let status = status_after(Duration::from_secs(2));
     assert_eq!((status.backups[0].age_s, &*status.backups[0].error, &*status.failing_jobs[0].cause), (7, "", "full"));
     assert_eq!(status_after(REPORT_LIFETIME), GetStatusResponse::default());
+}
+
+#[test]
+fn backup_that_stays_due_for_an_interval_is_overdue() {
+    let (reports, start) = (BackupReports::default(), Instant::now());
+    for (seconds, age_s) in (0..300).step_by(10).map(|seconds| (seconds, seconds % 280)) {
+        let (now, mut status) = (start + Duration::from_secs(seconds), GetStatusResponse::default());
+        let backups = HostBackups { host: "a".to_owned(), disks: 1, age_s, interval_s: 100, ..HostBackups::default() };
+        reports.record(backups, now).unwrap();
+        reports.add_to(&mut status, now);
+        assert_eq!(status.backups[0].overdue, age_s > 210, "at {seconds} s");
+    }
 }

@@ -1,6 +1,7 @@
 //! Writes rotating backups while this master is elected.
 
 use std::cmp::Reverse;
+use std::convert::Infallible;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,6 +17,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+use super::MIN_DELAY;
 use super::mount_watch::MountWatch;
 use super::rotation::{Rotation, file_name, time_of};
 use super::verify_backup;
@@ -59,6 +61,8 @@ enum BackupError {
     State(#[from] AdministrationError),
     #[error(transparent)]
     Verification(#[from] UnpackError),
+    #[error("the backup has not finished within its interval")]
+    Overdue,
 }
 
 /// The task that writes rotating backups into `dir`.
@@ -80,7 +84,10 @@ impl BackupSchedule {
             tracing::warn!(%error, dir = %self.dir.display(), "cannot find the file system of the backup directory");
         }
         loop {
-            let result = self.write_if_due(&rotation, &mount).await;
+            let result = tokio::select! {
+                result = self.write_if_due(&rotation, &mount) => result,
+                never = self.report_delay() => match never {},
+            };
             self.report(result.as_ref().err());
             if result.is_ok() {
                 rotation.record_success();
@@ -92,6 +99,15 @@ impl BackupSchedule {
                 pause
             });
             sleep(pause).await;
+        }
+    }
+
+    /// Reports an attempt that lasts longer than the interval. One at a hung network share never fails.
+    async fn report_delay(&self) -> Infallible {
+        sleep(self.config.every.max(MIN_DELAY)).await;
+        loop {
+            self.report(Some(&BackupError::Overdue));
+            sleep(POLL_INTERVAL).await;
         }
     }
 
