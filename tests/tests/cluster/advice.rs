@@ -3,6 +3,7 @@
 //! The table "Advice" in `tests/DESIGN.md` names the test of each kind of problem. The tests here run separate daemons.
 
 mod daemons;
+mod lost_files;
 mod masters;
 mod message;
 mod nodes;
@@ -12,4 +13,5 @@ mod settings;
 mod space;
 
 pub(crate) use daemons::{accept_metadata, add_master, grow_to_three_masters};
+pub(crate) use lost_files::{back_up, restore_lost_files};
 pub(crate) use operator::Operator;

@@ -22,7 +22,8 @@ fn rows(design: &str) -> Vec<(Vec<&str>, Vec<&str>)> {
 }
 
 fn untested_advice(tree: &SourceTree) -> Vec<String> {
-    let (kinds, rows, tests) = (kinds(tree.text(PROBLEMS)), rows(tree.text(DESIGN)), Vec::from_iter(tree.tests()));
+    let (kinds, rows) = (kinds(tree.text(PROBLEMS)), rows(tree.text(DESIGN)));
+    let tests: Vec<_> = tree.tests().collect();
     assert!(!kinds.is_empty(), "{PROBLEMS} has no function `properties` with the names of the kinds");
     let is_listed = |kind: &&str| rows.iter().any(|(listed, names)| listed.contains(kind) && !names.is_empty());
     let unlisted = kinds.iter().filter(|kind| !is_listed(kind));

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use cairn_proto::ids::NodeId;
 use cairn_proto::wire::{
-    ClockStatus, Device, Encryption, GetStatusResponse, MasterState, MasterStepKind, NodeInfo, NodeState,
+    ClockStatus, Device, Encryption, GetStatusResponse, HistoryStatus, MasterState, MasterStepKind, NodeInfo, NodeState,
 };
 use cairn_report::{duration, escape, plural, size, sort_by_name};
 
@@ -119,6 +119,21 @@ fn exposed_files(status: &GetStatusResponse) -> Option<Problem> {
     Some(Problem::new(ProblemKind::FilesExposed, message))
 }
 
+/// Once every file is readable again, lost former versions still keep their segments from being repaired.
+fn repair_advice(status: &GetStatusResponse) -> String {
+    let is_last_loss = |history: &HistoryStatus| status.lost_blobs + history.lost_snapshot_blobs == 0;
+    let Some(history) = status.history.filter(|history| history.lost_versions > 0 && is_last_loss(history)) else {
+        return "see cairn heal status".to_owned();
+    };
+    format!(
+        "see cairn heal status; {} cannot be read, so start any missing nodes. If their disks are lost, this ends when \
+         those versions leave the history, within {}; to permanently drop all older versions sooner, run cairn \
+         settings set --history TIME --yes",
+        plural(history.lost_versions, "former version"),
+        duration(history.period_ms / 1000)
+    )
+}
+
 fn spread_advice(status: &GetStatusResponse) -> String {
     if status.unmovable_segments == 0 {
         return "do not stop a host until they have moved; see cairn heal status".to_owned();
@@ -129,7 +144,7 @@ fn spread_advice(status: &GetStatusResponse) -> String {
 
 fn unreadable_files(status: &GetStatusResponse) -> Option<Problem> {
     let advice = "start any missing nodes; cairn fsck lists the files; if their disks are lost, replace them and run cairn \
-                  backup restore BACKUP as an administrator";
+                  backup restore BACKUP as an administrator; delete those that no backup has with cairn rm KEY";
     let has_versions = status.versioning.as_ref().is_some_and(|versioning| versioning.lost_blobs > 0);
     let in_snapshots = status.history.map_or(0, |history| history.lost_snapshot_blobs);
     let subject = match (status.lost_blobs, in_snapshots, has_versions) {
@@ -414,7 +429,7 @@ fn redundancy_problems(status: &GetStatusResponse) -> impl Iterator<Item = Probl
                 pending => pending,
             },
             "segments with a missing chunk",
-            "see cairn heal status",
+            &repair_advice(status),
         ),
         problem_with_count(
             ProblemKind::PoorSpread,

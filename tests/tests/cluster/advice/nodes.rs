@@ -10,6 +10,7 @@ use cairn_tests::{ForegroundDaemon, wait, workload};
 use nix::sys::signal::Signal;
 
 use super::daemons::{MASTERS, add_node, configure, start};
+use super::lost_files::{back_up, restore_lost_files};
 use super::message::Advice;
 use super::operator::{DEADLINE, Operator};
 
@@ -69,7 +70,7 @@ fn lost_nodes_are_replaced() {
 fn files_of_lost_nodes_are_restored_from_a_backup() {
     let mut cluster = configure(2, "1+1");
     let operator = start(&mut cluster);
-    operator.run("cairn backup create saved");
+    back_up(&operator, "saved");
     lose(&mut cluster, "node-1");
     lose(&mut cluster, "node-2");
     let advice = operator.wait_for("files_lost");
@@ -77,7 +78,7 @@ fn files_of_lost_nodes_are_restored_from_a_backup() {
     advice.says("if their disks are lost, replace them");
     add_node(&mut cluster, "node-3");
     add_node(&mut cluster, "node-4");
-    operator.follow(&advice, "cairn backup restore", &[("BACKUP", "saved")]);
+    restore_lost_files(&operator, &advice, "saved");
     for node in ["node-1", "node-2"] {
         remove(&operator, &operator.wait_for("nodes_down"), "NODE", node);
     }

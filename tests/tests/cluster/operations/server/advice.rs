@@ -8,7 +8,7 @@ use cairn_tests::CommandOutput;
 use cairn_tests::binary::workspace_root;
 
 use super::Hosts;
-use crate::advice::Operator;
+use crate::advice::{Operator, back_up, restore_lost_files};
 
 /// Runs `test` on a host whose four disks are separate file systems, once `start` has started its server.
 fn with_server(start: &str, test: impl FnOnce(&Operator) + Send) {
@@ -41,6 +41,18 @@ fn single_disk_grows_and_lost_disks_are_replaced() {
         ];
         assert!(commands.iter().all(|command| *command == commands[0]), "{commands:?}");
         operator.run(&commands[0]);
+        operator.assert_healthy();
+    });
+}
+
+#[test]
+fn files_of_erased_disks_are_restored_from_a_backup() {
+    with_server("start /mnt/disk?; cairn ready --wait --redundant --timeout 100s", |operator| {
+        back_up(operator, "/srv/saved");
+        operator.run("stop; rm -r /mnt/disk[234]/node; start /mnt/disk?");
+        let advice = operator.wait_for("files_lost");
+        operator.run_until_success("active 4 && cairn ready");
+        restore_lost_files(operator, &advice, "/srv/saved");
         operator.assert_healthy();
     });
 }
