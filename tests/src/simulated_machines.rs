@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -14,6 +15,8 @@ use crate::wait;
 
 /// A stand-in for systemd that starts and stops the package's units and waits for their readiness notification.
 const SYSTEMCTL: &str = include_str!("simulated_machines/systemctl.py");
+/// A link with a delay.
+const DELAY: &str = include_str!("simulated_machines/delay.py");
 /// The script that lays out the package's files.
 const INSTALL: &str = ".package/install";
 /// A stub for `apt`. The harness has already installed the package's files.
@@ -51,6 +54,14 @@ struct Machine {
     /// The `unshare` process, which is the parent of the machine's init process.
     unshare: Child,
     init_pid: u32,
+}
+
+/// The delay of a machine's link. Dropping it connects the machine directly again.
+#[derive(Debug)]
+#[must_use]
+pub struct DelayedLink {
+    name: String,
+    forwarder: Child,
 }
 
 impl SimulatedMachines {
@@ -125,6 +136,27 @@ impl SimulatedMachines {
         self.machines.remove(name);
     }
 
+    /// Adds `round_trip` to all traffic between a machine and the others.
+    ///
+    /// # Panics
+    /// Panics if the link cannot be created.
+    pub fn delay(&self, name: &str, round_trip: Duration) -> DelayedLink {
+        let (near, far) = (format!("near-{name}"), format!("far-{name}"));
+        let mut command = Command::new("python3");
+        command.args(["-c", DELAY, &(round_trip / 2).as_secs_f64().to_string(), &near, &far]);
+        let forwarder = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("failed to run python3");
+        let mut link = DelayedLink { name: name.to_owned(), forwarder };
+        let output = link.forwarder.stdout.take().expect("the output is piped");
+        assert!(BufReader::new(output).lines().next().is_some(), "failed to create the TAP devices");
+        let connect = format!(
+            "ip link add site-{name} up type bridge; ip link set {near} up; ip link set {far} up
+            ip link set {near} master switch; ip link set {far} master site-{name}
+            ip link set v-{name} master site-{name}"
+        );
+        run_on_host(&connect, &self.root);
+        link
+    }
+
     /// Runs a shell script as root on a machine. Does not check the exit status.
     ///
     /// # Panics
@@ -147,6 +179,16 @@ impl SimulatedMachines {
         let format_log =
             |path: PathBuf| format!("---- {} ----\n{}", path.display(), fs::read_to_string(&path).unwrap_or_default());
         logs.map(format_log).collect::<Vec<_>>().join("\n")
+    }
+}
+
+impl Drop for DelayedLink {
+    fn drop(&mut self) {
+        // Errors mean that the process has exited, or that the machine is powered off.
+        drop(self.forwarder.kill());
+        drop(self.forwarder.wait());
+        let connect = format!("ip link set v-{0} master switch; ip link delete site-{0}", self.name);
+        drop(Command::new("bash").args(["-c", &connect]).output());
     }
 }
 
