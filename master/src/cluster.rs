@@ -4,6 +4,7 @@ pub(crate) mod cluster_settings;
 pub(crate) mod context;
 pub(crate) mod encryption;
 pub(crate) mod file_backups;
+pub(crate) mod links;
 pub(crate) mod nodes;
 pub(crate) mod plan;
 pub(crate) mod scheduler;

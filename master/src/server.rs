@@ -11,5 +11,6 @@ pub(crate) mod group_status;
 mod handover;
 pub(crate) mod leader_state;
 pub(crate) mod leadership;
+mod link_monitor;
 mod node_probe;
 pub(crate) mod service;

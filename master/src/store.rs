@@ -76,6 +76,7 @@ pub(crate) use lifecycle::restore::restore_backup;
 pub(crate) use lifecycle::survivor::{inspect_survivor, recover_survivor};
 pub(crate) use raft::{Admission, Group, ReceiveError, RequestError, SnapshotFiles, SnapshotReceiver};
 pub use raft::{ChangeError, LogLimits, LogSize, RaftProgress, StartError};
+pub(crate) use raft::{REPORT_LIFETIME, ROUND_TRIP_LIMIT};
 pub(crate) use raft_service::RaftService;
 pub(crate) use state::known_masters::KnownMasters;
 pub(crate) use state::write_watch::WriteWatch;

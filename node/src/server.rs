@@ -6,10 +6,11 @@ use cairn_proto::BULK_MESSAGE_LIMIT_BYTES;
 use cairn_proto::RateLimit;
 use cairn_proto::ids::BootId;
 use cairn_proto::security::{Acceptor, CredentialsError};
-use cairn_proto::transport::{self, Services};
+use cairn_proto::transport::{self, LinkProber, Services};
 use cairn_proto::wire::chunk_batches_server::ChunkBatchesServer;
 use cairn_proto::wire::chunk_recoding_server::ChunkRecodingServer;
 use cairn_proto::wire::chunks_server::ChunksServer;
+use cairn_proto::wire::links_server::LinksServer;
 use cairn_proto::wire::node_control_server::NodeControlServer;
 use futures_util::future::BoxFuture;
 use tokio::net::TcpListener;
@@ -182,7 +183,8 @@ impl Serving {
             let guard = NodeGuard::new(protection.takes_plaintext(), &node);
             protection.acceptor(Arc::new(guard))
         });
-        let server = cairn_proto::spawn(serve(listener, Arc::clone(&node), door, stop.clone()));
+        let prober = LinkProber::new(Arc::clone(&connectors.masters), connectors.nodes);
+        let server = cairn_proto::spawn(serve(listener, Arc::clone(&node), prober, door, stop.clone()));
         let vitals = NodeMetricsHandle::new(Arc::clone(&node));
         let registration = Registration::new(node, connectors.masters, config.masters, config.planned_stop).await;
         let removal = AbortOnDropHandle::new(cairn_proto::spawn(removal));
@@ -225,7 +227,13 @@ async fn open_directory(config: &Config) -> Result<(NodeDirectory, Vec<StartingD
     Ok(opened.map_err(|error| RunError::Server(error.to_string()))??)
 }
 
-async fn serve(listener: TcpListener, node: Arc<Node>, door: Option<Acceptor>, stop: CancellationToken) {
+async fn serve(
+    listener: TcpListener,
+    node: Arc<Node>,
+    prober: LinkProber,
+    door: Option<Acceptor>,
+    stop: CancellationToken,
+) {
     let chunks = ChunksServer::new(ChunkService::new(Arc::clone(&node))).message_limit(BULK_MESSAGE_LIMIT_BYTES);
     let batches = ChunkBatchesServer::new(BatchService::new(Arc::clone(&node))).message_limit(BULK_MESSAGE_LIMIT_BYTES);
     let recoding = ChunkRecodingServer::new(RecodingService::new(Arc::clone(&node)));
@@ -235,6 +243,7 @@ async fn serve(listener: TcpListener, node: Arc<Node>, door: Option<Acceptor>, s
         .with(batches)
         .with(recoding)
         .with(control)
+        .with(LinksServer::new(prober))
         .with_acceptor(door)
         .with_liveness(transport::Liveness::NODE_CLIENTS);
     let incoming = transport::tcp_incoming(listener);

@@ -17,6 +17,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             "directories",
             "history",
             "kv",
+            "links",
             "lock",
             "metadata",
             "node",

@@ -9,6 +9,7 @@ pub(crate) mod dispatch;
 mod endpoint;
 mod failure_detector;
 mod keepalive;
+mod link_prober;
 mod master_ring;
 mod messages;
 mod method_metrics;
@@ -28,6 +29,8 @@ pub use accept_retry::{AcceptRetry, WarningLimit};
 pub use direct_channel::{DirectChannel, ReceivedBody};
 pub use endpoint::{InvalidAddress, Liveness, channel, endpoint};
 pub use failure_detector::{FailureDetector, PeerFailure};
+#[doc(hidden)]
+pub use link_prober::LinkProber;
 #[doc(hidden)]
 pub use master_ring::MasterRing;
 #[doc(hidden)]
@@ -54,6 +57,10 @@ pub use crate::dial::{LinkMeter, LinkUsage};
 pub use crate::compat::{Calls, Gone, HeldAddress, Vigil, connect_by};
 #[allow(deprecated)]
 pub use messages::compat::{MessageBuffer, MessageCodec, MessageEncoder, ReceivedMessage, framed, put_message_prefix};
+
+/// The longest round trip between two hosts for which the timeouts are designed.
+#[doc(hidden)]
+pub const SUPPORTED_ROUND_TRIP: Duration = Duration::from_millis(150);
 
 /// HTTP/2 flow control window of one stream.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;

@@ -15,10 +15,10 @@ mod warnings;
 
 pub use disk::DiskLine;
 pub use heal::{HealStatus, is_stalled, missing_nodes};
-pub use query::{confirmed_health, settled_status};
+pub use query::{confirmed_health, settled_status, unreachable_daemons};
 pub use quota::QuotaLine;
 pub use status::public::PublicAccess;
 pub use status::sections::{BackupLine, Event, HistoryLine, LostWritesLine, NodeSummary, SpaceLine, file_backup_text};
 pub use status::versioning::{VersionCounts, VersioningLine};
 pub use status::{ClusterStatus, MasterLine, NodeLine, older_state_text};
-pub use verdict::{Health, Level, MayFail, ProblemKind, Requirement, lacks_space_for_history};
+pub use verdict::{Health, Level, MayFail, ProblemKind, Requirement, UnknownFactLine, lacks_space_for_history};

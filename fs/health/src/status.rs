@@ -14,7 +14,7 @@ use cairn_proto::wire::{
 use cairn_report::{id_text, locality, master_state, sort_by_name};
 use serde::Serialize;
 
-use crate::verdict::{Health, MayFail, space_limit};
+use crate::verdict::{Health, MayFail, UnknownFactLine, space_limit};
 use crate::warnings::{host_limitation, recovery_warnings, shortage, warnings};
 use public::PublicAccess;
 use sections::{BackupLine, EncryptionLine, HistoryLine, LostWritesLine, NodeSummary, SpaceLine};
@@ -51,6 +51,11 @@ pub struct ClusterStatus {
     pub warnings: Vec<String>,
     pub health: Health,
     pub may_fail: MayFail,
+    /// The facts that are missing or out of date. Each is also part of a problem.
+    pub unknown_facts: Vec<UnknownFactLine>,
+    /// The addresses of running daemons that the machine of `cairn status` cannot reach. Omitted on the status page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unreachable_from_here: Option<Vec<String>>,
     /// The failure domains that limit `free_bytes`; null if there are none.
     pub free_space_limited_by: Option<String>,
     /// Reason why the loss of a host stops the cluster however the chunks are spread; null if there is none.
@@ -125,6 +130,8 @@ impl From<GetStatusResponse> for ClusterStatus {
             layout: status.default_layout.map(layout_text),
             may_fail: health.may_fail(&status),
             health,
+            unknown_facts: UnknownFactLine::all(&status),
+            unreachable_from_here: None,
             free_space_limited_by: space_limit(&status),
             host_limitation: host_limitation(&status),
             history: status.history.map(HistoryLine::from),

@@ -4,10 +4,12 @@ mod backups;
 mod checks;
 mod hosts;
 mod lag;
+mod links;
 mod may_fail;
 mod problem;
 #[cfg(test)]
 mod tests;
+mod unknown_facts;
 
 use std::cmp::Reverse;
 
@@ -19,6 +21,7 @@ pub(crate) use checks::space_limit;
 pub use may_fail::MayFail;
 use problem::Problem;
 pub use problem::{Level, ProblemKind, Requirement};
+pub use unknown_facts::UnknownFactLine;
 
 const NO_MASTER_ADVICE: &str = "if this lasts, start or reconnect a majority of the masters. If most are lost \
     permanently, stop a survivor and run cairn server recover on its host (separate daemons: cairn master recover \
@@ -38,10 +41,8 @@ pub struct Health {
 
 impl Health {
     pub fn of(status: &GetStatusResponse) -> Self {
-        Self::new(
-            [checks::problems(status), hosts::problems(status), backups::problems(status)].concat(),
-            status.unreported_sessions,
-        )
+        let checks = [checks::problems, hosts::problems, backups::problems, links::problems, unknown_facts::problems];
+        Self::new(checks.iter().flat_map(|check| check(status)).collect(), status.unreported_sessions)
     }
 
     /// Returns the health of a cluster whose status request failed with the error `why`.

@@ -9,7 +9,9 @@ mod space_usage;
 #[cfg(test)]
 mod tests;
 mod tolerance;
+mod unknown_facts;
 
 pub(crate) use figures::{FigureReader, Figures};
 pub(crate) use hardware::Hardware;
 pub(crate) use tolerance::{ExposedBlobs, retain_exposed};
+pub(crate) use unknown_facts::unknown_facts;

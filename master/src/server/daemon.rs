@@ -8,7 +8,8 @@ use std::time::Duration;
 use crate::store::BackupReader;
 use cairn_proto::ids::AccessKeyId;
 use cairn_proto::security::{CredentialsError, Guard, Peer, Protection};
-use cairn_proto::transport::{self, Connector, Services};
+use cairn_proto::transport::{self, Connector, LinkProber, Services};
+use cairn_proto::wire::links_server::LinksServer;
 use futures_util::future::BoxFuture;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -25,6 +26,7 @@ use crate::server::group_status::Group;
 use crate::server::handover::Handover;
 use crate::server::leader_state::{Dependencies, Settings};
 use crate::server::leadership::Leadership;
+use crate::server::link_monitor::LinkProbing;
 use crate::server::node_probe::NodeProbe;
 use crate::server::service::{AdminService, ConnectivityService, services};
 use crate::state::keys;
@@ -236,6 +238,7 @@ impl Master {
         let dir = options.dir.clone();
         let connector = Protection::over(protection.as_ref(), Arc::clone(&options.connector), Peer::Node);
         options.connector = Protection::over(protection.as_ref(), options.connector, Peer::Master);
+        let prober = LinkProber::new(Arc::clone(&options.connector), Arc::clone(&connector));
         let (store, raft) = open_with(options, limits).await.map_err(|error| match error {
             OpenError::Removed { .. } | OpenError::Interrupted { .. } => RunError::Marked { dir, error },
             _ => RunError::Open { dir, error },
@@ -247,13 +250,16 @@ impl Master {
             clock: Arc::clone(&clock),
             node_client: Arc::new(GrpcNodeClient::new(connector)),
         };
-        let leadership =
-            Arc::new(Leadership::new(dependencies, settings).with_clock_probe(ClockProbe(Some(Arc::clone(&store)))));
+        let leadership = Leadership::new(dependencies, settings)
+            .with_clock_probe(ClockProbe(Some(Arc::clone(&store))))
+            .with_link_probing(LinkProbing { group: Arc::clone(&store) as Arc<dyn Group>, prober: prober.clone() });
+        let leadership = Arc::new(leadership);
         let accepts_plaintext = protection.as_ref().is_none_or(Protection::takes_plaintext);
         let guard: Arc<dyn Guard> = Arc::new(AccessGuard::new(Arc::clone(&leadership), accepts_plaintext));
         let services = services(&leadership, Arc::clone(&store) as Arc<dyn Group>, memory)
             .with(raft.into_server())
             .with(ConnectivityService::new(store.master_id(), probe.clone(), clock).into_server())
+            .with(LinksServer::new(prober))
             .with(AdminService::new(Arc::clone(&store)).into_server())
             .with_acceptor(protection.map(|protection| protection.acceptor(Arc::clone(&guard))))
             .with_delegation(guard);

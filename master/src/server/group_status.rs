@@ -57,6 +57,7 @@ impl Group for ReplicatedStore {
             damaged: self.is_damaged(status.member.id),
             lag: self.lag_of(status.member.id),
             encryption: self.encryption_of(status.member.id).into(),
+            report_age_s: self.report_age(status.member.id).map(|age| age.as_secs()),
             ..status.into()
         };
         self.members_status().into_iter().map(listed).collect()
@@ -96,6 +97,7 @@ impl From<MemberStatus> for wire::MasterStatus {
             damaged: false,
             lag: None,
             encryption: wire::Encryption::Unspecified.into(),
+            report_age_s: None,
         }
     }
 }

@@ -47,6 +47,7 @@ use crate::metadata::locks::LockManager;
 use crate::metadata::quotas::QuotaManager;
 use crate::metadata::reservations::ReservationManager;
 use crate::metadata::watch::Watchers;
+use crate::server::link_monitor::LinkMonitor;
 use crate::state::State;
 use crate::state::cluster_clock::ClusterClock;
 use crate::state::failure::Failure;
@@ -108,6 +109,7 @@ pub(crate) struct LeaderState {
     pub transactions: Arc<TransactionTable>,
     pub nodes: Arc<Nodes>,
     pub planner: Arc<Planner>,
+    pub links: Arc<LinkMonitor>,
     pub file_backups: FileBackups,
     pub cluster_settings: SettingsManager,
     pub access_keys: AccessKeys,
@@ -196,6 +198,7 @@ impl LeaderState {
                 Arc::clone(&adoption),
             ),
             planner: Arc::new(Planner::load(context.clone())?),
+            links: Arc::default(),
             file_backups: FileBackups::new(context.clone()),
             cluster_settings: SettingsManager::new(context.clone()),
             access_keys: AccessKeys::new(ledger.clone(), clock, Arc::clone(nodes.commands().tokens())),

@@ -17,6 +17,7 @@ use crate::cluster::cluster_settings::{initialize_settings, log_config_conflicts
 use crate::server::backup_reports::BackupReports;
 use crate::server::clock_probe::ClockProbe;
 use crate::server::leader_state::{Dependencies, LeaderState, Settings};
+use crate::server::link_monitor::LinkProbing;
 use crate::state::cluster_clock::ClusterClock;
 use crate::state::failure::Failure;
 use crate::state::job::JobRunner;
@@ -33,6 +34,7 @@ pub(crate) struct Leadership {
     leader_status: watch::Receiver<LeaderStatus>,
     leader: ArcSwapOption<LeaderState>,
     clock_probe: ClockProbe,
+    link_probing: Option<LinkProbing>,
     /// The number of voters that the status requires for full redundancy.
     pub(super) expected_masters: AtomicU32,
     pub(super) backup_reports: BackupReports,
@@ -54,6 +56,7 @@ impl Leadership {
             leader_status,
             leader: ArcSwapOption::empty(),
             clock_probe: ClockProbe::default(),
+            link_probing: None,
             expected_masters: AtomicU32::new(0),
             backup_reports: BackupReports::default(),
         }
@@ -62,6 +65,11 @@ impl Leadership {
     /// Compares this master's clock with those that `clock_probe` reads.
     pub(super) fn with_clock_probe(self, clock_probe: ClockProbe) -> Self {
         Self { clock_probe, ..self }
+    }
+
+    /// Probes the links between the hosts while this master is elected.
+    pub(super) fn with_link_probing(self, probing: LinkProbing) -> Self {
+        Self { link_probing: Some(probing), ..self }
     }
 
     /// Returns the leader state. Fails with `NotElected` without a valid lease, and with `NotReady` while the state is
@@ -141,6 +149,9 @@ impl Leadership {
                 let leader = Arc::new(leader);
                 let mut jobs = leader.start_jobs();
                 jobs.start(self.clock_probe.clone().job(Arc::clone(&leader.context.clock)));
+                if let Some(probing) = self.link_probing.clone() {
+                    jobs.start(probing.job(Arc::clone(&leader.links), Arc::clone(&leader.nodes)));
+                }
                 self.leader.store(Some(leader));
                 tracing::info!(%epoch, "this master is elected and serving");
                 Some(ServingTerm { epoch, jobs })

@@ -44,6 +44,7 @@ pub use membership::ChangeError;
 #[cfg(test)]
 pub(crate) use settings::ELECTION_TIMEOUT_MIN_MS;
 pub use settings::LogLimits;
+pub(crate) use settings::ROUND_TRIP_LIMIT;
 
 pub(crate) use admission::Admission;
 use convert::InvalidMessage;
@@ -57,7 +58,7 @@ pub(crate) use logged_command::LoggedCommand;
 use network::Network;
 pub(crate) use partial_snapshot::PartialSnapshot;
 pub(crate) use peer::Peer;
-pub(crate) use peers::{IntroduceError, Peers};
+pub(crate) use peers::{IntroduceError, Peers, REPORT_LIFETIME};
 pub(crate) use quorum_gate::QuorumLossGate;
 pub(crate) use snapshot::SnapshotFiles;
 pub(crate) use snapshot_receiver::{ReceiveError, SnapshotReceiver};

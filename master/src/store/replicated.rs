@@ -113,6 +113,11 @@ impl ReplicatedStore {
         self.peers.encryption_of(id)
     }
 
+    /// Returns the time since the master `id` last reported its disk space, or `None` before its first report.
+    pub(crate) fn report_age(&self, id: u64) -> Option<Duration> {
+        self.peers.report_age(id)
+    }
+
     /// Returns true if opening the store again may repair the damage that it has found.
     pub(crate) fn restart_helps(&self) -> bool {
         self.state.damage().restart_helps()

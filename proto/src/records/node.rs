@@ -33,6 +33,15 @@ pub struct Node {
     pub drained_from_bytes: u64,
 }
 
+impl wire::NodeInfo {
+    /// Returns true if the node responds to the elected master's heartbeats.
+    #[doc(hidden)]
+    pub fn is_responding(&self) -> bool {
+        use wire::NodeState::{Dead, Removed, Suspect, Unspecified};
+        !matches!(self.state(), Unspecified | Suspect | Dead | Removed)
+    }
+}
+
 impl TryFrom<wire::NodeInfo> for Node {
     type Error = Refusal;
 

@@ -36,7 +36,7 @@ use crate::wire::{
 };
 use crate::wire::{DeleteObjectsRequest, ImportDeleteMarkerRequest, ListObjectVersionsRequest, SetObjectLockRequest};
 use crate::wire::{EvictClientRequest, ListClientsRequest, ReportBackupsRequest, ReportHostRequest};
-use crate::wire::{FileBackupEvent, ReportFileBackupRequest};
+use crate::wire::{FileBackupEvent, ProbeLinksRequest, ReportFileBackupRequest};
 use crate::wire::{FollowKeyRequest, GetS3SecretRequest, ProbeNodesRequest, SetS3SecretRequest, SupplyBlobRequest};
 use crate::wire::{GetChunksRequest, ListKeyChangesRequest, ListLostSettingsRequest, RebuildChunksRequest};
 use crate::wire::{
@@ -164,7 +164,7 @@ require_role!(Administrator:
     ListSnapshotSchedulesRequest,
 );
 require_role!(Administrator: ListFormerBlobsRequest);
-require_role!(Master: RecodePartRequest);
+require_role!(Master: RecodePartRequest, ProbeLinksRequest);
 require_role!(Node: JoinRequest, LeaveRequest, LocateRequest);
 require_role!(Master:
     AppendEntriesRequest, VoteRequest, SnapshotPiece, TransferLeaderRequest, ProposeRequest, IntroduceRequest,

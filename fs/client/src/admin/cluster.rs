@@ -1,5 +1,9 @@
 //! Cluster status and settings, and control of repairs and scrubs.
 
+use std::sync::Arc;
+
+use cairn_proto::security::{Peer, Protection};
+use cairn_proto::transport::LinkProber;
 use cairn_proto::wire;
 use cairn_proto::wire::metadata_client::MetadataClient;
 use cairn_proto::wire::settings_client::SettingsClient;
@@ -17,6 +21,14 @@ impl Client {
     pub async fn status_for(&self, scope: wire::StatusScope) -> Result<wire::GetStatusResponse, ClientError> {
         let request = wire::GetStatusRequest { scope: scope.into() };
         self.connection.overview("get the status", MetadataClient::GET_STATUS, request).await
+    }
+
+    /// Returns a prober of the links from this client to the daemons.
+    #[doc(hidden)]
+    pub fn link_prober(&self) -> LinkProber {
+        let options = &self.connection.options;
+        let to = |peer| Protection::over(options.protection.as_ref(), Arc::clone(&options.connector), peer);
+        LinkProber::new(to(Peer::Master), to(Peer::Node))
     }
 
     /// Returns the number of missing chunks and the progress of their repair.

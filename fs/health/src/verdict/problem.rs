@@ -81,10 +81,14 @@ pub enum ProblemKind {
     BackupProofOverdue,
     BackupPruneFailing,
     UpgradeUnfinished,
+    /// A fact that the health depends on is missing or out of date.
+    FactsUnknown,
+    LinksDown,
+    LinksSlow,
 }
 
 impl ProblemKind {
-    pub const ALL: [Self; 44] = [
+    pub const ALL: [Self; 47] = [
         Self::NoMaster,
         Self::OlderState,
         Self::MastersFull,
@@ -129,6 +133,9 @@ impl ProblemKind {
         Self::BackupProofOverdue,
         Self::BackupPruneFailing,
         Self::UpgradeUnfinished,
+        Self::FactsUnknown,
+        Self::LinksDown,
+        Self::LinksSlow,
     ];
 
     /// Returns the problem's stable name in JSON and metrics, its severity, and the weakest requirement that it blocks.
@@ -182,6 +189,9 @@ impl ProblemKind {
             Self::BackupPruneFailing => ("backup_prune_failing", Degraded, None),
             // An upgrade waits for full redundancy after each host.
             Self::UpgradeUnfinished => ("upgrade_unfinished", Degraded, None),
+            Self::FactsUnknown => ("facts_unknown", Degraded, Some(FullRedundancy)),
+            Self::LinksDown => ("links_down", Degraded, Some(FullRedundancy)),
+            Self::LinksSlow => ("links_slow", Degraded, Some(FullRedundancy)),
             Self::TwoMasters => ("two_masters", Degraded, None),
             Self::MastersJoining => ("masters_joining", Degraded, Some(FullRedundancy)),
         }

@@ -3,6 +3,7 @@ use cairn_proto::wire::{
     HostFault, Label, Layout, MasterState, MasterStatus, MasterStep, MasterStepKind, NodeInfo, NodeState,
     OfflineDevice, OlderState, RedundancyCount, Tolerance, ToleratedDomain,
 };
+use cairn_proto::wire::{Fact, LinkFault, LinkResult, UnknownFact};
 
 use super::Requirement::{FullRedundancy, OpenFilesRestored, Writes};
 use super::{Health, Level, ProblemKind, Requirement};
@@ -172,6 +173,33 @@ fn degraded_states_accept_writes() {
                     status.redundancy[0].spare_chunks = 0;
                 },
                 &["no_code_chunks"],
+                None,
+            ),
+        ],
+    );
+}
+
+#[test]
+fn unknown_facts_and_faulty_links_block_unless_an_earlier_release_is_the_cause() {
+    fn add_unknown(status: &mut GetStatusResponse, is_earlier_release: bool) {
+        let unknown = UnknownFact { fact: Fact::Links.into(), of: "a".to_owned(), is_earlier_release };
+        status.evidence.get_or_insert_default().unknown.push(unknown);
+    }
+    fn add_fault(status: &mut GetStatusResponse, error: &str) {
+        let result = Some(LinkResult { error: error.to_owned(), round_trip_ms: 0 });
+        status.evidence.get_or_insert_default().link_faults.push(LinkFault { result, ..LinkFault::default() });
+    }
+    check(
+        Level::Degraded,
+        &[
+            (|status| add_unknown(status, false), &["facts_unknown"], Some(FullRedundancy)),
+            (|status| add_unknown(status, true), &["upgrade_unfinished"], None),
+            (|status| add_fault(status, "refused"), &["links_down"], Some(FullRedundancy)),
+            (|status| add_fault(status, ""), &["links_slow"], Some(FullRedundancy)),
+            // An elected master without evidence has not probed the link between these hosts.
+            (
+                |status| (status.nodes[0].address, status.nodes[1].address) = ("a:1".to_owned(), "b:1".to_owned()),
+                &["upgrade_unfinished"],
                 None,
             ),
         ],

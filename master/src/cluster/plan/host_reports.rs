@@ -76,6 +76,10 @@ impl HostReports {
         }
     }
 
+    pub(super) fn is_silent(&self, host: &str, now: Instant) -> bool {
+        now - self.elected >= REPORT_LIFETIME && !self.by_host.contains_key(host)
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.by_host.is_empty()
     }

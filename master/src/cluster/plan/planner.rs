@@ -73,6 +73,11 @@ impl Planner {
         reports
     }
 
+    /// Returns true if the server of `host` has had the time to report, and has no current report.
+    pub(crate) fn is_silent(&self, host: &str) -> bool {
+        self.reports().is_silent(host, self.context.clock.now())
+    }
+
     /// Adds the servers' faults and the plan for this `status`, so that the plan is never older than the rest.
     pub(crate) fn add_to(&self, status: &mut GetStatusResponse) {
         let restate = |tolerance: &Tolerance| disk_tolerance(status, tolerance);

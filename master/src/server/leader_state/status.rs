@@ -164,6 +164,7 @@ impl LeaderState {
             failing_jobs: self.jobs().failing(),
             backups: Vec::new(),
             plan: None,
+            evidence: None,
             host_faults: Vec::new(),
             refuses_clients: self.guard.refuses_clients(),
             highest_master: self.context.ledger.highest_master(),

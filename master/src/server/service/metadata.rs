@@ -17,6 +17,7 @@ use super::request_gate::RequestGate;
 use super::sender::{Sender, commit_permissions, drop_forbidden_key_locks, has_right, overwrite_audit, peer_of};
 use super::state_check::admit_listing;
 use super::{LeaderService, RpcResult, lookups, plain_handlers};
+use crate::cluster::status::unknown_facts;
 use crate::cluster::transactions::{AbortRequest, OpenRequest, ReplaceRequest};
 use crate::maintenance::fsck::FSCK_CHANNEL_CAPACITY;
 use crate::metadata::watch::{WatchRequest, Watcher};
@@ -193,8 +194,15 @@ impl Metadata for LeaderService {
             if scope != wire::StatusScope::Capacity {
                 leader.planner.add_to(&mut status);
             }
+            let mut confirmed_at = None;
             if scope == wire::StatusScope::ConfirmedHealth {
-                confirm_daemons(&mut status, self.group.as_ref(), &leader.nodes).await;
+                let daemons = confirm_daemons(&mut status, self.group.as_ref(), &leader.nodes);
+                confirmed_at = Some(tokio::join!(leader.links.confirm(), daemons).0);
+            }
+            if scope != wire::StatusScope::Capacity {
+                let mut evidence = leader.links.evidence(&status, confirmed_at);
+                evidence.unknown.extend(unknown_facts(&status, |host| leader.planner.is_silent(host)));
+                status.evidence = Some(evidence);
             }
             self.gate.leadership().backup_reports.add_to(&mut status, tokio::time::Instant::now());
             if has_key {

@@ -14,6 +14,7 @@ use tokio::task::JoinHandle;
 use super::super::{Member, MemberRole, MemberState, MemberStatus, STATE_FORMAT};
 use super::catch_up::CAUGHT_UP_LAG_ENTRIES;
 use super::convert::{vote_from_wire, vote_to_wire};
+use super::peers::REPORT_LIFETIME;
 use super::rpc_convert::{
     append_from_wire, append_response_to_wire, snapshot_meta_from_wire, transfer_from_wire, vote_request_from_wire,
     vote_response_to_wire,
@@ -360,7 +361,9 @@ impl Group {
         request: wire::AppendEntriesRequest,
     ) -> Result<wire::AppendEntriesResponse, RequestError> {
         // Report disk space only in heartbeat responses, to keep it off the replication path.
-        let room = if request.entries.is_empty() { self.peers.disk_space_of(self.me) } else { None };
+        let reports =
+            request.entries.is_empty() && self.peers.report_age(self.me).is_some_and(|age| age < REPORT_LIFETIME);
+        let room = if reports { self.peers.disk_space_of(self.me) } else { None };
         let response = self.raft.append_entries(append_from_wire(request)?).await.map_err(stopped)?;
         let program = if room.is_some() { build_version().to_owned() } else { String::new() };
         let encryption = if room.is_some() { self.peers.encryption_of(self.me).into() } else { 0 };

@@ -28,6 +28,7 @@ use super::rpc_convert::{
     append_response_from_wire, append_to_wire, snapshot_meta_to_wire, snapshot_response_from_wire, transfer_to_wire,
     vote_request_to_wire, vote_response_from_wire,
 };
+use super::settings::HEARTBEAT_TIMEOUT;
 use super::snapshot::SnapshotFiles;
 use super::snapshot_sender::{STALL_TIMEOUT, pieces, verify_and_list_files, wait_for_stall};
 use super::{Peer, QuorumLossGate, Types, Vote};
@@ -252,7 +253,7 @@ impl RaftNetworkV2<Types> for PeerClient {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         if !self.quorum_gate.may_send() {
             return Err(RPCError::Unreachable(Unreachable::new(&CallError::Paused)));
@@ -266,8 +267,7 @@ impl RaftNetworkV2<Types> for PeerClient {
             self.peers.catch_ups.record_progress(self.target, committed.saturating_sub(self.confirmed));
             return Ok(response);
         }
-        let deadline = option.soft_ttl();
-        let asking = self.call((RPCTypes::AppendEntries, TrafficClass::Control), deadline, async {
+        let asking = self.call((RPCTypes::AppendEntries, TrafficClass::Control), HEARTBEAT_TIMEOUT, async {
             let mut client = self.peers.client(self.target, &self.peer.address, TrafficClass::Control)?;
             let mut response = client.append_entries(message).await?.into_inner();
             self.peers.record_state_format(self.target, response.state_format);
@@ -276,6 +276,9 @@ impl RaftNetworkV2<Types> for PeerClient {
                 self.peers.record_disk_space(self.target, room);
                 self.peers.record_encryption(self.target, response.encryption());
                 self.peers.record_version(self.target, std::mem::take(&mut response.program));
+            } else if response.state_format == 0 {
+                // The first release reports nothing.
+                self.peers.record_report(self.target);
             }
             Ok(append_response_from_wire(&response)?)
         });

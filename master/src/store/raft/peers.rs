@@ -27,6 +27,9 @@ const INTRODUCE_CONNECT_DEADLINE: Duration = Duration::from_secs(3);
 /// Minimum age at which a connection to the wrong daemon is replaced.
 const REDIAL_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Age at which a master's report of its disk space is out of date.
+pub(crate) const REPORT_LIFETIME: Duration = Duration::from_secs(30);
+
 /// Connections to the other masters, and their reported status. One connection per master and [`TrafficClass`] is
 /// opened on first use and cached.
 pub(crate) struct Peers {
@@ -39,6 +42,8 @@ pub(crate) struct Peers {
     pub(crate) gate: PeerGate,
     /// Last reported disk space of each master, including this one.
     disk_space: Mutex<HashMap<u64, wire::DiskRoom>>,
+    /// Time of each master's last report. For this master, it is the time of the last measurement.
+    reported_at: Mutex<HashMap<u64, Instant>>,
     /// Last reported software version of each peer.
     versions: Mutex<HashMap<u64, String>>,
     state_formats: Mutex<HashMap<u64, u32>>,
@@ -111,6 +116,7 @@ impl Peers {
             channels: Mutex::default(),
             gate: PeerGate::default(),
             disk_space: Mutex::default(),
+            reported_at: Mutex::default(),
             versions: Mutex::default(),
             state_formats: Mutex::default(),
             encryption: Mutex::default(),
@@ -178,6 +184,16 @@ impl Peers {
     /// Records a master's reported disk space.
     pub(super) fn record_disk_space(&self, master: u64, room: wire::DiskRoom) {
         self.disk_space.lock().insert(master, room);
+        self.record_report(master);
+    }
+
+    pub(super) fn record_report(&self, master: u64) {
+        self.reported_at.lock().insert(master, Instant::now());
+    }
+
+    /// Returns the time since a master's last report, or `None` before its first.
+    pub(crate) fn report_age(&self, master: u64) -> Option<Duration> {
+        self.reported_at.lock().get(&master).map(Instant::elapsed)
     }
 
     /// Returns a master's last reported disk space.

@@ -1,11 +1,20 @@
 //! Raft timeouts and limits. `DESIGN.md` gives the reasons.
 
+use std::time::Duration;
+
+use cairn_proto::transport::SUPPORTED_ROUND_TRIP;
 use openraft::{Config, ConfigError, SnapshotPolicy};
 
 use super::super::LogOptions;
 
-/// Interval between the leader's heartbeats.
-const HEARTBEAT_INTERVAL_MS: u64 = 100;
+/// openraft's `heartbeat_interval`. It is also the timeout of each heartbeat, so it must exceed the round trip to a
+/// distant master.
+const HEARTBEAT_LIMIT_MS: u64 = 250;
+/// Timeout for a request without entries. It ends just before openraft's, so that the failure is recorded.
+pub(super) const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(HEARTBEAT_LIMIT_MS - 10);
+/// The round trip between masters above which the status reports their link, because heartbeats are about to fail.
+pub(crate) const ROUND_TRIP_LIMIT: Duration = SUPPORTED_ROUND_TRIP.saturating_add(Duration::from_millis(50));
+const _: () = assert!(ROUND_TRIP_LIMIT.as_millis() < HEARTBEAT_TIMEOUT.as_millis());
 /// Bounds of the election timeout. They add to the failover time, because the new leader may apply the old leader's
 /// last lease extension only after the election, and must then wait for it to expire.
 pub(crate) const ELECTION_TIMEOUT_MIN_MS: u64 = 400;
@@ -54,7 +63,7 @@ impl From<LogOptions> for LogLimits {
 pub(crate) fn config(limits: LogLimits) -> Result<Config, ConfigError> {
     Config {
         cluster_name: "cairn".to_owned(),
-        heartbeat_interval: HEARTBEAT_INTERVAL_MS,
+        heartbeat_interval: HEARTBEAT_LIMIT_MS,
         election_timeout_min: ELECTION_TIMEOUT_MIN_MS,
         election_timeout_max: ELECTION_TIMEOUT_MAX_MS,
         quorum_loss_probe_interval: Some(QUORUM_LOSS_PROBE_INTERVAL_MS),

@@ -7,6 +7,7 @@ mod encryption;
 mod hosts;
 mod identity;
 mod life;
+mod links;
 mod masters;
 mod random_life;
 mod recovery;
@@ -59,6 +60,19 @@ impl Hosts {
 
     fn set_masters(&self, host: u8, masters: &str) {
         self.run(host, &format!("echo 'masters = \"{masters}\"' >/etc/cairn/cairn.toml"));
+    }
+
+    /// Replaces the firewall of `host` with one nftables `rule` for incoming packets, or removes it.
+    #[track_caller]
+    fn set_firewall(&self, host: u8, rule: &str) {
+        let chain = format!("chain input {{\ntype filter hook input priority 0\n{rule}\n}}");
+        self.run(host, &format!("echo 'flush ruleset\ntable ip faults {{\n{chain}\n}}' | nft -f -"));
+    }
+
+    /// Cuts the link between two hosts in both directions, with the firewall of `other`.
+    #[track_caller]
+    fn cut(&self, one: u8, other: u8) {
+        self.set_firewall(other, &format!("ip saddr h{one} drop"));
     }
 
     #[track_caller]

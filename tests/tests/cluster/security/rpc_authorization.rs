@@ -170,6 +170,7 @@ const CALLS: [(Audience, &[&str]); 8] = [
             "Raft/Propose",
             "Raft/Introduce",
             "Connectivity/ProbeNodes",
+            "Links/ProbeLinks",
             "Backups/ReportBackups",
             "Backups/ReportFileBackup",
             "Servers/ReportHost",
@@ -188,6 +189,7 @@ const CALLS: [(Audience, &[&str]); 8] = [
             "NodeControl/StartScrub",
             "ChunkBatches/RebuildChunks",
             "ChunkRecoding/RecodePart",
+            "Links/ProbeLinks",
         ],
     ),
 ];

@@ -3,10 +3,10 @@
 use cairn_client::{Client, ClientError};
 use cairn_health::{
     BackupLine, ClusterStatus, DiskLine, HistoryLine, LostWritesLine, NodeLine, ProblemKind, PublicAccess, SpaceLine,
-    VersioningLine, file_backup_text, older_state_text, settled_status,
+    VersioningLine, file_backup_text, older_state_text, settled_status, unreachable_daemons,
 };
 use cairn_proto::wire::{SettingContradiction, StatusScope};
-use cairn_report::{duration, plural, setting_value, size};
+use cairn_report::{duration, escape, plural, setting_value, size};
 
 use crate::connection::QueryArguments;
 use crate::invocation::Invocation;
@@ -18,8 +18,10 @@ pub(crate) fn status(query: QueryArguments) -> Invocation {
 }
 
 async fn full_status(client: &Client) -> Result<ClusterStatus, ClientError> {
-    let status = settled_status(client, StatusScope::All).await?.into();
-    Ok(ClusterStatus { public: client.list_public().await?.map(PublicAccess::from), ..status })
+    let status = settled_status(client, StatusScope::All).await?;
+    let public = client.list_public().await?.map(PublicAccess::from);
+    let unreachable_from_here = Some(unreachable_daemons(client, &status).await);
+    Ok(ClusterStatus { public, unreachable_from_here, ..status.into() })
 }
 
 fn status_text(status: &ClusterStatus) -> String {
@@ -58,12 +60,22 @@ fn status_text(status: &ClusterStatus) -> String {
     let causes = status.failing_jobs.iter().filter(|line| !line.cause.is_empty());
     let problems =
         problems.chain(causes.map(|line| format!("Latest error of the job \"{}\": {}", line.job, line.cause)));
+    let problems = problems.chain(unreachable_line(status));
     let problems = problems.chain(status.lost_writes.iter().map(LostWritesLine::text));
     let problems = problems.chain(status.versioning.as_ref().and_then(|line| line.warning(console::name)));
     let tolerance = domain_lines(status).chain(status.host_limitation.clone());
     let public = status.public.as_ref().and_then(|public| public.text(console::name));
     let after = tolerance.chain(public).chain(setting_mismatch_lines(status)).chain(lost_lines(status)).chain(problems);
     older.chain(summary).chain(lines).chain(after).collect::<Vec<_>>().join("\n")
+}
+
+fn unreachable_line(status: &ClusterStatus) -> Option<String> {
+    let addresses = status.unreachable_from_here.as_ref().filter(|addresses| !addresses.is_empty())?.join(", ");
+    Some(format!(
+        "Attention: this machine cannot connect to {}, so its clients survive fewer failures than the cluster; check \
+         its firewall, routes and name resolution",
+        escape(&addresses, &[])
+    ))
 }
 
 /// Describes the free space. The master counts none while the layout lacks nodes, even if the others are empty.

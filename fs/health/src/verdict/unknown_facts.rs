@@ -1,0 +1,80 @@
+//! Turns the facts that are missing or out of date into problems, so that none counts as good.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cairn_proto::wire::{Fact, GetStatusResponse, UnknownFact};
+use cairn_report::escape;
+use serde::Serialize;
+
+use super::checks::problem_with_names;
+use super::problem::{Problem, ProblemKind};
+
+/// An entry of the field `unknown_facts` of `cairn status --json`.
+#[derive(Debug, Serialize)]
+pub struct UnknownFactLine {
+    fact: &'static str,
+    /// The name of the host or daemon.
+    of: String,
+    /// True if a daemon's release cannot report the fact.
+    earlier_release: bool,
+}
+
+impl UnknownFactLine {
+    pub(crate) fn all(status: &GetStatusResponse) -> Vec<Self> {
+        let line = |unknown: UnknownFact| Self {
+            fact: describe(unknown.fact()).0,
+            of: unknown.of,
+            earlier_release: unknown.is_earlier_release,
+        };
+        unknown_facts(status).into_iter().map(line).collect()
+    }
+}
+
+/// Returns a fact's stable name in JSON, its description, and the next step if it stays unknown.
+fn describe(fact: Fact) -> (&'static str, &'static str, &'static str) {
+    match fact {
+        Fact::Links => ("links", "links of the hosts", "check their firewalls and name resolution"),
+        Fact::MasterReport => (
+            "master_report",
+            "free space, damage and release of the masters",
+            "check their disks, and their links to the elected master",
+        ),
+        Fact::Clock => ("clock", "clocks of the masters", "check their links to the elected master"),
+        Fact::ServerReport => {
+            ("server_report", "faults and metadata backups of the hosts", "restart cairn server on those hosts")
+        }
+        Fact::Encryption => ("encryption", "encryption of the daemons", "their logs have the cause"),
+        Fact::Unspecified => ("other", "facts of", "run cairn status with the masters' release"),
+    }
+}
+
+/// Returns the facts that the elected master lists as unknown. One that lists none has probed no link.
+fn unknown_facts(status: &GetStatusResponse) -> Vec<UnknownFact> {
+    if let Some(evidence) = &status.evidence {
+        return evidence.unknown.clone();
+    }
+    let addresses = status.masters.iter().map(|it| &it.address).chain(status.nodes.iter().map(|it| &it.address));
+    let hosts: BTreeSet<&str> = addresses.filter_map(|address| Some(address.rsplit_once(':')?.0)).collect();
+    let unknown =
+        |host: &&str| UnknownFact { fact: Fact::Links.into(), of: (*host).to_owned(), is_earlier_release: true };
+    hosts.iter().filter(|_| hosts.len() > 1).map(unknown).collect()
+}
+
+/// Returns one problem for each fact and cause. An earlier release must not block the upgrade that replaces it.
+pub(super) fn problems(status: &GetStatusResponse) -> Vec<Problem> {
+    let mut groups = BTreeMap::<_, Vec<String>>::new();
+    for unknown in unknown_facts(status) {
+        let name = escape(&unknown.of, &[]).into_owned();
+        groups.entry((unknown.is_earlier_release, unknown.fact())).or_default().push(name);
+    }
+    let problem = |((is_earlier_release, fact), names): ((bool, Fact), Vec<String>)| {
+        let (_, subject, next_step) = describe(fact);
+        let (kind, advice) = if is_earlier_release {
+            (ProblemKind::UpgradeUnfinished, "an earlier release cannot report this; finish the upgrade".to_owned())
+        } else {
+            (ProblemKind::FactsUnknown, format!("wait before you stop a host; if this lasts, {next_step}"))
+        };
+        problem_with_names(kind, names.iter().map(String::as_str), &format!("unknown {subject}"), &advice)
+    };
+    groups.into_iter().filter_map(problem).collect()
+}

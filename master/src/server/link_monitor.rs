@@ -1,0 +1,143 @@
+//! Runs the probes of the links between hosts, and adds their results to the status.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_proto::transport::LinkProber;
+use cairn_proto::wire::links_client::LinksClient;
+use cairn_proto::wire::{Evidence, GetStatusResponse, LinkTarget, ProbeLinksRequest};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, Semaphore, watch};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tonic::{Code, Status, async_trait};
+
+use crate::cluster::links::{Daemon, LinkTable, Outcome, PROBE_INTERVAL, Probe, Roster};
+use crate::cluster::nodes::Nodes;
+use crate::server::group_status::Group;
+use crate::state::failure::Failure;
+use crate::state::job::{Job, JobSpec};
+
+/// Time for which a status waits for current results. It contacts the daemons for as long.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time for a host to receive a request and return the results, besides that of the probe.
+const REQUEST_MARGIN: Duration = Duration::from_secs(4);
+/// Minimum pause between the job's rounds, each of which reads the whole roster.
+const MIN_PAUSE: Duration = Duration::from_millis(50);
+/// Maximum number of hosts that probe at once.
+const MAX_CONCURRENT_PROBES: usize = 256;
+
+/// The links of one election.
+#[derive(Default)]
+pub(crate) struct LinkMonitor {
+    table: Mutex<LinkTable>,
+    /// Notified if a probe may have become due.
+    wanted: Notify,
+    recorded: watch::Sender<()>,
+}
+
+impl LinkMonitor {
+    /// Returns the faulty and unknown links between the daemons that respond according to `status`.
+    pub(crate) fn evidence(&self, status: &GetStatusResponse, wanted_at: Option<Instant>) -> Evidence {
+        let roster = Roster::of(&status.masters, &status.nodes);
+        let mut table = self.table.lock();
+        table.set_roster(roster);
+        let evidence = table.evidence(wanted_at, Instant::now());
+        if evidence.unknown.iter().any(|unknown| !unknown.is_earlier_release) {
+            self.wanted.notify_one();
+        }
+        evidence
+    }
+
+    /// Has the hosts probe their links, and waits briefly for the results. Returns the time for [`Self::evidence`].
+    pub(crate) async fn confirm(&self) -> Instant {
+        let (now, mut recorded) = (Instant::now(), self.recorded.subscribe());
+        self.table.lock().request_current(now);
+        self.wanted.notify_one();
+        // The evidence lists the results that are late.
+        let _ = timeout_at(now + CONFIRM_TIMEOUT, recorded.wait_for(|()| !self.table.lock().awaits_results(now))).await;
+        now
+    }
+}
+
+/// The means by which a master probes links.
+#[derive(Clone)]
+pub(super) struct LinkProbing {
+    pub(super) group: Arc<dyn Group>,
+    pub(super) prober: LinkProber,
+}
+
+impl LinkProbing {
+    /// Creates the job that keeps `monitor` current.
+    pub(super) fn job(self, monitor: Arc<LinkMonitor>, nodes: Arc<Nodes>) -> impl Job {
+        let permits = Arc::new(Semaphore::new(MAX_CONCURRENT_PROBES));
+        LinkJob { probing: self, monitor, nodes, permits, running: JoinSet::new() }
+    }
+}
+
+struct LinkJob {
+    probing: LinkProbing,
+    monitor: Arc<LinkMonitor>,
+    nodes: Arc<Nodes>,
+    permits: Arc<Semaphore>,
+    /// Each host has a task of its own, so that one which hangs delays no other.
+    running: JoinSet<()>,
+}
+
+#[async_trait]
+impl Job for LinkJob {
+    fn spec(&self) -> JobSpec {
+        JobSpec::new("link probes", PROBE_INTERVAL)
+    }
+
+    async fn work(&mut self) -> Result<Duration, Failure> {
+        while self.running.try_join_next().is_some() {}
+        let roster = Roster::of(&self.probing.group.masters(), &self.nodes.infos());
+        let (probes, pause) = {
+            let mut table = self.monitor.table.lock();
+            table.set_roster(roster);
+            table.start_due(Instant::now())
+        };
+        for probe in probes {
+            let (monitor, permits) = (Arc::clone(&self.monitor), Arc::clone(&self.permits));
+            self.running.spawn(run(probe, self.probing.prober.clone(), monitor, permits));
+        }
+        Ok(pause)
+    }
+
+    async fn wake(&mut self) {
+        sleep(MIN_PAUSE).await;
+        self.monitor.wanted.notified().await;
+    }
+}
+
+async fn run(probe: Probe, prober: LinkProber, monitor: Arc<LinkMonitor>, permits: Arc<Semaphore>) {
+    let _permit = permits.acquire().await;
+    let targets: Vec<LinkTarget> = probe.targets.iter().map(Daemon::target).collect();
+    let outcome = if probe.source.is_elected {
+        Outcome::Results(prober.probe(&targets, LinkProber::TIMEOUT).await)
+    } else {
+        request(&prober, &probe.source, targets).await.unwrap_or_else(|error| {
+            tracing::debug!(source = ?probe.source, %error, "a host did not probe its links");
+            Outcome::NoResponse
+        })
+    };
+    if monitor.table.lock().record(probe, outcome, Instant::now()) {
+        monitor.wanted.notify_one();
+    }
+    monitor.recorded.send_replace(());
+}
+
+async fn request(prober: &LinkProber, source: &Daemon, targets: Vec<LinkTarget>) -> Result<Outcome, Status> {
+    let mut client = LinksClient::new(prober.channel(&source.target()).map_err(Status::invalid_argument)?);
+    let count = targets.len();
+    let response = timeout(LinkProber::TIMEOUT + REQUEST_MARGIN, client.probe_links(ProbeLinksRequest { targets }));
+    match response.await.map_err(|_| Status::deadline_exceeded("no response"))? {
+        Ok(response) if response.get_ref().results.len() == count => {
+            Ok(Outcome::Results(response.into_inner().results))
+        }
+        Ok(_) => Err(Status::internal("the response lacks results")),
+        Err(status) if status.code() == Code::Unimplemented => Ok(Outcome::EarlierRelease),
+        Err(status) => Err(status),
+    }
+}
