@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use cairn_proto::transport::SUPPORTED_ROUND_TRIP;
 use cairn_tests::sample::seeds;
 use cairn_tests::scale::sized;
 use rand::rngs::StdRng;
@@ -33,6 +34,11 @@ compare() {
 /// Succeeds if the cluster is redundant, and otherwise follows the advice of the status.
 const UNTIL_HEALTHY: &str = "cairn ready --redundant 2>/tmp/advice || { cat /tmp/advice >&2; cairn recode --exposed; \
     $(grep 'has lost changes' /tmp/advice | grep -om1 'cairn master remove [0-9]\\+'); false; }";
+/// Saves the status, and succeeds if it is healthy. The nodes of a distant host may count as slow.
+const IS_HEALTHY: &str =
+    r#"cairn status --json >/tmp/status && ! grep -qP '"kind":"(?!slow_nodes)\w+","level"' /tmp/status"#;
+/// Succeeds if everything can be read, and the metadata still accepts changes.
+const SERVES: &str = "compare && cairn kv put probe $RANDOM";
 
 #[derive(Debug, Deserialize)]
 struct Status {
@@ -52,6 +58,20 @@ enum Event {
     RevertDrive,
     RevertHost,
     LeaveMasterBehind,
+}
+
+/// A condition that the status must either report, or include in what may fail.
+#[derive(Debug, Clone, Copy)]
+enum Condition {
+    CutLink,
+    DistantHost,
+    FullDrive,
+}
+
+/// Hardware that has failed.
+enum Loss {
+    Host(u8),
+    Drives(Vec<(u8, usize)>),
 }
 
 struct Cluster<'a> {
@@ -118,10 +138,11 @@ impl Cluster<'_> {
         self.run(host, "stop; [ -e /mnt/image ] || { mkdir /mnt/image; cp -a /mnt/store* /mnt/image; }");
     }
 
-    /// Stores a locked version, a snapshot's file, a former version and a file. They share no data.
+    /// Stores a locked version, a snapshot's file, a former version, a file and an inline file. They share no data.
     fn store(&mut self) {
         self.stores += 1;
         let (number, size) = (self.stores, ["70K", "600K", "1500K"][self.random.random_range(0..3)]);
+        let inline_bytes = self.random.random_range(1..=4096);
         let id = "$(cairn versions vault/a --ids | grep -oE 'v[0-9a-f]{16}' | head -1)";
         self.run(
             CLIENT,
@@ -130,6 +151,7 @@ impl Cluster<'_> {
                 store vault/a {size}; expect vault/a --version-id {id}
                 store kept {size}; cairn snapshot create s{number} --prefix kept; expect kept --at s{number}
                 store former {size}; expect former --at @$(date +%s.%3N)
+                store inline{number} {inline_bytes}; expect inline{number}
                 store file{number} {size}; expect file{number}; cairn rm vault/a kept former"
             ),
         );
@@ -137,8 +159,11 @@ impl Cluster<'_> {
 
     /// Waits until the cluster is healthy, and returns what may fail.
     fn may_fail(&self) -> MayFail {
-        let status = "cairn status --json >/tmp/status && grep -q '\"level\":\"healthy\"' /tmp/status";
-        self.wait_until(CLIENT, &format!("{{ {UNTIL_HEALTHY}; }} && {status}"));
+        self.wait_until(CLIENT, &format!("{{ {UNTIL_HEALTHY}; }} && {IS_HEALTHY}"));
+        self.saved_may_fail()
+    }
+
+    fn saved_may_fail(&self) -> MayFail {
         self.hosts.0.run(&format!("h{CLIENT}"), "cat /tmp/status", DEADLINE).json::<Status>().may_fail
     }
 
@@ -149,15 +174,19 @@ impl Cluster<'_> {
     /// Removes what may fail, reads everything, and returns the hardware.
     fn check(&mut self) {
         let may_fail = self.may_fail();
+        let loss = self.lose(&may_fail);
+        self.restore(loss);
+    }
+
+    /// Removes what may fail, and reads everything.
+    fn lose(&mut self, may_fail: &MayFail) -> Loss {
         println!("{:?}: {may_fail:?}", self.drives);
         assert!(self.drives.len() < 3 || may_fail.domains == ["host"], "three healthy hosts must survive one loss");
-        // The metadata must still accept changes.
-        let read = "compare && cairn kv put probe $RANDOM";
         if !may_fail.domains.is_empty() && self.random.random() {
             let host = self.any_host();
             self.run(host, "stop KILL");
-            self.wait_until(CLIENT, read);
-            return self.start(host);
+            self.wait_until(CLIENT, SERVES);
+            return Loss::Host(host);
         }
         let all = self.drives.iter().flat_map(|(host, drives)| (0..drives.len()).map(|drive| (*host, drive)));
         let (mut failing, mut masters): (Vec<_>, _) = (all.collect(), 0);
@@ -171,9 +200,56 @@ impl Cluster<'_> {
         for (host, drive) in &failing {
             self.run(*host, &format!("detach {drive}"));
         }
-        self.wait_until(CLIENT, read);
-        for (host, drive) in &failing {
-            self.run(*host, &format!("attach {drive}"));
+        self.wait_until(CLIENT, SERVES);
+        Loss::Drives(failing)
+    }
+
+    fn restore(&self, loss: Loss) {
+        match loss {
+            Loss::Host(host) => self.start(host),
+            Loss::Drives(drives) => {
+                for (host, drive) in drives {
+                    self.run(host, &format!("attach {drive}"));
+                }
+            }
+        }
+    }
+
+    /// Cuts the link between any two hosts. The loss of the third would stop the cluster, so it must not be redundant.
+    fn cut_link(&mut self) {
+        let one = self.any_host();
+        let other = *self.drives.keys().filter(|host| **host != one).choose(&mut self.random).unwrap();
+        self.hosts.cut(one, other);
+        self.wait_until(CLIENT, "cairn status --json | grep -E '\"(links|nodes|masters)_down\"'");
+        self.wait_until(CLIENT, SERVES);
+        self.run(CLIENT, "if cairn ready --redundant; then false; fi");
+        self.hosts.set_firewall(other, "");
+    }
+
+    /// Moves one host away, by up to the supported round trip.
+    fn move_host_away(&mut self) {
+        let host = self.any_host();
+        let round_trip = self.random.random_range(SUPPORTED_ROUND_TRIP * 2 / 3..=SUPPORTED_ROUND_TRIP);
+        let _link = self.hosts.0.delay(&format!("h{host}"), round_trip);
+        self.store();
+        self.check();
+    }
+
+    /// Fills one drive, and writes a file. If the cluster is still healthy, it loses what may fail.
+    fn fill_drive(&mut self) {
+        let host = self.any_host();
+        let store = format!("/mnt/store{}", self.random.random_range(0..self.drives[&host].len()));
+        // The drive shrinks to its contents, which needs no memory.
+        self.wait_until(host, &format!("mount -o remount,size=$(df --output=used {store} | tail -1 | xargs)k {store}"));
+        self.run(CLIENT, "if store full 1500K; then expect full; fi");
+        let healthy = format!("cairn ready --wait --redundant --timeout 10s && {IS_HEALTHY}");
+        let is_healthy = self.hosts.0.run(&format!("h{CLIENT}"), &healthy, DEADLINE).succeeded();
+        println!("{store} of h{host} is full; healthy: {is_healthy}");
+        let loss = is_healthy.then(|| self.lose(&self.saved_may_fail()));
+        self.wait_until(CLIENT, "compare");
+        self.run(host, &format!("mount -o remount,size=2G {store}"));
+        if let Some(loss) = loss {
+            self.restore(loss);
         }
     }
 
@@ -240,6 +316,17 @@ fn all_data_of_a_random_cluster_survives_what_may_fail() {
             (1..=3).for_each(|host| cluster.start(host));
             cluster.wait_for_all_disks();
             cluster.check();
+
+            // Any three consecutive seeds cover all conditions.
+            let conditions = [Condition::FullDrive, Condition::DistantHost, Condition::CutLink];
+            let condition = conditions[usize::try_from(seed % 3).unwrap()];
+            println!("seed {seed}: {condition:?}");
+            cluster.may_fail();
+            match condition {
+                Condition::CutLink => cluster.cut_link(),
+                Condition::DistantHost => cluster.move_host_away(),
+                Condition::FullDrive => cluster.fill_drive(),
+            }
 
             let mut events = [Event::ExchangeHost, Event::RevertDrive, Event::RevertHost, Event::LeaveMasterBehind];
             events.shuffle(&mut cluster.random);
