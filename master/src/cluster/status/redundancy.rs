@@ -68,11 +68,15 @@ pub(crate) struct Redundancy {
 
 impl Redundancy {
     /// Counts the blobs. Unless it `includes_crowded` segments, only blobs that lack a chunk count as endangered. An
-    /// empty blob has the redundancy of the cluster's layout.
+    /// empty blob has the redundancy of the cluster's layout, and an inline one at least that.
     pub(super) fn count(state: State<'_>, chunks: &Availability, includes_crowded: bool) -> Result<Self, StateError> {
         let code = u32::try_from(state.cluster_settings()?.layout.code()).expect("a layout has at most 255 chunks");
         let mut found = Self { endangered: vec![0; chunks.domains.divided_levels().count()], ..Self::default() };
+        let spreads = chunks.totals.spreads();
+        // The totals do not tell inline blobs from others, except by a layout that no segment on the nodes has.
+        let is_on_nodes = |own: u32| spreads.as_ref().is_none_or(|all| all.iter().any(|it| u32::from(it.code) == own));
         for (own_code, blobs) in chunks.totals.blobs_by_code() {
+            let own_code = own_code.filter(|own| *own >= code || is_on_nodes(*own));
             *found.by_spare_chunks.entry(own_code.unwrap_or(code)).or_default() += blobs;
         }
         let crowded = if includes_crowded { chunks.crowded_sets() } else { Vec::new() };

@@ -88,9 +88,8 @@ impl<'a> Goal<'a> {
         });
         let narrow = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
         let spare = narrow(self.new_files.spare);
-        // The blobs cover inline data, and the spreads cover snapshots and the history.
-        let codes = totals.blobs_by_code().filter_map(|(code, _)| code);
-        let codes = codes.chain(spreads.iter().map(|spread| u32::from(spread.code)));
+        // Inline data has no spread. It is part of the metadata, and survives what the masters do.
+        let codes = spreads.iter().map(|spread| u32::from(spread.code));
         let lower_codes: BTreeSet<u32> = codes.filter(|code| *code < spare).collect();
         let (mut chosen, mut former) = (BTreeSet::new(), BTreeSet::new());
         for spread in spreads.iter().filter(|spread| !self.is_exposed(spread)) {
@@ -150,23 +149,42 @@ impl<'a> Goal<'a> {
     }
 }
 
-/// Decides which blobs have an exposed segment.
-pub(crate) struct ExposedBlobs(Vec<Bytes>);
+/// Decides which blobs have an exposed segment, or inline data that a write would extend without code chunks.
+pub(crate) struct ExposedBlobs {
+    lists: Vec<Bytes>,
+    /// The former default layouts, if any blob lacks code chunks although new files get them.
+    outgrown: Option<DefaultLayouts>,
+}
 
 impl ExposedBlobs {
     /// Fails with `NotReady` while the index is being built.
     pub(crate) fn read(state: State<'_>, hardware: &Hardware) -> Result<Self, Failure> {
         let goal = Goal::read(state, hardware)?;
         let counting = || Refusal::NotReady { why: "the masters are still counting the files".to_owned() };
-        Ok(Self(state.totals()?.and_then(|totals| goal.exposed_lists(&totals)).ok_or_else(counting)?))
+        let totals = state.totals()?.ok_or_else(counting)?;
+        let lists = goal.exposed_lists(&totals).ok_or_else(counting)?;
+        let lacks_code = totals.blobs_by_code().any(|(code, blobs)| code == Some(0) && blobs > 0);
+        Ok(Self { lists, outgrown: (lacks_code && goal.new_files.spare > 0).then_some(goal.defaults) })
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.lists.is_empty() && self.outgrown.is_none()
     }
 
     pub(crate) fn includes(&self, state: State<'_>, blob: &BlobRecord) -> Result<bool, StateError> {
-        blob.segments(&state)?.into_iter().try_fold(false, |found, id| Ok(found || is_listed(state, &self.0, id)?))
+        for id in blob.segments(&state)? {
+            if is_listed(state, &self.lists, id)? {
+                return Ok(true);
+            }
+            if let Some(defaults) = &self.outgrown
+                && let Some(segment) = state.segment(id)?.map(|found| found.record)
+                && (segment.contents.is_some() && segment.layout.code == 0)
+                && defaults.includes(segment.layout.data, 0)
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 }
 
