@@ -13,7 +13,9 @@ pub(crate) use candidate::Candidate;
 pub use candidate::Score;
 pub(crate) use capacity::{DomainLimit, domain_limit, placeable_bytes};
 pub(crate) use domains::{first_level_at_risk, preserves_spread};
-pub(crate) use placement::{Placement, PlacementError, place, place_additional_chunk, spread_stored_chunks};
+pub(crate) use placement::{
+    Placement, PlacementError, check_nodes, is_late, place, place_additional_chunk, spread_stored_chunks,
+};
 pub(crate) use remaining::Remaining;
 pub(crate) use spread::{BestPlacement, choose, ranked};
 pub(crate) use topology::{Topology, better_spread, improves_spread};

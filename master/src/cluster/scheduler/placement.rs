@@ -51,10 +51,14 @@ impl From<PlacementError> for Refusal {
     }
 }
 
+/// Returns whether an entry of the list of unwritable nodes names one that may respond again soon.
+pub(crate) fn is_late(missing: &str) -> bool {
+    [SUSPECT, NOT_ANSWERING, NOT_HEARD_YET].iter().any(|why| missing.ends_with(&format!("({why})")))
+}
+
 /// Lists the late nodes first, because a client waits only if the text names one.
 fn format_missing(mut missing: Vec<String>) -> String {
-    let late = [SUSPECT, NOT_ANSWERING, NOT_HEARD_YET].map(|why| format!("({why})"));
-    missing.sort_by_key(|node| !late.iter().any(|why| node.ends_with(why)));
+    missing.sort_by_cached_key(|node| !is_late(node));
     match missing.split_at_checked(MAX_LISTED_NODES) {
         Some((first, others)) if !others.is_empty() => format!("{} and {} more", first.join(", "), others.len()),
         _ if missing.is_empty() => "no others are registered".to_owned(),
@@ -73,19 +77,27 @@ pub(crate) fn place<R: Rng + ?Sized>(
     score: Score,
     random: &mut R,
 ) -> Result<Placement, PlacementError> {
-    let needed = layout.chunks() - layout.most_holes();
-    if candidates.len() < needed {
-        return Err(PlacementError::TooFewNodes { needed, serving: candidates.len(), missing: missing.to_vec() });
-    }
+    check_nodes(candidates, missing, layout.chunks() - layout.most_holes(), room_bytes)?;
     let with_space = ranked(candidates.iter().filter(|candidate| candidate.fits_chunk(room_bytes)), score, random);
-    if with_space.len() < needed {
-        return Err(PlacementError::NoSpace { needed, with_free_space: with_space.len() });
-    }
     let mut nodes: Vec<NodeId> =
         choose_avoiding(&with_space, layout).into_iter().map(|candidate| candidate.node).collect();
     nodes.shuffle(random);
     let holes = layout.chunks() - nodes.len();
     Ok(chunks_with_holes(layout, holes).map(|hole| if hole { None } else { nodes.pop() }).collect())
+}
+
+/// Fails unless `needed` candidates have `room_bytes` free.
+pub(crate) fn check_nodes(
+    candidates: &[Candidate],
+    missing: &[String],
+    needed: usize,
+    room_bytes: u64,
+) -> Result<(), PlacementError> {
+    if candidates.len() < needed {
+        return Err(PlacementError::TooFewNodes { needed, serving: candidates.len(), missing: missing.to_vec() });
+    }
+    let with_free_space = candidates.iter().filter(|candidate| candidate.fits_chunk(room_bytes)).count();
+    if with_free_space < needed { Err(PlacementError::NoSpace { needed, with_free_space }) } else { Ok(()) }
 }
 
 /// Reorders a placement so that the chunks with cells, in a segment of `length_bytes`, get the best spread.

@@ -17,7 +17,7 @@ use super::floor::Floor;
 use super::old_blob::OldBlob;
 use super::plan::Part;
 use crate::cluster::context::Context;
-use crate::cluster::scheduler::{PlacementError, Score, place, spread_stored_chunks};
+use crate::cluster::scheduler::{PlacementError, Score, check_nodes, is_late, place, spread_stored_chunks};
 use crate::maintenance::supply::digest_of_intact_data;
 use crate::state::State;
 use crate::state::failure::{Failure, StateError};
@@ -31,6 +31,8 @@ pub(super) const NO_TRANSACTION: TransactionId = TransactionId { session: Sessio
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Time beyond the grace period for which a recoding waits for the space of deleted blobs.
 const COLLECTION_MARGIN: Duration = Duration::from_secs(10);
+/// Time for which a recoding waits for a late node that its layout needs.
+const LATE_NODE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The commands of one attempt to recode a blob.
 pub(super) struct Transfer<'a> {
@@ -128,15 +130,22 @@ impl Transfer<'_> {
         Ok(segment)
     }
 
-    /// Chooses the node of each chunk of a segment. Waits while collection may free the space.
+    /// Chooses a node for every chunk of a segment. Waits for late nodes, and while collection may free the space.
     async fn place(&self, length_bytes: u64) -> Result<Vec<Option<Node>>, Failure> {
         let (nodes, start) = (&self.context.nodes, Instant::now());
         let chunk_bytes = self.layout.chunk_size(length_bytes, 0).length_bytes;
         loop {
             let (mut candidates, missing) = nodes.candidates();
-            candidates.retain(|candidate| !self.failed.lock().contains(&candidate.node));
-            let placed = place(&candidates, &missing, &self.layout, chunk_bytes, self.score, &mut rand::rng());
+            let failed = self.failed.lock().clone();
+            // A node that has failed gets another attempt if the layout needs it.
+            if candidates.iter().filter(|it| !failed.contains(&it.node)).count() >= self.layout.chunks() {
+                candidates.retain(|candidate| !failed.contains(&candidate.node));
+            }
+            let placed = check_nodes(&candidates, &missing, self.layout.chunks(), chunk_bytes)
+                .and_then(|()| place(&candidates, &missing, &self.layout, chunk_bytes, self.score, &mut rand::rng()));
+            let is_node_late = missing.iter().any(|node| is_late(node)) && start.elapsed() < LATE_NODE_TIMEOUT;
             match placed {
+                Err(_) if is_node_late => sleep(RETRY_DELAY).await,
                 Err(PlacementError::NoSpace { .. }) if self.may_free_space(start.elapsed())? => {
                     sleep(RETRY_DELAY).await;
                 }

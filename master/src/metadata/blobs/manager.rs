@@ -109,7 +109,11 @@ impl Blobs {
         let places_of =
             |(sealed, _): &(Segment, Layout)| std::iter::repeat(sealed.id).zip(self.assigned_places(sealed));
         let assigned_places = request.all_sealed().flat_map(places_of).collect();
-        let context = self.commit_context(id, origin, assigned_places).await?;
+        let mut context = self.commit_context(id, origin, assigned_places).await?;
+        if request.recodes {
+            // A recoding stores nothing new, so nothing is gained by accepting a missing chunk.
+            context.allowed_holes = |_| 0;
+        }
         let plan = |session: &mut StoreSession, key_changes: &mut KeyChanges| {
             self.context.ledger.check_free_space()?;
             check_requirements(&State(session), &request, context.now_ms)?;

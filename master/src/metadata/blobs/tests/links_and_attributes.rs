@@ -166,3 +166,19 @@ async fn links_and_attributes_need_support_from_all_masters() {
     assert!(matches!(refusal(link(&client, "b").await), Refusal::GroupRefused { .. }));
     assert!(matches!(refusal(send(&client, request(&client, "a", &set("1"))).await), Refusal::GroupRefused { .. }));
 }
+
+#[tokio::test(start_paused = true)]
+async fn recoding_by_an_older_client_must_have_every_chunk() {
+    let client = KeyClient::new(DAY).await;
+    let precondition = Precondition::Blob(checked(client.put("a").await.unwrap()).blob).to_wire();
+    let commit = async |recodes| {
+        let mut request = client.written("a").await.unwrap();
+        let chunk = request.sealed.as_mut().unwrap().chunks.last_mut().unwrap();
+        chunk.node.clear();
+        chunk.incarnation.clear();
+        let request = wire::CommitBlobRequest { recodes, precondition: precondition.clone(), ..request };
+        client.world.leader.blobs.commit(request).await
+    };
+    assert!(matches!(refusal(commit(true).await), Refusal::TooFewNodes { .. }));
+    commit(false).await.unwrap();
+}
