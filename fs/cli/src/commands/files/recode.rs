@@ -1,3 +1,5 @@
+use std::time::Duration;
+
 use cairn_client::{Client, ClientError, Recoded};
 use cairn_codec::Layout;
 use cairn_master::plan::ChunkCounts;
@@ -8,6 +10,7 @@ use cairn_report::{ExitStatus, Failure, KeyLoop, plural, size, stops_uploads};
 use clap::Args;
 use futures_util::stream;
 use serde::Serialize;
+use tokio::time::{Instant, sleep};
 
 use super::du::total_usage;
 use crate::connection::CopyArguments;
@@ -19,8 +22,11 @@ const LIST_PAGE_SIZE: u32 = 1000;
 const CONCURRENT_FILES: usize = 8;
 /// Maximum number of times that a file is copied, if writers keep changing it.
 const ATTEMPTS_PER_FILE: usize = 3;
-/// Maximum number of listings of the exposed files. A rename can hide a file from one listing.
-const EXPOSED_PASSES: usize = 3;
+/// Maximum number of listings of the exposed data, of which the last must be empty. A rename can hide a file from one.
+const EXPOSED_PASSES: usize = 4;
+/// Time for which open writes in an exposed layout may end by themselves, as those that clients open in advance do.
+const OPEN_WRITES_TIMEOUT: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Arguments of `cairn recode`.
 #[derive(Debug, Args)]
@@ -67,6 +73,24 @@ struct RecodeReport {
     skipped_versions: u64,
     failed_versions: u64,
     locked_versions: u64,
+    /// The work that remains although no file has failed, with the next step.
+    unfinished: Option<String>,
+}
+
+/// The reason why the former versions cannot be listed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Omission {
+    OlderRelease,
+    NoAdministrator,
+}
+
+impl Omission {
+    fn message(self) -> &'static str {
+        match self {
+            Self::OlderRelease => "former versions keep their layout; upgrade the masters and nodes to recode them",
+            Self::NoAdministrator => "former versions keep their layout; an administrator can recode them",
+        }
+    }
 }
 
 impl RecodeArguments {
@@ -92,16 +116,83 @@ impl RecodeArguments {
         self.copying.clone().cluster().with_client("recode", async |client| self.recode_all(client).await).await
     }
 
-    /// Recodes the files, continuing after a failure of one. The last failure determines the exit code.
+    /// Recodes the data, continuing after a failure of one file. The last failure determines the exit code, which is
+    /// that of `NotReady` if other work remains.
     async fn recode_all(&self, client: &Client) -> Result<ExitStatus, Failure> {
         let (layout, total_bytes) = self.prepare(client).await?;
-        let progress = Progress::new("recode", total_bytes);
         let concurrent_files = if self.copying.is_limited() { 1 } else { CONCURRENT_FILES };
         let mut key_loop = KeyLoop::new(&ConsoleReporter, "recode", concurrent_files).also_stopping_at(|error| {
             stops_uploads(error) || (matches!(error, ClientError::Refused { .. }) && !is_locked(error))
         });
-        let (mut report, mut after) = (RecodeReport::default(), None);
-        let (mut passes, mut handled_before) = (1, 0);
+        let (mut report, mut omission) = (RecodeReport::default(), None);
+        for pass in 1..=EXPOSED_PASSES {
+            let listed_before = report.listed();
+            Box::pin(self.recode_current(client, layout, total_bytes, &mut key_loop, &mut report)).await?;
+            omission = Box::pin(self.recode_former(client, layout, &mut key_loop, &mut report)).await?;
+            if !self.exposed || report.listed() == listed_before || key_loop.failed_keys() > 0 {
+                break;
+            }
+            if pass == EXPOSED_PASSES {
+                let why = "exposed files keep changing; stop their writers, and run the command again";
+                report.unfinished = Some(why.to_owned());
+            }
+        }
+        if !self.exposed && report.listed() == 0 {
+            return Err(ClientError::KeyNotFound { key: self.pattern().to_owned() }.into());
+        }
+        if report.unfinished.is_none() && (self.exposed || omission.is_some()) {
+            let deadline = Instant::now() + OPEN_WRITES_TIMEOUT;
+            loop {
+                let status = client.status_for(wire::StatusScope::Health).await?;
+                report.unfinished = self.remaining_work(&status, omission);
+                if report.unfinished.is_none() || status.degraded_writes == 0 || Instant::now() >= deadline {
+                    break;
+                }
+                sleep(POLL_INTERVAL).await;
+            }
+        }
+        if let Some(omission) = omission.filter(|_| report.unfinished.is_none() || key_loop.failed_keys() > 0) {
+            console::warning(omission.message());
+        }
+        console::print_result(self.json, &report, || report.text(layout))?;
+        match report.unfinished {
+            Some(why) if key_loop.failed_keys() == 0 => Err(Failure::new(ExitStatus::NotReady, why)),
+            _ => Ok(key_loop.status()),
+        }
+    }
+
+    /// Returns the work that no listing has shown, with the next step.
+    fn remaining_work(&self, status: &wire::GetStatusResponse, omission: Option<Omission>) -> Option<String> {
+        let former = if self.exposed {
+            // The status does not count by key, so only the listings can show what a narrower pattern leaves.
+            status.tolerance.as_ref().filter(|_| self.pattern() == "*").map_or(0, |found| found.exposed_versions)
+        } else if omission == Some(Omission::OlderRelease) {
+            status.history.map_or(0, |history| history.versions)
+                + status.versioning.as_ref().map_or(0, |versioning| versioning.noncurrent_versions)
+        } else {
+            0
+        };
+        if let Some(omission) = omission.filter(|_| former > 0) {
+            return Some(omission.message().to_owned());
+        }
+        // While all nodes work, only its layout keeps an open file degraded.
+        let is_whole = status.nodes.iter().all(|node| node.state() == wire::NodeState::Active);
+        (self.exposed && self.pattern() == "*" && is_whole && status.degraded_writes > 0).then(|| {
+            let files = plural(status.degraded_writes, "open file");
+            format!("cannot recode {files}; close them (see cairn client list), and run the command again")
+        })
+    }
+
+    /// Recodes the files that the keys have now.
+    async fn recode_current(
+        &self,
+        client: &Client,
+        layout: Layout,
+        total_bytes: Option<u64>,
+        key_loop: &mut KeyLoop<'_>,
+        report: &mut RecodeReport,
+    ) -> Result<(), Failure> {
+        let (progress, mut after) = (Progress::new("recode", total_bytes), None);
         loop {
             let page = if self.exposed {
                 client.list_exposed(self.pattern(), after.as_ref(), LIST_PAGE_SIZE).await?.into()
@@ -114,45 +205,29 @@ impl RecodeArguments {
             key_loop.run(stream::iter(page.keys), recode, |_, (outcome, bytes)| report.count(outcome, bytes)).await?;
             report.failed_files = key_loop.failed_keys();
             after = page.continue_after;
-            if after.is_some() {
-                continue;
+            if after.is_none() {
+                return Ok(());
             }
-            let handled = report.recoded_files + report.vanished_files;
-            if !self.exposed || handled == handled_before || report.failed_files > 0 {
-                break;
-            }
-            if passes == EXPOSED_PASSES {
-                console::warning("exposed files keep changing; stop their writers, and run the command again");
-                break;
-            }
-            (passes, handled_before) = (passes + 1, handled);
         }
-        drop(progress);
-        Box::pin(self.recode_former(client, layout, &mut key_loop, &mut report)).await?;
-        let versions = report.recoded_versions + report.skipped_versions + report.failed_versions;
-        let files = report.recoded_files + report.skipped_files + report.vanished_files + report.failed_files;
-        if !self.exposed && files + versions == 0 {
-            return Err(ClientError::KeyNotFound { key: self.pattern().to_owned() }.into());
-        }
-        console::print_result(self.json, &report, || report.text(layout)).map(|_| key_loop.status())
     }
 
     /// Recodes the contents that no key has now. They come last, because a file may be overwritten meanwhile.
+    /// Returns the reason if they cannot be listed.
     async fn recode_former(
         &self,
         client: &Client,
         layout: Layout,
         key_loop: &mut KeyLoop<'_>,
         report: &mut RecodeReport,
-    ) -> Result<(), Failure> {
+    ) -> Result<Option<Omission>, Failure> {
         let (pattern, only_exposed) = (self.pattern().to_owned(), self.exposed);
         let mut request = wire::ListFormerBlobsRequest { pattern, only_exposed, ..Default::default() };
         let progress = Progress::new("recode versions", None);
-        let next_step = loop {
+        loop {
             let page = match client.list_former_blobs(request.clone()).await {
                 Ok(Some(page)) => page,
-                Ok(None) => break "upgrade the masters and nodes to recode them",
-                Err(ClientError::AccessDenied { .. }) => break "an administrator can recode them",
+                Ok(None) => return Ok(Some(Omission::OlderRelease)),
+                Err(ClientError::AccessDenied { .. }) => return Ok(Some(Omission::NoAdministrator)),
                 Err(error) => return Err(error.into()),
             };
             let blobs = page.blobs.into_iter().map(|blob| (format!("{} (former version)", blob.key), blob));
@@ -164,12 +239,10 @@ impl RecodeArguments {
                 .await?;
             report.failed_versions = key_loop.failed_keys() - report.failed_files;
             if page.continue_after.is_empty() {
-                return Ok(());
+                return Ok(None);
             }
             request.start_after = page.continue_after;
-        };
-        console::warning(format_args!("former versions keep their layout; {next_step}"));
-        Ok(())
+        }
     }
 }
 
@@ -235,6 +308,12 @@ async fn recode_version(
 }
 
 impl RecodeReport {
+    /// Returns the number of files and versions that the listings have returned.
+    fn listed(&self) -> u64 {
+        let versions = self.recoded_versions + self.skipped_versions + self.failed_versions;
+        versions + self.recoded_files + self.skipped_files + self.vanished_files + self.failed_files
+    }
+
     fn count_version(&mut self, outcome: Result<Recoded, Failure>, size_bytes: u64) -> Result<(), Failure> {
         self.locked_versions += u64::from(matches!(&outcome, Err(Failure::Client(error)) if is_locked(error)));
         if outcome? == Recoded::Rewritten {
