@@ -21,4 +21,6 @@ pub use status::public::PublicAccess;
 pub use status::sections::{BackupLine, Event, HistoryLine, LostWritesLine, NodeSummary, SpaceLine, file_backup_text};
 pub use status::versioning::{VersionCounts, VersioningLine};
 pub use status::{ClusterStatus, MasterLine, NodeLine, older_state_text};
-pub use verdict::{Health, Level, MayFail, ProblemKind, Requirement, UnknownFactLine, lacks_space_for_history};
+pub use verdict::{
+    Health, Level, MayFail, OperatorStep, ProblemKind, Requirement, UnknownFactLine, lacks_space_for_history,
+};

@@ -6,6 +6,7 @@ mod hosts;
 mod lag;
 mod links;
 mod may_fail;
+mod operator_step;
 mod problem;
 #[cfg(test)]
 mod tests;
@@ -19,6 +20,7 @@ use serde::Serialize;
 pub use checks::lacks_space_for_history;
 pub(crate) use checks::space_limit;
 pub use may_fail::MayFail;
+pub use operator_step::OperatorStep;
 use problem::Problem;
 pub use problem::{Level, ProblemKind, Requirement};
 pub use unknown_facts::UnknownFactLine;

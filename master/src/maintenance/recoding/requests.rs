@@ -46,6 +46,11 @@ impl RecodeRequests {
         Self { recoder, runs: Mutex::default() }
     }
 
+    /// Returns whether a client is waiting for a recoding.
+    pub(crate) fn are_running(&self) -> bool {
+        self.runs.lock().values().any(|(polled, _)| polled.elapsed() < POLL_TIMEOUT)
+    }
+
     /// Starts the recoding unless it runs, and waits briefly for its outcome. `rights` are the sender's.
     pub(crate) async fn poll(
         &self,

@@ -191,6 +191,9 @@ impl Metadata for LeaderService {
         let status = |leader: Arc<LeaderState>| async move {
             let mut status = leader.status_for(scope, masters).await?;
             status.expected_masters = self.gate.leadership().expected_masters.load(Ordering::Relaxed);
+            if let Some(tolerance) = &mut status.tolerance {
+                tolerance.is_recoding = leader.recode_requests.are_running();
+            }
             if scope != wire::StatusScope::Capacity {
                 leader.planner.add_to(&mut status);
             }

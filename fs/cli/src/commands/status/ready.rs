@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use cairn_health::{Health, Level, Requirement, confirmed_health, settled_status};
+use cairn_health::{Health, Level, OperatorStep, Requirement, confirmed_health, settled_status};
 use cairn_proto::wire::StatusScope;
 use cairn_report::{ExitStatus, Failure, exact_duration};
 use clap::Args;
@@ -14,6 +14,9 @@ use crate::output::console;
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Poll interval for `--wait`. The masters send no notification when the cluster becomes ready.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Time before the first message about what `--wait --redundant` waits for, and the minimum time between two.
+const FIRST_MESSAGE_DELAY: Duration = Duration::from_secs(1);
+const MESSAGE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Arguments of `cairn ready`.
 #[derive(Debug, Args)]
@@ -24,7 +27,8 @@ pub(crate) struct ReadyArguments {
     wait: bool,
 
     /// Also require full redundancy: every master and node responds, no chunk is missing or poorly spread, and no
-    /// file needs `cairn recode --exposed`. Use this between the steps of a rolling restart
+    /// file needs `cairn recode --exposed`. Use this between the steps of a rolling restart. With --wait, it prints
+    /// what it waits for, and stops early if only an operator can help
     #[arg(long)]
     redundant: bool,
 
@@ -48,11 +52,47 @@ struct Readiness {
     health: Option<Health>,
 }
 
+/// The result of one request for the health.
+struct Check {
+    health: Health,
+    operator_step: Option<OperatorStep>,
+}
+
+/// What `--wait --redundant` has seen and printed.
+struct Wait {
+    printed: String,
+    next_message: Instant,
+    /// The problem that only an operator can end, and the time since which every check has found it.
+    stuck: Option<(String, Instant)>,
+}
+
+impl Wait {
+    fn new(now: Instant) -> Self {
+        Self { printed: String::new(), next_message: now + FIRST_MESSAGE_DELAY, stuck: None }
+    }
+
+    /// Returns whether a message with `reason` is due.
+    fn must_print(&mut self, reason: &str, now: Instant) -> bool {
+        let is_due = reason != self.printed && now >= self.next_message;
+        if is_due {
+            (self.printed, self.next_message) = (reason.to_owned(), now + MESSAGE_INTERVAL);
+        }
+        is_due
+    }
+
+    /// Records the `step` of a check, and returns whether it has lasted for its delay.
+    fn is_futile(&mut self, step: Option<&OperatorStep>, now: Instant) -> bool {
+        self.stuck.take_if(|(message, _)| step.is_none_or(|step| step.message != *message));
+        step.is_some_and(|step| now - self.stuck.get_or_insert_with(|| (step.message.clone(), now)).1 >= step.delay)
+    }
+}
+
 impl ReadyArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        let (health, failure) = match if self.wait { self.wait_ready().await } else { self.health().await } {
-            Ok(health) => {
-                let blocker = health.blocker(self.requirement());
+        let (health, failure) = match if self.wait { self.wait_ready().await } else { self.check().await } {
+            Ok(Check { health, operator_step }) => {
+                let step = operator_step.filter(|_| self.wait && self.redundant).map(|step| step.message);
+                let blocker = step.or_else(|| health.blocker(self.requirement()));
                 (Some(health), blocker.map(Failure::NotReady))
             }
             Err(failure) => (None, Some(failure)),
@@ -85,9 +125,9 @@ impl ReadyArguments {
         }
     }
 
-    /// Polls until the requirement is met. Returns the last result at the timeout.
-    async fn wait_ready(&self) -> Result<Health, Failure> {
-        let deadline = Instant::now() + self.timeout;
+    /// Polls until the requirement is met, or only an operator can meet it. Returns the last result at the timeout.
+    async fn wait_ready(&self) -> Result<Check, Failure> {
+        let (deadline, mut wait) = (Instant::now() + self.timeout, Wait::new(Instant::now()));
         let mut ticks = interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut last =
@@ -95,27 +135,34 @@ impl ReadyArguments {
         loop {
             let poll = async {
                 ticks.tick().await;
-                self.health().await
+                self.check().await
             };
             let Ok(result) = timeout_at(deadline, poll).await else { return last };
-            let is_final = match &result {
-                Ok(health) => health.blocker(self.requirement()).is_none(),
-                Err(failure) => !is_transient(failure),
+            let (reason, step) = match &result {
+                Ok(check) => (check.health.blocker(self.requirement()), check.operator_step.as_ref()),
+                Err(failure) => (is_transient(failure).then(|| failure.to_string()), None),
             };
-            if is_final || Instant::now() >= deadline {
+            let now = Instant::now();
+            let Some(reason) = reason.filter(|_| now < deadline) else { return result };
+            if self.redundant && wait.is_futile(step, now) {
+                console::message(format_args!("cairn: ready: stopped waiting, because only an operator can help"));
                 return result;
+            }
+            if self.redundant && wait.must_print(&reason, now) {
+                console::message(format_args!("cairn: ready: waiting: {reason}"));
             }
             last = result;
         }
     }
 
-    async fn health(&self) -> Result<Health, Failure> {
+    async fn check(&self) -> Result<Check, Failure> {
         let client = self.query.cluster.connect_within("ready", CHECK_TIMEOUT).await?;
         let scope = StatusScope::Health;
         let status = if self.wait { client.status_for(scope).await } else { settled_status(&client, scope).await };
+        let operator_step = status.as_ref().ok().and_then(OperatorStep::of);
         let health = confirmed_health(&client, status, self.requirement()).await;
         client.close().await;
-        Ok(health?)
+        Ok(Check { health: health?, operator_step })
     }
 }
 
@@ -126,7 +173,24 @@ fn is_transient(failure: &Failure) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::Readiness;
+    use super::{Duration, Instant, OperatorStep, Readiness, Wait};
+
+    #[test]
+    fn wait_is_futile_only_after_the_same_step_has_lasted_for_its_delay() {
+        let (start, delay) = (Instant::now(), Duration::from_secs(10));
+        let mut wait = Wait::new(start);
+        for (second, message, expected) in [
+            (0, Some("2 files"), false),
+            (9, Some("1 file"), false),
+            (18, Some("1 file"), false),
+            (19, None, false),
+            (20, Some("1 file"), false),
+            (30, Some("1 file"), true),
+        ] {
+            let step = message.map(|message| OperatorStep { message: message.to_owned(), delay });
+            assert_eq!(wait.is_futile(step.as_ref(), start + Duration::from_secs(second)), expected, "{second}");
+        }
+    }
 
     #[test]
     fn json_fields_are_stable() {
