@@ -12,7 +12,7 @@ mod transfer;
 pub(crate) use candidate::Candidate;
 pub use candidate::Score;
 pub(crate) use capacity::{DomainLimit, domain_limit, placeable_bytes};
-pub(crate) use domains::{first_level_at_risk, preserves_spread};
+pub(crate) use domains::{first_level_at_risk, is_less_tolerant, preserves_spread};
 pub(crate) use placement::{
     Placement, PlacementError, check_nodes, is_late, place, place_additional_chunk, spread_stored_chunks,
 };

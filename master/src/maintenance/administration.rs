@@ -1,10 +1,12 @@
-//! Node administration: listing nodes, planning drains and removals, and changing a node's intended state.
+//! Node administration: listing nodes, planning drains, retirements and removals, and changing a node's intended state.
 
 mod background;
 mod drain_plan;
+mod locked_data;
 mod manager;
 mod node_walk;
 mod removal;
+mod retirement;
 #[cfg(test)]
 mod tests;
 

@@ -61,6 +61,8 @@ pub const NODE_EVENTS: &[u8] = b"node-events/";
 const NODE_DISKS: &[u8] = b"node-disk/";
 /// `host-faults`: the faults that the servers have last reported.
 pub(crate) const HOST_FAULTS: &[u8] = b"host-faults";
+/// `accepted-drains`: the drains that may lower the tolerance of unlocked data.
+pub(crate) const ACCEPTED_DRAINS: &[u8] = b"accepted-drains";
 /// `deleted/<index>`: the blobs that the command at this index marked deleted, in order of deletion.
 pub const DELETED: &[u8] = b"deleted/";
 /// `garbage/<segment>`: the locations from which the segment's chunks must still be deleted.

@@ -1,9 +1,11 @@
-//! The records of recodings. Older masters ignore both kinds: they delete the staged chunks as orphans, and no commit
-//! of an earlier election applies.
+//! The records of recodings. Older masters ignore them: they delete the staged chunks as orphans, no commit of an
+//! earlier election applies, and their drains lower no tolerance by a recoding.
 
 use bytes::Bytes;
-use cairn_proto::ids::{BlobId, PageId, SegmentId};
+use cairn_codec::Layout;
+use cairn_proto::ids::{BlobId, NodeId, PageId, SegmentId};
 use cairn_proto::records::{ChunkPlace, Extent, ExtentPage};
+use cairn_proto::wire::NodeState;
 
 use crate::state::failure::StateError;
 use crate::state::garbage::{add_garbage, garbage_places, garbage_record};
@@ -25,6 +27,57 @@ pub(crate) fn abandon_segment(session: &mut StoreSession, id: SegmentId) -> Resu
     }
     session.delete(at);
     Ok(())
+}
+
+/// The drains for which an administrator has accepted a lower tolerance.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct AcceptedDrains {
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    nodes: Vec<Bytes>,
+    /// The number of code chunks that was accepted.
+    #[prost(uint64, tag = "2")]
+    code: u64,
+}
+
+impl AcceptedDrains {
+    /// Reads the record, without the nodes whose drains have ended.
+    pub(crate) fn read(state: State<'_>) -> Result<Self, StateError> {
+        let mut accepted = state.message::<Self>(keys::ACCEPTED_DRAINS)?.map(|found| found.record).unwrap_or_default();
+        for node in std::mem::take(&mut accepted.nodes) {
+            let id = NodeId::from_wire(&node).map_err(|error| damaged(keys::ACCEPTED_DRAINS, &error))?;
+            if state.node(id)?.is_some_and(|found| found.record.intended_state == NodeState::Draining) {
+                accepted.nodes.push(node);
+            }
+        }
+        Ok(accepted)
+    }
+
+    /// Returns whether drains may recode unlocked data to `layout` although it then survives fewer failures.
+    pub(crate) fn allow(&self, layout: &Layout) -> bool {
+        !self.nodes.is_empty() && layout.code() as u64 >= self.code
+    }
+
+    pub(crate) fn includes(&self, node: NodeId) -> bool {
+        self.nodes.contains(&node.to_wire())
+    }
+
+    /// Adds the drains of `nodes` to the default `layout`, and drops those that have ended. It must precede the start
+    /// of every drain, which would otherwise inherit the acceptance of a cancelled one.
+    pub(crate) fn plan_update(session: &mut StoreSession, nodes: &[NodeId], layout: &Layout) -> Result<(), StateError> {
+        let mut accepted = Self::read(State(session))?;
+        for node in nodes {
+            if !accepted.includes(*node) {
+                accepted.nodes.push(node.to_wire());
+            }
+            accepted.code = layout.code() as u64;
+        }
+        if !accepted.nodes.is_empty() {
+            session.put(keys::ACCEPTED_DRAINS, encode(&accepted));
+        } else if State(session).exists(keys::ACCEPTED_DRAINS)? {
+            session.delete(keys::ACCEPTED_DRAINS);
+        }
+        Ok(())
+    }
 }
 
 /// A recoded blob that has bytes of an old segment. Other users of that segment can share its rows.

@@ -13,9 +13,10 @@ use crate::wire::{
     ListNodesRequest, ListOrphansRequest, ListRequest, ListValuesRequest, LocateRequest, LookUpRequest, NameChange,
     OpenSessionRequest, OpenTransactionRequest, PlanDrainRequest, PlanRemovalRequest, ProposeRequest,
     PutAccessKeyRequest, PutChunkRequest, PutValueRequest, RebuildChunkRequest, RemoveMasterRequest, RemoveNodeRequest,
-    RenameRequest, ReplaceTargetRequest, RequestId, RevokeSessionRequest, SealBlobRequest, SetAttributesRequest,
-    SetNodeIntentRequest, SetRebalanceRequest, SnapshotPiece, StartHealingRequest, StartScrubRequest,
-    StartScrubsRequest, TransactionId, TransferElectedRequest, TransferLeaderRequest, VoteRequest, WatchRequest,
+    RenameRequest, ReplaceTargetRequest, RequestId, RetireRequest, RevokeSessionRequest, SealBlobRequest,
+    SetAttributesRequest, SetNodeIntentRequest, SetRebalanceRequest, SnapshotPiece, StartHealingRequest,
+    StartScrubRequest, StartScrubsRequest, TransactionId, TransferElectedRequest, TransferLeaderRequest, VoteRequest,
+    WatchRequest,
 };
 use crate::wire::{
     AcquireLockRequest, ChangeWideLockRequest, ListLocksRequest, LockTarget, RangeLock, ReleaseLocksRequest,
@@ -163,8 +164,8 @@ require_role!(Administrator:
     ImportS3KeyRequest, GetKeyAgesRequest, ListLifecyclePassesRequest, ListClientsRequest, EvictClientRequest,
     ListSnapshotSchedulesRequest,
 );
-require_role!(Administrator: ListFormerBlobsRequest);
 require_role!(Master: RecodePartRequest, ProbeLinksRequest);
+require_role!(Administrator: ListFormerBlobsRequest, RetireRequest);
 require_role!(Node: JoinRequest, LeaveRequest, LocateRequest);
 require_role!(Master:
     AppendEntriesRequest, VoteRequest, SnapshotPiece, TransferLeaderRequest, ProposeRequest, IntroduceRequest,

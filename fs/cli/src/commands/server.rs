@@ -52,7 +52,8 @@ enum ServerCommand {
     /// Move all data and masters off hosts or disks, and permanently remove them from the cluster
     ///
     /// Runs on any client, and returns once the hardware can be switched off. It also retires failed hardware, and
-    /// refuses if data would be lost. Run it again to resume, or cancel it with `cairn node undrain`.
+    /// refuses if data would be lost or survive fewer failures. Run it again to resume, or cancel it with
+    /// `cairn node undrain`.
     #[command(after_help = "Examples:\n  cairn server retire a --yes\n  cairn server retire b-disk1 --yes")]
     Retire(retirement::RetireArguments),
     /// Recover the metadata after most or all masters are lost

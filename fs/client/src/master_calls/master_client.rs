@@ -164,7 +164,18 @@ impl MasterClient {
         method: Method<Q, A>,
         request: Q,
     ) -> Result<Option<A>, ClientError> {
-        self.send_if_implemented(call, method.path(), Arc::new(request)).await?.map(decode).transpose()
+        self.try_if_implemented(call, method, request).await.map_err(|error| error.into_client_error(call.what))
+    }
+
+    /// Like [`Self::call_if_implemented`], and returns a refusal as it is.
+    pub(crate) async fn try_if_implemented<Q: WireMessage, A: WireMessage>(
+        &self,
+        call: Call,
+        method: Method<Q, A>,
+        request: Q,
+    ) -> Result<Option<A>, CallError> {
+        let response = self.send_if_implemented(call, method.path(), Arc::new(request)).await?;
+        response.map(decode).transpose().map_err(CallError::GaveUp)
     }
 
     fn send_if_implemented(
@@ -172,7 +183,7 @@ impl MasterClient {
         call: Call,
         path: &'static str,
         request: AnyMessage,
-    ) -> BoxFuture<'_, Result<Option<Bytes>, ClientError>> {
+    ) -> BoxFuture<'_, Result<Option<Bytes>, CallError>> {
         Box::pin(async move {
             let request = &request;
             let response = self.call_by(call, |channel| async move {
@@ -181,7 +192,7 @@ impl MasterClient {
                     response => response.map(|response| response.map(Some)),
                 }
             });
-            response.await.map_err(|error| error.into_client_error(call.what))
+            response.await
         })
     }
 

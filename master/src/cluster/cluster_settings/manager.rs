@@ -89,7 +89,8 @@ impl SettingsManager {
         self.context.ledger.transact(|session| self.plan_change(session, change, false)).await.map(drop)
     }
 
-    fn plan_change(
+    /// Adds a change of the settings to a command.
+    pub(crate) fn plan_change(
         &self,
         session: &mut StoreSession,
         change: &wire::ClusterSettings,

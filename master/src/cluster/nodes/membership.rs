@@ -145,6 +145,34 @@ impl Nodes {
         self.apply_intent(id, intent).await
     }
 
+    /// Starts the drains of nodes, given with the sizes of their chunks, in the command that `also` has begun.
+    pub(crate) async fn start_drains(
+        &self,
+        drains: &[(NodeId, u64)],
+        also: impl Fn(&mut StoreSession) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let _guard = self.record_lock.lock().await;
+        let plan = |session: &mut StoreSession| {
+            also(session)?;
+            let mut nodes = Vec::new();
+            for &(id, bytes) in drains {
+                let unknown = || Refusal::invalid(format!("unknown node {id}"));
+                let recorded = State(session).node(id)?.ok_or_else(unknown)?.record;
+                let node = decide_intent(&recorded, Intent::Draining { bytes }, self.clock.unix_ms())?;
+                if node != recorded {
+                    self.plan_record(session, &node, Some(&recorded))?;
+                }
+                nodes.push(node);
+            }
+            Ok(nodes)
+        };
+        for node in self.ledger.transact(plan).await?.result {
+            tracing::info!(node = %node.name, id = %node.id, "draining a node for its retirement");
+            self.table.apply_intent(node, self.clock.now(), self.clock.unix_ms());
+        }
+        Ok(())
+    }
+
     /// Returns a node to service if its maintenance has expired and was not renewed in the meantime.
     async fn end_maintenance(&self, id: NodeId) -> Result<(), Failure> {
         let _guard = self.record_lock.lock().await;
@@ -326,21 +354,26 @@ impl Nodes {
     /// Writes a node's record and the resulting events if the stored record still equals `read`. Returns false
     /// otherwise, in which case a new view shows the current record.
     async fn write_record(&self, node: &Node, read: Option<&Stored<Node>>) -> Result<bool, Failure> {
-        let context = |member: &Member| EventContext {
-            stopping: member.health.is_stopping(),
-            joins_soon: member.boot() != node.boot,
-        };
-        let context = self.table.look(node.id, context).unwrap_or_default();
-        let events = events_for_change(read.map(|read| &read.record), node, context);
         let plan = |session: &mut StoreSession| {
             let unchanged = State(session).node(node.id)?.as_ref() == read;
             if unchanged {
-                session.put(keys::node(node.id), encode(&wire::NodeInfo::from(node)));
-                EventLog::append(session, node.id, &events, self.clock.unix_ms())?;
+                self.plan_record(session, node, read.map(|read| &read.record))?;
             }
             Ok(unchanged)
         };
         Ok(self.ledger.transact(plan).await?.result)
+    }
+
+    /// Adds a node's record to a command, with the events that follow from its change since `before`.
+    fn plan_record(&self, session: &mut StoreSession, node: &Node, before: Option<&Node>) -> Result<(), Failure> {
+        let context = |member: &Member| EventContext {
+            stopping: member.health.is_stopping(),
+            joins_soon: member.boot() != node.boot,
+        };
+        let events = events_for_change(before, node, self.table.look(node.id, context).unwrap_or_default());
+        session.put(keys::node(node.id), encode(&wire::NodeInfo::from(node)));
+        EventLog::append(session, node.id, &events, self.clock.unix_ms())?;
+        Ok(())
     }
 
     /// Logs a refused join request that used the id of a registered node. Repeated identical refusals are logged once.

@@ -11,6 +11,7 @@ use crate::cluster::scheduler::{Candidate, Remaining};
 use crate::state::State;
 use crate::state::failure::StateError;
 use crate::state::format::Format;
+use crate::state::recoding::AcceptedDrains;
 
 /// The major and minor version of the first release whose nodes recode.
 const FIRST_RELEASE: (u32, u32) = (0, 6);
@@ -28,22 +29,22 @@ impl Nodes {
         Ok(Format::BatchedRenames.is_allowed(&state)? && self.support_recoding())
     }
 
-    /// Returns the nodes that remain after the drains, including that of `leaving`, or `None` if the cluster cannot
-    /// recode.
-    pub(crate) fn remaining(&self, state: State<'_>, leaving: Option<NodeId>) -> Result<Option<Remaining>, StateError> {
+    /// Returns the nodes that remain after the drains in progress, or `None` if the cluster cannot recode.
+    pub(crate) fn remaining(&self, state: State<'_>) -> Result<Option<Remaining>, StateError> {
         if !self.can_recode(state)? {
             return Ok(None);
         }
-        Ok(Some(Remaining::new(self.staying(leaving), state.cluster_settings()?.layout)))
+        let layout = state.cluster_settings()?.layout;
+        Ok(Some(Remaining::new(self.staying(&[]), layout).lowering(AcceptedDrains::read(state)?.allow(&layout))))
     }
 
     /// Returns the nodes that are meant to stay. A dead one counts until it is replaced, drained or removed, because a
     /// recoding is not undone when the node returns.
-    pub(crate) fn staying(&self, leaving: Option<NodeId>) -> Vec<Candidate> {
+    pub(crate) fn staying(&self, leaving: &[NodeId]) -> Vec<Candidate> {
         let stays = |member: &Member| {
             matches!(member.node.intended_state, NodeState::Active | NodeState::Maintenance)
                 && self.place_state(member.place(), ENDLESS_GRACE) != PlaceState::Gone
-                && Some(member.node.id) != leaving
+                && !leaving.contains(&member.node.id)
         };
         let members = self.members_with_state().into_iter().map(|(member, _)| member);
         members.filter(stays).map(|member| member.existing_holder()).collect()

@@ -76,6 +76,13 @@ pub(crate) fn first_level_at_risk(before: &[&Candidate], after: &[&Candidate], s
     before.iter().zip(&after).position(|(before, after)| *before <= spare && *after > spare)
 }
 
+/// Returns whether a segment on the nodes `before` survives the loss of a domain that its recoding on `after` does not.
+pub(crate) fn is_less_tolerant(before: &[&Candidate], old_code: usize, after: &[&Candidate], new_code: usize) -> bool {
+    let depth = depth(before).min(depth(after));
+    let (old, new) = (Tolerance::of(before, depth, old_code), Tolerance::of(after, depth, new_code));
+    old.0.iter().zip(&new.0).any(|(old, new)| *old > 0 && *new == 0)
+}
+
 /// Returns true if the nodes `after` are spread at least as evenly as the nodes `before` at every failure domain level.
 pub(crate) fn preserves_spread(before: &[&Candidate], after: &[&Candidate]) -> bool {
     let depth = depth(before).max(depth(after));

@@ -14,13 +14,32 @@ use crate::state::totals::Spread;
 pub(crate) struct Remaining {
     nodes: Vec<Candidate>,
     layout: Layout,
+    /// Whether a segment with too many chunks is recoded even if it then survives fewer failures.
+    may_lower: bool,
     /// By the numbers of chunks and code chunks, the levels at which the best placement survives the loss of a domain.
     tolerant_levels: Mutex<HashMap<(usize, usize), Vec<usize>>>,
 }
 
 impl Remaining {
     pub(crate) fn new(nodes: Vec<Candidate>, layout: Layout) -> Self {
-        Self { nodes, layout, tolerant_levels: Mutex::default() }
+        Self { nodes, layout, may_lower: false, tolerant_levels: Mutex::default() }
+    }
+
+    /// Sets whether recodings may lower the tolerance of segments that have too many chunks.
+    pub(crate) fn lowering(self, may_lower: bool) -> Self {
+        Self { may_lower, ..self }
+    }
+
+    /// Returns whether the layout can survive the loss of a domain at `level`.
+    pub(crate) fn layout_survives(&self, level: usize) -> bool {
+        self.is_tolerant(self.layout.chunks(), self.layout.code(), level)
+    }
+
+    /// Returns the label of the widest level at which the layout of `before` survives the loss of a domain, and this
+    /// one does not.
+    pub(crate) fn level_lost_since(&self, before: &Self) -> Option<&str> {
+        let level = (0..self.depth()).find(|level| before.layout_survives(*level) && !self.layout_survives(*level))?;
+        self.nodes.iter().find_map(|node| node.locality.get(level)).map(|(label, _)| label.as_str())
     }
 
     /// Returns the layout that recoded segments get.
@@ -30,11 +49,17 @@ impl Remaining {
 
     /// Returns whether the segments with `spread` must be recoded.
     pub(crate) fn must_recode_spread(&self, spread: &Spread) -> bool {
-        self.decide(spread.chunks.into(), spread.code.into(), |level| spread.tolerance(level) > 0)
+        self.must_lower(spread.chunks.into())
+            || self.decide(spread.chunks.into(), spread.code.into(), |level| spread.tolerance(level) > 0)
     }
 
     /// Returns whether a segment must be recoded whose chunks with cells are on `holders`.
     pub(crate) fn must_recode(&self, chunks: usize, code: usize, holders: &[&Candidate]) -> bool {
+        self.must_lower(chunks) || self.must_recode_safely(chunks, code, holders)
+    }
+
+    /// Like [`Self::must_recode`], but only if the recoding keeps the segment's tolerance.
+    pub(crate) fn must_recode_safely(&self, chunks: usize, code: usize, holders: &[&Candidate]) -> bool {
         self.decide(chunks, code, |level| {
             shares(holders, level + 1).pop().is_some_and(|shares| Spread::tolerated_domains(shares, code) > 0)
         })
@@ -52,6 +77,10 @@ impl Remaining {
             chunks <= self.nodes.len() && levels.iter().all(|level| self.is_tolerant(chunks, code, *level))
         };
         !fits((chunks, code)) && fits(default)
+    }
+
+    fn must_lower(&self, chunks: usize) -> bool {
+        self.may_lower && chunks > self.nodes.len() && self.layout.chunks() <= self.nodes.len()
     }
 
     fn depth(&self) -> usize {

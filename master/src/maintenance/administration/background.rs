@@ -64,6 +64,18 @@ impl<I: Clone + PartialEq, T: Clone + Send + Sync + 'static> Plans<I, T> {
         inputs: I,
         compute: impl FnOnce(&State<'_>, &NodeWalk) -> Result<T, StateError> + Send + 'static,
     ) -> Result<T, Failure> {
+        self.get_with_walk(place, NodeWalk::new(place), purpose, inputs, compute).await
+    }
+
+    /// Like [`Self::get`], for a plan whose `walk` covers further places. `inputs` must then name them.
+    pub(super) async fn get_with_walk(
+        &self,
+        place: ChunkPlace,
+        walk: NodeWalk,
+        purpose: Purpose,
+        inputs: I,
+        compute: impl FnOnce(&State<'_>, &NodeWalk) -> Result<T, StateError> + Send + 'static,
+    ) -> Result<T, Failure> {
         let (scan, is_valid) = {
             let mut runs = self.runs.lock();
             runs.retain(|at, run| {
@@ -76,7 +88,7 @@ impl<I: Clone + PartialEq, T: Clone + Send + Sync + 'static> Plans<I, T> {
                     let why = format!("{RUNNING_LIMIT} other plans are being computed; try again when one has ended");
                     return Err(Refusal::NotReady { why }.into());
                 }
-                None => self.start(place, inputs.clone(), compute)?,
+                None => self.start(walk, inputs.clone(), compute)?,
             };
             let run = runs.entry(place).or_insert(run);
             (Arc::clone(&run.scan), run.inputs == inputs)
@@ -97,11 +109,11 @@ impl<I: Clone + PartialEq, T: Clone + Send + Sync + 'static> Plans<I, T> {
 
     fn start(
         &self,
-        place: ChunkPlace,
+        walk: NodeWalk,
         inputs: I,
         compute: impl FnOnce(&State<'_>, &NodeWalk) -> Result<T, StateError> + Send + 'static,
     ) -> Result<Run<I, T>, StateError> {
-        let walk = Arc::new(NodeWalk::new(place));
+        let walk = Arc::new(walk);
         let reader = Arc::clone(&walk);
         let scan = Arc::new(LongScan::start(self.ledger.view()?.into(), move |state| compute(&state, &reader)));
         Ok(Run { inputs, walk, countdown: Countdown::default(), scan, is_long: false, is_previewed: false })

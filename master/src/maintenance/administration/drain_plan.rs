@@ -6,8 +6,12 @@ use cairn_proto::ids::NodeId;
 use cairn_proto::records::{BlobState, ChunkPlace, Key, Segment};
 use rand::Rng;
 
+use super::locked_data::LockedData;
 use super::node_walk::NodeWalk;
-use crate::cluster::scheduler::{Candidate, Remaining, Score, first_level_at_risk, place, place_additional_chunk};
+use crate::cluster::scheduler::{
+    Candidate, Remaining, Score, first_level_at_risk, is_less_tolerant, place, place_additional_chunk,
+    spread_stored_chunks,
+};
 use crate::state::State;
 use crate::state::cluster_clock::ClusterTime;
 use crate::state::failure::StateError;
@@ -54,7 +58,7 @@ pub(crate) enum DrainBlocker {
     LockedVersions(BlockedVersions),
     /// The other nodes lack free space.
     #[error(
-        "the other nodes lack free space for {chunks} of this node's chunks ({bytes} bytes); add a node or \
+        "the other nodes lack free space for {chunks} of the chunks to move ({bytes} bytes); add a node or \
          delete files first"
     )]
     NoSpace {
@@ -78,18 +82,20 @@ pub(crate) enum DrainBlocker {
 
 impl DrainBlocker {
     /// Returns the message. It first names the `stopped` nodes, because the drain may be possible with them.
-    pub(crate) fn explain(&self, mut stopped: Vec<String>) -> String {
-        if stopped.is_empty() {
-            return self.to_string();
-        }
-        stopped.sort();
-        let more = if stopped.len() > MAX_LISTED_NODES { " and more" } else { "" };
-        stopped.truncate(MAX_LISTED_NODES);
-        format!(
-            "nodes that are down receive no chunks: {}{more}; start them and retry. Without them, {self}",
-            stopped.join(", ")
-        )
+    pub(crate) fn explain(&self, stopped: Vec<String>) -> String {
+        after_stopped_nodes(stopped, "start them and retry", self)
     }
+}
+
+/// Returns `blocker`, after the names of the `stopped` nodes and the `advice` for them if there are any.
+pub(super) fn after_stopped_nodes(mut stopped: Vec<String>, advice: &str, blocker: &impl fmt::Display) -> String {
+    if stopped.is_empty() {
+        return blocker.to_string();
+    }
+    stopped.sort();
+    let more = if stopped.len() > MAX_LISTED_NODES { " and more" } else { "" };
+    stopped.truncate(MAX_LISTED_NODES);
+    format!("nodes that are down receive no chunks: {}{more}; {advice}. Without them, {blocker}", stopped.join(", "))
 }
 
 /// Object versions with a chunk that has no target node.
@@ -118,7 +124,7 @@ impl fmt::Display for BlockedVersions {
 /// The result of simulating a drain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct DrainPlan {
-    /// Chunks stored on the node to drain.
+    /// Chunks stored on the nodes to drain.
     pub held: ChunkTotals,
     /// Free space on the other writable nodes before the drain.
     pub free_bytes: u64,
@@ -128,6 +134,9 @@ pub(crate) struct DrainPlan {
     pub recoded_chunks: u64,
     /// The space that those recodings free on the other writable nodes.
     pub returned_bytes: u64,
+    /// Number of segments that would survive fewer failures, and the locks on them if the planner looks for those.
+    pub lowered_segments: u64,
+    pub locked: LockedData,
     /// The reason why the drain is impossible, if any.
     pub blocker: Option<DrainBlocker>,
 }
@@ -141,9 +150,9 @@ impl DrainPlan {
     }
 }
 
-/// Simulates the drain of a node, one segment at a time.
+/// Simulates the drains of nodes, one segment at a time.
 pub(crate) struct DrainPlanner<R> {
-    leaving: ChunkPlace,
+    leaving: Vec<ChunkPlace>,
     /// The other writable nodes, with the free space that remains after the moves planned so far.
     writable: Vec<Candidate>,
     /// All nodes, for looking up their failure domains.
@@ -163,12 +172,20 @@ pub(crate) struct DrainPlanner<R> {
     returned_bytes: u64,
     without_space: ChunkTotals,
     at_risk_by_level: BTreeMap<usize, u64>,
+    lowered_segments: u64,
+    /// `None` unless the plan must name the locks on the lowered segments.
+    lowered_locks: Option<LockedData>,
 }
 
 impl<R: Rng> DrainPlanner<R> {
     /// Creates a planner that moves the chunks at `leaving` to the `writable` nodes. `known` lists all nodes.
-    pub(crate) fn new(leaving: ChunkPlace, mut writable: Vec<Candidate>, known: Vec<Candidate>, random: R) -> Self {
-        writable.retain(|node| node.node != leaving.node);
+    pub(crate) fn new(
+        leaving: Vec<ChunkPlace>,
+        mut writable: Vec<Candidate>,
+        known: Vec<Candidate>,
+        random: R,
+    ) -> Self {
+        writable.retain(|node| leaving.iter().all(|place| place.node != node.node));
         Self {
             leaving,
             writable,
@@ -185,12 +202,19 @@ impl<R: Rng> DrainPlanner<R> {
             returned_bytes: 0,
             without_space: ChunkTotals::default(),
             at_risk_by_level: BTreeMap::new(),
+            lowered_segments: 0,
+            lowered_locks: None,
         }
     }
 
     /// Lets the drain recode the segments that do not fit the `remaining` nodes.
     pub(crate) fn recoding_for(self, remaining: Option<Remaining>) -> Self {
         Self { remaining, ..self }
+    }
+
+    /// Sets whether the plan names the locks on the data that would survive fewer failures.
+    pub(super) fn naming_locks(self, is_wanted: bool) -> Self {
+        Self { lowered_locks: is_wanted.then(LockedData::default), ..self }
     }
 
     /// Plans the moves of all chunks of `walk`. `layout` is the cluster's layout for new segments.
@@ -203,10 +227,20 @@ impl<R: Rng> DrainPlanner<R> {
     ) -> Result<DrainPlan, StateError> {
         let has_too_few = self.writable.len() < layout.chunks();
         if has_too_few && let Some(totals) = state.totals()? {
-            self.held = totals.at(self.leaving);
+            for held in self.leaving.iter().map(|place| totals.at(*place)) {
+                self.held.chunks += held.chunks;
+                self.held.bytes += held.bytes;
+            }
             return Ok(self.finish(layout));
         }
-        walk.each_segment(state, |segment| state.with_held_sizes(segment).map(|segment| self.add(&segment)))?;
+        walk.each_segment(state, |segment| {
+            let (segment, lowered_before) = (state.with_held_sizes(segment)?, self.lowered_segments);
+            self.add(&segment);
+            match &mut self.lowered_locks {
+                Some(locks) if self.lowered_segments > lowered_before => locks.add_users(*state, segment.id, now),
+                _ => Ok(()),
+            }
+        })?;
         if self.lacks_target && !has_too_few {
             walk.each_blob(state, |record, segments| {
                 if self.is_blocked(segments) {
@@ -224,54 +258,75 @@ impl<R: Rng> DrainPlanner<R> {
         self.writable.iter().filter(move |node| places().all(|place| place.node != node.node))
     }
 
-    /// Plans the move of the segment's chunk, if the segment has one on the draining node.
+    /// Plans the moves of the segment's chunks on the draining nodes, if it has any.
     fn add(&mut self, segment: &Segment) {
-        let with_cells = || segment.chunks.iter().filter(|chunk| chunk.cells > 0);
-        let Some(chunk) = with_cells().find(|chunk| chunk.place == Some(self.leaving)) else { return };
-        add_chunk(&mut self.held, chunk.length_bytes);
+        let stored = segment.chunks.iter().filter(|chunk| chunk.cells > 0);
+        let leaving = stored.filter(|chunk| chunk.place.is_some_and(|place| self.leaving.contains(&place)));
+        let sizes: Vec<u64> = leaving.map(|chunk| chunk.length_bytes).collect();
+        if sizes.is_empty() {
+            return;
+        }
+        for bytes in &sizes {
+            add_chunk(&mut self.held, *bytes);
+        }
         if let Some(layout) = self.new_layout_of(segment) {
+            self.recoded_chunks += sizes.len() as u64;
             return self.add_recoded(segment, &layout);
         }
-        let others: Vec<Candidate> = with_cells()
-            .filter_map(|chunk| chunk.place)
-            .filter(|place| *place != self.leaving)
-            .filter_map(|place| self.known.get(&place.node).cloned())
-            .collect();
-        let free: Vec<Candidate> = self.eligible(segment).cloned().collect();
-        if free.is_empty() {
+        let mut free: Vec<Candidate> = self.eligible(segment).cloned().collect();
+        if free.len() < sizes.len() {
             self.lacks_target = true;
             return;
         }
+        let stays = |holder: &&Candidate| self.leaving.iter().all(|place| place.node != holder.node);
+        let mut after: Vec<Candidate> = self.holders(segment).into_iter().filter(stays).cloned().collect();
         let code = segment.layout.code as usize;
-        let placed =
-            place_additional_chunk(&others, &free, &[], code, chunk.length_bytes, Score::WorstFit, &mut self.random);
-        let Ok(target) = placed else {
-            add_chunk(&mut self.without_space, chunk.length_bytes);
-            return;
-        };
-        self.check_spread(&others, target, code);
-        self.fill(target, chunk.length_bytes);
+        for bytes in sizes {
+            let placed = place_additional_chunk(&after, &free, &[], code, bytes, Score::WorstFit, &mut self.random);
+            let Ok(target) = placed else { return add_chunk(&mut self.without_space, bytes) };
+            after.extend(free.extract_if(.., |node| node.node == target));
+            self.fill(target, bytes);
+        }
+        if let Some(level) = first_level_at_risk(&self.holders(segment), &after.iter().collect::<Vec<_>>(), code) {
+            *self.at_risk_by_level.entry(level).or_default() += 1;
+            self.lowered_segments += 1;
+        }
     }
 
-    /// Returns the layout that the drain gives `segment`, or `None` if it only moves the chunk.
-    fn new_layout_of(&self, segment: &Segment) -> Option<Layout> {
+    /// Returns the nodes with a non-empty chunk of `segment`.
+    fn holders(&self, segment: &Segment) -> Vec<&Candidate> {
         let stored = segment.chunks.iter().filter(|chunk| chunk.cells > 0);
-        let holders: Vec<&Candidate> = stored.filter_map(|chunk| self.known.get(&chunk.place?.node)).collect();
+        stored.filter_map(|chunk| self.known.get(&chunk.place?.node)).collect()
+    }
+
+    /// Returns the layout that the drain gives `segment`, or `None` if it only moves chunks.
+    fn new_layout_of(&self, segment: &Segment) -> Option<Layout> {
         let (chunks, code) = (segment.chunks.len(), segment.layout.code as usize);
-        self.remaining.as_ref().filter(|it| it.must_recode(chunks, code, &holders)).map(|it| *it.layout())
+        self.remaining.as_ref().filter(|it| it.must_recode(chunks, code, &self.holders(segment))).map(|it| *it.layout())
     }
 
     /// Plans the chunks of `segment` in `layout`. Its old chunks return their space afterwards.
     fn add_recoded(&mut self, segment: &Segment, layout: &Layout) {
-        self.recoded_chunks += 1;
+        let (chunks, code) = (segment.chunks.len(), segment.layout.code as usize);
+        let is_safe = |it: &Remaining| it.must_recode_safely(chunks, code, &self.holders(segment));
+        let is_lowered = !self.remaining.as_ref().is_some_and(is_safe);
+        self.lowered_segments += u64::from(is_lowered);
         let held_bytes = segment.chunks.iter().take(segment.layout.data as usize).map(|it| it.length_bytes).sum();
         let bytes = |chunk: usize| layout.chunk_size(held_bytes, chunk).length_bytes;
         let placed = place(&self.writable, &[], layout, bytes(0), Score::WorstFit, &mut self.random);
-        let Some(targets) = placed.ok().and_then(|targets| targets.into_iter().collect::<Option<Vec<_>>>()) else {
+        let Some(mut placed) = placed.ok().filter(|placed| placed.iter().all(Option::is_some)) else {
             return add_chunk(&mut self.without_space, bytes(0));
         };
-        for (chunk, target) in targets.into_iter().enumerate().filter(|(chunk, _)| bytes(*chunk) > 0) {
-            self.fill(target, bytes(chunk));
+        spread_stored_chunks(&mut placed, &self.writable, layout, held_bytes);
+        let stored = placed.into_iter().flatten().enumerate().map(|(chunk, target)| (target, bytes(chunk)));
+        let targets: Vec<(NodeId, u64)> = stored.filter(|(_, bytes)| *bytes > 0).collect();
+        let after: Vec<&Candidate> = targets.iter().filter_map(|(target, _)| self.known.get(target)).collect();
+        // The recoding would fail, because the nodes that its spread needs are full or down.
+        if !is_lowered && is_less_tolerant(&self.holders(segment), code, &after, layout.code()) {
+            return add_chunk(&mut self.without_space, bytes(0));
+        }
+        for (target, bytes) in targets {
+            self.fill(target, bytes);
         }
         for chunk in &segment.chunks {
             for node in self.writable.iter_mut().filter(|node| chunk.place.is_some_and(|it| it.node == node.node)) {
@@ -317,13 +372,6 @@ impl<R: Rng> DrainPlanner<R> {
         Ok(())
     }
 
-    fn check_spread(&mut self, others: &[Candidate], target: NodeId, spare: usize) {
-        let with = |node: NodeId| -> Vec<&Candidate> { others.iter().chain(self.known.get(&node)).collect() };
-        if let Some(level) = first_level_at_risk(&with(self.leaving.node), &with(target), spare) {
-            *self.at_risk_by_level.entry(level).or_default() += 1;
-        }
-    }
-
     /// Returns the plan. `layout` is the cluster's layout for new segments.
     fn finish(self, layout: &Layout) -> DrainPlan {
         DrainPlan {
@@ -333,6 +381,8 @@ impl<R: Rng> DrainPlanner<R> {
             recoded_chunks: self.recoded_chunks,
             returned_bytes: self.returned_bytes,
             blocker: self.blocker(layout),
+            lowered_segments: self.lowered_segments,
+            locked: self.lowered_locks.unwrap_or_default(),
             targets: self.targets,
         }
     }
@@ -413,7 +463,7 @@ mod tests {
     /// Plans the drain of node 1.
     fn plan(nodes: &[Candidate], segments: &[Segment]) -> DrainPlan {
         let random = StdRng::seed_from_u64(1);
-        let mut planner = DrainPlanner::new(place(1), nodes.to_vec(), nodes.to_vec(), random);
+        let mut planner = DrainPlanner::new(vec![place(1)], nodes.to_vec(), nodes.to_vec(), random);
         for segment in segments {
             planner.add(segment);
             add_blob(&mut planner, segment, BlobState::Live);
@@ -444,7 +494,7 @@ mod tests {
         let stuck = DrainBlocker::NoOtherNode { files: 1, keys, layout: "2+1".to_owned() };
         assert_eq!(plan(&nodes, std::slice::from_ref(&wide)).blocker, Some(stuck));
 
-        let mut planner = DrainPlanner::new(place(1), nodes.to_vec(), nodes.to_vec(), StdRng::seed_from_u64(1));
+        let mut planner = DrainPlanner::new(vec![place(1)], nodes.to_vec(), nodes.to_vec(), StdRng::seed_from_u64(1));
         planner.add(&wide);
         assert!(planner.lacks_target);
         add_blob(&mut planner, &wide, BlobState::Deleted { index: 1, at_ms: 1 });
@@ -459,7 +509,7 @@ mod tests {
         for (free_bytes, blocker) in [(20, None), (19, Some(DrainBlocker::NoSpace { chunks: 1, bytes: 20 }))] {
             let nodes = vec![node(1, 0, None), node(2, 50, None), node(3, free_bytes, None)];
             let remaining = Remaining::new(nodes[1..].to_vec(), layout);
-            let planner = DrainPlanner::new(place(1), nodes.clone(), nodes, StdRng::seed_from_u64(1));
+            let planner = DrainPlanner::new(vec![place(1)], nodes.clone(), nodes, StdRng::seed_from_u64(1));
             let (mut planner, wide) = (planner.recoding_for(Some(remaining)), segment([1, 2, 3]));
             planner.add(&wide);
             add_blob(&mut planner, &wide, BlobState::Live);

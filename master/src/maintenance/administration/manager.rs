@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cairn_codec::Layout;
 use cairn_proto::ids::NodeId;
-use cairn_proto::records::ChunkPlace;
+use cairn_proto::records::{ChunkPlace, wire_layout};
 use cairn_proto::wire::{BucketSettingKind, NodeState};
 use cairn_proto::{Refusal, wire};
 use fail::fail_point;
@@ -15,10 +15,14 @@ use tokio::sync::Mutex;
 use super::background::{Plans, Purpose};
 use super::node_walk::NodeWalk;
 use super::removal::{OtherPlaces, RemovalPlan, compute_removal_plan};
+use super::retirement::{Retirement, RetirementPlan, fitted_layout};
 use super::{DrainPlan, DrainPlanner, RemovalBlocker, RemovalCost};
 use crate::clock::Clock;
+use crate::cluster::cluster_settings::{SettingsManager, current};
 use crate::cluster::context::Context;
 use crate::cluster::nodes::{Intent, Member};
+use crate::cluster::plan::ChunkCounts;
+use crate::cluster::scheduler::{Candidate, Remaining};
 use crate::cluster::sessions::Sessions;
 use crate::maintenance::adoption::{Adoption, OrphanRisk};
 use crate::maintenance::jobs::Repair;
@@ -26,13 +30,19 @@ use crate::state::State;
 use crate::state::buckets::setting_key;
 use crate::state::failure::{Failure, StateError};
 use crate::state::history::Snapshots;
+use crate::state::recoding::AcceptedDrains;
 use crate::state::totals::ChunkTotals;
+use crate::store::StoreSession;
 
 /// Maximum number of chunks whose blobs are counted for a removal that is refused anyway.
 const REFUSED_COUNT_LIMIT: u64 = 100_000;
 
 /// What the plan of a drain assumes: the layout, and the other writable nodes with their labels.
 type DrainInputs = (Layout, BTreeMap<NodeId, Vec<(String, String)>>);
+
+fn drain_inputs(layout: Layout, writable: &[Candidate]) -> DrainInputs {
+    (layout, writable.iter().map(|node| (node.node, node.locality.clone())).collect())
+}
 
 /// Handles administrative requests for storage nodes while this master is elected.
 pub(crate) struct NodeAdministration {
@@ -41,6 +51,8 @@ pub(crate) struct NodeAdministration {
     repair: Arc<Repair>,
     adoption: Arc<Adoption>,
     drains: Plans<DrainInputs, DrainPlan>,
+    /// By the first of their places, which the inputs list.
+    retirements: Plans<(Vec<ChunkPlace>, Layout, DrainInputs), RetirementPlan>,
     /// The cost of a removal depends on the places of the other nodes.
     removals: Plans<OtherPlaces, RemovalPlan>,
     /// Held from a decision until it is recorded, because two drains that are each safe may be unsafe together.
@@ -51,7 +63,8 @@ impl NodeAdministration {
     /// Creates the handler for a newly elected master.
     pub(crate) fn new(context: Context, sessions: Arc<Sessions>, repair: Arc<Repair>, adoption: Arc<Adoption>) -> Self {
         let (drains, removals) = (Plans::new(context.ledger.clone()), Plans::new(context.ledger.clone()));
-        Self { context, sessions, repair, adoption, drains, removals, decision_lock: Mutex::default() }
+        let retirements = Plans::new(context.ledger.clone());
+        Self { context, sessions, repair, adoption, drains, retirements, removals, decision_lock: Mutex::default() }
     }
 
     fn member(&self, id: NodeId) -> Result<Member, Refusal> {
@@ -100,25 +113,122 @@ impl NodeAdministration {
         })
     }
 
+    /// Returns the writable nodes other than `leaving`, and all nodes. Fails if no chunk may move.
+    fn drain_candidates(&self, leaving: &[NodeId]) -> Result<(Vec<Candidate>, Vec<Candidate>), Refusal> {
+        let nodes = &self.context.nodes;
+        if nodes.commands().guard().is_older() {
+            let why = "cannot move chunks while the metadata is outdated; finish the recovery first \
+             (see cairn status)";
+            return Err(Refusal::NodeRefused { why: why.to_owned() });
+        }
+        let mut writable = nodes.candidates().0;
+        writable.retain(|node| !leaving.contains(&node.node));
+        Ok((writable, nodes.existing_holders(nodes.table().all().into_iter().map(|member| member.node.id))))
+    }
+
+    /// Plans the retirement of the nodes `ids`, and applies it in one command if it `starts`. A preview fails as the
+    /// start would.
+    pub(crate) async fn retire(
+        &self,
+        ids: Vec<NodeId>,
+        starts: bool,
+        accepts_lower: bool,
+    ) -> Result<wire::RetireResponse, Failure> {
+        self.context.nodes.wait_for_first_round().await;
+        let members = ids.iter().map(|id| self.member(*id)).collect::<Result<Vec<Member>, Refusal>>()?;
+        let first = members.first().ok_or_else(|| Refusal::invalid("the request names no node"))?.place();
+        self.retirements.await_end(first).await?;
+        let _guard = self.decision_lock.lock().await;
+        let (mut drains, mut is_resumed) = (Vec::new(), true);
+        let accepted = AcceptedDrains::read(State(self.context.ledger.view()?.as_ref()))?;
+        for id in &ids {
+            let member = self.member(*id)?;
+            is_resumed &=
+                member.node.intended_state == NodeState::Draining && (!accepts_lower || accepted.includes(*id));
+            drains.push((*id, self.held(member.place())?.map_or(0, |held| held.bytes)));
+        }
+        let bytes = drains.iter().map(|(_, bytes)| bytes).sum();
+        if is_resumed {
+            return Ok(wire::RetireResponse { bytes, ..wire::RetireResponse::default() });
+        }
+        let plan =
+            self.plan_retirement(&members, bytes, if starts { Purpose::Decision } else { Purpose::Preview }).await?;
+        if let Some(blocker) = plan.blocker(accepts_lower) {
+            return Err(Refusal::NodeRefused { why: blocker.explain(self.stopped_beside(&ids)) }.into());
+        }
+        let new_layout = (plan.layout != plan.old_layout).then(|| wire_layout(&plan.layout));
+        let settle = |session: &mut StoreSession| -> Result<(), Failure> {
+            if State(session).cluster_settings()?.layout != plan.old_layout {
+                return Err(Refusal::planning(0).into());
+            }
+            if let Some(change) = new_layout.map(|layout| ChunkCounts::from(layout).automatic_setting()) {
+                SettingsManager::new(self.context.clone()).plan_change(session, &change, false)?;
+            }
+            Ok(AcceptedDrains::plan_update(session, if accepts_lower { &ids[..] } else { &[] }, &plan.layout)?)
+        };
+        if starts {
+            self.context.nodes.start_drains(&drains, settle).await?;
+        }
+        Ok(wire::RetireResponse {
+            bytes: plan.drains.held.bytes,
+            layout: new_layout,
+            recoded_chunks: plan.drains.recoded_chunks,
+            lower_tolerance: plan.lower_tolerance.unwrap_or_default(),
+        })
+    }
+
+    /// Simulates the retirement of `members`, whose chunks have `held_bytes`, without changing anything.
+    async fn plan_retirement(
+        &self,
+        members: &[Member],
+        held_bytes: u64,
+        purpose: Purpose,
+    ) -> Result<RetirementPlan, Failure> {
+        let (nodes, leaving) = (&self.context.nodes, members.iter().map(Member::place).collect::<Vec<_>>());
+        let (first, ids) = (leaving[0], leaving.iter().map(|place| place.node).collect::<Vec<_>>());
+        let (writable, known) = self.drain_candidates(&ids)?;
+        let retirement = {
+            let view = self.context.ledger.view()?;
+            let state = State(view.as_ref());
+            let (old_layout, is_automatic) = (state.cluster_settings()?.layout, current(&state)?.automatic_layout());
+            let mut rest = wire::GetStatusResponse { nodes: nodes.infos(), ..wire::GetStatusResponse::default() };
+            rest.nodes.retain(|node| ids.iter().all(|id| id.to_wire() != node.id));
+            let fitting = ChunkCounts::fitting_cluster(&rest);
+            Retirement {
+                leaving: leaving.clone(),
+                staying: nodes.staying(&ids),
+                writable,
+                known,
+                old_layout,
+                layout: if is_automatic { fitted_layout(old_layout, fitting)? } else { old_layout },
+                suggestion: (!is_automatic).then_some(fitting),
+                can_recode: nodes.can_recode(state)?,
+                has_locks: self.has_locked_snapshot()? || self.has_object_lock()?,
+                now: self.context.clock.read(&state)?,
+            }
+        };
+        let free_bytes = retirement.writable.iter().map(|node| node.free_bytes).sum();
+        let inputs = (leaving.clone(), retirement.old_layout, drain_inputs(retirement.layout, &retirement.writable));
+        let compute = move |state: &State<'_>, walk: &NodeWalk| retirement.plan(state, walk);
+        let plan = self.retirements.get_with_walk(first, NodeWalk::of(leaving), purpose, inputs, compute).await?;
+        if plan.drains.is_outgrown(held_bytes, free_bytes) {
+            self.retirements.cancel(first);
+            return Err(Refusal::planning(0).into());
+        }
+        Ok(plan)
+    }
+
     /// Simulates the drain of a node without changing anything.
     async fn plan_drain(&self, id: NodeId, purpose: Purpose) -> Result<DrainPlan, Failure> {
         let leaving = self.member(id)?.place();
-        if self.context.nodes.commands().guard().is_older() {
-            let why = "cannot move chunks while the metadata is outdated; finish the recovery first \
-             (see cairn status)";
-            return Err(Refusal::NodeRefused { why: why.to_owned() }.into());
-        }
-        let writable = self.context.nodes.candidates().0;
-        let known = self
-            .context
-            .nodes
-            .existing_holders(self.context.nodes.table().all().into_iter().map(|member| member.node.id));
+        let (writable, known) = self.drain_candidates(&[id])?;
         let layout = State(self.context.ledger.view()?.as_ref()).cluster_settings()?.layout;
-        let others = || writable.iter().filter(|node| node.node != id);
-        let inputs = (layout, others().map(|node| (node.node, node.locality.clone())).collect());
-        let (held, free_bytes) = (self.held(leaving)?, others().map(|node| node.free_bytes).sum());
-        let remaining = self.context.nodes.remaining(State(self.context.ledger.view()?.as_ref()), Some(id))?;
-        let planner = DrainPlanner::new(leaving, writable, known, StdRng::seed_from_u64(0)).recoding_for(remaining);
+        let inputs = drain_inputs(layout, &writable);
+        let (held, free_bytes) = (self.held(leaving)?, writable.iter().map(|node| node.free_bytes).sum());
+        let can_recode = self.context.nodes.can_recode(State(self.context.ledger.view()?.as_ref()))?;
+        let remaining = can_recode.then(|| Remaining::new(self.context.nodes.staying(&[id]), layout));
+        let planner =
+            DrainPlanner::new(vec![leaving], writable, known, StdRng::seed_from_u64(0)).recoding_for(remaining);
         let now = self.context.clock.read(&State(self.context.ledger.view()?.as_ref()))?;
         let planning =
             self.drains.get(leaving, purpose, inputs, move |state, walk| planner.run(state, walk, &layout, &now));
@@ -146,7 +256,15 @@ impl NodeAdministration {
             NodeState::Active => Intent::Active,
             NodeState::ReadOnly => Intent::ReadOnly,
             NodeState::Maintenance => Intent::Maintenance { duration: maintenance },
-            NodeState::Draining => self.drain_intent(id).await?,
+            NodeState::Draining => {
+                let intent = self.drain_intent(id).await?;
+                let forget_ended = |session: &mut StoreSession| {
+                    let layout = State(session).cluster_settings()?.layout;
+                    Ok(AcceptedDrains::plan_update(session, &[], &layout)?)
+                };
+                self.context.ledger.transact(forget_ended).await?;
+                intent
+            }
             _ => {
                 return Err(
                     Refusal::invalid("the intended state must be active, read-only, maintenance or draining").into()
@@ -165,16 +283,16 @@ impl NodeAdministration {
         }
         let plan = self.plan_drain(id, Purpose::Decision).await?;
         match plan.blocker.filter(|_| !is_draining) {
-            Some(blocker) => Err(Refusal::NodeRefused { why: blocker.explain(self.stopped_beside(id)) }.into()),
+            Some(blocker) => Err(Refusal::NodeRefused { why: blocker.explain(self.stopped_beside(&[id])) }.into()),
             None => Ok(Intent::Draining { bytes: plan.held.bytes }),
         }
     }
 
-    /// Returns the names of the nodes other than `id` that could receive chunks if they ran. Omits replaced nodes.
-    fn stopped_beside(&self, id: NodeId) -> Vec<String> {
+    /// Returns the names of the nodes other than `ids` that could receive chunks if they ran. Omits replaced nodes.
+    fn stopped_beside(&self, ids: &[NodeId]) -> Vec<String> {
         let mut members = self.context.nodes.table().all();
         members.retain(|it| {
-            it.node.id != id && matches!(it.node.intended_state, NodeState::Active | NodeState::Maintenance)
+            !ids.contains(&it.node.id) && matches!(it.node.intended_state, NodeState::Active | NodeState::Maintenance)
         });
         let (stopped, running): (Vec<_>, Vec<_>) = members.iter().partition(|member| {
             matches!(self.context.nodes.state_of(member), NodeState::Dead | NodeState::Suspect | NodeState::Maintenance)
@@ -326,7 +444,7 @@ impl NodeAdministration {
             free_bytes: plan.free_bytes,
             targets: targets.map(target).collect(),
             recoded_chunks: plan.recoded_chunks,
-            hindrance: plan.blocker.map(|blocker| blocker.explain(self.stopped_beside(id))).unwrap_or_default(),
+            hindrance: plan.blocker.map(|blocker| blocker.explain(self.stopped_beside(&[id]))).unwrap_or_default(),
         })
     }
 

@@ -4,31 +4,50 @@ use cairn_codec::Layout;
 use cairn_proto::records::{Chunk, Segment};
 use cairn_proto::{Refusal, RefusalCause};
 
+use crate::cluster::scheduler::Remaining;
 use crate::state::State;
 use crate::state::failure::{Failure, StateError};
 use crate::state::host::{Locality, locality_of};
 use crate::state::totals::Spread;
+
+/// The reason why a blob must keep its redundancy.
+pub(super) enum Protection {
+    /// A lock, or a snapshot that the sender may not weaken.
+    Lock,
+    /// A drain for which no lower tolerance was accepted.
+    Drain,
+    /// The blob may get any layout. That layout must be complete, and spread as the nodes that are meant to stay allow.
+    Unprotected(Remaining),
+}
 
 /// The failures that a blob survives, and must still survive after its recoding.
 pub(super) struct Floor {
     code: usize,
     /// For each level, the number of failure domains that may be lost.
     tolerances: Vec<usize>,
-    is_drain: bool,
+    protection: Protection,
 }
 
 impl Floor {
-    pub(super) fn new(code: usize, is_drain: bool) -> Self {
-        Self { code, tolerances: Vec::new(), is_drain }
+    pub(super) fn new(code: usize, protection: Protection) -> Self {
+        Self { code, tolerances: Vec::new(), protection }
+    }
+
+    pub(super) fn is_protected(&self) -> bool {
+        !matches!(self.protection, Protection::Unprotected(_))
     }
 
     /// Lowers the floor to what a segment of the old blob survives.
     pub(super) fn add_old_segment(&mut self, state: State<'_>, segment: &Segment) -> Result<(), StateError> {
         let holders = holders_of(state, segment)?;
         if self.tolerances.is_empty() {
-            // Fewer domains remain after a drain, which only keeps the tolerance of one, as for the chunks that it moves.
-            let most = if self.is_drain { 1 } else { usize::MAX };
-            self.tolerances = vec![most; holders.iter().map(Vec::len).max().unwrap_or(0)];
+            let most = |level| match &self.protection {
+                Protection::Lock => usize::MAX,
+                // Fewer domains remain after a drain, which keeps the tolerance of only one, as its moves do.
+                Protection::Drain => 1,
+                Protection::Unprotected(nodes) => usize::from(nodes.layout_survives(level)),
+            };
+            self.tolerances = (0..holders.iter().map(Vec::len).max().unwrap_or(0)).map(most).collect();
         }
         for (level, lowest) in self.tolerances.iter_mut().enumerate().filter(|_| !holders.is_empty()) {
             *lowest = tolerance(&holders, self.code, level).min(*lowest);
@@ -36,15 +55,15 @@ impl Floor {
         Ok(())
     }
 
-    /// Fails if `layout` has fewer code chunks.
+    /// Fails if the blob is protected, and `layout` has fewer code chunks.
     pub(super) fn check_layout(&self, layout: &Layout) -> Result<(), Refusal> {
-        if layout.code() >= self.code {
+        if layout.code() >= self.code || !self.is_protected() {
             return Ok(());
         }
         Err(self.refusal(&format!("choose a layout with at least {} code chunks", self.code)))
     }
 
-    /// Fails if a segment of the new blob lacks a chunk, or can lose fewer failure domains than the old blob.
+    /// Fails if a segment of the new blob lacks a chunk, or can lose fewer failure domains than the floor.
     pub(super) fn check_segment(&self, state: State<'_>, segment: &Segment) -> Result<(), Failure> {
         let (holders, code) = (holders_of(state, segment)?, segment.layout.code as usize);
         let is_crowded = !holders.is_empty()
@@ -58,11 +77,11 @@ impl Floor {
     }
 
     fn refusal(&self, next_step: &str) -> Refusal {
-        if self.is_drain {
-            return Refusal::NodeRefused { why: format!("the data would survive fewer failures; {next_step}") };
+        if matches!(self.protection, Protection::Lock) {
+            return RefusalCause::VersionLocked
+                .refusal(&format!(" or in a snapshot, and would survive fewer failures; {next_step}"));
         }
-        RefusalCause::VersionLocked
-            .refusal(&format!(" or in a snapshot, and would survive fewer failures; {next_step}"))
+        Refusal::NodeRefused { why: format!("the data would survive fewer failures; {next_step}") }
     }
 }
 

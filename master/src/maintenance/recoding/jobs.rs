@@ -80,7 +80,7 @@ impl DrainRecoding {
         }
         let view = context.ledger.view()?;
         let state = State(view.as_ref());
-        let Some(remaining) = context.nodes.remaining(state, None)? else { return Ok(Vec::new()) };
+        let Some(remaining) = context.nodes.remaining(state)? else { return Ok(Vec::new()) };
         let mut spreads = state.totals()?.and_then(|totals| totals.spreads()).unwrap_or_default();
         spreads.retain(|spread| remaining.must_recode_spread(spread));
         Ok(spreads)
@@ -109,7 +109,7 @@ fn read_page(
     spread: &Spread,
     after: Option<SegmentId>,
 ) -> Result<Option<Page>, Failure> {
-    let remaining = context.nodes.remaining(state, None)?.filter(|it| it.must_recode_spread(spread));
+    let remaining = context.nodes.remaining(state)?.filter(|it| it.must_recode_spread(spread));
     // Without the index, the pages would have all segments.
     let is_indexed = state.totals()?.and_then(|totals| totals.spreads()).is_some();
     let Some(remaining) = remaining.filter(|_| is_indexed) else { return Ok(None) };

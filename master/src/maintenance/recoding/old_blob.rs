@@ -6,13 +6,15 @@ use cairn_proto::ids::{BlobId, SegmentId};
 use cairn_proto::records::{Extent, ExtentPage, InlineData, Precondition, Segment, UserAttributes, checked_layout};
 use cairn_proto::wire;
 
-use super::floor::Floor;
+use super::floor::{Floor, Protection};
 use super::plan::with_offsets;
+use crate::cluster::scheduler::Remaining;
 use crate::metadata::access::check_manages_versions;
 use crate::metadata::blobs::{Holders, recoding_sources};
 use crate::state::cluster_clock::ClusterTime;
 use crate::state::failure::{Failure, StateError};
 use crate::state::objects::with_stored_etag;
+use crate::state::recoding::AcceptedDrains;
 use crate::state::{State, damaged, keys};
 
 /// The cause of a recoding.
@@ -21,7 +23,7 @@ pub(crate) enum Origin {
     Administrator,
     /// The holder of an access key with these rights. It is bound by quotas, and cannot weaken any snapshot.
     AccessKey(wire::Rights),
-    /// A drain, which weakens nothing.
+    /// A drain. It weakens only unlocked data, and only if an administrator has accepted that.
     Drain,
 }
 
@@ -76,13 +78,15 @@ impl OldBlob {
     }
 
     /// Fails unless `origin` may recode the blob, which has `holders` by now. Returns the redundancy that must remain.
+    /// `target` has the new layout, and the nodes that are meant to stay.
     pub(super) fn check(
         &self,
         state: State<'_>,
         holders: &Holders,
         origin: &Origin,
+        target: Remaining,
         now: &ClusterTime,
-    ) -> Result<Option<Floor>, Failure> {
+    ) -> Result<Floor, Failure> {
         if let Origin::AccessKey(rights) = origin {
             let current = holders.current.iter().map(|(key, _)| key);
             for key in current.chain(holders.objects.iter().map(|version| &version.key)) {
@@ -91,15 +95,19 @@ impl OldBlob {
                 }
             }
         }
-        let is_drain = matches!(origin, Origin::Drain);
-        if !is_drain && !holders.is_protected(state, now, matches!(origin, Origin::AccessKey(_)))? {
-            return Ok(None);
-        }
-        let mut floor = Floor::new(self.layout.code(), is_drain);
+        let is_protected = || holders.is_protected(state, now, matches!(origin, Origin::AccessKey(_)));
+        let protection = match origin {
+            Origin::Drain if !AcceptedDrains::read(state)?.allow(target.layout()) || is_protected()? => {
+                Protection::Drain
+            }
+            Origin::Administrator | Origin::AccessKey(_) if is_protected()? => Protection::Lock,
+            _ => Protection::Unprotected(target),
+        };
+        let mut floor = Floor::new(self.layout.code(), protection);
         for id in &self.segments {
             floor.add_old_segment(state, &recorded(state, *id)?)?;
         }
-        Ok(Some(floor))
+        Ok(floor)
     }
 
     /// Returns the commit of the new blob, without its sealed segments. It has all that adoption needs if the masters

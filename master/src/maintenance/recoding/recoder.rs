@@ -18,7 +18,7 @@ use super::sharing::{Sharing, is_intact};
 use super::transfer::{NO_TRANSACTION, Transfer};
 use crate::clock::WallClock;
 use crate::cluster::context::Context;
-use crate::cluster::scheduler::Score;
+use crate::cluster::scheduler::{Remaining, Score};
 use crate::metadata::blobs::{CommitContext, CommitPermissions, CommitRequest, Holders, KeyChanges, plan_recoded_blob};
 use crate::state::failure::Failure;
 use crate::state::ledger::stopping;
@@ -114,8 +114,9 @@ impl Recoder {
             if !state.blob(id)?.is_some_and(|found| found.record.is_retained()) {
                 return Ok(None);
             }
-            let floor = reader.check(*state, &reader.holders, &origin, &shared.clock.read(state)?)?;
-            floor.as_ref().map_or(Ok(()), |floor| floor.check_layout(&layout))?;
+            let target = Remaining::new(shared.nodes.staying(&[]), layout);
+            let floor = reader.check(*state, &reader.holders, &origin, target, &shared.clock.read(state)?)?;
+            floor.check_layout(&layout)?;
             Ok(Some((floor, Sharing::find(*state, &shared.nodes, &reader, &layout)?)))
         };
         let Some((floor, sharing)) = context.ledger.scan(0, prepare).await? else { return Ok(Outcome::Unchanged) };
@@ -130,11 +131,11 @@ impl Recoder {
         let _new_segments = self.claims.acquire(plan.parts.iter().map(|part| part.segment).collect()).await;
         let (score, bytes_per_second) = (self.score, order.bytes_per_second);
         let transfer = Transfer { context, old: &old, layout, score, bytes_per_second, worked_bytes, failed };
-        let can_be_rewritten = floor.is_none() && old.holders.current.is_some();
+        let can_be_rewritten = !floor.is_protected() && old.holders.current.is_some();
         let (digest, measured) = transfer.measure(&plan.parts, can_be_rewritten).await?;
         let (commit, mut sealed) = (old.commit(&plan.extents, digest), Vec::new());
         for (part, segment) in measured {
-            sealed.push(transfer.write(part, segment, &commit, floor.as_ref()).await?);
+            sealed.push(transfer.write(part, segment, &commit, &floor).await?);
         }
         let new = BlobId::from_wire(&commit.blob).map_err(Refusal::from)?;
         let serial = context.serials.next().await?;
@@ -165,7 +166,7 @@ impl Recoder {
             serial,
             now_ms: context.clock.unix_ms(),
             assigned_places: Vec::new(),
-            allowed_holes: Layout::most_holes,
+            allowed_holes: |_| 0,
             origin: CommitPermissions::default(),
         };
         let plan = move |session: &mut StoreSession| {
@@ -178,7 +179,8 @@ impl Recoder {
                 return Err(Refusal::KeyChanged { key: request.key.to_string() }.into());
             }
             let now = context.clock.read(&State(session.view()))?;
-            let floor = old.check(State(session), &holders, &order.origin, &now)?;
+            let target = Remaining::new(context.nodes.staying(&[]), order.layout);
+            let floor = old.check(State(session), &holders, &order.origin, target, &now)?;
             plan_unstaging(session, &request)?;
             for id in request.segments() {
                 // Only the shared segments have a record yet.
@@ -192,11 +194,9 @@ impl Recoder {
                 }
                 plan_recoded_blob(session, &holders, &request, &commit_context, key_changes)
             })?;
-            if let Some(floor) = floor {
-                floor.check_layout(&order.layout)?;
-                for id in request.segments() {
-                    floor.check_segment(State(session), &recorded(State(session), id)?)?;
-                }
+            floor.check_layout(&order.layout)?;
+            for id in request.segments() {
+                floor.check_segment(State(session), &recorded(State(session), id)?)?;
             }
             Ok(if holders.current.is_some() { Outcome::Current } else { Outcome::Former })
         };

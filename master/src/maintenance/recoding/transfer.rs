@@ -103,7 +103,7 @@ impl Transfer<'_> {
         part: &Part,
         mut segment: Segment,
         commit: &wire::CommitBlobRequest,
-        floor: Option<&Floor>,
+        floor: &Floor,
     ) -> Result<Segment, Failure> {
         let commit = wire::CommitBlobRequest { sealed: Some((&segment).into()), ..commit.clone() };
         let (commit, nodes) = (Bytes::from(commit.encode_to_vec()), self.place(segment.length_bytes).await?);
@@ -112,7 +112,7 @@ impl Transfer<'_> {
         }
         let stage = |session: &mut StoreSession| {
             self.context.ledger.check_free_space()?;
-            floor.map_or(Ok(()), |floor| floor.check_segment(State(session.view()), &segment))?;
+            floor.check_segment(State(session.view()), &segment)?;
             let places = segment.chunks.iter().filter(|chunk| chunk.cells > 0).filter_map(|chunk| chunk.place);
             stage_segment(session, segment.id, places);
             Ok(())

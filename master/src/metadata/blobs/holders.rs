@@ -53,14 +53,23 @@ impl Holders {
         now: &ClusterTime,
         includes_unlocked: bool,
     ) -> Result<bool, StateError> {
+        let snapshots = Snapshots::read(&state)?;
+        let protects = |snapshot: &&Snapshot| includes_unlocked || snapshot.lock_end(now).is_some();
+        Ok(self.objects.iter().any(|version| version.is_locked(now))
+            || self.snapshots(state, &snapshots)?.iter().any(protects))
+    }
+
+    /// Returns those of `snapshots` that hold the blob.
+    pub(crate) fn snapshots<'a>(
+        &self,
+        state: State<'_>,
+        snapshots: &'a Snapshots,
+    ) -> Result<Vec<&'a Snapshot>, StateError> {
         let mut spans: Vec<_> = self.versions.iter().map(|it| (&it.key, it.since..it.until)).collect();
         if let Some((key, _)) = &self.current {
             spans.push((key, state.current_since(&keys::key(key))?.unwrap_or(0)..u64::MAX));
         }
-        let snapshots = Snapshots::read(&state)?;
-        let protects = |snapshot: &Snapshot| includes_unlocked || snapshot.lock_end(now).is_some();
-        Ok(self.objects.iter().any(|version| version.is_locked(now))
-            || spans.into_iter().any(|(key, span)| snapshots.holding(key.as_str(), span).any(&protects)))
+        Ok(spans.into_iter().flat_map(|(key, span)| snapshots.holding(key.as_str(), span)).collect())
     }
 }
 

@@ -1,3 +1,4 @@
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -63,6 +64,23 @@ impl NodeAdmin for LeaderService {
             Ok(wire::SetNodeIntentResponse { node: Some(node) })
         };
         self.gate.change(change).await
+    }
+
+    async fn retire(&self, request: Request<wire::RetireRequest>) -> RpcResult<wire::RetireResponse> {
+        let (caller, request) = (Sender::of(&request), request.into_inner());
+        let ids = request.nodes.iter().map(|id| node(id)).collect::<Result<BTreeSet<NodeId>, Refusal>>()?;
+        let (starts, accepts_lower) = (request.start, request.accept_lower_tolerance);
+        let retire = move |leader: Arc<LeaderState>| async move {
+            if starts {
+                let names: Vec<String> = ids.iter().map(|id| name_of(&leader, *id)).collect();
+                caller.log_command(
+                    if accepts_lower { "retire with a lower tolerance" } else { "retire" },
+                    names.join(", "),
+                );
+            }
+            leader.administration.retire(ids.into_iter().collect(), starts, accepts_lower).await
+        };
+        self.gate.change(retire).await
     }
 
     async fn plan_removal(&self, request: Request<wire::PlanRemovalRequest>) -> RpcResult<wire::PlanRemovalResponse> {

@@ -147,6 +147,7 @@ const CALLS: [(Audience, &[&str]); 8] = [
             "NodeAdmin/GetActivity",
             "NodeAdmin/PlanDrain",
             "NodeAdmin/SetNodeIntent",
+            "NodeAdmin/Retire",
             "NodeAdmin/PlanRemoval",
             "NodeAdmin/RemoveNode",
             "NodeAdmin/GetRebalance",

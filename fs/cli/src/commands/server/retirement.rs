@@ -1,7 +1,9 @@
 //! `cairn server retire`: drains disks, waits until the servers have moved their masters, and removes their nodes. The
 //! drains recode what does not fit the remaining disks.
 //!
-//! The only state is the nodes' intent to drain, so a repeated command resumes.
+//! The elected master plans the whole change, and starts it in one command. A repeated command resumes.
+
+mod older_master;
 
 use std::time::Duration;
 
@@ -9,7 +11,7 @@ use cairn_client::{Client, ClientError};
 use cairn_master::DRAIN_RECODING_JOB;
 use cairn_master::plan::{ChunkCounts, ServerDisk, host_of};
 use cairn_proto::ids::NodeId;
-use cairn_proto::wire::{GetStatusResponse, MasterStatus, NodeInfo, NodeState, Tolerance};
+use cairn_proto::wire::{GetStatusResponse, MasterStatus, NodeInfo, NodeState, RetireRequest};
 use cairn_report::{ExitStatus, Failure, plural, size};
 use cairn_server::parse_host;
 use clap::Args;
@@ -34,6 +36,11 @@ pub(super) struct RetireArguments {
     #[arg(long)]
     yes: bool,
 
+    /// Proceed although files then have fewer code chunks, or no longer survive the loss of a host. Locked versions and
+    /// locked snapshots still prevent that
+    #[arg(long)]
+    accept_lower_tolerance: bool,
+
     #[command(flatten)]
     query: QueryArguments,
 }
@@ -47,6 +54,10 @@ struct RetirementReport {
     bytes: u64,
     /// The new default layout, if the remaining disks need a narrower one.
     layout: Option<ChunkCounts>,
+    /// Number of chunks whose data is recoded instead of moved.
+    recoded_chunks: u64,
+    /// The tolerance that the cluster gives up, if any.
+    lower_tolerance: Option<String>,
     retired: bool,
 }
 
@@ -60,28 +71,29 @@ impl RetireArguments {
     async fn retire(&self, client: &Client) -> Result<RetirementReport, Failure> {
         let status = client.status().await?;
         let nodes = select(&self.names, &status)?;
-        let layout = narrower_layout(&nodes, &status)?;
         check_no_loss(&status)?;
-        let mut listed = client.nodes().await?;
-        listed.retain(|listed| listed.node.as_ref().is_some_and(|node| is_among(node, &nodes)));
-        let masters = nodes.iter().filter_map(|node| master_on(node, &status)).map(|master| master.name.clone());
-        let report = RetirementReport {
-            nodes: nodes.iter().map(|node| node.name.clone()).collect(),
-            masters: masters.collect(),
-            bytes: listed.iter().map(|listed| listed.chunk_bytes).sum(),
-            layout,
-            retired: self.yes,
+        let request = RetireRequest {
+            nodes: nodes.iter().map(|node| node.id.clone()).collect(),
+            start: self.yes,
+            accept_lower_tolerance: self.accept_lower_tolerance,
+        };
+        let plan = match client.retire(request).await? {
+            Some(plan) => plan,
+            None => older_master::retire(client, &nodes, self.yes).await?,
         };
         if self.yes {
-            if let Err(failure) = start_drains(client, &nodes, layout).await {
-                cancel_drains(client, &nodes, layout.and(status.default_layout).map(Into::into)).await?;
-                return Err(failure);
-            }
             finish(client, &nodes).await?;
-        } else if layout.is_none() {
-            check_drains(client, &nodes).await?;
         }
-        Ok(report)
+        let masters = nodes.iter().filter_map(|node| master_on(node, &status)).map(|master| master.name.clone());
+        Ok(RetirementReport {
+            nodes: nodes.iter().map(|node| node.name.clone()).collect(),
+            masters: masters.collect(),
+            bytes: plan.bytes,
+            layout: plan.layout.map(ChunkCounts::from),
+            recoded_chunks: plan.recoded_chunks,
+            lower_tolerance: Some(plan.lower_tolerance).filter(|loss| !loss.is_empty()),
+            retired: self.yes,
+        })
     }
 }
 
@@ -95,16 +107,16 @@ impl RetirementReport {
         }
         let masters = plural(self.masters.len() as u64, "master");
         let layout = self.layout.map(|layout| format!(", and give new files the layout {layout}")).unwrap_or_default();
-        // The masters plan one drain at a time, and only for the current layout.
-        let unchecked = if self.layout.is_some() || self.nodes.len() > 1 {
-            "\nstored data that does not fit the remaining disks is recoded; --yes checks first that this is possible"
-        } else {
-            ""
-        };
-        format!(
-            "retiring {nodes} would move {bytes} and {masters}{layout}; nothing was changed; to start, add \
-             --yes{unchecked}"
-        )
+        let recoded = (self.recoded_chunks > 0).then(|| {
+            format!(
+                "the files of {} do not fit the remaining disks, and are recoded",
+                plural(self.recoded_chunks, "chunk")
+            )
+        });
+        let summary = format!(
+            "retiring {nodes} would move {bytes} and {masters}{layout}; nothing was changed; to start, add --yes"
+        );
+        [Some(summary), recoded, self.lower_tolerance.clone()].into_iter().flatten().collect::<Vec<_>>().join("\n")
     }
 }
 
@@ -148,35 +160,6 @@ fn is_among(node: &NodeInfo, nodes: &[&NodeInfo]) -> bool {
     nodes.iter().any(|other| other.id == node.id)
 }
 
-/// Returns the layout for the disks other than `nodes`, if it is narrower than the default. Fails rather than override
-/// a user's choice or give up a code chunk.
-fn narrower_layout(nodes: &[&NodeInfo], status: &GetStatusResponse) -> Result<Option<ChunkCounts>, Failure> {
-    let mut rest = status.clone();
-    rest.nodes.retain(|node| node.state() == NodeState::Active && !is_among(node, nodes));
-    let layout = ChunkCounts::from(status.default_layout.unwrap_or_default());
-    let fits = |layout: ChunkCounts| layout.data + layout.code <= rest.nodes.len();
-    let fitting = ChunkCounts::fitting_cluster(&rest);
-    if status.tolerance.as_ref().is_some_and(Tolerance::automatic_layout)
-        && fits(fitting)
-        && fitting.code >= layout.code
-        && fitting.data < layout.data
-    {
-        return Ok(Some(fitting));
-    }
-    if fits(layout) {
-        return Ok(None);
-    }
-    let is_stopped = |node: &NodeInfo| {
-        matches!(node.state(), NodeState::Dead | NodeState::Suspect | NodeState::Maintenance) && !is_among(node, nodes)
-    };
-    let start = if status.nodes.iter().any(is_stopped) { "start the nodes that are down, " } else { "" };
-    Err(refused(format!(
-        "{} would remain, too few for the layout {layout}; {start}add disks first, or change the layout with cairn settings \
-         set --layout and cairn recode",
-        plural(rest.nodes.len() as u64, "working disk")
-    )))
-}
-
 fn check_no_loss(status: &GetStatusResponse) -> Result<(), Failure> {
     let lost_versions = status.history.map_or(0, |history| history.lost_versions);
     let (lost, remedy) = match (status.lost_blobs, lost_versions) {
@@ -202,50 +185,6 @@ fn check_recoding(status: &GetStatusResponse, known_failures: &mut Option<u32>) 
         ))),
         _ => Ok(()),
     }
-}
-
-/// Fails if a node's chunks do not fit on the other writable nodes.
-async fn check_drains(client: &Client, nodes: &[&NodeInfo]) -> Result<(), Failure> {
-    let mut bytes = 0;
-    for node in nodes {
-        let plan = client.plan_drain(id_of(node)?).await?;
-        bytes += plan.bytes;
-        if !plan.hindrance.is_empty() {
-            return Err(refused(format!("cannot retire {}: {}", node.name, plan.hindrance)));
-        }
-        if bytes > plan.free_bytes {
-            let (bytes, free) = (size(bytes), size(plan.free_bytes));
-            return Err(refused(format!("at least {bytes} must move, but {free} are free; add disks or delete files")));
-        }
-    }
-    Ok(())
-}
-
-async fn start_drains(client: &Client, nodes: &[&NodeInfo], layout: Option<ChunkCounts>) -> Result<(), Failure> {
-    for node in nodes.iter().filter(|node| node.intended_state() != NodeState::Draining) {
-        // Until all nodes drain, a server may fit the layout to the present disks again.
-        if let Some(layout) = layout {
-            client.change_cluster_settings(layout.automatic_setting()).await?;
-        }
-        client.set_node_intent(id_of(node)?, NodeState::Draining, Duration::ZERO).await?;
-    }
-    // The plan of each drain counted on the nodes after it.
-    if nodes.len() > 1 { check_drains(client, nodes).await } else { Ok(()) }
-}
-
-/// Cancels the drains that this command has started, and restores the `layout`.
-async fn cancel_drains(client: &Client, nodes: &[&NodeInfo], layout: Option<ChunkCounts>) -> Result<(), Failure> {
-    let mut draining = client.status().await?.nodes;
-    draining.retain(|node| node.intended_state() == NodeState::Draining);
-    for node in nodes.iter().filter(|node| node.intended_state() != NodeState::Draining) {
-        if draining.iter().any(|other| other.id == node.id) {
-            client.set_node_intent(id_of(node)?, NodeState::Active, Duration::ZERO).await?;
-        }
-    }
-    if let Some(layout) = layout {
-        client.change_cluster_settings(layout.automatic_setting()).await?;
-    }
-    Ok(())
 }
 
 /// Removes each node once it has neither chunks nor a master, and returns when all are gone.
@@ -274,7 +213,13 @@ async fn finish(client: &Client, nodes: &[&NodeInfo]) -> Result<(), Failure> {
                 waits.extend(remove_empty(client, &node, &status).await?);
             }
         }
-        let Some(wait) = waits.into_iter().min() else { return Ok(()) };
+        let Some(wait) = waits.into_iter().min() else {
+            // The repair of a dead host's chunks can crowd them before they are recoded.
+            if status.tolerance.is_some_and(|found| found.exposed_files + found.exposed_versions > 0) {
+                console::warning("some data does not fit the remaining hosts; run cairn recode --exposed");
+            }
+            return Ok(());
+        };
         progress.set_subject(format!("{} left; waiting for {wait}", size(bytes)));
         if wait != reported && !console::can_draw_progress() {
             console::message(format_args!("waiting for {wait}"));

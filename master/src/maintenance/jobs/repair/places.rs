@@ -63,7 +63,7 @@ impl<'a> Places<'a> {
         let remaining = if let Some(known) = self.remaining.get() {
             known
         } else {
-            let found = self.nodes.remaining(state, None)?;
+            let found = self.nodes.remaining(state)?;
             self.remaining.get_or_init(|| found)
         };
         let stored = segment.chunks.iter().filter(|chunk| chunk.cells > 0);

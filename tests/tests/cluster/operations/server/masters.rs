@@ -36,7 +36,7 @@ fn first_disk_is_retired_despite_an_interruption() {
 fn failed_disk_loses_its_master_to_a_spare_disk() {
     with_three_masters(|hosts| {
         hosts.run(1, &format!("{PUT} --layout 1+3; {REDUNDANT}"));
-        hosts.refuses(1, "retire disk1 --yes", 5, "a chunk on every other node");
+        hosts.refuses(1, "retire disk1 --yes", 5, "stored data would survive fewer failures");
         hosts.wait_until(1, "active 4 && cairn status | grep 'layout 2+2'");
         hosts.run(1, "mount -t tmpfs empty /mnt/disk1");
         hosts.wait_until(1, "[ \"$(voters)\" = 'disk2 disk3 disk4' ]");

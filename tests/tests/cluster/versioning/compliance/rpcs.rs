@@ -238,6 +238,7 @@ impl<'a> Session<'a> {
             "put the record of $KEY" => encoded!(PutValueRequest { request, key: record }),
             "append to the record of $KEY" => encoded!(AppendValueRequest { request, key: record, suffix: segment }),
             "drain a node" => encoded!(SetNodeIntentRequest { node, intent: wire::NodeState::Draining.into() }),
+            "retire a node" => encoded!(RetireRequest { nodes: vec![node], start: true, accept_lower_tolerance: true }),
             "mark $DEAD as removed" => encoded!(SetNodeIntentRequest { node, intent: wire::NodeState::Removed.into() }),
             "remove a node" | "remove $DEAD" => encoded!(RemoveNodeRequest { node, accept_loss: true }),
             "remove the master" => encoded!(RemoveMasterRequest { master: 1 }),

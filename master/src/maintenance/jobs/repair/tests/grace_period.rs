@@ -80,11 +80,11 @@ async fn drains_count_on_a_dead_node_until_it_is_replaced() {
     let old = world.nodes.info(3);
     world.nodes.with(3, |node| node.up = false);
     repair_after(&world, GRACE_EXPIRED).await;
-    assert_eq!(world.leader.nodes.staying(None).len(), 6);
+    assert_eq!(world.leader.nodes.staying(&[]).len(), 6);
     let new = wire::NodeInfo { name: old.name, ..world.nodes.add_at(8, &old.address) };
     world.leader.nodes.join(None, new).await.unwrap();
     repair_after(&world, DEAD).await;
-    assert_eq!(world.leader.nodes.staying(None).len(), 6);
+    assert_eq!(world.leader.nodes.staying(&[]).len(), 6);
 }
 
 #[tokio::test(start_paused = true)]
