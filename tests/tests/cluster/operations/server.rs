@@ -6,6 +6,7 @@ mod disks;
 mod encryption;
 mod hosts;
 mod identity;
+mod layouts;
 mod life;
 mod links;
 mod masters;

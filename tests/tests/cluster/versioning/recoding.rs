@@ -77,6 +77,66 @@ fn drain_recodes_the_versions_that_do_not_fit_the_remaining_nodes() {
 }
 
 #[test]
+fn retirement_lowers_the_tolerance_only_on_request_and_never_for_locked_data() {
+    let Fixture { cluster, mut s3 } = Fixture::locked(ClusterOptions::small().layout("1+2"), None);
+    let [held, _] = [1, 2].map(|seed| s3.put_version("vault/a", &random_bytes(seed, FILE_BYTES)).unwrap());
+    let before = versions(&cluster);
+    s3.set_legal_hold("vault/a", &held, true).unwrap();
+    let assert_refused = |arguments: &[&str], cause: &str| {
+        for start in [&[][..], &["--yes"]] {
+            let refused = cluster.run(&[&["server", "retire"][..], arguments, start].concat()).expect_code(5);
+            assert!(refused.stderr.contains(cause), "{refused}");
+            assert!(cluster.status().nodes.iter().all(|node| node.state == "active"));
+        }
+    };
+    assert_refused(&["node-1"], "run cairn settings set --layout 1+1");
+    cluster.run(&["settings", "set", "--layout", "1+1"]).expect_success();
+    assert_refused(&["node-1", "--accept-lower-tolerance"], &format!("\"vault/a\" version {held}"));
+    s3.set_legal_hold("vault/a", &held, false).unwrap();
+    assert_refused(&["node-1"], "again with --accept-lower-tolerance");
+    cluster.run(&["server", "retire", "node-1", "--yes", "--accept-lower-tolerance"]).expect_success();
+    assert!(versions(&cluster) == before);
+
+    cluster.run(&["snapshot", "create", "kept", "--lock", "1d", "--yes"]).expect_success();
+    cluster.run(&["settings", "set", "--layout", "1+0"]).expect_success();
+    assert_refused(&["node-2", "--accept-lower-tolerance"], "snapshot \"kept\"");
+}
+
+#[test]
+fn unlocked_file_is_recoded_only_to_a_complete_layout() {
+    let cluster = DevCluster::start(ClusterOptions::small().layout("1+0"));
+    let (source, bytes) = (cluster.scratch_dir("source").join("file"), random_bytes(1, FILE_BYTES));
+    let put = |key: &str, bytes: &[u8]| {
+        fs::write(&source, bytes).unwrap();
+        cluster.run(&["put", source.to_str().unwrap(), key]).expect_success();
+    };
+    let layout = |key: &str| cluster.run(&["stat", key, "--json"]).expect_success().json::<Value>()["layout"].clone();
+    put("inline", b"hello world\n");
+    cluster.run(&["settings", "set", "--layout", "1+2"]).expect_success();
+    let status = cluster.run(&["status", "--json"]).expect_success();
+    assert!(!status.text().contains("no_spare_chunk"), "inline data is as safe as the metadata: {status}");
+    cluster.run(&["settings", "set", "--layout", "1+0"]).expect_success();
+    put("large", &bytes);
+    cluster.run(&["settings", "set", "--layout", "1+2"]).expect_success();
+
+    let nodes: Vec<Value> = cluster.run(&["node", "list", "--json"]).expect_success().json();
+    let empty = nodes.iter().find(|node| node["chunks"] == 0).unwrap()["name"].as_str().unwrap();
+    cluster.dev_kill(empty).expect_success();
+    cluster.wait_nodes(DEADLINE, "dead", &[empty]);
+    let refused = cluster.run(&["recode", "--exposed"]).expect_code(5);
+    assert!(refused.stderr.contains(empty) && layout("large") == "1+0", "{refused}");
+    // The node may be restarting, so the wait continues although a file is exposed.
+    let waited = cluster.run(&["ready", "--wait", "--redundant", "--timeout", "12s"]).expect_code(5);
+    assert!(waited.stderr.contains("waiting: ") && !waited.stderr.contains("only an operator"), "{waited}");
+
+    cluster.restart_daemons(&[empty]);
+    cluster.run(&["recode", "--exposed"]).expect_success();
+    cluster.run(&["ready", "--wait", "--redundant", "--timeout", "50s"]).expect_success();
+    assert!(layout("inline") == "1+2" && layout("large") == "1+2");
+    assert!(cluster.run(&["cat", "large"]).expect_success().stdout == bytes);
+}
+
+#[test]
 fn recoding_is_adopted_after_a_restore_of_older_metadata() {
     let cluster = start("2+1");
     let before = versions(&cluster);

@@ -1,0 +1,71 @@
+//! Changes of the layout when disks fill up, join or leave. Each test runs the next step that a command prints.
+
+use super::{COMPARE, Hosts, PUT, REDUNDANT};
+
+const OWN_FILE_SYSTEMS: &str = "for disk in /mnt/disk?; do mount -t tmpfs -o size=600m disk $disk; done";
+const HEALTHY: &str = "cairn status | grep ' healthy'";
+
+#[test]
+fn recoding_with_a_full_disk_keeps_the_old_layout() {
+    Hosts::with(1, |hosts| {
+        hosts.set_masters(1, "127.0.0.1:7001");
+        hosts.run(1, &format!("{OWN_FILE_SYSTEMS}; start /mnt/disk{{1..4}}; {REDUNDANT}; {PUT} --layout 1+2"));
+        hosts.run(1, "fallocate -l $(($(df -B1 --output=avail /mnt/disk4 | tail -1) - 20000000)) /mnt/disk4/other");
+        hosts.wait_until(1, "cairn status | grep 'new files get fewer code chunks'");
+        hosts.run(1, "if cairn recode file --layout 2+2 2>/tmp/error; then exit 1; fi; grep 'add space' /tmp/error");
+        hosts.run(1, "cairn stat file | grep -F 1+2; rm /mnt/disk4/other");
+        hosts.wait_until(1, "cairn recode file --layout 2+2");
+        hosts.run(1, &format!("cairn stat file | grep -F 2+2; {REDUNDANT}; {COMPARE}"));
+    });
+}
+
+#[test]
+fn single_disk_grows_until_it_is_healthy() {
+    Hosts::with(1, |hosts| {
+        hosts.set_masters(1, "127.0.0.1:7001");
+        hosts.run(1, &format!("{OWN_FILE_SYSTEMS}; start /mnt/disk1; cairn ready --wait --timeout 150s; {PUT}"));
+        hosts.run(1, "echo hello world | cairn put - inline; stop; start /mnt/disk{1..3}");
+        hosts.wait_for_log(1, "Layout     1+2");
+        hosts.run(1, &format!("{REDUNDANT} 2>/tmp/error || [ $? = 5 ]; cat /tmp/error"));
+        hosts.run(1, "grep -z 'waiting: .*only an operator can help.*run cairn recode --exposed' /tmp/error");
+        hosts.run(1, &format!("cairn recode --exposed | grep '^2 files .* recoded to 1+2$'; {REDUNDANT}"));
+        hosts.wait_until(1, HEALTHY);
+        hosts.run(1, &format!("{COMPARE}; cairn cat inline | grep -x 'hello world'"));
+    });
+}
+
+#[test]
+fn three_hosts_lose_one_and_shrink_to_one() {
+    Hosts::with(3, |hosts| {
+        hosts.set_masters(1, "h1:7001,h2:7001");
+        for host in 1..=3 {
+            hosts.run(host, &format!("{OWN_FILE_SYSTEMS}; start --insecure --hosts h1,h2,h3 /mnt/disk{{1,2}}"));
+        }
+        hosts.wait_until(1, "active 6 && cairn status | grep 'layout 3+2'");
+        hosts.run(1, &format!("{REDUNDANT}; cairn settings set --collection-grace 1s; {PUT}"));
+        hosts.run(1, "head -c 20K /srv/file | cairn put - small; cairn snapshot create unlocked");
+        let compare = format!("{COMPARE}; cairn cat small | cmp - <(head -c 20K /srv/file)");
+
+        hosts.0.power_off("h3");
+        hosts.wait_until(1, "[ $(cairn node list | grep -cw dead) = 2 ]");
+        hosts.run(1, "cairn server retire h3 | grep 'the layout 1+2; nothing was changed'");
+        hosts.run(1, "cairn status | grep 'layout 3+2'; cairn server retire h3 --yes");
+        hosts.run(1, &format!("{REDUNDANT}; cairn status | grep 'layout 1+2'; {compare}"));
+
+        for arguments in ["retire h2", "retire h2 --yes"] {
+            hosts.refuses(
+                1,
+                arguments,
+                5,
+                "loss of one host; add disks or hosts first, or run the command again with --accept-lower-tolerance",
+            );
+        }
+        hosts.run(1, "cairn server retire h2 --accept-lower-tolerance | grep 'from 1+2 to 1+1'");
+        hosts.run(1, "active 4; cairn status | grep 'layout 1+2'");
+        hosts.run(1, "cairn server retire h2 --yes --accept-lower-tolerance | grep 'drop the disks or hosts'");
+        hosts.0.power_off("h2");
+        hosts.run(1, "stop; start --insecure --hosts h1 /mnt/disk{1,2}");
+        hosts.run(1, &format!("{REDUNDANT}; active 2; cairn stat file | grep -F 1+1; {compare}"));
+        hosts.run(1, "cairn get file - --at unlocked | cmp - /srv/file; cairn fsck --deep");
+    });
+}
