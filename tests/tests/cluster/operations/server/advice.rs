@@ -91,6 +91,21 @@ fn certificate_that_expires_soon_degrades_the_health_until_it_is_renewed() {
     });
 }
 
+#[test]
+fn backup_that_no_server_runs_is_forgotten() {
+    let start = r#"printf 'ab%.0s' {1..32} >/tmp/vault.key
+        printf '%s\n' 'endpoint = "http://127.0.0.1:9000"' {access_key_id,secret_access_key}'="unused"' \
+            'encryption_key = "vault.key"' 'timeout = "3s"' >/tmp/vault.toml
+        echo 'backup = { target = "s3://vault/site", target_config = "vault.toml", every = "5s" }' >/tmp/server.toml
+        start --config /tmp/server.toml /mnt/disk{1..3}"#;
+    with_server(start, |operator| {
+        operator.wait_for("backup_overdue");
+        operator.run("stop; start /mnt/disk{1..3}");
+        operator.follow(&operator.wait_for_text("backup_overdue", "cairn backup forget"), "cairn backup forget", &[]);
+        operator.assert_healthy();
+    });
+}
+
 /// `CAIRN_0_5` is the path of a binary of 0.5.0, the last release whose masters do not check the hosts. By default, the
 /// test builds it.
 #[test]
