@@ -27,6 +27,7 @@ mod raft;
 mod raft_service;
 mod renewal;
 mod replicated;
+mod rival;
 mod session;
 mod state;
 mod unpacked_backup;
@@ -58,6 +59,8 @@ pub use memory::MemoryStore;
 pub use options::{LeaseOptions, LogOptions, LogWriting, Member, MemberRole, MemberState, MemberStatus, StoreOptions};
 pub use queue::{Claims, CommandQueue, KeyLockGuard};
 pub use replicated::{FatalError, ReplicatedStore};
+#[doc(hidden)]
+pub use rival::Rival;
 pub use session::StoreSession;
 pub use state::change_history::{Change, ChangeHistory, ChangePage, HistoryLost};
 pub use state::state_store::StateError;
@@ -186,6 +189,12 @@ pub trait Store: Send + Sync {
     #[doc(hidden)]
     fn highest_master(&self) -> u64 {
         0
+    }
+
+    /// Subscribes to the running masters that have changes which this master lacks.
+    #[doc(hidden)]
+    fn rivals(&self) -> watch::Receiver<Vec<Rival>> {
+        watch::channel(Vec::new()).1
     }
 
     /// Returns the name and the reported encryption of each master that has a disk.

@@ -4,7 +4,7 @@
 
 use prost_build::Config;
 
-const MESSAGES: [&str; 17] = [
+const MESSAGES: [&str; 18] = [
     "BackupCheck",
     "BackupNumbers",
     "CollectionProgress",
@@ -16,6 +16,7 @@ const MESSAGES: [&str; 17] = [
     "FsckProgress",
     "GetHealStatusResponse",
     "GetRebalanceResponse",
+    "NewerMaster",
     "OlderState",
     "PublicObjects",
     "ScrubStatus",

@@ -7,6 +7,7 @@
 
 mod disk;
 mod heal;
+mod newer_masters;
 mod query;
 mod quota;
 mod status;
@@ -15,6 +16,7 @@ mod warnings;
 
 pub use disk::DiskLine;
 pub use heal::{HealStatus, is_stalled, missing_nodes};
+pub use newer_masters::newer_masters_text;
 pub use query::{confirmed_health, settled_status, unreachable_daemons};
 pub use quota::QuotaLine;
 pub use status::public::PublicAccess;

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 
 use cairn_proto::ids::ClusterId;
 use cairn_proto::wire::{
-    Counting, DomainLevel, FailingJob, FileBackupStatus, GetStatusResponse, Layout, MasterStatus, NodeInfo, OlderState,
-    SettingContradiction,
+    Counting, DomainLevel, FailingJob, FileBackupStatus, GetStatusResponse, Layout, MasterStatus, NewerMaster,
+    NodeInfo, OlderState, SettingContradiction,
 };
 use cairn_report::{id_text, locality, master_state, sort_by_name};
 use serde::Serialize;
@@ -56,6 +56,8 @@ pub struct ClusterStatus {
     /// The addresses of running daemons that the machine of `cairn status` cannot reach. Omitted on the status page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unreachable_from_here: Option<Vec<String>>,
+    /// The masters that have, or may have, changes which the elected master lacks.
+    pub newer_masters: Vec<NewerMaster>,
     /// The failure domains that limit `free_bytes`; null if there are none.
     pub free_space_limited_by: Option<String>,
     /// Reason why the loss of a host stops the cluster however the chunks are spread; null if there is none.
@@ -124,6 +126,12 @@ impl From<GetStatusResponse> for ClusterStatus {
         // A server gives the layout only to the master that creates the cluster, as the initial value.
         let has_servers = status.nodes.iter().any(|node| node.disk.is_some());
         let is_operators = |setting: &SettingContradiction| !has_servers || setting.name != "layout";
+        let mut masters: Vec<MasterLine> = status.masters.iter().cloned().map(MasterLine::from).collect();
+        for line in &mut masters {
+            if status.newer_masters.iter().any(|newer| newer.responds && newer.address == line.address) {
+                line.state = "newer";
+            }
+        }
         Self {
             counting: counting.into_iter().filter_map(|(name, is_counting)| is_counting.then_some(name)).collect(),
             cluster: id_text(ClusterId::from_wire(&status.cluster)),
@@ -139,7 +147,8 @@ impl From<GetStatusResponse> for ClusterStatus {
             shortage: shortage(&status),
             warnings: warnings(&status.masters).into_iter().chain(recovery_warnings(&status)).collect(),
             redundancy: counts.filter(|_| !redundancy).collect(),
-            masters: sort_by_name(status.masters.into_iter().map(MasterLine::from), |master| &master.name),
+            masters: sort_by_name(masters.into_iter(), |master| &master.name),
+            newer_masters: status.newer_masters,
             nodes: sort_by_name(status.nodes.into_iter().map(NodeLine::from), |node| &node.summary.name),
             lost_keys: status.lost_keys,
             versioning: status.versioning.map(VersioningLine::from),
@@ -164,8 +173,9 @@ impl From<GetStatusResponse> for ClusterStatus {
     }
 }
 
-/// Explains why the metadata is outdated, and how to continue.
-pub fn older_state_text(older: &OlderState) -> String {
+/// Explains why the metadata is outdated, and how to continue unless there are `newer_masters`, which have their own
+/// advice.
+pub fn older_state_text(older: &OlderState, newer_masters: &[NewerMaster]) -> String {
     let why = match (older.cause.as_str(), older.told_index) {
         ("", 0) => format!("{} has received commands from a later election", older.node),
         ("", reported) => format!(
@@ -179,12 +189,13 @@ pub fn older_state_text(older: &OlderState) -> String {
     } else {
         "Files can be read, but writes and deletions on the nodes are suspended."
     };
-    format!(
-        "The metadata is outdated: {why}.\n\
-         {effect}\n\
-         If the masters' latest data still exists, start them with it. Otherwise recover the newer files (run\n\
+    let advice = if newer_masters.is_empty() {
+        "If the masters' latest data still exists, start them with it. Otherwise recover the newer files (run\n\
          cairn orphans list and cairn orphans adopt --all), and permanently delete the rest: cairn orphans delete --yes"
-    )
+    } else {
+        "Another master may still have all changes. The steps are below."
+    };
+    format!("The metadata is outdated: {why}.\n{effect}\n{advice}")
 }
 
 impl From<MasterStatus> for MasterLine {

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use cairn_proto::wire::{DiskRoom, GetStatusResponse, MasterStatus};
 use cairn_report::size;
 
+use crate::newer_masters::newer_masters_text;
+
 /// Advice appended to every message about a full disk.
 const NEXT_STEP: &str = "delete files or add disk space";
 /// The steps that add a master to separate daemons.
@@ -73,9 +75,12 @@ pub(crate) fn recovery_warnings(status: &GetStatusResponse) -> impl Iterator<Ite
         )
     });
     let clients = (status.refuses_clients && status.older_state.is_none()).then(|| {
-        "the masters refuse clients that have seen changes which the metadata lacks; start the masters with their \
-         latest data, or give up those changes with cairn master accept-older-state --yes"
-            .to_owned()
+        let advice = newer_masters_text(status).unwrap_or_else(|| {
+            "start the masters with their latest data, or give up those changes with cairn master \
+             accept-older-state --yes"
+                .to_owned()
+        });
+        format!("the masters refuse clients that have seen changes which the metadata lacks; {advice}")
     });
     comparing.into_iter().chain(unreviewed).chain(clients)
 }

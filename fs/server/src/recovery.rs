@@ -68,6 +68,13 @@ pub async fn recover(
         quorum::check_hosts(&sources.fenced, &host.config.hosts)?;
     }
     quorum::check(&sources.members(), &running, named.is_some())?;
+    for master in running.iter().filter(|_| named.is_some()) {
+        reporter.warning(&format_args!(
+            "master {} is running at {}, and may have newer metadata than the backup; to keep that, run this command \
+             on its host without --backup",
+            master.name, master.address
+        ));
+    }
     let generations = running.iter().map(|master| generation_of(master.master));
     let generation = generations.chain(named.as_ref().map(Source::generation)).fold(sources.generation, u64::max);
     let id = first_id_after(generation, unix_seconds());

@@ -137,6 +137,11 @@ impl Ledger {
         self.store.voter_ids()
     }
 
+    /// Subscribes to the running masters that have changes which this master lacks.
+    pub(crate) fn rivals(&self) -> tokio::sync::watch::Receiver<Vec<crate::store::Rival>> {
+        self.store.rivals()
+    }
+
     /// Returns the highest Raft id that the group has ever used.
     pub(crate) fn highest_master(&self) -> u64 {
         self.store.highest_master()

@@ -336,6 +336,10 @@ impl Store for ReplicatedStore {
         self.state().masters().borrow().highest()
     }
 
+    fn rivals(&self) -> watch::Receiver<Vec<super::Rival>> {
+        self.peers.gate.rivals.subscribe()
+    }
+
     fn member_encryption(&self) -> Vec<(String, wire::Encryption)> {
         let members = self.members_status().into_iter().map(|status| status.member);
         members.map(|member| (member.name, self.encryption_of(member.id))).collect()

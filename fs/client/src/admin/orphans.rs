@@ -44,20 +44,30 @@ impl Client {
     }
 
     /// Accepts restored metadata although nodes have seen a newer state, and allows the orphans on the responding nodes
-    /// to be deleted. No orphan is deleted while any node is unreviewed.
+    /// to be deleted. No orphan is deleted while any node is unreviewed. Fails while another master may have newer
+    /// metadata.
     pub async fn accept_older_state(&self) -> Result<(), ClientError> {
-        self.send_acceptance(None).await
+        self.send_acceptance(wire::AcceptOlderStateRequest::default()).await
     }
 
     /// Like [`Self::accept_older_state`], but covers only the `reviewed` nodes, which must appear in every page of
     /// [`Self::orphans_page`].
     pub async fn accept_older_state_of(&self, reviewed: &[NodeId]) -> Result<(), ClientError> {
-        let nodes = reviewed.iter().map(|node| node.to_wire()).collect();
-        self.send_acceptance(Some(wire::ReviewedNodes { nodes })).await
+        self.accept_older_state_discarding(reviewed, &[]).await
     }
 
-    async fn send_acceptance(&self, reviewed: Option<wire::ReviewedNodes>) -> Result<(), ClientError> {
-        let request = wire::AcceptOlderStateRequest { reviewed };
+    /// Like [`Self::accept_older_state_of`], and permanently gives up the newer metadata of the named `masters`.
+    #[doc(hidden)]
+    pub async fn accept_older_state_discarding(
+        &self,
+        reviewed: &[NodeId],
+        masters: &[String],
+    ) -> Result<(), ClientError> {
+        let reviewed = Some(wire::ReviewedNodes { nodes: reviewed.iter().map(|node| node.to_wire()).collect() });
+        self.send_acceptance(wire::AcceptOlderStateRequest { reviewed, discarded_masters: masters.to_vec() }).await
+    }
+
+    async fn send_acceptance(&self, request: wire::AcceptOlderStateRequest) -> Result<(), ClientError> {
         self.await_plan("accept the restored metadata", NodeAdminClient::ACCEPT_OLDER_STATE, request).await?;
         Ok(())
     }

@@ -12,6 +12,7 @@ use super::lag::lagging_master;
 use super::problem::{Problem, ProblemKind, Requirement};
 use crate::disk::with_disk;
 use crate::heal::active_and_needed_nodes;
+use crate::newer_masters::newer_masters_text;
 use crate::warnings::{
     ADD_MASTER, low_disk_warnings, master_replacement, outdated_master_warnings, recovery_warnings, shortage,
 };
@@ -210,7 +211,9 @@ fn write_problems(status: &GetStatusResponse) -> Vec<Problem> {
     if status.older_state.is_some() {
         // Skip the capacity checks: every node is unwritable until the older state is accepted.
         let message = "the metadata is outdated; writes fail until you accept or replace it; see cairn orphans list";
-        return [Problem::new(ProblemKind::OlderState, message.to_owned())].into_iter().chain(masters_full).collect();
+        let message =
+            newer_masters_text(status).map_or(message.to_owned(), |text| format!("the metadata is outdated; {text}"));
+        return [Problem::new(ProblemKind::OlderState, message)].into_iter().chain(masters_full).collect();
     }
     masters_full.into_iter().chain(capacity_problems(status)).collect()
 }
@@ -355,6 +358,8 @@ fn unreachable_node_advice(nodes: &[&NodeInfo]) -> String {
 
 fn unreachable_masters(status: &GetStatusResponse) -> Option<Problem> {
     let masters = status.masters.iter().filter(|master| master.state() == MasterState::Unreachable);
+    // These must not be replaced, and have their own advice.
+    let masters = masters.filter(|master| status.newer_masters.iter().all(|newer| newer.name != master.name));
     let advice = format!(
         "start them before quorum is lost. {REPLACE_DISK}; to give up a host, run cairn server retire HOST --yes \
          (separate daemons: run cairn master remove {}, {ADD_MASTER})",

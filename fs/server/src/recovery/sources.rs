@@ -1,5 +1,6 @@
 //! The copies of the metadata on this host: masters, former masters and backups.
 
+use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
@@ -15,6 +16,9 @@ use crate::backups::{self, Position};
 use crate::disk::{MASTER_DIR, read_identity};
 use crate::generation::generation_of;
 use crate::master_directory::{self, Fenced, Identity, REMOVED_DIR};
+
+/// The directory in the workspace into which a backup is restored.
+const RESTORED_DIR: &str = "backup";
 
 /// The source from which the new master was built.
 #[derive(Debug)]
@@ -96,7 +100,7 @@ impl Source {
                 Ok((config.dir, MetadataOrigin::Master { path, excluded: survivor.peers() }))
             }
             Kind::Backup(reader) => {
-                let config = workspace.config("backup", id)?;
+                let config = workspace.config(RESTORED_DIR, id)?;
                 let restored = restore_and_list_s3_keys(&config, reader.map_or_else(|| open(&path), Ok)?).await;
                 let (contents, s3_keys) = restored.map_err(|error| match error {
                     RunError::Recover(RecoverError::Backup(
@@ -156,7 +160,31 @@ impl Sources {
                 skip_damage(workspace.reporter, sources.add_master(workspace, disk, directory, copy, cluster).await)?;
             }
         }
+        sources.skip_older_copies(workspace.reporter);
         Ok(sources)
+    }
+
+    /// Skips the outdated and the removed masters that have run without a current one. Their logs may be longer.
+    fn skip_older_copies(&mut self, reporter: &dyn Reporter) {
+        let is_copy = |source: &&Source| match &source.kind {
+            Kind::Master { survivor, is_removed, .. } => (survivor.is_older || *is_removed) && self.is_fork(survivor),
+            Kind::Backup(_) => false,
+        };
+        let copies: Vec<PathBuf> = self.all.iter().filter(is_copy).map(|source| source.path.clone()).collect();
+        for path in &copies {
+            reporter.warning(&format_args!("skipping {}, which lacks changes of another master", path.display()));
+        }
+        self.all.retain(|source| !copies.contains(&source.path));
+    }
+
+    /// Returns the members whose metadata is not known to be outdated.
+    fn current_members(&self) -> impl Iterator<Item = &Survivor> {
+        self.members().into_iter().filter(|member| !member.is_older)
+    }
+
+    /// Returns whether `other` has continued without committed changes of a current member.
+    fn is_fork(&self, other: &Survivor) -> bool {
+        self.current_members().any(|member| member.has_diverged_from(other))
     }
 
     async fn add_master(
@@ -222,9 +250,22 @@ impl Sources {
             (rank(source.position, source.member_term(), &members), matches!(source.kind, Kind::Master { .. }))
         });
         while let Some(source) = self.all.pop() {
-            if let Some(built) = skip_damage(workspace.reporter, source.build(workspace, cluster, id).await)? {
-                return Ok(built);
+            let Some(built) = skip_damage(workspace.reporter, source.build(workspace, cluster, id).await)? else {
+                continue;
+            };
+            // A server downloads backups from whichever master is elected, even one on an older copy.
+            if let (directory, MetadataOrigin::Backup { path, .. }) = &built
+                && self.current_members().next().is_some()
+                && self.is_fork(&inspect_survivor(&workspace.config(RESTORED_DIR, id)?).await.map_err(Failure::other)?)
+            {
+                workspace.reporter.warning(&format_args!(
+                    "skipping {}, which lacks changes of the surviving master; to use it anyway, pass it with --backup",
+                    path.display()
+                ));
+                fs::remove_dir_all(directory).map_err(Failure::file("delete", directory))?;
+                continue;
             }
+            return Ok(built);
         }
         Err(Failure::NotFound(
             "this host has no intact master and no backup of the metadata; run this command on another host, or pass \

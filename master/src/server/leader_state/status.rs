@@ -123,6 +123,7 @@ impl LeaderState {
         Ok(wire::GetStatusResponse {
             cluster: self.cluster.to_wire(),
             clocks: Some(self.context.clock.status(&time, &masters)),
+            newer_masters: self.guard.newer_masters(&masters),
             masters,
             expected_masters: 0,
             file_backups: self.file_backups.status(state)?,

@@ -108,10 +108,16 @@ impl NodeAdmin for LeaderService {
         &self,
         request: Request<wire::AcceptOlderStateRequest>,
     ) -> RpcResult<wire::AcceptOlderStateResponse> {
-        Sender::of(&request).log_command("accept older state", "masters");
-        let reviewed = request.into_inner().reviewed;
+        let caller = Sender::of(&request);
+        caller.log_command("accept older state", "masters");
+        let wire::AcceptOlderStateRequest { reviewed, discarded_masters } = request.into_inner();
+        if !discarded_masters.is_empty() {
+            caller.log_command("discard masters", discarded_masters.join(", ").escape_debug());
+        }
+        let members = self.group.masters();
         let reviewed = reviewed.map(|reviewed| reviewed.nodes.iter().map(|id| node(id)).collect()).transpose()?;
         let accept = |leader: Arc<LeaderState>| async move {
+            leader.nodes.commands().guard().require_discarded(&members, &discarded_masters)?;
             leader.accept_older_state(reviewed).await?;
             Ok(wire::AcceptOlderStateResponse {})
         };

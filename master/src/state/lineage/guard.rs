@@ -3,8 +3,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use cairn_proto::Refusal;
 use cairn_proto::ids::{BootId, NodeId};
-use cairn_proto::wire::{OlderState, StateMark};
+use cairn_proto::wire::{MasterState, MasterStatus, NewerMaster, OlderState, StateMark};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -18,15 +19,15 @@ use crate::state::keys;
 use crate::state::ledger::Ledger;
 use crate::state::records::{ElectionRecord, LineageRecord, NumberRecord};
 use crate::state::{State, encode};
-use crate::store::StoreSession;
 use crate::store::lineage::Lineage;
+use crate::store::{Rival, StoreSession};
 
 /// Retry delay after a failure to write the lineage records.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// Time for which the refusal of a client shows in the status. A running mount or gateway calls more often.
 pub(super) const REFUSAL_LIFETIME: Duration = Duration::from_mins(2);
 
-/// Detects a rolled-back state by comparing it with the state marks that nodes report.
+/// Detects a rolled-back state by comparing it with the state marks that nodes report, and with the other masters.
 ///
 /// ```text
 /// current --a node reports a mark outside the lineage--> older --an administrator accepts it--> current
@@ -245,8 +246,51 @@ impl RollbackGuard {
         self.older.lock().as_ref().map(|noticed| noticed.evidence.clone())
     }
 
+    /// Returns the first of the `rivals` that shows this state to be older, unless it is flagged already.
+    fn new_witness<'a>(&self, rivals: &'a [Rival]) -> Option<&'a Rival> {
+        let is_witness = |rival: &&Rival| rival.is_of_this_group && rival.cluster_epoch == self.cluster_epoch();
+        rivals.iter().find(is_witness).filter(|_| !self.is_older())
+    }
+
+    /// Returns the masters whose changes an acceptance would destroy. Once a node or a client has seen such changes,
+    /// each of the `members` that does not respond may have them.
+    pub(crate) fn newer_masters(&self, members: &[MasterStatus]) -> Vec<NewerMaster> {
+        let mut rivals = self.ledger.rivals().borrow().clone();
+        let awaits_decision = self.is_older() || self.refuses_clients();
+        rivals.retain(|it| it.cluster_epoch == self.cluster_epoch() && (it.is_of_this_group || awaits_decision));
+        // The members of a recovered or restored group have all joined it afterwards.
+        let is_rolled_back = self.is_outdated() || (self.refuses_clients() && !self.is_older());
+        let silent = members.iter().filter(|member| {
+            is_rolled_back
+                && !member.elected
+                && member.state() != MasterState::Active
+                && rivals.iter().all(|rival| rival.member.id != member.id)
+        });
+        let running = rivals.iter().map(|rival| (&rival.member.name, &rival.member.address, true));
+        running
+            .chain(silent.map(|member| (&member.name, &member.address, false)))
+            .map(|(name, address, responds)| NewerMaster { name: name.clone(), address: address.clone(), responds })
+            .collect()
+    }
+
+    /// Fails unless all [newer masters](Self::newer_masters) are among the `discarded` names.
+    pub(crate) fn require_discarded(&self, members: &[MasterStatus], discarded: &[String]) -> Result<(), Refusal> {
+        let Some(NewerMaster { name, responds, .. }) =
+            self.newer_masters(members).into_iter().find(|master| !discarded.contains(&master.name))
+        else {
+            return Ok(());
+        };
+        let state = if responds { "has newer metadata" } else { "does not respond, and may have newer metadata" };
+        let why = format!("master {name} {state}; cairn status says how to use it with cairn server recover");
+        Err(Refusal::NodeRefused { why })
+    }
+
     /// Stores this election and any detected rollback.
     pub(crate) async fn write_records(&self) -> Result<(), Failure> {
+        let witness = self.new_witness(&self.ledger.rivals().borrow()).cloned();
+        if let Some(Rival { member, applied_index, .. }) = witness {
+            self.notice(&format!("master {}", member.name), applied_index);
+        }
         if !self.is_own_recorded.load(Ordering::SeqCst) {
             self.ledger.transact(|session| plan_election(session, &self.own)).await?;
             self.is_own_recorded.store(true, Ordering::SeqCst);
@@ -267,7 +311,7 @@ impl RollbackGuard {
                 told_index = evidence.told_index,
                 index = evidence.index,
                 "the masters' state is older than a state that this node has seen; no chunks are deleted \
-                 until you run `cairn master accept-older-state`"
+                 until you replace or accept it; see cairn status"
             );
             if let Some(noticed) = self.older.lock().as_mut().filter(|noticed| noticed.evidence == evidence) {
                 noticed.is_recorded = true;
@@ -310,7 +354,12 @@ impl Job for Arc<RollbackGuard> {
     }
 
     async fn wake(&mut self) {
-        self.to_record.notified().await;
+        let mut rivals = self.ledger.rivals();
+        let has_witness = async { rivals.wait_for(|rivals| self.new_witness(rivals).is_some()).await.is_ok() };
+        tokio::select! {
+            () = self.to_record.notified() => {}
+            true = has_witness => {}
+        }
     }
 }
 

@@ -5,6 +5,7 @@
 mod tests;
 mod verdict;
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,15 +19,16 @@ use crate::store::history::{History, is_outdated};
 use crate::store::introduction::PeerResponse;
 use crate::store::raft::Peers;
 use crate::store::state::state_store::StateStore;
-use crate::store::{Group, Introduction};
+use crate::store::{Group, Introduction, Rival};
 use verdict::{Exclusion, OwnFacts};
 
 /// Time for the other masters to respond. A host that is down delays this master's first vote by this much.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval between rounds that nothing has asked for.
 const ROUND_INTERVAL: Duration = Duration::from_secs(5);
-/// The same for a master that does not vote, and so sends no request that could be refused after its removal.
-const NON_VOTER_INTERVAL: Duration = Duration::from_secs(1);
+/// The same for a master that does not vote, and so sends no request that could be refused after its removal. It also
+/// applies beside a rival, which must not block an acceptance once it has stopped.
+const SHORT_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum pause between rounds.
 const MIN_PAUSE: Duration = Duration::from_millis(100);
 
@@ -84,8 +86,9 @@ impl Fence {
             }
             sleep(MIN_PAUSE).await;
             let votes = self.group.voter_ids().contains(&self.own.member.id);
+            let interval = if votes && peers.gate.rivals.borrow().is_empty() { ROUND_INTERVAL } else { SHORT_INTERVAL };
             // The end of the interval is no error.
-            let _ = timeout(if votes { ROUND_INTERVAL } else { NON_VOTER_INTERVAL }, peers.gate.round_wanted()).await;
+            let _ = timeout(interval, peers.gate.round_wanted()).await;
         }
     }
 
@@ -105,7 +108,7 @@ impl Fence {
         for address in &addresses {
             queries.push(async move { (address, timeout_at(deadline, self.peers.introduce(address, own)).await) });
         }
-        let mut responses: Vec<PeerResponse> = Vec::new();
+        let (mut responses, mut rivals) = (Vec::<PeerResponse>::new(), Vec::<Rival>::new());
         while let Some((address, response)) = queries.next().await {
             // Most of the addresses are unused, and a forwarded port leads to a master that also responds elsewhere.
             let Ok(Ok(response)) = response else {
@@ -116,19 +119,22 @@ impl Fence {
             if disk != own.disk && responses.iter().all(|known| known.introduction.disk != disk) {
                 responses.push(response);
                 let witnesses = || responses.iter().map(|peer| peer.introduction.member.address.clone()).collect();
-                self.judge(&responses).await.map_err(|exclusion| (exclusion, witnesses()))?;
+                rivals.extend(self.judge(&responses).await.map_err(|exclusion| (exclusion, witnesses()))?);
             }
         }
+        rivals.sort_by_key(|rival| (Reverse(rival.applied_index), rival.member.id));
+        self.peers.gate.rivals.send_if_modified(|known| std::mem::replace(known, rivals) != *known);
         Ok(())
     }
 
-    /// Acts on the last of `responses`. Reads this master's facts afterwards, so that they are not the older ones.
-    async fn judge(&self, responses: &[PeerResponse]) -> Result<(), Exclusion> {
-        let Some(latest) = responses.last() else { return Ok(()) };
+    /// Acts on the last of `responses`, and returns its sender if that is a rival. Reads this master's facts
+    /// afterwards, so that they are not the older ones.
+    async fn judge(&self, responses: &[PeerResponse]) -> Result<Option<Rival>, Exclusion> {
+        let Some(latest) = responses.last() else { return Ok(None) };
         let (gate, Introduction { member, disk, .. }) = (&self.peers.gate, &latest.introduction);
         let Some(own) = self.own_facts().await else {
             gate.clear(*disk, 0);
-            return Ok(());
+            return Ok(None);
         };
         verdict::check(&own, responses)?;
         if !own.has_diverged_from(latest) {
@@ -141,7 +147,7 @@ impl Fence {
                  their data; see cairn status, stop those masters, and recover from the one with the latest data"
             );
         }
-        Ok(())
+        Ok(own.rival(latest))
     }
 
     /// Returns `None` if Raft has stopped or the state is unreadable, which other tasks handle.

@@ -6,11 +6,11 @@ use tokio::sync::watch;
 
 use super::open::{OpenedStore, introduction, known_cluster, validate_options};
 use super::recover_error::RecoverError;
-use super::recovery_plan::{RecoveryPlan, plan, probe};
+use super::recovery_plan::{RecoveryPlan, plan, probe, require_longest_log};
 use crate::store::disk::directory::StoreDirectory;
 use crate::store::disk::identity::Identity;
 use crate::store::disk::marker::Marker;
-use crate::store::raft::{Peers, SimulatedPeers, StoredGroup};
+use crate::store::raft::{Peers, SimulatedPeers, StoredGroup, last_term_and_index};
 use crate::store::state::state_database::StateDatabase;
 use crate::store::state::state_directory::StateDirectory;
 use crate::store::{Command, Epoch, Group, LEASE_KEY, ReadError, StoreOptions, View};
@@ -62,7 +62,9 @@ async fn plan_for(options: &StoreOptions, stored: &mut OpenedStore) -> Result<Re
     let group = StoredGroup::read(&mut stored.log, &mut stored.state_machine).await?;
     let own = introduction(options, &stored.identity);
     let responses = probe(&own, &group, &options.members, &peers(options, stored)).await;
-    plan(options.master, &group, &responses)
+    let planned = plan(options.master, &group, &responses.iter().map(|(id, peer)| (*id, peer.standing)).collect())?;
+    require_longest_log(last_term_and_index(&mut stored.log, &mut stored.state_machine).await?.1, &responses)?;
+    Ok(planned)
 }
 
 fn peers(options: &StoreOptions, stored: &OpenedStore) -> Peers {

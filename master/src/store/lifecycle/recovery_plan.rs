@@ -6,8 +6,9 @@ use cairn_proto::wire::MemberStanding;
 use futures_util::future::join_all;
 
 use super::recover_error::RecoverError;
+use crate::store::introduction::PeerResponse;
 use crate::store::raft::{Peers, StoredGroup};
-use crate::store::{Introduction, Member};
+use crate::store::{ChangeError, Introduction, Member};
 
 /// The effect of `recover`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,14 +19,13 @@ pub struct RecoveryPlan {
     pub running: BTreeSet<u64>,
 }
 
-/// Contacts the other members at their logged and configured addresses. Returns this master's membership status as
-/// reported by each member that responds.
+/// Contacts the other members at their logged and configured addresses. Returns their responses by Raft id.
 pub(super) async fn probe(
     own: &Introduction,
     group: &StoredGroup,
     configured: &[Member],
     peers: &Peers,
-) -> BTreeMap<u64, MemberStanding> {
+) -> BTreeMap<u64, PeerResponse> {
     let logged = group.members.iter().map(|(id, peer)| (*id, &peer.address));
     let all = logged.chain(configured.iter().map(|member| (member.id, &member.address)));
     let addresses: BTreeSet<_> = all.filter(|(id, _)| *id != own.member.id).map(|(_, address)| address).collect();
@@ -35,7 +35,20 @@ pub(super) async fn probe(
         let theirs = &response.introduction;
         group.members.get(&theirs.member.id).is_some_and(|member| member.disk == theirs.disk)
     });
-    responses.map(|response| (response.introduction.member.id, response.standing)).collect()
+    responses.map(|response| (response.introduction.member.id, response)).collect()
+}
+
+/// Fails if a running member has applied entries after `last_index`, at which this master's log ends.
+pub(super) fn require_longest_log(last_index: u64, responses: &BTreeMap<u64, PeerResponse>) -> Result<(), ChangeError> {
+    let applied = responses.values().filter_map(|peer| Some((peer.history.as_ref()?, &peer.introduction.member.name)));
+    let newer = applied.filter(|(history, _)| !history.is_provisional && history.applied_index > last_index);
+    let Some((_, name)) = newer.max_by_key(|(history, _)| history.applied_index) else { return Ok(()) };
+    Err(ChangeError::Refused {
+        why: format!(
+            "{name} is running, and has newer metadata: stop it, and recover it instead. To give up its changes, stop \
+             it and repeat this command"
+        ),
+    })
 }
 
 /// Plans the recovery of master `me`. Fails if `me` is not a voter, if a running member has removed it, or if a quorum

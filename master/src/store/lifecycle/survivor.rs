@@ -13,6 +13,7 @@ use super::restore::NewGroup;
 use crate::store::disk::directory::StoreDirectory;
 use crate::store::disk::durable_files::empty_dir;
 use crate::store::disk::identity::Identity;
+use crate::store::history::History;
 use crate::store::raft::{SnapshotFiles, StoredGroup, last_term_and_index};
 use crate::store::state::state_directory::StateDirectory;
 use crate::store::{Command, ReadError, StoreOptions, View, run_cancellable};
@@ -31,7 +32,7 @@ pub struct Survivor {
     pub last_index: u64,
     /// Whether the state awaits an administrator's acceptance.
     pub is_older: bool,
-    applied_index: u64,
+    history: History,
     group: StoredGroup,
 }
 
@@ -54,11 +55,18 @@ impl Survivor {
         let theirs: BTreeSet<_> = theirs.map(|member| (member.master, member.disk.clone())).collect();
         let is_same_group = theirs == self.group.members.iter().map(|(id, peer)| (*id, peer.disk.to_wire())).collect();
         match &backup.last_log_id {
-            Some(last) if is_same_group && last.term > self.last_term && last.index > self.applied_index => {
+            Some(last) if is_same_group && last.term > self.last_term && last.index > self.history.applied_index => {
                 self.last_index.min(last.index - 1)
             }
             _ => self.last_index,
         }
+    }
+
+    /// Returns whether each of the two states has committed changes that the other lacks.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_diverged_from(&self, other: &Self) -> bool {
+        self.history.has_diverged_from(&other.history)
     }
 
     /// Returns the names of the other members.
@@ -77,7 +85,7 @@ pub(crate) async fn inspect_survivor(
     let mut stored = OpenedStore::load(&StoreOptions { master: identity.master, ..options.clone() }, None).await?;
     let group = StoredGroup::read(&mut stored.log, &mut stored.state_machine).await?;
     let (last_term, last_index) = last_term_and_index(&mut stored.log, &mut stored.state_machine).await?;
-    let applied_index = stored.state.view()?.applied_index();
+    let history = History::read(stored.state.view()?.as_ref(), true)?;
     let is_older = is_older(stored.state.view()?.as_ref())?;
     let (state, checkpoint) = (stored.state.current(), stored.directory.snapshots().join("verified"));
     let verifying = run_cancellable(move |cancel| {
@@ -86,7 +94,7 @@ pub(crate) async fn inspect_survivor(
     });
     verifying.await??;
     close_unchanged(stored).await?;
-    Ok(Survivor { id: identity.master, disk: identity.id, last_term, last_index, is_older, applied_index, group })
+    Ok(Survivor { id: identity.master, disk: identity.id, last_term, last_index, is_older, history, group })
 }
 
 /// Makes `survivor` the only member of a group, under the id `options.master`, and commits the command from
@@ -124,7 +132,8 @@ fn only_a_later_term_of_the_same_history_discounts_the_end_of_a_log() {
     let disk = MasterId::generate();
     let peer = crate::store::raft::Peer { disk, ..Default::default() };
     let group = StoredGroup { members: [(1, peer)].into(), voters: Vec::new() };
-    let survivor = Survivor { id: 1, disk, last_term: 2, last_index: 900, is_older: false, applied_index: 800, group };
+    let history = History { applied_index: 800, ..History::default() };
+    let survivor = Survivor { id: 1, disk, last_term: 2, last_index: 900, is_older: false, history, group };
     let beside = |term, index, master| {
         let members = vec![Member { master, disk: disk.to_wire(), ..Member::default() }];
         survivor.last_index_beside(&SnapshotMeta {

@@ -8,8 +8,10 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use cairn_proto::Refusal;
 use cairn_proto::ids::MasterId;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
+
+use crate::store::Rival;
 
 /// Maximum number of addresses of masters outside the group that are compared because they have called.
 const MAX_CALLERS: usize = 16;
@@ -22,6 +24,8 @@ pub(super) const NOT_COMPARED: &str = "this master is comparing its history with
 pub(crate) struct PeerGate {
     state: Mutex<GateState>,
     wanted: Notify,
+    /// The rivals that responded in the latest complete round, those with the longest log first.
+    pub(crate) rivals: watch::Sender<Vec<Rival>>,
 }
 
 #[derive(Debug, Default)]

@@ -10,6 +10,7 @@ mod layouts;
 mod life;
 mod links;
 mod masters;
+mod newer_master;
 mod random_life;
 mod recovery;
 mod reverted;

@@ -41,7 +41,7 @@ impl AcceptOlderStateArguments {
             return console::print_result(json, &AcceptOutput { older_state, review: review.report(false) }, text);
         }
         if let Some(older_state) = older_state.as_ref().filter(|_| !yes && !json) {
-            console::line(format_args!("{}\n", older_state_text(older_state)))?;
+            console::line(format_args!("{}\n", older_state_text(older_state, &review.status.newer_masters)))?;
         }
         self.deletion.decide(client, &review, |review| console::json(&AcceptOutput { older_state, review })).await
     }

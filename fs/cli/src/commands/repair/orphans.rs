@@ -5,6 +5,8 @@ mod delete;
 mod listing;
 
 use cairn_client::Client;
+use cairn_health::newer_masters_text;
+use cairn_proto::wire::StatusScope;
 use cairn_report::{ExitStatus, Failure};
 use clap::{Args, Subcommand};
 
@@ -84,6 +86,15 @@ impl ListArguments {
             console::line(listing.table())?;
         }
         listing.warn_about_unreachable_nodes("orphans list");
+        warn_about_newer_masters(client, "orphans list").await?;
         Ok(ExitStatus::Done)
     }
+}
+
+/// Names the masters that may still have what the orphans lack, such as small files and renames.
+async fn warn_about_newer_masters(client: &Client, subject: &str) -> Result<(), Failure> {
+    if let Some(text) = newer_masters_text(&Box::pin(client.status_for(StatusScope::Health)).await?) {
+        console::message(format_args!("cairn: {subject}: {text}"));
+    }
+    Ok(())
 }

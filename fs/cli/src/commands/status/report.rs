@@ -26,7 +26,8 @@ async fn full_status(client: &Client) -> Result<ClusterStatus, ClientError> {
 
 fn status_text(status: &ClusterStatus) -> String {
     let layout = status.layout.as_deref().unwrap_or("unknown");
-    let older = status.older_state.iter().flat_map(|older| [older_state_text(older), String::new()]);
+    let older =
+        status.older_state.iter().flat_map(|older| [older_state_text(older, &status.newer_masters), String::new()]);
     let stored = if status.counting.contains(&"totals") {
         "Counting the keys".to_owned()
     } else {

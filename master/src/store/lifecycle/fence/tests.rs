@@ -191,3 +191,18 @@ fn group_of_an_unaccepted_recovery_gives_way_to_a_later_one() {
     let verdict = check(&OwnFacts { is_tentative: true, ..first.facts(2) }, &[second]);
     assert!(matches!(verdict, Err(Exclusion::Superseded { .. })), "{verdict:?}");
 }
+
+#[test]
+fn master_with_other_changes_is_a_rival_until_they_are_given_up() {
+    let image = Branch::new(&[1, 2, 3]).elect(2).with_voters(&[1, 2, 3]);
+    let (intact, copy) = (image.elect(3), image.elect(4));
+    let rival = |own: OwnFacts, other: &Branch| own.rival(&other.response(3, 1)).map(|it| it.is_of_this_group);
+    assert_eq!(rival(copy.facts(1), &intact), Some(true));
+    assert_eq!(rival(copy.facts(1), &image), None, "a master that is only behind");
+    assert_eq!(rival(copy.clone().with_voters(&[1, 2, 4]).facts(1), &intact), Some(false));
+    assert_eq!(rival(copy.clone().with_epoch(2, false).facts(1), &intact), None);
+
+    let restored = OwnFacts { is_tentative: true, ..copy.with_epoch(9, true).facts(1) };
+    assert_eq!(rival(restored.clone(), &intact), Some(false));
+    assert_eq!(rival(restored, &intact.with_epoch(1, true)), None);
+}

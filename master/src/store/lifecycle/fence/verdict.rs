@@ -8,11 +8,11 @@ use std::collections::BTreeSet;
 
 use cairn_proto::wire::MemberStanding;
 
-use crate::store::KnownMasters;
 use crate::store::history::{FIRST_CLUSTER_EPOCH, History};
 use crate::store::introduction::PeerResponse;
 use crate::store::lifecycle::generation::generation_of;
 use crate::store::raft::StoredGroup;
+use crate::store::{KnownMasters, Rival};
 
 /// This master's side of a comparison.
 #[derive(Debug, Clone)]
@@ -55,6 +55,19 @@ pub(super) fn check(own: &OwnFacts, responses: &[PeerResponse]) -> Result<(), Ex
 impl OwnFacts {
     pub(super) fn has_diverged_from(&self, peer: &PeerResponse) -> bool {
         peer.history.as_ref().is_some_and(|theirs| self.history.has_diverged_from(theirs))
+    }
+
+    /// Returns `peer` if it has changes that an acceptance of this master's state would destroy.
+    pub(super) fn rival(&self, peer: &PeerResponse) -> Option<Rival> {
+        let theirs = peer.history.as_ref().filter(|theirs| theirs.is_member && self.has_diverged_from(peer))?;
+        // A recovery or a restore is the usual replacement for a state that is known to be outdated.
+        let counts = if self.is_tentative { !theirs.is_provisional } else { self.order_of(peer).is_eq() };
+        counts.then(|| Rival {
+            member: peer.introduction.member.clone(),
+            applied_index: theirs.applied_index,
+            cluster_epoch: self.history.cluster_epoch,
+            is_of_this_group: !self.is_tentative && theirs.shares(&self.history, self.group_index),
+        })
     }
 
     /// Returns the log index that `peer` proves to be committed in this master's group, or 0.

@@ -116,6 +116,7 @@ impl AdoptArguments {
         console::print_result(self.json, &report, || report.text())?;
         report.warn_about_parts();
         listing.warn_about_unreachable_nodes("orphans adopt");
+        super::warn_about_newer_masters(client, "orphans adopt").await?;
         Ok(status)
     }
 

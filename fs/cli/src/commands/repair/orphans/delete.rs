@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use cairn_client::Client;
-use cairn_proto::wire::GetStatusResponse;
+use cairn_health::newer_masters_text;
+use cairn_proto::wire::{GetStatusResponse, NewerMaster};
 use cairn_report::{ExitStatus, Failure, size};
 use clap::Args;
 use serde::Serialize;
@@ -38,6 +39,10 @@ pub(crate) struct DeletionArguments {
     #[arg(long)]
     force: bool,
 
+    /// Permanently give up the newer metadata of this master, as named by `cairn status`; repeat it for each master
+    #[arg(long = "discard-master", value_name = "NAME")]
+    discarded_masters: Vec<String>,
+
     /// Print one JSON object
     #[arg(long)]
     pub(crate) json: bool,
@@ -59,6 +64,7 @@ pub(crate) struct ReviewReport<'a> {
     accepted: bool,
     orphans: &'a [OrphanLine],
     silent_nodes: Vec<&'a str>,
+    newer_masters: &'a [NewerMaster],
     /// Number of files in the metadata that have too few chunks to be read.
     unreadable_files: u64,
 }
@@ -79,11 +85,11 @@ impl DeletionArguments {
         if !self.json {
             console::line(review.text())?;
         }
-        let blocker = review.blocker(self.force);
+        let blocker = review.newer_master(&self.discarded_masters).or_else(|| review.blocker(self.force));
         let accepted = self.yes && blocker.is_none();
         if accepted {
             let reviewed: Vec<_> = review.listing.listed_nodes.iter().copied().collect();
-            client.accept_older_state_of(&reviewed).await?;
+            client.accept_older_state_discarding(&reviewed, &self.discarded_masters).await?;
         }
         if self.json {
             print_json(review.report(accepted))?;
@@ -131,6 +137,12 @@ impl OrphanReview {
     /// the masters delete orphans automatically.
     pub(crate) fn awaits_decision(&self) -> bool {
         self.status.older_state.is_some() || !self.status.unreviewed_nodes.is_empty() || self.status.refuses_clients
+    }
+
+    /// Returns an error message with the next steps if a master that is not `discarded` may have newer metadata.
+    fn newer_master(&self, discarded: &[String]) -> Option<String> {
+        let is_kept = self.status.newer_masters.iter().any(|master| !discarded.contains(&master.name));
+        newer_masters_text(&self.status).filter(|_| is_kept)
     }
 
     /// Returns an error message with the next step if deleting now could lose more than the listing shows.
@@ -210,6 +222,7 @@ impl OrphanReview {
             accepted,
             orphans: &self.listing.orphans,
             silent_nodes: self.listing.silent_nodes.iter().map(String::as_str).collect(),
+            newer_masters: &self.status.newer_masters,
             unreadable_files: self.status.lost_blobs,
         }
     }
