@@ -26,6 +26,11 @@ class Host:
     def network(self) -> str:
         return f"/run/netns/{self.name}"
 
+    @property
+    def identity(self) -> str:
+        """The variable that makes the host count as a machine of its own, although all hosts share a kernel."""
+        return f"CAIRN_MACHINE={self.name}"
+
     def volumes(self) -> dict[str, Path]:
         """Maps each path that the server uses to the directory that must be mounted there."""
         return {path: self.root / path[1:] for path in ("/etc/cairn", *DISKS)}

@@ -36,6 +36,7 @@ def on_host(host: Host, owner: str, command: Command) -> Command:
     user, group = owner.split(":")
     script = 'mount --bind "$0/etc/cairn" /etc/cairn && mount --rbind "$0/mnt" /mnt && exec "$@"'
     enter: Command = ["nsenter", f"--net={host.network}", "unshare", "--mount", "sh", "-c", script, host.root]
+    enter = ["env", host.identity, *enter]
     return [*enter, "setpriv", "--reuid", user, "--regid", group, "--clear-groups", "--no-new-privs", *command]
 
 
@@ -105,6 +106,7 @@ class Image(Installation):
             shutil.copytree(self.bundle / "rootfs", host.root / "rootfs")
         spec["root"] = {"path": "rootfs", "readonly": True}
         spec["process"] |= {"terminal": False, "capabilities": {}, "rlimits": []} | process
+        spec["process"]["env"] = [*spec["process"]["env"], host.identity]
         for namespace in spec["linux"]["namespaces"]:
             if namespace["type"] == "network":
                 namespace["path"] = host.network

@@ -134,7 +134,10 @@ impl Hosts {
     /// Panics if the process cannot be spawned.
     #[must_use]
     pub fn daemon(&self, host: usize, program: &Path, arguments: &[&str], log: &Path) -> ForegroundDaemon {
-        self.enter(host, || ForegroundDaemon::spawn(program, arguments, log))
+        self.enter(host, || {
+            let mut command = Command::new(program);
+            ForegroundDaemon::spawn_command(command.args(arguments).env("CAIRN_MACHINE", host.to_string()), log)
+        })
     }
 
     /// Disconnects or reconnects a host.

@@ -166,7 +166,7 @@ impl SimulatedMachines {
         let machine = self.machines.get(name).unwrap_or_else(|| panic!("no machine is named {name}"));
         let mut command = Command::new("nsenter");
         command.args(["--target", &machine.init_pid.to_string(), "--all", "bash", "-c", script]);
-        command.env_remove("CAIRN_MASTERS").env("HOSTNAME", name).env("LC_ALL", "C");
+        command.env_remove("CAIRN_MASTERS").env("HOSTNAME", name).env("CAIRN_MACHINE", name).env("LC_ALL", "C");
         CommandOutput::run(&mut command, deadline)
     }
 

@@ -5,6 +5,7 @@ mod checks;
 mod hosts;
 mod lag;
 mod links;
+mod machines;
 mod may_fail;
 mod operator_step;
 mod problem;

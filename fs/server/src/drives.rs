@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 
 use crate::device::Drive;
 use crate::disk::Disk;
+use crate::machine::Machine;
 
 /// A disk as it was when its node last started.
 #[derive(Debug)]
@@ -85,7 +86,7 @@ impl Drives {
     }
 
     /// Returns the node on disk `number` and the disk's hardware, if both are known.
-    pub(crate) fn describe(&self, number: u16) -> Option<(NodeId, DiskInfo)> {
+    pub(crate) fn describe(&self, number: u16, machine: &Machine) -> Option<(NodeId, DiskInfo)> {
         let known = self.0.lock();
         let Entry { hardware, drive, node, .. } = known.get(&number)?;
         let sharers = known.values().filter(|other| other.hardware.file_system == hardware.file_system).count();
@@ -97,6 +98,8 @@ impl Drives {
             path: String::new(),
             device: hardware.device.clone().unwrap_or_default(),
             serial: hardware.serial.clone().unwrap_or_default(),
+            machine: machine.name.clone(),
+            storage: hardware.members.iter().chain([&hardware.file_system]).map(|name| machine.qualify(name)).collect(),
         };
         Some(((*node)?, disk))
     }

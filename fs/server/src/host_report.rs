@@ -48,7 +48,7 @@ async fn describe(state: &ServerState, number: u16, disk: &Disk) -> ListedDisk {
     {
         state.drives.set_node(number, node);
     }
-    let (node, found) = state.drives.describe(number).unzip();
+    let (node, found) = state.drives.describe(number, &state.machine).unzip();
     let missing = || DiskInfo { number: number.into(), drive: number.into(), sharers: 1, ..DiskInfo::default() };
     let mut info = DiskInfo { path: disk.to_string(), ..found.unwrap_or_else(missing) };
     // With a limit, the operator has divided the space.

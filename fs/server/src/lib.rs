@@ -29,6 +29,7 @@ mod host_list;
 mod host_report;
 mod install;
 mod label;
+mod machine;
 mod master;
 mod master_directory;
 mod master_ports;

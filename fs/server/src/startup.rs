@@ -22,6 +22,7 @@ use crate::failure::ServerFailure;
 use crate::greeting::{self, Greeting};
 use crate::host::Host;
 use crate::label::HostRecord;
+use crate::machine::Machine;
 use crate::retry::ProblemLog;
 use crate::selection::{Selection, Setback};
 use crate::state::ServerState;
@@ -99,7 +100,18 @@ async fn attempt(
     record.version += u64::from(stored.as_ref() != Some(&record));
     shared.send_replace(record);
     let (faults, greeter) = (selection.report(), greeter.take().expect("the greeting is served"));
-    Ok(ServerState { host, disks, new_disks: new, drives, faults, record: shared, client, started, _greeter: greeter })
+    Ok(ServerState {
+        host,
+        machine: Machine::identify(),
+        disks,
+        new_disks: new,
+        drives,
+        faults,
+        record: shared,
+        client,
+        started,
+        _greeter: greeter,
+    })
 }
 
 /// Runs the checks of a start without changing anything. This host's server may be running.

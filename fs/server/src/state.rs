@@ -14,12 +14,14 @@ use crate::failure::ServerFailure;
 use crate::faults::{Fault, Faults};
 use crate::host::Host;
 use crate::label::HostRecord;
+use crate::machine::Machine;
 use crate::ownership::check_owner;
 
 /// The state that the tasks of a running server share.
 #[derive(Debug)]
 pub(crate) struct ServerState {
     pub(crate) host: Host,
+    pub(crate) machine: Machine,
     /// The listed disks by number, including missing ones.
     pub(crate) disks: BTreeMap<u16, Disk>,
     /// The numbers of the disks that this start has added.

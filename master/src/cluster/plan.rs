@@ -9,6 +9,7 @@ mod disk_tolerance;
 mod host_reports;
 mod layout;
 mod layout_job;
+mod machines;
 mod master_steps;
 mod planner;
 mod server_disks;

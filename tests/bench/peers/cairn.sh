@@ -45,8 +45,8 @@ start_daemons() {
   access=$(cat "$directory/access")
   for number in 1 2 3; do
     options=(--hosts "$network.1,$network.2,$network.3" --host "$network.$number" "${security[@]}")
-    settings=()
-    if has_gateway && [ "$number" = 1 ]; then options+=(--s3) settings=("${gateway[@]}"); fi
+    settings=("CAIRN_MACHINE=$number")
+    if has_gateway && [ "$number" = 1 ]; then options+=(--s3) settings+=("${gateway[@]}"); fi
     start_daemon "host-$number" "${settings[@]}" "$program" server "${options[@]}" "$directory/host-$number"/disk{1,2}
   done
   cairn ready --wait --redundant --timeout "${wait_limit_s}s"

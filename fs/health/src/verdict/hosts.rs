@@ -32,6 +32,9 @@ pub(super) fn problems(status: &GetStatusResponse) -> Vec<Problem> {
 
 fn shared_drives(status: &GetStatusResponse) -> Option<Problem> {
     let tolerance = status.plan.as_ref()?.tolerance.as_ref()?;
+    if let Some(problem) = super::machines::shared_machine(tolerance) {
+        return Some(problem);
+    }
     let nodes = status.nodes.iter().filter(|node| tolerance.endangering_nodes.contains(&node.name));
     let names: Vec<String> = nodes.map(|node| with_disk(&node.name, node)).collect();
     let effect = if tolerance.keeps_files { "stops the masters" } else { "loses data" };

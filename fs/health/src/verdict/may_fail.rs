@@ -76,7 +76,7 @@ fn summary(tolerance: &DiskTolerance) -> String {
 
 /// Returns the causes of a low tolerance, and its exceptions. They have no counts, because the server prints each change.
 fn notes(status: &GetStatusResponse, tolerance: &Tolerance, disks: &DiskTolerance) -> Vec<String> {
-    let mut notes = Vec::new();
+    let mut notes = super::machines::notes(status, disks);
     if disks.has_shared_drives {
         notes.push("limited by directories that are on the same disk".to_owned());
     }

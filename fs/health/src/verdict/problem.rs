@@ -71,6 +71,7 @@ pub enum ProblemKind {
     Unencrypted,
     ScrubFailing,
     SharedDrive,
+    SharedMachine,
     ServerFault,
     CertificateExpiring,
     /// A scheduled backup of the files or the metadata has not completed in time.
@@ -88,7 +89,7 @@ pub enum ProblemKind {
 }
 
 impl ProblemKind {
-    pub const ALL: [Self; 47] = [
+    pub const ALL: [Self; 48] = [
         Self::NoMaster,
         Self::OlderState,
         Self::MastersFull,
@@ -126,6 +127,7 @@ impl ProblemKind {
         Self::Unencrypted,
         Self::ScrubFailing,
         Self::SharedDrive,
+        Self::SharedMachine,
         Self::ServerFault,
         Self::CertificateExpiring,
         Self::BackupOverdue,
@@ -180,6 +182,7 @@ impl ProblemKind {
             Self::SlowNodes => ("slow_nodes", Degraded, None),
             Self::JobFailing => ("job_failing", Degraded, None),
             Self::SharedDrive => ("shared_drive", Degraded, None),
+            Self::SharedMachine => ("shared_machine", Degraded, None),
             // A node or master that is missing for it blocks by itself.
             Self::ServerFault => ("server_fault", Degraded, None),
             Self::CertificateExpiring => ("certificate_expiring", Degraded, None),

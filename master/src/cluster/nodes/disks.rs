@@ -66,7 +66,7 @@ impl Nodes {
 }
 
 /// Returns the disk of `node`. A disk that the server has not found keeps its `former` serial number. It loses its
-/// device, and its path unless it is still expected there, because they may now lead to a good disk.
+/// device and machine, and its path unless it is still expected there, because they may now lead to a good disk.
 fn disk_of(node: &Node, former: Option<&DiskInfo>, listed: &[ListedDisk]) -> Option<DiskInfo> {
     let id = node.id.to_wire();
     if let Some(found) = listed.iter().find(|listed| listed.node == id) {
@@ -75,5 +75,6 @@ fn disk_of(node: &Node, former: Option<&DiskInfo>, listed: &[ListedDisk]) -> Opt
     let expected = listed.iter().find(|listed| listed.node.is_empty() && listed.node_name == node.name);
     let expected = expected.and_then(|listed| listed.disk.as_ref());
     let path = expected.map(|disk| disk.path.clone()).unwrap_or_default();
-    Some(DiskInfo { path, device: String::new(), ..former.or(expected)?.clone() })
+    let (device, machine, storage) = Default::default();
+    Some(DiskInfo { path, device, machine, storage, ..former.or(expected)?.clone() })
 }

@@ -1,10 +1,11 @@
-//! Restates the tolerance in physical disks, each of which may have several nodes and masters.
+//! Restates the tolerance in physical disks, each of which may have several nodes and masters, even of several hosts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_proto::wire::{DiskTolerance, GetStatusResponse, Tolerance};
 
 use super::layout::ChunkCounts;
+use super::machines::{DriveId, SharedMachines};
 use super::server_disks::{DRIVE_LABEL, ServerDisk, disks_by_host, host_in, is_server_master};
 use crate::state::totals::Spread;
 
@@ -18,17 +19,22 @@ struct Drive<'a> {
 /// Returns the failures of disks that everything survives, given the `tolerance` in nodes and masters.
 pub(super) fn disk_tolerance(status: &GetStatusResponse, tolerance: &Tolerance) -> DiskTolerance {
     let listed = ServerDisk::all(status);
-    let drives = drives(status, &listed);
+    let machines = SharedMachines::of(&listed);
+    let drives = drives(status, &listed, &machines);
     let shared: Vec<&Drive<'_>> = drives.iter().filter(|drive| drive.nodes.len() > 1).collect();
     let (spare_nodes, spare_masters) = (tolerance.nodes as usize, tolerance.masters as usize);
-    // Every drive is within one domain of each level.
+    // A drive of one host is within one domain of each level.
+    let is_within_domains = !tolerance.domains.is_empty() && machines.all.iter().all(|it| !it.has_shared_drive);
     let for_files = Spread::tolerated_domains(drives.iter().map(|drive| drive.nodes.len()).collect(), spare_nodes)
-        .max(usize::from(spare_nodes > 0 && !tolerance.domains.is_empty()));
+        .max(usize::from(spare_nodes > 0 && is_within_domains));
     let with_masters =
         Spread::tolerated_domains(drives.iter().map(|drive| drive.voters).collect(), spare_masters).min(spare_masters);
     let disks = for_files.min(with_masters + drives.iter().filter(|drive| drive.voters == 0).count());
     let mut domains = tolerance.domains.clone();
-    domains.retain(|domain| for_files > 0 && (shared.is_empty() || domain.label != DRIVE_LABEL));
+    // The placement treats the hosts of one machine as separate domains.
+    domains.retain(|domain| {
+        for_files > 0 && machines.all.is_empty() && (shared.is_empty() || domain.label != DRIVE_LABEL)
+    });
 
     let layout = ChunkCounts::from(status.default_layout.unwrap_or_default());
     let hosts: Vec<usize> = disks_by_host(status).into_values().collect();
@@ -48,15 +54,20 @@ pub(super) fn disk_tolerance(status: &GetStatusResponse, tolerance: &Tolerance) 
         hosts: narrow(hosts.len()),
         has_shared_drives: !shared.is_empty(),
         endangering_nodes: endangering.map(|name| (*name).to_owned()).collect(),
-        unidentified_hosts: unidentified_hosts(&listed),
+        unidentified_hosts: unidentified_hosts(&listed, &machines),
+        shared_machines: machines.all,
     }
 }
 
 /// Returns all drives, those with the most nodes first. A separately run node counts as one.
-fn drives<'a>(status: &'a GetStatusResponse, listed: &[ServerDisk<'a>]) -> Vec<Drive<'a>> {
+fn drives<'a>(
+    status: &'a GetStatusResponse,
+    listed: &[ServerDisk<'a>],
+    machines: &SharedMachines<'a>,
+) -> Vec<Drive<'a>> {
     let mut drives = BTreeMap::<_, Drive<'a>>::new();
     for disk in listed {
-        let drive = drives.entry((disk.host, disk.drive)).or_default();
+        let drive = drives.entry(machines.drive_of(disk)).or_default();
         drive.nodes.push(&disk.node.name);
         drive.voters += status.masters.iter().filter(|master| master.voter && disk.holds(master)).count();
     }
@@ -76,15 +87,14 @@ fn essential_host(status: &GetStatusResponse) -> Option<&str> {
 }
 
 /// Returns the hosts on which disks that count separately may be on one drive.
-fn unidentified_hosts(listed: &[ServerDisk<'_>]) -> Vec<String> {
-    let mut drives = BTreeMap::<&str, (BTreeSet<u16>, bool)>::new();
+fn unidentified_hosts<'a>(listed: &[ServerDisk<'a>], machines: &SharedMachines<'a>) -> Vec<String> {
+    let mut drives = BTreeMap::<&str, BTreeSet<DriveId<'a>>>::new();
     for disk in listed {
-        let (numbers, has_unknown) = drives.entry(disk.host).or_default();
-        numbers.insert(disk.drive);
-        *has_unknown |= disk.node.disk.as_ref().is_none_or(|disk| !disk.is_drive_known);
+        drives.entry(machines.machine_of(disk.host)).or_default().insert(machines.drive_of(disk));
     }
-    drives.retain(|_, (numbers, has_unknown)| *has_unknown && numbers.len() > 1);
-    drives.into_keys().map(str::to_owned).collect()
+    let unknown = listed.iter().filter(|disk| disk.node.disk.as_ref().is_none_or(|disk| !disk.is_drive_known));
+    let hosts: BTreeSet<&str> = unknown.map(|disk| disk.host).collect();
+    hosts.into_iter().filter(|host| drives[machines.machine_of(host)].len() > 1).map(str::to_owned).collect()
 }
 
 #[cfg(test)]
@@ -117,6 +127,28 @@ mod tests {
             let figures = (found.disks, found.masters, found.keeps_files, found.endangering_nodes.len());
             assert_eq!(figures, expected, "{disks}");
             assert_eq!(found.domains.len(), usize::from(level == Some("host")), "{disks}");
+        }
+    }
+
+    #[test]
+    fn drives_are_compared_only_within_a_machine() {
+        // Each word has the machine and the drives of a host's only disk. All have the same serial number.
+        for (hosts, expected) in [
+            ("1x 2x 3x", (1, 1, 0)),
+            ("-x -x -x", (1, 1, 0)),
+            ("1x 1y 1z", (1, 0, 1)),
+            ("1x 1x 1x", (0, 0, 1)),
+            ("1x 1y 1xy", (0, 0, 1)),
+            ("1x 1y 2x", (1, 0, 1)),
+        ] {
+            let mut status = cluster("a1* b1* c1*");
+            for (node, word) in status.nodes.iter_mut().zip(hosts.split(' ')) {
+                let (machine, storage) = (word[..1].replace('-', ""), word[1..].chars().map(String::from).collect());
+                let serial = "S".to_owned();
+                node.disk = Some(DiskInfo { number: 1, drive: 1, serial, machine, storage, ..DiskInfo::default() });
+            }
+            let found = judge(status, Some("host"));
+            assert_eq!((found.disks, found.domains.len(), found.shared_machines.len()), expected, "{hosts}");
         }
     }
 

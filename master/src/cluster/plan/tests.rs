@@ -51,6 +51,7 @@ fn report(host: &str, hosts: &str, disks: u8) -> ReportHostRequest {
             path: format!("/mnt/{number}"),
             device: format!("/dev/sd{number}"),
             serial: format!("S{number}"),
+            ..DiskInfo::default()
         }),
     };
     ReportHostRequest {

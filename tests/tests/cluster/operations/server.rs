@@ -9,6 +9,7 @@ mod identity;
 mod layouts;
 mod life;
 mod links;
+mod machines;
 mod masters;
 mod newer_master;
 mod random_life;
