@@ -320,6 +320,11 @@ impl Store {
         self.require_free_space().err().map(|error| error.to_string())
     }
 
+    /// Returns true if the store refuses writes for lack of free inodes.
+    pub(crate) fn lacks_inodes(&self) -> bool {
+        self.space.lacks_inodes()
+    }
+
     /// Returns true if the database was opened with lossy recovery, so that chunks may be missing cells.
     pub fn has_gaps(&self) -> bool {
         self.context.database.has_gaps()

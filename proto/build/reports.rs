@@ -26,7 +26,8 @@ const MESSAGES: [&str; 18] = [
 ];
 
 /// The fields that differ in JSON, each with its serde attribute.
-const FIELDS: [(&str, &str); 12] = [
+const FIELDS: [(&str, &str); 13] = [
+    ("Device.lacks_inodes", r#"skip_serializing_if = "std::ops::Not::not""#),
     ("DomainLevel.label", r#"rename = "level""#),
     ("DrainTarget.node", "skip"),
     ("FsckProgress.finished", "skip"),

@@ -3,6 +3,7 @@
 mod backups;
 mod checks;
 mod hosts;
+mod inodes;
 mod lag;
 mod links;
 mod machines;
@@ -44,7 +45,14 @@ pub struct Health {
 
 impl Health {
     pub fn of(status: &GetStatusResponse) -> Self {
-        let checks = [checks::problems, hosts::problems, backups::problems, links::problems, unknown_facts::problems];
+        let checks = [
+            checks::problems,
+            hosts::problems,
+            backups::problems,
+            inodes::problems,
+            links::problems,
+            unknown_facts::problems,
+        ];
         Self::new(checks.iter().flat_map(|check| check(status)).collect(), status.unreported_sessions)
     }
 

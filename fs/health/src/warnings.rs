@@ -45,7 +45,8 @@ pub(crate) fn outdated_master_warnings(masters: &[MasterStatus]) -> impl Iterato
 
 pub(crate) fn low_disk_warnings(masters: &[MasterStatus]) -> impl Iterator<Item = String> {
     masters.iter().filter_map(|master| {
-        let DiskRoom { dir, free_bytes, floor_bytes, warning_bytes } = master.room.as_ref()?;
+        let DiskRoom { dir, free_bytes, floor_bytes, warning_bytes, .. } =
+            master.room.as_ref().filter(|room| !room.lacks_inodes)?;
         let (free, floor) = (size(*free_bytes), size(*floor_bytes));
         (free_bytes < warning_bytes).then(|| {
             format!(
@@ -119,6 +120,7 @@ mod tests {
                 free_bytes: number * (50 << 20),
                 floor_bytes: 64 << 20,
                 warning_bytes: 128 << 20,
+                ..DiskRoom::default()
             }),
             ..MasterStatus::default()
         };

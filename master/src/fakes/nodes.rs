@@ -211,7 +211,7 @@ fn info(address: &str, node: &FakeNode) -> wire::NodeInfo {
             name: "disk".to_owned(),
             limit_bytes: node.limit_bytes,
             used_bytes: node.used_bytes,
-            reserved_bytes: 0,
+            ..wire::Device::default()
         }],
         offline_devices: (!node.offline.is_empty()).then(wire::OfflineDevice::default).into_iter().collect(),
         state: wire::NodeState::Active.into(),

@@ -43,6 +43,7 @@ pub(crate) struct OnlineDevice {
 struct MeasuredSpace {
     usage: Usage,
     refusal: Option<String>,
+    lacks_inodes: bool,
 }
 
 impl OnlineDevice {
@@ -56,7 +57,11 @@ impl OnlineDevice {
             system_record_lock: tokio::sync::Mutex::default(),
             store: Arc::downgrade(store),
             threads,
-            space: Mutex::new(MeasuredSpace { usage: Usage { limit_bytes: 0, used_bytes: 0 }, refusal: None }),
+            space: Mutex::new(MeasuredSpace {
+                usage: Usage { limit_bytes: 0, used_bytes: 0 },
+                refusal: None,
+                lacks_inodes: false,
+            }),
             is_stalled: AtomicBool::new(false),
         }
     }
@@ -98,15 +103,19 @@ impl OnlineDevice {
 
     /// Updates the results of `usage` and `refuses_writes`. Blocks on disk I/O.
     pub(crate) fn measure_space(&self, store: &Store) -> Result<(), StoreError> {
-        let measured = MeasuredSpace { usage: store.usage()?, refusal: store.refuses_writes() };
+        let measured = MeasuredSpace {
+            usage: store.usage()?,
+            refusal: store.refuses_writes(),
+            lacks_inodes: store.lacks_inodes(),
+        };
         *self.space.lock() = measured;
         Ok(())
     }
 
     pub(crate) fn usage(&self) -> wire::Device {
-        let Usage { limit_bytes, used_bytes } = self.space.lock().usage;
+        let MeasuredSpace { usage: Usage { limit_bytes, used_bytes }, lacks_inodes, .. } = *self.space.lock();
         let reserved_bytes = self.in_memory(Store::reserved_bytes);
-        wire::Device { name: self.name.clone(), limit_bytes, used_bytes, reserved_bytes }
+        wire::Device { name: self.name.clone(), limit_bytes, used_bytes, reserved_bytes, lacks_inodes }
     }
 
     pub(crate) fn refuses_writes(&self) -> Option<String> {

@@ -8,12 +8,13 @@ pub(super) mod reserve;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use cairn_disk::Inodes;
 use parking_lot::Mutex;
 
 use super::database::Database;
 use super::error::StoreError;
 use reservation::{Reservation, Reservations};
-use reserve::{Reserve, device_space};
+use reserve::{RESERVE_INODES, Reserve, device_space};
 
 /// Maximum age of the cached disk statistics.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
@@ -35,11 +36,11 @@ pub struct Usage {
 
 /// A snapshot of the disk's space statistics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(clippy::struct_field_names, reason = "the field names end in their unit")]
 struct DiskStats {
     used_bytes: u64,
     free_bytes: u64,
     device_bytes: u64,
+    inodes: Inodes,
 }
 
 /// Admission control for disk space, based on briefly cached disk statistics.
@@ -102,7 +103,9 @@ impl SpaceTracker {
         let mut state = self.state.lock();
         self.refresh(&mut state, bytes, staged_bytes)?;
         let (granted, more) = (own.map_or(0, Reservation::granted_bytes), state.admitted_bytes + bytes);
-        if granted < bytes.max(1) || state.disk.free_bytes < self.headroom_bytes / 2 + more {
+        let is_reserve_low =
+            state.disk.free_bytes < self.headroom_bytes / 2 + more || state.disk.inodes.are_below(RESERVE_INODES / 2);
+        if granted < bytes.max(1) || is_reserve_low {
             check_space(&state.disk, self.configured_limit, self.headroom_bytes, more + all.granted_to_others(own))?;
         }
         if let Some(own) = own {
@@ -125,9 +128,11 @@ impl SpaceTracker {
         self.refresh(&mut state, 0, staged_bytes)?;
         let taken = state.disk.used_bytes + state.admitted_bytes + all.granted_to_others(Some(own));
         let left = limit(&state.disk, self.configured_limit, self.headroom_bytes).saturating_sub(taken);
-        if left >= needed {
+        if left >= needed && !state.disk.inodes.are_below(RESERVE_INODES) {
             own.set_grant(wanted.min(left / GRANT_DIVISOR).max(needed));
-        } else if state.disk.free_bytes < self.headroom_bytes / 2 + state.admitted_bytes + all.granted_to_others(None) {
+        } else if state.disk.free_bytes < self.headroom_bytes / 2 + state.admitted_bytes + all.granted_to_others(None)
+            || state.disk.inodes.are_below(RESERVE_INODES / 2)
+        {
             own.set_grant(0);
         }
         Ok(())
@@ -146,7 +151,7 @@ impl SpaceTracker {
 
     /// Fails unless a repair may write `bytes` more. It may exceed the storage limit and use most of the reserve.
     pub(crate) fn admit_repair(&self, bytes: u64) -> Result<(), StoreError> {
-        let (free_bytes, _) = device_space(self.database.dir())?;
+        let (free_bytes, ..) = device_space(self.database.dir())?;
         check_usable(free_bytes.saturating_sub(self.database.reserve().repair_floor_bytes()), bytes)
     }
 
@@ -155,6 +160,13 @@ impl SpaceTracker {
         self.refresh(&mut state, 0, staged_bytes)?;
         let used_bytes = state.disk.used_bytes + state.admitted_bytes;
         Ok(Usage { limit_bytes: limit(&state.disk, self.configured_limit, self.headroom_bytes), used_bytes })
+    }
+
+    /// Returns true if the latest statistics show too few free inodes for new segments, but enough bytes. XFS and
+    /// ZFS derive their free inodes from the free bytes.
+    pub(crate) fn lacks_inodes(&self) -> bool {
+        let disk = self.state.lock().disk;
+        disk.inodes.are_below(RESERVE_INODES) && disk.free_bytes >= reserve(&disk, self.headroom_bytes)
     }
 
     fn refresh(&self, state: &mut SpaceAccount, bytes: u64, staged_bytes: u64) -> Result<(), StoreError> {
@@ -177,13 +189,13 @@ fn check_usable(usable_bytes: u64, bytes: u64) -> Result<(), StoreError> {
 }
 
 fn read_disk_stats(database: &Database, staged_bytes: u64) -> Result<DiskStats, StoreError> {
-    let (free_bytes, device_bytes) = device_space(database.dir())?;
+    let (free_bytes, device_bytes, inodes) = device_space(database.dir())?;
     // An evacuation borrows from the reserve. Otherwise writers would be refused, and the masters would give up the
     // history, for space that is about to return.
     let lendable = database.reserve().evacuation_bytes().min(free_bytes);
     let borrowed = database.surplus_bytes()?.min(lendable);
     let used_bytes = (database.used_bytes()? + staged_bytes).saturating_sub(borrowed);
-    Ok(DiskStats { used_bytes, free_bytes: free_bytes + borrowed, device_bytes })
+    Ok(DiskStats { used_bytes, free_bytes: free_bytes + borrowed, device_bytes, inodes })
 }
 
 /// Returns the free space reserve. Writes that would use the reserve are refused.
@@ -208,15 +220,19 @@ fn check_space(disk: &DiskStats, configured: Option<u64>, headroom_bytes: u64, m
         let why = format!("the disk is nearly full: {} bytes are free and {reserve} are reserved", disk.free_bytes);
         return Err(StoreError::NoSpace { why });
     }
+    if disk.inodes.are_below(RESERVE_INODES) {
+        return Err(StoreError::NoSpace { why: "the disk has too few free inodes".to_owned() });
+    }
     Ok(())
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{DiskStats, check_space, limit};
+    use super::{DiskStats, Inodes, check_space, limit};
 
     const HEADROOM: u64 = 100;
-    const STATS: DiskStats = DiskStats { used_bytes: 500, free_bytes: 1_000, device_bytes: 10_000 };
+    const STATS: DiskStats =
+        DiskStats { used_bytes: 500, free_bytes: 1_000, device_bytes: 10_000, inodes: Inodes::UNLIMITED };
 
     #[test]
     fn write_beyond_configured_limit_is_refused() {

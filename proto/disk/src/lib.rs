@@ -2,6 +2,7 @@
 //! files, and detection of truncated RocksDB manifests.
 
 mod atomic_file;
+mod inodes;
 mod manifest_mark;
 mod manifest_watcher;
 mod replace_file;
@@ -9,6 +10,8 @@ mod sparse_file;
 mod torn_record;
 
 pub use atomic_file::AtomicFile;
+#[doc(hidden)]
+pub use inodes::Inodes;
 pub use manifest_mark::{ManifestError, check_manifest, remove_manifest_mark};
 pub use manifest_watcher::ManifestWatcher;
 pub use replace_file::{DATA_DIR_MODE, create_data_dir, if_exists, parent_of, replace_file, sync_dir};

@@ -114,7 +114,7 @@ fn info(number: u32) -> wire::NodeInfo {
             name: "data".to_owned(),
             limit_bytes: 8 << 40,
             used_bytes: 3 << 40,
-            reserved_bytes: 0,
+            ..wire::Device::default()
         }],
         ..wire::NodeInfo::default()
     }

@@ -57,6 +57,7 @@ pub enum ProblemKind {
     RecoveryUnfinished,
     NearlyFull,
     MasterDiskLow,
+    InodesLow,
     SingleMaster,
     NoCodeChunks,
     PoorSpread,
@@ -89,7 +90,7 @@ pub enum ProblemKind {
 }
 
 impl ProblemKind {
-    pub const ALL: [Self; 48] = [
+    pub const ALL: [Self; 49] = [
         Self::NoMaster,
         Self::OlderState,
         Self::MastersFull,
@@ -113,6 +114,7 @@ impl ProblemKind {
         Self::RecoveryUnfinished,
         Self::NearlyFull,
         Self::MasterDiskLow,
+        Self::InodesLow,
         Self::SingleMaster,
         Self::NoCodeChunks,
         Self::PoorSpread,
@@ -170,6 +172,7 @@ impl ProblemKind {
             Self::RecoveryUnfinished => ("recovery_unfinished", Degraded, None),
             Self::NearlyFull => ("nearly_full", Degraded, None),
             Self::MasterDiskLow => ("master_disk_low", Degraded, None),
+            Self::InodesLow => ("inodes_low", Degraded, None),
             Self::SingleMaster => ("single_master", Degraded, None),
             Self::NoCodeChunks => ("no_code_chunks", Degraded, None),
             Self::PoorSpread => ("poor_spread", Degraded, Some(FullRedundancy)),

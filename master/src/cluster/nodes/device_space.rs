@@ -59,7 +59,7 @@ mod tests {
     use super::{DeviceSpace, free, reserve};
 
     fn device((limit_bytes, used_bytes): (u64, u64)) -> Device {
-        Device { name: String::new(), limit_bytes, used_bytes, reserved_bytes: 7 }
+        Device { limit_bytes, used_bytes, reserved_bytes: 7, ..Device::default() }
     }
 
     fn reserved(devices: &[(u64, u64)], bytes: u64) -> Vec<u64> {

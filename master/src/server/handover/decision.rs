@@ -81,7 +81,7 @@ mod tests {
     /// Returns the index of the successor of `elected`. Each master is given as its reached nodes and free space. A
     /// last digit of 9 there stands for a wrong clock.
     fn successor(elected: usize, masters: &[(Option<usize>, u64)]) -> Option<usize> {
-        let room = |free_bytes| DiskRoom { dir: String::new(), free_bytes, floor_bytes: 64, warning_bytes: 128 };
+        let room = |free_bytes| DiskRoom { free_bytes, floor_bytes: 64, warning_bytes: 128, ..DiskRoom::default() };
         let mut others: Vec<_> = (0..)
             .zip(masters)
             .map(|(id, &(reached, free))| Candidate {

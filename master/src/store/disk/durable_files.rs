@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
-use cairn_disk::{DATA_DIR_MODE, parent_of, sync_dir};
+use cairn_disk::{DATA_DIR_MODE, Inodes, parent_of, sync_dir};
 use nix::sys::statvfs::statvfs;
 
 /// Creates an owner-only directory and syncs its parent. Does nothing if the directory exists.
@@ -31,15 +31,15 @@ pub(crate) fn rename_dir(from: &Path, to: &Path) -> io::Result<()> {
 
 /// Returns the free space of the file system that contains `dir`.
 pub(crate) fn free_bytes(dir: &Path) -> io::Result<u64> {
-    disk_bytes(dir).map(|(free_bytes, _)| free_bytes)
+    disk_space(dir).map(|(free_bytes, ..)| free_bytes)
 }
 
-/// Returns the free and total bytes of the file system that contains `dir`.
+/// Returns the free bytes, the total bytes and the inodes of the file system that contains `dir`.
 #[allow(clippy::useless_conversion, reason = "the fields' widths differ between platforms")]
-pub(crate) fn disk_bytes(dir: &Path) -> io::Result<(u64, u64)> {
+pub(crate) fn disk_space(dir: &Path) -> io::Result<(u64, u64, Inodes)> {
     let disk = statvfs(dir)?;
     let unit_bytes = u64::from(disk.fragment_size());
-    Ok((u64::from(disk.blocks_available()) * unit_bytes, u64::from(disk.blocks()) * unit_bytes))
+    Ok((u64::from(disk.blocks_available()) * unit_bytes, u64::from(disk.blocks()) * unit_bytes, Inodes::of(&disk)))
 }
 
 /// Removes a file if it exists. The removal is not synced.

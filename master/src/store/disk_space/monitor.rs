@@ -243,10 +243,12 @@ fn log_compaction_error(compacted: Result<Result<(), String>, tokio::task::JoinE
 
 /// Logs when free space becomes low or recovers, with hysteresis. Returns true while it is low.
 fn log_space_transition(room: &DiskRoom, warned: bool) -> bool {
-    let DiskRoom { dir, free_bytes, floor_bytes, warning_bytes } = room;
+    let DiskRoom { dir, free_bytes, floor_bytes, warning_bytes, lacks_inodes } = room;
     let is_short = *free_bytes < warning_bytes.saturating_add(if warned { floor_bytes / 4 } else { 0 });
     match (warned, is_short) {
-        (false, true) => tracing::warn!(dir, free_bytes, floor_bytes, "the master's data disk is nearly full"),
+        (false, true) => {
+            tracing::warn!(dir, free_bytes, floor_bytes, lacks_inodes, "the master's data disk is nearly full")
+        }
         (true, false) => tracing::info!(dir, free_bytes, "the master's data disk has enough free space again"),
         _ => {}
     }
@@ -267,7 +269,7 @@ mod tests {
 
     #[test]
     fn low_space_warning_has_hysteresis() {
-        let room = |free_bytes| DiskRoom { dir: "/d".to_owned(), free_bytes, floor_bytes: 100, warning_bytes: 200 };
+        let room = |free_bytes| DiskRoom { free_bytes, floor_bytes: 100, warning_bytes: 200, ..DiskRoom::default() };
         assert!(!log_space_transition(&room(200), false));
         assert!(log_space_transition(&room(199), false));
         assert!(log_space_transition(&room(224), true));

@@ -76,7 +76,7 @@ mod tests {
     use super::{ReserveChange, START_BYTES, StartReserve, release_start_reserve, reserve_change};
 
     fn room(free_mib: u64) -> DiskRoom {
-        DiskRoom { dir: String::new(), free_bytes: free_mib << 20, floor_bytes: 64 << 20, warning_bytes: 128 << 20 }
+        DiskRoom { free_bytes: free_mib << 20, floor_bytes: 64 << 20, warning_bytes: 128 << 20, ..DiskRoom::default() }
     }
 
     #[test]

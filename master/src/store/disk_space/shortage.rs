@@ -33,7 +33,8 @@ pub(super) fn shortage(from: ShortageContext, members: &[MemberStatus]) -> Optio
 /// lacks up to its floor, or else what the full voter with the most space lacks.
 pub(crate) fn missing_bytes(me: u64, refusing: bool, members: &[MemberStatus]) -> u64 {
     let missing = |member: &MemberStatus| {
-        let room = member.room.as_ref()?;
+        // Giving up the history frees no inodes.
+        let room = member.room.as_ref().filter(|room| !room.lacks_inodes)?;
         let wanted = if refusing { required_bytes(room, true) } else { room.warning_bytes };
         wanted.checked_sub(room.free_bytes).filter(|bytes| *bytes > 0)
     };
@@ -52,6 +53,9 @@ fn is_full(room: &DiskRoom, refusing: bool) -> bool {
 
 fn describe(full: &MemberStatus) -> String {
     let room = full.room.clone().unwrap_or_default();
+    if room.lacks_inodes {
+        return format!("{} has too few free inodes on {}", full.member.name, room.dir);
+    }
     let size = |bytes: u64| ByteSize::b(bytes).display().iec();
     let relation = if room.free_bytes < room.floor_bytes { "below" } else { "just above" };
     let (free, floor) = (size(room.free_bytes), size(room.floor_bytes));
@@ -76,6 +80,7 @@ mod tests {
             free_bytes: free_mib << 20,
             floor_bytes,
             warning_bytes: 2 * floor_bytes,
+            ..DiskRoom::default()
         };
         MemberStatus {
             member: Member { id, name: format!("master-{id}"), address: format!("a:{id}") },

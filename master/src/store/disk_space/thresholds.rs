@@ -3,7 +3,7 @@ use std::path::Path;
 
 use cairn_proto::wire::DiskRoom;
 
-use crate::store::disk::durable_files::disk_bytes;
+use crate::store::disk::durable_files::disk_space;
 
 /// Divisor of the disk size for the default free space floor. Storage nodes use the same fraction.
 const FLOOR_DIVISOR: u64 = 20;
@@ -19,14 +19,19 @@ const EXHAUSTED_DIVISOR: u64 = 16;
 const EXHAUSTED_LIMIT_BYTES: u64 = 4 << 20;
 /// The warning threshold, as a multiple of the floor.
 const WARNING_FACTOR: u64 = 2;
+/// Below this many free inodes, the disk counts as full. The rest are for new logs, tables and a snapshot.
+const FLOOR_INODES: u64 = 64;
 
 /// Measures the free space of the disk that contains `dir`, and computes its thresholds.
 pub(super) fn measure(dir: &Path, min_free_bytes: Option<u64>) -> io::Result<DiskRoom> {
-    let (free_bytes, all_bytes) = disk_bytes(dir)?;
+    let (free_bytes, all_bytes, inodes) = disk_space(dir)?;
     let floor_bytes = min_free_bytes.unwrap_or_else(|| default_floor(all_bytes));
+    // XFS and ZFS derive their free inodes from the free bytes, so a lack of bytes is the cause if both apply.
+    let lacks_inodes = free_bytes >= floor_bytes && inodes.are_below(FLOOR_INODES);
     Ok(DiskRoom {
         dir: dir.display().to_string(),
-        free_bytes,
+        free_bytes: if lacks_inodes { 0 } else { free_bytes },
+        lacks_inodes,
         floor_bytes,
         warning_bytes: floor_bytes.saturating_mul(WARNING_FACTOR),
     })

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use cairn_disk::Inodes;
 use nix::sys::statvfs::statvfs;
 
 use crate::store::error::StoreError;
@@ -9,6 +10,8 @@ use crate::store::error::StoreError;
 /// The reserve is 1/`RESERVE_DIVISOR` of the disk, capped at `MAX_RESERVE_BYTES`.
 const RESERVE_DIVISOR: u64 = 20;
 const MAX_RESERVE_BYTES: u64 = 1 << 30;
+/// Number of inodes that new segments may not use. A master reserves fewer, so a node on its disk stops first.
+pub(crate) const RESERVE_INODES: u64 = 256;
 /// Size of a table of logged cells or records, if the reserve allows it.
 pub(crate) const LOGGED_TABLE_BYTES: u64 = 16 << 20;
 /// Number of tables that fit in the reserve. RocksDB does not limit a compaction of level 0, which has 20 tables when
@@ -59,10 +62,10 @@ impl Reserve {
     }
 }
 
-/// Returns the free and the total bytes of the file system that holds `dir`.
+/// Returns the free bytes, the total bytes and the inodes of the file system that holds `dir`.
 #[allow(clippy::useless_conversion, reason = "the field widths differ between platforms")]
-pub(crate) fn device_space(dir: &Path) -> Result<(u64, u64), StoreError> {
+pub(crate) fn device_space(dir: &Path) -> Result<(u64, u64, Inodes), StoreError> {
     let stat = statvfs(dir).map_err(|error| StoreError::ReadFailed { why: format!("{}: {error}", dir.display()) })?;
     let unit = u64::from(stat.fragment_size());
-    Ok((u64::from(stat.blocks_available()) * unit, u64::from(stat.blocks()) * unit))
+    Ok((u64::from(stat.blocks_available()) * unit, u64::from(stat.blocks()) * unit, Inodes::of(&stat)))
 }

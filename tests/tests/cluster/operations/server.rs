@@ -6,6 +6,7 @@ mod disks;
 mod encryption;
 mod hosts;
 mod identity;
+mod inodes;
 mod layouts;
 mod life;
 mod links;

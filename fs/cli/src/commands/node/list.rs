@@ -159,7 +159,8 @@ mod tests {
     use cairn_proto::wire::{Device, Maintenance, NodeInfo, NodeState, NodeStatus};
 
     fn status(name: &str, state: NodeState) -> NodeStatus {
-        let device = Device { name: "data".to_owned(), limit_bytes: 100, used_bytes: 7, reserved_bytes: 1 };
+        let device =
+            Device { name: "data".to_owned(), limit_bytes: 100, used_bytes: 7, reserved_bytes: 1, ..Device::default() };
         let node = NodeInfo {
             id: NodeId::from_bytes([2; 16]).to_wire(),
             name: name.to_owned(),
@@ -209,7 +210,7 @@ mod tests {
         let one = status("node-1", NodeState::Active);
         let mut several = status("node-2", NodeState::Active);
         let devices = &mut several.node.as_mut().unwrap().devices;
-        devices.push(Device { name: "more".to_owned(), limit_bytes: 50, used_bytes: 3, reserved_bytes: 0 });
+        devices.push(Device { name: "more".to_owned(), limit_bytes: 50, used_bytes: 3, ..Device::default() });
         let shown = text(&[one, several].map(|status| NodeLine::of(status).unwrap()));
         let lines: Vec<&str> = shown.lines().collect();
         assert_eq!(lines.len(), 5, "{shown}");

@@ -1,0 +1,43 @@
+//! A disk without free inodes is avoided and named, and a file system without a limit raises no alarm.
+
+use super::{COMPARE, Hosts, PUT, REDUNDANT};
+
+/// Defines `fill`, which uses all inodes of a disk as another program would.
+const FILL: &str = "fill() { mkdir $1/other; touch $1/other/{1..2000} 2>/dev/null || true; }";
+
+#[track_caller]
+fn wait_for_status(hosts: &Hosts, pattern: &str) {
+    hosts.wait_until(1, &format!("cairn status | grep -z '{pattern}'"));
+}
+
+#[test]
+fn disks_without_inodes_are_avoided_and_named_until_files_are_deleted() {
+    Hosts::with(1, |hosts| {
+        hosts.set_masters(1, "127.0.0.1:7001");
+        hosts.run(1, "for disk in /mnt/disk[124]; do mount -t tmpfs -o nr_inodes=2000 disk $disk; done");
+        hosts.run(1, "mount -t tmpfs -o nr_inodes=0 unlimited /mnt/disk3; start --layout 1+2 /mnt/disk{1..4}");
+        hosts.wait_until(1, "[ \"$(voters | wc -w)\" = 3 ] && active 4 && cairn status | grep -w healthy");
+        hosts.run(1, &format!("{REDUNDANT}; {PUT}"));
+
+        // The first disk also has the elected master.
+        hosts.run(1, &format!("{FILL}; fill /mnt/disk1"));
+        wait_for_status(hosts, " degraded.*too few free inodes: disk1 (/mnt/disk1), master [^ ]* (/mnt/disk1/master);");
+        hosts.wait_until(1, "cairn put /srv/file after");
+        hosts.run(
+            1,
+            "for key in {1..8}; do cairn put /srv/file $key; cairn stat $key --json | grep '\"spare\":2'; done",
+        );
+
+        hosts.run(1, &format!("{FILL}; fill /mnt/disk2"));
+        wait_for_status(hosts, " critical.*refuse new data: [^;]* has too few free inodes on /mnt/disk");
+        hosts.run(1, "if echo x | cairn put - refused 2>/tmp/error; then false; fi; grep inodes /tmp/error");
+        hosts.run(1, COMPARE);
+
+        hosts.run(
+            1,
+            "for disk in /mnt/disk[12]; do rm -r $(du --inodes -x $disk | sort -n | tail -2 | cut -f2 | head -1); done",
+        );
+        wait_for_status(hosts, " healthy");
+        hosts.run(1, &format!("{REDUNDANT}; {COMPARE}; cairn cat 8 | cmp - /srv/file; {PUT}; {COMPARE}; cairn fsck"));
+    });
+}
