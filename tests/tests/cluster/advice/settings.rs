@@ -23,7 +23,6 @@ for name in sys.argv[1:]:
 fn files_without_code_chunks_are_recoded() {
     let mut cluster = configure(2, "1+0");
     let operator = start(&mut cluster);
-    operator.store("inline", 5000, "");
     let advice = operator.wait_for("no_code_chunks");
     operator.follow(&advice, "cairn settings set", &[("N+M", "1+1")]);
     operator.follow(&operator.wait_for("files_exposed"), "cairn recode", &[]);

@@ -25,7 +25,6 @@ fn with_server(start: &str, test: impl FnOnce(&Operator) + Send) {
 fn single_disk_grows_and_lost_disks_are_replaced() {
     with_server("start /mnt/disk1", |operator| {
         operator.wait_for("single_master").says("cairn server adds masters once it has three disks");
-        operator.store("inline", 5000, "");
         let advice = operator.wait_for("no_code_chunks");
         advice.says("add disks");
         operator.run("stop; start /mnt/disk{1..3}");
