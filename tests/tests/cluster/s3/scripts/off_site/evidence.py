@@ -126,6 +126,7 @@ class Health(EvidenceTest):
         del self.target.objects[self.target.keys("packs")[1]]
         self.add_backups(2, *READS_ALL)
         self.assertRegex(problems()["backup_damaged"], f"^backups 2 to 3 at {self.url} .*packs/.* is missing")
+        self.assertIn("; damaged: backups 2 to 3", start("status").communicate(timeout=DEADLINE_S)[0])
         self.acknowledge()
         self.add_backups(1, *READS_ALL)
         self.assertEqual([problems(), numbers(self.record()["acknowledged"])], [{}, {2, 3}])
