@@ -4,6 +4,8 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use futures_util::{StreamExt, stream};
 
+use super::damage_notes::DamageNotes;
+use super::format::manifest::PackRecord;
 use super::format::names::{PARTS, PackId, RunId};
 use super::inventory::Found;
 use super::protocol::first_kept;
@@ -75,6 +77,10 @@ impl Target {
             };
             backup.manifest.streams.iter().all(has_all)
         };
+        let notes = DamageNotes::list(self).await?;
+        let is_usable = |(id, record): &(PackId, PackRecord)| {
+            packs.get(id).is_some_and(|it| it.size == record.size && notes.damage_of(&id.object(), it).is_none())
+        };
         let (mut newer, mut lowest) = (Vec::new(), u64::MAX);
         for Found { run, time, backup } in found {
             if retention.expires(*time, &newer) {
@@ -86,7 +92,7 @@ impl Target {
                 && backup.manifest.complete
                 && has_parts(backup)
                 && let Ok(named) = self.packs_of(backup).await?
-                && named.iter().all(|(id, record)| packs.get(id).is_some_and(|listed| listed.size == record.size))
+                && named.iter().all(is_usable)
             {
                 newer.push(*time);
             }

@@ -73,6 +73,17 @@ class Commands(EvidenceTest):
         self.backup("verify", url=first["backup"], code=1, saying="archive storage class")
         self.assert_restores()
 
+    def test_backup_with_known_damage_expires_no_other(self) -> None:
+        self.add_backups(3)
+        second = self.target.keys("packs")[1]
+        self.target.objects[second].storage_class = "GLACIER"
+        self.assertEqual(self.backup("prune", "--keep", 1)["backups"], [])
+        self.target.objects[second].storage_class = "STANDARD"
+        self.assertEqual(len(self.backup("prune", "--keep", 1)["backups"]), 1)
+        self.target.flip_bit(second)
+        self.backup("verify", code=1)
+        self.assertEqual(self.backup("prune", "--keep", 1)["backups"], [])
+
     def test_verify_finds_vanished_backups(self) -> None:
         self.add_backups(5)
         intact = dict(self.target.objects)
