@@ -9,10 +9,10 @@ use parking_lot::Mutex;
 use prost::Message;
 use tokio::time::Instant;
 
-use super::backups::MIN_DELAY;
-
 /// Time after which a silent host's backups are no longer listed. Servers report every 10 s.
 const REPORT_LIFETIME: Duration = Duration::from_secs(35);
+/// A backup of the metadata is overdue once it has been due for its interval, but for at least this time.
+pub(super) const MIN_DELAY: Duration = Duration::from_mins(1);
 /// Limits of the number of reports, and of the size of each.
 const MAX_REPORTS: usize = 256;
 const REPORT_LIMIT_BYTES: usize = 8 << 10;

@@ -5,14 +5,9 @@ mod mount_watch;
 mod rotation;
 mod schedule;
 
-use std::time::Duration;
-
 pub use contents::{BackupContents, verify_backup};
 pub use rotation::{Rotation, file_name, time_of};
 pub use schedule::BackupStatus;
 
 pub(crate) use contents::{backup_time, inspect};
 pub(crate) use schedule::BackupSchedule;
-
-/// A backup of the metadata is overdue once it has been due for its interval, but for at least this time.
-pub(super) const MIN_DELAY: Duration = Duration::from_mins(1);

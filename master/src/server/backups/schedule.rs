@@ -17,11 +17,11 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::MIN_DELAY;
 use super::mount_watch::MountWatch;
 use super::rotation::{Rotation, file_name, time_of};
 use super::verify_backup;
 use crate::clock::WallClock;
+use crate::server::backup_reports::MIN_DELAY;
 use crate::server::config::BackupConfig;
 use crate::server::leadership::Leadership;
 use crate::state::keys;
