@@ -69,6 +69,7 @@ fn faults_of_the_target_damage_no_backup() {
     run(&ScriptRunner::start(ClusterOptions::small().secure()), &start_source(), &["faults", "interruptions"]);
 }
 
+/// Causes `backup_damaged`, `backup_proof_overdue` and `backup_prune_failing`, and ends each as its message says.
 #[test]
 fn health_covers_only_backups_with_evidence() {
     run(&ScriptRunner::start(ClusterOptions::small()), &start_source(), &["evidence.Commands", "evidence.Health"]);
