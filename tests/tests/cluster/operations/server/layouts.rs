@@ -44,6 +44,9 @@ fn three_hosts_lose_one_and_shrink_to_one() {
         hosts.wait_until(1, "active 6 && cairn status | grep 'layout 3+2'");
         hosts.run(1, &format!("{REDUNDANT}; cairn settings set --collection-grace 1s; {PUT}"));
         hosts.run(1, "head -c 20K /srv/file | cairn put - small; cairn snapshot create unlocked");
+        // Some of these files have a chunk on each disk of the other hosts, so none of their chunks can move.
+        hosts.run(1, "mkdir /tmp/many; for n in $(seq 30); do head -c 200K /dev/urandom >/tmp/many/$n; done");
+        hosts.run(1, "cairn put -r /tmp/many many");
         let compare = format!("{COMPARE}; cairn cat small | cmp - <(head -c 20K /srv/file)");
 
         hosts.0.power_off("h3");
