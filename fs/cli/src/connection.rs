@@ -14,7 +14,7 @@ use bytesize::ByteSize;
 use cairn_client::{Client, ClientError, ClientOptions};
 use cairn_daemon::config_file::{self, ConfigFileError};
 use cairn_mount::filesystem::origin_of_this_process;
-use cairn_proto::security::{Credentials, CredentialsError, Protection, redact};
+use cairn_proto::security::{Credentials, CredentialsError, Protection};
 use cairn_proto::wire::Label;
 use cairn_proto::{RateLimit, values};
 use cairn_report::{ExitStatus, Failure, exact_duration};
@@ -174,7 +174,6 @@ impl ClusterArguments {
             let file =
                 read(path, required).and_then(|text| text.map(|text| ClientConfigFile::parse(path, &text)).transpose());
             file.unwrap_or_else(|error| {
-                let error = redact(&error.to_string());
                 console::warning(format_args!("ignoring a configuration file: {error}"));
                 None
             })

@@ -7,8 +7,7 @@ mod tests;
 
 use std::ffi::OsString;
 
-use cairn_proto::security::redact;
-use cairn_report::ExitStatus;
+use cairn_report::{ExitStatus, hide_secrets};
 use clap::{CommandFactory, FromArgMatches};
 
 use crate::commands::{Arguments, translate_mount_arguments};
@@ -24,13 +23,14 @@ pub(crate) fn parse(line: impl IntoIterator<Item = OsString>) -> Result<Argument
 /// Prints a usage error. Redacts private keys, because clap quotes the invalid argument.
 pub(crate) fn report_usage(error: &clap::Error) -> ExitStatus {
     let text = error.to_string();
-    let redacted = redact(&text);
+    let redacted = hide_secrets(&text);
     // clap reports `--help` and `--version` as errors; `exit` prints them to standard output and exits with 0.
     if !error.use_stderr() || redacted == text {
         error.exit();
     }
     console::message(format_args!(
-        "{redacted}An argument looks like a private key and was redacted. Pass the path of the key file instead."
+        "{redacted}An argument looks like a private key or a password and was redacted. Pass the path of the key \
+         file instead."
     ));
     ExitStatus::Usage
 }

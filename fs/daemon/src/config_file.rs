@@ -9,7 +9,7 @@ pub mod schema;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use cairn_report::Failure;
+use cairn_report::{Failure, hide_secrets};
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 
@@ -33,11 +33,10 @@ pub enum ConfigFileError {
         encoding: &'static str,
     },
     /// The file's contents are invalid. The message includes the line and key.
-    #[error("{} is not valid: {}{}", .path.display(), .source.to_string().trim_end().replace('\n', "\n  "),
-        suggestion(.source.message()))]
+    #[error("{} is not valid: {}{}", .path.display(), describe(.source), suggestion(.source.message()))]
     Invalid { path: PathBuf, source: Box<toml::de::Error> },
     /// The configuration is invalid after environment overrides are applied.
-    #[error("{} with {variables} is not valid: {}{}", .path.display(), .source.to_string().trim_end(),
+    #[error("{} with {variables} is not valid: {}{}", .path.display(), describe(.source),
         suggestion(.source.message()))]
     InvalidWithOverrides {
         path: PathBuf,
@@ -93,6 +92,30 @@ pub fn read(path: &Path) -> Result<String, ConfigFileError> {
 /// Parses the text of the configuration file at `path`.
 pub fn parse<T: DeserializeOwned>(path: &Path, text: &str) -> Result<T, ConfigFileError> {
     toml::from_str(text).map_err(|source| ConfigFileError::Invalid { path: path.to_owned(), source: Box::new(source) })
+}
+
+/// Formats a parser's error with its line and its setting. It never quotes the file, in which any line may hold a
+/// misplaced secret.
+#[doc(hidden)]
+pub fn describe(error: &toml::de::Error) -> String {
+    let quoting = error.to_string();
+    let place = quoting.lines().next().and_then(|first| first.strip_prefix("TOML parse error at "));
+    // Without its input, the error names the setting instead of quoting the line.
+    let mut plain = error.clone();
+    plain.set_input(None);
+    let message = without_value(plain.to_string().trim_end()).replace('\n', " ");
+    hide_secrets(&place.map(|place| format!("{place}: {message}")).unwrap_or(message))
+}
+
+/// Removes the value from an error such as `invalid type: string "a", expected a boolean`.
+fn without_value(message: &str) -> String {
+    let found = ["invalid type: ", "invalid value: "].into_iter().find_map(|start| {
+        let (unexpected, expected) = message.split_at(message.rfind(", expected ")?);
+        let kind = unexpected.find(start)?;
+        let value = kind + unexpected[kind..].find(['"', '`'])?;
+        Some(format!("{}{expected}", unexpected[..value].trim_end()))
+    });
+    found.unwrap_or_else(|| message.to_owned())
 }
 
 /// Returns a "did you mean" hint for a parser error such as "unknown field `a`, expected one of `b`, `c`". Returns an

@@ -4,10 +4,11 @@ use std::path::PathBuf;
 
 use cairn_client::{ClientError, HistoryError};
 use cairn_proto::records::VersionId;
-use cairn_proto::security::{AuthorityError, CredentialsError, redact};
+use cairn_proto::security::{AuthorityError, CredentialsError};
 
 use crate::exit_status::ExitStatus;
 use crate::format::precise_time;
+use crate::secrets::hide_secrets;
 
 /// The error type of all commands and of the operations that they run.
 #[derive(Debug, thiserror::Error)]
@@ -202,7 +203,7 @@ impl Failure {
                 | Self::Incomplete(_)
                 | Self::Unconfirmed(_)
         );
-        if names_data && !line.contains("PRIVATE KEY-----") { line } else { redact(&line) }
+        if names_data && !line.contains("PRIVATE KEY-----") { line } else { hide_secrets(&line) }
     }
 }
 

@@ -9,6 +9,7 @@ mod format;
 mod key_loop;
 mod quoting;
 mod reporter;
+mod secrets;
 
 pub use exit_status::ExitStatus;
 pub use failure::Failure;
@@ -19,3 +20,5 @@ pub use format::{
 pub use key_loop::{KeyLoop, stops_every_command, stops_uploads};
 pub use quoting::{escape, quote};
 pub use reporter::{Counter, Reporter, WARNING_PREFIX};
+#[doc(hidden)]
+pub use secrets::hide_secrets;

@@ -76,7 +76,8 @@ impl BackupSchedule {
             return Err("[backup] needs a build of cairn with the cargo feature s3; install the package".to_owned());
         }
         // The status shows the target, so it must not have credentials.
-        if !self.target.starts_with("s3://") || self.target.contains('@') || self.target.len() > MAX_TARGET_BYTES {
+        if !self.target.starts_with("s3://") || self.target.contains(['@', '?']) || self.target.len() > MAX_TARGET_BYTES
+        {
             return Err("backup.target must be s3://BUCKET/PREFIX; the credentials belong in target_config".to_owned());
         }
         if !(MIN_INTERVAL..=MAX_INTERVAL).contains(&self.every) {

@@ -208,7 +208,7 @@ fn check_gateway(_: &Host) -> Result<(), Failure> {
 }
 
 pub(crate) fn parse<T: DeserializeOwned>(section: &str, table: Table) -> Result<T, Failure> {
-    table.try_into().map_err(|error: toml::de::Error| invalid(section, error.to_string().trim_end().replace('\n', " ")))
+    table.try_into().map_err(|error| invalid(section, cairn_daemon::config_file::describe(&error)))
 }
 
 fn invalid(section: &str, why: impl std::fmt::Display) -> Failure {

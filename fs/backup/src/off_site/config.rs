@@ -122,7 +122,7 @@ impl TargetConfig {
             return Err(unusable(path, "timeout must be between 1s and 1day"));
         }
         let key_path = parent_of(path).join(file.encryption_key);
-        let keys = key_file::parse(&read(&key_path, key_file::MAX_FILE_BYTES)?).ok_or_else(|| {
+        let keys = key_file::parse(&read_named(path, "encryption_key", &key_path, key_file::MAX_FILE_BYTES)?).ok_or_else(|| {
             let why = format!(
                 "an encryption key needs {}; restore the file. Only for a new target, create a key with: openssl rand \
                  -hex 32",
@@ -130,7 +130,7 @@ impl TargetConfig {
             );
             unusable(&key_path, why)
         })?;
-        let authorities = file.ca_file.map(|name| read_authorities(&parent_of(path).join(name))).transpose()?;
+        let authorities = file.ca_file.map(|name| read_authorities(path, &parent_of(path).join(name))).transpose()?;
         Ok(Self {
             path: path.to_owned(),
             endpoint,
@@ -154,6 +154,17 @@ fn read(path: &Path, limit: u64) -> Result<Vec<u8>, BackupError> {
     read.map(|_| contents).map_err(BackupError::file("read", path))
 }
 
+/// Reads the file that `setting` names in `config`. A path that names no file may be a key, so the error omits it.
+fn read_named(config: &Path, setting: &str, path: &Path, limit: u64) -> Result<Vec<u8>, BackupError> {
+    read(path, limit).map_err(|error| match error {
+        BackupError::File { source, .. } if !path.exists() => unusable(
+            config,
+            format!("cannot read the file that {setting} names: {source}; give the path of a file, not its contents"),
+        ),
+        other => other,
+    })
+}
+
 /// The parser's messages quote the file, which has a secret, so an error gives only the line.
 fn parse(contents: &[u8]) -> Result<ConfigFile, String> {
     let text = str::from_utf8(contents).map_err(|_| "the file is not UTF-8 text; save it in that encoding")?;
@@ -172,8 +183,9 @@ fn parse_endpoint(text: &str) -> Option<reqwest::Url> {
     (url.as_str() == format!("{}/", url.origin().ascii_serialization())).then_some(url)
 }
 
-fn read_authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>, BackupError> {
-    let found = CertificateDer::pem_slice_iter(&read(path, MAX_FILE_BYTES)?).collect::<Result<Vec<_>, _>>().ok();
+fn read_authorities(config: &Path, path: &Path) -> Result<Vec<CertificateDer<'static>>, BackupError> {
+    let contents = read_named(config, "ca_file", path, MAX_FILE_BYTES)?;
+    let found = CertificateDer::pem_slice_iter(&contents).collect::<Result<Vec<_>, _>>().ok();
     found.filter(|found| !found.is_empty()).ok_or_else(|| unusable(path, "ca_file must hold certificates in PEM"))
 }
 

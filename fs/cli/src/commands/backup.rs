@@ -71,7 +71,7 @@ impl BackupArguments {
         let config = target.map_or(Ok(None), |target| target.config_for(place)).map(|it| it.map(Path::to_owned));
         let text = place.display().to_string();
         // A mistaken URL may have credentials.
-        let subject = if text.contains("://") && text.contains('@') {
+        let subject = if text.contains("://") && text.contains(['@', '?']) {
             format!("backup {verb}")
         } else {
             format!("backup {verb} {text}")

@@ -54,7 +54,7 @@ impl GatewayFile {
     pub fn load(path: &Path) -> Result<Self, ConfigFileError> {
         let newer = [&DECLARATIONS[..], &CONSOLE, &[WRITE_PATH]].concat();
         if !load::<Table>(path)?.keys().any(|name| newer.contains(&name.as_str())) {
-            // These errors quote their line, which in a declaration could hold a misplaced secret.
+            // Only these errors name their line.
             load_daemon::<GatewayConfig>(path, "s3")?;
         }
         let Self { mut config, write_path, mut declarations, console } = load_daemon(path, "s3")?;

@@ -85,7 +85,9 @@ impl DeclaredKey {
 
     /// Returns the contents of `secret_file` without surrounding white space.
     pub(super) fn read_secret(&self) -> Result<String, String> {
-        let unusable = |why: String| format!("cannot use {}: {why}", self.secret_file.display());
+        // A path that names no file may be the secret itself.
+        let name = if self.secret_file.exists() { self.secret_file.to_string_lossy() } else { "secret_file".into() };
+        let unusable = |why: String| format!("cannot use {name}: {why}");
         let mut bytes = Vec::new();
         File::open(&self.secret_file)
             .and_then(|file| file.take(SECRET_FILE_LIMIT_BYTES).read_to_end(&mut bytes))

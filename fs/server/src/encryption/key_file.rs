@@ -27,8 +27,11 @@ impl KeyFile {
         let read = File::open(path).and_then(|file| file.take(MAX_FILE_BYTES).read_to_end(&mut contents));
         // This is not a usage error, so that systemd retries until the file appears.
         let device = read.and_then(|_| device_of(path)).map_err(|error| {
+            // A path that names no file may be the key itself.
+            let name = if path.exists() { name.to_string() } else { "that encryption_key names".to_owned() };
             ServerFailure::Disk(format!(
-                "cannot read the encryption key {name}: {error}; provide the file, and let the server's user read it"
+                "cannot read the encryption key {name}: {error}; give the path of a file with the key, and let the \
+                 server's user read it"
             ))
         })?;
         if contents.is_empty() {

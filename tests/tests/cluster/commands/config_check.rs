@@ -115,3 +115,44 @@ fn check_reads_the_access_key_of_a_client() {
     let refused = host.check("", "access_key = 'absent.pem'").expect_code(2);
     assert!(refused.stderr.contains("absent.pem"), "{refused}");
 }
+
+#[test]
+fn no_error_repeats_a_secret() {
+    let (host, key) = (Host::new(), "5ec2e7".repeat(11)[..64].to_owned());
+    let (server, gateway) = ("disks = ['disk']", "masters = 'a:1'\nlisten = '127.0.0.1:0'");
+    let assert_hidden = |output: CommandOutput, cause: &str| {
+        let output = output.expect_failure();
+        assert!(output.stderr.contains(cause) && !output.stderr.contains("5ec2e7"), "{cause}\n{output}");
+    };
+    for (base, changes, cause) in [
+        (server, "encryption_key = 'KEY'", "that encryption_key names"),
+        (server, "encryption_key = 'word-5ec2e7'", "that encryption_key names"),
+        (server, "encryption_key = word-5ec2e7", "line 2"),
+        (server, "encryption_key = '5ec2e7", "line 2"),
+        (server, "secret_access_key = '5ec2e7'", "unknown field `secret_access_key`"),
+        (server, "backup = 's3://5ec2e7'", "invalid type: string, expected"),
+        (server, "master.backup = '5ec2e7'", "in `backup`"),
+        (server, "hosts = 'me:5ec2e7@a'", "line 2"),
+        (server, "KEY = 1", "unknown field"),
+        (NODE, "credentials = 'KEY'", "<hidden>"),
+        (MASTER, "join = 'http://me:5ec2e7@a:1'", "no valid host"),
+        ("", "access_key = 'KEY'", "<hidden>"),
+        (gateway, "public_url = 'https://me:5ec2e7@a'", "public_url"),
+        (gateway, "keys = [{ id = 'app', secret_file = 'word-5ec2e7', all = [''] }]", "cannot use secret_file"),
+    ] {
+        assert_hidden(host.check(base, &changes.replace("KEY", &key)), cause);
+    }
+    assert_hidden(host.run(&["ls", "--masters", "http://me:5ec2e7@a:1"]), "no valid host");
+
+    fs::write(host.path("vault.key"), "ab".repeat(32)).unwrap();
+    let target = "endpoint = 'http://127.0.0.1:1'\naccess_key_id = 'a'\nsecret_access_key = '5ec2e7'";
+    let list = |url| host.run(&["backup", "list", url, "--target-config", "vault.toml"]);
+    for (more, cause) in [
+        (format!("encryption_key = '{key}'"), "that encryption_key names"),
+        ("encryption_key = 'vault.key'\nca_file = '5ec2e7'".to_owned(), "that ca_file names"),
+    ] {
+        fs::write(host.path("vault.toml"), format!("{target}\n{more}")).unwrap();
+        assert_hidden(list("s3://vault"), cause);
+    }
+    assert_hidden(list("s3://vault?secret=5ec2e7"), "belong in --target-config");
+}

@@ -7,7 +7,7 @@ use std::path::{Component, Path, PathBuf};
 
 use cairn_daemon::config_file;
 use cairn_disk::if_exists;
-use cairn_report::{ExitStatus, Failure};
+use cairn_report::{ExitStatus, Failure, hide_secrets};
 use clap::Args;
 use serde::Deserialize;
 
@@ -54,7 +54,9 @@ impl DiskOrderArguments {
     /// Uses `After` instead of `RequiresMountsFor`, so that a failed disk does not keep the other disks down.
     fn write_drop_in(&self, service: &str, settings: DataDirectories) -> Result<(), Failure> {
         let devices = settings.devices.into_iter().filter_map(|device| device.dir);
-        let paths = settings.dir.into_iter().chain(settings.disks).chain(devices).chain(settings.encryption_key);
+        // Every user can read the units, so a key that was pasted in place of its path must not appear in them.
+        let key = settings.encryption_key.filter(|path| path.to_str().is_some_and(|text| hide_secrets(text) == text));
+        let paths = settings.dir.into_iter().chain(settings.disks).chain(devices).chain(key);
         let units: BTreeSet<String> = paths.flat_map(|path| mount_units(&self.configurations.join(path))).collect();
         let text = format!("[Unit]\nAfter={}\n", Vec::from_iter(units).join(" "));
         let directory = self.output.join(format!("{service}.service.d"));

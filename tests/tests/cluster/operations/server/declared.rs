@@ -87,7 +87,7 @@ fn invalid_declarations_are_refused_before_a_disk_is_changed() {
             hosts.refuses(1, "--s3 --config /srv/server.toml /mnt/disk1", 2, cause);
             hosts.run(1, "! cairn server --s3 --config /srv/server.toml /mnt/disk1 2>&1 | grep hunter2");
         }
-        for (file, cause) in [("absent", "cannot use /srv/absent"), ("short", "16 to 128")] {
+        for (file, cause) in [("hunter2-pasted", "cannot use secret_file"), ("short", "16 to 128")] {
             let key = format!("id = 'app', secret_file = '/srv/{file}', all = ['']");
             hosts.run(1, &format!("echo \"gateway.keys = [{{ {key} }}]\" >/etc/cairn/server.toml"));
             hosts.run(1, "! cairn server install --s3 /mnt/disk1 2>&1 | grep hunter2");
@@ -104,7 +104,7 @@ fn late_secret_delays_only_the_gateway() {
         hosts.set_masters(1, "127.0.0.1:7001");
         hosts.0.share(&workspace_root().join("fs/package/cairn-health"));
         hosts.run(1, &format!("{VARIABLES}; start --s3 /mnt/disk1"));
-        hosts.wait_for_log(1, "cannot use /srv/secret");
+        hosts.wait_for_log(1, "cannot use secret_file");
         hosts.wait_until(1, "active 1");
         hosts.run(1, "! bash /srv/cairn-health");
         hosts.run(1, "echo first-0123456789abcdef >/srv/secret");
