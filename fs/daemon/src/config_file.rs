@@ -1,5 +1,7 @@
 //! Loading of configuration files, with environment overrides for daemons.
 
+#[doc(hidden)]
+pub mod durations;
 mod environment;
 #[cfg(feature = "s3")]
 pub mod gateway;

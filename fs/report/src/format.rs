@@ -64,6 +64,22 @@ pub fn exact_duration(time: Duration) -> String {
     }
 }
 
+/// Formats a duration that protects data, as in `1 day 30 minutes`, so that no unit can be misread.
+#[doc(hidden)]
+pub fn duration_in_words(time: Duration) -> String {
+    let seconds = time.as_secs();
+    let parts = [
+        (seconds / DAY_S, "day"),
+        (seconds / 3600 % 24, "hour"),
+        (seconds / 60 % 60, "minute"),
+        (seconds % 60, "second"),
+        (time.subsec_millis().into(), "millisecond"),
+    ];
+    let words: Vec<String> =
+        parts.into_iter().filter(|(count, _)| *count > 0).map(|(count, unit)| plural(count, unit)).collect();
+    if words.is_empty() { plural(0, "second") } else { words.join(" ") }
+}
+
 /// Formats whole seconds with [`exact_duration`].
 pub fn duration(seconds: u64) -> String {
     exact_duration(Duration::from_secs(seconds))

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use cairn_proto::values;
 use cairn_proto::wire::{BackupOptions, ReportFileBackupResponse};
+use cairn_report::{KeepFor, duration_in_words};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -36,10 +37,8 @@ pub(crate) struct BackupSchedule {
     verify_within: Option<String>,
     /// Number of complete backups to keep. Without this and `keep_for`, the server deletes none.
     keep: Option<NonZeroU32>,
-    /// Time for which backups are kept, such as `30d`.
-    #[serde(default, with = "humantime_serde")]
-    #[schemars(with = "Option<String>")]
-    keep_for: Option<Duration>,
+    /// Time for which backups are kept, such as `30d` or `6months`.
+    keep_for: Option<String>,
     /// Limit of the bytes per second to the target, such as `10MiB`.
     bandwidth: Option<String>,
     /// Access key file for reading the cluster. By default, `administrator.pem` of `security`.
@@ -84,6 +83,7 @@ impl BackupSchedule {
             return Err("backup.every must be between 1s and 366days".to_owned());
         }
         self.options()?;
+        self.keep_for()?;
         let invalid = self.bandwidth.as_deref().and_then(|text| values::bandwidth(text).err());
         invalid.map_or(Ok(()), |error| Err(format!("invalid backup.bandwidth: {error}")))
     }
@@ -108,11 +108,33 @@ impl BackupSchedule {
         command.into_iter().chain([self.target_config.clone().into()]).chain(options.map(OsString::from)).collect()
     }
 
+    fn keep_for(&self) -> Result<Option<KeepFor>, String> {
+        self.keep_for
+            .as_deref()
+            .map(str::parse)
+            .transpose()
+            .map_err(|error| format!("invalid backup.keep_for: {error}"))
+    }
+
+    /// Repeats the intervals and the retention in words.
+    pub(crate) fn in_words(&self) -> String {
+        let retention = match self.keep_for().and_then(|time| time.as_ref().map(KeepFor::time).transpose()) {
+            Ok(Some(time)) => format!(", and the backups are kept for {}", duration_in_words(time)),
+            Ok(None) => String::new(),
+            Err(why) => format!(", and no backup is deleted: {why}"),
+        };
+        let proof = match self.options().map_or(0, |options| options.verify_within_ms) {
+            0 => String::new(),
+            period_ms => format!(" and read back within {}", duration_in_words(Duration::from_millis(period_ms))),
+        };
+        format!("the files are backed up every {}{proof}{retention}", duration_in_words(self.every))
+    }
+
     /// Returns the arguments of `cairn`, without those that select the cluster.
     pub(crate) fn arguments(&self) -> Vec<OsString> {
         let options = [
             self.keep.map(|count| format!("--keep={count}")),
-            self.keep_for.map(|time| format!("--keep-for={}", humantime::format_duration(time))),
+            self.keep_for.as_ref().map(|time| format!("--keep-for={time}")),
             self.bandwidth.as_ref().map(|limit| format!("--bandwidth={limit}")),
         ];
         let command = ["backup", "create", self.target(), "--json", "--target-config"].map(OsString::from);

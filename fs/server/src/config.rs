@@ -132,6 +132,13 @@ impl ServerConfig {
         used.collect::<Table>().to_string()
     }
 
+    /// Repeats the configured durations that protect data in words.
+    #[doc(hidden)]
+    pub fn durations_in_words(&self) -> Vec<String> {
+        let master = config_file::durations::of_master(&self.master);
+        self.backup.iter().map(BackupSchedule::in_words).chain(master).collect()
+    }
+
     fn relative_to(mut self, directory: &Path) -> Result<Self, Failure> {
         for path in self.disks.iter_mut().chain(&mut self.security).chain(&mut self.encryption_key) {
             *path = absolute(&directory.join(&*path))?;

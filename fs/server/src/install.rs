@@ -76,7 +76,8 @@ pub async fn install(overrides: ConfigOverrides) -> Result<String, Failure> {
     let log = format!("see its log with: journalctl -u {UNIT}");
     run_program("systemctl", &["enable", UNIT], "check that the package is installed and systemd is running").await?;
     run_program("systemctl", &["restart", UNIT], &log).await?;
-    Ok(format!("{UNIT} is running with {CONFIG_FILE}; {log}"))
+    let running = format!("{UNIT} is running with {CONFIG_FILE}; {log}");
+    Ok([host.config.durations_in_words(), vec![running]].concat().join("\n"))
 }
 
 fn service_user() -> Result<User, Failure> {

@@ -69,6 +69,9 @@ pub use replacement::replace_disk;
 pub async fn serve(config: ServerConfig, output: ServerOutput) -> Result<(), Failure> {
     let launcher = Launcher::new(output)?;
     let mut signals = StopSignals::listen()?;
+    for line in config.durations_in_words() {
+        tracing::info!("{line}");
+    }
     let state = tokio::select! {
         state = Box::pin(startup::start(config)) => state?,
         () = signals.next() => return Ok(()),

@@ -126,11 +126,14 @@ impl ConfigArguments {
 /// Loads a configuration file with this process's environment overrides, and runs the startup checks.
 async fn check(path: &Path) -> Result<ConfigKind, Failure> {
     let text = config_file::read(path)?;
-    let kind = detect_kind(&config_file::parse(path, &text)?);
+    let mut file = config_file::parse(path, &text)?;
+    let kind = detect_kind(&file);
     match kind {
         ConfigKind::Master => {
             startup_checks::master(&config_file::load_daemon::<cairn_master::ConfigFile>(path, "master")?.config)
                 .await?;
+            config_file::apply_variables::<cairn_master::ConfigFile>(&mut file, "master");
+            config_file::durations::of_master(&file).into_iter().for_each(console::message);
         }
         ConfigKind::Node => startup_checks::node(&config_file::load_daemon(path, "node")?).await?,
         #[cfg(feature = "s3")]
@@ -141,7 +144,11 @@ async fn check(path: &Path) -> Result<ConfigKind, Failure> {
         }
         #[cfg(not(feature = "s3"))]
         ConfigKind::Gateway => return Err(Failure::BuiltWithoutS3),
-        ConfigKind::Server => cairn_server::check(ServerConfig::load(Some(path))?).await?,
+        ConfigKind::Server => {
+            let config = ServerConfig::load(Some(path))?;
+            cairn_server::check(config.clone()).await?;
+            config.durations_in_words().into_iter().for_each(console::message);
+        }
         ConfigKind::Client => {
             if let Some(file) = ClientConfigFile::parse(path, &text)?.access_key {
                 Protection::new(&Credentials::read(&file)?, false)?;

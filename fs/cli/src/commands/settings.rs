@@ -6,7 +6,7 @@ use cairn_codec::Layout;
 use cairn_master::setting_texts;
 use cairn_proto::values;
 use cairn_proto::wire::{self, ClusterSettings};
-use cairn_report::{ExitStatus, Failure, duration, setting_value};
+use cairn_report::{ExitStatus, Failure, duration, duration_in_words, setting_value};
 use clap::{Args, Subcommand, ValueEnum};
 use serde::Serialize;
 
@@ -163,8 +163,22 @@ impl SettingsArguments {
                          with cairn versioning",
                     );
                 }
+                repeat_durations(&change);
                 shown.show(&changed)
             }
+        }
+    }
+}
+
+/// Repeats the durations of `change` in words, so that a misread unit is noticed.
+fn repeat_durations(change: &ClusterSettings) {
+    for (subject, time_ms) in [
+        ("The history keeps former versions for", change.history_ms.filter(|time_ms| *time_ms > 0)),
+        ("The data of deleted files stays for at least", change.collection_grace_ms),
+        ("Repairs wait for a dead node for", change.repair_grace_ms),
+    ] {
+        if let Some(time_ms) = time_ms {
+            console::message(format_args!("{subject} {}", duration_in_words(Duration::from_millis(time_ms))));
         }
     }
 }
@@ -175,17 +189,18 @@ async fn apply(client: &Client, change: ClusterSettings, yes: bool) -> Result<Cl
     let response = client.change_cluster_settings_with(change, yes).await?;
     let settings = response.settings.unwrap_or_default();
     if response.history_grace_ms > 0 {
-        let period = duration(settings.history_ms().div_ceil(1000));
+        let period = duration_in_words(Duration::from_millis(settings.history_ms()));
         let grace = duration(response.history_grace_ms.div_ceil(1000));
-        let unit = if period.ends_with('m') { " (m means minutes; a month is 30d)" } else { "" };
         console::message(format_args!(
             "cairn: settings set: in {grace}, this permanently drops the versions that ended more than {period} \
-             ago{unit}; to keep them, set a longer history before then; to drop them now, add --yes"
+             ago; to keep them, set a longer history before then; to drop them now, add --yes"
         ));
     } else if settings.history_ms() < before_ms {
         let dropped = match settings.history_ms() {
             0 => "all former versions".to_owned(),
-            period_ms => format!("the versions that ended more than {} ago", duration(period_ms.div_ceil(1000))),
+            period_ms => {
+                format!("the versions that ended more than {} ago", duration_in_words(Duration::from_millis(period_ms)))
+            }
         };
         console::message(format_args!(
             "cairn: settings set: this permanently drops {dropped}, except those in snapshots"

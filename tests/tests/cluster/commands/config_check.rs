@@ -156,3 +156,21 @@ fn no_error_repeats_a_secret() {
     }
     assert_hidden(list("s3://vault?secret=5ec2e7"), "belong in --target-config");
 }
+
+#[test]
+fn durations_that_protect_data_are_repeated_in_words() {
+    let host = Host::new();
+    let server = "disks = ['disk']\nbackup.target = 's3://vault'\nbackup.target_config = 'vault.toml'";
+    for (base, changes, words) in [
+        (server, "backup.every = '10M'", "every 304 days"),
+        (server, "backup.keep_for = '1min'", "kept for 1 minute"),
+        (server, "backup.keep_for = '1m'", "no backup is deleted: the retention 1m is ambiguous; write 1min"),
+        (server, "master.backup.every = '2m'", "backup.every is 2 minutes"),
+        (MASTER, "history = '3m'", "history is 3 minutes"),
+    ] {
+        let checked = host.check(base, changes).expect_success();
+        assert!(checked.stderr.contains(words), "{checked}");
+    }
+    let refused = host.check(server, "backup.keep_for = 'long'").expect_code(2);
+    assert!(refused.stderr.contains("invalid backup.keep_for"), "{refused}");
+}

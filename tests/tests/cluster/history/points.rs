@@ -103,7 +103,7 @@ assert run("ls", "--at", "yesterday") == "file\n"
 for prefix in ["/team/", "s3://team/"]:
     output = run("quota", "set", prefix, "--keys", "100k")
     assert "did you mean team/?" in output and "100000" in output, output
-assert "drops the versions that ended more than 1h ago" in run("settings", "set", "--history", "1h", "--yes")
+assert "drops the versions that ended more than 1 hour ago" in run("settings", "set", "--history", "1h", "--yes")
 assert "drops" not in run("settings", "set", "--history", "2h")
 "#,
     );

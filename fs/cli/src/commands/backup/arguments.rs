@@ -3,14 +3,14 @@
 #![expect(clippy::doc_markdown, reason = "the comments are the help, which has no markup")]
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use bytesize::ByteSize;
 use cairn_backup::{RestoreOptions, Retention, Scope};
 use cairn_proto::ids::ClusterId;
 use cairn_proto::records::{InvalidKey, Key};
 use cairn_proto::values;
-use cairn_report::Failure;
+use cairn_report::{Failure, KeepFor};
 use clap::Args;
 
 use crate::arguments::key_prefix::KeyPrefix;
@@ -38,10 +38,10 @@ pub(super) struct CreateArguments {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(super) keep: Option<u32>,
 
-    /// After a complete backup, permanently delete the backups that are older than TIME, such as 30d, except those that
-    /// --keep keeps
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
-    pub(super) keep_for: Option<Duration>,
+    /// After a complete backup, permanently delete the backups that are older than TIME, such as 30d or 6months, except
+    /// those that --keep keeps
+    #[arg(long, value_name = "TIME")]
+    pub(super) keep_for: Option<KeepFor>,
 
     /// Send all data to an s3:// target again, instead of reusing that of earlier backups
     #[arg(long, requires = "target_config")]
@@ -166,9 +166,9 @@ pub(super) struct PruneArguments {
     #[arg(required_unless_present = "keep_for")]
     pub(super) keep: Option<u32>,
 
-    /// Also keep the backups from this time before the newest one, such as 30d
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
-    pub(super) keep_for: Option<Duration>,
+    /// Also keep the backups from this time before the newest one, such as 30d or 6months
+    #[arg(long, value_name = "TIME")]
+    pub(super) keep_for: Option<KeepFor>,
 
     /// Permanently delete the old backups; without this flag, only show what would be deleted
     #[arg(long)]
@@ -232,9 +232,23 @@ impl TargetArguments {
     }
 }
 
-/// Returns the retention of `--keep` and `--keep-for`, if either is given. The newest backup is always kept.
-pub(super) fn retention(keep: Option<u32>, keep_for: Option<Duration>) -> Option<Retention> {
-    (keep.is_some() || keep_for.is_some()).then(|| Retention::new(keep.unwrap_or(1), keep_for, SystemTime::now()))
+impl CreateArguments {
+    /// Returns the retention if `--keep` or `--keep-for` is given, or the reason that it must delete nothing.
+    pub(super) fn retention(&self) -> Option<Result<Retention, String>> {
+        (self.keep.is_some() || self.keep_for.is_some()).then(|| retention(self.keep, self.keep_for.as_ref()))
+    }
+}
+
+impl PruneArguments {
+    pub(super) fn retention(&self) -> Result<Retention, Failure> {
+        retention(self.keep, self.keep_for.as_ref())
+            .map_err(|why| Failure::usage(format!("nothing was deleted: {why}")))
+    }
+}
+
+/// The newest backup is always kept.
+fn retention(keep: Option<u32>, keep_for: Option<&KeepFor>) -> Result<Retention, String> {
+    Ok(Retention::new(keep.unwrap_or(1), keep_for.map(KeepFor::time).transpose()?, SystemTime::now()))
 }
 
 impl RestoreArguments {

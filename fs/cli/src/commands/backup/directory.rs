@@ -6,10 +6,11 @@ use cairn_backup::{BackupDirectory, Restore, prune_by};
 use cairn_client::Client;
 use cairn_report::{ExitStatus, Failure};
 
-use super::arguments::{CreateArguments, PruneArguments, RestoreArguments, VerifyArguments, retention};
+use super::arguments::{CreateArguments, PruneArguments, RestoreArguments, VerifyArguments};
 use super::report::{
-    WithVersions, create_status, create_text, failure_of, finish, nothing_matches, notify, progress, prune_text,
-    report_problem, restore_text, suggest_prefix, verify_status, verify_text, warn_of_locked_snapshots,
+    WithVersions, create_status, create_text, failure_of, finish, keep_for_text, nothing_matches, notify, progress,
+    prune_text, report_problem, restore_text, skip_pruning, suggest_prefix, verify_status, verify_text,
+    warn_of_locked_snapshots,
 };
 use crate::arguments::backup_target::warn_if_inside_cluster;
 
@@ -18,6 +19,7 @@ const UNIT: &str = "blob";
 
 pub(super) async fn create(arguments: CreateArguments) -> Result<ExitStatus, Failure> {
     let (directory, scope) = (BackupDirectory::new(&arguments.directory, notify), arguments.scope.scope()?);
+    let retention = arguments.retention();
     let create = async |client: &Client| {
         arguments.scope.prefix.warn_by_keys(client).await;
         warn_of_locked_snapshots(client, &scope).await;
@@ -31,14 +33,16 @@ pub(super) async fn create(arguments: CreateArguments) -> Result<ExitStatus, Fai
     else {
         return Ok(nothing_matches(&arguments.directory, &scope));
     };
-    if let Some(retention) = retention(arguments.keep, arguments.keep_for) {
-        backup.prune_by(&directory, retention).map_err(failure_of)?;
+    match retention {
+        Some(Ok(retention)) => backup.prune_by(&directory, retention).map_err(failure_of)?,
+        Some(Err(why)) => skip_pruning(&mut backup.report, why),
+        None => {}
     }
     let (report, versions) = (&backup.report, backup.versions);
     finish(
         arguments.json,
         &WithVersions { report, versions },
-        || create_text(report, versions, UNIT),
+        || create_text(report, versions, UNIT) + &keep_for_text(arguments.keep_for.as_ref()),
         create_status(report),
     )
 }
@@ -65,10 +69,15 @@ pub(super) async fn restore(arguments: RestoreArguments) -> Result<ExitStatus, F
 }
 
 pub(super) fn prune(arguments: &PruneArguments) -> Result<ExitStatus, Failure> {
-    let retention = retention(arguments.keep, arguments.keep_for).expect("the parser requires one of them");
+    let retention = arguments.retention()?;
     let directory = BackupDirectory::new(&arguments.directory, notify);
     let report = prune_by(&directory, retention, arguments.yes).map_err(failure_of)?;
-    finish(arguments.json, &report, || prune_text(&report, UNIT), ExitStatus::Done)
+    finish(
+        arguments.json,
+        &report,
+        || prune_text(&report, UNIT) + &keep_for_text(arguments.keep_for.as_ref()),
+        ExitStatus::Done,
+    )
 }
 
 fn suggest_space(failure: Failure, directory: &BackupDirectory) -> Failure {

@@ -8,7 +8,7 @@ use cairn_backup::{
 };
 use cairn_client::{Client, ClientError};
 use cairn_proto::wire::Snapshot;
-use cairn_report::{ExitStatus, Failure, plural, size};
+use cairn_report::{ExitStatus, Failure, KeepFor, duration_in_words, plural, size};
 use serde::Serialize;
 
 use crate::output::{Progress, console};
@@ -190,6 +190,18 @@ pub(super) fn restore_text(report: &RestoreReport, versions: VersionCounts) -> S
         (!report.backups.is_empty()).then(|| format!("from {}", report.backups.join(", "))),
     ];
     parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
+}
+
+/// Returns a further line for a result, which repeats `--keep-for` in words.
+pub(super) fn keep_for_text(keep_for: Option<&KeepFor>) -> String {
+    let time = keep_for.and_then(|keep_for| keep_for.time().ok());
+    time.map(|time| format!("\nbackups are kept for {}", duration_in_words(time))).unwrap_or_default()
+}
+
+/// Reports why `create` has deleted no old backup.
+pub(super) fn skip_pruning(report: &mut CreateReport, why: String) {
+    notify(format_args!("backup create: old backups were not pruned: {why}"));
+    report.not_pruned = Some(why);
 }
 
 pub(super) fn prune_text(report: &PruneReport, unit: &str) -> String {

@@ -11,11 +11,11 @@ use cairn_client::Client;
 use cairn_report::{ExitStatus, Failure, plural, size};
 use serde::Serialize;
 
-use super::arguments::{CreateArguments, ListArguments, PruneArguments, RestoreArguments, VerifyArguments, retention};
+use super::arguments::{CreateArguments, ListArguments, PruneArguments, RestoreArguments, VerifyArguments};
 use super::monitored_run::MonitoredRun;
 use super::report::{
-    WithVersions, create_status, create_text, failure_of, finish, nothing_matches, notify, prune_text, report_problem,
-    restore_text, suggest_prefix, verify_status, verify_text, warn_of_locked_snapshots,
+    WithVersions, create_status, create_text, failure_of, finish, keep_for_text, nothing_matches, notify, prune_text,
+    report_problem, restore_text, skip_pruning, suggest_prefix, verify_status, verify_text, warn_of_locked_snapshots,
 };
 use crate::output::{Progress, number, plain_table};
 
@@ -78,7 +78,7 @@ async fn with_progress<T>(work: impl Future<Output = T>, text: impl Fn() -> Stri
 
 pub(super) async fn create(arguments: CreateArguments, config: &Path) -> Result<ExitStatus, Failure> {
     let mut run = MonitoredRun::new(&arguments, config).await;
-    let (cluster, bandwidth) = arguments.copying.split();
+    let (retention, (cluster, bandwidth)) = (arguments.retention(), arguments.copying.split());
     let target = open(&arguments.directory, &Accepts::Target, config, bandwidth)?;
     let (mut options, saved) = (CreateOptions::new(arguments.scope.scope()?, SystemTime::now()), Finished::default());
     (options.switch_to, options.is_full) = (arguments.switch_to, arguments.full);
@@ -89,7 +89,7 @@ pub(super) async fn create(arguments: CreateArguments, config: &Path) -> Result<
         with_progress(run.begin(client, &target), || verify_progress(&target)).await;
         let mut created =
             with_progress(Box::pin(target.create(client, &options, |bytes| saved.add(bytes))), text).await;
-        if let (Ok(Some(created)), Some(retention)) = (&mut created, retention(arguments.keep, arguments.keep_for)) {
+        if let (Ok(Some(created)), Some(retention)) = (&mut created, retention.clone()) {
             prune_after(&target, retention, &mut created.report).await;
         }
         run.end(client, created.as_ref().ok().and_then(Option::as_ref).map(|created| &created.report)).await;
@@ -103,23 +103,21 @@ pub(super) async fn create(arguments: CreateArguments, config: &Path) -> Result<
     let text = || {
         let (sent, requests) = (size(traffic.sent_bytes), plural(traffic.requests, "request"));
         format!("{}; {sent} sent in {requests}", create_text(&created.report, created.versions, "object"))
+            + &keep_for_text(arguments.keep_for.as_ref())
     };
     finish(arguments.json, &WithTraffic { report: &created, traffic }, text, create_status(&created.report))
 }
 
 /// The backup is safe by now, so a failure is only reported.
-async fn prune_after(target: &Target, retention: Retention, report: &mut CreateReport) {
-    let pruned = if report.complete {
-        target.prune(retention, true).await.map_err(|error| error.to_string())
-    } else {
-        Err("this backup is partial".to_owned())
+async fn prune_after(target: &Target, retention: Result<Retention, String>, report: &mut CreateReport) {
+    let pruned = match retention {
+        Ok(retention) if report.complete => target.prune(retention, true).await.map_err(|error| error.to_string()),
+        Ok(_) => Err("this backup is partial".to_owned()),
+        Err(why) => Err(why),
     };
     match pruned {
         Ok(pruned) => (report.removed_backups, report.removed_blobs) = (pruned.backups.len() as u64, pruned.blobs),
-        Err(why) => {
-            notify(format_args!("backup create: old backups were not pruned: {why}"));
-            report.not_pruned = Some(why);
-        }
+        Err(why) => skip_pruning(report, why),
     }
 }
 
@@ -174,10 +172,15 @@ pub(super) async fn restore(arguments: RestoreArguments, config: &Path) -> Resul
 }
 
 pub(super) async fn prune(arguments: &PruneArguments, config: &Path) -> Result<ExitStatus, Failure> {
-    let retention = retention(arguments.keep, arguments.keep_for).expect("the parser requires one of them");
+    let retention = arguments.retention()?;
     let target = open(&arguments.directory, &Accepts::Target, config, 0)?;
     let report = target.prune(retention, arguments.yes).await.map_err(failure_of)?;
-    finish(arguments.json, &report, || prune_text(&report, "object"), ExitStatus::Done)
+    finish(
+        arguments.json,
+        &report,
+        || prune_text(&report, "object") + &keep_for_text(arguments.keep_for.as_ref()),
+        ExitStatus::Done,
+    )
 }
 
 pub(super) async fn list(arguments: &ListArguments, config: &Path) -> Result<ExitStatus, Failure> {

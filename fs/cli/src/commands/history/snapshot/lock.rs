@@ -6,7 +6,7 @@ use cairn_client::Client;
 use cairn_proto::records::check_lock_period;
 use cairn_proto::values;
 use cairn_proto::wire::LockSnapshotRequest;
-use cairn_report::{Failure, exact_duration, precise_time};
+use cairn_report::{Failure, duration_in_words, exact_duration, precise_time};
 
 use crate::arguments::time_parser::parse_lock_span;
 use crate::output::console;
@@ -31,13 +31,17 @@ pub(super) fn period_text(period_ms: u64) -> String {
     exact_duration(Duration::from_millis(period_ms))
 }
 
+pub(super) fn period_in_words(period_ms: u64) -> String {
+    duration_in_words(Duration::from_millis(period_ms))
+}
+
 /// Sends `request` if it `is_confirmed`. Returns false if the snapshot to lock is missing, or the one to create exists.
 pub(super) async fn lock(client: &Client, request: LockSnapshotRequest, is_confirmed: bool) -> Result<bool, Failure> {
+    let period = period_in_words(request.period_ms);
     if !is_confirmed {
-        let period = period_text(request.period_ms);
         return Err(Failure::Unconfirmed(format!("this would lock the snapshot for {period}, and {CONSEQUENCE}")));
     }
     let Some(until_ms) = client.lock_snapshot(request).await? else { return Ok(false) };
-    console::message(format_args!("The snapshot is locked until {}", precise_time(until_ms)));
+    console::message(format_args!("The snapshot is locked until {}, for at least {period}", precise_time(until_ms)));
     Ok(true)
 }

@@ -6,7 +6,7 @@ use cairn_report::{ExitStatus, Failure, plural, precise_time};
 use clap::Args;
 use serde::Serialize;
 
-use super::lock::{CONSEQUENCE, parse_ms, parse_period, period_text};
+use super::lock::{CONSEQUENCE, parse_ms, parse_period, period_in_words, period_text};
 use crate::arguments::key_prefix::KeyPrefix;
 use crate::arguments::mount_path::resolve_prefix;
 use crate::connection::ClusterArguments;
@@ -86,11 +86,12 @@ fn effects(name: &str, old: Option<&SnapshotSchedule>, new: &SnapshotSchedule, s
 
 fn describe(rule: &SnapshotSchedule) -> String {
     let scope = if rule.prefix.is_empty() { "all files".into() } else { console::name_in_message(&rule.prefix) };
-    let lock = if rule.lock_ms == 0 { String::new() } else { format!(", locked for {}", period_text(rule.lock_ms)) };
+    let lock =
+        if rule.lock_ms == 0 { String::new() } else { format!(", locked for {}", period_in_words(rule.lock_ms)) };
     let cause = if rule.held_snapshots() > u64::from(rule.keep) { " because of the locks" } else { "" };
     format!(
         "a snapshot of {scope} every {}{lock}, keeping {}{cause}",
-        period_text(rule.every_ms),
+        period_in_words(rule.every_ms),
         rule.held_snapshots()
     )
 }

@@ -1,6 +1,7 @@
 """Pruning deletes only what has expired, and a versioned target survives a stolen access key."""
 
 import datetime
+import json
 import os
 import sys
 import time
@@ -27,6 +28,19 @@ class Retention(TargetTest):
         self.assertEqual([len(self.backup("list")), len(self.objects("packs"))], [2, 3])
         self.backup("verify")
         self.assert_restores()
+
+    def test_retention_of_a_number_and_m_deletes_nothing(self) -> None:
+        self.store_random({"kept": 1000})
+        for place in [[self.url, "--target-config", self.config], [self.scratch / "backups"]]:
+            create = ["backup", "create", *place, "--prefix", self.prefix]
+            for time_given in ["0m", "0M", "0 m"]:
+                created = source(*create, "--json", "--keep-for", time_given, saying="0min for minutes, or 0months")
+                self.assertEqual(json.loads(created)["removed_backups"], 0)
+                self.assertIn("ambiguous", json.loads(created)["not_pruned"])
+                source("backup", "prune", *place, "--keep-for", time_given, "--yes", code=2, saying="ambiguous")
+            self.assertIn("kept for 1 minute", source(*create, "--keep-for", "1min"))
+            self.assertEqual(json.loads(source("backup", "verify", *place, "--json"))["backups"], 4)
+        source("settings", "set", "--history", "2days 1m", saying="for 2 days 1 minute")
 
     def test_backup_that_lacks_an_object_expires_no_other(self) -> None:
         for _ in range(4):
