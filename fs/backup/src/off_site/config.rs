@@ -22,8 +22,8 @@ const MAX_FILE_BYTES: u64 = 1 << 20;
 /// Maximum length of a bucket and a prefix together. It leaves room for the names of the objects in an S3 key.
 const MAX_PATH_BYTES: usize = 512;
 const DEFAULT_TIMEOUT: Duration = Duration::from_mins(2);
-const SETTINGS: &str = "endpoint, access_key_id, secret_access_key and encryption_key are required; region, ca_file \
-                        and timeout are optional";
+const SETTINGS: &str = "endpoint, access_key_id, secret_access_key and encryption_key are required; region, \
+                        addressing_style, ca_file and timeout are optional";
 
 /// `s3://BUCKET/PREFIX`, or the URL of one backup there.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -77,11 +77,22 @@ impl fmt::Display for Location {
     }
 }
 
+/// The place of the bucket's name in a request.
+#[derive(Clone, Copy, Default, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum AddressingStyle {
+    #[default]
+    Path,
+    Virtual,
+}
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ConfigFile {
     endpoint: String,
     region: Option<String>,
+    #[serde(default)]
+    addressing_style: AddressingStyle,
     access_key_id: String,
     secret_access_key: String,
     encryption_key: PathBuf,
@@ -99,6 +110,7 @@ pub struct TargetConfig {
     pub(super) path: PathBuf,
     pub(super) endpoint: reqwest::Url,
     pub(super) region: String,
+    addressing_style: AddressingStyle,
     pub(super) access_key_id: String,
     pub(super) secret_access_key: String,
     pub(super) keys: Keys,
@@ -135,12 +147,30 @@ impl TargetConfig {
             path: path.to_owned(),
             endpoint,
             region,
+            addressing_style: file.addressing_style,
             access_key_id: file.access_key_id,
             secret_access_key: file.secret_access_key,
             keys: Keys::new(keys),
             authorities: authorities.unwrap_or_default(),
             timeout: file.timeout.unwrap_or(DEFAULT_TIMEOUT),
         })
+    }
+
+    /// Returns the URL below which the objects of `bucket` are.
+    pub(super) fn url_of(&self, bucket: &str) -> Result<reqwest::Url, BackupError> {
+        let mut url = self.endpoint.clone();
+        match self.addressing_style {
+            AddressingStyle::Path => url.set_path(bucket),
+            AddressingStyle::Virtual => {
+                let host = self.endpoint.domain().map(|domain| format!("{bucket}.{domain}"));
+                if host.is_none() || url.set_host(host.as_deref()).is_err() || url.host_str() != host.as_deref() {
+                    let why = "a virtual-hosted address needs an endpoint with a DNS name, and a bucket in lower case; \
+                               otherwise remove addressing_style";
+                    return Err(unusable(&self.path, why));
+                }
+            }
+        }
+        Ok(url)
     }
 }
 
@@ -173,6 +203,9 @@ fn parse(contents: &[u8]) -> Result<ConfigFile, String> {
         let line = error.span().and_then(|span| text.get(..span.start)).map_or(0, |text| text.matches('\n').count());
         match error.message() {
             missing if missing.starts_with("missing field") => format!("{missing}; {SETTINGS}"),
+            variant if variant.ends_with("expected `path` or `virtual`") => {
+                "addressing_style must be \"path\" or \"virtual\"".to_owned()
+            }
             _ => format!("line {} is not a setting of the form name = \"value\"; {SETTINGS}", line + 1),
         }
     })

@@ -5,7 +5,8 @@ mod transport;
 mod trust;
 
 use std::ops::Range;
-use std::sync::{Arc, OnceLock};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Once, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -17,6 +18,8 @@ use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload, RetryCon
 use tokio::time::{Instant, sleep};
 
 use super::config::{Location, TargetConfig};
+use super::format::names::PACKS;
+use crate::directory::Notify;
 use crate::error::BackupError;
 pub(super) use fault::Fault;
 pub use transport::Traffic;
@@ -27,9 +30,17 @@ const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const MAX_PAUSE: Duration = Duration::from_secs(10);
 /// Number of objects in one request to delete, which is the limit of S3.
 const DELETE_BATCH: usize = 1000;
+/// Number of concurrent requests to a store that deletes one object at a time.
+const CONCURRENT_DELETIONS: usize = 8;
 
 pub(super) struct Bucket {
     store: AmazonS3,
+    /// The same bucket, without SHA-256 checksums and bulk deletion.
+    basic: AmazonS3,
+    lacks_checksums: AtomicBool,
+    lacks_bulk_deletion: AtomicBool,
+    notify: Notify,
+    etag_warning: Once,
     transport: Transport,
     prefix: String,
     timeout: Duration,
@@ -59,23 +70,36 @@ impl Bucket {
         location: &Location,
         config: &TargetConfig,
         limit: Option<Arc<RateLimit>>,
+        notify: Notify,
     ) -> Result<Self, BackupError> {
         let unusable = |why: String| BackupError::Unusable { path: config.path.clone(), why };
-        let transport = Transport::new(config, limit).map_err(unusable)?;
+        let url = config.url_of(&location.bucket)?;
+        let transport = Transport::new(config, &url, limit, notify).map_err(unusable)?;
         // With an endpoint and credentials, the library uses no default address and no metadata service.
-        let store = AmazonS3Builder::new()
-            .with_endpoint(config.endpoint.as_str())
+        let builder = AmazonS3Builder::new()
+            // In this style, the library takes the endpoint for the URL of the bucket.
+            .with_virtual_hosted_style_request(true)
+            .with_endpoint(url.as_str().trim_end_matches('/'))
             .with_access_key_id(&config.access_key_id)
             .with_secret_access_key(&config.secret_access_key)
             .with_region(&config.region)
             .with_bucket_name(&location.bucket)
-            // A bucket with object lock demands a checksum.
-            .with_checksum_algorithm(Checksum::SHA256)
             .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() })
-            .with_http_connector(transport.clone())
-            .build()
-            .map_err(|error| unusable(error.to_string()))?;
-        Ok(Self { store, transport, prefix: location.prefix.clone(), timeout: config.timeout, outage: OnceLock::new() })
+            .with_http_connector(transport.clone());
+        let build = |builder: AmazonS3Builder| builder.build().map_err(|error| unusable(error.to_string()));
+        Ok(Self {
+            // A bucket with object lock demands a checksum.
+            store: build(builder.clone().with_checksum_algorithm(Checksum::SHA256))?,
+            basic: build(builder.with_disable_bulk_delete(true))?,
+            lacks_checksums: AtomicBool::new(false),
+            lacks_bulk_deletion: AtomicBool::new(false),
+            notify,
+            etag_warning: Once::new(),
+            transport,
+            prefix: location.prefix.clone(),
+            timeout: config.timeout,
+            outage: OnceLock::new(),
+        })
     }
 
     pub(super) fn traffic(&self) -> Traffic {
@@ -118,9 +142,27 @@ impl Bucket {
                     _ => {}
                 }
             }
-            Ok(self.store.put(&path, payload.clone()).await?.e_tag)
+            Ok(self.upload(&path, &payload).await?.filter(|etag| !etag.is_empty()))
         })
         .await
+    }
+
+    /// Omits the checksum if the store accepts objects only without it. The signature still covers the contents.
+    async fn upload(&self, path: &Path, payload: &PutPayload) -> Result<Option<String>, Fault> {
+        if self.lacks_checksums.load(Ordering::Relaxed) {
+            return Ok(self.basic.put(path, payload.clone()).await?.e_tag);
+        }
+        let refusal = match self.store.put(path, payload.clone()).await.map_err(Fault::from) {
+            Err(fault) if fault.may_lack_feature() => fault,
+            result => return Ok(result?.e_tag),
+        };
+        match self.basic.put(path, payload.clone()).await.map_err(Fault::from) {
+            Ok(stored) => {
+                self.lacks_checksums.store(true, Ordering::Relaxed);
+                Ok(stored.e_tag)
+            }
+            Err(fault) => Err(if fault.may_lack_feature() { refusal } else { fault }),
+        }
     }
 
     pub(super) async fn get(&self, name: &str) -> Result<Bytes, Fault> {
@@ -143,9 +185,14 @@ impl Bucket {
         let (path, start) = (self.path(directory), format!("{}{directory}/", self.prefix));
         let convert = |found: ObjectMeta| {
             let name = parse(found.location.as_ref().strip_prefix(&start)?)?;
+            let etag = found.e_tag.filter(|etag| !etag.is_empty());
+            if directory == PACKS && etag.is_none() {
+                let warning = "the target's listings have no ETags, so each run downloads the packs that it reuses";
+                self.etag_warning.call_once(|| (self.notify)(format_args!("backup: {warning}")));
+            }
             let (is_archived, modified) =
                 (self.transport.is_archived(found.location.as_ref()), found.last_modified.into());
-            Some((name, Listed { size: found.size, etag: found.e_tag, modified, is_archived }))
+            Some((name, Listed { size: found.size, etag, modified, is_archived }))
         };
         self.retry(|| async {
             let (mut objects, mut listing) = (Vec::new(), self.store.list(Some(&path)));
@@ -159,10 +206,27 @@ impl Bucket {
 
     pub(super) async fn delete(&self, names: &[String]) -> Result<(), Fault> {
         for batch in names.chunks(DELETE_BATCH) {
-            let paths = || stream::iter(batch.iter().map(|name| Ok(self.path(name))).collect::<Vec<_>>()).boxed();
-            self.retry(|| async { Ok(self.store.delete_stream(paths()).try_for_each(async |_| Ok(())).await?) })
-                .await?;
+            if !self.lacks_bulk_deletion.load(Ordering::Relaxed) {
+                let paths = || stream::iter(batch.iter().map(|name| Ok(self.path(name))).collect::<Vec<_>>()).boxed();
+                let delete = || async { Ok(self.store.delete_stream(paths()).try_for_each(async |_| Ok(())).await?) };
+                match self.retry(delete).await {
+                    Ok(()) => continue,
+                    Err(fault) if fault.may_lack_feature() => self.lacks_bulk_deletion.store(true, Ordering::Relaxed),
+                    Err(fault) => return Err(fault),
+                }
+            }
+            let deletions = stream::iter(batch).map(|name| self.delete_one(name));
+            deletions.buffer_unordered(CONCURRENT_DELETIONS).try_collect::<()>().await?;
         }
         Ok(())
+    }
+
+    async fn delete_one(&self, name: &str) -> Result<(), Fault> {
+        let path = self.path(name);
+        match self.retry(|| async { Ok(self.basic.delete(&path).await?) }).await {
+            // Another prune, or an attempt whose response was lost, has deleted the object.
+            Err(fault) if fault.is_damage() => Ok(()),
+            result => result,
+        }
     }
 }

@@ -100,7 +100,7 @@ impl Damage {
 impl Target {
     /// Sends no request. `bandwidth` limits the bytes per second to and from the target; 0 sets no limit.
     pub fn new(location: Location, config: TargetConfig, bandwidth: u64, notify: Notify) -> Result<Self, BackupError> {
-        let bucket = Arc::new(Bucket::new(&location, &config, RateLimit::unless_zero(bandwidth))?);
+        let bucket = Arc::new(Bucket::new(&location, &config, RateLimit::unless_zero(bandwidth), notify)?);
         Ok(Self { location, keys: Arc::new(config.keys), notify, bucket })
     }
 

@@ -79,3 +79,8 @@ fn health_covers_only_backups_with_evidence() {
 fn health_names_each_backup_that_a_changed_target_does_not_restore() {
     run(&ScriptRunner::start(ClusterOptions::small()), &start_source(), &["evidence.Seeded"]);
 }
+
+#[test]
+fn backups_work_at_stores_that_lack_parts_of_s3() {
+    run(&ScriptRunner::start(ClusterOptions::small().secure()), &start_source(), &["stores"]);
+}

@@ -39,7 +39,10 @@ impl Fault {
     pub(crate) fn is_temporary(&self) -> bool {
         match self {
             Self::Refused { status, code, .. } => {
-                !self.is_full() && (matches!(status, 408 | 429 | 500 | 502..=504) || code == "RequestTimeout")
+                // Cloudflare responds with 520 to 524 if it cannot reach the store.
+                let has_status = matches!(status, 408 | 429 | 500 | 502..=504 | 520..=524);
+                !self.is_full()
+                    && (has_status || ["RequestTimeout", "OperationAborted", "IncompleteBody"].contains(&&**code))
             }
             other => matches!(other, Self::Network(_)),
         }
@@ -57,7 +60,15 @@ impl Fault {
         matches!(self, Self::Refused { code, .. } if code == "InvalidObjectState")
     }
 
-    fn is_full(&self) -> bool {
+    /// Returns true if the store may lack an optional part of S3 that the request has used. Stores disagree about the
+    /// code for that.
+    pub(super) fn may_lack_feature(&self) -> bool {
+        let Self::Refused { status, code, .. } = self else { return false };
+        let is_corruption = code.contains("Digest") || code.contains("Mismatch");
+        matches!(status, 400 | 404 | 405 | 501) && !is_corruption && !self.is_temporary() && !self.is_full()
+    }
+
+    pub(super) fn is_full(&self) -> bool {
         let Self::Refused { status, code, .. } = self else { return false };
         *status == 507 || ["Quota", "StorageFull", "InsufficientStorage"].iter().any(|word| code.contains(word))
     }
@@ -82,8 +93,10 @@ impl Fault {
             _ if self.is_denied() => {
                 "the access key needs the rights to list, read and write, and only for pruning to delete"
             }
-            Self::Refused { status: 401 | 403, .. } => "check access_key_id, secret_access_key and region",
-            _ => "check endpoint and region, and the rights of the access key",
+            Self::Refused { status: 401 | 403, .. } => {
+                "check access_key_id, secret_access_key, region and addressing_style"
+            }
+            _ => "check endpoint, region and addressing_style, and the rights of the access key",
         }
     }
 }

@@ -3,14 +3,17 @@
 
 use std::collections::HashSet;
 use std::convert::Infallible;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use cairn_proto::RateLimit;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use http::header::{CONTENT_LENGTH, CONTENT_RANGE, ETAG, RANGE};
+use http::{HeaderValue, Method, StatusCode};
 use http_body_util::BodyExt;
 use object_store::ClientOptions;
 use object_store::client::{
@@ -22,6 +25,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::fault::Fault;
 use super::trust::{provider, trusting};
+use crate::directory::Notify;
 use crate::off_site::config::TargetConfig;
 
 /// Maximum size of a response. The largest object is a pack.
@@ -46,14 +50,25 @@ pub(super) struct Transport {
     traffic: Arc<Mutex<Traffic>>,
     /// The keys that a listing has shown in an archive class. The S3 library drops the class.
     archived: Arc<Mutex<HashSet<String>>>,
+    notify: Notify,
+    range_warning: Arc<Once>,
 }
 
 impl Transport {
-    pub(super) fn new(config: &TargetConfig, limit: Option<Arc<RateLimit>>) -> Result<Self, String> {
+    pub(super) fn new(
+        config: &TargetConfig,
+        bucket: &reqwest::Url,
+        limit: Option<Arc<RateLimit>>,
+        notify: Notify,
+    ) -> Result<Self, String> {
         // This fails only if the process has its provider already.
         drop(provider().install_default());
         // A proxy from the environment or a redirect would send requests to an address that the user has not named.
         let mut client = reqwest::Client::builder().no_proxy().redirect(reqwest::redirect::Policy::none());
+        // RFC 6761 reserves these names for loopback, but not every resolver knows that.
+        if let Some(host) = bucket.domain().filter(|host| host.ends_with(".localhost")) {
+            client = client.resolve(host, SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
+        }
         if !config.authorities.is_empty() {
             let tls = trusting(&config.authorities).map_err(|error| format!("ca_file is unusable: {error}"))?;
             client = client.tls_backend_preconfigured(tls);
@@ -63,7 +78,15 @@ impl Transport {
         let client = client.user_agent("cairn-backup").build().map_err(
             |_| "no certificate of an authority can be loaded; install the package ca-certificates, or set ca_file",
         )?;
-        Ok(Self { client, limit, idle_timeout: config.timeout, traffic: Arc::default(), archived: Arc::default() })
+        Ok(Self {
+            client,
+            limit,
+            idle_timeout: config.timeout,
+            traffic: Arc::default(),
+            archived: Arc::default(),
+            notify,
+            range_warning: Arc::new(Once::new()),
+        })
     }
 
     pub(super) fn traffic(&self) -> Traffic {
@@ -107,7 +130,7 @@ impl Transport {
                     Ok::<_, Infallible>(step)
                 }
             });
-            let length = http::HeaderMap::from_iter([(http::header::CONTENT_LENGTH, length.into())]);
+            let length = http::HeaderMap::from_iter([(CONTENT_LENGTH, length.into())]);
             request = request.headers(length).body(reqwest::Body::wrap_stream(paced));
         }
         self.traffic.lock().requests += 1;
@@ -124,6 +147,7 @@ impl Transport {
 
     async fn exchange(&self, request: HttpRequest) -> Result<HttpResponse, Fault> {
         let is_listing = request.uri().query().is_some_and(|query| query.contains("list-type=2"));
+        let (is_upload, range) = (request.method() == Method::PUT, request.headers().get(RANGE).and_then(parse_range));
         let mut response = self.send(request).await?;
         let expected = response.content_length().and_then(|length| usize::try_from(length).ok()).unwrap_or(0);
         let mut body = BytesMut::with_capacity(expected.min(MAX_RESPONSE_BYTES));
@@ -146,8 +170,44 @@ impl Transport {
         if is_listing {
             self.archived.lock().extend(archived_keys(&String::from_utf8_lossy(&body)).map(str::to_owned));
         }
-        Ok(http::Response::from(response).map(|_| body.freeze().into()))
+        let mut response = http::Response::from(response).map(|_| body.freeze());
+        if is_upload {
+            // The S3 library demands this header.
+            response.headers_mut().entry(ETAG).or_insert(HeaderValue::from_static(""));
+        }
+        if let Some(range) = range.filter(|_| response.status() == StatusCode::OK) {
+            self.select_range(&mut response, range)?;
+        }
+        Ok(response.map(Into::into))
     }
+
+    /// Converts a response with the status 200 to the partial one that the S3 library demands.
+    fn select_range(&self, response: &mut http::Response<Bytes>, (first, last): (usize, usize)) -> Result<(), Fault> {
+        *response.status_mut() = StatusCode::PARTIAL_CONTENT;
+        if response.headers().contains_key(CONTENT_RANGE) {
+            return Ok(());
+        }
+        let size = response.body().len();
+        let end = size.min(last.saturating_add(1));
+        if first >= end {
+            return Err(Fault::of_response(StatusCode::RANGE_NOT_SATISFIABLE, &[]));
+        }
+        if end - first < size {
+            let warning =
+                "the target ignores ranges and sends whole packs, so this command downloads more than it needs";
+            self.range_warning.call_once(|| (self.notify)(format_args!("backup: {warning}")));
+        }
+        *response.body_mut() = response.body().slice(first..end);
+        let selected = HeaderValue::try_from(format!("bytes {first}-{}/{size}", end - 1)).expect("the text is ASCII");
+        response.headers_mut().extend([(CONTENT_RANGE, selected), (CONTENT_LENGTH, (end - first).into())]);
+        Ok(())
+    }
+}
+
+/// Returns the first and the last byte of a request's range.
+fn parse_range(header: &HeaderValue) -> Option<(usize, usize)> {
+    let (first, last) = header.to_str().ok()?.strip_prefix("bytes=")?.split_once('-')?;
+    first.parse().ok().zip(last.parse().ok())
 }
 
 /// The S3 library takes any other document for an empty bucket, and a page without a token for the last one.

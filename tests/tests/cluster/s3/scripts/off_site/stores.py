@@ -1,0 +1,60 @@
+"""Backups work at stores that lack parts of S3, or fail a request now and then."""
+
+from .mock_store import MockStore, error
+from .source import TargetTest
+
+
+class Stores(TargetTest):
+    def setUp(self) -> None:
+        super().setUp()
+        self.mock = MockStore(self.bucket)
+        self.addCleanup(self.mock.close)
+        self.configure(f"http://127.0.0.1:{self.mock.server_port}")
+
+    def assert_works(self, saying: str = "") -> None:
+        for _ in range(3):
+            self.store_random({"changing": 1000})
+            created = self.backup("create", "--keep", 1, saying=saying)
+        self.assertEqual([created["not_pruned"], created["removed_backups"]], [None, 1])
+        self.assertEqual(sum("/packs/" in key for key in self.mock.objects), 2)
+        self.backup("verify")
+        self.assert_restores()
+
+    def test_virtual_hosted_addresses(self) -> None:
+        self.mock.lacks = {"path style"}
+        self.backup("list", code=1, saying="addressing_style")
+        self.configure(f"http://127.0.0.1:{self.mock.server_port}", addressing_style="virtual")
+        self.backup("list", code=1, saying="needs an endpoint with a DNS name")
+        self.configure(f"http://localhost:{self.mock.server_port}", addressing_style="host")
+        self.backup("list", code=2, saying='must be "path" or "virtual"')
+        self.configure(f"http://localhost:{self.mock.server_port}", addressing_style="virtual")
+        self.assert_works()
+
+    def test_no_bulk_deletion(self) -> None:
+        self.mock.lacks = {"bulk deletion"}
+        self.assert_works()
+
+    def test_no_checksums(self) -> None:
+        self.mock.lacks = {"checksums"}
+        self.assert_works()
+
+    def test_whole_object_for_a_range(self) -> None:
+        self.mock.lacks = {"ranges"}
+        self.assert_works()
+
+    def test_listings_without_etags_cause_a_warning(self) -> None:
+        self.mock.lacks = {"etags"}
+        self.store_random({"changing": 1000})
+        self.backup("create")
+        self.store_random({"changing": 1000})
+        self.backup("create", saying="listings have no ETags")
+        self.assert_restores()
+
+    def test_passing_errors_are_retried(self) -> None:
+        failures = [error(409, "OperationAborted"), error(400, "IncompleteBody")]
+        failures += [(status, {}, b"error code") for status in [520, 522, 524]]
+        self.store_random({"a": 1000})
+        for step in [lambda: self.backup("create"), self.assert_restores]:
+            self.mock.failures = list(failures)
+            step()
+            self.assertEqual(self.mock.failures, [])
