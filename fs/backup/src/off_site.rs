@@ -10,6 +10,7 @@ mod packer;
 mod pieces;
 mod protocol;
 mod prune;
+mod read_plan;
 mod restore;
 mod s3;
 mod settings;

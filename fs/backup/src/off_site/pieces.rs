@@ -1,13 +1,13 @@
 //! Reads the copies of one backup from its packs.
 
-use std::num::NonZeroUsize;
-use std::path::PathBuf;
-use std::sync::Arc;
+use std::collections::HashMap;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, future, stream};
-use lru::LruCache;
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
@@ -15,22 +15,21 @@ use super::format::catalog::{Extent, Piece, copy_name};
 use super::format::cipher::Key;
 use super::format::manifest::PIECES_STREAM;
 use super::format::names::PackId;
+use super::read_plan::{Planner, ReadPlan, is_past};
 use super::storage::{Backup, Damage, Fetched, Target, in_task, intact};
 use super::table::Table;
 use crate::copies::{CopyPart, CopyParts, CopyReader};
 use crate::error::BackupError;
 use crate::fingerprint::Fingerprint;
+use crate::list::format::Record;
+use crate::list::reader::ListReader;
 use crate::list::saved_file::SavedFile;
+use crate::scope::Scope;
 
-/// Pieces up to this size are read in blocks, which their neighbors share.
-const SMALL_PIECE_BYTES: u64 = 128 << 10;
-/// A block has the small pieces that start in a range of this size.
-const BLOCK_BYTES: u64 = 1 << 20;
-const CACHED_BLOCKS: NonZeroUsize = NonZeroUsize::new(32).unwrap();
 /// Number of pieces of one file that are downloaded at once.
 const PIECES_AHEAD: usize = 2;
 
-type Block = Arc<OnceCell<Result<Bytes, Damage>>>;
+type Download = Arc<OnceCell<Result<Bytes, Damage>>>;
 
 pub(super) struct PackedCopies {
     catalog: Table,
@@ -41,15 +40,42 @@ pub(super) struct PackedCopies {
 pub(super) struct PieceReader {
     target: Target,
     key: Key,
-    blocks: Mutex<LruCache<(PackId, u64), Block>>,
+    plan: OnceLock<ReadPlan>,
+    shared: Mutex<SharedDownloads>,
+}
+
+/// The ranges of the latest two windows of the plan, by their window, pack and start.
+#[derive(Default)]
+struct SharedDownloads {
+    window: u64,
+    ranges: HashMap<(u64, PackId, u64), Download>,
 }
 
 impl PackedCopies {
     pub(super) async fn open(target: &Target, backup: &Backup) -> Fetched<Self> {
         let catalog = Table::new(intact!(target.get_stream(backup, PIECES_STREAM).await))?;
-        let blocks = Mutex::new(LruCache::new(CACHED_BLOCKS));
-        let pieces = Arc::new(PieceReader { target: target.clone(), key: backup.key.clone(), blocks });
+        let (plan, shared) = (OnceLock::new(), Mutex::default());
+        let pieces = Arc::new(PieceReader { target: target.clone(), key: backup.key.clone(), plan, shared });
         Ok(Ok(Self { catalog, backup: target.url(&backup.run.manifest()), pieces }))
+    }
+
+    /// Lets the small pieces of the `wanted` files share requests, if they are read in the order of a restore of `list`.
+    pub(super) fn plan_reads(&self, list: &Path, wanted: &Scope) -> Result<(), BackupError> {
+        let mut planner = Planner::new();
+        for is_current in [true, false] {
+            // The caller reports a damaged list.
+            for record in ListReader::open(list)?.flatten() {
+                if let (Record::File(file), true) | (Record::Noncurrent(file), false) = (record, is_current)
+                    && wanted.contains(&file.key)
+                {
+                    self.extents(&file)?.try_for_each(|extent| planner.add(extent?.piece))?;
+                }
+            }
+            planner.end_window()?;
+        }
+        let plan = planner.finish()?;
+        self.pieces.plan.get_or_init(|| plan);
+        Ok(())
     }
 
     pub(super) fn extents<'a>(
@@ -61,16 +87,23 @@ impl PackedCopies {
 }
 
 impl PieceReader {
+    /// Returns the range to download for `piece`, and the place of the result.
+    fn download_for(&self, piece: &Piece) -> Result<(Range<u64>, Download), BackupError> {
+        let mut shared = self.shared.lock();
+        let planned = self.plan.get().map(|plan| plan.range_of(piece, shared.window)).transpose()?.flatten();
+        let Some(range) = planned else { return Ok((piece.stored(), Download::default())) };
+        if range.window > shared.window {
+            shared.window = range.window;
+            shared.ranges.retain(|(window, ..), _| !is_past(*window, range.window));
+        }
+        let download = Arc::clone(shared.ranges.entry((range.window, piece.pack, range.bytes.start)).or_default());
+        Ok((range.bytes, download))
+    }
+
     pub(super) async fn read(&self, piece: Piece) -> Fetched<Bytes> {
-        let (stored, name) = (piece.stored(), piece.pack.object());
-        let (start, bytes) = if piece.stored_bytes() > SMALL_PIECE_BYTES {
-            (stored.start, intact!(self.target.get_range(piece.pack, stored.clone()).await))
-        } else {
-            let start = stored.start - stored.start % BLOCK_BYTES;
-            let block = Arc::clone(self.blocks.lock().get_or_insert((piece.pack, start), Block::default));
-            let download = || self.target.get_range(piece.pack, start..start + BLOCK_BYTES + SMALL_PIECE_BYTES);
-            (start, intact!(block.get_or_try_init(download).await.cloned()))
-        };
+        let (stored, name, (range, download)) = (piece.stored(), piece.pack.object(), self.download_for(&piece)?);
+        let start = range.start;
+        let bytes = intact!(download.get_or_try_init(|| self.target.get_range(piece.pack, range)).await.cloned());
         let index = |offset: u64| usize::try_from(offset - start).expect("a pack fits in memory");
         let Some(message) = bytes.get(index(stored.start)..index(stored.end)) else {
             return Ok(Err(Damage::Missing(name)));

@@ -63,6 +63,7 @@ impl Target {
                 ));
             }
             let (settings, path) = (settings.as_ref().map(SavedSettings::read).transpose()?, path_of(&files));
+            copies.plan_reads(&path, &options.wanted)?;
             let restore = Restore::of_download(name, (files, path), Box::new(copies), options)?;
             return Ok(ChosenBackup { restore, settings, skipped });
         }

@@ -15,6 +15,7 @@ use super::table::path_of;
 use crate::error::{BackupError, push_key_bounded};
 use crate::list::format::Record;
 use crate::list::reader::ListReader;
+use crate::scope::Scope;
 use crate::sorter::Sorter;
 use crate::verify::VerifyReport;
 
@@ -126,6 +127,9 @@ impl Verifier<'_> {
             (intact!(target.get_stream(backup, FILES_STREAM).await), intact!(PackedCopies::open(target, backup).await));
         let is_intact = |pack: &PackId| self.packs.get(pack) == Some(&true);
         let has_all_packs = named.iter().all(is_intact);
+        if !has_all_packs {
+            copies.plan_reads(&path_of(&files), &Scope::All)?;
+        }
         for record in ListReader::open(&path_of(&files))? {
             let file = match record? {
                 Record::File(file) | Record::Noncurrent(file) if !has_all_packs => file,

@@ -33,6 +33,29 @@ class Increments(TargetTest):
         self.assertLess(self.backup("restore")["received_bytes"], count * LIST_BYTES_PER_FILE + 10_000)
         self.assert_restores()
 
+    def assert_downloads_little(self) -> int:
+        """Returns the number of requests of a whole restore."""
+        source("rm", "-r", self.prefix, "--yes")
+        restored = self.backup("restore")
+        self.assertEqual(restored["bytes"], sum(map(len, self.files.values())))
+        self.assertLess(restored["received_bytes"], 1.5 * restored["bytes"])
+        return restored["requests"]
+
+    def test_restore_downloads_the_small_files_of_many_runs_once(self) -> None:
+        runs, customers = (100, 25) if FULL else (34, 4)
+        for day in range(runs):
+            self.store_random({f"{customer}-{day:03}": 40_000 if FULL else 5000 for customer in range(customers)})
+            self.backup("create")
+        self.assertLess(self.assert_downloads_little(), len(self.files) // 2)
+
+    def test_restore_skips_the_replaced_files_in_a_pack(self) -> None:
+        self.store_random({f"{number:02}": 10_000 for number in range(40)})
+        self.backup("create")
+        self.store_random({f"{number:02}": 1000 for number in range(40) if number % 4})
+        self.backup("create")
+        self.assert_downloads_little()
+        self.assert_restores()
+
     def test_objects_are_unreadable_except_by_the_documented_format(self) -> None:
         self.configure(HTTPS, ca_file=CERTIFICATE)
         self.store({"payroll-of-may": b"Salary: 1234567\n" * 99, "noise": content(4 * MIB + 5), "empty": b""})
