@@ -97,6 +97,7 @@ impl Target {
             files: report.files,
             bytes: report.bytes,
             streams,
+            copy_of: None,
         };
         self.publish(run, &manifest).await?;
         let report = CreateReport { backup: self.url(&run.manifest()), ..report };
@@ -172,15 +173,19 @@ impl Target {
 
     async fn publish(&self, run: RunId, manifest: &Manifest) -> Result<(), BackupError> {
         let plain = serde_json::to_vec(manifest).expect("the manifest has only text and numbers");
-        if run.number > 1 {
-            self.put_sealed(&run.link(), &[]).await?;
+        // A run that is overtaken already would only add a backup that lacks its data.
+        let mut runs = self.runs().await?;
+        if is_confirmed(run.number, runs.iter().map(|(run, _)| run.number)) {
+            if run.number > 1 {
+                self.put_sealed(&run.link(), &[]).await?;
+            }
+            self.put_sealed(&run.manifest(), &plain).await?;
+            runs = self.runs().await?;
         }
-        self.put_sealed(&run.manifest(), &plain).await?;
-        let runs = self.runs().await?;
         if !is_confirmed(run.number, runs.iter().map(|(run, _)| run.number)) {
             return Err(BackupError::NotReady(
-                "later runs have finished first, so a prune may have deleted data of this backup; their backups are \
-                 not affected; run the backup again"
+                "later runs have finished first, or a prune has ended this one, so data of this backup may have been \
+                 deleted; other backups are not affected; run the backup again"
                     .to_owned(),
             ));
         }

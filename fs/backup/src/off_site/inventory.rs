@@ -60,9 +60,8 @@ impl Target {
     ///
     /// They include the newest runs whose manifests the target has lost, because no prune deletes those.
     pub(super) async fn selected_runs(&self) -> Result<Vec<(RunId, SystemTime)>, BackupError> {
-        let of_receipt = |name: &str| RunId::of_object(name).filter(|run| run.receipt().ends_with(name));
         // A manifest is stored before its receipt, so the later listing has it.
-        let (mut lost, runs) = (self.list(PARTS, of_receipt).await?, self.runs().await?);
+        let (mut lost, runs) = (self.list(PARTS, RunId::of_receipt).await?, self.runs().await?);
         lost.retain(|(run, _)| runs.first().is_none_or(|(newest, _)| run > newest));
         lost.sort_by_key(|(run, _)| Reverse(*run));
         self.select(lost.into_iter().chain(runs))

@@ -1,6 +1,6 @@
 //! Reads the copies of one backup from its packs.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -14,7 +14,7 @@ use tokio::sync::OnceCell;
 use super::format::catalog::{Extent, Piece, copy_name};
 use super::format::cipher::Key;
 use super::format::manifest::PIECES_STREAM;
-use super::format::names::PackId;
+use super::format::names::{PackId, RunId};
 use super::read_plan::{Planner, ReadPlan, is_past};
 use super::storage::{Backup, Damage, Fetched, Target, in_task, intact};
 use super::table::Table;
@@ -29,6 +29,9 @@ use crate::scope::Scope;
 /// Number of pieces of one file that are downloaded at once.
 const PIECES_AHEAD: usize = 2;
 
+pub(super) const PRUNED_MESSAGE: &str = "a prune has deleted this backup during the restore; restore a later one from \
+    cairn backup list, with --overwrite to replace the files that are restored already";
+
 type Download = Arc<OnceCell<Result<Bytes, Damage>>>;
 
 pub(super) struct PackedCopies {
@@ -39,7 +42,10 @@ pub(super) struct PackedCopies {
 
 pub(super) struct PieceReader {
     target: Target,
+    run: RunId,
     key: Key,
+    /// The packs that were unreadable while the backup existed.
+    damaged: Mutex<HashSet<PackId>>,
     plan: OnceLock<ReadPlan>,
     shared: Mutex<SharedDownloads>,
 }
@@ -55,7 +61,14 @@ impl PackedCopies {
     pub(super) async fn open(target: &Target, backup: &Backup) -> Fetched<Self> {
         let catalog = Table::new(intact!(target.get_stream(backup, PIECES_STREAM).await))?;
         let (plan, shared) = (OnceLock::new(), Mutex::default());
-        let pieces = Arc::new(PieceReader { target: target.clone(), key: backup.key.clone(), plan, shared });
+        let pieces = Arc::new(PieceReader {
+            target: target.clone(),
+            run: backup.run,
+            key: backup.key.clone(),
+            damaged: Mutex::default(),
+            plan,
+            shared,
+        });
         Ok(Ok(Self { catalog, backup: target.url(&backup.run.manifest()), pieces }))
     }
 
@@ -100,6 +113,18 @@ impl PieceReader {
         Ok((range.bytes, download))
     }
 
+    /// Like [`Self::read`], but ends the restore if a prune has deleted the backup.
+    async fn read_unless_pruned(&self, piece: Piece) -> Fetched<Bytes> {
+        let read = self.read(piece).await?;
+        if read.is_err() && !self.damaged.lock().contains(&piece.pack) {
+            if self.target.has_expired(self.run).await? {
+                return Err(BackupError::NotReady(PRUNED_MESSAGE.to_owned()));
+            }
+            self.damaged.lock().insert(piece.pack);
+        }
+        Ok(read)
+    }
+
     pub(super) async fn read(&self, piece: Piece) -> Fetched<Bytes> {
         let (stored, name, (range, download)) = (piece.stored(), piece.pack.object(), self.download_for(&piece)?);
         let start = range.start;
@@ -125,7 +150,7 @@ impl CopyReader for PackedCopies {
         };
         let download = move |Extent { offset, piece }| {
             let pieces = Arc::clone(&self.pieces);
-            let read = in_task(async move { pieces.read(piece).await });
+            let read = in_task(async move { pieces.read_unless_pruned(piece).await });
             async move {
                 let why = |damage| format!("{damage}; restore that object at the target, or try an earlier backup");
                 let unusable = |damage| BackupError::Unusable { path: self.location(file), why: why(damage) };

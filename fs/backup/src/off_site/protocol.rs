@@ -21,3 +21,14 @@ pub(super) fn is_confirmed(own: u64, mut numbers: impl Iterator<Item = u64>) -> 
 pub(super) fn first_kept(retained: u64, numbers: impl Iterator<Item = u64>) -> u64 {
     retained.min(numbers.max().unwrap_or(0).saturating_sub(1))
 }
+
+/// Returns whether no further run with `number` can be confirmed. A later listing of the manifests then shows all
+/// backups that need its objects.
+pub(super) fn is_closed(number: u64, highest: u64) -> bool {
+    number < highest
+}
+
+/// Returns the number for a copy of the newest backup, which closes the numbers of all runs that have started.
+pub(super) fn closing_number(highest: u64) -> u64 {
+    highest + 2
+}

@@ -1,5 +1,7 @@
 //! Deletes a target's expired backups, and the objects that only they need.
 
+mod unfinished;
+
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 use futures_util::{StreamExt, stream};
@@ -8,25 +10,32 @@ use super::damage_notes::DamageNotes;
 use super::format::manifest::PackRecord;
 use super::format::names::{PARTS, PackId, RunId};
 use super::inventory::Found;
-use super::protocol::first_kept;
+use super::protocol::{first_kept, is_closed};
 use super::s3::Listed;
 use super::storage::{Backup, CONCURRENT_REQUESTS, Fetched, Target, intact};
 use super::vanished::witnesses_of;
 use crate::error::BackupError;
 use crate::prune::{PruneReport, Retention};
 
+/// The run and the name of a listed part.
+type Part = ((RunId, String), Listed);
+
 impl Target {
     /// Finds the expired backups and the unneeded objects, which the report counts as blobs. Removes them if `deletes`
     /// is set. Writes nothing, so it works at a full target.
     pub async fn prune(&self, retention: Retention, deletes: bool) -> Result<PruneReport, BackupError> {
-        let found = self.read_manifests(self.select(self.runs().await?)?).await?;
+        let runs = self.runs().await?;
+        if runs.is_empty() {
+            self.refuse_only_unfinished().await?;
+        }
+        let found = self.read_manifests(self.select(runs)?).await?;
         let packs = self.packs().await?;
-        let parts = self.list(PARTS, |name| Some((RunId::of_object(name)?, format!("{PARTS}/{name}")))).await?;
+        let parts = self.parts_by_run().await?;
         let retained = self.lowest_retained(&found, retention, &packs, &parts).await?;
         let first = first_kept(retained, found.iter().map(|found| found.run.number));
 
         // A listing is not atomic. Only one that starts after the highest number was seen has every confirmed backup.
-        let (expired, kept): (BTreeSet<RunId>, BTreeSet<RunId>) =
+        let (mut expired, mut kept): (BTreeSet<RunId>, BTreeSet<RunId>) =
             self.runs().await?.into_iter().map(|(run, _)| run).partition(|run| run.number < first);
         if let Some(Found { run, .. }) = found.iter().find(|it| it.run.number >= first && !kept.contains(&it.run)) {
             let why = format!(
@@ -36,14 +45,20 @@ impl Target {
             );
             return Err(BackupError::NotReady(why));
         }
-        let needed = self.needed_packs(kept).await?.map_err(|damage| {
+        for copy in repeated_copies(&found) {
+            expired.extend(kept.take(&copy));
+        }
+        let (highest, lost) = (found[0].run.number, lost_numbers(&parts, &kept));
+        let is_abandoned =
+            |run: &RunId| is_closed(run.number, highest) && !kept.contains(run) && !lost.contains(&run.number);
+        let is_unused = |run: &RunId| run.number < first || is_abandoned(run);
+        let needed = self.needed_packs(&kept).await?.map_err(|damage| {
             let remedy = damage.local_remedy().unwrap_or("restore it, or delete that backup's object under lists/");
             self.error(format!("nothing was deleted: {damage}, so the data of its backup is unknown; {remedy}"))
         })?;
         let witnesses = witnesses_of(&expired, parts.iter().map(|((_, name), _)| name));
-        let packs = packs.into_iter().filter(|(id, _)| id.run.number < first && !needed.contains(id));
-        let parts =
-            parts.into_iter().filter(|((run, _), _)| run.number < first).map(|((_, name), listed)| (name, listed));
+        let packs = packs.into_iter().filter(|(id, _)| is_unused(&id.run) && !needed.contains(id));
+        let parts = parts.into_iter().filter(|((run, _), _)| is_unused(run)).map(|((_, name), listed)| (name, listed));
         let (unneeded, listed): (Vec<String>, Vec<Listed>) =
             packs.map(|(id, listed)| (id.object(), listed)).chain(parts).unzip();
 
@@ -62,13 +77,18 @@ impl Target {
         })
     }
 
-    /// Returns the lowest number that has not expired. Only a complete backup whose objects all exist expires others.
+    async fn parts_by_run(&self) -> Result<Vec<Part>, BackupError> {
+        self.list(PARTS, |name| Some((RunId::of_object(name)?, format!("{PARTS}/{name}")))).await
+    }
+
+    /// Returns the lowest number that has not expired. Only a complete backup whose objects all exist expires others,
+    /// and no copy of one.
     async fn lowest_retained(
         &self,
         found: &[Found],
         retention: Retention,
         packs: &HashMap<PackId, Listed>,
-        parts: &[((RunId, String), Listed)],
+        parts: &[Part],
     ) -> Result<u64, BackupError> {
         let parts: HashSet<&String> = parts.iter().map(|((_, name), _)| name).collect();
         let has_parts = |backup: &Backup| {
@@ -90,6 +110,7 @@ impl Target {
             if let Ok(backup) = backup
                 && !retention.is_satisfied_by(newer.len())
                 && backup.manifest.complete
+                && backup.manifest.copy_of.is_none()
                 && has_parts(backup)
                 && let Ok(named) = self.packs_of(backup).await?
                 && named.iter().all(is_usable)
@@ -100,13 +121,27 @@ impl Target {
         Ok(lowest)
     }
 
-    async fn needed_packs(&self, kept: BTreeSet<RunId>) -> Fetched<HashSet<PackId>> {
+    async fn needed_packs(&self, kept: &BTreeSet<RunId>) -> Fetched<HashSet<PackId>> {
         let read = async |run| self.packs_of(&intact!(self.backup(run).await)).await;
         let (mut named, mut needed) =
-            (stream::iter(kept).map(read).buffer_unordered(CONCURRENT_REQUESTS), HashSet::new());
+            (stream::iter(kept.iter().copied()).map(read).buffer_unordered(CONCURRENT_REQUESTS), HashSet::new());
         while let Some(packs) = named.next().await {
             needed.extend(intact!(packs).into_iter().map(|(id, _)| id));
         }
         Ok(Ok(needed))
     }
+}
+
+/// Returns the numbers of the finished runs that are not `listed`. Their data stays, as their manifests may return.
+fn lost_numbers(parts: &[Part], listed: &BTreeSet<RunId>) -> HashSet<u64> {
+    let is_lost = |(run, name): &&(RunId, String)| *name == run.receipt() && !listed.contains(run);
+    parts.iter().map(|(part, _)| part).filter(is_lost).map(|(run, _)| run.number).collect()
+}
+
+/// Returns the copies that a later one repeats, and that no run can still reuse. `found` has the newest first.
+fn repeated_copies(found: &[Found]) -> Vec<RunId> {
+    let (below, mut originals) = (first_kept(u64::MAX, found.iter().map(|it| it.run.number)), HashSet::new());
+    let is_repeated = |backup: &&Backup| backup.manifest.copy_of.clone().is_some_and(|run| !originals.insert(run));
+    let repeated = found.iter().filter_map(|found| found.backup.as_ref().ok()).filter(is_repeated);
+    repeated.map(|backup| backup.run).filter(|run| run.number < below).collect()
 }

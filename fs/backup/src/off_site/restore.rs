@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::format::manifest::{FILES_STREAM, SETTINGS_STREAM};
 use super::format::names::RunId;
-use super::pieces::PackedCopies;
+use super::pieces::{PRUNED_MESSAGE, PackedCopies};
 use super::settings::SavedSettings;
 use super::storage::{Backup, Fetched, Target, intact};
 use super::table::path_of;
@@ -39,7 +39,11 @@ impl Target {
         let (runs, mut skipped) = (self.selected_runs().await?, Vec::new());
         for (index, (run, _)) in runs.iter().enumerate() {
             let Download { backup, files, copies, settings } = match self.download(*run, with_settings).await? {
+                Ok(download) if self.location.backup.is_none() && self.is_outdated_copy(&download.backup).await? => {
+                    continue;
+                }
                 Ok(download) => download,
+                Err(_) if self.has_expired(*run).await? && index == 0 => return Err(self.error(PRUNED_MESSAGE)),
                 Err(damage) => {
                     let next_step = match damage.local_remedy() {
                         Some(remedy) => remedy,
@@ -67,7 +71,17 @@ impl Target {
             let restore = Restore::of_download(name, (files, path), Box::new(copies), options)?;
             return Ok(ChosenBackup { restore, settings, skipped });
         }
-        unreachable!("the last run ends the loop")
+        Err(self
+            .error("nothing was restored: the newest backup is missing; name an earlier one from cairn backup list"))
+    }
+
+    /// Returns the error with which a restore has ended. Unlike an outage, a pruned backup cannot be waited for.
+    #[must_use]
+    pub fn restore_error(&self, error: BackupError) -> BackupError {
+        match error {
+            BackupError::NotReady(why) if why == PRUNED_MESSAGE => self.error(why),
+            other => other,
+        }
     }
 
     async fn download(&self, run: RunId, with_settings: bool) -> Fetched<Download> {

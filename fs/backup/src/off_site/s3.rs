@@ -39,6 +39,7 @@ pub(super) struct Bucket {
     basic: AmazonS3,
     lacks_checksums: AtomicBool,
     lacks_bulk_deletion: AtomicBool,
+    was_full: AtomicBool,
     notify: Notify,
     etag_warning: Once,
     transport: Transport,
@@ -93,6 +94,7 @@ impl Bucket {
             basic: build(builder.with_disable_bulk_delete(true))?,
             lacks_checksums: AtomicBool::new(false),
             lacks_bulk_deletion: AtomicBool::new(false),
+            was_full: AtomicBool::new(false),
             notify,
             etag_warning: Once::new(),
             transport,
@@ -104,6 +106,10 @@ impl Bucket {
 
     pub(super) fn traffic(&self) -> Traffic {
         self.transport.traffic()
+    }
+
+    pub(super) fn was_full(&self) -> bool {
+        self.was_full.load(Ordering::Relaxed)
     }
 
     fn path(&self, name: &str) -> Path {
@@ -123,7 +129,10 @@ impl Bucket {
                         return Err(self.outage.get_or_init(|| fault).clone());
                     }
                 }
-                result => return result,
+                result => {
+                    self.was_full.fetch_or(result.as_ref().is_err_and(Fault::is_full), Ordering::Relaxed);
+                    return result;
+                }
             }
             sleep(pause).await;
             pause = MAX_PAUSE.min(2 * pause);

@@ -109,6 +109,12 @@ impl Target {
         self.bucket.traffic()
     }
 
+    /// Returns whether the target has refused an object for lack of space.
+    #[must_use]
+    pub fn was_full(&self) -> bool {
+        self.bucket.was_full()
+    }
+
     pub(super) fn url(&self, name: &str) -> String {
         format!("{}/{name}", self.location)
     }

@@ -7,6 +7,8 @@ use ring::hkdf::{HKDF_SHA256, Salt};
 
 const VERSION: u8 = 1;
 const ID_BYTES: usize = 8;
+/// The size of the version and the key's id before the message of an object.
+pub(crate) const HEADER_BYTES: usize = 1 + ID_BYTES;
 const SALT_BYTES: usize = 32;
 const TAG_BYTES: usize = 16;
 /// The number of bytes that [`Key::seal`] adds.

@@ -26,6 +26,9 @@ pub(crate) struct Manifest {
     pub(crate) bytes: u64,
     /// The number of parts of each stream.
     pub(crate) streams: BTreeMap<String, u32>,
+    /// The run of the backup that this one repeats, if a prune has written it to end the unfinished runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) copy_of: Option<String>,
 }
 
 /// A pack that a backup needs.

@@ -47,6 +47,11 @@ impl RunId {
         self.part("follows", 0)
     }
 
+    /// Returns the run of a receipt, from its name in its directory.
+    pub(crate) fn of_receipt(name: &str) -> Option<Self> {
+        Self::of_object(name).filter(|run| run.receipt().ends_with(name))
+    }
+
     pub(crate) fn part(self, stream: &str, index: u32) -> String {
         format!("{PARTS}/{self}-{stream}-{index}")
     }

@@ -84,7 +84,10 @@ impl Fault {
 
     pub(crate) fn next_step(&self) -> &'static str {
         match self {
-            _ if self.is_full() => "add space at the target, or delete old backups with cairn backup prune",
+            _ if self.is_full() => {
+                "add space at the target, or delete old backups and the data of failed runs with cairn backup prune \
+                 --unfinished"
+            }
             Self::Network(_) => "check the endpoint and the network, then repeat the command, which resumes",
             Self::Certificate(_) => "check the endpoint's name, or name the certificate of its authority in ca_file",
             _ if self.is_temporary() => "check the target's log and free space, then repeat the command, which resumes",

@@ -163,12 +163,16 @@ pub(super) struct PruneArguments {
 
     /// Number of complete backups to keep for each cluster and each prefix or key
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
-    #[arg(required_unless_present = "keep_for")]
+    #[arg(required_unless_present_any = ["keep_for", "unfinished"])]
     pub(super) keep: Option<u32>,
 
     /// Also keep the backups from this time before the newest one, such as 30d or 6months
     #[arg(long, value_name = "TIME")]
     pub(super) keep_for: Option<KeepFor>,
+
+    /// Also delete the data of unfinished runs at an s3:// target; a run that is still running then fails
+    #[arg(long, requires = "target_config")]
+    pub(super) unfinished: bool,
 
     /// Permanently delete the old backups; without this flag, only show what would be deleted
     #[arg(long)]
@@ -240,9 +244,10 @@ impl CreateArguments {
 }
 
 impl PruneArguments {
+    /// Keeps every backup if only `--unfinished` is given.
     pub(super) fn retention(&self) -> Result<Retention, Failure> {
-        retention(self.keep, self.keep_for.as_ref())
-            .map_err(|why| Failure::usage(format!("nothing was deleted: {why}")))
+        let keep = self.keep.or(self.keep_for.is_none().then_some(u32::MAX));
+        retention(keep, self.keep_for.as_ref()).map_err(|why| Failure::usage(format!("nothing was deleted: {why}")))
     }
 }
 

@@ -96,6 +96,10 @@ pub(super) async fn create(arguments: CreateArguments, config: &Path) -> Result<
         created.map_err(failure_of)
     };
     let outcome = cluster.with_client("backup create", create).await;
+    // Only a run that may prune deletes anything.
+    if outcome.is_err() && target.was_full() && matches!(retention, Some(Ok(_))) {
+        free_space(&target).await;
+    }
     let Some(created) = outcome.map_err(|failure| suggest_prefix(failure, &options.scope))? else {
         return Ok(nothing_matches(&arguments.directory, &options.scope));
     };
@@ -106,6 +110,14 @@ pub(super) async fn create(arguments: CreateArguments, config: &Path) -> Result<
             + &keep_for_text(arguments.keep_for.as_ref())
     };
     finish(arguments.json, &WithTraffic { report: &created, traffic }, text, create_status(&created.report))
+}
+
+/// Deletes the data of the runs that have filled the target, which would otherwise stay full.
+async fn free_space(target: &Target) {
+    match Box::pin(target.discard_unfinished()).await {
+        Ok(freed) => notify(format_args!("backup create: deleted {} of unfinished runs", size(freed.bytes))),
+        Err(error) => notify(format_args!("backup create: {error}")),
+    }
 }
 
 /// The backup is safe by now, so a failure is only reported.
@@ -157,7 +169,7 @@ pub(super) async fn restore(arguments: RestoreArguments, config: &Path) -> Resul
     let run = async |client: &Client| {
         let files =
             Box::pin(chosen.restore.run_counting_versions(client, &mut on_problem, |bytes| restored.add(bytes)));
-        let files = with_progress(files, text).await.map_err(failure_of)?;
+        let files = with_progress(files, text).await.map_err(|error| failure_of(target.restore_error(error)))?;
         // The settings come last, so that no quota refuses a file, and a schedule's first snapshot has them all.
         let Some(saved) = &chosen.settings else { return Ok::<_, Failure>((files, None)) };
         Ok((files, Some(saved.restore(client, arguments.overwrite, notify, on_problem).await.map_err(failure_of)?)))
@@ -174,7 +186,24 @@ pub(super) async fn restore(arguments: RestoreArguments, config: &Path) -> Resul
 pub(super) async fn prune(arguments: &PruneArguments, config: &Path) -> Result<ExitStatus, Failure> {
     let retention = arguments.retention()?;
     let target = open(&arguments.directory, &Accepts::Target, config, 0)?;
-    let report = target.prune(retention, arguments.yes).await.map_err(failure_of)?;
+    // Expired backups go first, because ending the unfinished runs needs space.
+    let mut report = target.prune(retention, arguments.yes).await.map_err(failure_of)?;
+    let unfinished = if arguments.unfinished && arguments.yes {
+        Box::pin(target.discard_unfinished()).await
+    } else {
+        target.unfinished().await
+    };
+    let unfinished = unfinished.map_err(failure_of)?;
+    if arguments.unfinished {
+        report.backups.extend(unfinished.backups);
+        (report.blobs, report.bytes) = (report.blobs + unfinished.blobs, report.bytes + unfinished.bytes);
+    } else if unfinished.blobs > 0 {
+        notify(format_args!(
+            "backup prune: {} of unfinished runs stay, so that a run can resume; to delete them and make a running \
+             backup fail, add --unfinished",
+            size(unfinished.bytes)
+        ));
+    }
     finish(
         arguments.json,
         &report,

@@ -1,7 +1,10 @@
 """Each fault gets its cause and the next step, and damages no earlier backup."""
 
-from fixture import DEV_KEY, HTTPS, MIB, AccessKey, cairn, client
+import re
 
+from fixture import DEV_KEY, HTTPS, MIB, AccessKey, cairn, client, wait_until
+
+from .link import Link
 from .source import TargetTest, gateway, source
 
 
@@ -46,6 +49,40 @@ class Faults(TargetTest):
         self.backup("verify")
         self.files = earlier
         self.assert_restores()
+
+    def test_full_target_is_freed_of_the_failed_run(self) -> None:
+        cairn("quota", "set", f"{self.bucket}/", "--bytes", "18MiB")
+        self.store_random({"mistake": 19 * MIB})
+        # The pack of 16 MiB must be the one that fits.
+        link = Link()
+        self.addCleanup(link.close)
+        self.configure(link.endpoint)
+
+        def fill(*options: object, saying: str) -> None:
+            def hold_second_pack(data: bytes) -> bool:
+                if re.match(rb"PUT \S+/packs/\S+-00000001 ", data):
+                    wait_until("the first pack is stored", lambda: len(self.objects("packs")) > 1)
+                return True
+
+            link.on_request = hold_second_pack
+            self.backup("create", *options, code=1, saying=saying)
+
+        fill(saying="add space at the target.*--unfinished")
+        self.backup("prune", "--keep", 1, "--yes", saying="16.0 MiB of unfinished runs stay")
+        self.assertGreater(self.backup("prune", "--unfinished")["bytes"], 16 * MIB)
+        self.assertEqual(len(self.objects("packs")), 2)
+        self.backup("prune", "--unfinished", "--yes")
+        self.assertEqual(len(self.objects("packs")), 1)
+        fill("--keep", 2, saying="deleted 16.0 MiB of unfinished runs")
+        self.assertEqual([len(self.objects("packs")), len(self.backup("list"))], [1, 2])
+        source("rm", f"{self.prefix}mistake")
+        del self.files["mistake"]
+        self.backup("verify")
+        self.assert_restores()
+        self.store_random({"ordinary": 3 * MIB})
+        self.assertEqual(self.backup("create", "--keep", 2)["copied_files"], 2)
+        self.assertIn(self.first, [listed["backup"] for listed in self.backup("list")])
+        self.backup("verify")
 
     def test_missing_and_swapped_packs_are_found_and_sent_again(self) -> None:
         for name in "bc":

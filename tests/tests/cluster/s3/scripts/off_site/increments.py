@@ -24,7 +24,7 @@ class Increments(TargetTest):
         second = self.backup("create")
         self.assertEqual(second["copied_files"], 10)
         self.assertLess(second["sent_bytes"], 8 * 20_000 + MIB + count * LIST_BYTES_PER_FILE)
-        self.assertLess(second["requests"], 17)
+        self.assertLess(second["requests"], 18)
 
         source("rm", f"{self.prefix}renamed")
         one = self.backup("restore", "--key", f"{self.prefix}renamed")

@@ -64,7 +64,7 @@ class Interruptions(TargetTest):
         self.backup("create", "--keep", 1)
         self.assert_restores()
 
-    def suspend(self, verb: str, request: str) -> tuple[subprocess.Popen[str], threading.Event]:
+    def suspend(self, verb: str, request: str, *options: object) -> tuple[subprocess.Popen[str], threading.Event]:
         """Starts a command, and holds its first `request` back until the returned event is set."""
         waiting, resume = threading.Event(), threading.Event()
         self.addCleanup(resume.set)
@@ -76,7 +76,7 @@ class Interruptions(TargetTest):
             return True
 
         self.link.on_request = hold
-        suspended = self.begin(verb)
+        suspended = self.begin(verb, *options)
         self.assertTrue(waiting.wait(DEADLINE_S))
         return suspended, resume
 
@@ -108,6 +108,37 @@ class Interruptions(TargetTest):
         self.backup("prune", "--keep", 1, "--yes")
         self.backup("verify")
         self.assert_restores()
+
+    def test_run_whose_packs_a_prune_has_discarded_does_not_exit_with_0(self) -> None:
+        earlier = dict(self.files)
+        self.store_random({"second": 1000})
+        suspended, resume = self.suspend("create", "PUT lists/")
+        self.backup("prune", "--unfinished", "--yes")
+        self.assertEqual(len(self.objects("packs")), 1)
+        resume.set()
+        finish(suspended, 5, "later runs have finished first")
+        self.files = earlier
+        self.assert_restores()
+
+    def test_run_that_succeeds_just_before_a_prune_ends_it_is_restored(self) -> None:
+        self.store_random({"second": 1000})
+        run, resume_run = self.suspend("create", "PUT lists/")
+        prune, resume_prune = self.suspend("prune", "PUT lists/", "--unfinished", "--yes")
+        resume_run.set()
+        finish(run)
+        resume_prune.set()
+        finish(prune)
+        self.backup("verify")
+        self.assert_restores()
+
+    def test_restore_of_a_backup_that_is_pruned_meanwhile_advises_a_later_one(self) -> None:
+        source("rm", f"{self.prefix}first")
+        restore, resume = self.suspend("restore", "GET packs/")
+        for _ in range(2):
+            self.store_random({"first": 1000})
+            self.backup("create", "--keep", 1)
+        resume.set()
+        finish(restore, 1, "a prune has deleted this backup.*restore a later one")
 
     def test_prune_deletes_nothing_if_a_listing_omits_the_kept_backups(self) -> None:
         for _ in range(2):
