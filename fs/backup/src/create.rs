@@ -17,7 +17,7 @@ use serde::Serialize;
 
 use crate::directory::{BackupDirectory, Notify};
 use crate::error::{BackupError, push_key_bounded};
-use crate::list::format::{Record, SavedValue, Unsaved};
+use crate::list::format::{Header, Record, SavedValue, Unsaved};
 use crate::list::saved_file::SavedFile;
 use crate::list::saved_version::VersionCounts;
 use crate::list::writer::ListWriter;
@@ -83,7 +83,7 @@ pub async fn create(
     directory.restrict_permissions()?;
 
     let path = directory.next_list(SystemTime::now())?;
-    let mut list = ListWriter::create(&path, &cluster.to_string(), scope)?;
+    let mut list = ListWriter::create(&path, &Header::of_cluster(client, cluster, scope).await?)?;
     let copier = Copier { client, copies: directory, scope, scratch: directory.root() };
     let Some((report, versions)) = save(&copier, &status, &mut list, directory.notifier(), on_progress).await? else {
         return Ok(None);

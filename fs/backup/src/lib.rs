@@ -41,6 +41,8 @@ pub use prune::{PruneReport, prune};
 #[doc(hidden)]
 pub use prune::{Retention, prune_by};
 #[doc(hidden)]
+pub use restore::SettingCounts;
+#[doc(hidden)]
 pub use restore::dates::lifecycle_date;
 pub use restore::{Restore, RestoreOptions, RestoreProblem, RestoreReport};
 pub use scope::Scope;

@@ -1,5 +1,6 @@
 //! The list of one backup: its files, key-value entries and checksum.
 
+pub(crate) mod cluster_settings;
 pub(crate) mod format;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz_target;

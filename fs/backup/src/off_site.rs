@@ -20,6 +20,8 @@ mod vanished;
 mod verify;
 
 #[doc(hidden)]
+pub use crate::restore::SettingCounts;
+#[doc(hidden)]
 pub use config::{Location, TargetConfig};
 #[doc(hidden)]
 pub use create::{CreateOptions, Created};
@@ -30,7 +32,7 @@ pub use restore::ChosenBackup;
 #[doc(hidden)]
 pub use s3::Traffic;
 #[doc(hidden)]
-pub use settings::{SavedSettings, SettingCounts};
+pub use settings::SavedSettings;
 #[doc(hidden)]
 pub use storage::Target;
 #[doc(hidden)]

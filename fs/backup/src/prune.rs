@@ -303,7 +303,7 @@ fn report_other_clusters(directory: &BackupDirectory, lists: &[ListInfo], series
 #[cfg(test)]
 mod tests {
     use super::{Duration, ListInfo, Retention, Scope, SystemTime, assign_series, find_expired};
-    use crate::list::format::{FORMAT, Header};
+    use crate::list::format::Header;
 
     #[test]
     fn only_complete_backups_of_the_same_series_expire_a_backup() {
@@ -331,12 +331,7 @@ mod tests {
     fn backups_are_grouped_by_cluster_and_scope() {
         let list = |name: &str, header: Option<(&str, Scope)>| ListInfo {
             path: format!("keys-{name}.jsonl").into(),
-            header: header.map(|(cluster, scope)| Header {
-                format: FORMAT,
-                cluster: cluster.into(),
-                scope,
-                covers_versions: true,
-            }),
+            header: header.map(|(cluster, scope)| Header::new(cluster.into(), scope)),
             damage: None,
             is_partial: false,
         };

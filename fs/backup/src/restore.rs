@@ -1,9 +1,11 @@
 //! Stores the contents of a backup in the cluster.
 
 mod buckets;
+mod cluster_settings;
 pub(crate) mod dates;
 mod parents;
 pub(crate) mod plan;
+mod privacy;
 mod report;
 mod restorer;
 mod supply;
@@ -24,6 +26,7 @@ use futures_util::{StreamExt, stream};
 use crate::copies::CopyReader;
 use crate::directory::{BackupDirectory, Notify};
 use crate::error::BackupError;
+use crate::list::cluster_settings::SettingTexts;
 use crate::list::format::{Record, VERSIONS_FORMAT};
 use crate::list::reader::{ListInfo, ListReader};
 use crate::list::saved_file::SavedFile;
@@ -31,8 +34,11 @@ use crate::list::saved_version::{SavedBucket, VersionCounts};
 use crate::locks;
 use crate::scope::Scope;
 use buckets::{read_modes, restore_bucket};
+use cluster_settings::Moment;
+pub use cluster_settings::SettingCounts;
 use parents::{Depth, restore_parents};
 use plan::RestorePlan;
+use privacy::Privacy;
 use report::{RecordOutcome, Tally};
 pub use report::{RestoreProblem, RestoreReport};
 use restorer::{RestoreOutcome, Restorer};
@@ -42,6 +48,8 @@ use versions::{WantedVersion, store_current, store_version};
 const CONCURRENT_RECORDS: usize = 16;
 /// The buckets of a restorer that stores only plain files.
 static NO_MODES: BTreeMap<String, Option<VersioningMode>> = BTreeMap::new();
+/// The limits of a restorer that stores only parents, which get no ACL and no settings.
+static NO_PRIVACY: Privacy = Privacy::unknown();
 
 /// The buckets with versioning that have selected keys, each with whether its marker is selected too.
 type SavedBuckets = BTreeMap<String, (SavedBucket, bool)>;
@@ -50,7 +58,7 @@ type SavedBuckets = BTreeMap<String, (SavedBucket, bool)>;
 /// or deleted object.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Pass {
-    /// The markers of the buckets with versioning.
+    /// The markers of the buckets with versioning, and of those that suspend public ACLs.
     Buckets,
     Latest,
     Noncurrent,
@@ -80,6 +88,8 @@ pub struct Restore {
     options: RestoreOptions,
     lists: Vec<PathBuf>,
     plan: RestorePlan,
+    /// One for each source of the plan.
+    privacy: Vec<Privacy>,
     with_versions: bool,
     /// The lock of a directory, or a downloaded list.
     _lock: Option<File>,
@@ -96,7 +106,8 @@ impl Restore {
         let lock = locks::lock_for_reading(&directory);
         let lists = if backup.is_dir() { directory.required_lists()? } else { vec![backup.to_owned()] };
         let plan = select_lists(&options, backup, &directory, &lists)?;
-        Ok(Self { directory, remote: None, options, lists, plan, with_versions: true, _lock: lock })
+        let privacy = plan.sources.iter().map(Privacy::of).collect::<Result<_, _>>()?;
+        Ok(Self { directory, remote: None, options, lists, plan, privacy, with_versions: true, _lock: lock })
     }
 
     /// Plans a restore of the backup `name` at a target. `list` is a temporary file, which `path` opens.
@@ -111,9 +122,10 @@ impl Restore {
         if let Some(damage) = &info.damage {
             return Err(name.error(format!("nothing was restored: {damage}")));
         }
+        let privacy = vec![Privacy::of(&info)?];
         let plan = RestorePlan { sources: vec![info], skipped: Vec::new() };
         let (remote, lists) = (Some(copies), vec![path]);
-        Ok(Self { directory: name, remote, options, lists, plan, with_versions: true, _lock: Some(list) })
+        Ok(Self { directory: name, remote, options, lists, plan, privacy, with_versions: true, _lock: Some(list) })
     }
 
     /// Limits the restore to the current files, without their version ids and locks.
@@ -137,6 +149,30 @@ impl Restore {
         on_progress: impl FnMut(u64),
     ) -> Result<RestoreReport, BackupError> {
         Ok(self.run_counting_versions(client, on_problem, on_progress).await?.0)
+    }
+
+    /// Works like [`Self::run`], and also restores the cluster settings if `with_settings` is set.
+    #[doc(hidden)]
+    pub async fn run_with_settings(
+        &self,
+        client: &Client,
+        with_settings: bool,
+        mut on_problem: impl FnMut(RestoreProblem),
+        on_progress: impl FnMut(u64),
+    ) -> Result<(RestoreReport, VersionCounts, Option<SettingCounts>), BackupError> {
+        let (none, notify) = (SettingTexts::default(), self.directory.notifier());
+        let newest = self.plan.sources.first().and_then(|list| list.header.as_ref());
+        let (saved, mut counts) = (newest.map_or(&none, |it| &it.settings), with_settings.then(SettingCounts::default));
+        if let Some(counts) = &mut counts {
+            cluster_settings::restore(client, saved, Moment::BeforeFiles, notify, counts, &mut on_problem).await?;
+        } else if let names @ [_, ..] = &cluster_settings::restorable(client, saved).await?[..] {
+            notify(format_args!("backup restore: only --settings restores these settings: {}", names.join(", ")));
+        }
+        let (report, versions) = Box::pin(self.run_counting_versions(client, &mut on_problem, on_progress)).await?;
+        if let Some(counts) = &mut counts {
+            cluster_settings::restore(client, saved, Moment::AfterFiles, notify, counts, &mut on_problem).await?;
+        }
+        Ok((report, versions, counts))
     }
 
     /// Works like [`Self::run`].
@@ -221,19 +257,21 @@ impl Restore {
         // When salvaging, the first readable version of a key may become current, and the list has the newest first.
         let concurrency = if pass == Pass::Noncurrent && restorer.salvage { 1 } else { CONCURRENT_RECORDS };
         for (index, list) in self.plan.sources.iter().enumerate() {
-            let with_versions = self.restores_versions_of(list);
+            let (with_versions, privacy) = (self.restores_versions_of(list), &self.privacy[index]);
             let is_needed = match pass {
-                Pass::Buckets => !buckets.is_empty(),
+                Pass::Buckets => !buckets.is_empty() || !privacy.suspending.is_empty(),
                 Pass::Latest => true,
                 Pass::Noncurrent => with_versions,
             };
             if !is_needed {
                 continue;
             }
-            let restorer = Restorer { modes: if with_versions { restorer.modes } else { &NO_MODES }, ..*restorer };
+            let restorer =
+                Restorer { modes: if with_versions { restorer.modes } else { &NO_MODES }, privacy, ..*restorer };
             let records = ListReader::open(&list.path)?.filter(|record| {
                 let its_pass = match record {
                     Ok(Record::File(file)) if buckets.contains_key(&file.key) => Pass::Buckets,
+                    Ok(Record::File(file)) if privacy.suspending.contains(&file.key) => Pass::Buckets,
                     Ok(Record::DeleteMarker(marker)) if marker.latest && with_versions => Pass::Latest,
                     Ok(Record::DeleteMarker(_) | Record::Noncurrent(_)) => Pass::Noncurrent,
                     _ => Pass::Latest,
@@ -281,6 +319,7 @@ impl Restore {
             salvage: self.options.salvage,
             modes: &NO_MODES,
             settings_scope: (!self.options.no_bucket_settings).then_some(&self.options.wanted),
+            privacy: &NO_PRIVACY,
             chunks_limit,
             started: self.options.started,
             may_have_lost_data,

@@ -14,7 +14,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 18] = [
     ("fs/client", &["cairn-proto", "cairn-codec"]),
     ("fs/mount", &["cairn-proto", "cairn-codec", "cairn-client"]),
     ("fs/s3", &["cairn-proto", "cairn-disk", "cairn-codec", "cairn-client"]),
-    ("fs/backup", &["cairn-proto", "cairn-disk", "cairn-codec", "cairn-client"]),
+    ("fs/backup", &["cairn-proto", "cairn-disk", "cairn-codec", "cairn-client", "cairn-report"]),
     ("fs/report", &["cairn-proto", "cairn-codec", "cairn-client"]),
     ("fs/health", &["cairn-proto", "cairn-client", "cairn-report"]),
     ("fs/undo", &["cairn-proto", "cairn-client", "cairn-backup", "cairn-report", "cairn-health"]),

@@ -4,10 +4,14 @@
 //! checksum of all earlier lines. Format 3 adds object versions; earlier releases refuse it, and then prune nothing.
 //! These numbers are independent of the cluster's data format.
 
+use cairn_client::{Client, ClientError};
+use cairn_proto::ids::ClusterId;
+use cairn_proto::records::bucket_of;
 use serde::{Deserialize, Serialize};
 
+use super::cluster_settings::SettingTexts;
 use super::saved_file::{SavedFile, from_hex, to_hex};
-use super::saved_setting::SavedSetting;
+use super::saved_setting::{SavedSetting, suspends_acls};
 use super::saved_version::{SavedBucket, SavedDeletion};
 use crate::scope::Scope;
 
@@ -25,6 +29,11 @@ pub(crate) struct Header {
     /// False if an earlier release wrote the list, which omits object versions.
     #[serde(default)]
     pub(crate) covers_versions: bool,
+    #[serde(default)]
+    pub(crate) settings: SettingTexts,
+    /// Whether the scope lies in a bucket that suspends public ACLs. The list may lack that bucket's marker.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) suspends_acls: bool,
 }
 
 /// A data line of a backup list, between the header and the checksum.
@@ -66,6 +75,23 @@ pub(crate) struct Unsaved {
     /// The affected key, or `None` if any key in the backup's scope may be affected.
     pub(crate) key: Option<String>,
     pub(crate) why: String,
+}
+
+impl Header {
+    /// Returns the header of a new list, without the state of the cluster.
+    pub(crate) fn new(cluster: String, scope: Scope) -> Self {
+        let settings = SettingTexts::default();
+        Self { format: FORMAT, cluster, scope, covers_versions: true, settings, suspends_acls: false }
+    }
+
+    pub(crate) async fn of_cluster(client: &Client, cluster: ClusterId, scope: &Scope) -> Result<Self, ClientError> {
+        let suspends_acls = match bucket_of(scope.start()) {
+            Some(marker) => suspends_acls(client, marker).await?,
+            None => false,
+        };
+        let settings = SettingTexts::of_cluster(client).await?;
+        Ok(Self { settings, suspends_acls, ..Self::new(cluster.to_string(), scope.clone()) })
+    }
 }
 
 impl Record {

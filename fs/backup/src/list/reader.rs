@@ -172,7 +172,7 @@ mod tests {
     use cairn_proto::ids::BlobId;
 
     use super::{ListInfo, ListReader};
-    use crate::list::format::{Record, SavedValue, Unsaved};
+    use crate::list::format::{Header, Record, SavedValue, Unsaved};
     use crate::list::saved_file::SavedFile;
     use crate::list::writer::ListWriter;
     use crate::scope::Scope;
@@ -188,7 +188,7 @@ mod tests {
             Record::File(SavedFile::example("a\n\"b", BlobId::generate())),
             Record::Unsaved(Unsaved { key: Some("c".into()), why: "lost".into() }),
         ];
-        let mut list = ListWriter::create(&path, "c", &Scope::Prefix("p".into())).unwrap();
+        let mut list = ListWriter::create(&path, &Header::new("c".into(), Scope::Prefix("p".into()))).unwrap();
         for record in &records {
             list.add(record).unwrap();
         }

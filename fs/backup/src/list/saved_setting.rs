@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use cairn_client::{Client, ClientError};
-use cairn_proto::records::{Key, bucket_of};
+use cairn_proto::records::{Key, PublicBlock, bucket_of};
 use cairn_proto::wire::{BucketSetting, BucketSettingKind, PublicAction, PublicGrant};
 use serde::{Deserialize, Serialize};
 
@@ -41,6 +41,15 @@ pub fn disable_past_rules(document: &str, now: SystemTime) -> String {
     document.split_inclusive("</Rule>").map(convert).collect()
 }
 
+/// Returns whether the bucket with `marker` is known to keep the objects with a public ACL private.
+pub(crate) async fn suspends_acls(client: &Client, marker: &str) -> Result<bool, ClientError> {
+    match client.bucket_settings(&Key::try_from(marker)?, &PublicBlock::KINDS).await {
+        Ok(found) => Ok(found.is_some_and(|found| PublicBlock::Acls.applies(&found.settings))),
+        Err(ClientError::KeyNotFound { .. } | ClientError::AccessDenied { .. }) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
 impl SavedSetting {
     /// Returns the current settings if `key` is the marker of a bucket, and still has the file number `file`.
     pub(crate) async fn read_all(client: &Client, key: &str, file: u64) -> Result<Vec<Self>, ClientError> {
@@ -71,6 +80,10 @@ impl SavedSetting {
     /// Returns whether the setting belongs in a [`SavedBucket`] instead of the marker's record.
     pub(crate) fn concerns_versions(&self) -> bool {
         SavedBucket::KINDS.iter().any(|kind| kind.name() == self.kind)
+    }
+
+    pub(crate) fn publishes(&self) -> bool {
+        !self.grants.is_empty()
     }
 
     pub(crate) fn fits_format_2(&self) -> bool {

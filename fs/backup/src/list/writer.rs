@@ -10,7 +10,6 @@ use serde::Serialize;
 
 use super::format::{FORMAT, Frame, Header, Record, VERSIONS_FORMAT};
 use crate::error::BackupError;
-use crate::scope::Scope;
 
 /// A writer for a backup list. The file appears only at [`Self::publish`], so an interrupted backup leaves no list.
 pub(crate) struct ListWriter {
@@ -30,16 +29,16 @@ struct Candidate {
 }
 
 impl ListWriter {
-    pub(crate) fn create(path: &Path, cluster: &str, scope: &Scope) -> Result<Self, BackupError> {
+    pub(crate) fn create(path: &Path, header: &Header) -> Result<Self, BackupError> {
         let draft = AtomicFile::create(path).map_err(BackupError::file("create", path))?;
-        let writer = Self::in_file(draft.as_file(), path, cluster, scope)?;
+        let writer = Self::in_file(draft.as_file(), path, header)?;
         Ok(Self { draft: Some(draft), ..writer })
     }
 
     /// Starts a list in the empty `file`. Errors name `path`.
-    pub(crate) fn in_file(file: &File, path: &Path, cluster: &str, scope: &Scope) -> Result<Self, BackupError> {
+    pub(crate) fn in_file(file: &File, path: &Path, header: &Header) -> Result<Self, BackupError> {
         let candidate = |format| -> io::Result<Candidate> {
-            let header = Header { format, cluster: cluster.to_owned(), scope: scope.clone(), covers_versions: true };
+            let header = Header { format, ..header.clone() };
             let (header, mut checksum) = (line_of(&Frame::Backup(header))?, blake3::Hasher::new());
             checksum.update(&header);
             Ok(Candidate { header, checksum })

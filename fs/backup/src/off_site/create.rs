@@ -19,6 +19,7 @@ use super::storage::{Backup, Target};
 use super::table::temporary_file;
 use crate::create::{Copier, CreateReport, save};
 use crate::error::BackupError;
+use crate::list::format::Header;
 use crate::list::saved_version::VersionCounts;
 use crate::list::writer::ListWriter;
 use crate::scope::Scope;
@@ -70,7 +71,7 @@ impl Target {
         let reusable = reusable::find(self, run, parent, options.is_full).await?;
 
         let (packer, files) = (Packer::new(self, run, reusable), temporary_file()?);
-        let mut list = ListWriter::in_file(&files, scratch, &cluster.to_string(), scope)?;
+        let mut list = ListWriter::in_file(&files, scratch, &Header::of_cluster(client, cluster, scope).await?)?;
         // The holder of the key to a narrower backup must not learn the secrets of the whole cluster.
         let settings = if *scope == Scope::All { SavedSettings::of(client).await? } else { None };
         let copier = Copier { client, copies: &packer, scope, scratch };

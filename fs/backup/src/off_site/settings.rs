@@ -16,7 +16,7 @@ use super::table::{read_lines, temporary_error, write_lines};
 use crate::directory::Notify;
 use crate::error::{BackupError, affects_every_key};
 use crate::list::saved_file::{from_hex, to_hex};
-use crate::restore::RestoreProblem;
+use crate::restore::{RestoreProblem, SettingCounts};
 
 const CONFLICT_MESSAGE: &str = "the setting exists and differs from the backup; replace it with --overwrite";
 const FIRST_ADMINISTRATOR_MESSAGE: &str = "administrator.pem was disabled or had an expiry in the backup, and \
@@ -45,15 +45,6 @@ struct Line {
 /// The Protobuf message of each setting, by its kind and its id, prefix or name.
 #[non_exhaustive]
 pub struct SavedSettings(BTreeMap<(Kind, String), Vec<u8>>);
-
-#[derive(Debug, Clone, Copy, Default, Serialize)]
-#[non_exhaustive]
-pub struct SettingCounts {
-    pub restored: u64,
-    pub present: u64,
-    /// Number of settings that exist and differ, or could not be stored.
-    pub left: u64,
-}
 
 impl SavedSettings {
     /// Reads the cluster's settings. Returns `None` unless the client is an administrator.

@@ -43,7 +43,7 @@ impl RestorePlan {
 #[cfg(test)]
 mod tests {
     use super::{ListInfo, RestorePlan, Scope};
-    use crate::list::format::{FORMAT, Header};
+    use crate::list::format::Header;
 
     fn prefix(text: &str) -> Scope {
         Scope::Prefix(text.into())
@@ -54,7 +54,7 @@ mod tests {
         let scopes = [prefix("a/"), prefix("a/b"), prefix("c/"), Scope::All, Scope::All, Scope::All];
         let lists = scopes.into_iter().enumerate().map(|(index, scope)| ListInfo {
             path: index.to_string().into(),
-            header: Some(Header { format: FORMAT, cluster: String::new(), scope, covers_versions: true }),
+            header: Some(Header::new(String::new(), scope)),
             damage: (index == 3).then(String::new),
             is_partial: false,
         });

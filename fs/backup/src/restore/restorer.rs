@@ -23,6 +23,7 @@ use crate::list::saved_file::SavedFile;
 use crate::list::saved_setting::SavedSetting;
 use crate::list::saved_version::SavedVersion;
 use crate::restore::dates::lifecycle_date;
+use crate::restore::privacy::Privacy;
 use crate::scope::Scope;
 
 #[expect(clippy::struct_excessive_bools, reason = "the options and facts are independent")]
@@ -38,6 +39,8 @@ pub(super) struct Restorer<'a> {
     pub(super) modes: &'a BTreeMap<String, Option<VersioningMode>>,
     /// The markers whose bucket settings are restored. Those of a mere parent would affect keys outside the selection.
     pub(super) settings_scope: Option<&'a Scope>,
+    /// The limits on public access of the list that is being restored.
+    pub(super) privacy: &'a Privacy,
     /// Maximum number of chunks in a usable saved layout. Files with wider layouts get the cluster's default layout.
     pub(super) chunks_limit: usize,
     pub(super) started: SystemTime,
@@ -165,7 +168,18 @@ impl Restorer<'_> {
     /// Returns whether the key has its settings as they were saved, or as a restore stores them.
     async fn has_settings_of(&self, file: &SavedFile, number: u64) -> Result<bool, ClientError> {
         let (saved, current) = (&file.bucket_settings, self.settings_of(&file.key, number).await?);
-        Ok(current == *saved || current == self.settings_to_store(file).await?)
+        Ok(current == *saved || current == self.without_new_grants(self.settings_to_store(file).await?, &current))
+    }
+
+    /// Removes the policy and the ACL that would publish what was private, unless the bucket has them already.
+    fn without_new_grants(&self, mut settings: Vec<SavedSetting>, current: &[SavedSetting]) -> Vec<SavedSetting> {
+        settings.retain(|it| self.privacy.forbids_all().is_none() || !it.publishes() || current.contains(it));
+        settings
+    }
+
+    /// Returns the reason that an object which `is_public` or not must stay without its saved public ACL.
+    async fn withheld_acl(&self, file: &SavedFile, is_public: bool) -> Result<Option<&'static str>, ClientError> {
+        if file.public && !is_public { self.privacy.forbids_acl(self.client, &file.key).await } else { Ok(None) }
     }
 
     /// Returns the saved settings, and disables the lifecycle rules whose date has passed here or in the cluster.
@@ -186,7 +200,12 @@ impl Restorer<'_> {
         entry: &KeyEntry,
         is_public: bool,
     ) -> Result<(), ClientError> {
-        if file.public != is_public {
+        if let Some(why) = self.withheld_acl(file, is_public).await? {
+            self.directory.notify(format_args!("backup restore: {:?} stays private, without its ACL: {why}", file.key));
+        } else if file.public != is_public {
+            if file.public {
+                self.privacy.warn_if_unknown(self.directory.notifier());
+            }
             self.client.set_public(key, entry.blob, file.public, None).await?;
         }
         if !self.restores_settings_of(file) {
@@ -200,6 +219,14 @@ impl Restorer<'_> {
         if wanted != file.bucket_settings {
             let notice = "lifecycle rules with a past Date are disabled, because they would delete restored objects";
             self.directory.notify(format_args!("backup restore: {:?}: {notice}", file.key));
+        }
+        let wanted = self.without_new_grants(wanted, &current);
+        if let Some(why) = self.privacy.forbids_all().filter(|_| wanted.len() < file.bucket_settings.len()) {
+            let key = &file.key;
+            self.directory
+                .notify(format_args!("backup restore: {key:?} stays private, without its policy or ACL: {why}"));
+        } else if wanted.iter().any(SavedSetting::publishes) {
+            self.privacy.warn_if_unknown(self.directory.notifier());
         }
         let mut lacks_block = false;
         for kind in &restore_order(&wanted) {
@@ -241,8 +268,9 @@ impl Restorer<'_> {
         if !self.overwrite && file.key.ends_with('/') && file.size == 0 {
             (saved.mtime_seconds, saved.mtime_nanoseconds) = (existing.mtime_seconds, existing.mtime_nanoseconds);
         }
-        let same_settings = file.public == found.is_public()
-            && (!self.restores_settings_of(file) || self.has_settings_of(file, found.entry().file).await?);
+        let same_acl = file.public == found.is_public() || self.withheld_acl(file, found.is_public()).await?.is_some();
+        let same_settings =
+            same_acl && (!self.restores_settings_of(file) || self.has_settings_of(file, found.entry().file).await?);
         Ok(Comparison {
             same_bytes,
             same_attributes: existing == saved

@@ -84,3 +84,8 @@ fn health_names_each_backup_that_a_changed_target_does_not_restore() {
 fn backups_work_at_stores_that_lack_parts_of_s3() {
     run(&ScriptRunner::start(ClusterOptions::small().secure()), &start_source(), &["stores"]);
 }
+
+#[test]
+fn restore_keeps_objects_private_and_settings_strict() {
+    run(&ScriptRunner::start(ClusterOptions::small().secure()), &start_source(), &["cluster_settings"]);
+}

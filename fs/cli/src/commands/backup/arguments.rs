@@ -136,8 +136,9 @@ pub(super) struct RestoreArguments {
     #[arg(long)]
     pub(super) no_versions: bool,
 
-    /// Also restore the access keys, quotas and snapshot schedules, which only backups at an s3:// target have
-    #[arg(long, requires = "target_config")]
+    /// Also restore the stricter cluster settings, and from an s3:// target the access keys, quotas and snapshot
+    /// schedules
+    #[arg(long)]
     pub(super) settings: bool,
 
     /// Print the result as JSON

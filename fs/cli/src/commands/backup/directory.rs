@@ -8,9 +8,9 @@ use cairn_report::{ExitStatus, Failure};
 
 use super::arguments::{CreateArguments, PruneArguments, RestoreArguments, VerifyArguments};
 use super::report::{
-    WithVersions, create_status, create_text, failure_of, finish, keep_for_text, nothing_matches, notify, progress,
-    prune_text, report_problem, restore_text, skip_pruning, suggest_prefix, verify_status, verify_text,
-    warn_of_locked_snapshots,
+    WithSettings, WithVersions, create_status, create_text, failure_of, finish, keep_for_text, nothing_matches, notify,
+    progress, prune_text, report_problem, restore_text, settings_text, skip_pruning, suggest_prefix, verify_status,
+    verify_text, warn_of_locked_snapshots,
 };
 use crate::arguments::backup_target::warn_if_inside_cluster;
 
@@ -62,10 +62,15 @@ pub(super) async fn restore(arguments: RestoreArguments) -> Result<ExitStatus, F
     }
     restore.skipped_lists().for_each(&mut on_problem);
     let run = async |client: &Client| {
-        restore.run_counting_versions(client, on_problem, progress("restore")).await.map_err(failure_of)
+        let run = restore.run_with_settings(client, arguments.settings, on_problem, progress("restore"));
+        Box::pin(run).await.map_err(failure_of)
     };
-    let (report, versions) = &arguments.copying.cluster().with_client("backup restore", run).await?;
-    finish(arguments.json, &WithVersions { report, versions: *versions }, || restore_text(report, *versions), status)
+    let (report, versions, settings) = arguments.copying.cluster().with_client("backup restore", run).await?;
+    if arguments.settings {
+        notify(format_args!("backup restore: a directory has no access keys, quotas or snapshot schedules"));
+    }
+    let result = WithSettings { report: WithVersions { report: &report, versions }, settings };
+    finish(arguments.json, &result, || restore_text(&report, versions) + &settings_text(settings), status)
 }
 
 pub(super) fn prune(arguments: &PruneArguments) -> Result<ExitStatus, Failure> {

@@ -4,7 +4,8 @@ use std::fmt;
 use std::path::Path;
 
 use cairn_backup::{
-    BackupError, CreateReport, PruneReport, RestoreProblem, RestoreReport, Scope, VerifyReport, VersionCounts,
+    BackupError, CreateReport, PruneReport, RestoreProblem, RestoreReport, Scope, SettingCounts, VerifyReport,
+    VersionCounts,
 };
 use cairn_client::{Client, ClientError};
 use cairn_proto::wire::Snapshot;
@@ -133,6 +134,20 @@ pub(super) struct WithVersions<'a, R> {
     pub(super) report: &'a R,
     #[serde(flatten)]
     pub(super) versions: VersionCounts,
+}
+
+#[derive(Serialize)]
+pub(super) struct WithSettings<R> {
+    #[serde(flatten)]
+    pub(super) report: R,
+    pub(super) settings: Option<SettingCounts>,
+}
+
+/// Returns a further line for the result of a restore with `--settings`.
+pub(super) fn settings_text(counts: Option<SettingCounts>) -> String {
+    let Some(SettingCounts { restored, present, left, skipped, .. }) = counts else { return String::new() };
+    let restored = plural(restored, "setting");
+    format!("\n{restored} restored; {present} already present; {left} not restored; {skipped} skipped")
 }
 
 fn versions_text(counts: VersionCounts, verb: &str) -> Option<String> {

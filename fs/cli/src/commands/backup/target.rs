@@ -5,7 +5,7 @@ use std::path::Path;
 use std::pin::pin;
 use std::time::{Duration, SystemTime};
 
-use cairn_backup::off_site::{CreateOptions, ListedBackup, Location, SettingCounts, Target, TargetConfig, Traffic};
+use cairn_backup::off_site::{CreateOptions, ListedBackup, Location, Target, TargetConfig, Traffic};
 use cairn_backup::{CreateReport, Retention};
 use cairn_client::Client;
 use cairn_report::{ExitStatus, Failure, plural, size};
@@ -14,8 +14,9 @@ use serde::Serialize;
 use super::arguments::{CreateArguments, ListArguments, PruneArguments, RestoreArguments, VerifyArguments};
 use super::monitored_run::MonitoredRun;
 use super::report::{
-    WithVersions, create_status, create_text, failure_of, finish, keep_for_text, nothing_matches, notify, prune_text,
-    report_problem, restore_text, skip_pruning, suggest_prefix, verify_status, verify_text, warn_of_locked_snapshots,
+    WithSettings, WithVersions, create_status, create_text, failure_of, finish, keep_for_text, nothing_matches, notify,
+    prune_text, report_problem, restore_text, settings_text, skip_pruning, suggest_prefix, verify_status, verify_text,
+    warn_of_locked_snapshots,
 };
 use crate::output::{Progress, number, plain_table};
 
@@ -27,13 +28,6 @@ struct WithTraffic<R> {
     report: R,
     #[serde(flatten)]
     traffic: Traffic,
-}
-
-#[derive(Serialize)]
-struct WithSettings<R> {
-    #[serde(flatten)]
-    report: R,
-    settings: Option<SettingCounts>,
 }
 
 /// The kinds of URL that a command accepts.
@@ -167,18 +161,21 @@ pub(super) async fn restore(arguments: RestoreArguments, config: &Path) -> Resul
     }
     std::mem::take(&mut chosen.skipped).into_iter().for_each(&mut on_problem);
     let run = async |client: &Client| {
-        let files =
-            Box::pin(chosen.restore.run_counting_versions(client, &mut on_problem, |bytes| restored.add(bytes)));
-        let files = with_progress(files, text).await.map_err(|error| failure_of(target.restore_error(error)))?;
-        // The settings come last, so that no quota refuses a file, and a schedule's first snapshot has them all.
-        let Some(saved) = &chosen.settings else { return Ok::<_, Failure>((files, None)) };
-        Ok((files, Some(saved.restore(client, arguments.overwrite, notify, on_problem).await.map_err(failure_of)?)))
+        let count = |bytes| restored.add(bytes);
+        let files = Box::pin(chosen.restore.run_with_settings(client, arguments.settings, &mut on_problem, count));
+        let files = with_progress(files, text).await;
+        let (report, versions, mut settings) = files.map_err(|error| failure_of(target.restore_error(error)))?;
+        // These come last, so that no quota refuses a file, and a schedule's first snapshot has them all.
+        if let Some((saved, counts)) = chosen.settings.as_ref().zip(settings.as_mut()) {
+            let more = saved.restore(client, arguments.overwrite, notify, on_problem).await.map_err(failure_of)?;
+            counts.restored += more.restored;
+            counts.present += more.present;
+            counts.left += more.left;
+        }
+        Ok::<_, Failure>((report, versions, settings))
     };
-    let ((report, versions), settings) = cluster.with_client("backup restore", run).await?;
-    let settings_text = |SettingCounts { restored, present, left, .. }| {
-        format!("\n{} restored; {present} already present; {left} not restored", plural(restored, "setting"))
-    };
-    let text = || restore_text(&report, versions) + &settings.map(settings_text).unwrap_or_default();
+    let (report, versions, settings) = cluster.with_client("backup restore", run).await?;
+    let text = || restore_text(&report, versions) + &settings_text(settings);
     let report = WithSettings { report: WithVersions { report: &report, versions }, settings };
     finish(arguments.json, &WithTraffic { report, traffic: target.traffic() }, text, status)
 }

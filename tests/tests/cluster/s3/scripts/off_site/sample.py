@@ -92,7 +92,7 @@ class Sample(unittest.TestCase):
     maxDiff = None
 
     def assert_restores(self, url: str, name: str) -> None:
-        source("backup", "restore", url, *CONFIG, "--settings")
+        source("backup", "restore", url, *CONFIG, "--settings", saying="lacks these settings.*public_access")
         parts = [describe_tree(), *map(describe_bucket, ["history", "vault"]), describe_settings(), describe_site()]
         recorded = (SAMPLES / f"off-site-{name}.manifest").read_text()
         self.assertEqual([line for part in parts for line in part], recorded.splitlines())

@@ -1,0 +1,90 @@
+"""A restore publishes nothing that was private, and brings back the stricter settings of the cluster."""
+
+import json
+from typing import Any
+
+from fixture import allow, client, policy
+from raw_http import Request
+
+from .source import TargetTest, gateway, source
+
+LAX = ["--public-access", "on", "--log-deletions", "off", "--overwrite", "replace"]
+STRICT = ["--public-access", "off", "--log-deletions", "on", "--overwrite", "worm"]
+
+
+def settings() -> dict[str, Any]:
+    return json.loads(source("settings", "--json"))
+
+
+class ClusterSettings(TargetTest):
+    def setUp(self) -> None:
+        super().setUp()
+        source("settings", "set", *LAX, "--history", "1d", "--yes")
+        self.site, self.name = client(*gateway()), self.prefix.rstrip("/")
+        self.site.create_bucket(Bucket=self.name)
+        self.site.put_object(Bucket=self.name, Key="in/by-acl", Body=b"secret", ACL="public-read")
+        self.places = [[self.url, "--target-config", self.config], [self.scratch / "backups"]]
+
+    def back_up(self, *options: object) -> None:
+        for place in self.places:
+            source("backup", "create", *place, *options)
+
+    def lose_everything(self, *changes: str) -> None:
+        source("settings", "set", *LAX, *changes, "--yes")
+        source("rm", "-r", self.prefix, "--yes")
+
+    def assert_private(self, *keys: str) -> None:
+        for key in keys:
+            self.assertEqual(source("cat", self.prefix + key), "secret")
+            self.assertEqual(Request("GET", f"/{self.prefix}{key}", endpoint=gateway()[0]).send().status, 403)
+
+    def test_stricter_settings_return_and_private_objects_stay_private(self) -> None:
+        self.site.put_object(Bucket=self.name, Key="by-policy", Body=b"secret")
+        self.site.put_bucket_policy(Bucket=self.name, Policy=policy(allow("GetObject", f"{self.name}/by-policy")))
+        source("settings", "set", *STRICT, "--history", "90d", "--collection-grace", "2h", "--repair-grace", "1h")
+        saved = settings()
+        self.back_up()
+        for place in self.places:
+            self.lose_everything("--history", "1d", "--collection-grace", "1s", "--repair-grace", "2h")
+            source("backup", "restore", *place, saying="only --settings.*public_access.*history.*stays private")
+            self.assert_private("in/by-acl", "by-policy")
+            self.assertTrue(settings()["public_access"])
+            source("backup", "restore", *place)
+
+            source("rm", f"{self.prefix}in/by-acl")
+            source("put", self.config, f"{self.prefix}in/by-acl")
+            order = "log_deletions is now on.*history is now 90 days.*stays private.*overwrite is now worm"
+            source("backup", "restore", *place, "--settings", "--overwrite", saying=order)
+            self.assertEqual(settings(), saved)
+            self.assert_private("in/by-acl", "by-policy")
+
+    def test_every_setting_is_saved_and_none_is_loosened(self) -> None:
+        source("settings", "set", "--cell-size", "32KiB")
+        self.back_up()
+        [path] = (self.scratch / "backups").glob("keys-*")
+        saved = json.loads(path.read_text().splitlines()[0])["backup"]["settings"]
+        self.assertEqual(sorted(saved), sorted(line.split()[0] for line in source("settings").splitlines()[1:]))
+        source("settings", "set", *STRICT, "--history", "2d", "--cell-size", "64KiB")
+        before, skipped = settings(), ["public_access", "log_deletions", "history", "cell_size", "overwrite"]
+        for place in self.places:
+            saying = ".*".join(f"skipped the setting {name}" for name in skipped)
+            source("backup", "restore", *place, "--settings", saying=saying)
+            self.assertEqual(settings(), before)
+        for name, value in saved.items():
+            source("settings", "set", f"--{name.replace('_', '-')}", value, "--yes")
+
+    def test_acl_that_its_bucket_ignored_is_restored_only_with_that_block(self) -> None:
+        self.site.put_public_access_block(Bucket=self.name, PublicAccessBlockConfiguration={"IgnorePublicAcls": True})
+        self.back_up()
+        inner = ["--prefix", f"{self.prefix}in/"]
+        source("backup", "create", self.scratch / "inner", *inner)
+        for place in self.places:
+            self.lose_everything()
+            source("backup", "restore", *place)
+            self.assert_private("in/by-acl")
+            self.site.delete_public_access_block(Bucket=self.name)
+            self.assertIn("AllUsers", repr(self.site.get_object_acl(Bucket=self.name, Key="in/by-acl")))
+        for options in [[*self.places[0], *inner], [*self.places[1], "--no-bucket-settings"], [self.scratch / "inner"]]:
+            self.lose_everything()
+            source("backup", "restore", *options, saying="its bucket ignored public ACLs")
+            self.assert_private("in/by-acl")
