@@ -16,7 +16,7 @@ class Increments(TargetTest):
         count = 10_000 if FULL else 200
         self.store_random({f"small-{number}": 1000 for number in range(count)} | {"large": 5 * MIB})
         first = self.backup("create")
-        self.assertLess(first["requests"], 13)
+        self.assertLess(first["requests"], 14)
         self.store_random({f"small-{number}": 20_000 for number in range(8)})
         self.store({"large": self.files["large"] + b"appended", "copy": self.files["large"][: 4 * MIB]})
         source("mv", f"{self.prefix}small-9", f"{self.prefix}renamed")

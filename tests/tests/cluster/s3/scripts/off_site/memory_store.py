@@ -1,6 +1,7 @@
 """An S3 store in memory, with the faults that no real store produces on request. It checks no signature."""
 
 import dataclasses
+import email.message
 import email.utils
 import hashlib
 import http.server
@@ -33,6 +34,8 @@ class MemoryStore:
         self.objects: dict[str, Stored] = {}
         # Called with the method and the key of each request. Returns a response that replaces the normal one.
         self.intercept: Callable[[str, str], Response | None] = lambda _method, _key: None
+        # The parts of S3 that the store lacks: "path style", "bulk deletion", "checksums", "ranges" or "etags".
+        self.lacks: set[str] = set()
         store, lock = self, threading.Lock()
 
         class Handler(http.server.BaseHTTPRequestHandler):
@@ -40,9 +43,11 @@ class MemoryStore:
                 body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
                 url = urllib.parse.urlsplit(self.path)
                 key, query = url.path[1:].partition("/")[2], dict(urllib.parse.parse_qsl(url.query))
+                key = url.path[1:] if ".localhost" in self.headers["Host"] else key
+                wanted = None if "ranges" in store.lacks else self.headers["Range"]
                 with lock:
-                    response = store.intercept(self.command, key)
-                    response = response or store.respond(self.command, key, query, self.headers["Range"], body)
+                    response = store.refusal(self.command, self.headers) or store.intercept(self.command, key)
+                    response = response or store.respond(self.command, key, query, wanted, body)
                 status, data, headers = response
                 self.send_response_only(status)
                 for name, value in (headers | {"Content-Length": str(len(data))}).items():
@@ -72,13 +77,20 @@ class MemoryStore:
         data[len(data) // 2] ^= 1
         self.objects[key].data = bytes(data)
 
+    def refusal(self, method: str, headers: email.message.Message) -> Response | None:
+        if "path style" in self.lacks and ".localhost" not in headers["Host"]:
+            return error(403, "SecondLevelDomainForbidden")
+        if "checksums" in self.lacks and "x-amz-checksum-sha256" in headers:
+            return error(400, "InvalidArgument")
+        return error(501, "NotImplemented") if "bulk deletion" in self.lacks and method == "POST" else None
+
     def respond(self, method: str, key: str, query: dict[str, str], wanted: str | None, body: bytes) -> Response:
         if "list-type" in query:
             entries = "".join(self._entry(key) for key in sorted(self.objects) if key.startswith(query["prefix"]))
             return 200, f"<ListBucketResult>{entries}</ListBucketResult>".encode(), {}
         if method == "PUT":
             self.put(key, body)
-            return 200, b"", {"ETag": self.objects[key].etag}
+            return 200, b"", {} if "etags" in self.lacks else {"ETag": self.objects[key].etag}
         if method in ["POST", "DELETE"]:
             keys = re.findall("<Key>(.*?)</Key>", body.decode()) or [key]
             self.objects = {name: stored for name, stored in self.objects.items() if name not in keys}
@@ -100,5 +112,7 @@ class MemoryStore:
         stored = self.objects[key]
         modified = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(stored.modified))
         fields = {"Key": key, "Size": len(stored.data), "ETag": stored.etag, "LastModified": modified}
+        if "etags" in self.lacks:
+            del fields["ETag"]
         fields["StorageClass"] = stored.storage_class
         return "<Contents>" + "".join(f"<{name}>{value}</{name}>" for name, value in fields.items()) + "</Contents>"

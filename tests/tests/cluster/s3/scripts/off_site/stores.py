@@ -1,33 +1,33 @@
 """Backups work at stores that lack parts of S3, or fail a request now and then."""
 
-from .mock_store import MockStore, error
+from .memory_store import MemoryStore, Response, error
 from .source import TargetTest
 
 
 class Stores(TargetTest):
     def setUp(self) -> None:
         super().setUp()
-        self.mock = MockStore(self.bucket)
+        self.mock = MemoryStore()
         self.addCleanup(self.mock.close)
-        self.configure(f"http://127.0.0.1:{self.mock.server_port}")
+        self.configure(self.mock.endpoint)
 
-    def assert_works(self, saying: str = "") -> None:
+    def assert_works(self) -> None:
         for _ in range(3):
             self.store_random({"changing": 1000})
-            created = self.backup("create", "--keep", 1, saying=saying)
+            created = self.backup("create", "--keep", 1)
         self.assertEqual([created["not_pruned"], created["removed_backups"]], [None, 1])
-        self.assertEqual(sum("/packs/" in key for key in self.mock.objects), 2)
+        self.assertEqual(len(self.mock.keys("packs")), 2)
         self.backup("verify")
         self.assert_restores()
 
     def test_virtual_hosted_addresses(self) -> None:
-        self.mock.lacks = {"path style"}
+        self.mock.lacks, named = {"path style"}, self.mock.endpoint.replace("127.0.0.1", "localhost")
         self.backup("list", code=1, saying="addressing_style")
-        self.configure(f"http://127.0.0.1:{self.mock.server_port}", addressing_style="virtual")
+        self.configure(self.mock.endpoint, addressing_style="virtual")
         self.backup("list", code=1, saying="needs an endpoint with a DNS name")
-        self.configure(f"http://localhost:{self.mock.server_port}", addressing_style="host")
+        self.configure(named, addressing_style="host")
         self.backup("list", code=2, saying='must be "path" or "virtual"')
-        self.configure(f"http://localhost:{self.mock.server_port}", addressing_style="virtual")
+        self.configure(named, addressing_style="virtual")
         self.assert_works()
 
     def test_no_bulk_deletion(self) -> None:
@@ -52,9 +52,15 @@ class Stores(TargetTest):
 
     def test_passing_errors_are_retried(self) -> None:
         failures = [error(409, "OperationAborted"), error(400, "IncompleteBody")]
-        failures += [(status, {}, b"error code") for status in [520, 522, 524]]
+        failures += [(status, b"error code", {}) for status in [520, 522, 524]]
         self.store_random({"a": 1000})
+        pending: list[Response] = []
+
+        def fail(method: str, key: str) -> Response | None:
+            return pending.pop() if pending and "/packs/" in key and method != "HEAD" else None
+
+        self.mock.intercept = fail
         for step in [lambda: self.backup("create"), self.assert_restores]:
-            self.mock.failures = list(failures)
+            pending += failures
             step()
-            self.assertEqual(self.mock.failures, [])
+            self.assertEqual(pending, [])
