@@ -134,7 +134,8 @@ impl TargetConfig {
             return Err(unusable(path, "timeout must be between 1s and 1day"));
         }
         let key_path = parent_of(path).join(file.encryption_key);
-        let keys = key_file::parse(&read_named(path, "encryption_key", &key_path, key_file::MAX_FILE_BYTES)?).ok_or_else(|| {
+        let contents = read_named(path, "encryption_key", &key_path, key_file::MAX_FILE_BYTES)?;
+        let keys = key_file::parse(&contents).ok_or_else(|| {
             let why = format!(
                 "an encryption key needs {}; restore the file. Only for a new target, create a key with: openssl rand \
                  -hex 32",

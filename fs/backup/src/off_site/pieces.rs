@@ -72,7 +72,7 @@ impl PackedCopies {
         Ok(Ok(Self { catalog, backup: target.url(&backup.run.manifest()), pieces }))
     }
 
-    /// Lets the small pieces of the `wanted` files share requests, if they are read in the order of a restore of `list`.
+    /// Lets the small pieces of the `wanted` files share requests, if they are read as a restore reads `list`.
     pub(super) fn plan_reads(&self, list: &Path, wanted: &Scope) -> Result<(), BackupError> {
         let mut planner = Planner::new();
         for is_current in [true, false] {

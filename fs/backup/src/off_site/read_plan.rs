@@ -114,7 +114,7 @@ impl ReadPlan {
     }
 }
 
-/// Returns whether a reader at `current` has dropped the ranges of `window`. Concurrent files still need the one before.
+/// Returns whether a reader at `current` has dropped the ranges of `window`. Concurrent files need the one before.
 pub(super) fn is_past(window: u64, current: u64) -> bool {
     window + 1 < current
 }
