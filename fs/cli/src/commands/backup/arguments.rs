@@ -3,7 +3,7 @@
 #![expect(clippy::doc_markdown, reason = "the comments are the help, which has no markup")]
 
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use bytesize::ByteSize;
 use cairn_backup::{RestoreOptions, Retention, Scope};
