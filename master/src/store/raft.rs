@@ -22,6 +22,7 @@ mod log_writer;
 mod logged_command;
 mod membership;
 mod network;
+mod pacer;
 mod partial_snapshot;
 mod peer;
 mod peer_gate;

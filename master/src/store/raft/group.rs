@@ -6,7 +6,7 @@ use cairn_proto::{build_version, wire};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{Fatal, InitializeError, RaftError};
 use openraft::network::{NetSnapshot, RaftNetworkFactory};
-use openraft::raft::ReadPolicy;
+use openraft::raft::{AppendEntriesResponse, ReadPolicy};
 use openraft::{Config, Instant, ServerState, Snapshot};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -14,6 +14,7 @@ use tokio::task::JoinHandle;
 use super::super::{Member, MemberRole, MemberState, MemberStatus, STATE_FORMAT};
 use super::catch_up::CAUGHT_UP_LAG_ENTRIES;
 use super::convert::{vote_from_wire, vote_to_wire};
+use super::pacer::{self, LeaderContact};
 use super::peers::REPORT_LIFETIME;
 use super::rpc_convert::{
     append_from_wire, append_response_to_wire, snapshot_meta_from_wire, transfer_from_wire, vote_request_from_wire,
@@ -27,8 +28,8 @@ use super::{InvalidMessage, LogStore, Network, Peer, Peers, QuorumLossGate, Raft
 /// Maximum wait for the successor after a leadership transfer.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Minimum interval between checks for a fatal Raft error.
-const FAILURE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// Interval between checks for a fatal error of a Raft core that cannot finish stopping, because its disk hangs.
+const FAILURE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A handle to this master's Raft instance.
 #[derive(Clone)]
@@ -38,6 +39,7 @@ pub(crate) struct Group {
     pub(super) peers: Arc<Peers>,
     pub(super) change_lock: Arc<tokio::sync::Mutex<()>>,
     leader_watch: LeaderWatch,
+    leader_contact: LeaderContact,
     pub(super) log_write: WriteTimer,
 }
 
@@ -102,7 +104,8 @@ pub(crate) enum RequestError {
 }
 
 impl Group {
-    /// Starts Raft, which calls no election unless it `campaigns`. Also returns the task that tracks leader changes.
+    /// Starts Raft, which calls no election unless it `campaigns`. Also returns the task that tracks leader changes
+    /// and runs the timers.
     pub(crate) async fn start(
         me: u64,
         limits: LogLimits,
@@ -143,8 +146,9 @@ impl Group {
         if let Some(upto) = snapshot.and_then(|last| last.index.checked_sub(limits.kept_log)) {
             raft.trigger().purge_log(upto).await.map_err(|error| StartError::storage(&error))?;
         }
-        let (leader_watch, watching) = LeaderWatch::watch(&raft);
-        Ok((Self { raft, me, peers, change_lock: Arc::default(), leader_watch, log_write }, watching))
+        let leader_contact = LeaderContact::default();
+        let (leader_watch, watching) = LeaderWatch::watch(&raft, leader_contact.clone());
+        Ok((Self { raft, me, peers, change_lock: Arc::default(), leader_watch, leader_contact, log_write }, watching))
     }
 
     /// Returns true if this master's log or vote shows that it has belonged to a group.
@@ -197,19 +201,19 @@ impl Group {
 
     /// Waits for a fatal Raft error and returns its message.
     pub(crate) async fn failed(&self) -> String {
-        let mut metrics = self.raft.metrics();
+        // The full metrics change with every request, whereas this channel closes when Raft stops.
+        let (metrics, mut leads) = (self.raft.metrics(), self.leads());
         loop {
-            if let Err(error) = &metrics.borrow_and_update().running_state
+            let has_stopped = matches!(tokio::time::timeout(FAILURE_CHECK_INTERVAL, leads.changed()).await, Ok(Err(_)));
+            if let Err(error) = &metrics.borrow_watched().running_state
                 && *error != Fatal::Stopped
             {
                 return error.to_string();
             }
-            if metrics.changed().await.is_err() {
+            if has_stopped {
                 // Raft was shut down deliberately, so no error will follow.
                 std::future::pending::<()>().await;
             }
-            // Throttle the loop, because the metrics change with every entry.
-            tokio::time::sleep(FAILURE_CHECK_INTERVAL).await;
         }
     }
 
@@ -364,7 +368,11 @@ impl Group {
         let reports =
             request.entries.is_empty() && self.peers.report_age(self.me).is_some_and(|age| age < REPORT_LIFETIME);
         let room = if reports { self.peers.disk_space_of(self.me) } else { None };
+        let received = tokio::time::Instant::now();
         let response = self.raft.append_entries(append_from_wire(request)?).await.map_err(stopped)?;
+        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+            self.leader_contact.record(received);
+        }
         let program = if room.is_some() { build_version().to_owned() } else { String::new() };
         let encryption = if room.is_some() { self.peers.encryption_of(self.me).into() } else { 0 };
         let state_format = STATE_FORMAT.into();
@@ -409,11 +417,12 @@ impl Group {
 }
 
 impl LeaderWatch {
-    fn watch(raft: &Raft) -> (Self, JoinHandle<()>) {
+    fn watch(raft: &Raft, contact: LeaderContact) -> (Self, JoinHandle<()>) {
         let mut metrics = raft.server_metrics();
         let (leads_sender, leads) = watch::channel(false);
         let (leader_sender, leader) = watch::channel(None);
-        let task = cairn_proto::spawn(async move {
+        let pacing = pacer::run(raft.clone(), leads.clone(), contact);
+        let watching = async move {
             loop {
                 let (now_leads, now_leader) = {
                     let metrics = metrics.borrow_and_update();
@@ -427,6 +436,9 @@ impl LeaderWatch {
                     return;
                 }
             }
+        };
+        let task = cairn_proto::spawn(async move {
+            tokio::join!(watching, pacing);
         });
         (Self { leads, leader }, task)
     }

@@ -20,9 +20,7 @@ use super::{Peer, StoredMembership, Types};
 
 /// A learner is promoted only if it responded within this time.
 const PROMOTION_ACTIVE_WINDOW: Duration = Duration::from_secs(1);
-/// Interval between checks for pending membership changes while Raft is idle.
-const RECONCILE_INTERVAL: Duration = Duration::from_secs(1);
-/// Minimum pause between checks, because the metrics change with every command.
+/// Pause between checks while the group has a learner or a joint membership.
 const RECONCILE_PAUSE: Duration = Duration::from_millis(100);
 /// Timeout after which a membership change is reported as unfinished.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -150,13 +148,18 @@ impl Group {
     pub(crate) fn spawn_membership_reconciler(&self) -> JoinHandle<()> {
         let group = self.clone();
         cairn_proto::spawn(async move {
-            let mut metrics = group.raft.metrics();
+            let (mut metrics, leads) = (group.raft.server_metrics(), group.leads());
             loop {
+                let is_settled = {
+                    let metrics = metrics.borrow_and_update();
+                    let membership = metrics.membership_config.membership();
+                    membership.get_joint_config().len() <= 1 && membership.learner_ids().next().is_none()
+                };
                 if let Err(error) = group.reconcile_once().await {
                     tracing::warn!(%error, "cannot complete the membership change; retrying");
                 }
                 tokio::time::sleep(RECONCILE_PAUSE).await;
-                if matches!(timeout(RECONCILE_INTERVAL, metrics.changed()).await, Ok(Err(_))) {
+                if leads.has_changed().is_err() || (is_settled && metrics.changed().await.is_err()) {
                     return;
                 }
             }

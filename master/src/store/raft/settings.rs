@@ -7,8 +7,8 @@ use openraft::{Config, ConfigError, SnapshotPolicy};
 
 use super::super::LogOptions;
 
-/// openraft's `heartbeat_interval`. It is also the timeout of each heartbeat, so it must exceed the round trip to a
-/// distant master.
+/// openraft's `heartbeat_interval`, which only limits the duration of a heartbeat, because the pacer sends them. It
+/// must exceed the round trip to a distant master.
 const HEARTBEAT_LIMIT_MS: u64 = 250;
 /// Timeout for a request without entries. It ends just before openraft's, so that the failure is recorded.
 pub(super) const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(HEARTBEAT_LIMIT_MS - 10);
