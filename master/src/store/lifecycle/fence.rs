@@ -1,6 +1,7 @@
 //! The fence: compares this master with every other that it can find, before it takes part in Raft and then
 //! periodically. It stops a master that was removed, excluded by a recovery, or reverted to an older copy.
 
+mod connections;
 #[cfg(test)]
 mod tests;
 mod verdict;
@@ -20,6 +21,7 @@ use crate::store::introduction::PeerResponse;
 use crate::store::raft::Peers;
 use crate::store::state::state_store::StateStore;
 use crate::store::{Group, Introduction, Rival};
+use connections::Connections;
 use verdict::{Exclusion, OwnFacts};
 
 /// Time for the other masters to respond. A host that is down delays this master's first vote by this much.
@@ -54,6 +56,7 @@ impl Fence {
     /// Returns once this master must stop permanently.
     pub(super) async fn run(mut self) -> Expulsion {
         let (peers, mut previous_start) = (Arc::clone(&self.peers), Instant::now());
+        let connections = Connections::default();
         loop {
             let (start, mut waiting) = (Instant::now(), peers.gate.waiting());
             // A master that has just become reachable must not wait for those that are still down.
@@ -64,7 +67,7 @@ impl Fence {
                 }
             };
             let compared = tokio::select! {
-                compared = self.compare(start + ROUND_TIMEOUT) => compared,
+                compared = self.compare(&connections, start + ROUND_TIMEOUT) => compared,
                 () = new_sender => continue,
             };
             if let Err((exclusion, witnesses)) = compared {
@@ -87,13 +90,12 @@ impl Fence {
             sleep(MIN_PAUSE).await;
             let votes = self.group.voter_ids().contains(&self.own.member.id);
             let interval = if votes && peers.gate.rivals.borrow().is_empty() { ROUND_INTERVAL } else { SHORT_INTERVAL };
-            // The end of the interval is no error.
-            let _ = timeout(interval, peers.gate.round_wanted()).await;
+            connections.expire(timeout(interval, peers.gate.round_wanted()).await.is_err());
         }
     }
 
     /// Queries all known addresses, and updates the gate after each response. An error has the responders' addresses.
-    async fn compare(&self, deadline: Instant) -> Result<(), (Exclusion, Vec<String>)> {
+    async fn compare(&self, connections: &Connections, deadline: Instant) -> Result<(), (Exclusion, Vec<String>)> {
         let members = self.group.members(Duration::ZERO);
         if members.is_empty() && self.state.cluster().borrow().is_none() {
             // The bootstrap task checks the id of a new master.
@@ -106,7 +108,8 @@ impl Fence {
         let own = &Introduction { cluster: *self.state.cluster().borrow(), grouped: true, ..self.own.clone() };
         let mut queries = FuturesUnordered::new();
         for address in &addresses {
-            queries.push(async move { (address, timeout_at(deadline, self.peers.introduce(address, own)).await) });
+            let query = timeout_at(deadline, connections.introduce(&self.peers, address, own));
+            queries.push(async move { (address, query.await) });
         }
         let (mut responses, mut rivals) = (Vec::<PeerResponse>::new(), Vec::<Rival>::new());
         while let Some((address, response)) = queries.next().await {

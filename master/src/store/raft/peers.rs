@@ -282,7 +282,19 @@ impl Peers {
 
     /// Exchanges identities with the master at `address`.
     pub(crate) async fn introduce(&self, address: &str, own: &Introduction) -> Result<PeerResponse, IntroduceError> {
-        let channel = DirectChannel::new(Arc::clone(&self.connector), address, Liveness::MASTERS)?;
+        Self::introduce_over(self.dial(address)?, own).await
+    }
+
+    /// Returns a new channel for introductions, which connects at its first use.
+    pub(crate) fn dial(&self, address: &str) -> Result<DirectChannel, InvalidAddress> {
+        DirectChannel::new(Arc::clone(&self.connector), address, Liveness::STANDARD)
+    }
+
+    /// Exchanges identities with the master that `channel` leads to.
+    pub(crate) async fn introduce_over(
+        channel: DirectChannel,
+        own: &Introduction,
+    ) -> Result<PeerResponse, IntroduceError> {
         let connected = tokio::time::timeout(INTRODUCE_CONNECT_DEADLINE, channel.race_connect(Vec::new));
         let connected = connected.await.map_err(|_| Status::deadline_exceeded("timed out connecting"))?;
         connected.map_err(|error| Status::from_error(error.into()))?;
