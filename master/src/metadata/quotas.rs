@@ -29,8 +29,8 @@ use crate::store::{StoreSession, WriteWatch};
 
 /// Maximum number of quotas. All of them fit in one response.
 const QUOTAS_LIMIT: usize = 2000;
-/// Interval between checks for quotas whose keys are not counted yet.
-const COUNT_INTERVAL: Duration = Duration::from_millis(200);
+/// Delay before the first count of an election, and after a failed count.
+const COUNT_DELAY: Duration = Duration::from_millis(200);
 
 /// Handles requests on quotas.
 #[derive(Clone)]
@@ -127,14 +127,18 @@ struct CountJob {
 #[async_trait]
 impl Job for CountJob {
     fn spec(&self) -> JobSpec {
-        JobSpec::new("quota count", COUNT_INTERVAL).delayed(COUNT_INTERVAL)
+        JobSpec::new("quota count", COUNT_DELAY).delayed(COUNT_DELAY)
     }
 
     async fn work(&mut self) -> Result<Duration, Failure> {
         if self.marked.take_change() {
             self.quotas.count().await.inspect_err(|_| self.marked.repeat())?;
         }
-        Ok(COUNT_INTERVAL)
+        Ok(Duration::MAX)
+    }
+
+    async fn wake(&mut self) {
+        self.marked.changed().await;
     }
 }
 

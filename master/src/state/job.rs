@@ -1,14 +1,20 @@
 //! The runner of the elected master's background jobs.
 
 use std::future::pending;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use tokio::task::{JoinSet, yield_now};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tonic::async_trait;
 
 use crate::state::failure::Failure;
 use crate::state::ledger::Ledger;
+
+/// Interval between the times at which the pauses of polling jobs end, so that the jobs share their wake-ups.
+const BEAT: Duration = Duration::from_millis(500);
+/// The pauses that count as polling. A round may deduct its own duration from one beat.
+const POLLING_PAUSES: RangeInclusive<Duration> = Duration::from_millis(450)..=Duration::from_secs(1);
 
 /// Background work that runs in rounds. When the lease ends, a job is dropped at any `await`, as in a crash.
 #[async_trait]
@@ -30,17 +36,23 @@ pub(crate) struct JobSpec {
     name: &'static str,
     retry_delay: Duration,
     first_delay: Duration,
+    is_exact: bool,
 }
 
 impl JobSpec {
     /// Describes a job that starts immediately. The log and the status report its failures under `name`.
     pub(crate) fn new(name: &'static str, retry_delay: Duration) -> Self {
-        Self { name, retry_delay, first_delay: Duration::ZERO }
+        Self { name, retry_delay, first_delay: Duration::ZERO, is_exact: false }
     }
 
     /// Adds a pause before the first round.
     pub(crate) fn delayed(self, first_delay: Duration) -> Self {
         Self { first_delay, ..self }
+    }
+
+    /// Keeps the job's pauses from being moved to the nearest [`BEAT`].
+    pub(crate) fn exact(self) -> Self {
+        Self { is_exact: true, ..self }
     }
 }
 
@@ -49,16 +61,17 @@ impl JobSpec {
 pub(crate) struct JobRunner {
     ledger: Ledger,
     tasks: JoinSet<()>,
+    first_beat: Instant,
 }
 
 impl JobRunner {
     /// Creates a runner that records the results of rounds in [`Ledger::jobs`].
     pub(crate) fn new(ledger: Ledger) -> Self {
-        Self { ledger, tasks: JoinSet::new() }
+        Self { ledger, tasks: JoinSet::new(), first_beat: Instant::now() }
     }
 
     pub(crate) fn start(&mut self, job: impl Job + 'static) {
-        self.tasks.spawn(run(self.ledger.clone(), Box::new(job)));
+        self.tasks.spawn(run(self.ledger.clone(), Box::new(job), self.first_beat));
     }
 
     /// Cancels all jobs, and waits until they are dropped.
@@ -67,7 +80,7 @@ impl JobRunner {
     }
 }
 
-async fn run(ledger: Ledger, mut job: Box<dyn Job>) {
+async fn run(ledger: Ledger, mut job: Box<dyn Job>, first_beat: Instant) {
     let first_delay = job.spec().first_delay;
     if !first_delay.is_zero() {
         pause(job.as_mut(), first_delay).await;
@@ -76,8 +89,20 @@ async fn run(ledger: Ledger, mut job: Box<dyn Job>) {
         let result = job.work().await;
         let spec = job.spec();
         ledger.jobs().record(spec.name, &result);
-        pause(job.as_mut(), result.unwrap_or(spec.retry_delay)).await;
+        let wanted = result.unwrap_or(spec.retry_delay);
+        pause(job.as_mut(), if spec.is_exact { wanted } else { on_beat(wanted, first_beat.elapsed()) }).await;
     }
+}
+
+/// Returns the pause that ends at the beat nearest to the end of a `wanted` polling pause, or any other pause unchanged.
+/// `elapsed` is the time since the first beat.
+fn on_beat(wanted: Duration, elapsed: Duration) -> Duration {
+    if !POLLING_PAUSES.contains(&wanted) {
+        return wanted;
+    }
+    let latest = wanted + BEAT / 2;
+    let excess = (elapsed + latest).as_nanos() % BEAT.as_nanos();
+    latest.saturating_sub(Duration::from_nanos(excess.try_into().expect("it is less than a beat")))
 }
 
 async fn pause(job: &mut dyn Job, duration: Duration) {
@@ -98,7 +123,7 @@ mod tests {
     use tokio::sync::{Notify, mpsc};
     use tokio::time::Instant;
 
-    use super::{Duration, Failure, Job, JobRunner, JobSpec, async_trait};
+    use super::{Duration, Failure, Job, JobRunner, JobSpec, async_trait, on_beat};
 
     /// Fails its first three rounds, and reports the time of each round.
     struct Flaky {
@@ -125,6 +150,14 @@ mod tests {
         async fn wake(&mut self) {
             self.wanted.notified().await;
         }
+    }
+
+    #[test]
+    fn only_polling_pauses_end_on_a_beat() {
+        let pause =
+            |wanted, elapsed| on_beat(Duration::from_millis(wanted), Duration::from_millis(elapsed)).as_millis();
+        assert_eq!([pause(500, 3), pause(497, 1003), pause(500, 400), pause(1000, 100)], [497, 497, 600, 900]);
+        assert_eq!([pause(0, 3), pause(200, 3), pause(5000, 3)], [0, 200, 5000]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -40,7 +40,7 @@ impl Heartbeats {
 #[async_trait]
 impl Job for Heartbeats {
     fn spec(&self) -> JobSpec {
-        JobSpec::new("heartbeats", self.nodes.timing.heartbeat)
+        JobSpec::new("heartbeats", self.nodes.timing.heartbeat).exact()
     }
 
     async fn work(&mut self) -> Result<Duration, Failure> {

@@ -24,12 +24,12 @@ use crate::state::key_rules::KeyRules;
 use crate::state::ledger::{Ledger, RequestId};
 use crate::state::pending_rename::PendingRename;
 use crate::state::{State, decode_key, keys};
-use crate::store::StoreSession;
+use crate::store::{StoreSession, WriteWatch};
 
 /// Maximum number of keys that one command moves.
 const KEYS_PER_BATCH: usize = 256;
-/// Interval between checks for a pending rename, and between attempts after a failure.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Delay before the first attempt of an election, and after a failure.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Plans the record of a pending rename. Returns false, and writes nothing, if the request cannot run in batches.
 pub(super) fn plan_pending(
@@ -78,11 +78,12 @@ fn check_not_reserved(
 /// Completes pending renames. It also runs on an older state, so that a restored backup never keeps a part of one.
 pub(crate) struct RenameJob {
     context: Context,
+    pending: WriteWatch,
 }
 
 impl RenameJob {
     pub(super) fn new(context: Context) -> Self {
-        Self { context }
+        Self { pending: context.ledger.watch(keys::PENDING_RENAME), context }
     }
 
     /// Commits steps until no rename is pending.
@@ -179,10 +180,15 @@ impl RenameJob {
 #[async_trait]
 impl Job for RenameJob {
     fn spec(&self) -> JobSpec {
-        JobSpec::new("directory rename", POLL_INTERVAL).delayed(POLL_INTERVAL)
+        JobSpec::new("directory rename", RETRY_DELAY).delayed(RETRY_DELAY)
     }
 
     async fn work(&mut self) -> Result<Duration, Failure> {
-        self.finish().await.map(|()| POLL_INTERVAL)
+        self.pending.take_change();
+        self.finish().await.map(|()| Duration::MAX)
+    }
+
+    async fn wake(&mut self) {
+        self.pending.changed().await;
     }
 }

@@ -18,7 +18,7 @@ use crate::state::job::{Job, JobRunner, JobSpec};
 use crate::state::ledger::Ledger;
 
 /// Interval between checks for expired sessions.
-const EXPIRY_INTERVAL: Duration = Duration::from_millis(250);
+const EXPIRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval between checks of the state formats that the masters support.
 const FORMAT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 

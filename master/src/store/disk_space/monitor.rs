@@ -6,7 +6,7 @@ use std::time::Duration;
 use cairn_proto::spawn_blocking;
 use cairn_proto::wire::DiskRoom;
 use tokio::sync::watch;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::super::raft::{DiskFullRetry, LogTables};
 use super::super::{Group, LeaderStatus};
@@ -18,6 +18,8 @@ use crate::store::state::state_store::StateStore;
 
 /// Interval between free space measurements. The data written in one interval must be small compared with the floor.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// Maximum interval while the disk has space and no entry is applied. Each extension of the lease is an entry.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum pause between reclamation passes.
 const MIN_PAUSE: Duration = Duration::from_millis(500);
 /// The pause after a reclamation pass, as a multiple of the pass's duration.
@@ -75,10 +77,16 @@ impl DiskSpaceMonitor {
     async fn watch(&self, latest: &watch::Sender<DiskRoom>) {
         let (mut leads_since, mut warned, mut unreadable) = (None, false, false);
         let mut reserve = StartReserve::new(&self.dir);
-        let mut ticks = interval(CHECK_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut applied, mut due, mut has_space) = (self.state.applied(), Instant::now(), false);
         loop {
-            ticks.tick().await;
+            if has_space {
+                // The end of the interval is no error.
+                let _ = timeout(IDLE_INTERVAL, applied.changed()).await;
+            }
+            if Instant::now() < due {
+                sleep_until(due).await;
+            }
+            due = Instant::now() + CHECK_INTERVAL;
             let room = match self.measure_and_update_reserve(&mut reserve) {
                 Ok(room) => room,
                 Err(error) => {
@@ -92,10 +100,12 @@ impl DiskSpaceMonitor {
             warned = log_space_transition(&room, warned);
             self.full_disk.set(is_exhausted(&room));
             self.group.record_disk_space(room.clone());
+            has_space = room.free_bytes >= room.warning_bytes.saturating_add(room.floor_bytes);
             latest.send_replace(room);
             let leads = *self.group.leads().borrow();
             leads_since = leads.then(|| leads_since.unwrap_or_else(Instant::now));
             self.update_shortage(leads_since.is_some_and(|since| since.elapsed() > self.active_window));
+            has_space &= self.shortage.borrow().is_none();
         }
     }
 

@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use crate::store::apply::Write;
 
@@ -18,6 +19,7 @@ struct Subscription {
     prefix: &'static [u8],
     keys_limit: usize,
     written: Mutex<Written>,
+    changed: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -32,6 +34,11 @@ impl WriteWatch {
     /// Returns whether a record was written or deleted since the last call. The first call returns true.
     pub(crate) fn take_change(&self) -> bool {
         std::mem::take(&mut self.0.written.lock().has_changed)
+    }
+
+    /// Waits for the first write or deletion after [`Self::take_change`]. May return early. Is cancellation safe.
+    pub(crate) async fn changed(&self) {
+        self.0.changed.notified().await;
     }
 
     /// Makes the next [`Self::take_change`] return true, because work is left.
@@ -57,7 +64,7 @@ impl WriteWatches {
     /// Subscribes to `prefix`, remembering up to `keys_limit` written keys.
     pub(crate) fn subscribe(&self, prefix: &'static [u8], keys_limit: usize) -> WriteWatch {
         let written = Mutex::new(Written { has_changed: true, ..Written::default() });
-        let subscription = Arc::new(Subscription { prefix, keys_limit, written });
+        let subscription = Arc::new(Subscription { prefix, keys_limit, written, changed: Notify::new() });
         self.0.lock().push(Arc::downgrade(&subscription));
         WriteWatch(subscription)
     }
@@ -72,7 +79,9 @@ impl Subscription {
     fn record(&self, writes: &[Write]) {
         for (key, value) in writes.iter().filter(|(key, _)| key.starts_with(self.prefix)) {
             let mut written = self.written.lock();
-            written.has_changed = true;
+            if !std::mem::replace(&mut written.has_changed, true) {
+                self.changed.notify_one();
+            }
             if value.is_none() {
                 written.keys.remove(key);
             } else if written.keys.len() < self.keys_limit {
