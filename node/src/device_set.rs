@@ -3,6 +3,7 @@
 //! There is no index from segments to devices: a lookup checks each online store's open segments and records.
 //! Deletions and session revocations go to every online device, so a delayed write cannot bypass them.
 
+mod activity;
 mod device_choice;
 mod duplicates;
 mod inventory;

@@ -23,7 +23,7 @@ use futures_util::future::join4;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use checkpoint::{CURSOR_KEY, Checkpoint, SCAN_KEY};
@@ -58,6 +58,7 @@ struct Scrubber {
     /// The faults as they are on disk. The lock serializes access to all stored findings.
     saved_faults: tokio::sync::Mutex<StoreFaults>,
     findings_changed: Notify,
+    started: Instant,
     stop: CancellationToken,
 }
 
@@ -94,7 +95,15 @@ impl Scrubber {
             has_retired_generation: store.generations().len() > 1,
         };
         let (saved_faults, findings_changed) = (saved.into(), Notify::new());
-        Self { store, period, background, state: Mutex::new(state), saved_faults, findings_changed, stop }
+        let (state, started) = (Mutex::new(state), Instant::now());
+        Self { store, period, background, state, saved_faults, findings_changed, started, stop }
+    }
+
+    /// Returns the time of the next housekeeping run. The periodic tasks share it, so that they wake the device's
+    /// thread once.
+    fn next_housekeeping(&self) -> Instant {
+        let runs = self.started.elapsed().as_millis() / HOUSEKEEPING_INTERVAL.as_millis() + 1;
+        self.started + HOUSEKEEPING_INTERVAL * u32::try_from(runs).unwrap_or(u32::MAX)
     }
 
     /// Requests an immediate full pass that reads at most `bytes_per_second`. With 0, only the node's background
@@ -169,7 +178,9 @@ impl Scrubber {
             match run_blocking(&self.store, repack).await {
                 Ok(Ok(true)) => {}
                 Ok(Ok(false)) | Err(PassError::Stopped) => {
-                    self.stop.run_until_cancelled(timeout(HOUSEKEEPING_INTERVAL, self.store.repack_requested())).await;
+                    self.stop
+                        .run_until_cancelled(timeout_at(self.next_housekeeping(), self.store.repack_requested()))
+                        .await;
                 }
                 Ok(Err(error)) | Err(PassError::Failed(error)) => {
                     tracing::warn!(%error, "cannot merge or rewrite tables; retrying later");
@@ -298,7 +309,7 @@ impl Scrubber {
     /// This runs independently of scrub passes, which can take weeks.
     async fn run_housekeeping(self: &Arc<Self>) {
         let mut next_migration = Instant::now();
-        while self.stop.run_until_cancelled(sleep(HOUSEKEEPING_INTERVAL)).await.is_some() {
+        while self.stop.run_until_cancelled(sleep_until(self.next_housekeeping())).await.is_some() {
             self.forget_deleted();
             if !self.note_retired_generations() || Instant::now() < next_migration {
                 continue;

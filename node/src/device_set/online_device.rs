@@ -9,6 +9,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+use super::activity::Activity;
 use crate::devices::Probe;
 use crate::fatal::FatalSignal;
 use crate::store::{Store, StoreError, Usage};
@@ -33,6 +34,7 @@ pub(crate) struct OnlineDevice {
     pub(crate) reads: Arc<Semaphore>,
     /// Held while a system record is written, so that an older value cannot overtake a newer one.
     pub(crate) system_record_lock: tokio::sync::Mutex<()>,
+    pub(crate) activity: Activity,
     store: Weak<Store>,
     /// `None` runs operations on the caller's thread.
     threads: Option<DeviceThreads>,
@@ -55,6 +57,7 @@ impl OnlineDevice {
             offline: CancellationToken::new(),
             reads: Arc::new(Semaphore::new(read_streams)),
             system_record_lock: tokio::sync::Mutex::default(),
+            activity: Activity::default(),
             store: Arc::downgrade(store),
             threads,
             space: Mutex::new(MeasuredSpace {
@@ -72,8 +75,9 @@ impl OnlineDevice {
         work: impl FnOnce(Arc<Store>) -> Work,
     ) -> Result<T, StoreError> {
         let (device, store) = (Arc::clone(self), self.store()?);
-        let work = work(Arc::clone(&store));
+        let (work, operation) = (work(Arc::clone(&store)), self.activity.begin());
         let measured = async move {
+            let _operation = operation;
             let outcome = work.await.map(Erased::new);
             device.measure_space(&store).and(outcome)
         }
@@ -92,7 +96,11 @@ impl OnlineDevice {
     ) -> Result<T, StoreError> {
         let store = self.store()?;
         let Some(threads) = &self.threads else { return work(&store) };
-        let work: Box<dyn FnOnce() -> Outcome + Send> = Box::new(move || work(&store).map(Erased::new));
+        let operation = self.activity.begin();
+        let work: Box<dyn FnOnce() -> Outcome + Send> = Box::new(move || {
+            let _operation = operation;
+            work(&store).map(Erased::new)
+        });
         self.finish(threads, threads.runtime.spawn_blocking(work)).await.map(Erased::restore)
     }
 

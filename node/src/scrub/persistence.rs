@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use prost::Message;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 
+use super::Scrubber;
 use super::findings::{Findings, WINDOW_CHUNKS};
 use super::pass::{PassError, run_blocking};
-use super::{HOUSEKEEPING_INTERVAL, Scrubber};
 use crate::store::{Store, StoreError};
 
 /// Key of the system record that holds the [`StoreFaults`].
@@ -59,7 +59,7 @@ impl Scrubber {
                     tracing::warn!(%error, "cannot read further scrub findings; retrying later");
                 }
             }
-            self.stop.run_until_cancelled(timeout(HOUSEKEEPING_INTERVAL, self.findings_changed.notified())).await;
+            self.stop.run_until_cancelled(timeout_at(self.next_housekeeping(), self.findings_changed.notified())).await;
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use cairn_proto::Backoff;
 use cairn_proto::wire::Encryption;
 use tokio::runtime::{Builder, Runtime};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{Shared, watchdog};
@@ -151,7 +151,7 @@ impl DeviceLifecycle {
             tracing::info!(device = self.name, "a device is online again");
         }
         let scrubber = runtime.spawn(shared.scrubbers.add(&self.name, Arc::clone(store), handle.offline.clone()));
-        runtime.spawn(release_idle_segments(Arc::clone(store)));
+        runtime.spawn(release_idle_segments(Arc::clone(store), handle.activity.subscribe()));
         runtime.spawn(drop_unclaimed_chunks(Arc::clone(store), CLAIM_PERIOD));
         shared.devices.set_online(self.index, Arc::clone(handle));
         self.report_first_open(Ok(()));
@@ -203,8 +203,8 @@ async fn drop_unclaimed_chunks(store: Arc<Store>, delay: Duration) {
     }
 }
 
-async fn release_idle_segments(store: Arc<Store>) {
-    loop {
+async fn release_idle_segments(store: Arc<Store>, mut activity: watch::Receiver<usize>) {
+    while activity.wait_for(|_| store.open_segments() > 0).await.is_ok() {
         sleep(IDLE_AFTER).await;
         store.release_idle(IDLE_AFTER).await;
     }

@@ -4,26 +4,37 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::device_set::OnlineDevice;
 use crate::devices::{HANG_TIMEOUT, Probe, describe_hang};
 use crate::store::Store;
 
-/// Interval between measurements of the free space, and between looks at a check that is late.
+/// Interval between measurements of the free space while the device is in use or full, and between looks at a check
+/// that is late.
 const TICK: Duration = Duration::from_millis(250);
-/// Number of measurements from one probe to the next.
-const TICKS_PER_PROBE: u32 = 8;
+/// Interval between probes, each of which also measures the free space.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Checks the device until it fails or hangs, and returns the cause.
 pub(super) async fn watch(device: &Arc<OnlineDevice>, probe: &Arc<Probe>) -> String {
+    let (mut activity, mut probe_due) = (device.activity.subscribe(), Instant::now() + PROBE_INTERVAL);
+    let mut was_used = true;
     loop {
-        for tick in 1..=TICKS_PER_PROBE {
+        let is_busy = was_used || *activity.borrow() > 0 || device.refuses_writes().is_some();
+        if is_busy || timeout_at(probe_due, activity.changed()).await.is_ok() {
             sleep(TICK).await;
-            let check = check(device, (tick == TICKS_PER_PROBE).then(|| Arc::clone(probe)));
-            if let Err(cause) = unless_hung(device, probe, check).await {
-                return cause;
-            }
+        }
+        // The store caches its statistics for a tick, so another measurement follows the last operation.
+        was_used = activity.has_changed().unwrap_or(false);
+        let is_probed = Instant::now() >= probe_due;
+        if let Err(cause) = unless_hung(device, probe, check(device, is_probed.then(|| Arc::clone(probe)))).await {
+            return cause;
+        }
+        // The check is an operation itself.
+        activity.mark_unchanged();
+        if is_probed {
+            probe_due = Instant::now() + PROBE_INTERVAL;
         }
     }
 }
