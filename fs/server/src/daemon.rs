@@ -13,6 +13,7 @@ use cairn_proto::Backoff;
 use cairn_report::{Failure, WARNING_PREFIX};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::process::{Child, ChildStderr};
+use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -200,11 +201,28 @@ async fn stop_child(name: &str, child: &Child) -> Result<(), ServerFailure> {
 /// errors are left to the daemon, which can judge them.
 pub(crate) async fn wait_until_unmounted(disk: &Disk, config: PathBuf) -> Failure {
     loop {
-        sleep(DISK_POLL_INTERVAL).await;
+        until_missing(config.clone()).await;
+        // The access unlocks an encrypted disk, whose files are hidden without the key.
         let config = config.clone();
         if disk.access("read", move |_| config.try_exists()).await == Ok(false) {
             return ServerFailure::Disk(format!("{disk} was unmounted or erased")).into();
         }
+    }
+}
+
+/// Returns once `file` may be missing. One thread polls for it, because a thread for each look costs more than the look.
+async fn until_missing(file: PathBuf) {
+    let (sender, ended) = oneshot::channel::<()>();
+    let poll = move || {
+        std::thread::sleep(DISK_POLL_INTERVAL);
+        while !sender.is_closed() && !matches!(file.try_exists(), Ok(false)) {
+            std::thread::sleep(DISK_POLL_INTERVAL);
+        }
+    };
+    match std::thread::Builder::new().name("mount-watch".to_owned()).spawn(poll) {
+        // The thread ends the wait by dropping the sender.
+        Ok(_) => drop(ended.await),
+        Err(_) => sleep(DISK_POLL_INTERVAL).await,
     }
 }
 

@@ -7,6 +7,7 @@ use cairn_daemon::process::notify_ready;
 use cairn_proto::wire::StatusScope;
 use cairn_report::Failure;
 use futures_util::future::{join, join_all};
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -56,8 +57,9 @@ pub(crate) async fn run(
         results
     };
     let nodes = async {
-        let results =
-            supervise_all(launcher, state.disks.keys().map(|&number| Node { state, number }), &stop_nodes).await;
+        let drive_recorded = &watch::Sender::new(());
+        let nodes = state.disks.keys().map(|&number| Node { state, number, drive_recorded });
+        let results = supervise_all(launcher, nodes, &stop_nodes).await;
         stop_master.cancel();
         results
     };
@@ -126,6 +128,8 @@ async fn keep_label_current(state: &ServerState, number: u16) {
 struct Node<'a> {
     state: &'a ServerState,
     number: u16,
+    /// Notified when the drive of any disk was recorded, which can outdate the labels of the other nodes.
+    drive_recorded: &'a watch::Sender<()>,
 }
 
 impl Daemon for Node<'_> {
@@ -143,6 +147,7 @@ impl Daemon for Node<'_> {
         let disk = self.state.usable_disk(self.number).await.inspect_err(|_| self.state.drives.forget(self.number))?;
         let name = self.state.record.borrow().node_name(self.number);
         let drive = self.state.drives.record(self.number, &disk.drive().await?);
+        self.drive_recorded.send_replace(());
         self.state.started.notify_one();
         let config = daemon_config::node(&self.state.host, &disk.root(), self.number, &name, drive);
         Ok(disk.write_config(Self::COMMAND, config.to_string()).await?)
@@ -154,8 +159,9 @@ impl Daemon for Node<'_> {
 
     async fn monitor(&self, config: PathBuf) -> Failure {
         let relabelled = async {
+            let mut recorded = self.drive_recorded.subscribe();
             while !self.state.drives.has_outdated_label(self.number) {
-                sleep(DISK_POLL_INTERVAL).await;
+                recorded.changed().await.expect("`run` owns the sender");
             }
         };
         tokio::select! {
