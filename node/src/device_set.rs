@@ -14,6 +14,7 @@ mod system_records;
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_proto::ids::{SegmentId, SessionId};
@@ -206,6 +207,16 @@ impl DeviceSet {
             Some(if self.has_one_device() { why } else { format!("{}: {why}", device.name) })
         };
         Some(devices.iter().map(reason).collect::<Option<Vec<_>>>()?.join("; "))
+    }
+
+    /// Returns true if any I/O may have to wait for a disk to wake.
+    pub(crate) fn may_sleep(&self) -> bool {
+        self.online().iter().any(|device| device.may_sleep())
+    }
+
+    /// Returns the highest probe age of the devices that may sleep, or `None` if there are none.
+    pub(crate) fn probe_age(&self) -> Option<Duration> {
+        self.online().iter().filter(|device| device.may_sleep()).map(|device| device.probe_age()).max()
     }
 
     pub(crate) fn online(&self) -> Vec<Arc<OnlineDevice>> {

@@ -27,10 +27,12 @@ pub(crate) struct CommandHeader {
     is_unverified: bool,
 }
 
-/// The highest epochs that this node has accepted. An epoch is persisted before the first command under it runs, so
-/// commands from a deposed master are refused even after a restart.
+/// The highest epochs that this node has accepted. An epoch is persisted before the first command under it changes a
+/// sealed chunk, so commands from a deposed master are refused even after a restart.
 pub(crate) struct EpochFence {
-    highest: Mutex<Epochs>,
+    highest: parking_lot::Mutex<Epochs>,
+    /// The highest epochs on a device. They lag only while a disk may sleep, or a write is in flight or has failed.
+    durable: Mutex<Epochs>,
     devices: Arc<DeviceSet>,
 }
 
@@ -99,15 +101,30 @@ impl EpochFence {
         let kept: Vec<Epochs> = kept.iter().map(|bytes| Epochs::decode(bytes)).collect::<Result<_, _>>()?;
         let highest = kept.into_iter().max().unwrap_or_default();
         devices.remember_system_record(RECORD, highest.encode());
-        Ok(Self { highest: Mutex::new(highest), devices })
+        Ok(Self { highest: highest.into(), durable: Mutex::new(highest), devices })
     }
 
     /// Fails if the command's epochs are lower than the highest seen. Persists the higher epochs of a verified master
     /// before returning.
     pub(crate) async fn admit(&self, order: &CommandHeader) -> Result<(), Refusal> {
-        let mut highest = self.highest.lock().await;
-        if order.epochs.exceeds(*highest)? && !order.is_unverified {
+        self.raise(order)?;
+        let mut durable = self.durable.lock().await;
+        if order.epochs > *durable && !order.is_unverified {
             self.devices.put_system_record(RECORD, order.epochs.encode(), Durability::Synced).await?;
+            *durable = order.epochs;
+        }
+        // A later master may have called during the wait.
+        self.raise(order)
+    }
+
+    /// Like [`Self::admit`], for a request that changes no sealed chunk. It does not wake a disk for the epochs.
+    pub(crate) async fn admit_without_waking(&self, order: &CommandHeader) -> Result<(), Refusal> {
+        if self.devices.may_sleep() { self.raise(order) } else { self.admit(order).await }
+    }
+
+    fn raise(&self, order: &CommandHeader) -> Result<(), Refusal> {
+        let mut highest = self.highest.lock();
+        if order.epochs.exceeds(*highest)? && !order.is_unverified {
             *highest = order.epochs;
         }
         Ok(())

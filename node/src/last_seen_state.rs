@@ -42,6 +42,7 @@ impl LastSeenState {
 
     /// Stores a mark from the elected master. A mark from a new election is durable on return. A higher index from the
     /// same election becomes durable with the next synced write, and thus before any chunk started later is sealed.
+    /// Where a disk may sleep, only the latter holds for either mark, so that a heartbeat neither wakes nor awaits it.
     pub(crate) async fn update(&self, mark: wire::StateMark) -> Result<(), Refusal> {
         if mark.election.len() != ELECTION_ID_BYTES {
             return Err(Refusal::invalid("the election id must be 16 bytes long"));
@@ -53,7 +54,11 @@ impl LastSeenState {
         }
         let record = mark.encode_to_vec().into();
         let durability = if is_same_election { Durability::Buffered } else { Durability::Synced };
-        self.devices.put_system_record(RECORD, record, durability).await?;
+        if self.devices.may_sleep() {
+            self.devices.defer_system_record(RECORD, record);
+        } else {
+            self.devices.put_system_record(RECORD, record, durability).await?;
+        }
         *latest = Some(mark);
         Ok(())
     }

@@ -12,6 +12,7 @@ mod connectors;
 mod device_config;
 mod device_set;
 mod devices;
+mod disk_sleep;
 mod epoch_fence;
 mod fatal;
 #[cfg(test)]
@@ -46,6 +47,8 @@ mod writer_tokens;
 pub use config::{Config, InvalidConfig};
 pub use device_config::{DeviceConfig, InvalidDevices};
 pub use devices::{Device, DeviceError, DeviceOptions};
+#[doc(hidden)]
+pub use disk_sleep::DiskSleep;
 pub use fatal::FatalSignal;
 pub use identity::{FORMAT_VERSION, Identity, IdentityError};
 pub use locality::Locality;

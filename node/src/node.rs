@@ -162,22 +162,33 @@ impl Node {
             refusing_writes: self.devices.refuses_writes().unwrap_or_default(),
             traffic: Some(self.traffic.sum()),
             supports_trims: true,
+            disk_probe_age_s: self.devices.probe_age().map(|age| age.as_secs()),
             ..wire::GetStatsResponse::default()
         })
     }
 
     /// Validates the cluster, incarnation and epochs of a master's command, and persists the epochs if they are new.
     pub(crate) async fn check_command(&self, order: Option<wire::Order>) -> Result<(), Refusal> {
+        self.epoch_fence.admit(&self.addressed_header(order)?).await?;
+        Ok(self.devices.write_all_deferred().await?)
+    }
+
+    /// Like [`Self::check_command`], for a command that changes no sealed chunk. It wakes no disk.
+    pub(crate) async fn check_light_command(&self, order: Option<wire::Order>) -> Result<(), Refusal> {
+        self.epoch_fence.admit_without_waking(&self.addressed_header(order)?).await
+    }
+
+    fn addressed_header(&self, order: Option<wire::Order>) -> Result<CommandHeader, Refusal> {
         let order = parse_header(order)?;
         order.require_cluster(self.cluster())?;
         order.require_incarnation(self.incarnation)?;
-        self.epoch_fence.admit(&order).await
+        Ok(order)
     }
 
     /// Validates an inventory request. Stale epochs are allowed, because masters restored from a backup need the
     /// inventory to show what accepting the backup would delete.
     pub(crate) async fn check_list_request(&self, order: Option<wire::Order>) -> Result<(), Refusal> {
-        match self.check_command(order).await {
+        match self.check_light_command(order).await {
             Err(Refusal::StaleOrder { .. }) => Ok(()),
             checked => checked,
         }
@@ -190,7 +201,7 @@ impl Node {
         let mark = order.as_mut().and_then(|order| order.state.take());
         let order = parse_header(order)?;
         order.require_cluster(self.cluster())?;
-        match self.epoch_fence.admit(&order).await {
+        match self.epoch_fence.admit_without_waking(&order).await {
             Err(Refusal::StaleOrder { .. }) => {}
             obeyed => {
                 obeyed?;
@@ -199,6 +210,7 @@ impl Node {
                 }
             }
         }
+        self.devices.write_deferred_if_awake();
         self.last_heartbeat.send_replace(Instant::now());
         Ok(())
     }

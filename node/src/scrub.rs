@@ -53,6 +53,8 @@ const MIGRATION_PENDING: &str = "a table is damaged or missing; keep the node ru
 struct Scrubber {
     store: Arc<Store>,
     period: Duration,
+    /// Whether a scheduled pass takes the whole period. Otherwise it ends early, so that the disk can sleep.
+    spreads_passes: bool,
     background: Arc<RateLimit>,
     state: Mutex<ScrubState>,
     /// The faults as they are on disk. The lock serializes access to all stored findings.
@@ -96,7 +98,7 @@ impl Scrubber {
         };
         let (saved_faults, findings_changed) = (saved.into(), Notify::new());
         let (state, started) = (Mutex::new(state), Instant::now());
-        Self { store, period, background, state, saved_faults, findings_changed, started, stop }
+        Self { store, period, spreads_passes: true, background, state, saved_faults, findings_changed, started, stop }
     }
 
     /// Returns the time of the next housekeeping run. The periodic tasks share it, so that they wake the device's

@@ -22,6 +22,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::config::{Config, InvalidConfig};
 use crate::connectors::Connectors;
 use crate::devices::{DeviceOptions, describe_hang};
+use crate::disk_sleep::DiskSleep;
 use crate::guard::NodeGuard;
 use crate::identity::IdentityError;
 use crate::metrics::NodeMetricsHandle;
@@ -83,7 +84,7 @@ pub async fn run_with(
     config: Config,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> Result<(), RunError> {
-    let running = RunningNode::start_with(syncing, config).await?;
+    let running = RunningNode::start_with(syncing, config, None).await?;
     running.run_until(shutdown).await
 }
 
@@ -108,17 +109,28 @@ impl RunningNode {
     /// Opens the node directory and starts serving. The port is bound last, so the node is ready once it accepts
     /// connections.
     pub async fn start(config: Config) -> Result<Self, RunError> {
-        Self::start_with(WalSyncMode::Synced, config).await
+        Self::start_with(WalSyncMode::Synced, config, None).await
+    }
+
+    /// Like [`Self::start`], for a node whose disks may sleep.
+    #[doc(hidden)]
+    pub async fn start_with_disk_sleep(config: Config, sleep: Option<DiskSleep>) -> Result<Self, RunError> {
+        Self::start_with(WalSyncMode::Synced, config, sleep).await
     }
 
     /// An `async fn` would be compiled as part of the command line, which is optimized less.
-    fn start_with(syncing: WalSyncMode, config: Config) -> BoxFuture<'static, Result<Self, RunError>> {
+    fn start_with(
+        syncing: WalSyncMode,
+        config: Config,
+        sleep: Option<DiskSleep>,
+    ) -> BoxFuture<'static, Result<Self, RunError>> {
         Box::pin(async move {
             config.check()?;
             let (node_dir, devices) = open_directory(&config).await?;
             let background = Arc::new(RateLimit::new(config.background_bandwidth.as_u64()));
-            let scrubbers = Arc::new(Scrubbers::new(config.scrub_period, background));
-            let mut supervisor = Supervisor::start(&config, syncing, &node_dir, devices, Arc::clone(&scrubbers))?;
+            let scrubbers = Arc::new(Scrubbers::new(config.scrub_period, sleep.is_none(), background));
+            let mut supervisor =
+                Supervisor::start(&config, syncing, sleep, &node_dir, devices, Arc::clone(&scrubbers))?;
             match Serving::start(config, node_dir, &mut supervisor, scrubbers).await {
                 Ok(serving) => Ok(Self { supervisor, serving }),
                 Err(error) => {

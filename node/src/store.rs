@@ -7,7 +7,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use cairn_codec::Frame;
@@ -121,6 +121,7 @@ pub struct Store {
     space: SpaceTracker,
     repack: RepackRequests,
     syncs: AtomicU64,
+    last_sync: Mutex<Option<Instant>>,
     last_write_error: Mutex<Option<String>>,
     /// Held while the record of a sealed chunk is changed or deleted.
     record_lock: tokio::sync::Mutex<()>,
@@ -165,6 +166,7 @@ impl Store {
             context,
             repack: RepackRequests::default(),
             syncs: AtomicU64::new(0),
+            last_sync: Mutex::new(None),
             last_write_error: Mutex::new(None),
             record_lock: tokio::sync::Mutex::default(),
             damaged_tables: Mutex::default(),
@@ -412,6 +414,11 @@ impl Store {
         self.syncs.load(Ordering::Relaxed)
     }
 
+    /// Returns the end of the latest synced write that has succeeded.
+    pub(crate) fn last_sync(&self) -> Option<Instant> {
+        *self.last_sync.lock()
+    }
+
     /// Waits for all other users, including readers of cells, and closes the files on this thread. Otherwise the last
     /// user would close them, and could hang on the disk.
     pub(crate) fn close(self: Arc<Self>) {
@@ -482,6 +489,9 @@ impl Store {
     async fn write(&self, changes: Vec<Change>, durability: Durability) -> Result<(), StoreError> {
         let written = self.writer.write(changes, durability).await;
         self.syncs.fetch_add(u64::from(durability == Durability::Synced), Ordering::Relaxed);
+        if durability == Durability::Synced && written.is_ok() {
+            *self.last_sync.lock() = Some(Instant::now());
+        }
         *self.last_write_error.lock() = written.as_ref().err().map(ToString::to_string);
         written
     }

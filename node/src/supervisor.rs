@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::Config;
 use crate::device_set::DeviceSet;
+use crate::disk_sleep::DiskSleep;
 use crate::node_directory::{NodeDirectory, StartingDevice};
 use crate::node_lock::NodeLock;
 use crate::scrub::Scrubbers;
@@ -49,6 +50,7 @@ struct Shared {
     shares: MemoryShares,
     compression: Compression,
     syncing: WalSyncMode,
+    sleep: Option<DiskSleep>,
     node_started: OnceLock<Instant>,
     stop: CancellationToken,
 }
@@ -58,6 +60,7 @@ impl Supervisor {
     pub(crate) fn start(
         config: &Config,
         syncing: WalSyncMode,
+        sleep: Option<DiskSleep>,
         directory: &NodeDirectory,
         devices: Vec<StartingDevice>,
         scrubbers: Arc<Scrubbers>,
@@ -72,6 +75,7 @@ impl Supervisor {
             shares: MemoryShares::of(config.memory.as_u64()).divided_by(devices.len()),
             compression: config.compression,
             syncing,
+            sleep,
             node_started: OnceLock::new(),
             stop: CancellationToken::new(),
         });
@@ -133,8 +137,9 @@ impl Supervisor {
 
     /// Closes all devices, except those that hang, and unlocks the node directory.
     pub(crate) async fn stop(mut self) {
+        let close_timeout = CLOSE_TIMEOUT + self.shared.sleep.as_ref().map_or(Duration::ZERO, |_| DiskSleep::WAKE_TIME);
         let closing = self.threads.drain(..).enumerate().map(|(index, ended)| {
-            timeout(if self.shared.devices.is_online(index) { CLOSE_TIMEOUT } else { OFFLINE_CLOSE_TIMEOUT }, ended)
+            timeout(if self.shared.devices.is_online(index) { close_timeout } else { OFFLINE_CLOSE_TIMEOUT }, ended)
         });
         let closing: Vec<_> = closing.collect();
         self.shared.stop.cancel();

@@ -16,12 +16,13 @@ impl StatsVersions {
         if version != known_version {
             return GetStatsResponse { version, ..full };
         }
-        let GetStatsResponse { sealed_chunks, open_segments, scrub, traffic, .. } = full;
+        let GetStatsResponse { sealed_chunks, open_segments, scrub, traffic, disk_probe_age_s, .. } = full;
         GetStatsResponse {
             sealed_chunks,
             open_segments,
             scrub,
             traffic,
+            disk_probe_age_s,
             version,
             unchanged: true,
             ..GetStatsResponse::default()

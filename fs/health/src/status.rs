@@ -111,6 +111,8 @@ pub struct NodeLine {
     pub host: String,
     pub slow: bool,
     pub offline_devices: Vec<String>,
+    /// The time since the node's disk last proved to work; null unless that disk may sleep.
+    pub disk_probe_age_s: Option<u64>,
     pub encryption: &'static str,
 }
 
@@ -228,6 +230,7 @@ impl From<NodeInfo> for NodeLine {
             locality: locality(&node.locality),
             version: node.program,
             host: node.host,
+            disk_probe_age_s: node.disk_probe_age_s,
             slow: !node.slow.is_empty(),
             offline_devices: node.offline_devices.into_iter().map(|device| device.name).collect(),
         }

@@ -100,6 +100,7 @@ impl Drives {
             serial: hardware.serial.clone().unwrap_or_default(),
             machine: machine.name.clone(),
             storage: hardware.members.iter().chain([&hardware.file_system]).map(|name| machine.qualify(name)).collect(),
+            ..DiskInfo::default()
         };
         Some(((*node)?, disk))
     }

@@ -94,8 +94,8 @@ async fn run(ledger: Ledger, mut job: Box<dyn Job>, first_beat: Instant) {
     }
 }
 
-/// Returns the pause that ends at the beat nearest to the end of a `wanted` polling pause, or any other pause unchanged.
-/// `elapsed` is the time since the first beat.
+/// Returns the pause that ends at the beat nearest to the end of a `wanted` polling pause, or any other pause
+/// unchanged. `elapsed` is the time since the first beat.
 fn on_beat(wanted: Duration, elapsed: Duration) -> Duration {
     if !POLLING_PAUSES.contains(&wanted) {
         return wanted;

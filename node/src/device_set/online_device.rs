@@ -1,5 +1,7 @@
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
 
 use cairn_proto::{Erased, wire};
 use futures_util::FutureExt;
@@ -13,6 +15,9 @@ use super::activity::Activity;
 use crate::devices::Probe;
 use crate::fatal::FatalSignal;
 use crate::store::{Store, StoreError, Usage};
+
+/// Time after a sync for which a disk is certainly awake. No disk spins down sooner.
+const AWAKE_PERIOD: Duration = Duration::from_secs(5);
 
 /// The result of a store operation. Its type is erased, so that all operations share their task code.
 type Outcome = Result<Erased, StoreError>;
@@ -34,12 +39,17 @@ pub(crate) struct OnlineDevice {
     pub(crate) reads: Arc<Semaphore>,
     /// Held while a system record is written, so that an older value cannot overtake a newer one.
     pub(crate) system_record_lock: tokio::sync::Mutex<()>,
+    /// The system records whose current values were not written, because the disk may be asleep.
+    pub(super) deferred_records: Mutex<BTreeSet<&'static str>>,
     pub(crate) activity: Activity,
     store: Weak<Store>,
     /// `None` runs operations on the caller's thread.
     threads: Option<DeviceThreads>,
     space: Mutex<MeasuredSpace>,
     is_stalled: AtomicBool,
+    may_sleep: AtomicBool,
+    /// The end of the latest successful probe, or the time at which the store was opened.
+    last_probe: Mutex<Instant>,
 }
 
 struct MeasuredSpace {
@@ -57,6 +67,7 @@ impl OnlineDevice {
             offline: CancellationToken::new(),
             reads: Arc::new(Semaphore::new(read_streams)),
             system_record_lock: tokio::sync::Mutex::default(),
+            deferred_records: Mutex::default(),
             activity: Activity::default(),
             store: Arc::downgrade(store),
             threads,
@@ -66,6 +77,8 @@ impl OnlineDevice {
                 lacks_inodes: false,
             }),
             is_stalled: AtomicBool::new(false),
+            may_sleep: AtomicBool::new(false),
+            last_probe: Mutex::new(Instant::now()),
         }
     }
 
@@ -141,6 +154,30 @@ impl OnlineDevice {
 
     pub(crate) fn set_stalled(&self, is_stalled: bool) {
         self.is_stalled.store(is_stalled, Ordering::Relaxed);
+    }
+
+    /// Returns true if the disk is left alone while it is idle. Any I/O may then have to wait until it has woken.
+    pub(crate) fn may_sleep(&self) -> bool {
+        self.may_sleep.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_may_sleep(&self, may_sleep: bool) {
+        self.may_sleep.store(may_sleep, Ordering::Relaxed);
+    }
+
+    /// Returns true if I/O now would wake no disk.
+    pub(crate) fn is_awake(&self) -> bool {
+        !self.may_sleep() || self.probe_age() < AWAKE_PERIOD
+    }
+
+    pub(crate) fn record_probe(&self) {
+        *self.last_probe.lock() = Instant::now();
+    }
+
+    /// Returns the time since the disk last proved to work, by a probe or by a sync of the store.
+    pub(crate) fn probe_age(&self) -> Duration {
+        let last_probe = *self.last_probe.lock();
+        self.in_memory(Store::last_sync).map_or(last_probe, |sync| sync.max(last_probe)).elapsed()
     }
 
     fn store(&self) -> Result<Arc<Store>, StoreError> {

@@ -117,6 +117,7 @@ impl DeviceSet {
         may_open: impl FnOnce() -> Result<(), StoreError> + Send + 'static,
     ) -> Result<(Tally, bool), StoreError> {
         let route = self.route(&target).await?;
+        self.write_deferred_records(&route.device).await?;
         let is_new = route.is_new();
         let seal = route.device.run(|store| async move {
             if let Some(tally) = store.sealed(&target, &expected)? {

@@ -31,6 +31,11 @@ impl Probe {
         self.check_directory().and_then(|()| self.check_sync()).map_err(io_error(&self.dir))
     }
 
+    /// Fails if the path leads to another directory. The kernel has cached the path, so this wakes no disk.
+    pub(crate) fn check_mount(&self) -> Result<(), DeviceError> {
+        self.check_directory().map_err(io_error(&self.dir))
+    }
+
     pub(crate) fn file_system(&self) -> u64 {
         self.file_system
     }

@@ -57,7 +57,7 @@ impl<'a> Pass<'a> {
     }
 
     /// Checks all records and tables, then verifies logged cells and chunks from the checkpoint onward. A requested
-    /// pass runs at `requested_rate`; a scheduled pass is spread over the scrub period.
+    /// pass runs at `requested_rate`; a scheduled pass is spread over the scrub period, unless the disk may sleep.
     pub(super) async fn run(mut self, requested_rate: Option<u64>) -> Result<(), PassError> {
         self.blocking(Store::clear_block_caches).await?;
         // The records come first, because every later step reads them and fails if they are lost.
@@ -70,6 +70,7 @@ impl<'a> Pass<'a> {
         }
         let rate = match requested_rate {
             Some(rate) => rate,
+            None if !self.scrub.spreads_passes => MAX_BYTES_PER_SECOND,
             None => scheduled_rate(self.blocking(Store::bytes_to_verify).await??, self.scrub.period),
         };
         self.throttle = Throttle::start(rate);

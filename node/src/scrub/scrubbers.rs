@@ -18,12 +18,13 @@ const PAGE_CHUNKS: usize = 1_024;
 pub(crate) struct Scrubbers {
     devices: Mutex<BTreeMap<String, Arc<Scrubber>>>,
     period: Duration,
+    spreads_passes: bool,
     background: Arc<RateLimit>,
 }
 
 impl Scrubbers {
-    pub(crate) fn new(period: Duration, background: Arc<RateLimit>) -> Self {
-        Self { devices: Mutex::default(), period, background }
+    pub(crate) fn new(period: Duration, spreads_passes: bool, background: Arc<RateLimit>) -> Self {
+        Self { devices: Mutex::default(), period, spreads_passes, background }
     }
 
     /// Adds a scrubber for a device, and returns the task that runs it until `stop` is cancelled.
@@ -33,7 +34,8 @@ impl Scrubbers {
         store: Arc<Store>,
         stop: CancellationToken,
     ) -> impl Future<Output = ()> + use<> {
-        let scrub = Arc::new(Scrubber::new(store, self.period, Arc::clone(&self.background), stop));
+        let scrub = Scrubber::new(store, self.period, Arc::clone(&self.background), stop);
+        let scrub = Arc::new(Scrubber { spreads_passes: self.spreads_passes, ..scrub });
         self.devices.lock().insert(device.to_owned(), Arc::clone(&scrub));
         scrub.run()
     }

@@ -72,7 +72,7 @@ impl NodeControl for ControlService {
     ) -> Result<Response<wire::CreateBlobResponse>, Status> {
         let request = request.into_inner();
         let session = session(request.session)?;
-        self.node.check_command(request.order).await?;
+        self.node.check_light_command(request.order).await?;
         self.node.admission.admit(session)?;
         Ok(Response::new(wire::CreateBlobResponse { boot: self.node.admission.boot().to_wire() }))
     }
@@ -83,7 +83,7 @@ impl NodeControl for ControlService {
     ) -> Result<Response<wire::RevokeSessionResponse>, Status> {
         let request = request.into_inner();
         let session = session(request.session)?;
-        self.node.check_command(request.order).await?;
+        self.node.check_light_command(request.order).await?;
         self.node.admission.end(session);
         let node = Arc::clone(&self.node);
         run_detached(async move { Ok(node.devices.drop_session(session).await.map_err(Refusal::from)?) }).await?;

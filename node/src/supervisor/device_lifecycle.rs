@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::{Shared, watchdog};
 use crate::device_set::{DeviceThreads, OnlineDevice};
 use crate::devices::{Device, Probe, RegisteredDevice};
+use crate::disk_sleep::DiskSleep;
 use crate::fatal::FatalSignal;
 use crate::store::{Store, StoreError, StoreOptions};
 
@@ -135,6 +136,7 @@ impl DeviceLifecycle {
         let mut handle = OnlineDevice::new(&self.name, &store, Some(threads), read_streams);
         handle.encryption = Encryption::weakest([&*options.database, &*options.staging].map(Encryption::of_directory));
         handle.measure_space(&store)?;
+        handle.set_may_sleep(self.shared.sleep.as_ref().is_some_and(DiskSleep::applies));
         Ok(OpenDevice { store, handle: Arc::new(handle), probe, fatal, runtime })
     }
 
@@ -159,7 +161,7 @@ impl DeviceLifecycle {
             biased;
             cause = fatal.raised() => Some(cause),
             () = shared.stop.cancelled() => None,
-            cause = watchdog::watch(handle, probe) => Some(cause),
+            cause = watchdog::watch(handle, probe, shared.sleep.as_ref()) => Some(cause),
             Err(error) = shared.devices.copy_system_records(handle) => Some(error.to_string()),
         };
         match failure {
@@ -167,7 +169,12 @@ impl DeviceLifecycle {
                 fatal.raise(cause.clone());
                 self.set_offline(cause);
             }
-            None => shared.devices.set_offline(self.index, "the node is stopping".to_owned()),
+            None => {
+                if let Err(error) = shared.devices.write_deferred_records(handle).await {
+                    tracing::warn!(device = self.name, %error, "cannot store the latest state of the masters");
+                }
+                shared.devices.set_offline(self.index, "the node is stopping".to_owned());
+            }
         }
         shared.scrubbers.remove(&self.name);
         if let Err(error) = scrubber.await {

@@ -7,42 +7,69 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::device_set::OnlineDevice;
-use crate::devices::{HANG_TIMEOUT, Probe, describe_hang};
+use crate::devices::{DeviceError, HANG_TIMEOUT, Probe, describe_hang};
+use crate::disk_sleep::DiskSleep;
 use crate::store::Store;
 
 /// Interval between measurements of the free space while the device is in use or full, and between looks at a check
 /// that is late.
 const TICK: Duration = Duration::from_millis(250);
-/// Interval between probes, each of which also measures the free space.
-const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+/// Interval between rounds. Each probes the disk, unless it may sleep, and measures the free space.
+const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Checks the device until it fails or hangs, and returns the cause.
-pub(super) async fn watch(device: &Arc<OnlineDevice>, probe: &Arc<Probe>) -> String {
-    let (mut activity, mut probe_due) = (device.activity.subscribe(), Instant::now() + PROBE_INTERVAL);
-    let mut was_used = true;
+pub(super) async fn watch(device: &Arc<OnlineDevice>, probe: &Arc<Probe>, disk_sleep: Option<&DiskSleep>) -> String {
+    let (mut activity, mut round_due) = (device.activity.subscribe(), Instant::now() + ROUND_INTERVAL);
+    let (mut was_used, mut was_waiting) = (true, false);
     loop {
         let is_busy = was_used || *activity.borrow() > 0 || device.refuses_writes().is_some();
-        if is_busy || timeout_at(probe_due, activity.changed()).await.is_ok() {
+        if is_busy || timeout_at(round_due, activity.changed()).await.is_ok() {
             sleep(TICK).await;
         }
         // The store caches its statistics for a tick, so another measurement follows the last operation.
         was_used = activity.has_changed().unwrap_or(false);
-        let is_probed = Instant::now() >= probe_due;
-        if let Err(cause) = unless_hung(device, probe, check(device, is_probed.then(|| Arc::clone(probe)))).await {
+        let is_round = Instant::now() >= round_due;
+        let mut round = None;
+        if is_round {
+            // The caches serve a request within microseconds, so a disk with operations in two rounds is in use.
+            let is_waiting = *activity.borrow() > 0;
+            let is_in_use = std::mem::replace(&mut was_waiting, is_waiting) && is_waiting;
+            round = Some(Round { probe: Arc::clone(probe), disk_sleep: disk_sleep.cloned(), is_in_use });
+        }
+        if let Err(cause) = unless_hung(device, probe, check(device, round)).await {
             return cause;
         }
         // The check is an operation itself.
         activity.mark_unchanged();
-        if is_probed {
-            probe_due = Instant::now() + PROBE_INTERVAL;
+        if is_round {
+            round_due = Instant::now() + ROUND_INTERVAL;
         }
     }
 }
 
-/// Measures the free space and runs the probe, if any. Waits for each kind of the device's threads.
-async fn check(device: &Arc<OnlineDevice>, probe: Option<Arc<Probe>>) -> Result<(), String> {
-    if let Some(probe) = probe {
-        let checked = device.run_blocking(move |_| Ok(probe.check())).await.map_err(|error| error.to_string())?;
+struct Round {
+    probe: Arc<Probe>,
+    disk_sleep: Option<DiskSleep>,
+    is_in_use: bool,
+}
+
+impl Round {
+    /// Probes the device, or only checks its mount if its disk may be asleep. Blocks on disk I/O.
+    fn run(&self, device: &OnlineDevice) -> Result<(), DeviceError> {
+        let disk_sleep = self.disk_sleep.as_ref().filter(|disk_sleep| disk_sleep.applies());
+        device.set_may_sleep(disk_sleep.is_some());
+        if !self.is_in_use && disk_sleep.is_some_and(|disk_sleep| device.probe_age() < disk_sleep.probe_interval) {
+            return self.probe.check_mount();
+        }
+        self.probe.check().map(|()| device.record_probe())
+    }
+}
+
+/// Runs the round, if any, and measures the free space. Waits for each kind of the device's threads.
+async fn check(device: &Arc<OnlineDevice>, round: Option<Round>) -> Result<(), String> {
+    if let Some(round) = round {
+        let probed = Arc::clone(device);
+        let checked = device.run_blocking(move |_| Ok(round.run(&probed))).await.map_err(|error| error.to_string())?;
         checked.map_err(|error| error.to_string())?;
     }
     // No other caller waits for a system record that is stuck in the writer thread.
@@ -55,7 +82,8 @@ async fn unless_hung(
     probe: &Probe,
     check: impl Future<Output = Result<(), String>>,
 ) -> Result<(), String> {
-    let (mut check, mut detector) = (pin!(check), HangDetector::default());
+    let wake_time = if device.may_sleep() { DiskSleep::WAKE_TIME } else { Duration::ZERO };
+    let (mut check, mut detector) = (pin!(check), HangDetector { wake_time, ..HangDetector::default() });
     loop {
         if let Ok(checked) = timeout(TICK, &mut check).await {
             device.set_stalled(false);
@@ -94,6 +122,8 @@ pub(super) enum Verdict {
 /// clock, so a pause of the whole process does not count.
 #[derive(Debug, Default)]
 pub(super) struct HangDetector {
+    /// The further time that a disk which may be asleep gets.
+    wake_time: Duration,
     seen: DiskProgress,
     without_sync: Duration,
     without_write: Duration,
@@ -106,7 +136,7 @@ impl HangDetector {
         self.seen = progress;
         self.without_sync = if has_synced { Duration::ZERO } else { self.without_sync + interval };
         self.without_write = if has_written { Duration::ZERO } else { self.without_write + interval };
-        if self.without_write >= HANG_TIMEOUT || self.without_sync >= STARVATION_TIMEOUT {
+        if self.without_write >= HANG_TIMEOUT + self.wake_time || self.without_sync >= STARVATION_TIMEOUT {
             Verdict::Hung(self.without_sync)
         } else if self.without_sync >= STALL_TIMEOUT {
             Verdict::Stalled

@@ -12,12 +12,13 @@ pub(super) mod selector;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::thread::available_parallelism;
+use std::time::Duration;
 
 use bytesize::ByteSize;
 use cairn_daemon::process::{StopSignals, become_directory_owner, notify_ready, prepare_process};
 use cairn_daemon::{config_file, startup_checks};
 use cairn_monitoring::HttpServer;
-use cairn_node::DeviceConfig;
+use cairn_node::{DeviceConfig, DiskSleep};
 use cairn_proto::values;
 use cairn_report::{ExitStatus, Failure};
 use clap::{Args, Subcommand};
@@ -70,6 +71,18 @@ pub(crate) struct NodeArguments {
     /// Maximum bytes per second for repair, rebalancing and scrubbing on this node; overrides the configuration file
     #[arg(long, value_name = "SIZE", value_parser = values::bandwidth)]
     background_bandwidth: Option<ByteSize>,
+
+    /// Leave idle disks alone, so that they can spin down. A failure then shows only at the next use or probe
+    #[arg(long)]
+    disk_sleep: bool,
+
+    /// Time after which an idle disk is woken for a probe [default: 12h]
+    #[arg(long, value_name = "DURATION", requires = "disk_sleep", value_parser = values::period)]
+    disk_probe_interval: Option<Duration>,
+
+    /// Suspend --disk-sleep while PATH exists; `cairn server` passes the directory of the disk's master
+    #[arg(long, value_name = "PATH", requires = "disk_sleep", hide = true)]
+    awake_with: Option<PathBuf>,
 
     #[command(flatten)]
     log: LogArguments,
@@ -136,7 +149,9 @@ impl NodeArguments {
         startup_checks::node(&config).await?;
         let is_public = config.public_http || config.insecure;
         let http = HttpServer::start(config.http.as_deref(), is_public, config.credentials.is_some()).await?;
-        let node = cairn_node::RunningNode::start(config).await.map_err(Failure::other)?;
+        let probe_interval = self.disk_probe_interval.unwrap_or(DiskSleep::PROBE_INTERVAL);
+        let sleep = self.disk_sleep.then_some(DiskSleep { probe_interval, unless_exists: self.awake_with });
+        let node = cairn_node::RunningNode::start_with_disk_sleep(config, sleep).await.map_err(Failure::other)?;
         if let Some(http) = &http {
             http.started(node.metrics());
         }

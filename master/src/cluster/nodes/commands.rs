@@ -155,7 +155,7 @@ impl NodeCommands {
     }
 
     /// Sends `payload` to a node, which syncs its devices and returns the payload. Returns the duration of the sync,
-    /// or `None` if the node is too old for probes and has treated the request as a heartbeat.
+    /// or `None` if the node's disk may be asleep, or if the node is too old for probes.
     pub(crate) async fn probe(
         &self,
         node: &Node,
@@ -163,7 +163,7 @@ impl NodeCommands {
         deadline: Duration,
     ) -> Result<Option<Duration>, NodeCommandError> {
         let response = self.request_stats(node, self.order(node), 0, None, payload, deadline).await?;
-        Ok(response.probe.map(|probe| Duration::from_micros(probe.sync_micros)))
+        Ok(response.probe.filter(|probe| !probe.is_sync_skipped).map(|probe| Duration::from_micros(probe.sync_micros)))
     }
 
     /// Returns true once nodes may write packs, after which they cannot be downgraded.

@@ -63,6 +63,8 @@ pub(crate) struct VolatileStats {
     pub scrub: wire::ScrubStatus,
     /// Bytes that clients have read from and written to the node.
     pub traffic: wire::Traffic,
+    /// Seconds since a disk that may sleep last proved to work.
+    pub disk_probe_age_s: Option<u64>,
 }
 
 /// A chunk that has missing or corrupt cells, or is absent from its node.

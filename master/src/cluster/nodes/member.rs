@@ -76,8 +76,10 @@ impl Member {
         reserve(&mut node.devices, reserved_bytes);
         let program = self.health.stats().map(|stats| stats.program.clone()).unwrap_or_default();
         let scrub = self.health.stats().map(|stats| &stats.volatile.scrub);
+        let probe_age_s = self.health.stats().and_then(|stats| stats.volatile.disk_probe_age_s);
         wire::NodeInfo {
             program,
+            disk_probe_age_s: probe_age_s.map(|age| age.saturating_add(self.health.silence(now).as_secs())),
             encryption: self.health.encryption().into(),
             scrub_failing: scrub.is_some_and(|scrub| !scrub.damaged_records.is_empty() || !scrub.failure.is_empty()),
             offline_devices: self.health.offline_devices().to_vec(),

@@ -445,7 +445,7 @@ fn validate_reply(node: &Node, response: wire::GetStatsResponse) -> Result<Heart
     let damage = DamagePage::of(&response).map_err(|error| error.to_string())?;
     let wire::GetStatsResponse { sealed_chunks, refusing_writes, scrub, traffic, version, .. } = response;
     let (scrub, traffic) = (scrub.unwrap_or_default(), traffic.unwrap_or_default());
-    let volatile = VolatileStats { sealed_chunks, scrub, traffic };
+    let volatile = VolatileStats { sealed_chunks, scrub, traffic, disk_probe_age_s: response.disk_probe_age_s };
     if response.unchanged {
         return Ok(HeartbeatReply::Unchanged { version, volatile });
     }

@@ -46,7 +46,7 @@ fn status_text(status: &ClusterStatus) -> String {
     let details =
         [status.space.as_ref().map(SpaceLine::text), status.history.as_ref().map(HistoryLine::text), versions, age];
     let summary = summary.into_iter().chain(details.into_iter().flatten()).chain(status.encryption.text());
-    let summary = summary.chain(BackupLine::text(&status.metadata_backups));
+    let summary = summary.chain(disk_sleep_line(status)).chain(BackupLine::text(&status.metadata_backups));
     let summary = summary.chain(status.file_backups.iter().map(file_backup_text));
     let lines = [
         String::new(),
@@ -86,6 +86,13 @@ fn free_space_text(status: &ClusterStatus) -> String {
     }
     let limit = status.free_space_limited_by.as_ref().map(|domains| format!(", limited by {domains}"));
     format!("{} free{}", size(status.free_bytes), limit.unwrap_or_default())
+}
+
+/// Describes the disks that may sleep, whose failures show only at their next use or probe.
+fn disk_sleep_line(status: &ClusterStatus) -> Option<String> {
+    let ages = || status.nodes.iter().filter_map(|node| Some((node.disk_probe_age_s?, &node.summary.name)));
+    let ((age, name), nodes) = (ages().max()?, plural(ages().count() as u64, "node"));
+    Some(format!("Disk sleep on {nodes}; the oldest probe, of {name}, was {} ago", duration(age)))
 }
 
 /// Returns one line per locality level at which the loss of a failure domain would lose files.
