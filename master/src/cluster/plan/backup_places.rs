@@ -10,14 +10,17 @@ use super::server_disks::ServerDisk;
 const MIN_COPIES: u32 = 3;
 
 /// Returns the names of the nodes whose disks hold backups: one more than may fail, in different failure domains as
-/// far as possible.
+/// far as possible. Within that rule, disks that may sleep come last.
 pub(super) fn holders(status: &GetStatusResponse) -> Vec<&str> {
     let copies = status.default_layout.map_or(0, |layout| layout.code + 1).max(MIN_COPIES);
     let mut candidates: Vec<&NodeInfo> = status.nodes.iter().filter(|node| can_hold(node)).collect();
     let mut chosen = Vec::new();
     for _ in 0..copies {
         // The masters prefer the first disks.
-        let best = candidates.iter().copied().min_by_key(|node| (neighbors(node, &chosen), Reverse(&node.name)));
+        let best = candidates
+            .iter()
+            .copied()
+            .min_by_key(|node| (neighbors(node, &chosen), node.disk_probe_age_s.is_some(), Reverse(&node.name)));
         let Some(best) = best else { break };
         candidates.retain(|node| node.name != best.name);
         chosen.push(best);
@@ -61,6 +64,13 @@ mod tests {
         assert_eq!(holders(&cluster(&[("r", "a", 1), ("r", "b", 4)])), ["b-disk4", "a-disk1", "b-disk3"]);
         let racks = cluster(&[("r", "a", 2), ("s", "b", 2), ("s", "c", 2), ("s", "d", 2)]);
         assert_eq!(holders(&racks), ["d-disk2", "a-disk2", "c-disk2"]);
+    }
+
+    #[test]
+    fn disks_that_may_sleep_come_last() {
+        let mut status = cluster(&[("r", "a", 4), ("r", "b", 2)]);
+        [2, 3, 4, 5].into_iter().for_each(|index| status.nodes[index].disk_probe_age_s = Some(0));
+        assert_eq!(holders(&status), ["a-disk2", "b-disk2", "a-disk1"]);
     }
 
     #[test]

@@ -41,6 +41,10 @@ impl<'a> Member<'a> {
         self.disk.as_ref().map_or((host_in(&self.status.address), None), place_of)
     }
 
+    fn is_misplaced(&self) -> bool {
+        self.disk.is_some_and(|disk| disk.avoids_master())
+    }
+
     fn is_active(&self) -> bool {
         self.status.state() == MasterState::Active
     }
@@ -129,11 +133,19 @@ impl Group<'_> {
         let crowding = |member: &Member<'_>| self.crowding(member.place(), Some(member));
         if count > MASTERS {
             // A host keeps its lowest port, which clients list.
-            let surplus = self.staying.iter().max_by_key(|member| (crowding(member), &member.status.address))?;
+            let surplus = self
+                .staying
+                .iter()
+                .max_by_key(|member| (crowding(member), member.is_misplaced(), &member.status.address))?;
             return Some(Step::Remove(surplus.status.id));
         }
         let better = |member| {
-            self.best_free(Some(member)).filter(|disk| self.crowding(place_of(disk), Some(member)) < crowding(member))
+            self.best_free(Some(member)).filter(|disk| {
+                // A disk that its server has yet to report may be no better, and a single master stays where it is.
+                let may_be_misplaced = disk.avoids_master() || disk.node.disk.is_none() || count < MASTERS;
+                let new = (self.crowding(place_of(disk), Some(member)), may_be_misplaced);
+                new < (crowding(member), Member::is_misplaced(member))
+            })
         };
         self.staying.iter().find_map(better).map(add)
     }
@@ -145,11 +157,18 @@ impl Group<'_> {
         (neighbours.clone().count(), neighbours.filter(|other| other.1.is_some() && other.1 == place.1).count())
     }
 
-    /// Returns the least crowded free disk. Of two hosts, the one with the oldest master gets the majority.
+    /// Returns the least crowded free disk, if possible one that is meant for masters. Of two hosts, the one with the
+    /// oldest master gets the majority.
     fn best_free(&self, replaced: Option<&Member<'_>>) -> Option<&ServerDisk<'_>> {
         let senior = self.staying.iter().min_by_key(|member| member.status.id).map(|member| member.place().0);
         self.free.iter().min_by_key(|disk| {
-            (self.crowding(place_of(disk), replaced), Reverse(Some(disk.host) == senior), disk.number, disk.host)
+            (
+                self.crowding(place_of(disk), replaced),
+                disk.avoids_master(),
+                Reverse(Some(disk.host) == senior),
+                disk.number,
+                disk.host,
+            )
         })
     }
 }

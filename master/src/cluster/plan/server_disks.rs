@@ -66,6 +66,11 @@ impl<'a> ServerDisk<'a> {
         master.name == master_name(self.host, self.number, &self.node.name)
     }
 
+    /// Returns true if the operator wants the masters on other disks of this host.
+    pub(super) fn avoids_master(&self) -> bool {
+        self.node.disk.as_ref().is_some_and(|disk| disk.avoids_master)
+    }
+
     pub fn is_leaving(&self) -> bool {
         self.node.intended_state() == NodeState::Draining
     }

@@ -1,6 +1,6 @@
 use std::collections::BTreeSet;
 
-use cairn_proto::wire::GetStatusResponse;
+use cairn_proto::wire::{DiskInfo, GetStatusResponse};
 
 use super::{Step, next_step};
 use crate::cluster::plan::server_disks::ServerDisk;
@@ -51,6 +51,25 @@ fn masters_follow_the_disks() {
         ("replaced disk during an upgrade", "a1 b1*< c1*<", "+a1"),
     ] {
         assert_eq!(settle(&mut cluster(disks)), steps, "{case}");
+    }
+}
+
+#[test]
+fn masters_move_to_the_disks_that_are_meant_for_them() {
+    // `h` marks a disk that is not.
+    for (disks, steps) in [
+        ("a1*h a2h a3 a4 a5", "+a3 +a4 +a5 -a1"),
+        ("a1* a2 b1*h b2 c1*h c2h", "+b2 -b1"),
+        ("a1* a2 a3 b1*h c1*h", ""),
+        ("a1*h a2", ""),
+    ] {
+        let mut status = cluster(disks);
+        for (node, word) in status.nodes.iter_mut().zip(disks.split(' ')) {
+            let number = word[1..2].parse().unwrap();
+            let avoids_master = word.ends_with('h');
+            node.disk = Some(DiskInfo { number, drive: number, avoids_master, ..DiskInfo::default() });
+        }
+        assert_eq!(settle(&mut status), steps, "{disks}");
     }
 }
 
