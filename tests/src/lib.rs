@@ -37,6 +37,7 @@ pub mod sample;
 pub mod scale;
 pub mod simulated_machines;
 pub mod simulation;
+pub mod sleeping_disks;
 pub mod slow_resolver;
 pub mod small_disk;
 pub mod soak;

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use cairn_daemon::config_file;
 use cairn_master::plan::ChunkCounts;
+use cairn_node::DiskSleep;
 use cairn_report::Failure;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -17,6 +19,7 @@ use crate::stray_hosts;
 
 /// Maximum number of disks of one host, which the block of ports limits.
 pub(crate) const MAX_DISKS: u16 = 80;
+const MIN_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const DEFAULT_BASE_PORT: u16 = 7000;
 /// Highest base port that leaves space for all ports of a host.
 const MAX_BASE_PORT: u16 = 65_000;
@@ -37,6 +40,16 @@ pub struct ServerConfig {
     /// to this file.
     #[serde(default)]
     pub(crate) disks: Vec<PathBuf>,
+    /// The entries of `disks` that this host's masters prefer, such as SSDs. By default, the first ones.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) master_disks: Vec<PathBuf>,
+    /// Leaves idle disks without a master alone, so that they can spin down.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) disk_sleep: bool,
+    /// Time after which `disk_sleep` wakes an idle disk for a probe. By default, 12 hours.
+    #[serde(default, with = "humantime_serde", skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub(crate) disk_probe_interval: Option<Duration>,
     /// Directory with `master.pem` and `node.pem` from `cairn security init`, and `administrator.pem` for `s3`.
     pub(crate) security: Option<PathBuf>,
     /// Allows a cluster without `security` outside loopback. Anyone who reaches it can read and delete all data.
@@ -82,6 +95,7 @@ fn default_base_port() -> u16 {
 
 /// Values that take precedence over those of a [`ServerConfig`]. An empty or false value overrides nothing.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent settings")]
 pub struct ConfigOverrides {
     pub disks: Vec<PathBuf>,
     pub hosts: Option<HostList>,
@@ -92,6 +106,8 @@ pub struct ConfigOverrides {
     pub layout: Option<ChunkCounts>,
     pub s3: bool,
     pub console: bool,
+    pub disk_sleep: bool,
+    pub master_disks: Vec<PathBuf>,
     pub base_port: Option<u16>,
 }
 
@@ -111,6 +127,8 @@ impl ConfigOverrides {
             layout: self.layout.or(file.layout),
             s3: self.s3 || file.s3,
             console: self.console || file.console,
+            disk_sleep: self.disk_sleep || file.disk_sleep,
+            master_disks: if self.master_disks.is_empty() { file.master_disks } else { self.master_disks },
             base_port: self.base_port.unwrap_or(file.base_port),
             ..file
         };
@@ -123,6 +141,11 @@ impl ServerConfig {
     pub fn load(path: Option<&Path>) -> Result<Self, Failure> {
         let config: Self = config_file::load_daemon(path.unwrap_or(Path::new("/dev/null")), "server")?;
         config.relative_to(path.and_then(Path::parent).unwrap_or(Path::new("")))
+    }
+
+    /// Returns the time that any access to a disk may spend waiting for it to wake.
+    pub(crate) fn wake_time(&self) -> Duration {
+        if self.disk_sleep { DiskSleep::WAKE_TIME } else { Duration::ZERO }
     }
 
     /// Formats the file without empty tables, because TOML would refuse an appended table of the same name.
@@ -140,7 +163,8 @@ impl ServerConfig {
     }
 
     fn relative_to(mut self, directory: &Path) -> Result<Self, Failure> {
-        for path in self.disks.iter_mut().chain(&mut self.security).chain(&mut self.encryption_key) {
+        let disks = self.disks.iter_mut().chain(&mut self.master_disks);
+        for path in disks.chain(&mut self.security).chain(&mut self.encryption_key) {
             *path = absolute(&directory.join(&*path))?;
         }
         for path in self.backup.iter_mut().flat_map(BackupSchedule::paths) {
@@ -178,6 +202,15 @@ impl ServerConfig {
             {
                 return invalid(format!("{} and {path} overlap; list each disk once", other.display()));
             }
+        }
+        if let Some(stray) = self.master_disks.iter().find(|disk| !self.disks.contains(disk)) {
+            let stray = stray.display();
+            return invalid(format!(
+                "the master disk {stray} is not among the disks; list it there, or change --master-disk (master_disks)"
+            ));
+        }
+        if self.disk_probe_interval.is_some_and(|interval| interval < MIN_PROBE_INTERVAL) {
+            return invalid("disk_probe_interval is too short; set it to at least 1s".to_owned());
         }
         if !(1..=MAX_BASE_PORT).contains(&self.base_port) {
             return invalid(format!("the base port {} is out of range; use 1 to {MAX_BASE_PORT}", self.base_port));

@@ -1,5 +1,6 @@
 //! Runs one daemon as a child process, restarts it, and forwards its log.
 
+use std::ffi::OsString;
 use std::io;
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -59,6 +60,16 @@ pub(crate) trait Daemon {
     /// check must not read a disk that may have failed.
     fn http(&self) -> String;
 
+    /// Returns the further arguments of the prepared daemon.
+    fn arguments(&self) -> Vec<OsString> {
+        Vec::new()
+    }
+
+    /// Returns the time after which a daemon that does not stop is killed.
+    fn stop_timeout(&self) -> Duration {
+        DAEMON_STOP_TIMEOUT
+    }
+
     /// Runs alongside the daemon's process, and returns only with a reason to kill it.
     async fn monitor(&self, config: PathBuf) -> Failure;
 
@@ -101,7 +112,7 @@ impl Launcher {
         let (name, mut backoff) = (daemon.name(), Backoff::new(FIRST_RESTART_DELAY, MAX_RESTART_DELAY));
         while let Some(config) = stop.run_until_cancelled(prepare(&daemon)).await {
             let started = Instant::now();
-            let cause = match self.spawn(D::COMMAND, &name, &config, &daemon.http()) {
+            let cause = match self.spawn(&daemon, &config) {
                 Err(error) => {
                     daemon.fault().set(format_args!("cannot run {}: {error}; check the host", self.program.display()));
                     format!("could not be started: {error}")
@@ -110,7 +121,7 @@ impl Launcher {
                 Ok((mut child, log)) => tokio::select! {
                     cause = wait_for_exit(&daemon, &mut child, log) => cause,
                     failure = daemon.monitor(config) => format!("was killed: {failure}"),
-                    () = stop.cancelled() => return stop_child(&name, &child).await,
+                    () = stop.cancelled() => return stop_child(&name, &child, daemon.stop_timeout()).await,
                 },
             };
             if started.elapsed() >= STABLE_RUN_TIME {
@@ -124,23 +135,17 @@ impl Launcher {
     }
 
     /// Starts a daemon that dies with the calling thread, which must be the main thread.
-    fn spawn(
-        &self,
-        subcommand: &str,
-        name: &str,
-        config: &std::path::Path,
-        http: &str,
-    ) -> io::Result<(Child, LogForwarder)> {
-        let is_json = self.output.is_json;
+    fn spawn<D: Daemon>(&self, daemon: &D, config: &std::path::Path) -> io::Result<(Child, LogForwarder)> {
+        let (name, is_json) = (daemon.name(), self.output.is_json);
         let mut command = daemon_command(&self.program);
-        command.args([subcommand, "--config"]).arg(config).args(["--http", http]);
+        command.args([D::COMMAND, "--config"]).arg(config).args(["--http", &daemon.http()]).args(daemon.arguments());
         command.args(["--log", &self.output.log_filter, "--log-format", if is_json { "json" } else { "text" }]);
         kill_with_parent(&mut command);
         command.env(NOTIFY_STDOUT, "1").stdout(Stdio::piped());
         let mut child = command.stderr(Stdio::piped()).kill_on_drop(true).spawn()?;
         tracing::info!(pid = child.id(), "started {name}");
         let log = child.stderr.take().expect("standard error is a pipe");
-        Ok((child, cairn_proto::spawn(forward_log(name.to_owned(), log, is_json, self.output.daemon_log))))
+        Ok((child, cairn_proto::spawn(forward_log(name, log, is_json, self.output.daemon_log))))
     }
 }
 
@@ -188,10 +193,10 @@ async fn wait_for_exit(daemon: &impl Daemon, child: &mut Child, log: LogForwarde
     cause
 }
 
-async fn stop_child(name: &str, child: &Child) -> Result<(), ServerFailure> {
+async fn stop_child(name: &str, child: &Child, limit: Duration) -> Result<(), ServerFailure> {
     let failed = |error| ServerFailure::Daemon(format!("cannot stop {name}: {error}"));
     let Some(process) = child.id().map_or(Ok(None), Process::open).map_err(failed)? else { return Ok(()) };
-    match process.stop(DAEMON_STOP_TIMEOUT).await.map_err(failed)? {
+    match process.stop(limit).await.map_err(failed)? {
         StopOutcome::Exited => Ok(()),
         StopOutcome::Killed => Err(ServerFailure::Daemon(format!("killed {name} after the shutdown timeout"))),
     }
@@ -210,7 +215,7 @@ pub(crate) async fn wait_until_unmounted(disk: &Disk, config: PathBuf) -> Failur
     }
 }
 
-/// Returns once `file` may be missing. One thread polls for it, because a thread for each look costs more than the look.
+/// Returns once `file` may be missing. One thread polls for it, because starting one costs more than a check.
 async fn until_missing(file: PathBuf) {
     let (sender, ended) = oneshot::channel::<()>();
     let poll = move || {

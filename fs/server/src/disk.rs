@@ -55,6 +55,7 @@ pub(crate) struct Disk {
     /// The listed path. Files belong below [`Self::root`].
     pub(crate) path: PathBuf,
     keys: Keys,
+    timeout: Duration,
     /// Whether the last access found the disk encrypted.
     is_encrypted: Arc<AtomicBool>,
     /// Held during each access, so that a hung disk blocks at most one thread.
@@ -79,7 +80,12 @@ impl Disk {
 
     pub(crate) fn with_keys(path: PathBuf, keys: Keys) -> Self {
         let is_encrypted = Arc::new(matches!(keys, Keys::File(_)).into());
-        Self { path, keys, is_encrypted, busy: Arc::default(), refusal: Arc::default() }
+        Self { path, keys, timeout: ACCESS_TIMEOUT, is_encrypted, busy: Arc::default(), refusal: Arc::default() }
+    }
+
+    /// Allows each access to take `wake_time` longer.
+    pub(crate) fn with_wake_time(self, wake_time: Duration) -> Self {
+        Self { timeout: ACCESS_TIMEOUT + wake_time, ..self }
     }
 
     /// Returns the directory of the label and all data, as of the last access.
@@ -97,7 +103,7 @@ impl Disk {
     }
 
     async fn access_erased(&self, action: &str, work: DiskWork) -> Result<Erased, ServerFailure> {
-        let finished = timeout(ACCESS_TIMEOUT, async {
+        let finished = timeout(self.timeout, async {
             let (busy, path) = (Arc::clone(&self.busy).lock_owned().await, self.path.clone());
             let (keys, is_encrypted) = (self.keys.clone(), Arc::clone(&self.is_encrypted));
             let (sender, result) = oneshot::channel();

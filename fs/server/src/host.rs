@@ -123,7 +123,8 @@ impl Host {
 
     pub(crate) fn disks_with(&self, key: Option<KeyFile>) -> Vec<Disk> {
         let keys = key.map_or(Keys::None, |file| Keys::File(file.into()));
-        self.config.disks.iter().map(|path| Disk::with_keys(path.clone(), keys.clone())).collect()
+        let disks = self.config.disks.iter().map(|path| Disk::with_keys(path.clone(), keys.clone()));
+        disks.map(|disk| disk.with_wake_time(self.config.wake_time())).collect()
     }
 
     /// Returns true if the masters also accept connections without credentials.

@@ -51,6 +51,8 @@ async fn describe(state: &ServerState, number: u16, disk: &Disk) -> ListedDisk {
     let (node, found) = state.drives.describe(number, &state.machine).unzip();
     let missing = || DiskInfo { number: number.into(), drive: number.into(), sharers: 1, ..DiskInfo::default() };
     let mut info = DiskInfo { path: disk.to_string(), ..found.unwrap_or_else(missing) };
+    let master_disks = &state.host.config.master_disks;
+    info.avoids_master = !master_disks.is_empty() && !master_disks.contains(&disk.path);
     // With a limit, the operator has divided the space.
     if state.host.config.node.contains_key("limit") {
         info.sharers = 1;

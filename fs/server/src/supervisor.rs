@@ -1,9 +1,10 @@
 //! Runs the daemons of a host independently of each other, and stops them in order.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use cairn_daemon::process::notify_ready;
+use cairn_daemon::process::{DAEMON_STOP_TIMEOUT, notify_ready};
 use cairn_proto::wire::StatusScope;
 use cairn_report::Failure;
 use futures_util::future::{join, join_all};
@@ -12,6 +13,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::daemon::{DISK_POLL_INTERVAL, Daemon, Launcher, wait_until_unmounted};
+use crate::disk::MASTER_DIR;
 use crate::failure::ServerFailure;
 use crate::faults::FaultSlot;
 use crate::host::Port;
@@ -155,6 +157,23 @@ impl Daemon for Node<'_> {
 
     fn http(&self) -> String {
         self.state.host.listen(Port::NodeHttp(self.number)).to_string()
+    }
+
+    /// A master moves without a restart of the node, so the node looks for its directory. Only a node that fails with
+    /// the disk makes the masters replace that master.
+    fn arguments(&self) -> Vec<OsString> {
+        let config = &self.state.host.config;
+        if !config.disk_sleep {
+            return Vec::new();
+        }
+        let master = self.state.disks[&self.number].root().join(MASTER_DIR);
+        let interval = config.disk_probe_interval.map(|time| format!("--disk-probe-interval={}s", time.as_secs()));
+        let flags = interval.as_deref().into_iter().chain(["--disk-sleep", "--awake-with"]);
+        flags.map(OsString::from).chain([master.into_os_string()]).collect()
+    }
+
+    fn stop_timeout(&self) -> Duration {
+        DAEMON_STOP_TIMEOUT + self.state.host.config.wake_time()
     }
 
     async fn monitor(&self, config: PathBuf) -> Failure {

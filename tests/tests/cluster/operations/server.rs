@@ -2,6 +2,7 @@
 
 mod advice;
 mod declared;
+mod disk_sleep;
 mod disks;
 mod encryption;
 mod hosts;
@@ -127,6 +128,7 @@ fn invalid_settings_are_refused_before_a_disk_is_changed() {
             ("--insecure --hosts h{1..3}", 2, "looks like a host"),
             ("/mnt/dsik4", 1, "/mnt/dsik4 does not exist"),
             ("--layout 4+2", 2, "one disk per chunk"),
+            ("--master-disk /mnt/disk4", 2, "not among the disks"),
             ("--config /tmp/typo", 2, "unknown field `memry`"),
             ("--config /tmp/id", 2, "derives `id`"),
             ("/mnt/disk2", 1, "contains photo"),

@@ -8,6 +8,7 @@ use clap::Args;
 
 /// The settings that can be given on the command line.
 #[derive(Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent flags")]
 pub(super) struct ConfigFlags {
     /// One directory for each disk; at the first start they must be empty. Masters prefer the first ones
     #[arg(value_name = "DISK")]
@@ -47,6 +48,15 @@ pub(super) struct ConfigFlags {
     #[arg(long)]
     console: bool,
 
+    /// Leave idle disks without a master alone, so that they can spin down. A failure then shows only at the next use,
+    /// or at a probe every 12 hours
+    #[arg(long)]
+    disk_sleep: bool,
+
+    /// Keep the masters of this host on DISK, such as an SSD, as far as possible; repeat for each such disk
+    #[arg(long = "master-disk", value_name = "DISK")]
+    master_disks: Vec<PathBuf>,
+
     /// First port of a block of 200; the master listens on the next port [default: 7000]
     #[arg(long, value_name = "PORT")]
     base_port: Option<u16>,
@@ -54,8 +64,19 @@ pub(super) struct ConfigFlags {
 
 impl From<ConfigFlags> for ConfigOverrides {
     fn from(flags: ConfigFlags) -> Self {
-        let ConfigFlags { disks, hosts, host, security, insecure, encryption_key, layout, s3, console, base_port } =
-            flags;
-        Self { disks, hosts, host, security, insecure, encryption_key, layout, s3, console, base_port }
+        Self {
+            disks: flags.disks,
+            hosts: flags.hosts,
+            host: flags.host,
+            security: flags.security,
+            insecure: flags.insecure,
+            encryption_key: flags.encryption_key,
+            layout: flags.layout,
+            s3: flags.s3,
+            console: flags.console,
+            disk_sleep: flags.disk_sleep,
+            master_disks: flags.master_disks,
+            base_port: flags.base_port,
+        }
     }
 }
