@@ -27,8 +27,8 @@ pub(crate) struct CommandHeader {
     is_unverified: bool,
 }
 
-/// The highest epochs that this node has accepted. An epoch is persisted before the first command under it changes a
-/// sealed chunk, so commands from a deposed master are refused even after a restart.
+/// The highest epochs that this node has accepted. An epoch is persisted before the first command under it changes or
+/// confirms a sealed chunk, so commands from a deposed master are refused even after a restart.
 pub(crate) struct EpochFence {
     highest: parking_lot::Mutex<Epochs>,
     /// The highest epochs on a device. They lag only while a disk may sleep, or a write is in flight or has failed.
@@ -110,14 +110,15 @@ impl EpochFence {
         self.raise(order)?;
         let mut durable = self.durable.lock().await;
         if order.epochs > *durable && !order.is_unverified {
-            self.devices.put_system_record(RECORD, order.epochs.encode(), Durability::Synced).await?;
+            self.devices.write_system_record(RECORD, Durability::Synced).await?;
             *durable = order.epochs;
         }
         // A later master may have called during the wait.
         self.raise(order)
     }
 
-    /// Like [`Self::admit`], for a request that changes no sealed chunk. It does not wake a disk for the epochs.
+    /// Like [`Self::admit`], for a request that changes no sealed chunk. A disk that may sleep gets the epochs before
+    /// its next seal, so that no deposed master can delete that chunk after a power cut.
     pub(crate) async fn admit_without_waking(&self, order: &CommandHeader) -> Result<(), Refusal> {
         if self.devices.may_sleep() { self.raise(order) } else { self.admit(order).await }
     }
@@ -126,6 +127,11 @@ impl EpochFence {
         let mut highest = self.highest.lock();
         if order.epochs.exceeds(*highest)? && !order.is_unverified {
             *highest = order.epochs;
+            if self.devices.may_sleep() {
+                self.devices.defer_system_record(RECORD, highest.encode());
+            } else {
+                self.devices.remember_system_record(RECORD, highest.encode());
+            }
         }
         Ok(())
     }
@@ -133,7 +139,9 @@ impl EpochFence {
 
 #[cfg(test)]
 mod tests {
-    use super::Epochs;
+    use super::{Arc, Bytes, ClusterId, CommandHeader, DeviceSet, EpochFence, Epochs, RECORD};
+    use crate::device_set::OnlineDevice;
+    use crate::fixtures::{Chunk, at, open, payload};
 
     fn epochs(cluster: u64, lease: u64) -> Epochs {
         Epochs { cluster, lease }
@@ -147,6 +155,37 @@ mod tests {
         assert_eq!(epochs(2, 5).exceeds(seen), Ok(false));
         assert_eq!(epochs(2, 6).exceeds(seen), Ok(true));
         assert_eq!(epochs(3, 0).exceeds(seen), Ok(true));
+    }
+
+    #[tokio::test]
+    async fn sleeping_disk_stores_the_epochs_only_for_a_seal_or_a_command() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Arc::new(open(dir.path()));
+        let device = Arc::new(OnlineDevice::new("disk", &store, None, 0));
+        device.measure_space(&store).unwrap();
+        device.set_may_sleep(true);
+        let devices = Arc::new(DeviceSet::new(["disk".to_owned()]));
+        devices.set_online(0, device);
+        let fence = EpochFence::open(Arc::clone(&devices)).await.unwrap();
+        let cluster = ClusterId::from_bytes([1; 16]);
+        let order =
+            |lease| CommandHeader { cluster, epochs: epochs(1, lease), incarnation: None, is_unverified: false };
+        let stored = || store.system_record(RECORD).unwrap().map(|bytes| Epochs::decode(&bytes).unwrap().lease);
+
+        fence.admit_without_waking(&order(2)).await.unwrap();
+        assert!(fence.admit(&order(1)).await.is_err());
+        assert_eq!((stored(), store.last_sync()), (None, None));
+
+        let mut chunk = Chunk::new(1);
+        let frames = vec![chunk.cell(at(0, 0), &payload(1, 100))];
+        devices.seal(&chunk.target, frames, &chunk.tally(), Bytes::new(), || Ok(())).await.unwrap();
+        let sealed = store.last_sync();
+        fence.admit_without_waking(&order(3)).await.unwrap();
+        assert_eq!((stored(), store.last_sync()), (Some(2), sealed));
+
+        fence.admit(&order(3)).await.unwrap();
+        assert_eq!(stored(), Some(3));
+        assert!(store.last_sync() > sealed);
     }
 
     #[test]

@@ -186,9 +186,12 @@ impl Node {
     }
 
     /// Validates an inventory request. Stale epochs are allowed, because masters restored from a backup need the
-    /// inventory to show what accepting the backup would delete.
-    pub(crate) async fn check_list_request(&self, order: Option<wire::Order>) -> Result<(), Refusal> {
-        match self.check_light_command(order).await {
+    /// inventory to show what accepting the backup would delete. If the listing `confirms` chunks, on which the master
+    /// then relies, its epochs are persisted even on a disk that may sleep.
+    pub(crate) async fn check_list_request(&self, order: Option<wire::Order>, confirms: bool) -> Result<(), Refusal> {
+        let (order, fence) = (self.addressed_header(order)?, &self.epoch_fence);
+        let checked = if confirms { fence.admit(&order).await } else { fence.admit_without_waking(&order).await };
+        match checked {
             Err(Refusal::StaleOrder { .. }) => Ok(()),
             checked => checked,
         }

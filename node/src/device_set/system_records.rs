@@ -43,6 +43,15 @@ impl DeviceSet {
         durability: Durability,
     ) -> Result<(), StoreError> {
         self.remember_system_record(name, value);
+        self.write_system_record(name, durability).await
+    }
+
+    /// Like [`Self::put_system_record`], with the record's current value.
+    pub(crate) async fn write_system_record(
+        self: &Arc<Self>,
+        name: &str,
+        durability: Durability,
+    ) -> Result<(), StoreError> {
         let write = |device| {
             let (set, name) = (Arc::clone(self), name.to_owned());
             cairn_proto::spawn(async move { set.copy_system_record(&device, name, durability).await })

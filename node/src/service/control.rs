@@ -135,7 +135,7 @@ impl NodeControl for ControlService {
     ) -> Result<Response<wire::ListBlobsResponse>, Status> {
         let request = request.into_inner();
         let start_after = SegmentId::from_wire_opt(&request.start_after).map_err(Refusal::from)?;
-        self.node.check_list_request(request.order).await?;
+        self.node.check_list_request(request.order, request.with_commits || !request.segments.is_empty()).await?;
         let session = (request.session != 0).then_some(SessionId(request.session));
         let limit = if request.limit == 0 { PAGE_CHUNKS } else { request.limit.min(PAGE_CHUNKS) };
         if request.segments.len() > PAGE_CHUNKS as usize {
