@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::io;
 use std::path::PathBuf;
 use std::process::Stdio;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use cairn_daemon::process::{
@@ -217,12 +218,11 @@ pub(crate) async fn wait_until_unmounted(disk: &Disk, config: PathBuf) -> Failur
 
 /// Returns once `file` may be missing. One thread polls for it, because starting one costs more than a check.
 async fn until_missing(file: PathBuf) {
-    let (sender, ended) = oneshot::channel::<()>();
+    let ((sender, ended), (_waiting, cancelled)) = (oneshot::channel::<()>(), mpsc::channel::<()>());
     let poll = move || {
-        std::thread::sleep(DISK_POLL_INTERVAL);
-        while !sender.is_closed() && !matches!(file.try_exists(), Ok(false)) {
-            std::thread::sleep(DISK_POLL_INTERVAL);
-        }
+        let is_wanted = || cancelled.recv_timeout(DISK_POLL_INTERVAL) == Err(RecvTimeoutError::Timeout);
+        while is_wanted() && !matches!(file.try_exists(), Ok(false)) {}
+        drop(sender);
     };
     match std::thread::Builder::new().name("mount-watch".to_owned()).spawn(poll) {
         // The thread ends the wait by dropping the sender.
