@@ -11,10 +11,13 @@ use super::{COMPARE, Hosts, PUT, REDUNDANT};
 const AGES: &str = r#"ages() { cairn status --json | grep -oP '"disk_probe_age_s": ?\K\d+' | sort -n; }
 rest() { SECONDS=0; until age=$(ages | head -1); [ "${age:-0}" -ge $1 ]; do [ $SECONDS -lt 120 ]; sleep 2; done; }
 "#;
-/// Without these options, the kernel would write to the idle file system by itself.
-const MOUNT_IMAGE: &str = "mkfs.ext4 -q -E lazy_itable_init=0,lazy_journal_init=0 /tmp/image 1G
-    mount -o loop,noatime /tmp/image /mnt/disk1";
-/// Prints the sectors that the image's device has read and written, including everything that was only cached.
+/// Gives each disk a device, because masters avoid a shared one. Without these options, the kernel would write to an
+/// idle file system by itself.
+const MOUNT_IMAGES: &str = "for n in 1 2 3 4; do
+    mkfs.ext4 -q -E lazy_itable_init=0,lazy_journal_init=0 /tmp/image$n 1G
+    mount -o loop,noatime /tmp/image$n /mnt/disk$n
+done";
+/// Prints the sectors that the first disk's device has read and written, including everything that was only cached.
 const SECTORS: &str =
     "sync -f /mnt/disk1; read -r -a io </sys/dev/block/$(mountpoint -d /mnt/disk1)/stat; echo ${io[2]} ${io[6]}";
 const WAKE_TIME: Duration = Duration::from_secs(15);
@@ -23,7 +26,7 @@ const WAKE_TIME: Duration = Duration::from_secs(15);
 fn disk_without_a_master_gets_no_io_while_idle() {
     Hosts::with(1, |hosts| {
         hosts.set_masters(1, "127.0.0.1:7001");
-        hosts.run(1, &format!("{MOUNT_IMAGE}; start --disk-sleep --master-disk=/mnt/disk{{2..4}} /mnt/disk{{1..4}}"));
+        hosts.run(1, &format!("{MOUNT_IMAGES}; start --disk-sleep --master-disk=/mnt/disk{{2..4}} /mnt/disk{{1..4}}"));
         // The first disk creates the cluster.
         hosts.wait_until(1, "[ \"$(voters)\" = 'disk2 disk3 disk4' ] && [ -e /mnt/disk1/master.removed ]");
         hosts.run(1, &format!("{AGES}{REDUNDANT}; {PUT}; rest 12; ({SECTORS}) >/tmp/before"));
