@@ -210,7 +210,9 @@ fn write_problems(status: &GetStatusResponse) -> Vec<Problem> {
     let masters_full = shortage(status).map(|message| Problem::new(ProblemKind::MastersFull, message));
     if status.older_state.is_some() {
         // Skip the capacity checks: every node is unwritable until the older state is accepted.
-        let message = "the metadata is outdated; writes fail until you accept or replace it; see cairn orphans list";
+        let message = "the metadata is outdated, so writes fail; if the masters' latest data still exists, start them \
+                       with it; otherwise run cairn orphans list, then cairn orphans adopt --all, then cairn orphans \
+                       delete --yes";
         let message =
             newer_masters_text(status).map_or(message.to_owned(), |text| format!("the metadata is outdated; {text}"));
         return [Problem::new(ProblemKind::OlderState, message)].into_iter().chain(masters_full).collect();

@@ -42,7 +42,7 @@ fn shared_drives(status: &GetStatusResponse) -> Option<Problem> {
         ProblemKind::SharedDrive,
         names.iter().map(String::as_str),
         &format!("the loss of one disk {effect}, because these nodes share disks"),
-        "add disks, and retire all but one directory of each with cairn server retire",
+        "add disks, and retire all but one directory of each with cairn server retire NODE --yes",
     )
 }
 

@@ -80,9 +80,9 @@ pub(crate) fn grow_to_three_masters(cluster: &mut BareCluster, operator: &Operat
 /// Recovers the files that are newer than the metadata, and accepts it.
 #[track_caller]
 pub(crate) fn accept_metadata(operator: &Operator) {
-    operator.follow(&operator.wait_for("older_state"), "cairn orphans list", &[]);
+    let advice = operator.wait_for_text("older_state", "cairn orphans list");
+    operator.follow(&advice, "cairn orphans list", &[]);
     operator.run_until_success("cairn orphans list 2>&1 | { ! grep 'no response'; }");
-    let advice = operator.run("cairn status");
     operator.follow(&advice, "cairn orphans adopt", &[]);
     operator.follow(&advice, "cairn orphans delete", &[]);
 }

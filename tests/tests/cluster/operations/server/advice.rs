@@ -63,7 +63,7 @@ fn directories_that_share_a_drive_are_retired() {
         advice.says("add disks");
         operator.run("stop; start /mnt/disk1/{a,b} /mnt/disk{2,3}");
         operator.run_until_success("active 4");
-        operator.run(&format!("{} disk2 --yes", advice.command("cairn server retire", &[])));
+        operator.follow(&advice, "cairn server retire", &[("NODE", "disk2")]);
         operator.assert_healthy();
     });
 }
@@ -112,8 +112,8 @@ fn backup_that_no_server_runs_is_forgotten() {
 fn upgrade_and_downgrade_with_0_5_0_are_degraded_until_finished() {
     let earlier = std::env::var("CAIRN_0_5").unwrap_or_else(|_| {
         let mut build = Command::new(workspace_root().join("tests/compat/run"));
-        let built = CommandOutput::run(build.args(["binary", "097b5e7"]), Duration::from_hours(1));
-        built.expect_success().text().trim_end().to_owned()
+        let output = CommandOutput::run(build.args(["binary", "097b5e7"]), Duration::from_hours(1));
+        output.expect_success().text().trim_end().to_owned()
     });
     Hosts::with(1, |hosts| {
         hosts.set_masters(1, "127.0.0.1:7001");
