@@ -22,6 +22,7 @@ fn disks_without_inodes_are_avoided_and_named_until_files_are_deleted() {
         // The first disk also has the elected master.
         hosts.run(1, &format!("{FILL}; fill /mnt/disk1"));
         wait_for_status(hosts, " degraded.*too few free inodes: disk1 (/mnt/disk1), master [^ ]* (/mnt/disk1/master);");
+        hosts.run(1, "cairn status --json | grep inodes_low");
         hosts.wait_until(1, "cairn put /srv/file after");
         hosts.run(
             1,

@@ -21,7 +21,7 @@ fn servers_on_one_drive_survive_nothing_until_each_has_its_own_machine() {
             hosts,
             " degraded.*May fail   nothing: .*h1, h2, h3 run on one machine, and share a disk.*fine for a trial",
         );
-        hosts.run(1, PUT);
+        hosts.run(1, &format!("cairn status --json | grep shared_machine; {PUT}"));
 
         // The harness names each machine. Like clones, they still have the same devices and serial numbers.
         hosts.run(3, &format!("stop; {START} /mnt/disk1"));
