@@ -82,12 +82,12 @@ impl Target {
         let (mut judged, mut damaged) = (HashMap::new(), BTreeMap::new());
         let mut result = Ok(());
         for Found { run, backup, .. } in found {
-            let checked = match backup {
+            let verdict = match backup {
                 Ok(backup) => checker.check(&backup, &mut judged).await,
                 Err(damage) => Ok(Err(damage)),
             };
-            match checked {
-                Ok(checked) => damaged.extend(checked.err().map(|damage| (run, damage))),
+            match verdict {
+                Ok(verdict) => damaged.extend(verdict.err().map(|damage| (run, damage))),
                 // One unreadable object must not hide the damage of the other backups.
                 Err(error) => result = result.and(Err(error)),
             }

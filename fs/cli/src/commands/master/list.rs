@@ -80,7 +80,7 @@ mod tests {
             lapsed: false,
             damaged: false,
             lag: None,
-            encryption: 0,
+            ..MasterStatus::default()
         })
     }
 
