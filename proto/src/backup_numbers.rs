@@ -16,7 +16,7 @@ impl BackupNumbers {
             let is_full = merged.len() == MAX_RANGES;
             match merged.last_mut() {
                 Some(end) if is_full || range.first <= end.last.saturating_add(1) => {
-                    end.last = end.last.max(range.last)
+                    end.last = end.last.max(range.last);
                 }
                 _ => merged.push(range),
             }

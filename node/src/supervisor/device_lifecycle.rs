@@ -164,17 +164,14 @@ impl DeviceLifecycle {
             cause = watchdog::watch(handle, probe, shared.sleep.as_ref()) => Some(cause),
             Err(error) = shared.devices.copy_system_records(handle) => Some(error.to_string()),
         };
-        match failure {
-            Some(cause) => {
-                fatal.raise(cause.clone());
-                self.set_offline(cause);
+        if let Some(cause) = failure {
+            fatal.raise(cause.clone());
+            self.set_offline(cause);
+        } else {
+            if let Err(error) = shared.devices.write_deferred_records(handle).await {
+                tracing::warn!(device = self.name, %error, "cannot store the latest state of the masters");
             }
-            None => {
-                if let Err(error) = shared.devices.write_deferred_records(handle).await {
-                    tracing::warn!(device = self.name, %error, "cannot store the latest state of the masters");
-                }
-                shared.devices.set_offline(self.index, "the node is stopping".to_owned());
-            }
+            shared.devices.set_offline(self.index, "the node is stopping".to_owned());
         }
         shared.scrubbers.remove(&self.name);
         if let Err(error) = scrubber.await {

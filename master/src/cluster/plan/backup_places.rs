@@ -69,7 +69,9 @@ mod tests {
     #[test]
     fn disks_that_may_sleep_come_last() {
         let mut status = cluster(&[("r", "a", 4), ("r", "b", 2)]);
-        [2, 3, 4, 5].into_iter().for_each(|index| status.nodes[index].disk_probe_age_s = Some(0));
+        for node in &mut status.nodes[2..] {
+            node.disk_probe_age_s = Some(0);
+        }
         assert_eq!(holders(&status), ["a-disk2", "b-disk2", "a-disk1"]);
     }
 

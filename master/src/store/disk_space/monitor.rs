@@ -257,7 +257,7 @@ fn log_space_transition(room: &DiskRoom, warned: bool) -> bool {
     let is_short = *free_bytes < warning_bytes.saturating_add(if warned { floor_bytes / 4 } else { 0 });
     match (warned, is_short) {
         (false, true) => {
-            tracing::warn!(dir, free_bytes, floor_bytes, lacks_inodes, "the master's data disk is nearly full")
+            tracing::warn!(dir, free_bytes, floor_bytes, lacks_inodes, "the master's data disk is nearly full");
         }
         (true, false) => tracing::info!(dir, free_bytes, "the master's data disk has enough free space again"),
         _ => {}
