@@ -18,7 +18,7 @@ use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload, RetryCon
 use tokio::time::{Instant, sleep};
 
 use super::config::{Location, TargetConfig};
-use super::format::names::PACKS;
+use super::format::names::{LISTS, PACKS};
 use crate::directory::Notify;
 use crate::error::BackupError;
 pub(super) use fault::Fault;
@@ -32,6 +32,9 @@ const MAX_PAUSE: Duration = Duration::from_secs(10);
 const DELETE_BATCH: usize = 1000;
 /// Number of concurrent requests to a store that deletes one object at a time.
 const CONCURRENT_DELETIONS: usize = 8;
+/// Once an object is unreadable, the reads of others are repeated for only this fraction of the timeout. A store with a
+/// bad disk may have thousands.
+const ROT_TIMEOUT_DIVISOR: u32 = 40;
 
 pub(super) struct Bucket {
     store: AmazonS3,
@@ -40,6 +43,7 @@ pub(super) struct Bucket {
     lacks_checksums: AtomicBool,
     lacks_bulk_deletion: AtomicBool,
     was_full: AtomicBool,
+    has_rot: AtomicBool,
     notify: Notify,
     etag_warning: Once,
     transport: Transport,
@@ -95,6 +99,7 @@ impl Bucket {
             lacks_checksums: AtomicBool::new(false),
             lacks_bulk_deletion: AtomicBool::new(false),
             was_full: AtomicBool::new(false),
+            has_rot: AtomicBool::new(false),
             notify,
             etag_warning: Once::new(),
             transport,
@@ -139,6 +144,32 @@ impl Bucket {
         }
     }
 
+    /// Works like [`Self::retry`], but blames the object instead of the target if only this read keeps failing.
+    async fn retry_read<F: Future<Output = Result<Bytes, Fault>>>(&self, read: impl Fn() -> F) -> Result<Bytes, Fault> {
+        let failing_since = OnceLock::new();
+        self.retry(|| async {
+            let fault = match read().await {
+                Err(fault) if fault.may_be_rot() => fault,
+                result => return result,
+            };
+            // The judgment must precede the end of the timeout, after which the whole target counts as failed.
+            let divisor = if self.has_rot.load(Ordering::Relaxed) { ROT_TIMEOUT_DIVISOR } else { 2 };
+            let is_lasting = failing_since.get_or_init(Instant::now).elapsed() >= self.timeout / divisor;
+            if is_lasting && self.store.list(Some(&self.path(LISTS))).try_next().await.is_ok() {
+                // The listing may have succeeded because an outage has just ended.
+                return match read().await {
+                    Err(last) if last.may_be_rot() => {
+                        self.has_rot.store(true, Ordering::Relaxed);
+                        Err(Fault::Unreadable(last.to_string()))
+                    }
+                    result => result,
+                };
+            }
+            Err(fault)
+        })
+        .await
+    }
+
     /// Stores a new object, and returns its ETag.
     pub(super) async fn put(&self, name: &str, body: Vec<Bytes>) -> Result<Option<String>, Fault> {
         let (path, payload, first) = (self.path(name), body.into_iter().collect::<PutPayload>(), OnceLock::new());
@@ -176,13 +207,13 @@ impl Bucket {
 
     pub(super) async fn get(&self, name: &str) -> Result<Bytes, Fault> {
         let path = self.path(name);
-        self.retry(|| async { Ok(self.store.get(&path).await?.bytes().await?) }).await
+        self.retry_read(|| async { Ok(self.store.get(&path).await?.bytes().await?) }).await
     }
 
     /// Returns a range of an object, or the part of it that exists.
     pub(super) async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Bytes, Fault> {
         let path = self.path(name);
-        self.retry(|| async { Ok(self.store.get_range(&path, range.clone()).await?) }).await
+        self.retry_read(|| async { Ok(self.store.get_range(&path, range.clone()).await?) }).await
     }
 
     /// Returns the objects in `directory` whose names `parse` recognizes.

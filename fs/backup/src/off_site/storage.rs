@@ -57,6 +57,8 @@ pub(super) enum Damage {
     Altered(String),
     #[error("the object {0} is in an archive storage class; thaw it, and end the lifecycle rule that moved it")]
     Archived(String),
+    #[error("the object {0} is unreadable, although the target lists objects: {1}")]
+    Unreadable(String, String),
     #[error("the object {0} was damaged or unreadable when it was last verified")]
     Noted(String),
     #[error("the object {0} is encrypted with a key that is not in the key file")]
@@ -92,7 +94,7 @@ impl Damage {
         match self {
             Self::UnknownKey(_) => Some("set encryption_key to the key file of these backups, or add their key to it"),
             Self::NewerFormat(_) => Some("upgrade cairn"),
-            Self::Missing(_) | Self::Altered(_) | Self::Archived(_) | Self::Noted(_) => None,
+            Self::Missing(_) | Self::Altered(_) | Self::Archived(_) | Self::Unreadable(..) | Self::Noted(_) => None,
         }
     }
 }
@@ -132,6 +134,7 @@ impl Target {
         match result {
             Ok(value) => Ok(Ok(value)),
             Err(Fault::TooLarge) => Ok(Err(Damage::Altered(name.to_owned()))),
+            Err(Fault::Unreadable(cause)) => Ok(Err(Damage::Unreadable(name.to_owned(), cause))),
             Err(fault) if fault.is_archived() => Ok(Err(Damage::Archived(name.to_owned()))),
             Err(fault) if fault.is_damage() => Ok(Err(Damage::Missing(name.to_owned()))),
             Err(fault) => Err(self.failed(&fault)),

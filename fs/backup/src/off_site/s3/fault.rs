@@ -10,6 +10,11 @@ const MAX_QUOTED_CHARACTERS: usize = 300;
 pub(crate) enum Fault {
     #[error("the target does not respond: {0}")]
     Network(String),
+    #[error("the target's response ends early: {0}")]
+    Truncated(String),
+    /// The target works, but keeps failing to send one object.
+    #[error("{0}")]
+    Unreadable(String),
     #[error("the target's certificate is not trusted: {0}")]
     Certificate(String),
     #[error("the target responded with {status} {code}: {message}")]
@@ -36,6 +41,23 @@ impl Fault {
         if cause.contains("certificate") { Self::Certificate(cause) } else { Self::Network(cause) }
     }
 
+    /// Returns the fault of a connection that ends within the body of a response.
+    pub(super) fn of_body(error: &reqwest::Error) -> Self {
+        match Self::of_connection(error) {
+            Self::Network(cause) => Self::Truncated(cause),
+            other => other,
+        }
+    }
+
+    /// Returns true if a store can fail like this for a rotten object. MinIO, for example, ends the response at the
+    /// first block that it cannot decode.
+    pub(super) fn may_be_rot(&self) -> bool {
+        match self {
+            Self::Refused { status, code, .. } => matches!(status, 500 | 503) && code != "SlowDown",
+            other => matches!(other, Self::Truncated(_)),
+        }
+    }
+
     pub(crate) fn is_temporary(&self) -> bool {
         match self {
             Self::Refused { status, code, .. } => {
@@ -44,7 +66,7 @@ impl Fault {
                 !self.is_full()
                     && (has_status || ["RequestTimeout", "OperationAborted", "IncompleteBody"].contains(&&**code))
             }
-            other => matches!(other, Self::Network(_)),
+            other => matches!(other, Self::Network(_) | Self::Truncated(_)),
         }
     }
 
@@ -88,7 +110,9 @@ impl Fault {
                 "add space at the target, or delete old backups and the data of failed runs with cairn backup prune \
                  --unfinished"
             }
-            Self::Network(_) => "check the endpoint and the network, then repeat the command, which resumes",
+            Self::Network(_) | Self::Truncated(_) => {
+                "check the endpoint and the network, then repeat the command, which resumes"
+            }
             Self::Certificate(_) => "check the endpoint's name, or name the certificate of its authority in ca_file",
             _ if self.is_temporary() => "check the target's log and free space, then repeat the command, which resumes",
             Self::Refused { code, .. } if code == "NoSuchBucket" => "check the URL, or create the bucket",

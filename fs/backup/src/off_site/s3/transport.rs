@@ -153,7 +153,7 @@ impl Transport {
         let mut body = BytesMut::with_capacity(expected.min(MAX_RESPONSE_BYTES));
         loop {
             let chunk = timeout(self.idle_timeout, response.chunk()).await.map_err(|_| self.idle())?;
-            let Some(chunk) = chunk.map_err(|error| Fault::of_connection(&error))? else { break };
+            let Some(chunk) = chunk.map_err(|error| Fault::of_body(&error))? else { break };
             if body.len() + chunk.len() > MAX_RESPONSE_BYTES {
                 return Err(Fault::TooLarge);
             }

@@ -10,7 +10,7 @@ from typing import Any
 
 from fixture import DEADLINE_S, FULL
 
-from .memory_store import MemoryStore, error
+from .memory_store import MemoryStore, Response, error
 from .source import TargetTest, shell, source, start
 
 HOURLY = ["--every", "1h"]
@@ -148,6 +148,21 @@ class Health(EvidenceTest):
         self.assertIn("has lost all backups", problems()["backup_damaged"])
         self.acknowledge()
         self.assert_restores()
+
+    def test_pack_that_the_store_cannot_send_is_damage_and_no_outage(self) -> None:
+        ends_early: Response = (200, b"part", {"Content-Length": "20000"})
+        for failure in [ends_early, error(503, "SlowDownRead")]:
+            (result,) = self.add_backups(1, *READS_ALL)
+            pack = self.target.keys("packs")[-1]
+            self.target.intercept = lambda method, key: failure if (method, key) == ("GET", pack) else None
+            self.backup("verify", url=result["backup"], code=1, saying=f"{pack.partition('/')[2]} is unreadable")
+            self.backup("create", *READS_ALL, saying="sending its data again")
+            self.assertIn(number_of(pack), numbers(self.record()["damaged"]))
+            self.acknowledge()
+            self.assert_restores()
+        self.target.intercept = lambda _method, _key: error(503, "SlowDownRead")
+        self.backup("create", *READS_ALL, code=5)
+        self.assertNotIn("backup_damaged", problems())
 
     def test_checks_and_prunes_that_keep_failing_degrade_the_health(self) -> None:
         self.add_backups(3, *READS_ALL)

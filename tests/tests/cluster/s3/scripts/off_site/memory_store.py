@@ -50,7 +50,7 @@ class MemoryStore:
                     response = response or store.respond(self.command, key, query, wanted, body)
                 status, data, headers = response
                 self.send_response_only(status)
-                for name, value in (headers | {"Content-Length": str(len(data))}).items():
+                for name, value in ({"Content-Length": str(len(data))} | headers).items():
                     self.send_header(name, value)
                 self.end_headers()
                 self.wfile.write(b"" if self.command == "HEAD" else data)
