@@ -11,7 +11,7 @@ use cairn_proto::records::Key;
 use serde::Serialize;
 
 use super::format::manifest::{FILES_STREAM, FORMAT, Manifest, PACKS_STREAM, PIECES_STREAM, SETTINGS_STREAM};
-use super::format::names::{MAX_NUMBER, RunId};
+use super::format::names::{MAX_NUMBER, PARTS, RunId};
 use super::packer::Packer;
 use super::protocol::{is_confirmed, next_number};
 use super::settings::SavedSettings;
@@ -117,12 +117,13 @@ impl Target {
                 "--switch-to names cluster {named}, but the masters belong to cluster {cluster}; check --masters"
             )));
         }
-        let runs = self.runs().await?;
-        let run =
-            RunId { number: next_number(runs.iter().map(|(run, _)| run.number)), log_index, random: rand::random() };
-        if run.number > MAX_NUMBER {
-            return Err(self.error(format!("{} has the last number; use another prefix", runs[0].0.manifest())));
+        // A lost backup keeps its number, so that a report of the loss cannot mean a later backup.
+        let (receipts, runs) = (self.list(PARTS, RunId::of_receipt).await?, self.runs().await?);
+        let number = next_number(runs.iter().chain(&receipts).map(|(run, _)| run.number));
+        if number > MAX_NUMBER {
+            return Err(self.error(format!("backup {MAX_NUMBER} has the last number; use another prefix")));
         }
+        let run = RunId { number, log_index, random: rand::random() };
         for (earlier, _) in runs {
             let newest = match self.backup(earlier).await? {
                 Ok(backup) => backup,

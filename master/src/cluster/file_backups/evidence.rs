@@ -51,6 +51,22 @@ pub(super) struct Evidence {
     /// The start of the last complete run outside the schedule.
     #[prost(message, optional, tag = "14")]
     pub(super) added: Option<Deadline>,
+    /// The backups that are still damaged, and whose numbers no later one has. An acknowledgement covers only these.
+    #[prost(message, repeated, tag = "15")]
+    found: Vec<BackupNumbers>,
+}
+
+/// Returns the number in the URL of a backup, which ends with `NUMBER-INDEX-RANDOM`.
+fn number_of(backup: &str) -> Option<u64> {
+    backup.rsplit('/').next()?.split('-').next()?.parse().ok()
+}
+
+/// Removes `number` and all higher ones from `ranges`.
+fn keep_below(ranges: &mut Vec<BackupNumbers>, number: u64) {
+    ranges.retain(|range| range.first < number);
+    for range in ranges {
+        range.last = range.last.min(number - 1);
+    }
 }
 
 impl Evidence {
@@ -69,6 +85,11 @@ impl Evidence {
         }
         if let Some(check) = &report.check {
             self.record_check(check, started);
+        }
+        // The numbers start again at a target that has lost everything.
+        if let Some(number) = number_of(&report.backup) {
+            keep_below(&mut self.acknowledged, number);
+            keep_below(&mut self.found, number);
         }
         let is_completed = report.event() == FileBackupEvent::Completed;
         if is_completed {
@@ -95,6 +116,19 @@ impl Evidence {
                 *read = started;
             }
         }
+        let known = self.record_damage(check);
+        self.check_error.clone_from(&check.error);
+        if check.error.is_empty() {
+            // An acknowledgement ends with its damage, because a backup can be repaired, and a number used again.
+            (self.acknowledged, self.check_failures) = (BackupNumbers::union(known), 0);
+            self.found.clone_from(&check.damaged);
+        } else {
+            self.check_failures = self.check_failures.saturating_add(1);
+        }
+    }
+
+    /// Adds the damage that a check has found. Returns the part of it that is acknowledged.
+    fn record_damage(&mut self, check: &BackupCheck) -> Vec<BackupNumbers> {
         let is_acknowledged = |range: &BackupNumbers| {
             self.acknowledged.iter().any(|known| known.first <= range.first && range.last <= known.last)
         };
@@ -103,18 +137,13 @@ impl Evidence {
             self.damage.clone_from(&check.cause);
         }
         self.damaged = BackupNumbers::union(self.damaged.iter().copied().chain(new));
-        self.check_error.clone_from(&check.error);
-        if check.error.is_empty() {
-            // An acknowledgement ends with its damage, because a backup can be repaired, and a number used again.
-            (self.acknowledged, self.check_failures) = (BackupNumbers::union(known), 0);
-        } else {
-            self.check_failures = self.check_failures.saturating_add(1);
-        }
+        self.found = BackupNumbers::union(self.found.iter().chain(&check.damaged).copied());
+        known
     }
 
     /// Accepts the known losses, and returns those that were not accepted before.
     pub(super) fn acknowledge(&mut self) -> Vec<BackupNumbers> {
-        self.acknowledged = BackupNumbers::union(self.acknowledged.iter().chain(&self.damaged).copied());
+        self.acknowledged = BackupNumbers::union(self.acknowledged.iter().chain(&self.found).copied());
         self.damage.clear();
         std::mem::take(&mut self.damaged)
     }
@@ -216,7 +245,7 @@ mod tests {
             report(evidence, 0, BackupCheck { damaged, ..BackupCheck::default() });
             BackupNumbers::count(&status(evidence, 0, HOUR).damaged)
         };
-        assert_eq!([check(&mut evidence, &[(1, 3)]), check(&mut evidence, &[])], [3, 3]);
+        assert_eq!([check(&mut evidence, &[(1, 3)]), check(&mut evidence, &[(2, 3)])], [3, 3]);
         evidence.acknowledge();
         assert_eq!([check(&mut evidence, &[(2, 3)]), check(&mut evidence, &[(2, 3), (5, 5)])], [0, 1]);
         evidence.acknowledge();

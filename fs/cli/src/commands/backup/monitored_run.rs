@@ -73,14 +73,19 @@ impl MonitoredRun {
                 let error = "cairn backup create has failed or saved only some files; its output has the cause";
                 send(client, self.report(FileBackupEvent::Failed, error)).await;
             }
-            // Only an administrator's run counts, and only if the target has a schedule.
-            (Some(_), false) => {
-                if let Err(error) = client.report_file_backup(self.report(FileBackupEvent::Added, "")).await {
-                    tracing::debug!(%error, "cannot report the backup");
-                }
+            (Some(CreateReport { backup, .. }), false) => {
+                let report = self.report(FileBackupEvent::Added, "");
+                offer(client, ReportFileBackupRequest { backup: backup.clone(), ..report }).await;
             }
             (None, false) => {}
         }
+    }
+}
+
+/// Sends a report that counts only with an administrator's access key, and only if the target has a schedule.
+async fn offer(client: &Client, report: ReportFileBackupRequest) {
+    if let Err(error) = client.report_file_backup(report).await {
+        tracing::debug!(%error, "cannot report the backup");
     }
 }
 

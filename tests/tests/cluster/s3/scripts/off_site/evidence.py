@@ -149,6 +149,18 @@ class Health(EvidenceTest):
         self.acknowledge()
         self.assert_restores()
 
+    def test_acknowledgement_covers_no_later_backup(self) -> None:
+        self.add_backups(2, *READS_ALL)
+        del self.target.objects[self.target.keys("lists")[-1]]
+        (third,) = self.add_backups(1, *READS_ALL)
+        self.assertEqual([number_of(third["backup"]), numbers(self.record()["damaged"])], [3, {2}])
+        self.target.objects.clear()
+        self.backup("create", *READS_ALL)
+        self.acknowledge()
+        self.target.flip_bit(self.target.keys("packs")[0])
+        self.backup("create", *READS_ALL)
+        self.assertEqual(numbers(self.record()["damaged"]), {1})
+
     def test_pack_that_the_store_cannot_send_is_damage_and_no_outage(self) -> None:
         ends_early: Response = (200, b"part", {"Content-Length": "20000"})
         for failure in [ends_early, error(503, "SlowDownRead")]:
