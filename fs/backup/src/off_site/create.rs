@@ -15,7 +15,7 @@ use super::format::names::{MAX_NUMBER, PARTS, RunId};
 use super::packer::Packer;
 use super::protocol::{is_confirmed, next_number};
 use super::settings::SavedSettings;
-use super::storage::{Backup, Target};
+use super::storage::{Backup, Damage, Target};
 use super::table::temporary_file;
 use crate::create::{Copier, CreateReport, save};
 use crate::error::BackupError;
@@ -124,6 +124,10 @@ impl Target {
             return Err(self.error(format!("backup {MAX_NUMBER} has the last number; use another prefix")));
         }
         let run = RunId { number, log_index, random: rand::random() };
+        let is_lost = |run: &RunId| runs.first().is_none_or(|(newest, _)| newest.number < run.number);
+        if let Some(lost) = receipts.iter().map(|(run, _)| *run).filter(is_lost).max() {
+            self.report_damage(&Damage::Missing(lost.manifest()));
+        }
         for (earlier, _) in runs {
             let newest = match self.backup(earlier).await? {
                 Ok(backup) => backup,
@@ -131,7 +135,7 @@ impl Target {
                     if let Some(remedy) = damage.local_remedy() {
                         return Err(self.error(format!("{damage}; nothing was changed; {remedy}")));
                     }
-                    (self.notify)(format_args!("backup create: {damage}; its backup is not reused"));
+                    self.report_damage(&damage);
                     continue;
                 }
             };

@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::{Read, Seek, Write};
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use cairn_proto::RateLimit;
@@ -37,6 +38,7 @@ pub struct Target {
     pub(super) keys: Arc<Keys>,
     pub(super) notify: Notify,
     bucket: Arc<Bucket>,
+    has_met_damage: Arc<AtomicBool>,
 }
 
 /// A backup whose manifest has been read.
@@ -103,7 +105,7 @@ impl Target {
     /// Sends no request. `bandwidth` limits the bytes per second to and from the target; 0 sets no limit.
     pub fn new(location: Location, config: TargetConfig, bandwidth: u64, notify: Notify) -> Result<Self, BackupError> {
         let bucket = Arc::new(Bucket::new(&location, &config, RateLimit::unless_zero(bandwidth), notify)?);
-        Ok(Self { location, keys: Arc::new(config.keys), notify, bucket })
+        Ok(Self { location, keys: Arc::new(config.keys), notify, bucket, has_met_damage: Arc::default() })
     }
 
     #[must_use]
@@ -115,6 +117,18 @@ impl Target {
     #[must_use]
     pub fn was_full(&self) -> bool {
         self.bucket.was_full()
+    }
+
+    /// Returns whether a run could not reuse an earlier backup, or a part of it.
+    #[must_use]
+    pub fn has_met_damage(&self) -> bool {
+        self.has_met_damage.load(Ordering::Relaxed)
+    }
+
+    /// Reports damage that a run avoids by sending the data again.
+    pub(super) fn report_damage(&self, damage: &Damage) {
+        self.has_met_damage.store(true, Ordering::Relaxed);
+        (self.notify)(format_args!("backup create: {damage}; sending its data again. Run cairn backup verify"));
     }
 
     pub(super) fn url(&self, name: &str) -> String {

@@ -83,8 +83,11 @@ impl Evidence {
                 (self.period_ms, self.period_set) = (options.verify_within_ms, now.stamp);
             }
         }
-        if let Some(check) = &report.check {
-            self.record_check(check, started);
+        match &report.check {
+            // A run by hand reads no sector, so its check neither ends a failure nor an acknowledgement.
+            Some(check) if report.is_unassigned && report.options.is_none() => drop(self.record_damage(check)),
+            Some(check) => self.record_check(check, started),
+            None => {}
         }
         // The numbers start again at a target that has lost everything.
         if let Some(number) = number_of(&report.backup) {

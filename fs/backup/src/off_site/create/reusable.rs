@@ -29,7 +29,7 @@ pub(super) async fn find(
     let (notes, listed) = (DamageNotes::list(target).await?, target.packs().await?);
     let inherited = match &parent.filter(|_| !is_full) {
         Some(parent) => {
-            inherit(target, parent, &listed, &notes).await?.inspect_err(|damage| report(target, damage)).ok()
+            inherit(target, parent, &listed, &notes).await?.inspect_err(|damage| target.report_damage(damage)).ok()
         }
         None => None,
     };
@@ -57,10 +57,6 @@ pub(super) async fn find(
     Ok(Reusable { copies, pieces: Table::new(write_lines(pieces.finish()?)?)?, packs })
 }
 
-fn report(target: &Target, damage: &Damage) {
-    (target.notify)(format_args!("backup create: {damage}; sending its data again. Run cairn backup verify"));
-}
-
 /// Returns the parent's catalog, and those of its packs that are still intact.
 async fn inherit(
     target: &Target,
@@ -83,7 +79,7 @@ async fn inherit(
     };
     let confirmed =
         stream::iter(intact!(target.packs_of(parent).await)).map(confirm).buffer_unordered(CONCURRENT_REQUESTS);
-    let packs = confirmed.try_filter_map(async |pack| Ok(pack.inspect_err(|damage| report(target, damage)).ok()));
+    let packs = confirmed.try_filter_map(async |pack| Ok(pack.inspect_err(|damage| target.report_damage(damage)).ok()));
     Ok(Ok((catalog, packs.try_collect().await?)))
 }
 

@@ -52,12 +52,23 @@ impl MonitoredRun {
         }
         let Some(plan) = send(client, self.report(FileBackupEvent::Started, "")).await else { return };
         self.base.is_unassigned = true;
-        let mut check = Box::pin(target.check(plan.sectors, &plan.last_backup)).await;
+        send(client, self.check(target, plan.sectors, &plan.last_backup).await).await;
+    }
+
+    /// Without `--every`, reports the damage that the run has met. Its prune may remove all traces of that.
+    pub(super) async fn report_damage(&self, client: &Client, target: &Target) {
+        if self.base.interval_ms == 0 && target.has_met_damage() {
+            offer(client, self.check(target, 0, "").await).await;
+        }
+    }
+
+    async fn check(&self, target: &Target, sectors: u64, last_backup: &str) -> ReportFileBackupRequest {
+        let mut check = Box::pin(target.check(sectors, last_backup)).await;
         if !check.error.is_empty() {
             console::warning(format_args!("the earlier backups were not fully checked: {}", check.error));
             check.error.truncate(check.error.floor_char_boundary(MAX_ERROR_BYTES));
         }
-        send(client, ReportFileBackupRequest { check: Some(check), ..self.report(FileBackupEvent::Running, "") }).await;
+        ReportFileBackupRequest { check: Some(check), is_unassigned: true, ..self.report(FileBackupEvent::Running, "") }
     }
 
     /// Reports the end of the run. `published` is its backup, if it has one.

@@ -83,6 +83,7 @@ pub(super) async fn create(arguments: CreateArguments, config: &Path) -> Result<
         with_progress(run.begin(client, &target), || verify_progress(&target)).await;
         let mut created =
             with_progress(Box::pin(target.create(client, &options, |bytes| saved.add(bytes))), text).await;
+        run.report_damage(client, &target).await;
         if let (Ok(Some(created)), Some(retention)) = (&mut created, retention.clone()) {
             prune_after(&target, retention, &mut created.report).await;
         }

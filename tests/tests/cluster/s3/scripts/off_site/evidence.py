@@ -161,6 +161,13 @@ class Health(EvidenceTest):
         self.backup("create", *READS_ALL)
         self.assertEqual(numbers(self.record()["damaged"]), {1})
 
+    def test_run_by_hand_reports_the_damage_that_it_meets(self) -> None:
+        self.add_backups(2, *HOURLY)
+        del self.target.objects[self.target.keys("packs")[0]]
+        self.backup("create", "--keep", 1, saying="sending its data again")
+        self.assertEqual(numbers(self.record()["damaged"]), {1, 2})
+        self.acknowledge()
+
     def test_pack_that_the_store_cannot_send_is_damage_and_no_outage(self) -> None:
         ends_early: Response = (200, b"part", {"Content-Length": "20000"})
         for failure in [ends_early, error(503, "SlowDownRead")]:
