@@ -9,7 +9,7 @@ use super::lost_numbers;
 use crate::error::BackupError;
 use crate::off_site::format::cipher::{HEADER_BYTES, OVERHEAD_BYTES};
 use crate::off_site::format::manifest::Manifest;
-use crate::off_site::format::names::{MAX_NUMBER, PARTS, RunId};
+use crate::off_site::format::names::{MAX_NUMBER, PACKS, PARTS, RunId};
 use crate::off_site::protocol::{closing_number, is_closed};
 use crate::off_site::storage::{Backup, Damage, Target};
 use crate::prune::{PruneReport, Retention};
@@ -89,10 +89,12 @@ impl Target {
                     if !self.was_full() || !matches!(error, BackupError::Unusable { .. }) {
                         return error;
                     }
-                    self.error(
+                    self.error(format!(
                         "the data of unfinished runs stays, because the target refuses a copy of the newest backup's \
-                         list; add space for that list, or prune with a lower --keep",
-                    )
+                         list; add space for that list, or prune with a lower --keep; or, while no backup runs, use an \
+                         S3 client to delete the objects that start with {}",
+                        self.url(&format!("{PACKS}/{:010}-", backup.run.number + 1))
+                    ))
                 })?;
                 written.push(name);
             }

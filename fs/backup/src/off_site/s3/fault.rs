@@ -91,8 +91,11 @@ impl Fault {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        let Self::Refused { status, code, .. } = self else { return false };
-        *status == 507 || ["Quota", "StorageFull", "InsufficientStorage"].iter().any(|word| code.contains(word))
+        let Self::Refused { status, code, message } = self else { return false };
+        // MinIO responds with 500 if its file system fills up during an upload.
+        *status == 507
+            || message.contains("no space left")
+            || ["Quota", "StorageFull", "InsufficientStorage"].iter().any(|word| code.contains(word))
     }
 
     fn is_denied(&self) -> bool {
@@ -158,7 +161,10 @@ fn responses_are_classified_by_status_and_code() {
     assert_eq!(fault(503, "SlowDown").to_string(), "the target responded with 503 SlowDown: a [2J\"b");
     assert!(fault(503, "SlowDown").is_temporary() && !fault(501, "NotImplemented").is_temporary());
     assert!(fault(404, "NoSuchKey").is_damage() && !fault(404, "NoSuchBucket").is_damage());
-    for full in [fault(507, "XMinioStorageFull"), fault(403, "QuotaExceeded"), fault(503, "InsufficientStorage")] {
+    let no_space = Fault::of_response(http::StatusCode::INTERNAL_SERVER_ERROR, b"<Message>no space left on device<");
+    for full in
+        [no_space, fault(507, "XMinioStorageFull"), fault(403, "QuotaExceeded"), fault(503, "InsufficientStorage")]
+    {
         assert!(!full.is_temporary() && full.next_step().starts_with("add space"));
     }
 }
