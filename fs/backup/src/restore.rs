@@ -20,7 +20,7 @@ use std::time::{Duration, SystemTime};
 use cairn_client::Client;
 use cairn_disk::parent_of;
 use cairn_proto::records::{VersioningMode, bucket_of};
-use cairn_proto::wire::NodeState;
+use cairn_proto::wire::{ListPublicResponse, NodeState};
 use futures_util::{StreamExt, stream};
 
 use crate::copies::CopyReader;
@@ -183,7 +183,8 @@ impl Restore {
         on_problem: impl FnMut(RestoreProblem),
         on_progress: impl FnMut(u64),
     ) -> Result<(RestoreReport, VersionCounts), BackupError> {
-        let (restorer, wanted, plan) = (self.restorer(client).await?, &self.options.wanted, &self.plan);
+        let public = privacy::list_public(client).await?;
+        let (restorer, wanted, plan) = (self.restorer(client, &public).await?, &self.options.wanted, &self.plan);
         let name = |list: &ListInfo| {
             if self.remote.is_some() { self.directory.root() } else { &list.path }.display().to_string()
         };
@@ -259,7 +260,12 @@ impl Restore {
         for (index, list) in self.plan.sources.iter().enumerate() {
             let (with_versions, privacy) = (self.restores_versions_of(list), &self.privacy[index]);
             let is_needed = match pass {
-                Pass::Buckets => !buckets.is_empty() || !privacy.suspending.is_empty(),
+                Pass::Buckets => {
+                    !buckets.is_empty()
+                        || !privacy.suspending.is_empty()
+                        || !restorer.public.grants.is_empty()
+                        || restorer.public.is_truncated
+                }
                 Pass::Latest => true,
                 Pass::Noncurrent => with_versions,
             };
@@ -268,10 +274,13 @@ impl Restore {
             }
             let restorer =
                 Restorer { modes: if with_versions { restorer.modes } else { &NO_MODES }, privacy, ..*restorer };
+            let is_public_bucket =
+                |key: &str| bucket_of(key) == Some(key) && privacy::may_publish(restorer.public, key);
             let records = ListReader::open(&list.path)?.filter(|record| {
                 let its_pass = match record {
                     Ok(Record::File(file)) if buckets.contains_key(&file.key) => Pass::Buckets,
                     Ok(Record::File(file)) if privacy.suspending.contains(&file.key) => Pass::Buckets,
+                    Ok(Record::File(file)) if is_public_bucket(&file.key) => Pass::Buckets,
                     Ok(Record::DeleteMarker(marker)) if marker.latest && with_versions => Pass::Latest,
                     Ok(Record::DeleteMarker(_) | Record::Noncurrent(_)) => Pass::Noncurrent,
                     _ => Pass::Latest,
@@ -302,7 +311,11 @@ impl Restore {
         })
     }
 
-    async fn restorer<'a>(&'a self, client: &'a Client) -> Result<Restorer<'a>, BackupError> {
+    async fn restorer<'a>(
+        &'a self,
+        client: &'a Client,
+        public: &'a ListPublicResponse,
+    ) -> Result<Restorer<'a>, BackupError> {
         let status = client.status().await?;
         let nodes = status.nodes.iter().filter(|node| node.state() != NodeState::Removed).count();
         let chunks_limit = if self.options.default_layout { 0 } else { nodes };
@@ -320,6 +333,7 @@ impl Restore {
             modes: &NO_MODES,
             settings_scope: (!self.options.no_bucket_settings).then_some(&self.options.wanted),
             privacy: &NO_PRIVACY,
+            public,
             chunks_limit,
             started: self.options.started,
             may_have_lost_data,

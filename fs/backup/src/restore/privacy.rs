@@ -1,17 +1,23 @@
-//! Keeps the objects private that had a public ACL or policy without effect when they were saved.
+//! Keeps the objects private that were private when they were saved.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Once;
 
 use cairn_client::{Client, ClientError};
-use cairn_proto::records::{PublicBlock, bucket_of};
+use cairn_proto::records::{Key, PublicBlock, bucket_of};
+use cairn_proto::wire::{BucketSetting, BucketSettingKind, ListPublicResponse, PublicAction, PublicGrant};
 
 use crate::directory::Notify;
 use crate::error::BackupError;
 use crate::list::cluster_settings::PUBLIC_ACCESS;
 use crate::list::format::Record;
 use crate::list::reader::{ListInfo, ListReader};
+use crate::list::saved_file::SavedFile;
 use crate::list::saved_setting::{SavedSetting, suspends_acls};
+use crate::scope::Scope;
+
+pub(super) const EXPOSED_MESSAGE: &str = "the object was private at the backup, but the bucket's present policy would \
+    publish it; delete that policy, or run: cairn settings set --public-access off; then restore again";
 
 /// The limits on public access in the cluster of one backup.
 pub(super) struct Privacy {
@@ -19,29 +25,66 @@ pub(super) struct Privacy {
     allows_public_access: Option<bool>,
     /// The markers of the buckets that suspended public ACLs.
     pub(super) suspending: BTreeSet<String>,
+    /// The grants of each bucket that had effective ones.
+    grants: BTreeMap<String, Vec<PublicGrant>>,
+    /// The keys of the list, which shows the grants of a bucket only if its marker is among them.
+    scope: Scope,
     warning: Once,
+}
+
+/// Returns the grants of a bucket that its other `settings` do not suspend.
+fn effective_grants(settings: &[BucketSetting]) -> Vec<PublicGrant> {
+    let effective = settings.iter().filter(|setting| !PublicBlock::suspends(settings, setting.kind()));
+    effective.flat_map(|setting| setting.grants.clone()).collect()
+}
+
+fn publish(grants: &[PublicGrant], key: &str) -> bool {
+    grants.iter().any(|grant| grant.allows(PublicAction::Read, key))
+}
+
+/// Returns what was public in the cluster before the restore, as far as the access key may know that.
+pub(super) async fn list_public(client: &Client) -> Result<ListPublicResponse, ClientError> {
+    match client.list_public().await {
+        Err(ClientError::AccessDenied { .. }) => Ok(ListPublicResponse::default()),
+        public => Ok(public?.unwrap_or_default()),
+    }
+}
+
+/// Returns whether the bucket with `marker` may have grants.
+pub(super) fn may_publish(public: &ListPublicResponse, marker: &str) -> bool {
+    let has_grant = || public.grants.iter().any(|grant| grant.prefix.starts_with(marker));
+    public.allows_public_access && (public.is_truncated || has_grant())
 }
 
 impl Privacy {
     pub(super) const fn unknown() -> Self {
-        Self { allows_public_access: None, suspending: BTreeSet::new(), warning: Once::new() }
+        Self {
+            allows_public_access: None,
+            suspending: BTreeSet::new(),
+            grants: BTreeMap::new(),
+            scope: Scope::All,
+            warning: Once::new(),
+        }
     }
 
     pub(super) fn of(list: &ListInfo) -> Result<Self, BackupError> {
         let header = list.header.as_ref();
         let outer = bucket_of(list.scope().start()).filter(|_| header.is_some_and(|header| header.suspends_acls));
-        let suspending_marker = |record| match record {
-            Record::File(file) => {
-                let settings: Vec<_> = file.bucket_settings.iter().map(SavedSetting::to_wire).collect();
-                PublicBlock::Acls.applies(&settings).then_some(file.key)
-            }
-            _ => None,
-        };
+        let (mut suspending, mut grants) = (BTreeSet::from_iter(outer.map(str::to_owned)), BTreeMap::new());
         // Only a salvaged list has damaged lines, and the restore of its files reports them.
-        let markers = ListReader::open(&list.path)?.flatten().filter_map(suspending_marker);
+        for record in ListReader::open(&list.path)?.flatten() {
+            let Record::File(file) = record else { continue };
+            let settings: Vec<_> = file.bucket_settings.iter().map(SavedSetting::to_wire).collect();
+            if PublicBlock::Acls.applies(&settings) {
+                suspending.insert(file.key.clone());
+            }
+            grants.extend(Some((file.key, effective_grants(&settings))).filter(|(_, grants)| !grants.is_empty()));
+        }
         Ok(Self {
             allows_public_access: header.and_then(|it| it.settings.get(PUBLIC_ACCESS)).map(|text| text == "on"),
-            suspending: markers.chain(outer.map(str::to_owned)).collect(),
+            suspending,
+            grants,
+            scope: list.scope().clone(),
             warning: Once::new(),
         })
     }
@@ -58,6 +101,39 @@ impl Privacy {
                 Ok(Some("its bucket ignored public ACLs at the backup, and does not here"))
             }
             _ => Ok(self.forbids_all()),
+        }
+    }
+
+    /// Returns whether `file` was private, and the policy that its bucket has now would publish it.
+    pub(super) async fn would_expose(
+        &self,
+        client: &Client,
+        public: &ListPublicResponse,
+        file: &SavedFile,
+    ) -> Result<bool, ClientError> {
+        let key = file.key.as_str();
+        let is_directory = key.ends_with('/') && file.size == 0;
+        let Some(marker) = bucket_of(key).filter(|marker| !is_directory && may_publish(public, marker)) else {
+            return Ok(false);
+        };
+        let has_acl = file.public && !self.suspending.contains(marker);
+        let has_grant = self.grants.get(marker).is_some_and(|grants| publish(grants, key));
+        let was_private = match self.allows_public_access {
+            Some(true) => self.scope.contains(marker) && !has_acl && !has_grant,
+            Some(false) => true,
+            None => false,
+        };
+        if !was_private {
+            return Ok(false);
+        }
+        // The restore may have replaced the policy since it listed the grants.
+        match client.bucket_settings(&Key::try_from(marker)?, BucketSettingKind::ALL).await {
+            Ok(found) => {
+                Ok(found.is_some_and(|it| it.allows_public_access && publish(&effective_grants(&it.settings), key)))
+            }
+            Err(ClientError::KeyNotFound { .. }) => Ok(false),
+            Err(ClientError::AccessDenied { .. }) => Ok(publish(&public.grants, key)),
+            Err(error) => Err(error),
         }
     }
 

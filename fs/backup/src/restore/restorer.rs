@@ -11,7 +11,7 @@ use cairn_client::{
 };
 use cairn_codec::Layout;
 use cairn_proto::records::{ETag, Key, KeyEntry, Segment, UserAttributeChange, UserAttributes, VersioningMode};
-use cairn_proto::wire::{BucketSetting, BucketSettingKind, VersionImport};
+use cairn_proto::wire::{BucketSetting, BucketSettingKind, ListPublicResponse, VersionImport};
 use futures_util::TryStreamExt;
 
 use crate::copies::{CopyPart, CopyReader};
@@ -23,7 +23,7 @@ use crate::list::saved_file::SavedFile;
 use crate::list::saved_setting::SavedSetting;
 use crate::list::saved_version::SavedVersion;
 use crate::restore::dates::lifecycle_date;
-use crate::restore::privacy::Privacy;
+use crate::restore::privacy::{EXPOSED_MESSAGE, Privacy};
 use crate::scope::Scope;
 
 #[expect(clippy::struct_excessive_bools, reason = "the options and facts are independent")]
@@ -41,6 +41,8 @@ pub(super) struct Restorer<'a> {
     pub(super) settings_scope: Option<&'a Scope>,
     /// The limits on public access of the list that is being restored.
     pub(super) privacy: &'a Privacy,
+    /// The grants of the cluster before the restore.
+    pub(super) public: &'a ListPublicResponse,
     /// Maximum number of chunks in a usable saved layout. Files with wider layouts get the cluster's default layout.
     pub(super) chunks_limit: usize,
     pub(super) started: SystemTime,
@@ -316,6 +318,9 @@ impl Restorer<'_> {
         precondition: Precondition,
         import: Option<VersionImport>,
     ) -> Result<RestoreOutcome, BackupError> {
+        if self.privacy.would_expose(self.client, self.public, file).await? {
+            return Ok(RestoreOutcome::Conflict(EXPOSED_MESSAGE));
+        }
         let saved = file.layout().map_err(|error| ClientError::InvalidLayout { why: error.to_string() })?;
         let layout = saved.filter(|layout: &Layout| layout.chunks() <= self.chunks_limit);
         let default = self.client.default_layout().await?;

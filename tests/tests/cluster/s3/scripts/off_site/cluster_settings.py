@@ -58,6 +58,26 @@ class ClusterSettings(TargetTest):
             self.assertEqual(settings(), saved)
             self.assert_private("in/by-acl", "by-policy")
 
+    def test_present_policy_publishes_no_object_that_was_private(self) -> None:
+        publish = {"Bucket": self.name, "Policy": policy(allow("GetObject", f"{self.name}/*"))}
+        self.site.put_object(Bucket=self.name, Key="plain", Body=b"secret")
+        for public_access in ["on", "off"]:
+            source("settings", "set", "--public-access", public_access)
+            self.back_up()
+            source("settings", "set", "--public-access", "on")
+            for place in self.places:
+                source("rm", f"{self.prefix}plain")
+                self.site.put_bucket_policy(**publish)
+                source("backup", "restore", *place, "--key", f"{self.prefix}plain", code=4, saying="would publish")
+                self.assertNotIn("plain", source("ls", self.prefix + "*"))
+                source("backup", "restore", *place, "--overwrite")
+                self.assert_private("plain")
+        self.site.put_bucket_policy(**publish)
+        self.back_up()
+        source("rm", f"{self.prefix}plain")
+        source("backup", "restore", *self.places[0])
+        self.assertEqual(Request("GET", f"/{self.prefix}plain", endpoint=gateway()[0]).send().status, 200)
+
     def test_every_setting_is_saved_and_none_is_loosened(self) -> None:
         source("settings", "set", "--cell-size", "32KiB")
         self.back_up()
