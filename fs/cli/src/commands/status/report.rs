@@ -264,7 +264,7 @@ mod tests {
                 r#""disk_free_bytes":null,"disk_floor_bytes":null,"version":"","encryption":"unknown"}],"#,
                 r#""nodes":[{"name":"node-1","id":"02020202-0202-0202-0202-020202020202","address":"127.0.0.1:7011","#,
                 r#""state":"dead","intended":"active","used_bytes":14,"limit_bytes":200,"locality":"rack=r1","version":"","#,
-                r#""host":"","slow":false,"offline_devices":[],"encryption":"unknown"}],"#,
+                r#""host":"","slow":false,"offline_devices":[],"disk_probe_age_s":null,"encryption":"unknown"}],"#,
                 r#""redundancy":{"0":0,"1":3,"2":4,"lost":1},"lost_keys":["a b"],"#,
                 r#""failure_domains":[{"level":"dc","domains":3,"endangered_blobs":2}],"pending_repairs":3,"keys":8,"stored_bytes":0,"free_bytes":0,"#,
                 r#""total_bytes":0,"sessions":0,"open_transactions":0,"older_state":{"node":"node-1","told_index":9,"#,
