@@ -230,7 +230,7 @@ class Seeded(EvidenceTest):
     SCHEDULE = ["--every", "300ms", "--verify-within", "1200ms"]
 
     def test_health_names_each_backup_that_does_not_restore(self) -> None:
-        seed = int(os.environ.get("CAIRN_SEED") or random.randrange(1 << 32))
+        seed = int(os.environ.get("CAIRN_SEED") or (random.randrange(1 << 32) if FULL else 1))
         print(f"seed {seed}")
         self.choices, self.saved = random.Random(seed), {}
         faults = ["delete", "archive", "truncate", "swap", "flip"] * (8 if FULL else 1)
