@@ -182,7 +182,7 @@ impl Target {
         // A run that is overtaken already would only add a backup that lacks its data.
         let mut runs = self.runs().await?;
         if is_confirmed(run.number, runs.iter().map(|(run, _)| run.number)) {
-            if run.number > 1 {
+            if runs.iter().any(|(earlier, _)| earlier.number + 1 == run.number) {
                 self.put_sealed(&run.link(), &[]).await?;
             }
             self.put_sealed(&run.manifest(), &plain).await?;

@@ -111,7 +111,7 @@ class Faults(TargetTest):
         self.assertEqual(self.backup("restore", code=5, saying="restoring an earlier")["backups"], [self.first])
         self.backup("restore", "--overwrite", code=1, saying="nothing was restored")
         self.backup("prune", "--keep", 1, "--yes", code=1, saying="nothing was deleted")
-        self.assertGreater(self.backup("create", saying="not reused")["sent_bytes"], 200_000)
+        self.assertGreater(self.backup("create", saying="sending its data again")["sent_bytes"], 200_000)
         self.assert_restores()
 
     def test_deleted_newest_manifest_is_noticed(self) -> None:
