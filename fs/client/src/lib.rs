@@ -30,6 +30,8 @@ mod responses;
 mod retry;
 #[cfg(feature = "s3")]
 mod s3_error;
+#[doc(hidden)]
+pub mod search;
 mod session;
 mod session_fence;
 #[cfg(test)]

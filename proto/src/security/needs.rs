@@ -337,7 +337,11 @@ needs! {
 
 impl AuthorizedRequest for ListRequest {
     fn needs(&self) -> Needs<'_> {
-        Needs::to_list(literal_start(&self.pattern), self.at_index)
+        let start = literal_start(&self.pattern);
+        if self.only_with_user_attributes && self.at_index == 0 {
+            return Needs::keys([(Right::List, start), (Right::Read, start)]);
+        }
+        Needs::to_list(start, self.at_index)
     }
 
     fn is_connection_probe(&self) -> bool {

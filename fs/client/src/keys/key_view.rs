@@ -165,9 +165,7 @@ impl Connection {
             start_after: start_after.map(|key| key.as_str().to_owned()).unwrap_or_default(),
             limit,
             min_applied_index: self.open_segments.applied_index(),
-            at_index: 0,
-            only_exposed: false,
-            dates_versions: false,
+            ..wire::ListRequest::default()
         }
     }
 

@@ -432,10 +432,10 @@ impl Metadata for Service {
         let continue_after = page.last().filter(|_| page.len() < keys.len()).map(|key| (*key).clone());
         let listed = |key: &&String| wire::ListedKey { key: (*key).clone(), entry: state.entries.get(*key).cloned() };
         Ok(Response::new(wire::ListResponse {
-            only_exposed: false,
             keys: page.iter().map(listed).collect(),
             continue_after: continue_after.unwrap_or_default(),
             applied_index: state.index,
+            ..wire::ListResponse::default()
         }))
     }
 

@@ -31,6 +31,7 @@ pub(crate) struct ListRequest {
     /// The log index of the state to list, or `None` for the present.
     at_index: Option<u64>,
     dates_versions: bool,
+    only_with_user_attributes: bool,
 }
 
 impl TryFrom<&wire::ListRequest> for ListRequest {
@@ -53,6 +54,7 @@ impl TryFrom<&wire::ListRequest> for ListRequest {
             limit,
             at_index,
             dates_versions: request.dates_versions,
+            only_with_user_attributes: request.only_with_user_attributes,
         })
     }
 }
@@ -60,19 +62,20 @@ impl TryFrom<&wire::ListRequest> for ListRequest {
 /// Lists one page of matching keys in order. If few keys match, the page may be short or empty and still have a
 /// `continue_after` cursor.
 pub(crate) fn list(state: &State<'_>, request: &ListRequest) -> Result<wire::ListResponse, Failure> {
+    let (applied_index, only_with_user_attributes) = (state.0.applied_index(), request.only_with_user_attributes);
+    let empty = wire::ListResponse { only_with_user_attributes, applied_index, ..wire::ListResponse::default() };
     let (prefix, after) = (request.pattern.literal_prefix(), request.start_after.as_str());
     request.at_index.map(|index| state.check_readable(prefix, index)).transpose()?;
     if let Some(point) = request.at_index.and_then(VersionedPoint::of_index) {
         let (keys, continue_after) = list_objects(state, request, point, |key, object| {
-            let entry = Some(object.version?.entry?.into());
-            Some(wire::ListedKey { key: key.to_string(), entry })
+            let version = object.version?;
+            let mut entry: wire::KeyEntry = version.entry?.into();
+            if only_with_user_attributes {
+                entry = Some(version.user_attributes.attach_to(entry)).filter(|entry| entry.has_user_attributes)?;
+            }
+            Some(wire::ListedKey { key: key.to_string(), entry: Some(entry) })
         })?;
-        return Ok(wire::ListResponse {
-            only_exposed: false,
-            keys,
-            continue_after,
-            applied_index: state.0.applied_index(),
-        });
+        return Ok(wire::ListResponse { keys, continue_after, ..empty });
     }
     // Clients of all releases connect by listing one key. An empty first page keeps them from waiting for a rename.
     if (prefix, after, request.limit) == ("", "", 1)
@@ -80,8 +83,7 @@ pub(crate) fn list(state: &State<'_>, request: &ListRequest) -> Result<wire::Lis
         && state.exists(keys::PENDING_RENAME)?
         && !state.exists(&keys::named(keys::KEYS, LOWEST_KEY))?
     {
-        let (continue_after, applied_index) = (LOWEST_KEY.to_owned(), state.0.applied_index());
-        return Ok(wire::ListResponse { only_exposed: false, keys: Vec::new(), continue_after, applied_index });
+        return Ok(wire::ListResponse { continue_after: LOWEST_KEY.to_owned(), ..empty });
     }
     let mut entries = EntryCursor::new(*state, prefix, after);
     let mut past = request.at_index.map(|_| VersionCursor::new(*state, prefix, after));
@@ -107,6 +109,7 @@ pub(crate) fn list(state: &State<'_>, request: &ListRequest) -> Result<wire::Lis
         if let Some(versions) = &mut past {
             versions.skip(key);
         }
+        let entry = if only_with_user_attributes { with_user_attributes(state, key, index, entry)? } else { entry };
         let listed = entry.map(|entry| wire::ListedKey { key: key.to_owned(), entry: Some(entry) });
         page.add(listed);
     }
@@ -114,7 +117,19 @@ pub(crate) fn list(state: &State<'_>, request: &ListRequest) -> Result<wire::Lis
     if request.dates_versions && request.at_index.is_none() {
         date_versions(state, prefix, &mut keys)?;
     }
-    Ok(wire::ListResponse { only_exposed: false, keys, continue_after, applied_index: state.0.applied_index() })
+    Ok(wire::ListResponse { keys, continue_after, ..empty })
+}
+
+/// Returns the `entry` that `key` has at `index` with its extended attributes, or `None` if it has none.
+fn with_user_attributes(
+    state: &State<'_>,
+    key: &str,
+    index: u64,
+    entry: Option<wire::KeyEntry>,
+) -> Result<Option<wire::KeyEntry>, Failure> {
+    let Some(entry) = entry.filter(|entry| entry.has_user_attributes) else { return Ok(None) };
+    let key = Key::try_from(key).map_err(Refusal::from)?;
+    Ok(Some(state.user_attributes_at(&key, index)?.attach_to(entry)))
 }
 
 /// Lists one page of the results of `describe` for the matching keys at `point`.
