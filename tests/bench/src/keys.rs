@@ -3,6 +3,7 @@
 mod directory;
 mod report;
 mod requests;
+mod search;
 
 use std::io;
 use std::process::Command;
@@ -17,6 +18,7 @@ pub use directory::{DirectoryResult, measure_directory};
 pub use report::KeysReport;
 pub use requests::RequestResults;
 use requests::Requests;
+pub use search::measure_search;
 
 /// Maximum number of keys for which `ls -l` is measured too.
 const MAX_KEYS_FOR_LONG_LISTING: u32 = 100_000;

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use cairn_bench::{KeysOptions, KeysResult, measure_directory, measure_keys};
+use cairn_bench::{KeysOptions, KeysResult, measure_directory, measure_keys, measure_search};
 use clap::Args;
 
 use crate::BenchError;
@@ -22,6 +22,9 @@ pub(crate) struct KeysArguments {
     /// Also time the listing of 10 subdirectories with this many keys below them, against none
     #[arg(long, value_name = "KEYS")]
     keys_below: Option<u32>,
+    /// Also time searches among this many keys, against their listing and GNU find
+    #[arg(long, value_name = "KEYS")]
+    search: Option<u32>,
     /// Directory for the results, such as bench-keys.md and bench-keys.json [default: `bench` next to this executable]
     #[arg(long)]
     output: Option<PathBuf>,
@@ -29,11 +32,14 @@ pub(crate) struct KeysArguments {
 
 impl KeysArguments {
     pub(crate) fn run(self) -> Result<(), BenchError> {
-        let Self { keys, rounds, requests, keys_below, output } = self;
+        let Self { keys, rounds, requests, keys_below, search, output } = self;
         let report = measure_keys(&KeysOptions { keys, rounds, requests }, &mut show_keys)?;
         publish(output.clone(), &report.markdown(), |directory| report.write(directory))?;
         if let Some(result) = keys_below.map(measure_directory).transpose()? {
             publish(output, &result.markdown(), |directory| result.write(directory))?;
+        }
+        if let Some(table) = search.map(measure_search).transpose()? {
+            show(format_args!("{table}"));
         }
         Ok(())
     }
