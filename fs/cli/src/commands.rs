@@ -124,6 +124,8 @@ enum Command {
     ///
     /// A locked version cannot be destroyed. Its key can still be overwritten or deleted, which adds a version.
     Retain(versioning::RetainArguments),
+    /// Search for files by name, size, time, owner or tag
+    Find(Box<files::FindArguments>),
     /// Show the number and size of the files under a prefix
     Du(files::DuArguments),
     /// Limit the size and number of the files under a prefix
@@ -226,6 +228,7 @@ impl Command {
             Self::Client(client) => client.invocation(),
             Self::Quota(quota) => quota.invocation(),
             Self::Recode(recode) => Invocation::new(recode.subject(), recode.run()),
+            Self::Find(find) => Invocation::new("find", find.run()).only_printing(),
             Self::Du(du) => Invocation::new("du", du.run()),
             Self::Kv(kv) => Invocation::new(kv.subject(), kv.run()),
             Self::Watch(watch) => Invocation::new(watch.subject(), watch.run()).only_printing(),

@@ -2,6 +2,7 @@
 
 mod command_groups;
 mod leading_options;
+mod single_dashes;
 #[cfg(test)]
 mod tests;
 
@@ -17,6 +18,7 @@ use crate::output::console;
 pub(crate) fn parse(line: impl IntoIterator<Item = OsString>) -> Result<Arguments, clap::Error> {
     let cairn = command_groups::with_grouped_help(Arguments::command());
     let line = leading_options::move_after_subcommand(translate_mount_arguments(line), &cairn);
+    let line = single_dashes::double_in_find(line, &cairn);
     Arguments::from_arg_matches_mut(&mut cairn.try_get_matches_from(line)?)
 }
 

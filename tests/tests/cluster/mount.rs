@@ -39,6 +39,7 @@ mod renames;
 mod request_counts;
 mod request_deadline;
 mod scattered_writes;
+mod search;
 mod settling;
 mod shell;
 mod small_changes;

@@ -1,7 +1,8 @@
-//! Commands on files: `put`, `get`, `cat`, `ls`, `stat`, `rm`, `mv`, `du`, `watch` and `recode`.
+//! Commands on files: `put`, `get`, `cat`, `ls`, `find`, `stat`, `rm`, `mv`, `du`, `watch` and `recode`.
 
 mod cat;
 mod du;
+mod find;
 mod get;
 mod local_attributes;
 mod ls;
@@ -15,6 +16,7 @@ mod watch;
 
 pub(crate) use cat::CatArguments;
 pub(crate) use du::DuArguments;
+pub(crate) use find::FindArguments;
 pub(crate) use get::GetArguments;
 pub(crate) use ls::LsArguments;
 pub(crate) use mv::MvArguments;

@@ -57,6 +57,11 @@ impl Progress {
         self.show_after_delay();
     }
 
+    /// Hides the bar while `print` writes to the terminal.
+    pub(crate) fn suspend<T>(&self, print: impl FnOnce() -> T) -> T {
+        self.bar.suspend(print)
+    }
+
     /// Adds `bytes` to the completed amount.
     pub(crate) fn advance(&mut self, bytes: usize) {
         self.bar.inc(bytes as u64);

@@ -8,7 +8,7 @@ const GROUPS: [(&str, &[&str]); 10] = [
     ("Work with files", &["mount", "umount", "put", "get", "cat", "ls", "stat", "mv", "rm", "watch"]),
     ("Undo and back up", &["undo", "changes", "versions", "undelete", "revert", "snapshot", "backup"]),
     ("Keep and lock versions", &["versioning", "retain"]),
-    ("Manage space", &["du", "quota", "recode"]),
+    ("Search and manage space", &["find", "du", "quota", "recode"]),
     ("Control access", &["security", "access-key", "client"]),
     ("Monitor", &["status", "ready", "debug"]),
     ("Check and repair", &["heal", "scrub", "fsck", "orphans"]),

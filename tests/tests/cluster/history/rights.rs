@@ -35,6 +35,8 @@ fn history_needs_the_rights_of_the_key_and_destroying_it_an_administrator() {
 
     let denied = [
         (&lister, &["versions a/kept", "ls --deleted a/*", "ls --at s a/*", "cat a/gone --at s", "undelete a/*"][..]),
+        (&lister, &["find a/ --tag t", "find a/ --attribute x", "find a/ --changed-since s", "du a/ --since s"]),
+        (&owner, &["find", "find b/", "du --depth 1"]),
         (&owner, &["versions b/gone", "ls --deleted", "ls --at s", "cat b/gone --at s", "revert b/gone --at s"]),
         (&owner, &["rm --purge --yes a/kept", "snapshot create t", "snapshot delete s --yes", "quota remove a/"]),
         (&owner, &["quota set a/ --keys 99", "settings set --history off", "du b/", "changes", "changes b/"]),

@@ -19,8 +19,9 @@ const EXEMPT: [(&str, &str); 15] = [
     (
         "only reads",
         "get, cat, ls, stat, versions, changes, du, watch, status, ready, settings, snapshot list, quota list, kv get, \
-         backup verify, backup list, master leader, master list, master verify, node list, node events, heal status, scrub status, \
-         orphans list, access-key list, dev status, config check, config reference, debug bundle, completions",
+         backup verify, backup list, master leader, master list, master verify, node list, node events, heal status, \
+         find, scrub status, orphans list, access-key list, dev status, config check, config reference, debug bundle, \
+         completions",
     ),
     (
         "only reads",

@@ -1,12 +1,17 @@
-use cairn_client::{Client, ClientError, KeyView, Scope};
+//! `cairn du`, which adds up the keys under a prefix.
+
+mod directories;
+
+use cairn_client::{Client, ClientError, KeyView, Point, Scope};
 use cairn_health::VersionCounts;
 use cairn_proto::records::prefix_pattern;
 use cairn_report::{ExitStatus, Failure, plural, size};
+use cairn_undo::key_streams::directory_prefix;
 use cairn_undo::object_versions::VersionsOf;
 use clap::Args;
 use serde::Serialize;
 
-use crate::arguments::history_point::{AtArguments, warn_if_inexact};
+use crate::arguments::history_point::{AtArguments, parse_point, warn_if_inexact};
 use crate::arguments::key_prefix::KeyPrefix;
 use crate::arguments::mount_path::resolve_prefix;
 use crate::connection::ClusterArguments;
@@ -18,16 +23,26 @@ const LIST_PAGE_SIZE: u32 = 10_000;
 
 /// Arguments of `cairn du`.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  cairn du\n  cairn du photos/ --json")]
+#[command(
+    after_help = "Examples:\n  cairn du\n  cairn du photos/ --json\n  cairn du --depth 2\n  cairn du projects/ --since 1d"
+)]
 pub(crate) struct DuArguments {
     /// Count only the keys with this prefix, or under this absolute path in a mount [default: all keys]
     #[arg(default_value = "", hide_default_value = true)]
     prefix: KeyPrefix,
 
+    /// List the directory PREFIX, and those up to N levels below it, by size
+    #[arg(short, long, alias = "max-depth", value_name = "N")]
+    depth: Option<usize>,
+
+    /// List the directories by their growth since POINT; see --at [default depth: 1]
+    #[arg(long, value_name = "POINT", value_parser = parse_point)]
+    since: Option<Point>,
+
     #[command(flatten)]
     at: AtArguments,
 
-    /// Print the result as JSON
+    /// Print the result as JSON, with one line for each directory
     #[arg(long)]
     json: bool,
 
@@ -59,11 +74,31 @@ pub(super) struct TotalUsage {
 impl DuArguments {
     pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
         resolve_prefix(&mut self.cluster, &mut self.prefix).await?;
+        if self.depth.is_some() || self.since.is_some() {
+            return self.cluster.with_client("du", async |client| self.list_directories(client).await).await;
+        }
         let report = self.cluster.with_client("du", async |client| self.count(client).await).await?;
         console::print_result(self.json, &report, || {
             let versions = report.versions.and_then(|counts| counts.text()).map(|text| format!(", plus {text}"));
             format!("{} in {}{}", size(report.bytes), plural(report.keys, "key"), versions.unwrap_or_default())
         })
+    }
+
+    async fn list_directories(&self, client: &Client) -> Result<ExitStatus, Failure> {
+        self.prefix.warn_if_misspelled();
+        let prefix = directory_prefix(self.prefix.as_str());
+        let view = self.at.view(client, &prefix).await?;
+        let earlier = match &self.since {
+            Some(point) => Some(client.view_under(&prefix, point).await?),
+            None => None,
+        };
+        let rows = directories::rows(&view, earlier.as_ref(), &prefix, self.depth.unwrap_or(1)).await?;
+        if self.json {
+            rows.iter().try_for_each(console::json)?;
+        } else {
+            console::line(directories::text(&rows))?;
+        }
+        Ok(ExitStatus::Done)
     }
 
     /// Uses the counters of a quota with exactly this prefix, and otherwise lists the keys.

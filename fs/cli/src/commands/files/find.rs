@@ -1,0 +1,359 @@
+//! `cairn find`, which filters the pages of a listing.
+
+mod condition;
+mod wildcard;
+
+use std::borrow::Cow;
+use std::cmp::Ordering;
+use std::os::unix::fs::MetadataExt;
+use std::time::{Duration, SystemTime};
+
+use cairn_client::search::{Baseline, Found, Position, Walk};
+use cairn_client::{Client, ClientError, Key, KeyView, Point, Scope, UserAttributes};
+use cairn_proto::records::{DEFAULT_OWNER, DELIMITER, prefix_pattern};
+use cairn_report::{ExitStatus, Failure, quote};
+use cairn_undo::key_streams::directory_prefix;
+use clap::Args;
+use serde::Serialize;
+
+use crate::arguments::history_point::{AtArguments, parse_point, warn_if_inexact};
+use crate::arguments::key_prefix::KeyPrefix;
+use crate::arguments::mount_path::resolve_prefix;
+use crate::connection::ClusterArguments;
+use crate::mount_description::key_of_path;
+use crate::output::{Progress, console, mtime};
+use condition::{Caller, Condition, Nanoseconds, modified, nanoseconds, span, type_of};
+
+/// Arguments of `cairn find`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "All conditions must hold. Those that GNU find also has mean the same, and may have one dash.\n\n\
+    Examples:\n  cairn find --iname '*dentist*'\n  cairn find photos/ --name '*.jpg' --size +10M --tag album=2026\n  \
+    cairn find projects/ --type f --changed-since 1d --print0\n  cairn find --name 'report*' --at yesterday"
+)]
+pub(crate) struct FindArguments {
+    /// The directory to search: its key, or its path in a mount [default: all keys]
+    #[arg(default_value = "", hide_default_value = true)]
+    directory: KeyPrefix,
+
+    #[command(flatten)]
+    at: AtArguments,
+
+    /// End each result with a zero byte, for `xargs -0`
+    #[arg(long, conflicts_with = "json")]
+    print0: bool,
+
+    /// Print one JSON object per line
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    cluster: ClusterArguments,
+
+    #[command(flatten)]
+    conditions: Conditions,
+}
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Conditions")]
+struct Conditions {
+    /// The last part of the key matches PATTERN (`*`, `?`, `[..]`)
+    #[arg(long, value_name = "PATTERN", value_parser = condition::name, allow_hyphen_values = true)]
+    name: Vec<Condition>,
+
+    /// Like --name, in any letter case
+    #[arg(long, value_name = "PATTERN", value_parser = condition::name_in_any_case, allow_hyphen_values = true)]
+    iname: Vec<Condition>,
+
+    /// The whole result matches PATTERN, in which `*` also matches `/`
+    #[arg(long, value_name = "PATTERN", value_parser = condition::path, allow_hyphen_values = true)]
+    path: Vec<Condition>,
+
+    /// Like --path, in any letter case
+    #[arg(long, value_name = "PATTERN", value_parser = condition::path_in_any_case, allow_hyphen_values = true)]
+    ipath: Vec<Condition>,
+
+    /// The type is f (file), d (directory), l (symbolic link), p (FIFO) or s (socket), or one of a list such as f,l
+    #[arg(long = "type", value_name = "TYPE", value_parser = condition::types)]
+    types: Vec<Condition>,
+
+    /// The size, rounded up to the unit, is more than +N, less than -N, or N; units: c (bytes), k, M, G [default unit:
+    /// 512 bytes]
+    #[arg(long, value_name = "N", value_parser = condition::size, allow_hyphen_values = true)]
+    size: Vec<Condition>,
+
+    /// The modification time is more than +N, less than -N, or N whole days ago
+    #[arg(long, value_name = "N", value_parser = condition::days, allow_hyphen_values = true)]
+    mtime: Vec<Condition>,
+
+    /// Like --mtime, in minutes
+    #[arg(long, value_name = "N", value_parser = condition::minutes, allow_hyphen_values = true)]
+    mmin: Vec<Condition>,
+
+    /// The modification time is after that of a key or local file, or after a time such as 2d or 2026-01-31
+    #[arg(long, value_name = "FILE|TIME")]
+    newer: Option<String>,
+
+    /// The modification time is before that of a key or local file, or before a time
+    #[arg(long, value_name = "FILE|TIME")]
+    older: Option<String>,
+
+    /// The file was created, changed or renamed after POINT, whatever its modification time; see --at
+    #[arg(long, value_name = "POINT", value_parser = parse_point)]
+    changed_since: Option<Point>,
+
+    /// The owner has this name on this host, or this number
+    #[arg(long, visible_alias = "owner", value_name = "USER", value_parser = condition::user)]
+    user: Vec<Condition>,
+
+    /// The group has this name on this host, or this number
+    #[arg(long, value_name = "GROUP", value_parser = condition::group)]
+    group: Vec<Condition>,
+
+    /// The file has this S3 tag
+    #[arg(long, value_name = "NAME[=VALUE]", value_parser = condition::tag)]
+    tag: Vec<Condition>,
+
+    /// The file has this S3 metadata; `x-amz-meta-` is optional
+    #[arg(long, value_name = "NAME[=VALUE]", value_parser = condition::metadata)]
+    metadata: Vec<Condition>,
+
+    /// The file has this extended attribute; `user.` is optional
+    #[arg(long, value_name = "NAME[=VALUE]", value_parser = condition::attribute)]
+    attribute: Vec<Condition>,
+
+    /// The file is at most N levels below DIRECTORY
+    #[arg(long, value_name = "N")]
+    maxdepth: Option<usize>,
+
+    /// The file is at least N levels below DIRECTORY
+    #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
+    mindepth: usize,
+}
+
+/// One line of `find --json`. A directory without a marker has no time, and a file may have no owner.
+#[derive(Debug, Serialize)]
+struct FoundLine<'a> {
+    key: &'a str,
+    r#type: char,
+    size: u64,
+    mtime: Option<String>,
+    uid: Option<u32>,
+    gid: Option<u32>,
+}
+
+/// One run of the command.
+struct Search<'a> {
+    arguments: &'a FindArguments,
+    /// The path in a mount that the user gave. The results begin with it.
+    path: Option<&'a str>,
+    conditions: Vec<Condition>,
+    caller: Caller,
+    /// The key prefix of the directory.
+    prefix: String,
+}
+
+impl FindArguments {
+    pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
+        let given = self.directory.as_str().to_owned();
+        let is_relative = matches!(given.split(DELIMITER).next(), Some("." | ".."));
+        if is_relative && key_of_path(&given).is_some() {
+            let absolute = std::path::absolute(&given).map_err(|error| Failure::usage(format!("{given}: {error}")))?;
+            self.directory = absolute.to_string_lossy().parse()?;
+        }
+        resolve_prefix(&mut self.cluster, &mut self.directory).await?;
+        let path = Some(given.as_str()).filter(|given| *given != self.directory.as_str());
+        self.cluster.with_client("find", async |client| Box::pin(self.find(client, path)).await).await?;
+        Ok(ExitStatus::Done)
+    }
+
+    async fn find(&self, client: &Client, path: Option<&str>) -> Result<(), Failure> {
+        let (start, now) = (self.directory.as_str(), nanoseconds(SystemTime::now()));
+        let (view, prefix) = (self.at.view(client, &directory_prefix(start)).await?, directory_prefix(start));
+        let caller = Caller { now, uid: nix::unistd::geteuid().as_raw(), gid: nix::unistd::getegid().as_raw() };
+        let conditions = self.conditions.resolve(&view, now).await?;
+        let search = Search { arguments: self, path, conditions, caller, prefix };
+        let earlier = match &self.conditions.changed_since {
+            Some(point) => Some(client.view_under(&search.prefix, point).await?),
+            None => None,
+        };
+        let is_file = search.print_start(&view, earlier.as_ref()).await?;
+        let (is_directory, pattern) =
+            (search.print_walk(&view, earlier.as_ref()).await?, prefix_pattern(&search.prefix));
+        console::flush()?;
+        for view in earlier.iter().chain([&view]) {
+            warn_if_inexact(view, Scope::Pattern(&pattern)).await?;
+        }
+        if is_file || is_directory || search.prefix.is_empty() || has_keys(&view, &search.prefix).await? {
+            return Ok(());
+        }
+        self.directory.warn_if_misspelled();
+        Err(Failure::NotFound(format!(
+            "no file or directory {} exists; to search for a name, run: cairn find --iname {}",
+            quote(start),
+            quote(&format!("*{}*", start.trim_matches(['*', DELIMITER])))
+        )))
+    }
+}
+
+async fn has_keys(view: &KeyView, prefix: &str) -> Result<bool, ClientError> {
+    let mut walk = Walk::new(view, prefix, Position::default());
+    while let Some(page) = walk.next_page().await? {
+        if !page.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+impl Conditions {
+    /// Returns the conditions on single files, with the times of those that name a file.
+    async fn resolve(&self, view: &KeyView, now: Nanoseconds) -> Result<Vec<Condition>, Failure> {
+        let Self { name, iname, path, ipath, types, size, mtime, mmin, user, group, tag, metadata, attribute, .. } =
+            self;
+        let lists = [types, size, mtime, mmin, user, group, name, iname, path, ipath, tag, metadata, attribute];
+        let mut all: Vec<Condition> = lists.into_iter().flatten().cloned().collect();
+        for (order, text) in [(Ordering::Greater, &self.newer), (Ordering::Less, &self.older)] {
+            if let Some(text) = text {
+                all.push(Condition::Modified(order, reference_time(view, text, now).await?));
+            }
+        }
+        Ok(all)
+    }
+}
+
+/// Returns the modification time of the local file or the key `text`, or else the time that it names.
+async fn reference_time(view: &KeyView, text: &str, now: Nanoseconds) -> Result<Nanoseconds, Failure> {
+    if let Ok(file) = std::fs::symlink_metadata(text) {
+        return Ok(Nanoseconds::from(file.mtime()) * 1_000_000_000 + Nanoseconds::from(file.mtime_nsec()));
+    }
+    let time = match parse_point(text).map(|point| if let Point::SnapshotOr(_, time) = point { *time } else { point }) {
+        Ok(Point::Time(time)) => Some(nanoseconds(time)),
+        Ok(Point::Ago(ago)) => Some(now - span(ago)),
+        Ok(Point::Yesterday) => Some(now - span(Duration::from_hours(24))),
+        _ => None,
+    };
+    let entry = match Key::try_from(text) {
+        Ok(key) => view.entry(&key).await,
+        Err(_) => Ok(None),
+    };
+    match (entry, time) {
+        (Ok(Some(stamped)), _) => Ok(modified(&stamped.entry.attributes)),
+        // The access key or a snapshot may cover only the directory.
+        (Ok(None) | Err(ClientError::AccessDenied { .. } | ClientError::Refused { .. }), Some(time)) => Ok(time),
+        (Err(error), _) => Err(error.into()),
+        (Ok(None), None) => Err(Failure::usage(format!(
+            "{} is no file, key or time; write one of these, as in: --newer 2d, or --older 2026-01-31",
+            quote(text)
+        ))),
+    }
+}
+
+impl Search<'_> {
+    fn needs_user_attributes(&self) -> bool {
+        self.conditions.iter().any(Condition::needs_user_attributes)
+    }
+
+    /// Prints the argument itself if it is a matching file. Returns whether it is a file.
+    async fn print_start(&self, view: &KeyView, earlier: Option<&KeyView>) -> Result<bool, Failure> {
+        let start = self.arguments.directory.as_str();
+        let Some(key) = Key::try_from(start).ok().filter(|_| start != self.prefix) else { return Ok(false) };
+        let found = if self.needs_user_attributes() {
+            view.user_attributes(&key).await
+        } else {
+            view.entry(&key).await.map(|entry| entry.map(|entry| (entry, UserAttributes::default())))
+        };
+        let (entry, user_attributes) = match found {
+            Ok(Some(found)) => found,
+            // The access key or a snapshot may cover only the directory.
+            Ok(None) | Err(ClientError::AccessDenied { .. } | ClientError::Refused { .. }) => return Ok(false),
+            Err(error) => return Err(error.into()),
+        };
+        let former = if let Some(earlier) = earlier { earlier.entry(&key).await? } else { None };
+        let found = Found { key, entry: Some(entry), user_attributes };
+        if self.matches(&found) && former.is_none_or(|former| former.changed != entry.changed) {
+            self.print(&[found])?;
+        }
+        Ok(true)
+    }
+
+    /// Prints the matches in the directory. Returns whether it has examined any key.
+    async fn print_walk(&self, view: &KeyView, earlier: Option<&KeyView>) -> Result<bool, Failure> {
+        let walk_of = |view| {
+            Walk::new(view, &self.prefix, Position::default()).skipping_below(self.arguments.conditions.maxdepth)
+        };
+        let mut walk =
+            if self.needs_user_attributes() { walk_of(view).only_with_user_attributes() } else { walk_of(view) };
+        let mut baseline = earlier.map(|view| Baseline::new(walk_of(view)));
+        let (mut examined, mut progress) = (0, Progress::counter("keys searched"));
+        while let Some(page) = walk.next_page().await? {
+            examined += page.len() as u64;
+            let mut matches = Vec::new();
+            for found in page.into_iter().filter(|found| !found.is_internal() && self.matches(found)) {
+                let is_wanted =
+                    if let Some(baseline) = &mut baseline { baseline.has_changed(&found).await? } else { true };
+                matches.extend(is_wanted.then_some(found));
+            }
+            progress.suspend(|| self.print(&matches))?;
+            progress.set(examined);
+        }
+        Ok(examined > 0)
+    }
+
+    fn matches(&self, found: &Found) -> bool {
+        let Conditions { mindepth, maxdepth, .. } = self.arguments.conditions;
+        let has_depth = || {
+            let depth = found.path().get(self.prefix.len()..).map_or(0, |below| below.split(DELIMITER).count());
+            mindepth <= depth && depth <= maxdepth.unwrap_or(usize::MAX)
+        };
+        let path = self.path.map_or(found.path().into(), |_| self.shown(found));
+        self.conditions.iter().all(|condition| condition.holds(found, &path, &self.caller)) && has_depth()
+    }
+
+    /// Returns the key, or the path if the user gave one.
+    fn shown<'a>(&'a self, found: &'a Found) -> Cow<'a, str> {
+        match (self.path, found.path().get(self.prefix.len()..)) {
+            (None, _) => found.key.as_str().into(),
+            (Some(path), None) => path.into(),
+            (Some(path), Some(below)) => format!("{}{below}", directory_prefix(path)).into(),
+        }
+    }
+
+    /// Prints the results with one write.
+    fn print(&self, matches: &[Found]) -> Result<(), Failure> {
+        let mut text = Vec::new();
+        for found in matches {
+            let shown = self.shown(found);
+            if self.arguments.json {
+                serde_json::to_writer(&mut text, &FoundLine::of(found)).expect("the line has only text and numbers");
+            } else {
+                text.extend(if self.arguments.print0 { (&*shown).into() } else { console::name(&shown) }.as_bytes());
+            }
+            text.push(if self.arguments.print0 { 0 } else { b'\n' });
+        }
+        console::bytes(&text)?;
+        console::flush()
+    }
+}
+
+impl<'a> FoundLine<'a> {
+    fn of(found: &'a Found) -> Self {
+        let entry = found.entry.map(|stamped| stamped.entry);
+        let owner = |id| Some(id).filter(|id| *id != DEFAULT_OWNER);
+        Self {
+            key: found.key.as_str(),
+            r#type: type_of(found),
+            size: entry.map_or(0, |entry| entry.size_bytes),
+            mtime: entry.map(|entry| mtime(&entry.attributes)),
+            uid: entry.and_then(|entry| owner(entry.attributes.uid)),
+            gid: entry.and_then(|entry| owner(entry.attributes.gid)),
+        }
+    }
+}
+
+#[test]
+fn json_fields_are_stable() {
+    let found = Found { key: "a/".try_into().unwrap(), entry: None, user_attributes: UserAttributes::default() };
+    let expected = r#"{"key":"a/","type":"d","size":0,"mtime":null,"uid":null,"gid":null}"#;
+    assert_eq!(serde_json::to_string(&FoundLine::of(&found)).unwrap(), expected);
+}
