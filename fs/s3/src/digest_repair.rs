@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use cairn_client::{Client, ClientError, FoundBlob, Key};
-use s3s::crypto::{Checksum as _, Md5};
 
+use super::model::md5::Md5;
 use super::model::object::properties_of;
 
 const OPERATION: &str = "repair the digest";

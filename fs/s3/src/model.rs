@@ -7,6 +7,7 @@ pub(super) mod conditions;
 pub(super) mod cors_rules;
 pub(super) mod lifecycle;
 pub(super) mod lock;
+pub(super) mod md5;
 pub(super) mod names;
 pub(super) mod object;
 pub(super) mod page_format;

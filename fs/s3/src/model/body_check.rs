@@ -3,10 +3,10 @@
 use base64_simd::STANDARD;
 use cairn_client::ETag;
 use http::HeaderMap;
-use s3s::crypto::{Checksum as _, Md5};
 use s3s::{S3Result, s3_error};
 
 use super::checksum::{Algorithm, Checksum, Hasher};
+use super::md5::Md5;
 
 /// The hashes of a body or of a copied range.
 #[derive(Debug, Clone, PartialEq, Eq)]

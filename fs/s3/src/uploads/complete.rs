@@ -9,7 +9,6 @@ use cairn_proto::records::VersionId;
 use cairn_proto::security::Requester;
 use cairn_proto::wire::ObjectLock;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use s3s::crypto::{Checksum as _, Md5};
 use s3s::dto::{ChecksumType, CompleteMultipartUploadInput, CompleteMultipartUploadOutput, CompletedPart};
 use s3s::{S3Error, S3Request, S3Response, S3Result, s3_error};
 
@@ -19,6 +18,7 @@ use super::upload::{Upload, UploadRecord};
 use crate::model::checksum::{Algorithm, Checksum, checksum_fields, take_claims};
 use crate::model::conditions::WriteCondition;
 use crate::model::lock;
+use crate::model::md5::Md5;
 use crate::model::names::part_number;
 use crate::model::object::{properties_of, signed, to_s3_etag};
 use crate::model::part_sizes::PartSizes;
