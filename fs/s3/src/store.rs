@@ -2,6 +2,7 @@
 
 mod caller;
 mod download;
+mod hash_queue;
 mod listing;
 mod memory;
 mod public;

@@ -1,20 +1,19 @@
 //! Streams the body of a request into a blob.
 
-use std::future::ready;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_client::BlobWriter;
-use futures_util::future::BoxFuture;
+use futures_util::TryStreamExt;
 use futures_util::stream::BoxStream;
-use futures_util::{FutureExt, TryStreamExt};
 use http::HeaderMap;
 use http::header::CONTENT_LENGTH;
 use http_body::Frame;
 use parking_lot::Mutex;
-use s3s::{S3Error, S3Request, S3Result, s3_error};
+use s3s::{S3Request, S3Result, s3_error};
 
+use super::hash_queue::HashQueue;
 use super::shared::Store;
 use super::write_plan::{WritePlan, is_refused_replacement};
 use crate::model::body_check::{BodyCheck, Hashes};
@@ -22,13 +21,6 @@ use crate::model::checksum::Algorithm;
 
 /// Maximum size of the body of one request and of a copied part, as in S3.
 pub(crate) const SIZE_LIMIT_BYTES: u64 = 5 << 30;
-/// MD5 takes longer than encoding and sending a body, so a body from this size on is hashed on another thread.
-const PARALLEL_HASHING_BYTES: u64 = 256 << 10;
-/// That thread gets batches up to these limits. Even a short piece keeps a whole buffer of the connection in memory.
-const BATCH_BYTES: usize = 256 << 10;
-const BATCH_PIECES: usize = 8;
-/// The memory of two batches: one is filled while the other is hashed.
-const BATCHES_MEMORY_BYTES: usize = 1 << 20;
 
 /// The data of a body, and then its trailers, if it has any.
 pub(crate) type Frames = BoxStream<'static, S3Result<Frame<Bytes>>>;
@@ -102,10 +94,7 @@ impl RequestBody {
     ) -> S3Result<(Hashes, S3Result)> {
         let (Self { sizes, is_form, may_repeat, mut frames, check }, mut written) = (self, Ok(()));
         let (min, max) = sizes.into_inner();
-        let is_large = max >= PARALLEL_HASHING_BYTES;
-        let memory = if is_large { store.buffers.try_take(BATCHES_MEMORY_BYTES) } else { None };
-        let mut hashing: BoxFuture<'_, S3Result<Box<BodyCheck>>> = ready(Ok(Box::new(check))).boxed();
-        let (mut batch, mut received, mut trailers) = (Vec::<Bytes>::new(), 0, None);
+        let (mut hashing, mut received, mut trailers) = (HashQueue::new(check, max, &store.buffers), 0, None);
         let wrong_length = |received| match is_form {
             true if received > max => s3_error!(EntityTooLarge, "the file may have at most {max} bytes"),
             true => s3_error!(EntityTooSmall, "the file must have at least {min} bytes"),
@@ -120,14 +109,7 @@ impl RequestBody {
             if received > max {
                 return Err(wrong_length(received));
             }
-            batch.push(piece.clone());
-            if memory.is_none() {
-                hashing = ready(Ok(hash(hashing.await?, &std::mem::take(&mut batch)))).boxed();
-            } else if batch.len() == BATCH_PIECES || batch.iter().map(Bytes::len).sum::<usize>() >= BATCH_BYTES {
-                let (check, pieces) = (hashing.await?, std::mem::take(&mut batch));
-                let task = tokio::task::spawn_blocking(move || hash(check, &pieces));
-                hashing = task.map(|hashed| hashed.map_err(S3Error::internal_error)).boxed();
-            }
+            hashing = hashing.push(piece.clone()).await?;
             let Some((writer, plan)) = &mut target else { continue };
             let result = writer.write(piece).await.map_err(|error| plan.explain(error));
             match result {
@@ -138,13 +120,6 @@ impl RequestBody {
         if received < min {
             return Err(wrong_length(received));
         }
-        Ok((hash(hashing.await?, &batch).finish(trailers.as_ref())?, written))
+        Ok((hashing.finish().await?.finish(trailers.as_ref())?, written))
     }
-}
-
-fn hash(mut check: Box<BodyCheck>, pieces: &[Bytes]) -> Box<BodyCheck> {
-    for piece in pieces {
-        check.update(piece);
-    }
-    check
 }
