@@ -28,14 +28,14 @@ const LINK_LIFETIMES_S = [["15 minutes", 900], ["1 hour", 3600], ["1 day", 86_40
  * @property {(key: string | null) => void} moved Runs after a rename, or with null after a deletion.
  */
 
-/** @type {(prefix: string, action: string) => Part} Opens the preview of the undo of `action`. */
-const undo_offer = (prefix, action) => has_history() && button({label: "Undo", icon: "undo", run: async () => {
-  const scope = {prefix, all: false}, {of_action} = await call("GET", "changes", {...scope, limit: SEARCHED_CHANGES, action});
+/** @type {(prefix: string, action: string, all?: boolean) => Part} Opens the preview of the undo of `action`. */
+export const undo_offer = (prefix, action, all = false) => has_history() && button({label: "Undo", icon: "undo", run: async () => {
+  const scope = {prefix, all}, {of_action} = await call("GET", "changes", {...scope, limit: SEARCHED_CHANGES, action});
   go(of_action === null ? url_of("changes", {path: prefix}) : undo_url(scope, of_action));
 }});
 
 /** @type {(versioning: string | null) => Promise<HTMLElement>} Loads the settings again, since they may have changed. */
-async function undo_notice(versioning) {
+export async function undo_notice(versioning) {
   await load_session();
   const {is_certain, text} = undo_outlook(versioning);
   return el(is_certain ? "p.notice.safe" : "p.notice.bad", {}, text);
@@ -74,7 +74,7 @@ function without_final_slash(text) {
 }
 
 /** @type {(from: string, to: string) => string} Returns the deepest directory that contains both, or that of `from` if the access key may not list it. */
-function common_directory(from, to) {
+export function common_directory(from, to) {
   let directory = parent_of(from);
   while (!to.startsWith(directory)) directory = parent_of(directory);
   return may("list", directory) ? directory : parent_of(from);

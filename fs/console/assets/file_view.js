@@ -4,9 +4,11 @@ import {call, explain, null_if_missing} from "./api.js";
 import {who} from "./changes.js";
 import {el, escaped, fill, user_text} from "./dom.js";
 import {actions_for, download, restore} from "./file_actions.js";
+import {position_of} from "./listing.js";
 import {name_of, parent_of, url_of_key} from "./routes.js";
 import {may} from "./session.js";
 import {count, size} from "./status_page.js";
+import {stepper} from "./stepper.js";
 import {moment_of, past_banner, time_button} from "./time_travel.js";
 import {badge, button, date_text, empty_state, path_title, view_head, when} from "./widgets.js";
 
@@ -22,7 +24,8 @@ import {badge, button, date_text, empty_state, path_title, view_head, when} from
  */
 /**
  * @typedef {{at: string | null, id: string, blob: string | null, size: number | null, created_at_ms: number, latest: boolean,
- *   delete_marker: boolean, retention: {mode: string, until_ms: number} | null, legal_hold: boolean}} ObjectVersion
+ *   delete_marker: boolean, retention: {mode: string, until_ms: number} | null, legal_hold: boolean,
+ *   in_history: number | null}} ObjectVersion
  */
 /** @typedef {{host: string, purpose: string, exclusive: boolean}} Lock */
 /** @typedef {{history: Version[], objects: ObjectVersion[], locks: Lock[], truncated: boolean}} Versions */
@@ -49,39 +52,67 @@ function facts({size: bytes, modified_ms, kind, mode, uid, gid}) {
   return el("p.lead", {}, parts.filter(Boolean).join(" · "));
 }
 
+/** @typedef {{ms: number, former?: Version, older?: Version, object?: ObjectVersion}} Line A version that the history, the bucket or both keep. */
+
+/** @type {(versions: Versions) => Line[]} Returns each version once, the newest first. */
+function merged({history, objects}) {
+  /** @type {Line[]} */
+  const lines = history.map((former, index) => ({ms: former.changed_ms, former, older: history[index + 1]})), others = [];
+  for (const object of objects) {
+    const line = object.in_history === null ? null : lines[object.in_history];
+    if (line && !line.object) line.object = object;
+    else others.push({ms: object.created_at_ms, object});
+  }
+  // Both lists are in order, which a clock that was set back must not change.
+  const all = [];
+  for (const line of lines) {
+    while (others.length > 0 && !line.former?.current && (others[0].object.latest || others[0].ms > line.ms)) all.push(...others.splice(0, 1));
+    all.push(line);
+  }
+  return [...all, ...others];
+}
+
+/** @type {(version: Version, older?: Version) => Part[]} */
+const history_facts = (version, older) => [
+  version.written_by && el("div.soft", {}, older?.end === "attributes" ? "changed by " : "written by ", who(version.written_by)),
+  !version.current && el("div.soft", {}, version.end === "attributes" ? "given new attributes" : version.end, version.renamed_to && " to ",
+    version.renamed_to && el("a", {href: url_of_key(version.renamed_to)}, user_text(version.renamed_to)), " ",
+    when(version.ended_at_ms), version.ended_by && " by ", version.ended_by && who(version.ended_by)),
+  version.snapshots.length > 0 && el("div.soft", {}, "kept by ", user_text(version.snapshots.join(", "))),
+];
+
+/** @type {(version: ObjectVersion) => Part[]} */
+const object_facts = version => [
+  el("small.path", {}, `S3 version ${version.id}`),
+  version.retention && el("div", {}, badge(`${version.retention.mode} lock`, "warn"), ` until ${date_text(version.retention.until_ms)}`),
+  version.legal_hold && el("div", {}, badge("legal hold", "warn")),
+];
+
 /** @type {(key: string, versions: Versions, shown_at: string | null, versioning: string | null) => Part[]} */
-function version_lists(key, {history, objects, locks, truncated}, shown_at, versioning) {
-  /** @type {(at: string, blob: string | null, ms: number, is_current: boolean) => HTMLElement} */
-  const links = (at, blob, ms, is_current) => el("div.links", {},
-    (is_current ? shown_at !== null : at !== shown_at) && el("a", {href: url_of_key(key, is_current ? {} : {at, when: ms})}, "View"),
-    !is_current && button({label: "Download", run: () => download(key, blob, at)}),
-    !is_current && may("write", key) && button({label: "Restore", run: () => restore(key, at, versioning)}));
-  /** @type {(version: Version, index: number) => HTMLElement} */
-  const former = (version, index) => el("li", {ariaCurrent: `${shown_at === null ? version.current : version.at === shown_at}`},
-    el("div.pair", {}, el("span", {}, el("b", {}, when(version.changed_ms)), " ", version.current && badge("current", "good")), el("small", {}, size(version.size))),
-    version.written_by && el("div.soft", {}, history[index + 1]?.end === "attributes" ? "changed by " : "written by ", who(version.written_by)),
-    !version.current && el("div.soft", {}, version.end === "attributes" ? "given new attributes" : version.end, version.renamed_to && " to ",
-      version.renamed_to && el("a", {href: url_of_key(version.renamed_to)}, user_text(version.renamed_to)), " ",
-      when(version.ended_at_ms), version.ended_by && " by ", version.ended_by && who(version.ended_by)),
-    version.snapshots.length > 0 && el("div.soft", {}, "kept by ", user_text(version.snapshots.join(", "))),
-    links(version.at, version.blob, version.changed_ms, version.current));
-  /** @type {(version: ObjectVersion) => HTMLElement} */
-  const object = version => el("li", {ariaCurrent: `${shown_at === null ? version.latest : version.at === shown_at}`},
-    el("div.pair", {}, el("span", {}, el("b", {}, when(version.created_at_ms)), " ", version.latest && badge("latest", "good")),
-      el("small", {}, version.delete_marker ? "delete marker" : size(version.size ?? 0))),
-    el("small.path", {}, version.id),
-    version.retention && el("div", {}, badge(`${version.retention.mode} lock`, "warn"), ` until ${date_text(version.retention.until_ms)}`),
-    version.legal_hold && el("div", {}, badge("legal hold", "warn")),
-    version.at !== null && links(version.at, version.blob, version.created_at_ms, version.latest));
+function version_lists(key, versions, shown_at, versioning) {
+  /** @type {(line: Line) => HTMLElement} */
+  const item = ({ms, former, older, object}) => {
+    const {at = null, blob = null, size: bytes = null} = former ?? object ?? {}, is_current = former?.current ?? (object?.latest && at !== null);
+    const is_shown = shown_at === null ? is_current : shown_at === at || shown_at === object?.at;
+    return el("li", {ariaCurrent: `${is_shown}`},
+      el("div.pair", {}, el("span", {}, el("b", {}, when(ms)), " ", is_current && badge("current", "good")),
+        el("small", {}, bytes === null ? "delete marker" : size(bytes))),
+      ...(former ? history_facts(former, older) : []), ...(object ? object_facts(object) : []),
+      at !== null && el("div.links", {},
+        !is_shown && el("a", {href: url_of_key(key, is_current ? {} : {at, when: ms})}, "View"),
+        !is_current && button({label: "Download", run: () => download(key, blob, at)}),
+        !is_current && may("write", key) && button({label: "Restore", run: () => restore(key, at, versioning)})));
+  };
   /** @type {(lock: Lock) => HTMLElement} */
   const holder = ({host, purpose, exclusive}) =>
     el("li", {}, badge(exclusive ? "exclusive" : "shared", "warn"), " ", user_text(purpose), " on ", user_text(host));
   /** @type {(heading: string, items: HTMLElement[]) => Part[]} */
   const list = (heading, items) => items.length === 0 ? [] : [el("h2", {}, heading), el("ol.timeline", {}, ...items)];
+  const lines = merged(versions);
   return [
-    ...list("Locks", locks.map(holder)), ...list("Object versions", objects.map(object)), ...list("History", history.map(former)),
-    history.length + objects.length === 0 && el("p.soft", {}, "No versions of this file are kept."),
-    truncated && el("p.soft", {}, "Older versions are not shown. Run cairn versions to list them."),
+    ...list("Locks", versions.locks.map(holder)), ...list("Versions", lines.map(item)),
+    lines.length === 0 && el("p.soft", {}, "No versions of this file are kept."),
+    versions.truncated && el("p.soft", {}, "Older versions are not shown. Run cairn versions to list them."),
   ];
 }
 
@@ -112,7 +143,7 @@ export async function file_view(query, signal) {
     title: name_of(key),
     content: [
       view_head(path_title(key, is_version ? {} : moment), ...actions.map(button)),
-      file && facts(file),
+      file && el("div.facts", {}, facts(file), directory && !is_version && stepper(key, position_of(parent_of(key), query), signal)),
       past_banner(key, moment),
       el("div.split", {}, contents, el("aside", {ariaLabel: "Versions"},
         later(versions, message => el("p.notice", {}, message)), time_button(key, moment))),

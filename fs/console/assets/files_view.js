@@ -1,40 +1,33 @@
 // Shows one page of a directory, now or at an earlier moment.
 
-import {call, explain, has_code} from "./api.js";
+import {explain, has_code} from "./api.js";
 import {before_url, effects, load_changes, started_ms, undo_url, who} from "./changes.js";
 import {el, escaped, fill, user_text} from "./dom.js";
 import {accept_drops, pick_files} from "./dropped_files.js";
-import {actions_for, create_directory, remove} from "./file_actions.js";
+import {create_directory} from "./file_actions.js";
 import {icon} from "./icons.js";
+import {load_listing, position_of} from "./listing.js";
 import {is_directory, name_of, refresh, url_of, url_of_key} from "./routes.js";
+import {entry_actions, selection_actions} from "./selection_actions.js";
 import {has_history, may} from "./session.js";
-import {plural, size} from "./status_page.js";
+import {count, plural, size} from "./status_page.js";
+import {listed_url} from "./stepper.js";
 import {moment_of, past_banner, time_button} from "./time_travel.js";
 import {upload} from "./upload_queue.js";
 import {button, empty_state, link_button, path_title, row_menu, table, text_input, view_head, when, with_menu} from "./widgets.js";
 
 const RECENT_CHANGES = 5;
 const FILTER_DELAY_MS = 200;
-// A page of an earlier state can be empty although more follow. At most this many are skipped without a click.
-const SKIPPED_PAGES = 10;
+// The number of rows on a page of a sorted directory. A ZIP's link has space for as many.
+const PAGE_ENTRIES = 200;
 
 /** @typedef {import("./dom.js").Part} Part */
 /** @typedef {import("./file_actions.js").Entry} Entry */
-/** @typedef {{path: string, filter: string, after: string | null} & import("./time_travel.js").Moment} Position */
-/**
- * @typedef {{directories: Entry[], files: Entry[], next: string | null, at: string | null, partial: boolean,
- *   has_marker: boolean, versioning: string | null, bucket: string | null}} Listing
- */
+/** @typedef {import("./listing.js").Listing} Listing */
+/** @typedef {import("./listing.js").Position} Position */
 
-/** @type {(position: Position, signal: AbortSignal) => Promise<Listing>} */
-async function load_listing({path, filter, after, at}, signal) {
-  for (let skipped = 0; ; skipped += 1) {
-    /** @type {Listing} */
-    const page = await call("GET", "files", {prefix: path, filter: filter || null, after, at}, {signal});
-    if (page.directories.length + page.files.length > 0 || page.next === null || skipped === SKIPPED_PAGES) return page;
-    after = page.next;
-  }
-}
+/** @type {(listing: Listing) => import("./file_actions.js").Place} */
+const place_of = listing => ({at: listing.at, versioning: listing.versioning, is_shareable: listing.bucket !== null, moved: refresh});
 
 /** @type {(position: Position, listing: Listing) => HTMLElement} */
 function empty_listing({path, filter, at}, {partial, next, has_marker}) {
@@ -47,11 +40,23 @@ function empty_listing({path, filter, at}, {partial, next, has_marker}) {
     may("write", path) ? "Drop files or directories on this page to upload them." : "Your access key cannot add files here.");
 }
 
-/** @type {(position: Position, listing: Listing) => Part[]} */
-function entry_table(position, listing) {
-  const entries = [...listing.directories, ...listing.files], moment = {at: position.at, when: position.when};
-  const place = {at: listing.at, versioning: listing.versioning, is_shareable: listing.bucket !== null, moved: refresh};
-  const boxes = new Map(entries.filter(({key}) => !position.at && may("delete", key)).map(entry =>
+/** @type {(position: Position, listing: Listing) => Record<string, Part>} Sizes and times first sort with the highest on top. */
+function sorting_headings(position, {is_whole}) {
+  const current = position.sort || "name";
+  /** @type {(label: string, column: string) => Part} */
+  const heading = (label, column) => {
+    const [first, second] = column === "name" ? [column, `-${column}`] : [`-${column}`, column];
+    const order = current === column ? "ascending" : current === `-${column}` ? "descending" : "";
+    const href = url_of("files", {...position, sort: current === first ? second : first});
+    return is_whole ? el("a", {className: `sort ${order}`, href, title: order && `Sorted in ${order} order`}, label) : label;
+  };
+  return {name: heading("Name", "name"), size: heading("Size", "size"), when: heading("Modified", "time")};
+}
+
+/** @type {(position: Position, listing: Listing, entries: Entry[]) => Part[]} */
+function entry_table(position, listing, entries) {
+  const place = place_of(listing), {at, when: label, sort} = position;
+  const boxes = new Map(entries.filter(entry => selection_actions([entry], place).length > 0).map(entry =>
     [entry, el("input", {type: "checkbox", ariaLabel: `Select ${escaped(name_of(entry.key))}`, onchange: show_selection})]));
   const selected = () => entries.filter(entry => boxes.get(entry)?.checked);
   const all = el("input", {type: "checkbox", ariaLabel: "Select this page", onchange: () => {
@@ -59,8 +64,7 @@ function entry_table(position, listing) {
     show_selection();
   }});
   const total = el("span", {role: "status"});
-  const bar = el("div.selection", {hidden: true}, total,
-    button({label: "Delete", icon: "trash", tone: "danger", run: () => remove(selected(), place)}));
+  const tools = el("div.tools"), bar = el("div.selection", {hidden: true}, total, tools);
 
   function show_selection() {
     const number = selected().length;
@@ -68,32 +72,47 @@ function entry_table(position, listing) {
     all.indeterminate = number > 0 && !all.checked;
     bar.hidden = number === 0;
     fill(total, `${plural(number, "item")} selected`);
+    fill(tools, ...(number === 0 ? [] : selection_actions(selected(), place).map(button)));
   }
 
   const rows = entries.map(entry => {
     const {key} = entry, name = name_of(key);
     const picture = icon(is_directory(key) ? "directory" : entry.kind === "symlink" ? "link" : "file");
+    const href = is_directory(key) ? url_of("files", {path: key, at, when: label, sort}) : listed_url(key, position);
     return [
       boxes.get(entry),
-      el("a", {href: url_of_key(key, moment)}, picture, user_text(name.replace(/(?<=.)\/$/s, ""))),
+      el("a", {href}, picture, user_text(name.replace(/(?<=.)\/$/s, ""))),
       entry.size === undefined ? null : size(entry.size),
       when(entry.modified_ms),
-      row_menu(name, actions_for(entry, place)),
+      row_menu(name, entry_actions(entry, place)),
     ];
   });
-  return [table("entries", {select: boxes.size > 0 && all, name: "Name", size: "Size", when: "Modified", actions: ""}, rows), bar];
+  return [table("entries", {select: boxes.size > 0 && all, ...sorting_headings(position, listing), actions: ""}, rows), bar];
 }
 
-/** @type {(position: Position, listing: Listing) => Part[]} */
-function listing_parts(position, listing) {
-  const is_empty = listing.directories.length + listing.files.length === 0;
+/** @type {(position: Position, listing: Listing, wanted_page?: number) => Part[]} The pages of a sorted directory count from 1. */
+function listing_parts(position, listing, wanted_page = 1) {
+  const all = [...listing.directories, ...listing.files], pages = Math.ceil(all.length / PAGE_ENTRIES);
+  const page = Math.max(1, Math.min(wanted_page, pages)), entries = all.slice((page - 1) * PAGE_ENTRIES, page * PAGE_ENTRIES);
   return [
-    ...(is_empty ? [empty_listing(position, listing)] : entry_table(position, listing)),
-    listing.partial && !is_empty && el("p.soft", {}, "Only the directories that your access key can use are shown."),
+    !listing.is_whole && el("p.soft.order", {}, `Above ${count(listing.sorted_limit)} entries, a directory is not sorted: names are in the order of their bytes.`),
+    ...(all.length === 0 ? [empty_listing(position, listing)] : entry_table(position, listing, entries)),
+    listing.partial && all.length > 0 && el("p.soft", {}, "Only the directories that your access key can use are shown."),
     el("div.pages", {},
       position.after !== null && link_button("First page", url_of("files", {...position, after: null})),
-      listing.next !== null && link_button("Next page", url_of("files", {...position, after: listing.next}))),
+      page > 1 && link_button("Previous page", url_of("files", {...position, page: page - 1})),
+      listing.is_whole && pages > 1 && el("span.soft", {}, `${page} of ${pages}`),
+      page < pages ? link_button("Next page", url_of("files", {...position, page: page + 1}))
+        : listing.next !== null && link_button("Next page", url_of("files", {...position, after: listing.next}))),
   ];
+}
+
+/** @type {(path: string, listing: Listing) => Part} The actions that leave the shown directory where it is. */
+function directory_menu(path, listing) {
+  const exists = listing.has_marker || listing.directories.length + listing.files.length > 0;
+  const actions = path && exists ? selection_actions([{key: path, modified_ms: null}], place_of(listing)) : [];
+  const offered = actions.filter(({label}) => label !== "Move" && label !== "Delete");
+  return offered.length > 0 && with_menu(el("button.square", {ariaLabel: "Actions for this directory"}, icon("more")), offered);
 }
 
 /** @type {(position: Position, results: HTMLElement, signal: AbortSignal) => HTMLElement} Reloads only the results. */
@@ -159,7 +178,7 @@ function writing_tools(path, versioning, signal) {
 /** @type {import("./routes.js").View} */
 export async function files_view(query, signal) {
   const moment = moment_of(query), path = query.get("path") ?? "";
-  const position = {path, filter: query.get("filter") ?? "", after: query.get("after"), ...moment};
+  const position = position_of(path, query);
   const results = el("div.results"), page_title = name_of(path) || "Files";
   let listing;
   try {
@@ -169,12 +188,12 @@ export async function files_view(query, signal) {
     const offers = [time_button(path, moment), link_button("Return to now", url_of_key(path))];
     return {title: page_title, content: [view_head(path_title(path)), empty_state("clock", "This state is not available", explain(error), ...offers)]};
   }
-  fill(results, ...listing_parts(position, listing));
+  fill(results, ...listing_parts(position, listing, Math.floor(Number(query.get("page"))) || 1));
   const tools = !moment.at && may("write", path) ? writing_tools(path, listing.versioning, signal) : [];
   return {
     title: page_title,
     content: [
-      view_head(path_title(path, moment), ...tools),
+      view_head(path_title(path, moment), ...tools, directory_menu(path, listing)),
       past_banner(path, moment),
       el("div.split", {},
         el("div", {}, el("div.toolbar", {}, filter_input(position, results, signal), time_button(path, moment)), results),

@@ -1,5 +1,7 @@
 //! The routes. They reach the cluster only through the signed-in user's client.
 
+pub(crate) mod archive;
+mod archive_plan;
 pub(crate) mod buckets;
 pub(crate) mod content;
 mod directory_page;
@@ -7,6 +9,7 @@ pub(crate) mod files;
 mod grant;
 pub(crate) mod keys;
 mod paths;
+pub(crate) mod revert;
 pub(crate) mod session;
 pub(crate) mod share;
 pub(crate) mod timeline;

@@ -25,6 +25,8 @@ pub(crate) struct Shared {
     pub(crate) client_timeout: Duration,
     /// One permit for each running search of the changes.
     pub(crate) searches: Semaphore,
+    /// One permit for each byte that the lists of the running ZIP downloads may use.
+    pub(crate) archive_memory: Arc<Semaphore>,
 }
 
 /// The address at which users reach the gateway's S3 port.

@@ -10,7 +10,7 @@
 //! | `api` | the routes |
 //! | `call` | the signed-in user of a request, and the state that requests share |
 //! | `accounts`, `clients`, `sign_in_limit` | the check of secrets and tokens; each user's client; failed sign-ins |
-//! | `token`, `points`, `input`, `reply`, `clock`, `error` | formats, without requests to the cluster |
+//! | `token`, `points`, `input`, `reply`, `clock`, `error`, `zip` | formats, without requests to the cluster |
 
 #![allow(missing_docs, reason = "the crate is not part of the public API")]
 
@@ -28,5 +28,6 @@ mod routes;
 mod server;
 mod sign_in_limit;
 mod token;
+mod zip;
 
 pub use server::start;

@@ -2,7 +2,7 @@
 
 use futures_util::future::BoxFuture;
 
-use crate::api::{buckets, content, files, keys, session, share, timeline, undo, uploads};
+use crate::api::{archive, buckets, content, files, keys, revert, session, share, timeline, undo, uploads};
 use crate::call::{Call, Visit};
 use crate::reply::Reply;
 
@@ -37,6 +37,8 @@ routes! {
     "GET" "preview" => SignedIn(content::preview),
     "POST" "download" => SignedIn(content::issue_ticket),
     "GET" "content" => Open(content::send),
+    "POST" "archive" => SignedIn(archive::issue_ticket),
+    "GET" "archive" => Open(archive::send),
     "POST" "share" => SignedIn(share::create_link),
     "POST" "upload" => SignedIn(uploads::begin),
     "PUT" "upload" => SignedIn(uploads::put_part),
@@ -45,6 +47,8 @@ routes! {
     "GET" "snapshots" => SignedIn(timeline::snapshots),
     "GET" "versions" => SignedIn(timeline::versions),
     "POST" "restore" => SignedIn(undo::restore),
+    "POST" "revert/preview" => SignedIn(revert::preview),
+    "POST" "revert" => SignedIn(revert::apply),
     "GET" "changes" => SignedIn(undo::list),
     "POST" "undo/preview" => SignedIn(undo::preview),
     "POST" "undo" => SignedIn(undo::apply),

@@ -43,6 +43,8 @@ const HEADERS: [(&str, &str); 7] = [
 const ACTION_HEADER: &str = "cairn-action";
 /// Maximum number of concurrent searches of the changes. Each holds its events in memory.
 const SEARCHES_LIMIT: usize = 2;
+/// The memory for the names in all ZIP downloads.
+const ARCHIVE_MEMORY_BYTES: usize = 256 << 20;
 /// Maximum number of running actions. They outlive their connections, so `max_connections` does not limit them.
 const ACTIONS_LIMIT: usize = 256;
 /// The time in which a stopping gateway finishes the actions whose clients have left, and closes the sessions.
@@ -64,6 +66,7 @@ pub fn start(host: ConsoleHost<'_>) -> Arc<dyn ConsoleHandler> {
         declared_ids,
         client_timeout: config.client_timeout,
         searches: Semaphore::new(SEARCHES_LIMIT),
+        archive_memory: Arc::new(Semaphore::new(ARCHIVE_MEMORY_BYTES)),
     });
     cairn_proto::spawn(release_idle_clients(Arc::downgrade(&shared)));
     Arc::new(Console { shared, actions: TaskTracker::new() })

@@ -2,5 +2,6 @@
 
 mod browser;
 mod files;
+mod large_sets;
 mod rights;
 mod tab;

@@ -29,14 +29,14 @@ use crate::reply::{self, Reply};
 use crate::token::Purpose;
 
 /// The time in which a download must start. A ticket is in a URL, which proxies log.
-const TICKET_LIFETIME: Duration = Duration::from_mins(1);
+pub(super) const TICKET_LIFETIME: Duration = Duration::from_mins(1);
 const TEXT_LIMIT_BYTES: usize = 256 << 10;
 /// A larger image has no preview, because the browser would hold it in memory.
 const IMAGE_LIMIT_BYTES: u64 = 64 << 20;
 /// The size of one read. A download holds one at a time, besides the client's shared read-ahead.
-const READ_BYTES: usize = 256 << 10;
+pub(super) const READ_BYTES: usize = 256 << 10;
 /// Interval at which a download checks that its access key is still valid.
-const REVALIDATION_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const REVALIDATION_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The contents that a ticket is for.
 #[derive(Serialize, Deserialize)]

@@ -10,6 +10,33 @@ use cairn_proto::wire::Grant;
 use crate::accounts::Account;
 use crate::error::Result;
 
+/// Maximum number of entries in one request to the masters.
+pub(super) const PAGE_LIMIT: u16 = 1000;
+/// Maximum number of entries of a directory that is sent whole, for the browser to sort. The masters list in key order.
+pub(super) const SORTED_LIMIT: usize = 5000;
+/// Maximum number of requests for such a directory. The pages of an earlier state can be short.
+const SORTED_REQUESTS_LIMIT: usize = 20;
+
+/// Adds the rest of the directory to its `first` page, unless it has more than [`SORTED_LIMIT`] entries.
+pub(super) async fn complete(view: &KeyView, account: &Account, start: &str, first: &mut DirectoryPage) -> Result<()> {
+    let mut whole = first.clone();
+    for _ in 0..SORTED_REQUESTS_LIMIT {
+        let Some(after) = &whole.continue_after else {
+            *first = whole;
+            break;
+        };
+        let (page, _) = read(view, account, start, Some(after), PAGE_LIMIT).await?;
+        whole.keys.extend(page.keys);
+        whole.directories.extend(page.directories);
+        whole.continue_after = page.continue_after;
+        let files = whole.keys.iter().filter(|(key, _)| !key.as_str().ends_with(DELIMITER));
+        if files.count() + whole.directories.len() > SORTED_LIMIT {
+            break;
+        }
+    }
+    Ok(())
+}
+
 /// Lists the names that begin with `start`. If `account` may not list them all, the page has the ways to its grants,
 /// and the second result is true.
 pub(super) async fn read(

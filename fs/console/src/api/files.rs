@@ -21,12 +21,13 @@ use crate::points::At;
 use crate::reply::{self, Reply};
 
 const DEFAULT_PAGE: u16 = 200;
-const PAGE_LIMIT: u16 = 1000;
 /// The number of keys that one request deletes, roughly. No key has more markers above it, so each request deletes some.
 const DELETION_PAGE: u32 = 1024;
 
 pub(crate) async fn list(Call { user, input, .. }: Call) -> Reply {
-    let [prefix, filter, after, at_text, limit] = input.parameters(["prefix", "filter", "after", "at", "limit"])?;
+    let [prefix, filter, after, at_text, limit, whole] =
+        input.parameters(["prefix", "filter", "after", "at", "limit", "whole"])?;
+    let wants_whole = whole.map_or(Ok(false), |whole| input::parsed("whole", &whole))? && after.is_none();
     let prefix = prefix.unwrap_or_default();
     if !prefix.is_empty() {
         input::directory_key(&prefix)?;
@@ -35,11 +36,14 @@ pub(crate) async fn list(Call { user, input, .. }: Call) -> Reply {
     if !start.is_empty() {
         input::key(&start)?;
     }
-    let (limit, at) = (input::limit(limit, DEFAULT_PAGE, PAGE_LIMIT)?, At::parse(at_text.as_deref())?);
+    let (limit, at) = (input::limit(limit, DEFAULT_PAGE, directory_page::PAGE_LIMIT)?, At::parse(at_text.as_deref())?);
     let (after, view) = (after.map(Key::try_from).transpose()?, user.view(&start, &at).await?);
     // A snapshot keeps its name, because that limits it to its prefix.
     let at_text = if matches!(at, At::Past(Point::Snapshot(_))) { at_text } else { view.index().map(exact_point) };
-    let (page, partial) = directory_page::read(&view, &user.account, &start, after.as_ref(), limit).await?;
+    let (mut page, partial) = directory_page::read(&view, &user.account, &start, after.as_ref(), limit).await?;
+    if wants_whole {
+        directory_page::complete(&view, &user.account, &start, &mut page).await?;
+    }
     let directories = page.directories.iter().filter(|(key, _)| key.as_str() != UploadKey::ROOT).map(|(key, found)| {
         json!({
             "key": key.as_str(),
@@ -53,6 +57,7 @@ pub(crate) async fn list(Call { user, input, .. }: Call) -> Reply {
         "directories": directories.collect::<Value>(),
         "files": files.map(|(key, file)| reply::file(key, &file.entry)).collect::<Value>(),
         "next": page.continue_after.as_ref().map(Key::as_str),
+        "sorted_limit": directory_page::SORTED_LIMIT,
         "at": at_text,
         "partial": partial,
         "has_marker": page.keys.iter().any(|(key, _)| key.as_str() == prefix),

@@ -1,18 +1,31 @@
 //! The snapshots, and the versions and locks of a file.
 
-use cairn_client::{KeyVersion, ListedVersion};
+use cairn_client::{KeyVersion, KeyView, ListedVersion, Scope};
 use cairn_proto::security::Right;
 use cairn_proto::wire::{ListObjectVersionsRequest, Origin, VersionEnd};
 use cairn_undo::{VERSION_PREFIX, end_name};
 use serde_json::{Value, json};
 
 use crate::call::Call;
+use crate::error::Result;
 use crate::input::{self, required};
 use crate::points::OBJECT_PREFIX;
 use crate::reply::{self, Reply};
 
 /// Maximum number of listed versions of each kind.
 const VERSIONS_LIMIT: u16 = 1000;
+
+/// Returns whether the history no longer has the exact state of a key in `scope`.
+pub(super) async fn has_gaps(view: &KeyView, scope: Scope<'_>) -> Result<bool> {
+    let mut after = String::new();
+    loop {
+        let page = view.gaps(scope, &after).await?.unwrap_or_default();
+        if !page.gaps.is_empty() || page.continue_after.is_empty() {
+            return Ok(!page.gaps.is_empty());
+        }
+        after = page.continue_after;
+    }
+}
 
 pub(crate) async fn snapshots(Call { user, input, .. }: Call) -> Reply {
     input.parameters([])?;
@@ -37,9 +50,11 @@ pub(crate) async fn versions(Call { user, input, .. }: Call) -> Reply {
     let locks = user.client.lock_holders(&key).await?.into_iter().map(|holder| {
         json!({"host": holder.host, "purpose": holder.purpose, "exclusive": holder.locks.iter().any(|it| it.exclusive)})
     });
+    let listed = &history[..history.len().min(VERSIONS_LIMIT.into())];
+    let objects_json = objects.versions.iter().map(|object| object_line(object, listed));
     Ok(reply::json(&json!({
-        "history": history.iter().take(VERSIONS_LIMIT.into()).map(history_line).collect::<Value>(),
-        "objects": objects.versions.iter().map(object_line).collect::<Value>(),
+        "history": listed.iter().map(history_line).collect::<Value>(),
+        "objects": objects_json.collect::<Value>(),
         "locks": locks.collect::<Value>(),
         "truncated": history.len() > VERSIONS_LIMIT.into() || objects.continue_after.is_some(),
     })))
@@ -65,8 +80,15 @@ fn history_line(version: &KeyVersion) -> Value {
     })
 }
 
-fn object_line(ListedVersion { version, entry, .. }: &ListedVersion) -> Value {
+/// Describes a version of an object, with the position of the newest line of the `history` that has its contents.
+fn object_line(ListedVersion { version, entry, .. }: &ListedVersion, history: &[KeyVersion]) -> Value {
+    let is_same = |former: &KeyVersion| {
+        let other = &former.entry.entry;
+        entry.is_some_and(|file| file.entry.blob == other.blob || file.entry.is_recoding_of(other))
+            && (version.is_latest || former.until_index.is_some())
+    };
     json!({
+        "in_history": history.iter().position(is_same),
         "at": entry.map(|_| format!("{OBJECT_PREFIX}{}", version.id())),
         "id": version.id().to_string(),
         "blob": entry.map(|file| file.entry.blob.to_string()),

@@ -33,7 +33,7 @@ const SEARCH_WAIT: Duration = Duration::from_secs(20);
 
 /// Collects the first messages of an operation for its response.
 #[derive(Default)]
-struct Messages(Mutex<Vec<String>>);
+pub(super) struct Messages(Mutex<Vec<String>>);
 
 struct NoProgress;
 
@@ -67,7 +67,7 @@ impl Reporter for Messages {
 }
 
 impl Messages {
-    fn take(&self) -> Vec<String> {
+    pub(super) fn take(&self) -> Vec<String> {
         std::mem::take(&mut self.0.lock())
     }
 }

@@ -57,6 +57,17 @@ fn files_are_managed_and_changes_undone() {
 }
 
 #[test]
+fn selections_are_moved_copied_and_restored() {
+    run_scripts(false, &["selections"]);
+}
+
+#[test]
+fn zip_unpacks_equal_and_stays_in_its_directory() {
+    assert_installed("unzip");
+    run_scripts(false, &["archives"]);
+}
+
+#[test]
 fn names_stay_text_and_large_files_stream() {
     run_scripts(false, &["inert", "transfers"]);
 }

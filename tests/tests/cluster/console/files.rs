@@ -17,7 +17,7 @@ fn stored_keys(cluster: &DevCluster, pattern: &str) -> Vec<String> {
     lines.iter().map(|line| text(&line["key"])).collect()
 }
 
-fn create_keys(cluster: &DevCluster, count: u32, name: fn(u32) -> String) {
+pub(super) fn create_keys(cluster: &DevCluster, count: u32, name: fn(u32) -> String) {
     let masters: Vec<String> = cluster.masters().split(',').map(str::to_owned).collect();
     let create = move |client: cairn_fs::client::Client, number| async move {
         let writer = client.writer(Key::try_from(name(number)).unwrap(), Precondition::Absent, None);

@@ -34,7 +34,8 @@ class Inert(ConsoleTest):
         self.browser.drop(self.local / "dropped")
         self.see_mounted({f"dropped/{name}": contents for name, contents in files.items()})
         self.click("dropped")
-        self.see_names(*(NAMES[name] or name for name in sorted(NAMES)))
+        listed = {NAMES[name] or name for name in NAMES}
+        self.until("all names are listed", lambda: set(self.texts("td.name")) == listed)
         for name, escaped in NAMES.items():
             shown = escaped or name
             self.click(shown.strip())

@@ -21,9 +21,9 @@ NOT_FOUND = 3
 SEVERAL_PARTS_MIB = 40
 LARGE_MIB = 2048 if FULL else SEVERAL_PARTS_MIB
 ALLOWED_GROWTH = 400 * MIB
-DIRECTORY_SIZES = [1000, 100_000] if FULL else [2, 210]
-# The directory's own marker is one of the 200 keys on its first page.
-PAGE_ENTRIES = 199
+DIRECTORY_SIZES = [6000, 100_000] if FULL else [2, 210]
+# If a directory is too large to be sorted, its own marker is one of the 200 keys on its first page.
+PAGE_ENTRIES = 199 if FULL else 200
 
 
 def write_random(path: Path, mebibytes: int) -> Path:

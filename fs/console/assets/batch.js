@@ -1,0 +1,87 @@
+// Runs one action on several entries of a directory, as one change, and reports exactly how far it got.
+
+import {ApiError, explain, has_code, new_action} from "./api.js";
+import {el, fill, user_text} from "./dom.js";
+import {undo_offer} from "./file_actions.js";
+import {is_directory, name_of, refresh} from "./routes.js";
+import {count, plural} from "./status_page.js";
+import {toast} from "./toast.js";
+
+// A dialog names this many entries, and as many failures.
+const NAMED_ENTRIES = 6;
+
+/** @typedef {import("./dom.js").Part} Part */
+/** @typedef {import("./file_actions.js").Entry} Entry */
+
+/** @type {(names: Part[][], total?: number) => HTMLElement} Lists the first of `total` names. */
+export function name_list(names, total = names.length) {
+  const items = names.slice(0, NAMED_ENTRIES).map(parts => el("li", {}, ...parts));
+  return el("ul.names", {}, ...items, total > items.length && el("li.soft", {}, `and ${count(total - items.length)} more`));
+}
+
+/** @type {(entries: Entry[]) => string} */
+export const subject_of = entries =>
+  entries.length > 1 ? plural(entries.length, "item") : is_directory(entries[0].key) ? "this directory" : "this file";
+
+/** The entry is not finished, but some of its files have changed. */
+export class PartlyDone extends ApiError {
+  /** @param {string} message */
+  constructor(message) {
+    super("partly_done", message);
+  }
+}
+
+export class Batch {
+  action = new_action();
+  /** The part of the dialog that shows the progress and the failures. */
+  status = el("div.notices", {role: "status"});
+  /** @type {Entry[]} */
+  done = [];
+  /** Whether an entry that is not done may have changed. */
+  is_partial = false;
+
+  /** @param {Entry[]} entries @param {string} verb Such as "moved". */
+  constructor(entries, verb) {
+    this.pending = [...entries];
+    this.verb = verb;
+  }
+
+  /**
+   * Runs `step` for each pending entry. Continues after a refusal, and then fails, so that the dialog stays open.
+   * @type {(step: (entry: Entry) => Promise<unknown>, closed: AbortSignal) => Promise<void>}
+   */
+  async run(step, closed) {
+    /** @type {Part[][]} */
+    const failures = [];
+    const total = this.done.length + this.pending.length, progress = () => `${count(this.done.length)} of ${plural(total, "item")} ${this.verb}.`;
+    for (const entry of [...this.pending]) {
+      if (closed.aborted) break;
+      fill(this.status, el("p.soft", {}, total > 1 ? `${progress()} Cancel stops after the current one.` : "Working. This continues if you close the dialog."));
+      try {
+        await step(entry);
+        this.done.push(...this.pending.splice(this.pending.indexOf(entry), 1));
+      } catch (error) {
+        // Without a response, the outcome is unknown.
+        const is_unknown = has_code(error, "unavailable", "proxy", "internal");
+        this.is_partial ||= is_unknown || error instanceof PartlyDone;
+        fill(this.status);
+        if (total === 1) throw error;
+        failures.push([user_text(name_of(entry.key)), el("span.soft", {}, `: ${explain(error)}`)]);
+        if (is_unknown || has_code(error, "signed_out")) break;
+      }
+    }
+    fill(this.status, failures.length > 0 && name_list(failures));
+    if (failures.length > 0 && !closed.aborted) throw new ApiError("incomplete", `${progress()} You can try the others again.`);
+  }
+
+  /** @type {(scope: string, ...place: Part[]) => void} Shows the outcome, with the offer to undo what happened in `scope`. */
+  report(scope, ...place) {
+    const {done, pending, verb} = this;
+    if (done.length === 0 && !this.is_partial) return;
+    const what = done.length === 1 ? user_text(name_of(done[0].key)) : plural(done.length, "item");
+    const rest = `${plural(pending.length, "item")} ${pending.length === 1 ? "was" : "were"} not ${verb}${this.is_partial ? ", or only in part" : ""}.`;
+    const finished = done.length === 0 ? [] : [`${verb[0].toUpperCase()}${verb.slice(1)} `, what, ...place, "."];
+    toast([...finished, finished.length > 0 && pending.length > 0 && " ", pending.length > 0 && rest], undo_offer(scope, this.action, true));
+    refresh();
+  }
+}

@@ -1,0 +1,89 @@
+// The actions on a directory, or on several entries of one.
+
+import {ApiError, call} from "./api.js";
+import {Batch, name_list, subject_of} from "./batch.js";
+import {destination_picker} from "./destination.js";
+import {ask} from "./dialog.js";
+import {el, user_text} from "./dom.js";
+import {actions_for, common_directory, download, remove} from "./file_actions.js";
+import {restore_selection} from "./restore_selection.js";
+import {is_directory, name_of, parent_of} from "./routes.js";
+import {may, session} from "./session.js";
+import {plural} from "./status_page.js";
+import {toast} from "./toast.js";
+
+/** @typedef {import("./file_actions.js").Entry} Entry */
+/** @typedef {import("./file_actions.js").Place} Place */
+/** @typedef {import("./widgets.js").Action} Action */
+
+/** @type {(entries: Entry[], at: string | null) => Promise<void>} The browser writes straight to disk. */
+async function download_selection(entries, at) {
+  const [{key, blob}] = entries;
+  if (entries.length === 1 && !is_directory(key)) return download(key, blob, at);
+  const {url, renamed, has_gaps} = await call("POST", "archive", {directory: parent_of(key), names: entries.map(({key}) => name_of(key)), at});
+  el("a", {href: url, download: ""}).click();
+  const notes = [
+    renamed > 0 && `The ZIP has other names for ${plural(renamed, "item")}, which could not be unpacked safely. `,
+    has_gaps && "The history no longer has every change, so some files may be older or missing.",
+  ];
+  if (notes.some(Boolean)) toast(notes);
+}
+
+/** @type {(entries: Entry[], directory: string) => void} Fails unless the entries can be put into `directory`. */
+function check_destination(entries, directory) {
+  if (entries.some(({key}) => is_directory(key) && directory.startsWith(key))) {
+    throw new ApiError("invalid", "A directory cannot go into itself. Choose another destination.");
+  }
+  if (!entries.every(({key}) => may("write", directory + name_of(key)))) {
+    throw new ApiError("denied", "Your access key cannot write there. Choose another destination.");
+  }
+}
+
+/** @type {(entries: Entry[], place: Place) => Promise<void>} */
+async function move(entries, place) {
+  const batch = new Batch(entries, "moved"), from = parent_of(entries[0].key);
+  const destination = destination_picker(from, entries.map(({key}) => key));
+  /** @type {Set<string>} A second attempt can have another destination. */
+  const used = new Set();
+  await ask({
+    title: `Move ${subject_of(entries)}`,
+    body: [name_list(entries.map(({key}) => [user_text(name_of(key))])), ...destination.parts, batch.status],
+    confirm: "Move",
+    submit: closed => {
+      const to = destination.value();
+      if (to === from) throw new ApiError("invalid", "This is the present directory. Choose another destination.");
+      check_destination(batch.pending, to);
+      return batch.run(async ({key, blob}) => {
+        await call("POST", "rename", {from: key, to: to + name_of(key), blob}, {action: batch.action});
+        used.add(to);
+      }, closed);
+    },
+  });
+  const scope = [...used].reduce((shared, to) => common_directory(`${shared}.`, to), from);
+  batch.report(scope, ...(used.size === 1 ? [" to ", user_text(`/${[...used][0]}`)] : []));
+  if (entries.length === 1 && batch.done.length === 1) place.moved([...used][0] + name_of(entries[0].key));
+}
+
+/** @type {(entries: Entry[], place: Place) => Action[]} Returns the actions that the access key's rights allow for all entries. */
+export function selection_actions(entries, place) {
+  /** @type {(right: import("./session.js").Right) => boolean} */
+  const all = right => entries.every(({key}) => may(right, key) && (!is_directory(key) || may("list", key)));
+  const {at} = place, may_write = session.administrator || session.grants.some(grant => grant.write);
+  /** @type {(Action | false)[]} */
+  const actions = [
+    all("read") && {label: "Download", icon: "download", run: () => download_selection(entries, at)},
+    at !== null && all("read") && all("write") && {label: "Restore", icon: "undo", run: () => restore_selection(entries, at, place.versioning)},
+    at === null && all("read") && all("delete") && may_write && {label: "Move", icon: "move", run: () => move(entries, place)},
+    at === null && entries.every(({key}) => may("delete", key)) && {label: "Delete", icon: "trash", tone: "danger", run: () => remove(entries, place)},
+  ];
+  return actions.filter(action => action !== false);
+}
+
+/** @type {(entry: Entry, place: Place, ...others: (Action | false)[]) => Action[]} Returns all actions on one entry, the deletion last. */
+export function entry_actions(entry, place, ...others) {
+  const own = actions_for(entry, place);
+  const shared = selection_actions([entry], place).filter(({label}) => own.every(action => action.label !== label));
+  /** @type {(action: Action) => number} */
+  const rank = ({label, tone}) => label === "Download" ? -1 : tone === "danger" ? 1 : 0;
+  return [...own, ...shared, ...others.filter(action => action !== false)].sort((one, other) => rank(one) - rank(other));
+}
