@@ -148,12 +148,13 @@ impl Store {
         }
         let space = SpaceTracker::open(Arc::clone(&database), options.limit_bytes, options.shares.headroom_bytes())?;
         let writer = start_writer(options, &database, &fatal)?;
+        let log_bytes = database.reserve().log_bytes();
         let context = Arc::new(StoreContext {
             database,
             staging,
             table_tasks: Arc::default(),
             hold_budget: HoldBudget::new(options.shares.held_bytes),
-            sizes: TableSizes::new(options.table_threshold_bytes, options.shares.tables),
+            sizes: TableSizes::new(options.table_threshold_bytes, options.shares.tables, log_bytes),
             fatal,
         });
         Ok(Self {
@@ -509,14 +510,16 @@ impl Store {
         commit: Bytes,
         trimmed: Option<(Tally, KeptCells)>,
     ) -> Result<Tally, StoreError> {
+        let is_alone = self.segments.count() == 1;
+        let defers_pack = is_alone && progress.needs_pack(&self.context, is_alone) && self.may_defer_pack(segment);
+        if !defers_pack {
+            segment.stage_if_large(progress, &self.context).inspect_err(|error| progress.mark_broken(error))?;
+        }
         let has_space = || self.space.require_free_space(self.context.pending_bytes()).is_ok();
         let synced = progress.sync_tables(segment.id, &self.context, has_space).await;
         let has_pending_tables = synced.inspect_err(|error| progress.mark_broken(error))?;
         fail_point!("staging-synced", |_| Err(StoreError::WriteFailed { why: "failpoint".to_owned() }));
-        let is_alone = self.segments.count() == 1;
-        let needs_pack = progress.needs_pack(&self.context, is_alone);
-        let defers_pack = needs_pack && is_alone && self.may_defer_pack(segment);
-        let _pin = if needs_pack && !defers_pack {
+        let _pin = if !defers_pack && progress.needs_pack(&self.context, is_alone) {
             let packed = self.packer.pack(segment.id, progress.take_for_pack()).await;
             let (location, pin) = packed.inspect_err(|error| progress.mark_broken(error))?;
             progress.set_packed(location);
@@ -537,7 +540,7 @@ impl Store {
         self.segments.forget(segment.id);
         // An earlier ingestion would delay the record, because RocksDB blocks writes while it syncs the manifest.
         if has_pending_tables {
-            self.ingester.sealed(segment.id);
+            self.ingester.sealed();
         }
         if defers_pack {
             self.defer_pack(segment.id, tally.length_bytes);
@@ -549,8 +552,16 @@ impl Store {
     /// Ingests all pending tables. Returns the chunks for which that fails, each with the cause. Blocks on disk I/O.
     fn ingest_pending(&self) -> Vec<(SegmentId, StoreError)> {
         let database = &self.context.database;
+        let ingested = database.ingest_pending(&database.pending_segments());
+        if ingested.is_ok() { Vec::new() } else { self.retry_ingestions() }
+    }
+
+    /// Repeats the failed ingestions one by one. Returns the chunks for which that fails, each with the cause. Blocks
+    /// on disk I/O.
+    fn retry_ingestions(&self) -> Vec<(SegmentId, StoreError)> {
+        let database = &self.context.database;
         let failure = |segment| Some((segment, database.ingest_pending(&[segment]).err()?));
-        database.pending_segments().into_iter().filter_map(failure).collect()
+        database.failed_segments().into_iter().filter_map(failure).collect()
     }
 
     /// Calls `visit` with the record of every sealed chunk. Blocks on disk I/O.

@@ -4,24 +4,29 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use cairn_node::FatalSignal;
 use cairn_node::store::{CellStatus, Store, StoreError, StoreOptions, Target, VerifyResult};
 use fail::FailScenario;
 use tokio::task::{JoinHandle, block_in_place};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::CELL;
 use crate::fixtures::{Chunk, allocated_bytes, at, node_options, open_with_packs, payload, repack};
 use crate::sync_gate::{DEADLINE, SyncGate};
 
-/// Number of rows in 1 MiB, the smallest chunk with a table of its own.
-const ROWS: u32 = 16;
+/// Number of rows of the smallest chunk that always gets a table of its own.
+const ROWS: u32 = 17;
 /// Number of syncs of an ingestion: the manifest, the table, the database's directory, and the manifest again.
 const INGESTION_SYNCS: usize = 4;
 /// The store's limit on chunks with pending tables.
 const MAX_PENDING_CHUNKS: u64 = 32;
+/// The number of seals that start an ingestion, and the time without a seal that does.
+const BATCH_SEALS: u64 = 8;
+const PAUSE: Duration = Duration::from_millis(500);
 
 fn reopen(dir: &Path) -> Store {
     Store::open(&node_options(dir), FatalSignal::new()).unwrap()
@@ -151,6 +156,35 @@ async fn seal_does_not_wait_for_the_ingestion_of_the_previous_table() {
     assert_survives_crash(dir.path(), &chunk, 2);
     drop(gate);
     assert_intact(&store, &chunk);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn consecutive_seals_share_an_ingestion_and_a_pause_leaves_no_table_pending() {
+    static INGESTIONS: AtomicUsize = AtomicUsize::new(0);
+    let dir = tempfile::tempdir().unwrap();
+    let _scenario = FailScenario::setup();
+    let store = open_with_packs(dir.path(), 100);
+    fail::cfg_callback("table-ingesting", || _ = INGESTIONS.fetch_add(1, Ordering::Relaxed)).unwrap();
+    let (mut chunks, mut pauses, mut previous) = (Vec::new(), 0, Instant::now());
+    for sequence in 0..BATCH_SEALS + 3 {
+        let chunk = written(&store, sequence).await;
+        let started = Instant::now();
+        chunk.seal_without_waiting(&store).await.unwrap();
+        // An overloaded machine makes the writer pause.
+        pauses += usize::from(std::mem::replace(&mut previous, started).elapsed() >= PAUSE);
+        assert!(!repack(&store).unwrap());
+        chunks.push(chunk);
+    }
+    let deadline = Instant::now() + DEADLINE;
+    while !staged(dir.path()).is_empty() {
+        assert!(Instant::now() < deadline, "the last tables stay pending");
+        sleep(PAUSE / 10).await;
+    }
+    let ingestions = INGESTIONS.load(Ordering::Relaxed);
+    assert!(ingestions <= 2 + pauses, "{ingestions} ingestions, {pauses} pauses");
+    for chunk in &chunks {
+        assert_intact(&store, chunk);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -87,6 +87,13 @@ impl Database {
         self.ingestions.pending.lock().keys().copied().collect()
     }
 
+    /// Returns the segments that have a pending table whose last ingestion failed.
+    pub(crate) fn failed_segments(&self) -> Vec<SegmentId> {
+        let pending = self.ingestions.pending.lock();
+        let failed = pending.iter().filter(|(_, tables)| tables.iter().any(|table| table.has_failed()));
+        failed.map(|(segment, _)| *segment).collect()
+    }
+
     /// Ingests the pending tables of `segments`. They stay pending after a failure. May block on disk I/O.
     pub(crate) fn ingest_pending(&self, segments: &[SegmentId]) -> Result<(), StoreError> {
         let tables = self.pending_tables(segments);

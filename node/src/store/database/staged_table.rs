@@ -99,6 +99,10 @@ impl StagedTable {
         matches!(*self.state.lock(), TableState::Queued)
     }
 
+    pub(super) fn has_failed(&self) -> bool {
+        matches!(*self.state.lock(), TableState::Failed(_))
+    }
+
     pub(super) fn has_ended(&self) -> bool {
         matches!(*self.state.lock(), TableState::Ended)
     }

@@ -72,7 +72,7 @@ impl Store {
         on_damage: &mut dyn FnMut(SegmentId, u8, &str),
     ) -> Result<bool, StoreError> {
         let (database, runtime) = (&self.context.database, Handle::current());
-        for (segment, error) in self.ingest_pending() {
+        for (segment, error) in self.retry_ingestions() {
             let _changing = self.record_lock.blocking_lock();
             if let Some(record) = self.record(segment)? {
                 on_damage(segment, record.chunk_index, &error.to_string());

@@ -1,24 +1,29 @@
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::JoinHandle;
-
-use cairn_proto::ids::SegmentId;
+use std::time::Duration;
 
 use crate::fatal::FatalSignal;
 use crate::store::database::Database;
 use crate::store::database::ingestion::MAX_PENDING_CHUNKS;
 use crate::store::error::StoreError;
 
-/// The thread that ingests the pending tables of sealed chunks. Dropping it ingests all that are left, so that an
-/// earlier release can open the store.
+/// Number of seals that start an ingestion. They share three of its four syncs. The remaining pending chunks are for
+/// the seals that arrive meanwhile.
+const BATCH_SEALS: usize = MAX_PENDING_CHUNKS / 4;
+/// Time without a seal after which fewer seals start an ingestion. No disk falls asleep that soon.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// The thread that ingests the pending tables of sealed chunks, in batches. Dropping it ingests all that are left, so
+/// that an earlier release can open the store.
 pub(crate) struct Ingester {
-    queue: Option<SyncSender<SegmentId>>,
+    queue: Option<SyncSender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Ingester {
     pub(crate) fn start(database: Arc<Database>, fatal: FatalSignal) -> Result<Self, StoreError> {
-        let (queue, sealed) = sync_channel(MAX_PENDING_CHUNKS);
+        let (queue, sealed) = sync_channel(BATCH_SEALS);
         let thread = std::thread::Builder::new()
             .name("store-ingester".to_owned())
             .spawn(move || ingest_sealed(&database, &sealed, &fatal))
@@ -26,11 +31,11 @@ impl Ingester {
         Ok(Self { queue: Some(queue), thread: Some(thread) })
     }
 
-    /// Starts the ingestion of a chunk's pending tables. Does not block.
-    pub(crate) fn sealed(&self, segment: SegmentId) {
+    /// Counts a seal that has left pending tables. Does not block.
+    pub(crate) fn sealed(&self) {
         if let Some(queue) = &self.queue {
-            // If the queue is full, the next repack ingests the tables.
-            let _ = queue.try_send(segment);
+            // If the queue is full, another batch is due anyway, and includes these tables.
+            let _ = queue.try_send(());
         }
     }
 }
@@ -46,18 +51,53 @@ impl Drop for Ingester {
     }
 }
 
-fn ingest_sealed(database: &Database, sealed: &Receiver<SegmentId>, fatal: &FatalSignal) {
-    let ingest = |segments: &[SegmentId]| {
+fn ingest_sealed(database: &Database, sealed: &Receiver<()>, fatal: &FatalSignal) {
+    let ingest = || {
         // The syncs of a failed store prove nothing, so its tables wait for the next start.
         if fatal.cause().is_none()
-            && let Err(error) = database.ingest_pending(segments)
+            && let Err(error) = database.ingest_pending(&database.pending_segments())
         {
             tracing::warn!(%error, "cannot ingest the tables of sealed chunks; keeping them for a retry");
         }
     };
-    while let Ok(first) = sealed.recv() {
-        let segments: Vec<_> = std::iter::once(first).chain(sealed.try_iter()).take(MAX_PENDING_CHUNKS).collect();
-        ingest(&segments);
+    while await_batch(sealed, PAUSE) {
+        ingest();
     }
-    ingest(&database.pending_segments());
+    ingest();
+}
+
+/// Waits for a seal, and then until the batch is full or no seal arrives for `pause`. Returns false if the store has
+/// closed before the first seal.
+fn await_batch(sealed: &Receiver<()>, pause: Duration) -> bool {
+    if sealed.recv().is_err() {
+        return false;
+    }
+    for _ in 1..BATCH_SEALS {
+        if sealed.recv_timeout(pause).is_err() {
+            break;
+        }
+    }
+    true
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::channel;
+    use std::time::Duration;
+
+    use super::{BATCH_SEALS, await_batch};
+
+    #[test]
+    fn batch_ends_when_it_is_full_or_the_seals_pause() {
+        let (queue, sealed) = channel();
+        for (seals, pause, left) in [(BATCH_SEALS + 2, Duration::from_hours(1), 2), (2, Duration::ZERO, 0)] {
+            for _ in 0..seals {
+                queue.send(()).unwrap();
+            }
+            assert!(await_batch(&sealed, pause));
+            assert_eq!(sealed.try_iter().count(), left);
+        }
+        drop(queue);
+        assert!(!await_batch(&sealed, Duration::from_hours(1)));
+    }
 }

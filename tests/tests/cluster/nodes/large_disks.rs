@@ -8,7 +8,7 @@ use cairn_tests::{ClusterOptions, DevCluster, fuse, wait, workload};
 
 const DEADLINE: Duration = Duration::from_mins(2);
 const FILES: u64 = 8;
-const FILE_BYTES: usize = 2 << 20;
+const FILE_BYTES: usize = 3 << 20;
 
 fn node_bytes(cluster: &DevCluster, extension: &str) -> u64 {
     let files = fs::read_dir(cluster.data("node-1").join("db")).unwrap().map(|file| file.unwrap().path());
@@ -30,6 +30,9 @@ fn files_on_large_disks_bypass_the_log_and_return_their_space() {
         for (number, path) in (0..FILES).map(|number| (number, path(number))) {
             scope.spawn(move || fs::write(path, workload::random_bytes(number, FILE_BYTES)).unwrap());
         }
+    });
+    wait::until_true("the tables are ingested", DEADLINE, || {
+        node_bytes(&cluster, "sst") > FILES * FILE_BYTES as u64 / 2
     });
     assert!(node_bytes(&cluster, "log") < FILE_BYTES as u64, "the cells went through the log");
     for number in 1..FILES {
