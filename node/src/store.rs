@@ -148,13 +148,12 @@ impl Store {
         }
         let space = SpaceTracker::open(Arc::clone(&database), options.limit_bytes, options.shares.headroom_bytes())?;
         let writer = start_writer(options, &database, &fatal)?;
-        let log_bytes = database.reserve().log_bytes();
         let context = Arc::new(StoreContext {
             database,
             staging,
             table_tasks: Arc::default(),
             hold_budget: HoldBudget::new(options.shares.held_bytes),
-            sizes: TableSizes::new(options.table_threshold_bytes, options.shares.tables, log_bytes),
+            sizes: TableSizes::new(options.table_threshold_bytes, options.shares.tables),
             fatal,
         });
         Ok(Self {
@@ -510,16 +509,14 @@ impl Store {
         commit: Bytes,
         trimmed: Option<(Tally, KeptCells)>,
     ) -> Result<Tally, StoreError> {
-        let is_alone = self.segments.count() == 1;
-        let defers_pack = is_alone && progress.needs_pack(&self.context, is_alone) && self.may_defer_pack(segment);
-        if !defers_pack {
-            segment.stage_if_large(progress, &self.context).inspect_err(|error| progress.mark_broken(error))?;
-        }
         let has_space = || self.space.require_free_space(self.context.pending_bytes()).is_ok();
         let synced = progress.sync_tables(segment.id, &self.context, has_space).await;
         let has_pending_tables = synced.inspect_err(|error| progress.mark_broken(error))?;
         fail_point!("staging-synced", |_| Err(StoreError::WriteFailed { why: "failpoint".to_owned() }));
-        let _pin = if !defers_pack && progress.needs_pack(&self.context, is_alone) {
+        let is_alone = self.segments.count() == 1;
+        let needs_pack = progress.needs_pack(&self.context, is_alone);
+        let defers_pack = needs_pack && is_alone && self.may_defer_pack(segment);
+        let _pin = if needs_pack && !defers_pack {
             let packed = self.packer.pack(segment.id, progress.take_for_pack()).await;
             let (location, pin) = packed.inspect_err(|error| progress.mark_broken(error))?;
             progress.set_packed(location);

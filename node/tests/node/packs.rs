@@ -12,8 +12,8 @@ use crate::fixtures::{Chunk, at, node_options, open_with_packs, payload, repack}
 use crate::scrub::{assert_repaired, find, flip, repair_all, scrub, tables};
 use crate::tables::{THRESHOLD_ROWS, log_bytes, sealed, streamed};
 
-/// Rows of the smallest chunk that always gets its own table.
-const OWN_ROWS: u32 = 17;
+/// Rows of the smallest chunk that gets its own table.
+const OWN_ROWS: u32 = 16;
 /// The store's share of tables, and thus the number of sources of a merge.
 const TABLES: u64 = 4;
 /// Rows of a chunk whose lone seal defers its pack, and the number of such chunks that fill the pack.
@@ -86,23 +86,6 @@ async fn small_seal_is_logged_if_no_other_can_share_its_pack() {
     drop(store);
     let store = open_with_packs(dir.path(), 100);
     for chunk in [alone, larger, concurrent] {
-        chunk.assert_reads(&chunk.sealed(&store).unwrap());
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn chunk_of_1_mib_is_logged_only_if_its_seal_is_alone() {
-    let dir = tempfile::tempdir().unwrap();
-    let store = open_with_packs(dir.path(), 100);
-    let alone = sealed(&store, 0, OWN_ROWS - 1).await;
-    assert_eq!(store.bulk_tables(), 0);
-    let both = join_all([1, 2].map(|sequence| streamed(&store, sequence, OWN_ROWS - 1))).await;
-    streamed(&store, 3, 1).await;
-    assert!(join_all(both.iter().map(|chunk| chunk.seal(&store))).await.iter().all(Result::is_ok));
-    assert_eq!(store.bulk_tables(), 2);
-    drop(store);
-    let store = open_with_packs(dir.path(), 100);
-    for chunk in both.iter().chain([&alone]) {
         chunk.assert_reads(&chunk.sealed(&store).unwrap());
     }
 }

@@ -141,7 +141,7 @@ async fn crash_during_merge_keeps_one_copy_of_each_chunk() {
 async fn crash_during_deferred_pack_keeps_the_logged_chunks() {
     let dir = tempfile::tempdir().unwrap();
     let _scenario = FailScenario::setup();
-    let store = open_with_packs(dir.path(), 8);
+    let store = open_with_packs(dir.path(), 100);
     let mut chunks: Vec<_> = (0..16).map(Chunk::new).collect();
     for chunk in &mut chunks {
         chunk.put_rows(&store, 0, 0, 12, CELL).await;

@@ -18,8 +18,8 @@ use crate::CELL;
 use crate::fixtures::{Chunk, allocated_bytes, at, node_options, open_with_packs, payload, repack};
 use crate::sync_gate::{DEADLINE, SyncGate};
 
-/// Number of rows of the smallest chunk that always gets a table of its own.
-const ROWS: u32 = 17;
+/// Number of rows in 1 MiB, the smallest chunk with a table of its own.
+const ROWS: u32 = 16;
 /// Number of syncs of an ingestion: the manifest, the table, the database's directory, and the manifest again.
 const INGESTION_SYNCS: usize = 4;
 /// The store's limit on chunks with pending tables.

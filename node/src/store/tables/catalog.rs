@@ -216,7 +216,7 @@ mod tests {
     #[ignore = "full size"]
     fn merges_bound_the_tables_of_a_full_disk() {
         let budget = MemoryShares::of(256 * MIB).tables;
-        let sizes = TableSizes::new(None, budget, 48 * MIB);
+        let sizes = TableSizes::new(None, budget);
         for chunk_bytes in [16 * MIB, 100 * MIB, 257 * MIB] {
             let (mut catalog, mut stored) = (Catalog::default(), 0);
             while stored < 16_000_000_000_000 {

@@ -1,5 +1,4 @@
-//! The sizes that decide between the log, a pack and a chunk's own tables. Only that of a deferred pack
-//! depends on the size of the disk.
+//! The sizes that decide between the log, a pack and a chunk's own tables. None depends on the size of the disk.
 
 use crate::store::space::reserve::LOGGED_TABLE_BYTES;
 
@@ -11,10 +10,10 @@ const LONE_THRESHOLD_BYTES: u64 = 512 << 10;
 const LONE_SHARE: u64 = 8;
 /// The table threshold while twice as many small tables await a merge as the store has memory for.
 pub(crate) const CROWDED_THRESHOLD_BYTES: u64 = 8 << 20;
-/// A larger chunk always gets tables of its own. Any other is held until its seal, and may then share a pack.
+/// A smaller chunk is held until its seal, and then shares a pack with concurrent seals.
 pub(crate) const OWN_TABLE_BYTES: u64 = 1 << 20;
-/// The least size of a deferred pack, on a disk with a small log.
-const MIN_DEFERRED_PACK_BYTES: u64 = 12 << 20;
+/// The least size of a deferred pack. Its cells then usually leave the write buffer before a flush writes them too.
+const DEFERRED_PACK_BYTES: u64 = LOGGED_TABLE_BYTES / 4 * 3;
 /// Lone seals write their own packs while this many deferred packs are due.
 const MAX_DEFERRED_PACKS: u64 = 4;
 /// Tables grow with the stored data, which `1 / GROWTH` of the store's share of tables could hold.
@@ -27,13 +26,11 @@ pub(crate) struct TableSizes {
     fixed_threshold: Option<u64>,
     /// The number of bulk tables that fit in their share of the memory.
     pub(crate) budget: u64,
-    /// The size of the write-ahead log at which all write buffers are flushed.
-    log_bytes: u64,
 }
 
 impl TableSizes {
-    pub(crate) fn new(fixed_threshold: Option<u64>, budget: u64, log_bytes: u64) -> Self {
-        Self { fixed_threshold, budget, log_bytes }
+    pub(crate) fn new(fixed_threshold: Option<u64>, budget: u64) -> Self {
+        Self { fixed_threshold, budget }
     }
 
     /// Returns the table threshold in payload bytes while `small_tables` await a merge.
@@ -48,20 +45,15 @@ impl TableSizes {
         self.fixed_threshold.unwrap_or(if has_memory { LONE_THRESHOLD_BYTES } else { THRESHOLD_BYTES })
     }
 
-    /// Returns the size of a deferred pack, in a store with `bulk_bytes` in bulk tables. Most of its syncs belong to
-    /// the flush that follows it. So it is due shortly before the log is full, which would force that flush anyway.
+    /// Returns the size of a deferred pack, in a store with `bulk_bytes` in bulk tables.
     pub(crate) fn deferred_pack_bytes(&self, bulk_bytes: u64) -> u64 {
-        let logged_bytes = self.log_bytes.min(self.lone_share_bytes() / MAX_DEFERRED_PACKS) / 8 * 7;
-        self.table_bytes(bulk_bytes).max(logged_bytes).max(MIN_DEFERRED_PACK_BYTES)
+        self.table_bytes(bulk_bytes).max(DEFERRED_PACK_BYTES)
     }
 
     /// Returns the payload that may await deferred packs. Its logged tables must fit in the share of lone seals.
     pub(crate) fn deferred_limit(&self, bulk_bytes: u64) -> u64 {
-        self.lone_share_bytes().min(MAX_DEFERRED_PACKS * self.deferred_pack_bytes(bulk_bytes))
-    }
-
-    fn lone_share_bytes(&self) -> u64 {
-        (self.budget / LONE_SHARE).saturating_mul(LOGGED_TABLE_BYTES)
+        let share = (self.budget / LONE_SHARE).saturating_mul(LOGGED_TABLE_BYTES);
+        share.min(MAX_DEFERRED_PACKS * self.deferred_pack_bytes(bulk_bytes))
     }
 
     /// Returns the payload that a chunk needs for each table after its first, in a store with `tables` bulk tables.
@@ -88,16 +80,7 @@ mod tests {
 
     #[test]
     fn lone_seals_stop_adding_to_many_logged_tables() {
-        let sizes = TableSizes::new(None, MemoryShares::of(256 << 20).tables, 48 << 20);
+        let sizes = TableSizes::new(None, MemoryShares::of(256 << 20).tables);
         assert_eq!([31, 32].map(|gib| sizes.lone_threshold(gib << 30)), [512 << 10, 256 << 10]);
-    }
-
-    #[test]
-    fn deferred_pack_nearly_fills_the_log_and_grows_with_the_store() {
-        let pack_mib = |log_mib: u64, stored_gib: u64| {
-            let sizes = TableSizes::new(None, MemoryShares::of(256 << 20).tables, log_mib << 20);
-            sizes.deferred_pack_bytes(stored_gib << 30) >> 20
-        };
-        assert_eq!([pack_mib(9, 0), pack_mib(48, 0), pack_mib(48, 256)], [12, 42, 128]);
     }
 }

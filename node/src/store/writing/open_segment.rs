@@ -57,8 +57,8 @@ impl StoreContext {
     /// Returns true if a chunk of `payload_bytes` stays in memory, in the hope of sharing a pack at its seal.
     fn awaits_pack(&self, payload_bytes: u64) -> bool {
         // Large chunks pass through these sizes too, and must not use up the memory.
-        let limit = if self.hold_budget.is_scarce() { OWN_TABLE_BYTES / 2 } else { OWN_TABLE_BYTES };
-        payload_bytes <= limit && self.database.has_packs()
+        let limit = if self.hold_budget.is_scarce() { OWN_TABLE_BYTES / 2 + 1 } else { OWN_TABLE_BYTES };
+        payload_bytes < limit && self.database.has_packs()
     }
 
     /// Runs disk I/O on tables in the blocking thread pool. Dropping the store waits for the task.
@@ -318,15 +318,6 @@ impl OpenSegment {
             return Ok(());
         }
         self.stage_held(progress, context)
-    }
-
-    /// Gives the largest held chunks a table of their own at their seal, which then waits for fewer syncs than a pack.
-    pub(crate) fn stage_if_large(
-        &self,
-        progress: &mut SegmentProgress,
-        context: &StoreContext,
-    ) -> Result<(), StoreError> {
-        if progress.held.payload_bytes() >= OWN_TABLE_BYTES { self.stage_held(progress, context) } else { Ok(()) }
     }
 
     /// Moves the held cells to the staging table, if the chunk has one or can begin one.

@@ -205,20 +205,9 @@ fn sealed_blobs_survive_power_cuts() {
     }
 }
 
-/// Returns the size of the largest file with `extension` in the database of `node-1`.
-fn largest_file_bytes(cluster: &BareCluster, extension: &str) -> u64 {
-    let files = fs::read_dir(cluster.data("node-1").join("db")).unwrap().map(|file| file.unwrap().path());
-    let matching = files.filter(|path| path.extension().is_some_and(|ending| ending == extension));
-    matching.filter_map(|path| path.metadata().ok()).map(|file| file.len()).max().unwrap_or(0)
-}
-
-/// The chunks are the largest that are logged. The first cut hits the log, the second a deferred pack that no record
-/// references yet, and the third the switch of the records or what follows it.
+/// The first cut hits logged chunks. The second follows the seal that makes a deferred pack due.
 #[test]
 fn medium_files_of_one_writer_survive_power_cuts() {
-    const FILE_BYTES: u64 = 1 << 20;
-    /// On this disk, a deferred pack has 16 or 17 chunks, and a table of logged cells fewer than half as many.
-    const PACK_BYTES: u64 = 15 * FILE_BYTES;
     if !PowerCutDisk::is_usable() {
         return;
     }
@@ -229,33 +218,15 @@ fn medium_files_of_one_writer_survive_power_cuts() {
     wait::until_true("packs are enabled", RESTART_DEADLINE, || {
         cluster.read_log("node-1").contains("packs are enabled")
     });
-    let await_node = |cluster: &BareCluster| {
-        wait::until_true_polling_slowly("the node is back", RESTART_DEADLINE, || cluster.run(&["ready"]).succeeded());
-    };
-    let rounds = [
-        (0..2, None, "log", 2 * FILE_BYTES),
-        (2..20, Some("staging-ingested"), "sst", PACK_BYTES),
-        (20..37, None, "sst", PACK_BYTES),
-    ];
-    for (seeds, pause, extension, bytes) in rounds {
-        if let Some(point) = pause {
-            cluster.kill("node-1");
-            cluster.start_with_pause("node-1", point);
-            cluster.arm("node-1");
-            await_node(&cluster);
-        }
-        assert!(largest_file_bytes(&cluster, extension) < bytes, "inconclusive: an earlier file is left");
+    for seeds in [0..2, 2..rand::rng().random_range(15..18)] {
         let files: Vec<_> =
-            seeds.map(|seed| workload::random_file(cluster.root(), &format!("f{seed}"), FILE_BYTES, seed)).collect();
+            seeds.map(|seed| workload::random_file(cluster.root(), &format!("f{seed}"), 1_000_000, seed)).collect();
         for file in &files {
             cluster.run(&["put", &file.name, &file.name]).expect_success();
         }
-        wait::until_true("the chunks share a file", RESTART_DEADLINE, || {
-            largest_file_bytes(&cluster, extension) >= bytes
-        });
         disk.cut(&cluster.processes(), ProcessState::Stopped);
         cluster.start_all();
-        await_node(&cluster);
+        wait::until_true_polling_slowly("the node is back", RESTART_DEADLINE, || cluster.run(&["ready"]).succeeded());
         for file in &files {
             assert_eq!(workload::checksum(&cluster.run(&["cat", &file.name]).expect_success().stdout), file.sum);
         }

@@ -1,80 +1,53 @@
 //! Counts the syncs and Raft commands of everyday work, which limit its rate on hard disks.
 
-use std::collections::BTreeMap;
-
-use cairn_tests::small_disk::SmallDisk;
 use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, TwoMounts, tools, wait};
 
 use super::request_counts::run_counting;
 
-const PHOTOS: &str = r#"
+const MEDIUM_FILES: &str = r#"
 import glob
-MAX_FILES, PACK_BYTES, data = 100, 40 << 20, os.urandom(3 << 20)
+FILES, data = 16, os.urandom(768 << 10)
 
-def sizes(node: str, pattern: str) -> list[int]:
-    found = [0]
-    for path in glob.glob(f"{node}/{pattern}"):
+def sizes(pattern: str) -> int:
+    total = 0
+    for path in glob.glob(f"{node_dir}/db/{pattern}"):
         with contextlib.suppress(FileNotFoundError):
-            found.append(os.path.getsize(path))
-    return found
-
-def all_have_packs() -> bool:
-    return all(max(sizes(node, "db/*.sst") + sizes(node, "staging/*.sst")) > PACK_BYTES for node in nodes.values())
-
-def syncs() -> list[str]:
-    """The syncs so far, without the probes that an idle disk gets too."""
-    return [line for line in read(trace.name).decode().splitlines() if "sync(" in line and "/LOCK" not in line]
-
-def is_quiet() -> bool:
-    before = len(syncs())
-    # The mark of the manifest follows within a second.
-    time.sleep(1.5)
-    return len(syncs()) == before
+            total += os.path.getsize(path)
+    return total
 
 run("settings", "set", "--collection-grace", "1s")
-with tempfile.NamedTemporaryFile() as trace:
-    command = ["strace", "-fy", "--trace=fsync,fdatasync", "-o", trace.name, *(f"-p{pid}" for pid in nodes)]
+with tempfile.NamedTemporaryFile("r") as trace:
+    command = ["strace", "-fy", "--trace=fsync,fdatasync", "-o", trace.name, f"-p{node_pid}"]
     with subprocess.Popen(command, stderr=subprocess.PIPE) as tracer:
         try:
-            assert all(b"attached" in tracer.stderr.readline() for _ in nodes)
-            # To stop right after the packs is the worst case.
-            files = 0
-            while files < MAX_FILES and not all_have_packs():
-                write(f"photo-{files}", data)
-                files += 1
-            until(all_have_packs)
-            until(lambda: all(sum(sizes(node, "db/*.log")) < PACK_BYTES for node in nodes.values()) and is_quiet())
+            assert b"attached" in tracer.stderr.readline()
+            for number in range(FILES):
+                write(f"photos-{number}", data)
+            until(lambda: sizes("*.log") < len(data))
         finally:
             tracer.terminate()
-            tracer.communicate()
-    counted = syncs()
+    syncs = [line for line in trace if "sync(" in line]
 
-assert sum(".log>" in line for line in counted) >= 5 * files, "a seal did not sync"
-assert len(counted) <= 2.5 * len(nodes) * files, f"{files} files:\n" + "\n".join(counted)
+# Time decides how often the node probes its disk, marks its manifest and stores the master's state.
+periodic = {line.split()[0] for line in syncs if "manifest.synced" in line}
+syncs = [line for line in syncs if line.split()[0] not in periodic and "/LOCK" not in line]
+of_tables = [line for line in syncs if ".log>" not in line]
+assert len(syncs) - len(of_tables) >= FILES and len(of_tables) <= 3 * FILES, "".join(syncs)
 
-run("rm", "--purge", "--yes", *(f"photo-{number}" for number in range(1, files)))
-until(lambda: all(sum(sizes(node, "db/*.sst")) < len(data) for node in nodes.values()))
-assert stored("photo-0") == data
+for number in range(1, FILES):
+    run("rm", "--purge", "--yes", f"photos-{number}")
+until(lambda: sizes("*.sst") < 2 * len(data))
+assert stored("photos-0") == data
 "#;
 
-/// The disks and the layout are those of three hosts with two disks each.
 #[test]
-fn files_of_3_mib_from_one_writer_share_their_syncs_and_return_their_space() {
+fn medium_files_of_one_writer_share_their_syncs_and_return_their_space() {
     tools::assert_installed("strace");
-    if !SmallDisk::is_usable() {
-        return;
-    }
-    let root = tempfile::tempdir().unwrap();
-    // The size of a disk limits that of the log.
-    let _disk = SmallDisk::new(root.path(), 1 << 40);
-    let options = ClusterOptions::one_master().layout("3+2").inside(root.path());
-    let Some(mounts) = TwoMounts::start_with(options) else { return };
-    let (cluster, mut nodes) = (mounts.cluster(), BTreeMap::new());
-    for node in cluster.node_names() {
-        wait::until_true("packs are enabled", COMMAND_DEADLINE, || cluster.log(&node).contains("packs are enabled"));
-        nodes.insert(cluster.process(&node).id(), cluster.data(&node));
-    }
-    mounts.run(&format!("nodes = {nodes:?}\n{PHOTOS}"));
+    let Some(mounts) = TwoMounts::start_with(ClusterOptions::small().nodes(1).layout("1+0")) else { return };
+    let cluster = mounts.cluster();
+    wait::until_true("packs are enabled", COMMAND_DEADLINE, || cluster.log("node-1").contains("packs are enabled"));
+    let (pid, dir) = (cluster.process("node-1").id(), cluster.data("node-1"));
+    mounts.run(&format!("node_pid, node_dir = {pid}, '{}'\n{MEDIUM_FILES}", dir.display()));
 }
 
 const COMMANDS: &str = r#"

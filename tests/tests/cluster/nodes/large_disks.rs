@@ -8,7 +8,7 @@ use cairn_tests::{ClusterOptions, DevCluster, fuse, wait, workload};
 
 const DEADLINE: Duration = Duration::from_mins(2);
 const FILES: u64 = 8;
-const FILE_BYTES: usize = 3 << 20;
+const FILE_BYTES: usize = 2 << 20;
 
 fn node_bytes(cluster: &DevCluster, extension: &str) -> u64 {
     let files = fs::read_dir(cluster.data("node-1").join("db")).unwrap().map(|file| file.unwrap().path());
