@@ -22,6 +22,8 @@ use crate::output::{ConsoleReporter, console};
 /// The file from which a mount also reads the name of its host.
 const HOST_NAME_FILE: &str = "/proc/sys/kernel/hostname";
 
+const SEPARATION_HINT: &str = "--pause 0s separates a deletion from an earlier creation";
+
 /// Arguments of `cairn undo`.
 #[derive(Debug, Args)]
 #[command(
@@ -283,14 +285,18 @@ impl UndoArguments {
         } else {
             format!("the key {} or below it", quote(&place.name))
         };
+        let addition = recent.list().first().filter(|_| self.all).map(|listed| listed.change);
         let next_step = match self.change {
             Some(number) => {
                 return Failure::NotFound(format!(
                     "the history has no change {number} at {subject}; omit --change to list the changes"
                 ));
             }
+            None if let Some(change) = addition => {
+                &format!("to remove what change {change} has added, add --change {change}; {SEPARATION_HINT}")
+            }
             None if !recent.is_empty() => {
-                "--all includes SQLite's transactions; --pause 0s separates a deletion from an earlier creation"
+                &format!("--all includes new files and SQLite's transactions; {SEPARATION_HINT}")
             }
             None if place.name.is_empty() => "cairn status shows how far back the history reaches",
             None if place.mount.is_none() && place.name.starts_with(['/', '.']) => {
