@@ -89,6 +89,11 @@ enum Command {
     /// `cairn undo` restores deleted files while they are in the history. A bucket with versioning also keeps them as
     /// versions.
     Rm(files::RmArguments),
+    /// Copy a file or a tree, also a past one, without moving data
+    ///
+    /// The copy has the mode, owner, time and extended attributes of its source, and links stay links. It shares the
+    /// stored data, but is independent of later changes. If the command is interrupted, run it again.
+    Cp(files::CpArguments),
     /// Rename a key or a directory
     Mv(files::MvArguments),
     /// Reverse a recent deletion, overwrite, move or chmod
@@ -210,6 +215,7 @@ impl Command {
             Self::Ls(ls) => Invocation::new(ls.subject(), ls.run()).only_printing(),
             Self::Stat(stat) => Invocation::new(stat.subject(), stat.run()),
             Self::Rm(rm) => Invocation::new("rm", rm.run()),
+            Self::Cp(cp) => Invocation::new(cp.subject(), cp.run()),
             Self::Mv(mv) => Invocation::new(mv.subject(), mv.run()),
             Self::Undo(undo) => Invocation::new("undo", undo.run()),
             Self::Undelete(undelete) => {

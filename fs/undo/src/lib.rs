@@ -5,9 +5,10 @@
 //! - [`revert_file()`] and [`TreeRevert`] return a file or a tree to an earlier state. [`revert_to_version`] needs no
 //!   history.
 //! - [`Undelete`] restores deleted files, and changes no existing key.
+//! - [`copy_file`] and [`TreeCopy`] copy a present or past state to other keys, for `cairn cp`.
 //!
-//! Each command only yields keys with their wanted and current states. One function chooses the action or the conflict
-//! for each, and one executor applies the actions. All futures are `Send`.
+//! Each command but `cp` only yields keys with their wanted and current states. One function chooses the action or the
+//! conflict for each, and one executor applies the actions. All futures are `Send`.
 //!
 //! The caller shows the previews and asks for confirmation. Warnings and progress go to its [`cairn_report::Reporter`].
 
@@ -15,6 +16,7 @@
 
 mod action;
 mod actor;
+mod copy;
 mod decision;
 mod deleted_files;
 mod executor;
@@ -33,6 +35,7 @@ mod undelete;
 mod undo;
 
 pub use actor::{Actor, OriginFields, default_pause_ms, program_of};
+pub use copy::{CopyReport, TreeCopy, copy_file};
 pub use deleted_files::{DeletedFiles, DeletionTimes};
 pub use executor::Applied;
 pub use point::{
@@ -64,6 +67,10 @@ fn futures_are_send(undelete: &Undelete<'_>, revert: &TreeRevert<'_>, chosen: &C
     check(revert.undo_point(&Survey::default()));
     check(revert.apply(&Survey::default()));
     check(revert.release());
+    check(async {
+        TreeCopy::new(&client.view(), "", "", reporter).await.ok()??.run().await.ok()?;
+        copy_file(client, client.look_up(key).await.ok()??.into(), key).await.ok()
+    });
     check(undelete.restore_state("", &point, false));
     check(async {
         let deleted = DeletedFiles::new(client, "", None).await?;

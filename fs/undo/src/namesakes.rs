@@ -18,17 +18,18 @@ pub(crate) fn namesake_of(key: &str) -> String {
 }
 
 /// Examines the keys that are about to return with the states of their spans, and the directories above them. Returns
-/// those that are missing now, and whose namesakes exist.
+/// those that are missing now, and whose namesakes exist. A key without a span is new.
 pub(crate) async fn find_taken_names<'a>(
     client: &Client,
-    arrivals: impl IntoIterator<Item = (&'a Key, Span)>,
+    arrivals: impl IntoIterator<Item = (&'a Key, impl Into<Option<Span>>)>,
 ) -> Result<HashSet<String>, ClientError> {
     // Masters without links have no directories either, and cannot look a name up.
     if !client.allows_links_and_user_attributes().await? {
         return Ok(HashSet::new());
     }
-    let mut names: HashMap<&str, Span> = HashMap::new();
+    let mut names: HashMap<&str, Option<Span>> = HashMap::new();
     for (key, span) in arrivals {
+        let span = span.into();
         for name in parent_markers(key.as_str()).chain([key.as_str()]) {
             names.entry(name).or_insert_with(|| span.clone());
         }
@@ -55,7 +56,7 @@ enum Name {
     Taken,
 }
 
-async fn examine(client: &Client, key: Key, span: Span) -> Result<(Key, Name), ClientError> {
+async fn examine(client: &Client, key: Key, span: Option<Span>) -> Result<(Key, Name), ClientError> {
     // A key of the maximum length has no namesake.
     let marker = if is_marker(&key) { Ok(key.clone()) } else { Key::try_from(namesake_of(key.as_str())) };
     let Ok(marker) = marker else { return Ok((key, Name::Free)) };
@@ -68,7 +69,7 @@ async fn examine(client: &Client, key: Key, span: Span) -> Result<(Key, Name), C
         Ok((false, false)) => Name::Free,
         Ok((false, true)) => {
             let mut were_together = false;
-            for index in [span.start, span.end - 1] {
+            for index in span.map_or_else(Vec::new, |span| vec![span.start, span.end - 1]) {
                 were_together |= match client.view_at_index(index).find_name(&marker).await {
                     Ok(found) => found.file.is_some() && found.directory.is_some(),
                     Err(error) if error.is_no_answer() => return Err(error),

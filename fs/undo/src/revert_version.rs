@@ -1,13 +1,13 @@
 //! Stores a version of an object again as the current one. It needs no history, and copies no data.
 
 use std::future::ready;
-use std::sync::Arc;
 
-use cairn_client::{Client, ClientError, CommitOptions, CommitTarget, Composition, FoundBlob, VersionLookup};
+use cairn_client::{Client, ClientError, VersionLookup};
 use cairn_proto::records::{Key, KeyEntry, Precondition, VersionId, VersionedPoint, parent_markers};
 use cairn_report::{Failure, Reporter};
 use futures_util::TryStreamExt;
 
+use crate::copy::commit_copy;
 use crate::object_versions::{VersionsOf, find_version};
 use crate::parents::{Span, span_at};
 use crate::revert_file::{keeps_versions, plan_file};
@@ -66,16 +66,4 @@ async fn restore_directory(client: &Client, marker: &Key) -> Result<(), Failure>
         Ok(_) | Err(ClientError::KeyExists { .. }) => Ok(()),
         Err(error) => Err(error.into()),
     }
-}
-
-async fn commit_copy(
-    client: &Client,
-    key: &Key,
-    source: Arc<FoundBlob>,
-    precondition: Precondition,
-) -> Result<KeyEntry, ClientError> {
-    let (user_attributes, etag) = (Some(source.user_attributes().clone()), source.stamped_entry().etag);
-    let options = CommitOptions { user_attributes, etag, ..CommitOptions::default() };
-    let target = CommitTarget { key: key.clone(), precondition, attributes: source.entry().attributes, options };
-    Ok(Box::pin(client.commit_composition(Composition::of_blob(source), target)).await?.entry)
 }

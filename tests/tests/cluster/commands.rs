@@ -4,6 +4,7 @@ mod arguments;
 mod cluster_settings;
 mod command_line;
 mod config_check;
+mod copies;
 mod dev_directories;
 mod key_values;
 mod library;

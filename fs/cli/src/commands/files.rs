@@ -1,6 +1,7 @@
-//! Commands on files: `put`, `get`, `cat`, `ls`, `find`, `stat`, `rm`, `mv`, `du`, `watch` and `recode`.
+//! Commands on files: `put`, `get`, `cat`, `ls`, `find`, `stat`, `rm`, `cp`, `mv`, `du`, `watch` and `recode`.
 
 mod cat;
+mod cp;
 mod du;
 mod find;
 mod get;
@@ -15,6 +16,7 @@ mod tree_copy;
 mod watch;
 
 pub(crate) use cat::CatArguments;
+pub(crate) use cp::CpArguments;
 pub(crate) use du::DuArguments;
 pub(crate) use find::FindArguments;
 pub(crate) use get::GetArguments;

@@ -34,7 +34,7 @@ def files(root):
 ";
 
 /// Runs a Python script in a new directory, with the environment of a `cairn` command.
-fn run_script(cluster: &DevCluster, name: &str, script: &str) {
+pub(super) fn run_script(cluster: &DevCluster, name: &str, script: &str) {
     let cairn = cluster.cairn(&[]);
     let mut python = std::process::Command::new("python3");
     python.args(["-c", &[PRELUDE, script].concat()]).current_dir(cluster.scratch_dir(name));

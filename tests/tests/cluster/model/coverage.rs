@@ -76,6 +76,7 @@ fn operations_of(step: &Step) -> &'static [&'static str] {
         Step::Tag { tag: Some(_), .. } => &["PutObjectTagging"],
         Step::Tag { tag: None, .. } => &["DeleteObjectTagging"],
         Step::Copy { via: Via::S3, .. } => &["CopyObject"],
+        Step::CopyScope { .. } => &["cp"],
         Step::Rename { via: Via::Command, .. } => &["mv"],
         Step::CreateBucket(_) => &["CreateBucket"],
         Step::DeleteBucket(_) => &["DeleteBucket"],

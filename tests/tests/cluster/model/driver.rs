@@ -31,6 +31,11 @@ pub(super) fn perform(subject: &mut Subject, step: &Step, before: &Model, after:
         Step::Symlink(key) => symlink(LINK_TARGET, subject.path(key))?,
         Step::Copy { via: Via::S3, from, to } => subject.s3.copy(from, to)?,
         Step::Copy { from, to, .. } => fs::copy(subject.path(from), subject.path(to)).map(drop)?,
+        Step::CopyScope { from, to, at } => {
+            let mut arguments = recursive(&["cp", from, to], from);
+            arguments.extend(at.iter().flat_map(|at| ["--at", subject.points[at].as_str()]));
+            command(subject, &arguments)?;
+        }
         Step::Rename { via: Via::Mount, from, to } => fs::rename(subject.path(from), subject.path(to))?,
         Step::Rename { from, to, .. } => command(subject, &recursive(&["mv", from, to], from))?,
         Step::SetAccess { key, mode, has_other_owner } => {

@@ -35,13 +35,14 @@ const DRAWS_PER_PHASE: usize = 18;
 type Draw = fn(&mut Generator) -> Option<()>;
 
 /// The draws with their weights.
-const DRAWS: [(usize, Draw); 35] = [
+const DRAWS: [(usize, Draw); 36] = [
     (6, Generator::write),
     (1, Generator::put_tree),
     (2, Generator::post_form),
     (3, Generator::tag),
     (5, Generator::edit),
     (3, Generator::copy),
+    (4, Generator::copy_scope),
     (3, Generator::rename),
     (2, Generator::set_access),
     (3, Generator::remove),
@@ -99,7 +100,7 @@ struct Generator {
     /// The file key that was drawn last.
     focus: String,
     last_id: u64,
-    /// Whether to use `rm -r`, `revert -r`, `undelete --at`, `undo`, versioning, locks and faults.
+    /// Whether to use `cp`, `rm -r`, `revert -r`, `undelete --at`, `undo`, versioning, locks and faults.
     undoes_trees: bool,
     /// The strictest mode that is drawn.
     retention_mode: Mode,
@@ -321,6 +322,19 @@ impl Generator {
         self.prepare(via, &from);
         self.prepare(via, &to);
         self.push(Step::Copy { via, from, to })
+    }
+
+    fn copy_scope(&mut self) -> Option<()> {
+        let at = self.point().filter(|_| self.rng.random());
+        let tree = at.map_or(&self.model.files, |point| &self.model.points[&point]).clone();
+        let key = self.key_in(&tree).filter(|_| self.undoes_trees)?;
+        let (from, to) = if self.rng.random() {
+            (key.clone(), self.any_key())
+        } else {
+            (parents(&key).nth(1)?.to_owned(), self.pick(SUBDIRECTORIES)?.to_owned())
+        };
+        self.focus = key.replacen(&from, &to, 1);
+        if from == to { None } else { self.push(Step::CopyScope { from, to, at }) }
     }
 
     fn rename(&mut self) -> Option<()> {

@@ -162,6 +162,7 @@ impl Model {
             Step::Edit { key, edit } => self.edit(key, *edit),
             Step::Symlink(key) => self.set(key, File::link()),
             Step::Copy { via, from, to } => self.copy(*via, from, to),
+            Step::CopyScope { from, to, at } => self.copy_scope(from, to, *at),
             Step::Rename { from, to, .. } => self.rename(from, to),
             Step::SetAccess { key, mode, has_other_owner } => {
                 let file = self.files.get(key).cloned().unwrap_or_default();
@@ -357,6 +358,12 @@ impl Model {
             }
         } else {
             self.set(to, File { has_other_owner, object: None, tag: self.tag_of(to), ..source });
+        }
+    }
+
+    fn copy_scope(&mut self, from: &str, to: &str, at: Option<Point>) {
+        for (key, file) in within(at.map_or(&self.files, |point| &self.points[&point]), from) {
+            self.set(&key.replacen(from, to, 1), file);
         }
     }
 

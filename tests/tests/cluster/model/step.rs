@@ -132,6 +132,12 @@ pub(super) enum Step {
         from: String,
         to: String,
     },
+    /// Copies a file or a directory with `cairn cp`, from the present or from a point.
+    CopyScope {
+        from: String,
+        to: String,
+        at: Option<Point>,
+    },
     /// Renames a file or a directory.
     Rename {
         via: Via,

@@ -1,6 +1,7 @@
-//! The parts that `cairn put -r` and `cairn get -r` share: the progress and the report.
+//! The parts that the commands for trees share: the target, and the progress and report of `put -r` and `get -r`.
 
 use cairn_report::{ExitStatus, Failure, KeyLoop, plural, stops_uploads};
+use cairn_undo::key_streams::directory_prefix;
 use futures_util::Stream;
 use serde::Serialize;
 
@@ -8,6 +9,11 @@ use crate::output::{ConsoleReporter, Progress, console};
 
 /// Number of files copied concurrently. The client's memory budgets limit the data in flight.
 const CONCURRENT_FILES: usize = 32;
+
+/// Returns the prefix for a destination that the user typed. As in a local path, `.` is the top level.
+pub(super) fn given_prefix(given: &str) -> String {
+    directory_prefix(given).trim_start_matches("./").to_owned()
+}
 
 /// An entry of a tree that was copied.
 #[derive(Debug, Clone, Copy)]
@@ -78,5 +84,15 @@ impl TreeCopy {
             console::message(format_args!("cairn: {}: {failed} failed and {copied} succeeded", self.command));
         }
         (report, self.key_loop.status())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::given_prefix;
+
+    #[test]
+    fn dot_is_the_top_level() {
+        assert_eq!([".", "./", "./a", "a/", ".a", ""].map(given_prefix), ["", "", "a/", "a/", ".a/", ""]);
     }
 }

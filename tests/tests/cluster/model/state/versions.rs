@@ -249,7 +249,9 @@ fn writer(step: &Step, key: &str) -> Option<Via> {
         Step::Write { via, key: scope, .. } | Step::Copy { via, to: scope, .. } => (*via, scope),
         Step::Edit { key: scope, .. } => (Via::Mount, scope),
         Step::PostForm { key: scope, .. } | Step::CompleteUpload(scope) => (Via::S3, scope),
-        Step::PutTree { directory: scope, .. } | Step::Rename { to: scope, .. } => (Via::Command, scope),
+        Step::PutTree { directory: scope, .. } | Step::CopyScope { to: scope, .. } | Step::Rename { to: scope, .. } => {
+            (Via::Command, scope)
+        }
         Step::Undo { key: undone, moved_to, .. } => (Via::Command, moved_to.as_ref().unwrap_or(undone)),
         _ => return None,
     };

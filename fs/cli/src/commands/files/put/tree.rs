@@ -17,7 +17,7 @@ use super::destination::Destination;
 use super::source::{PutSource, file_attributes};
 use crate::arguments::key_prefix::KeyPrefix;
 use crate::commands::files::local_attributes::read_user_attributes;
-use crate::commands::files::tree_copy::{Copied, TreeCopy, TreeReport};
+use crate::commands::files::tree_copy::{Copied, TreeCopy, TreeReport, given_prefix};
 use crate::output::Progress;
 
 /// The source and destination of an upload.
@@ -54,11 +54,6 @@ impl TreeUpload {
         copy.run(entries, async |_, (path, found), progress| uploader.upload(&path, found?, progress).await).await?;
         Ok(copy.finish())
     }
-}
-
-/// Returns the prefix for a destination that the user typed. As in a local path, `.` is the top level.
-fn given_prefix(given: &str) -> String {
-    directory_prefix(given).trim_start_matches("./").to_owned()
 }
 
 /// A depth-first walk that follows no link except the root. It yields each path with its key and metadata.
@@ -176,15 +171,5 @@ impl Uploader<'_> {
             self.client.set_attributes(key, existing.entry.blob, attributes).await?;
         }
         Ok(KeyEntry { attributes, ..existing.entry })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::given_prefix;
-
-    #[test]
-    fn dot_is_the_top_level() {
-        assert_eq!([".", "./", "./a", "a/", ".a", ""].map(given_prefix), ["", "", "a/", "a/", ".a/", ""]);
     }
 }
