@@ -63,7 +63,7 @@ pub enum RunError {
     #[error(transparent)]
     Join(#[from] JoinError),
     /// The node cannot bind its listen address.
-    #[error("cannot listen on {address}: {source}")]
+    #[error("cannot listen on {address}: {source}{}", cairn_proto::transport::listen_advice(.source))]
     Listen {
         /// The listen address.
         address: SocketAddr,

@@ -10,6 +10,7 @@ mod endpoint;
 mod failure_detector;
 mod keepalive;
 mod link_prober;
+mod listen_advice;
 mod master_ring;
 mod messages;
 mod method_metrics;
@@ -31,6 +32,8 @@ pub use endpoint::{InvalidAddress, Liveness, channel, endpoint};
 pub use failure_detector::{FailureDetector, PeerFailure};
 #[doc(hidden)]
 pub use link_prober::LinkProber;
+#[doc(hidden)]
+pub use listen_advice::listen_advice;
 #[doc(hidden)]
 pub use master_ring::MasterRing;
 #[doc(hidden)]

@@ -17,7 +17,7 @@ pub enum HttpError {
     )]
     NotLoopback(String),
     /// The address cannot be resolved or bound.
-    #[error("cannot listen on http = {http}: {source}")]
+    #[error("cannot listen on http = {http}: {source}{}", cairn_proto::transport::listen_advice(.source))]
     Listen {
         /// The configured address.
         http: String,

@@ -159,7 +159,10 @@ async fn listen_when_free(address: SocketAddr) -> TcpListener {
     loop {
         match TcpListener::bind(address).await {
             Ok(listener) => return listener,
-            Err(error) => problems.warn(format_args!("cannot forward {address} to a master yet: {error}")),
+            Err(error) => {
+                let advice = cairn_proto::transport::listen_advice(&error);
+                problems.warn(format_args!("cannot forward {address} to a master yet: {error}{advice}"));
+            }
         }
         sleep(LISTEN_INTERVAL).await;
     }

@@ -55,7 +55,7 @@ pub enum RunError {
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
     /// The listen address cannot be bound.
-    #[error("cannot listen on {listen}: {error}")]
+    #[error("cannot listen on {listen}: {error}{}", cairn_proto::transport::listen_advice(.error))]
     Listen {
         /// The configured address.
         listen: String,

@@ -12,7 +12,7 @@ pub enum GatewayError {
     #[error(transparent)]
     Credentials(#[from] cairn_proto::security::CredentialsError),
     /// The address for S3 requests cannot be bound.
-    #[error("cannot listen on {address}: {source}")]
+    #[error("cannot listen on {address}: {source}{}", cairn_proto::transport::listen_advice(.source))]
     Listen { address: SocketAddr, source: io::Error },
     /// The certificate or the private key for HTTPS is unusable. `why` never quotes the file.
     #[error("cannot use {setting} = {}: {why}", .path.display())]

@@ -44,6 +44,20 @@ fn listening_beyond_loopback_requires_insecure_flag() {
 }
 
 #[test]
+fn port_in_use_is_refused_with_the_next_step() {
+    let (directory, other) = (tempfile::tempdir().unwrap(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let (taken, file) = (other.local_addr().unwrap(), directory.path().join("daemon.toml"));
+    let master = "id = 1\nmembers = [{ id = 1, name = 'a', address = '127.0.0.1:1' }]";
+    for (daemon, own) in [("node", "masters = ['127.0.0.1:1']"), ("master", master)] {
+        for ports in [format!("listen = '{taken}'"), format!("listen = '127.0.0.1:0'\nhttp = '{taken}'")] {
+            fs::write(&file, format!("name = 'a'\ndir = {:?}\n{ports}\n{own}", directory.path().join(daemon))).unwrap();
+            let refused = cairn(&[daemon, "--config", file.to_str().unwrap()]).expect_failure();
+            assert!(refused.stderr.contains("stop the program that uses the port"), "{refused}");
+        }
+    }
+}
+
+#[test]
 fn invalid_configuration_is_a_usage_error() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("node.toml");
