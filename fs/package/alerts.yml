@@ -113,7 +113,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The metadata is outdated, and writes are suspended until an administrator accepts or replaces it"
-          description: "Start the masters with their latest data, or run `cairn orphans list`. `cairn orphans adopt` recovers the listed files; `cairn orphans delete` permanently deletes them and accepts the metadata."
+          description: "Start the masters with their latest data, or run `cairn orphans list`. `cairn orphans adopt --all` recovers the listed files; `cairn orphans delete --yes` permanently deletes them and accepts the metadata."
 
       - alert: CairnMasterUnreachable
         expr: max by (job) (last_over_time(cairn_masters{state="unreachable"}[2m])) > 0

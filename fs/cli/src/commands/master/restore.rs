@@ -82,7 +82,7 @@ impl RestoredBackup {
                  cairn access-key s3-secret ID [--remove].\n\
                  Removed bucket policies, public ACLs and lifecycle rules apply again, also to newer objects, and \
                  public_access has its old value.\n\
-                 Review cairn status before you start a gateway, and the lifecycle rules before cairn orphans delete.",
+                 Review cairn status before you start a gateway, and the lifecycle rules before you delete orphans.",
                 self.access_keys_with_s3_secret.join("\n  ")
             ));
         }

@@ -117,7 +117,7 @@ impl Report {
             format!(
                 "{disk} now holds the only master, with the metadata of {source}.\n\n{losses}\n\n\
                  Start the server. Files can then be read, but not written until you recover the newer files and \
-                 accept the metadata: cairn orphans adopt --all, then cairn orphans delete."
+                 accept the metadata: cairn orphans adopt --all, then cairn orphans delete --yes"
             )
         } else {
             format!(

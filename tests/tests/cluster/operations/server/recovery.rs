@@ -92,7 +92,7 @@ fn old_majority_stays_stopped_when_its_disks_return() {
         hosts.run(1, "for disk in /mnt/disk{1,2}; do mount -t tmpfs empty $disk; done");
         hosts.run(1, "cairn server recover /mnt/disk{1..4} | grep 'surviving master in /mnt/disk3/master'");
         hosts.run(1, "truncate -s 10 /mnt/disk3/master/state/*/MANIFEST-*");
-        hosts.run(1, "cairn server recover --yes /mnt/disk{1..4} | grep 'metadata of the backup'");
+        hosts.run(1, "cairn server recover --yes /mnt/disk{1..4} | grep -z 'of the backup.*orphans delete --yes'");
         hosts.run(1, "umount /mnt/disk{1,2}; start /mnt/disk{1..4}");
         hosts.wait_until(1, "ls /mnt/disk{1,2}/master.removed && active 4");
         hosts.run(1, &format!("{ACCEPT}; {COMPARE}; {REDUNDANT}; {PUT}"));
