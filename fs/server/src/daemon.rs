@@ -74,6 +74,11 @@ pub(crate) trait Daemon {
     /// Runs alongside the daemon's process, and returns only with a reason to kill it.
     async fn monitor(&self, config: PathBuf) -> Failure;
 
+    /// Returns true if the daemon has exited because the cluster has removed it, which is no fault.
+    async fn was_removed(&self) -> bool {
+        false
+    }
+
     /// Returns a token to cancel once the daemon listens or has exited, if the server's start waits for that.
     fn start_token(&self) -> Option<CancellationToken> {
         None
@@ -186,6 +191,10 @@ async fn wait_for_exit(daemon: &impl Daemon, child: &mut Child, log: LogForwarde
             daemon.fault().clear();
             tracing::warn!("{name} is retired; drop it from this host's disks, or stop the server if none remains");
             return std::future::pending().await;
+        }
+        Ok(Ok(Some(_))) if daemon.was_removed().await => {
+            daemon.fault().clear();
+            return "was removed from its group".to_owned();
         }
         Ok(Ok(Some(error))) => daemon.fault().set(format_args!("{name} has exited: {error}")),
         _ if is_ready => {}

@@ -84,6 +84,11 @@ impl Daemon for Master<'_> {
         self.state.host.listen(Port::MasterHttp(slot)).to_string()
     }
 
+    async fn was_removed(&self) -> bool {
+        // After a failed read, the exit is reported with its own error.
+        master_directory::is_removed(&self.state.disks[&self.number]).await == Ok(true)
+    }
+
     async fn monitor(&self, config: PathBuf) -> Failure {
         let disk = &self.state.disks[&self.number];
         let claim = self.claim.lock().take().expect("`prepare` has claimed a port");

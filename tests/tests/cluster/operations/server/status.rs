@@ -61,3 +61,16 @@ fn gateway_with_a_disabled_access_key_degrades_the_health() {
         hosts.run(1, "curl -sf --noproxy '*' http://127.0.0.1:7092/readyz");
     });
 }
+
+#[test]
+fn removed_master_is_no_fault_of_its_server() {
+    Hosts::with(1, |hosts| {
+        hosts.set_masters(1, "127.0.0.1:7001");
+        hosts.run(1, "for disk in /mnt/disk[1-3]; do mount -t tmpfs disk $disk; done; start /mnt/disk[1-3]");
+        hosts.wait_until(1, "cairn status | grep ' healthy'");
+        hosts.run(1, "cairn master remove 3");
+        let is_replaced = "grep 'was removed from its group;' $LOG && grep '\"level\":\"healthy' <<<$status";
+        hosts.wait_until(1, &format!("status=$(cairn status --json | tee -a /tmp/seen); {is_replaced}"));
+        hosts.run(1, "! grep server_fault /tmp/seen");
+    });
+}
