@@ -77,9 +77,16 @@ impl RetireArguments {
             start: self.yes,
             accept_lower_tolerance: self.accept_lower_tolerance,
         };
-        let plan = match client.retire(request).await? {
+        let planned = client.retire(request).await?;
+        if planned.is_none() && !self.yes && nodes.len() > 1 {
+            console::warning(
+                "the elected master runs an earlier release, which checks files in other layouts for one disk at a \
+                 time; --yes may still refuse because of them, and then cancels its drains",
+            );
+        }
+        let plan = match planned {
             Some(plan) => plan,
-            None => older_master::retire(client, &nodes, self.yes).await?,
+            None => older_master::retire(client, &status, &nodes, self.yes).await?,
         };
         if self.yes {
             finish(client, &nodes).await?;
