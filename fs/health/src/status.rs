@@ -14,7 +14,7 @@ use cairn_proto::wire::{
 use cairn_report::{id_text, locality, master_state, sort_by_name};
 use serde::Serialize;
 
-use crate::verdict::{Health, MayFail, UnknownFactLine, space_limit};
+use crate::verdict::{Health, MayFail, UnknownFactLine, drain_advice, space_limit};
 use crate::warnings::{host_limitation, recovery_warnings, shortage, warnings};
 use public::PublicAccess;
 use sections::{BackupLine, EncryptionLine, HistoryLine, LostWritesLine, NodeSummary, SpaceLine};
@@ -62,6 +62,9 @@ pub struct ClusterStatus {
     pub free_space_limited_by: Option<String>,
     /// Reason why the loss of a host stops the cluster however the chunks are spread; null if there is none.
     pub host_limitation: Option<String>,
+    /// The command that completes the drains, if there are any.
+    #[serde(skip)]
+    pub drain_advice: Option<String>,
     /// Omitted if the elected master is too old to keep a history.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub history: Option<HistoryLine>,
@@ -144,6 +147,7 @@ impl From<GetStatusResponse> for ClusterStatus {
             unreachable_from_here: None,
             free_space_limited_by: space_limit(&status),
             host_limitation: host_limitation(&status),
+            drain_advice: drain_advice(&status),
             history: status.history.map(HistoryLine::from),
             encryption: EncryptionLine::from(&status),
             shortage: shortage(&status),

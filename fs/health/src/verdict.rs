@@ -2,6 +2,7 @@
 
 mod backups;
 mod checks;
+mod drains;
 mod hosts;
 mod inodes;
 mod lag;
@@ -21,6 +22,7 @@ use serde::Serialize;
 
 pub use checks::lacks_space_for_history;
 pub(crate) use checks::space_limit;
+pub(crate) use drains::drain_advice;
 pub use may_fail::MayFail;
 pub use operator_step::OperatorStep;
 use problem::Problem;

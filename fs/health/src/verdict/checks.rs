@@ -8,6 +8,7 @@ use cairn_proto::wire::{
 };
 use cairn_report::{duration, escape, plural, size, sort_by_name};
 
+use super::drains::{drain_advice, is_leaving};
 use super::lag::lagging_master;
 use super::problem::{Problem, ProblemKind, Requirement};
 use crate::disk::with_disk;
@@ -124,7 +125,8 @@ fn exposed_files(status: &GetStatusResponse) -> Option<Problem> {
 fn repair_advice(status: &GetStatusResponse) -> String {
     let is_last_loss = |history: &HistoryStatus| status.lost_blobs + history.lost_snapshot_blobs == 0;
     let Some(history) = status.history.filter(|history| history.lost_versions > 0 && is_last_loss(history)) else {
-        return "see cairn heal status".to_owned();
+        let drains = drain_advice(status).map(|advice| format!("; {advice}")).unwrap_or_default();
+        return format!("see cairn heal status{drains}");
     };
     format!(
         "see cairn heal status; {} cannot be read, so start any missing nodes. If their disks are lost, this ends when \
@@ -327,7 +329,7 @@ fn daemon_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> 
             ProblemKind::NodesDown,
             down.iter().map(String::as_str),
             "unreachable nodes",
-            &unreachable_node_advice(&unreachable),
+            &unreachable_node_advice(&unreachable, status),
         ),
         problem_with_names(
             ProblemKind::NodesDown,
@@ -348,7 +350,10 @@ fn daemon_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> 
     .flatten()
 }
 
-fn unreachable_node_advice(nodes: &[&NodeInfo]) -> String {
+fn unreachable_node_advice(nodes: &[&NodeInfo], status: &GetStatusResponse) -> String {
+    if let Some(advice) = drain_advice(status).filter(|_| nodes.iter().all(|node| is_leaving(node, status))) {
+        return advice;
+    }
     if nodes.iter().all(|node| node.intended_state() == NodeState::Maintenance) {
         return "their stop is planned, so repair waits for them; start them before you stop another node".to_owned();
     }

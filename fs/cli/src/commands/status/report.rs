@@ -61,7 +61,8 @@ fn status_text(status: &ClusterStatus) -> String {
     let causes = status.failing_jobs.iter().filter(|line| !line.cause.is_empty());
     let problems =
         problems.chain(causes.map(|line| format!("Latest error of the job \"{}\": {}", line.job, line.cause)));
-    let problems = problems.chain(unreachable_line(status));
+    let drains = status.drain_advice.iter().filter(|advice| !status.health.messages().any(|it| it.contains(*advice)));
+    let problems = problems.chain(drains.map(|advice| format!("Attention: {advice}"))).chain(unreachable_line(status));
     let problems = problems.chain(status.lost_writes.iter().map(LostWritesLine::text));
     let problems = problems.chain(status.versioning.as_ref().and_then(|line| line.warning(console::name)));
     let tolerance = domain_lines(status).chain(status.host_limitation.clone());
