@@ -37,7 +37,7 @@ const NO_MASTER_ADVICE: &str = "if this lasts, start or reconnect a majority of 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Health {
     level: Level,
-    /// Current problems, sorted by descending severity.
+    /// Current problems, sorted by descending severity. Cut links come first, because they cause others.
     problems: Vec<Problem>,
     /// Number of clients that have not reported their open files to a newly elected master. This is routine and does
     /// not count as a problem.
@@ -65,8 +65,8 @@ impl Health {
     }
 
     fn new(mut problems: Vec<Problem>, unreported_sessions: u64) -> Self {
-        problems.sort_by_key(|problem| Reverse(problem.level));
-        let level = problems.first().map_or(Level::Healthy, |problem| problem.level);
+        problems.sort_by_key(|problem| (problem.kind != ProblemKind::LinksDown, Reverse(problem.level)));
+        let level = problems.iter().map(|problem| problem.level).max().unwrap_or(Level::Healthy);
         Self { level, problems, unreported_sessions }
     }
 

@@ -407,3 +407,29 @@ fn advice_fits_the_state() {
     let text = advice(|it| (it.redundancy[0].spare_chunks, it.pending_repairs) = (0, 1));
     assert!(!text.contains("cairn recode"), "{text}");
 }
+
+#[test]
+fn cut_links_precede_the_problems_that_they_cause() {
+    let mut status = healthy();
+    stop_nodes(&mut status, 2, NodeState::Dead);
+    let result = Some(LinkResult { error: "timed out".to_owned(), ..LinkResult::default() });
+    let fault = LinkFault { host: "a".to_owned(), target: "b:7011".to_owned(), result };
+    status.evidence.get_or_insert_default().link_faults.push(fault);
+    let health = Health::of(&status);
+    assert_eq!((health.problems[0].kind, health.level()), (ProblemKind::LinksDown, Level::Critical));
+}
+
+#[test]
+fn advice_for_repairs_names_the_command_that_ends_a_drain() {
+    for (disk, command) in [(Some(DiskInfo::default()), "cairn server retire n1 n2 --yes"), (None, "cairn node remove")]
+    {
+        let mut status = healthy();
+        for (id, node) in (1..).zip(&mut status.nodes[..2]) {
+            (node.id, node.disk) = (vec![id].into(), disk.clone());
+            node.set_intended_state(NodeState::Draining);
+        }
+        status.pending_repairs = 3;
+        let health = Health::of(&status);
+        assert!(health.messages().any(|it| it.contains("missing chunk") && it.contains(command)), "{health:?}");
+    }
+}
