@@ -22,9 +22,12 @@ const UNRELATED: [ProblemKind; 4] = [
 /// A problem that prevents full redundancy, and that the cluster cannot end by itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OperatorStep {
+    pub kind: ProblemKind,
+    /// The number of files or segments that the problem concerns.
+    pub count: u64,
     /// The cause and the next step.
     pub message: String,
-    /// The time for which the message must stay the same before the conclusion holds.
+    /// The time for which the problem must last without a lower count before the conclusion holds.
     pub delay: Duration,
 }
 
@@ -46,6 +49,11 @@ impl OperatorStep {
             blockers().filter_map(|problem| Some((delay(problem)?, problem))).min_by_key(|(delay, _)| *delay)?;
         // An old count may precede the operator's step.
         let age = Duration::from_secs(status.counts_age_s.unwrap_or(0));
-        (!is_changing).then(|| Self { message: problem.message.clone(), delay: delay + age })
+        let count = match problem.kind {
+            ProblemKind::FilesExposed => tolerance.exposed_files + tolerance.exposed_versions,
+            ProblemKind::PoorSpread => status.poorly_spread_segments,
+            _ => 0,
+        };
+        (!is_changing).then(|| Self { kind: problem.kind, count, message: problem.message.clone(), delay: delay + age })
     }
 }

@@ -62,8 +62,8 @@ struct Check {
 struct Wait {
     printed: String,
     next_message: Instant,
-    /// The problem that only an operator can end, and the time since which every check has found it.
-    stuck: Option<(String, Instant)>,
+    /// The problem that only an operator can end, at its smallest, and the time since which it has made no progress.
+    stuck: Option<(OperatorStep, Instant)>,
 }
 
 impl Wait {
@@ -80,10 +80,11 @@ impl Wait {
         is_due
     }
 
-    /// Records the `step` of a check, and returns whether it has lasted for its delay.
+    /// Records the `step` of a check, and returns whether it has lasted for its delay. A count that a writer raises is
+    /// no progress.
     fn is_futile(&mut self, step: Option<&OperatorStep>, now: Instant) -> bool {
-        self.stuck.take_if(|(message, _)| step.is_none_or(|step| step.message != *message));
-        step.is_some_and(|step| now - self.stuck.get_or_insert_with(|| (step.message.clone(), now)).1 >= step.delay)
+        self.stuck.take_if(|(old, _)| step.is_none_or(|step| step.kind != old.kind || step.count < old.count));
+        step.is_some_and(|step| now - self.stuck.get_or_insert_with(|| (step.clone(), now)).1 >= step.delay)
     }
 }
 
@@ -179,15 +180,18 @@ mod tests {
     fn wait_is_futile_only_after_the_same_step_has_lasted_for_its_delay() {
         let (start, delay) = (Instant::now(), Duration::from_secs(10));
         let mut wait = Wait::new(start);
-        for (second, message, expected) in [
-            (0, Some("2 files"), false),
-            (9, Some("1 file"), false),
-            (18, Some("1 file"), false),
+        for (second, count, expected) in [
+            (0, Some(2), false),
+            (9, Some(1), false),
+            (18, Some(1), false),
             (19, None, false),
-            (20, Some("1 file"), false),
-            (30, Some("1 file"), true),
+            (20, Some(1), false),
+            (24, Some(3), false),
+            (27, Some(2), false),
+            (30, Some(4), true),
         ] {
-            let step = message.map(|message| OperatorStep { message: message.to_owned(), delay });
+            let kind = cairn_health::ProblemKind::FilesExposed;
+            let step = count.map(|count| OperatorStep { kind, count, message: format!("{count} files"), delay });
             assert_eq!(wait.is_futile(step.as_ref(), start + Duration::from_secs(second)), expected, "{second}");
         }
     }
