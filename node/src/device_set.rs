@@ -31,7 +31,7 @@ pub(crate) use routing::Route;
 
 /// Maximum number of writes to remember whose unsealed cells were on a device that failed.
 const MAX_LOST_WRITES: NonZeroUsize = NonZeroUsize::new(65_536).unwrap();
-/// Maximum length of the cause that heartbeats report for an offline device.
+/// Maximum length of the cause that heartbeats report for a device that is offline or cannot write.
 const MAX_CAUSE_BYTES: usize = 256;
 
 /// The devices of a node.

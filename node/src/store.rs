@@ -26,6 +26,7 @@ mod recovery;
 mod relocation;
 mod space;
 mod tables;
+mod write_errors;
 mod writing;
 
 pub(crate) use cairn_codec::CellMark;
@@ -123,6 +124,8 @@ pub struct Store {
     syncs: AtomicU64,
     last_sync: Mutex<Option<Instant>>,
     last_write_error: Mutex<Option<String>>,
+    /// The number of failed flushes and compactions that [`Self::retry_writes`] has seen.
+    background_errors: AtomicU64,
     /// Held while the record of a sealed chunk is changed or deleted.
     record_lock: tokio::sync::Mutex<()>,
     damaged_tables: Mutex<DamagedTables>,
@@ -168,6 +171,7 @@ impl Store {
             syncs: AtomicU64::new(0),
             last_sync: Mutex::new(None),
             last_write_error: Mutex::new(None),
+            background_errors: AtomicU64::new(0),
             record_lock: tokio::sync::Mutex::default(),
             damaged_tables: Mutex::default(),
         })
@@ -316,10 +320,7 @@ impl Store {
 
     /// Returns the reason the store currently refuses writes, if it does.
     pub fn refuses_writes(&self) -> Option<String> {
-        if let Some(why) = self.last_write_error.lock().clone() {
-            return Some(why);
-        }
-        self.require_free_space().err().map(|error| error.to_string())
+        self.write_error().or_else(|| self.require_free_space().err().map(|error| error.to_string()))
     }
 
     /// Returns true if the store refuses writes for lack of free inodes.

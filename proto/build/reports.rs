@@ -26,8 +26,9 @@ const MESSAGES: [&str; 18] = [
 ];
 
 /// The fields that differ in JSON, each with its serde attribute.
-const FIELDS: [(&str, &str); 13] = [
+const FIELDS: [(&str, &str); 14] = [
     ("Device.lacks_inodes", r#"skip_serializing_if = "std::ops::Not::not""#),
+    ("Device.write_error", r#"skip_serializing_if = "String::is_empty""#),
     ("DomainLevel.label", r#"rename = "level""#),
     ("DrainTarget.node", "skip"),
     ("FsckProgress.finished", "skip"),

@@ -11,6 +11,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+use super::MAX_CAUSE_BYTES;
 use super::activity::Activity;
 use crate::devices::Probe;
 use crate::fatal::FatalSignal;
@@ -136,7 +137,9 @@ impl OnlineDevice {
     pub(crate) fn usage(&self) -> wire::Device {
         let MeasuredSpace { usage: Usage { limit_bytes, used_bytes }, lacks_inodes, .. } = *self.space.lock();
         let reserved_bytes = self.in_memory(Store::reserved_bytes);
-        wire::Device { name: self.name.clone(), limit_bytes, used_bytes, reserved_bytes, lacks_inodes }
+        let mut write_error = self.in_memory(Store::write_error).unwrap_or_default();
+        write_error.truncate(write_error.floor_char_boundary(MAX_CAUSE_BYTES));
+        wire::Device { name: self.name.clone(), limit_bytes, used_bytes, reserved_bytes, lacks_inodes, write_error }
     }
 
     pub(crate) fn refuses_writes(&self) -> Option<String> {

@@ -144,6 +144,12 @@ impl SpaceTracker {
         Ok(device_space(self.database.dir())?.0.saturating_sub(self.headroom_bytes / 2))
     }
 
+    /// Returns true if the disk has the bytes and inodes with which a start turns the log into tables.
+    pub(crate) fn allows_reopening(&self) -> Result<bool, StoreError> {
+        let (free_bytes, _, inodes) = device_space(self.database.dir())?;
+        Ok(free_bytes >= self.headroom_bytes && !inodes.are_below(RESERVE_INODES / 2))
+    }
+
     /// Fails unless a trim may write `bytes` more.
     pub(crate) fn admit_trim(&self, bytes: u64) -> Result<(), StoreError> {
         check_usable(self.copy_bytes()?, bytes)

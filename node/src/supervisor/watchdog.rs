@@ -16,11 +16,14 @@ use crate::store::Store;
 const TICK: Duration = Duration::from_millis(250);
 /// Interval between rounds. Each probes the disk, unless it may sleep, and measures the free space.
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
+/// Number of rounds for which a store may refuse writes although its disk has space. RocksDB retries some errors every
+/// 5 s. Others, such as a log file that it could not create, end only when the store is opened again.
+const REFUSING_ROUNDS_LIMIT: u32 = 5;
 
 /// Checks the device until it fails or hangs, and returns the cause.
 pub(super) async fn watch(device: &Arc<OnlineDevice>, probe: &Arc<Probe>, disk_sleep: Option<&DiskSleep>) -> String {
     let (mut activity, mut round_due) = (device.activity.subscribe(), Instant::now() + ROUND_INTERVAL);
-    let (mut was_used, mut was_waiting) = (true, false);
+    let (mut was_used, mut was_waiting, mut refusing_rounds) = (true, false, 0);
     loop {
         let is_busy = was_used || *activity.borrow() > 0 || device.refuses_writes().is_some();
         if is_busy || timeout_at(round_due, activity.changed()).await.is_ok() {
@@ -36,8 +39,14 @@ pub(super) async fn watch(device: &Arc<OnlineDevice>, probe: &Arc<Probe>, disk_s
             let is_in_use = std::mem::replace(&mut was_waiting, is_waiting) && is_waiting;
             round = Some(Round { probe: Arc::clone(probe), disk_sleep: disk_sleep.cloned(), is_in_use });
         }
-        if let Err(cause) = unless_hung(device, probe, check(device, round)).await {
-            return cause;
+        match unless_hung(device, probe, check(device, round)).await {
+            Err(cause) => return cause,
+            Ok(Some(error)) if refusing_rounds == REFUSING_ROUNDS_LIMIT => {
+                return format!("the store must be opened again, because it still refuses writes: {error}");
+            }
+            Ok(Some(_)) => refusing_rounds += 1,
+            Ok(None) if is_round => refusing_rounds = 0,
+            Ok(None) => {}
         }
         // The check is an operation itself.
         activity.mark_unchanged();
@@ -65,8 +74,10 @@ impl Round {
     }
 }
 
-/// Runs the round, if any, and measures the free space. Waits for each kind of the device's threads.
-async fn check(device: &Arc<OnlineDevice>, round: Option<Round>) -> Result<(), String> {
+/// Runs the round, if any, and measures the free space. Waits for each kind of the device's threads. A round returns
+/// the result of [`Store::retry_writes`].
+async fn check(device: &Arc<OnlineDevice>, round: Option<Round>) -> Result<Option<String>, String> {
+    let is_round = round.is_some();
     if let Some(round) = round {
         let probed = Arc::clone(device);
         let checked = device.run_blocking(move |_| Ok(round.run(&probed))).await.map_err(|error| error.to_string())?;
@@ -74,14 +85,15 @@ async fn check(device: &Arc<OnlineDevice>, round: Option<Round>) -> Result<(), S
     }
     // No other caller waits for a system record that is stuck in the writer thread.
     drop(device.system_record_lock.lock().await);
-    device.run(|_| std::future::ready(Ok(()))).await.map_err(|error| error.to_string())
+    let retry = device.run(|store| async move { if is_round { store.retry_writes().await } else { Ok(None) } });
+    retry.await.map_err(|error| error.to_string())
 }
 
-async fn unless_hung(
+async fn unless_hung<T>(
     device: &OnlineDevice,
     probe: &Probe,
-    check: impl Future<Output = Result<(), String>>,
-) -> Result<(), String> {
+    check: impl Future<Output = Result<T, String>>,
+) -> Result<T, String> {
     let wake_time = if device.may_sleep() { DiskSleep::WAKE_TIME } else { Duration::ZERO };
     let (mut check, mut detector) = (pin!(check), HangDetector { wake_time, ..HangDetector::default() });
     loop {

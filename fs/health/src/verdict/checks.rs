@@ -378,11 +378,13 @@ fn unreachable_masters(status: &GetStatusResponse) -> Option<Problem> {
 
 /// Returns the problems of nodes that respond but have failed in part.
 fn hardware_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> {
-    let (mut offline, mut unverified, mut slow) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut offline, mut unwritable, mut unverified, mut slow) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for node in status.nodes.iter().filter(|node| node.state() != NodeState::Dead) {
         let devices = node.offline_devices.iter();
         let name = || with_disk(&node.name, node);
         offline.extend(devices.map(|device| format!("{} of {} ({})", device.name, name(), device.cause)));
+        let failing = node.devices.iter().find(|device| !device.write_error.is_empty());
+        unwritable.extend(failing.map(|device| format!("{} ({})", name(), escape(&device.write_error, &[]))));
         unverified.extend(node.scrub_failing.then(name));
         slow.extend((!node.slow.is_empty()).then(|| format!("{} ({})", name(), node.slow)));
     }
@@ -393,6 +395,13 @@ fn hardware_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem
             "offline devices",
             "repair and mount them. To give one up, stop its node, run cairn node --config FILE --without-device \
              DEVICE until the node is active, remove the device from that file, and start the node",
+        ),
+        problem_with_names(
+            ProblemKind::WritesFailing,
+            unwritable.iter().map(String::as_str),
+            "nodes whose writes fail",
+            "if df or df -i shows a full disk, delete the files of other programs or enlarge it; the nodes then resume \
+             within a minute",
         ),
         problem_with_names(
             ProblemKind::ScrubFailing,

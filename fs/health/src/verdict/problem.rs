@@ -58,6 +58,7 @@ pub enum ProblemKind {
     NearlyFull,
     MasterDiskLow,
     InodesLow,
+    WritesFailing,
     SingleMaster,
     NoCodeChunks,
     PoorSpread,
@@ -90,7 +91,7 @@ pub enum ProblemKind {
 }
 
 impl ProblemKind {
-    pub const ALL: [Self; 49] = [
+    pub const ALL: [Self; 50] = [
         Self::NoMaster,
         Self::OlderState,
         Self::MastersFull,
@@ -115,6 +116,7 @@ impl ProblemKind {
         Self::NearlyFull,
         Self::MasterDiskLow,
         Self::InodesLow,
+        Self::WritesFailing,
         Self::SingleMaster,
         Self::NoCodeChunks,
         Self::PoorSpread,
@@ -173,6 +175,7 @@ impl ProblemKind {
             Self::NearlyFull => ("nearly_full", Degraded, None),
             Self::MasterDiskLow => ("master_disk_low", Degraded, None),
             Self::InodesLow => ("inodes_low", Degraded, None),
+            Self::WritesFailing => ("writes_failing", Degraded, None),
             Self::SingleMaster => ("single_master", Degraded, None),
             Self::NoCodeChunks => ("no_code_chunks", Degraded, None),
             Self::PoorSpread => ("poor_spread", Degraded, Some(FullRedundancy)),

@@ -126,6 +126,7 @@ fn degraded_states_accept_writes() {
                 None,
             ),
             (|status| status.nodes[0].devices[0].lacks_inodes = true, &["inodes_low"], None),
+            (|status| status.nodes[0].devices[0].write_error = "full".to_owned(), &["writes_failing"], None),
             (|status| status.nodes[0].scrub_failing = true, &["scrub_failing"], REDUNDANCY),
             (|status| status.nodes[0].slow = "200 ms".to_owned(), &["slow_nodes"], None),
             (|status| status.snapshots.get_or_insert_default().missed.push("full".into()), &["snapshot_missed"], None),

@@ -198,8 +198,8 @@ pub(crate) fn database_failure(database: &Database, error: &rocksdb::Error, fata
     require_writable(database, fatal).err().unwrap_or_else(|| StoreError::WriteFailed { why: error.to_string() })
 }
 
-/// Converts a RocksDB write error. An I/O error fails the store, unless it is a full disk, from which RocksDB recovers
-/// by itself.
+/// Converts a RocksDB write error. An I/O error fails the store, unless it is a full disk. That store still serves
+/// reads, and the watchdog ends its refusal of writes once there is space.
 pub(crate) fn write_failure(error: &rocksdb::Error, fatal: &FatalSignal) -> StoreError {
     let why = error.to_string();
     if error.kind() == ErrorKind::IOError && !why.contains("No space left") {

@@ -42,3 +42,25 @@ fn disks_without_inodes_are_avoided_and_named_until_files_are_deleted() {
         hosts.run(1, &format!("{REDUNDANT}; {COMPARE}; cairn cat 8 | cmp - /srv/file; {PUT}; {COMPARE}; cairn fsck"));
     });
 }
+
+#[test]
+fn node_whose_writes_failed_on_a_full_disk_is_named_and_resumes() {
+    let fill_bytes = "fill() { mkdir $1/other; cat /dev/zero >$1/other/file || true; }";
+    Hosts::with(1, |hosts| {
+        hosts.set_masters(1, "127.0.0.1:7001");
+        hosts.run(1, "for disk in /mnt/disk?; do mount -t tmpfs -o nr_inodes=2000,size=400m disk $disk; done");
+        hosts.run(1, &format!("start --layout 2+2 /mnt/disk{{1..4}}; {REDUNDANT}; {PUT}"));
+        hosts.run(1, "[ ! -e /mnt/disk4/master ]; cairn settings set --history off --yes");
+        hosts.run(1, "cairn settings set --collection-grace 1s; mkdir /tmp/many");
+        hosts.run(1, "for n in $(seq 100); do head -c 200K /dev/urandom >/tmp/many/$n; done");
+        for fill in [FILL, fill_bytes] {
+            // The deletions make the node write to its log, and begin a new one to reclaim their space.
+            hosts.run(1, &format!("cairn put -r /tmp/many many; {fill}; fill /mnt/disk4; cairn rm -r many --yes"));
+            wait_for_status(hosts, " degraded.*nodes whose writes fail: disk4 [^;]*No space left");
+            hosts.run(1, "cairn status --json | grep writes_failing; rm -r /mnt/disk4/other");
+            wait_for_status(hosts, " healthy");
+            hosts.wait_until(1, "cairn put /srv/file after && cairn stat after --json | grep '\"spare\":2'");
+        }
+        hosts.run(1, &format!("{REDUNDANT}; {COMPARE}; cairn fsck"));
+    });
+}
