@@ -182,6 +182,7 @@ impl Connection {
             imports: options.imports.clone(),
             anchor: options.anchoring.anchor.map(Into::into),
             excludes_namesake: options.anchoring.excludes_namesake,
+            keeps_recoding: options.anchoring.keeps_recoding,
             marks_existing_directory: options.anchoring.marks_existing_directory,
             ..commit_request(&commit, file)
         };

@@ -83,6 +83,7 @@ pub struct CommitTarget {
 /// The way in which a commit responds to renames and removals by other clients.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
+#[allow(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct Anchoring {
     /// The file whose renames the commit's key follows. Masters before state format 6 ignore it.
     pub anchor: Option<Anchor>,
@@ -93,6 +94,9 @@ pub struct Anchoring {
     /// Whether the caller shows something else under the key. [`Client::made_change`](crate::Client::made_change)
     /// is then false for the commit, as it is if the anchor has moved.
     pub is_displaced: bool,
+    /// Whether the commit fails with `KeyChanged` if the blob of its precondition has been recoded.
+    #[doc(hidden)]
+    pub keeps_recoding: bool,
 }
 
 impl From<Option<Anchor>> for Anchoring {

@@ -88,7 +88,11 @@ pub(crate) fn plan_commit(
     }
     let replaced = State(session).stamped_entry(&request.key)?.filter(|_| request.changes_key());
     let entry = replaced.map(|replaced| replaced.entry);
-    let precondition = State(session).through_recoding(request.precondition, entry.as_ref())?;
+    let precondition = if request.keeps_recoding {
+        request.precondition
+    } else {
+        State(session).through_recoding(request.precondition, entry.as_ref())?
+    };
     precondition.check(&request.key, entry.as_ref())?;
     if let Some(entry) = &entry {
         if !context.origin.may_replace {

@@ -60,6 +60,8 @@ pub(crate) struct CommitRequest {
     pub may_replace_version: bool,
     /// Whether the new blob has the same contents as the blob that the precondition names.
     pub recodes: bool,
+    /// Whether the precondition fails if the blob that it names has been recoded.
+    pub keeps_recoding: bool,
     /// The blobs that contain the reused segments. Not needed if the key's current blob contains them.
     pub sources: Vec<BlobId>,
     /// The ETag of the new contents.
@@ -103,6 +105,7 @@ impl CommitRequest {
             appends: false,
             may_replace_version: false,
             recodes: false,
+            keeps_recoding: false,
             sources: vec![source.blob.id],
             etag: entry.etag,
             required_keys: Vec::new(),
@@ -225,6 +228,7 @@ impl TryFrom<wire::CommitBlobRequest> for CommitRequest {
             appends: request.appends,
             may_replace_version: false,
             recodes: request.recodes,
+            keeps_recoding: request.keeps_recoding,
             sources,
             etag: request.etag.map(ETag::try_from).transpose()?,
             required_keys: request.required_keys.into_iter().map(Key::try_from).collect::<Result<_, _>>()?,

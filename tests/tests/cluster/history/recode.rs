@@ -38,10 +38,61 @@ files["edited"] = files["edited"][:500000] + b"changed" + files["edited"][500007
 files["log"] += b"beforeafter"
 assert {name: stored(name) for name in files} == files
 
-recode("*", "--layout", "1+2")
 assert recode("*", "--layout", "1+2")["skipped_files"] == 6
 assert {name: stored(name) for name in files} == files
 run("recode", "*", "--layout", "6+3", code=5), run("recode", "none*", code=3), run("fsck", "--deep")
+"#;
+    mounts.run(&format!("{LAYOUTS}{script}"));
+}
+
+#[test]
+fn s73_commits_through_older_handles_keep_the_new_layout() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    let script = r#"
+import ctypes, random
+random.seed(73)
+def punch(fd, data, start, length):
+    assert ctypes.CDLL(None).fallocate(fd, 3, ctypes.c_long(start), ctypes.c_long(length)) == 0
+    data[start:start + length] = bytes(len(data[start:start + length]))
+
+def overwrite(fd, data, start, length):
+    piece = random.randbytes(length)
+    os.pwrite(fd, piece, start)
+    data.extend(bytes(max(start - len(data), 0)))
+    data[start:start + length] = piece
+
+def resize(fd, data, size):
+    os.ftruncate(fd, size)
+    data[:] = data[:size].ljust(size, b"\0")
+
+def append(fd, data, length):
+    data += random.randbytes(length)
+    os.write(fd, data[-length:])
+
+changes = {
+    "line": [(append, 20)],
+    "rows": [(append, 900001)],
+    "edited": [(overwrite, 10, 5), (overwrite, 700000, 400000)],
+    "cut": [(resize, 300001)],
+    "regrown": [(resize, 100001), (overwrite, 2500000, 7), (resize, 4000000)],
+    "emptied": [(resize, 0), (overwrite, 0, 200000)],
+    "punched": [(overwrite, 0, 1), (punch, 100000, 1000000)],
+}
+expected = {name: bytearray(random.randbytes(1500003)) for name in changes}
+fds = {}
+for name, steps in changes.items():
+    fds[name] = os.open(name, os.O_CREAT | os.O_RDWR | (os.O_APPEND if steps[0][0] is append else 0))
+    os.write(fds[name], expected[name]), os.fsync(fds[name])
+
+for chunks in ["1+2", "2+1"]:
+    assert recode("*", "--layout", chunks)["recoded_files"] == len(changes)
+    for name, steps in changes.items():
+        for change, *arguments in steps:
+            change(fds[name], expected[name], *arguments)
+        os.fsync(fds[name])
+        assert layout(name) == chunks, name
+        assert stored(name) == expected[name] == os.pread(fds[name], 1 << 23, 0), name
+run("fsck", "--deep")
 "#;
     mounts.run(&format!("{LAYOUTS}{script}"));
 }

@@ -7,6 +7,7 @@ mod length;
 mod merge_plan;
 mod open_segment;
 mod patches;
+mod rebase;
 mod row_buffers;
 mod row_map;
 mod rows;
@@ -144,7 +145,7 @@ pub(crate) struct Contents {
     earlier_source: Option<Arc<dyn Blob>>,
     /// The entry of the last commit.
     committed: Option<KeyEntry>,
-    /// Keeps the rows of the last commit, which later commits reuse even if the file has been recoded.
+    /// Keeps the rows of the last commit, which stay in use until a commit finds that it has been recoded.
     hold: Option<BlobHold>,
 }
 

@@ -12,6 +12,7 @@ mod limits;
 mod linked_data;
 mod losses;
 mod progress;
+mod recodings;
 
 use std::sync::{Arc, OnceLock};
 

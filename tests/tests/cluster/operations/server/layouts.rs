@@ -35,6 +35,51 @@ fn single_disk_grows_until_it_is_healthy() {
 }
 
 #[test]
+fn open_log_keeps_its_recoding_after_a_single_disk_has_grown() {
+    Hosts::with(1, |hosts| {
+        hosts.set_masters(1, "127.0.0.1:7001");
+        hosts.run(1, &format!("{OWN_FILE_SYSTEMS}; start /mnt/disk1; cairn ready --wait --timeout 150s"));
+        hosts.run(1, "mkdir /mnt/blobs; cairn mount --daemon --log-file /var/lib/mount.log /mnt/blobs");
+        // The writer appends each line that it receives, and keeps the file open.
+        let writer = "exec 3>>/mnt/blobs/log; while read -r n; do head -c $n /dev/urandom | tee -a /srv/log >&3; \
+                      sync /mnt/blobs/log; touch /tmp/done$n; done";
+        hosts.run(1, &format!("mkfifo /tmp/sizes; ({writer}) <>/tmp/sizes >/tmp/writer.log 2>&1 &"));
+        let append = |bytes: u32| {
+            hosts.run(1, &format!("echo {bytes} >/tmp/sizes"));
+            hosts.wait_until(1, &format!("[ -e /tmp/done{bytes} ]"));
+        };
+        append(1_000_000);
+        hosts.run(1, "stop; start /mnt/disk{1..3}");
+        hosts.wait_for_log(1, "Layout     1+2");
+        append(100);
+        hosts.wait_until(1, "cairn recode --exposed");
+        for bytes in [200, 300_000] {
+            append(bytes);
+            hosts.run(1, "cairn stat log | grep -F 1+2; cairn cat log | cmp - /srv/log");
+        }
+        hosts.run(1, REDUNDANT);
+        hosts.wait_until(1, HEALTHY);
+    });
+}
+
+#[test]
+fn interrupted_retirement_ends_as_the_status_advises() {
+    Hosts::with(1, |hosts| {
+        hosts.set_masters(1, "127.0.0.1:7001");
+        hosts.run(1, &format!("{OWN_FILE_SYSTEMS}; start --layout 1+2 /mnt/disk{{1..4}}; {REDUNDANT}; {PUT}"));
+        hosts.wait_until(1, "cairn status | grep -z ' healthy.*/mnt/disk4'");
+        // An interrupted command leaves the disk draining.
+        hosts.run(1, "cairn node drain disk4 --yes");
+        hosts.wait_until(1, "cairn status | grep '^Attention: a retirement .* cairn server retire disk4 --yes'");
+        hosts.run(1, "umount -l /mnt/disk4");
+        let advice = "cairn status | grep -oP 'unreachable nodes: .* only \\Kcairn server retire disk4 --yes'";
+        hosts.wait_until(1, &format!("{advice} >/tmp/advice"));
+        hosts.run(1, &format!(". /tmp/advice; stop; start --layout 1+2 /mnt/disk{{1..3}}; {REDUNDANT}; {COMPARE}"));
+        hosts.wait_until(1, HEALTHY);
+    });
+}
+
+#[test]
 fn three_hosts_lose_one_and_shrink_to_one() {
     Hosts::with(3, |hosts| {
         hosts.set_masters(1, "h1:7001,h2:7001");

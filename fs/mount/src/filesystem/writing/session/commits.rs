@@ -3,7 +3,9 @@
 use std::future::pending;
 use std::sync::Arc;
 
-use cairn_client::{Anchor, Anchoring, BlobCommit, ClientError, FileChange, OnOutage, Precondition, RequestContext};
+use cairn_client::{
+    Anchor, Anchoring, BlobCommit, ClientError, FileChange, OnOutage, Precondition, RequestContext, SessionFence,
+};
 use cairn_codec::Layout;
 use cairn_proto::ids::BlobId;
 use cairn_proto::records::{AttributeMask, Key, KeyEntry, StampedEntry};
@@ -11,6 +13,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
 use super::losses::ChangeKind;
+use super::recodings::{REBASE_LIMIT, Rebase};
 use super::{SessionState, WriteSession};
 use crate::filesystem::posix::{FsError, OpenMode, file_is_waiting, while_caller_waits};
 use crate::filesystem::store::{Blob, Store};
@@ -85,7 +88,7 @@ impl SessionState {
     pub(super) async fn try_commit_unless(
         &mut self,
         killed_by: u32,
-        give_up: BoxFuture<'_, ()>,
+        mut give_up: BoxFuture<'_, ()>,
     ) -> Result<(), FsError> {
         self.pending.refused = None;
         // A write that queues behind this attempt must not make its refusal look like an ordinary one.
@@ -96,21 +99,41 @@ impl SessionState {
         } else {
             None
         };
-        let commit = tokio::select! {
-            biased;
-            sealed = self.seal_contents(killed_by) => sealed?,
-            () = give_up => return Err(file_is_waiting()),
+        let mut rebases = 0;
+        let (commit, appends, sent) = loop {
+            let commit = tokio::select! {
+                biased;
+                sealed = self.seal_contents(killed_by) => sealed?,
+                () = &mut give_up => return Err(file_is_waiting()),
+            };
+            // After `O_TRUNC` of an empty file, the commit may replace any version.
+            let appends = self.has_only_appended() && matches!(commit.precondition, Precondition::Blob(_));
+            // The source blob can be omitted if it is the blob that the key already points to.
+            let source = self.contents.source().filter(|blob| self.target.precondition != Precondition::Blob(*blob));
+            let change = FileChange { number: self.new_file, appends, source };
+            let keeps_recoding = rebases < REBASE_LIMIT && self.can_rebase(&commit);
+            let mut sent = self.send_fenced(&fence, &commit, change, keeps_recoding).await;
+            if keeps_recoding && matches!(sent, Err(ClientError::KeyChanged { .. })) {
+                let rebase = tokio::select! {
+                    biased;
+                    rebase = Box::pin(self.rebase()) => rebase,
+                    () = &mut give_up => return Err(file_is_waiting()),
+                };
+                // The writer may have been sent a timeout in the meantime.
+                self.failure.get().cloned().map_or(Ok(()), Err)?;
+                match rebase {
+                    Rebase::Done => {
+                        rebases += 1;
+                        continue;
+                    }
+                    Rebase::Conflict => {}
+                    Rebase::Failed => sent = Box::pin(self.send_fenced(&fence, &commit, change, false)).await,
+                }
+            }
+            break (commit, appends, sent);
         };
         let blob = commit.blob;
-        // After `O_TRUNC` of an empty file, the commit may replace any version.
-        let appends = self.has_only_appended() && matches!(commit.precondition, Precondition::Blob(_));
-        // The source blob can be omitted if it is the blob that the key already points to.
-        let source = self.contents.source().filter(|blob| self.target.precondition != Precondition::Blob(*blob));
-        let change = FileChange { number: self.new_file, appends, source };
-        let entry = match fence
-            .enclose(RequestContext::with_origin(self.origin.clone(), self.send_commit(&commit, change)))
-            .await
-        {
+        let entry = match sent {
             Ok(entry) => entry,
             Err(error) => {
                 // A segment that stayed readable is aborted with the contents.
@@ -162,13 +185,33 @@ impl SessionState {
         Ok(commit)
     }
 
+    /// Sends `commit` with the origin and in the client session of its changes.
+    async fn send_fenced(
+        &mut self,
+        fence: &SessionFence,
+        commit: &BlobCommit,
+        change: FileChange,
+        keeps_recoding: bool,
+    ) -> Result<KeyEntry, ClientError> {
+        let origin = self.origin.clone();
+        fence
+            .clone()
+            .enclose(RequestContext::with_origin(origin, self.send_commit(commit, change, keeps_recoding)))
+            .await
+    }
+
     /// Sends `commit`. Without a precondition, it still fails with `KeyChanged` if it is late and another client has
     /// replaced, created, deleted or renamed the file since the last write.
-    async fn send_commit(&mut self, commit: &BlobCommit, change: FileChange) -> Result<KeyEntry, ClientError> {
+    async fn send_commit(
+        &mut self,
+        commit: &BlobCommit,
+        change: FileChange,
+        keeps_recoding: bool,
+    ) -> Result<KeyEntry, ClientError> {
         let (attributes, store, is_displaced) = (&self.commit_attributes(), &*self.store, self.is_displaced);
         let send = |precondition, anchor: Option<Anchor>| {
             let mut anchoring = Anchoring::from(anchor);
-            anchoring.is_displaced = is_displaced;
+            (anchoring.is_displaced, anchoring.keeps_recoding) = (is_displaced, keeps_recoding);
             store.commit_anchored(BlobCommit { precondition, ..commit.clone() }, change, Some(attributes), anchoring)
         };
         let anchor = self.target.anchor;
