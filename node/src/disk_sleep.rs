@@ -16,7 +16,7 @@ pub struct DiskSleep {
 impl DiskSleep {
     /// The default of `probe_interval`. It costs a disk 730 starts a year.
     pub const PROBE_INTERVAL: Duration = Duration::from_hours(12);
-    /// Time that a disk may take to wake. It is added to the timeouts that would otherwise count that disk as hung.
+    /// Time that a disk may take to wake. After that, it counts as hung.
     pub const WAKE_TIME: Duration = Duration::from_secs(30);
 
     /// Returns true if the disks may sleep now. A disk on which the path cannot be looked up needs a probe. Blocks on

@@ -17,7 +17,7 @@ mod warnings;
 pub use disk::DiskLine;
 pub use heal::{HealStatus, is_stalled, missing_nodes};
 pub use newer_masters::newer_masters_text;
-pub use query::{confirmed_health, settled_status, unreachable_daemons};
+pub use query::{confirmed_health, probed_health, settled_status, unreachable_daemons};
 pub use quota::QuotaLine;
 pub use status::public::PublicAccess;
 pub use status::sections::{BackupLine, Event, HistoryLine, LostWritesLine, NodeSummary, SpaceLine, file_backup_text};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cairn_client::{Client, ClientError};
 use cairn_proto::transport::LinkProber;
-use cairn_proto::wire::{GetStatusResponse, LinkTarget, MasterState, StatusScope};
+use cairn_proto::wire::{Fact, GetStatusResponse, LinkTarget, MasterState, StatusScope};
 use tokio::time::{Instant, interval};
 
 use crate::verdict::{Health, ProblemKind, Requirement};
@@ -43,6 +43,22 @@ pub async fn confirmed_health(
         return Ok(health);
     }
     Ok(Health::of(&Box::pin(client.status_for(StatusScope::ConfirmedHealth)).await?))
+}
+
+/// Like [`confirmed_health`], but full redundancy also needs a current probe of each disk that may sleep. Wakes those
+/// disks, and returns whether a probe is still running.
+pub async fn probed_health(
+    client: &Client,
+    status: &GetStatusResponse,
+    requirement: Requirement,
+) -> Result<(Health, bool), ClientError> {
+    let health = Health::of(status);
+    if requirement < Requirement::FullRedundancy || health.blocker(requirement).is_some() {
+        return Ok((health, false));
+    }
+    let status = Box::pin(client.status_waking_disks()).await?;
+    let mut unknown = status.evidence.iter().flat_map(|evidence| &evidence.unknown);
+    Ok((Health::of(&status), unknown.any(|unknown| unknown.fact() == Fact::SleepingDisk)))
 }
 
 /// Returns the addresses of the running daemons that `client` cannot reach. The masters cannot probe a client's links.

@@ -30,9 +30,14 @@ pub(crate) fn addresses(group: &dyn Group) -> Vec<String> {
 }
 
 /// Contacts every daemon in `status`, and corrects the state of those that have stopped since their last heartbeat.
-pub(crate) async fn confirm_daemons(status: &mut wire::GetStatusResponse, group: &dyn Group, nodes: &Nodes) {
+pub(crate) async fn confirm_daemons(
+    status: &mut wire::GetStatusResponse,
+    group: &dyn Group,
+    nodes: &Nodes,
+    wakes_disks: bool,
+) {
     let masters = join_all(status.masters.iter_mut().map(|master| confirm_master(group, master)));
-    let nodes = join_all(status.nodes.iter_mut().map(|node| nodes.confirm_running(node)));
+    let nodes = join_all(status.nodes.iter_mut().map(|node| nodes.confirm_running(node, wakes_disks)));
     tokio::join!(masters, nodes);
 }
 

@@ -49,6 +49,7 @@ pub(crate) struct OnlineDevice {
     space: Mutex<MeasuredSpace>,
     is_stalled: AtomicBool,
     may_sleep: AtomicBool,
+    is_probe_requested: AtomicBool,
     /// The end of the latest successful probe, or the time at which the store was opened.
     last_probe: Mutex<Instant>,
 }
@@ -79,6 +80,7 @@ impl OnlineDevice {
             }),
             is_stalled: AtomicBool::new(false),
             may_sleep: AtomicBool::new(false),
+            is_probe_requested: AtomicBool::new(false),
             last_probe: Mutex::new(Instant::now()),
         }
     }
@@ -171,6 +173,15 @@ impl OnlineDevice {
     /// Returns true if I/O now would wake no disk.
     pub(crate) fn is_awake(&self) -> bool {
         !self.may_sleep() || self.probe_age() < AWAKE_PERIOD
+    }
+
+    /// Has the watchdog's next round probe the disk, even if that wakes it.
+    pub(crate) fn request_probe(&self) {
+        self.is_probe_requested.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn take_probe_request(&self) -> bool {
+        self.is_probe_requested.swap(false, Ordering::Relaxed)
     }
 
     pub(crate) fn record_probe(&self) {

@@ -47,6 +47,11 @@ impl NodeControl for ControlService {
         if !request.probe.is_empty() {
             return Ok(Response::new(super::probe::respond(&node.devices, request.probe).await?));
         }
+        if request.wakes_disks {
+            for device in node.devices.online() {
+                device.request_probe();
+            }
+        }
         node.token_keys.update(request.token_keys);
         node.space_wait.record_heartbeat(request.reclaims_space, request.delays_writes);
         if request.delays_writes == Some(true) {

@@ -67,7 +67,8 @@ impl Round {
     fn run(&self, device: &OnlineDevice) -> Result<(), DeviceError> {
         let disk_sleep = self.disk_sleep.as_ref().filter(|disk_sleep| disk_sleep.applies());
         device.set_may_sleep(disk_sleep.is_some());
-        if !self.is_in_use && disk_sleep.is_some_and(|disk_sleep| device.probe_age() < disk_sleep.probe_interval) {
+        let is_wanted = device.take_probe_request() || self.is_in_use;
+        if !is_wanted && disk_sleep.is_some_and(|disk_sleep| device.probe_age() < disk_sleep.probe_interval) {
             return self.probe.check_mount();
         }
         self.probe.check().map(|()| device.record_probe())
@@ -134,7 +135,7 @@ pub(super) enum Verdict {
 /// clock, so a pause of the whole process does not count.
 #[derive(Debug, Default)]
 pub(super) struct HangDetector {
-    /// The further time that a disk which may be asleep gets.
+    /// The time that a disk which may be asleep gets instead of [`HANG_TIMEOUT`].
     wake_time: Duration,
     seen: DiskProgress,
     without_sync: Duration,
@@ -148,7 +149,7 @@ impl HangDetector {
         self.seen = progress;
         self.without_sync = if has_synced { Duration::ZERO } else { self.without_sync + interval };
         self.without_write = if has_written { Duration::ZERO } else { self.without_write + interval };
-        if self.without_write >= HANG_TIMEOUT + self.wake_time || self.without_sync >= STARVATION_TIMEOUT {
+        if self.without_write >= HANG_TIMEOUT.max(self.wake_time) || self.without_sync >= STARVATION_TIMEOUT {
             Verdict::Hung(self.without_sync)
         } else if self.without_sync >= STALL_TIMEOUT {
             Verdict::Stalled
@@ -174,6 +175,13 @@ mod tests {
     fn disk_without_progress_is_hung() {
         assert_eq!(hung_at(|_| DiskProgress::default()), Some(15));
         assert_eq!(hung_at(|second| DiskProgress { store_syncs: 0, disk_writes: Some(second.min(40)) }), Some(55));
+    }
+
+    #[test]
+    fn sleeping_disk_is_hung_once_its_time_to_wake_has_passed() {
+        let mut detector = HangDetector { wake_time: super::DiskSleep::WAKE_TIME, ..HangDetector::default() };
+        let mut tick = |seconds| detector.tick(Duration::from_secs(seconds), DiskProgress::default());
+        assert_eq!([tick(29), tick(1)], [Verdict::Stalled, Verdict::Hung(Duration::from_secs(30))]);
     }
 
     #[test]

@@ -19,7 +19,15 @@ impl Client {
 
     /// Like [`Self::status`], but spares the master the counts that `scope` does not need.
     pub async fn status_for(&self, scope: wire::StatusScope) -> Result<wire::GetStatusResponse, ClientError> {
-        let request = wire::GetStatusRequest { scope: scope.into() };
+        let request = wire::GetStatusRequest { scope: scope.into(), wakes_disks: false };
+        self.connection.overview("get the status", MetadataClient::GET_STATUS, request).await
+    }
+
+    /// Returns the confirmed health, and has the nodes probe the disks that may sleep. Until a later call finds their
+    /// results, those disks are unknown facts.
+    #[doc(hidden)]
+    pub async fn status_waking_disks(&self) -> Result<wire::GetStatusResponse, ClientError> {
+        let request = wire::GetStatusRequest { scope: wire::StatusScope::ConfirmedHealth.into(), wakes_disks: true };
         self.connection.overview("get the status", MetadataClient::GET_STATUS, request).await
     }
 

@@ -44,6 +44,7 @@ fn describe(fact: Fact) -> (&'static str, &'static str, &'static str) {
             ("server_report", "faults and metadata backups of the hosts", "restart cairn server on those hosts")
         }
         Fact::Encryption => ("encryption", "encryption of the daemons", "their logs have the cause"),
+        Fact::SleepingDisk => ("sleeping_disk", "state of the disks that are waking", "check those disks"),
         Fact::Unspecified => ("other", "facts of", "run cairn status with the masters' release"),
     }
 }

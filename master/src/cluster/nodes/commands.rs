@@ -147,11 +147,29 @@ impl NodeCommands {
         damaged_after: Option<SegmentId>,
         deadline: Duration,
     ) -> Result<wire::GetStatsResponse, NodeCommandError> {
+        let order = self.heartbeat_order(node, known_version);
+        let damaged_after = damaged_after.map(SegmentId::to_wire).unwrap_or_default();
+        let request = wire::GetStatsRequest { known_version, damaged_after, ..wire::GetStatsRequest::default() };
+        self.request_stats(node, order, request, deadline).await
+    }
+
+    /// Requests a node's full stats outside the heartbeats. With `wakes_disks`, the node then probes its disks.
+    pub(crate) async fn confirm(
+        &self,
+        node: &Node,
+        wakes_disks: bool,
+        deadline: Duration,
+    ) -> Result<wire::GetStatsResponse, NodeCommandError> {
+        let request = wire::GetStatsRequest { wakes_disks, ..wire::GetStatsRequest::default() };
+        self.request_stats(node, self.heartbeat_order(node, 0), request, deadline).await
+    }
+
+    fn heartbeat_order(&self, node: &Node, known_version: u64) -> wire::Order {
         let state = if known_version == 0 { None } else { self.guard.mark() };
         let mut order = wire::Order { state, ..self.order(node) };
         // The node has yet to report its mark. A recovery prevails whatever that is.
         order.is_unverified |= known_version == 0 && !self.guard.is_older();
-        self.request_stats(node, order, known_version, damaged_after, Bytes::new(), deadline).await
+        order
     }
 
     /// Sends `payload` to a node, which syncs its devices and returns the payload. Returns the duration of the sync,
@@ -162,7 +180,8 @@ impl NodeCommands {
         payload: Bytes,
         deadline: Duration,
     ) -> Result<Option<Duration>, NodeCommandError> {
-        let response = self.request_stats(node, self.order(node), 0, None, payload, deadline).await?;
+        let request = wire::GetStatsRequest { probe: payload, ..wire::GetStatsRequest::default() };
+        let response = self.request_stats(node, self.order(node), request, deadline).await?;
         Ok(response.probe.filter(|probe| !probe.is_sync_skipped).map(|probe| Duration::from_micros(probe.sync_micros)))
     }
 
@@ -182,23 +201,19 @@ impl NodeCommands {
         &self,
         node: &Node,
         order: wire::Order,
-        known_version: u64,
-        damaged_after: Option<SegmentId>,
-        probe: Bytes,
+        request: wire::GetStatsRequest,
         deadline: Duration,
     ) -> Result<wire::GetStatsResponse, NodeCommandError> {
         let (token_keys, reclaims_space) = (self.tokens.verification_keys(), self.reclaim.is_possible());
         let request = wire::GetStatsRequest {
             order: Some(order),
-            known_version,
             token_keys,
             reclaims_space,
             delays_writes: Some(self.reclaim.delays_writes()),
             allows_packs: self.allows_packs(),
             // After a failed read, the next heartbeat decides.
             uses_object_lock: matches!(self.object_lock_use.is_known(), Ok(true)),
-            probe,
-            damaged_after: damaged_after.map(SegmentId::to_wire).unwrap_or_default(),
+            ..request
         };
         let response = with_timeout(deadline, self.client.get_stats(&node.address, request)).await?;
         let used_bytes: u64 = response

@@ -108,22 +108,25 @@ impl Nodes {
 
     /// Contacts a node that `listed` shows as running, and lists it as suspect unless the same process responds with
     /// the same offline devices. Does not change the node's health, which only heartbeats determine.
-    pub(crate) async fn confirm_running(&self, listed: &mut wire::NodeInfo) {
+    /// With `wakes_disks`, the node starts to probe the disks that may sleep.
+    pub(crate) async fn confirm_running(&self, listed: &mut wire::NodeInfo, wakes_disks: bool) {
         if matches!(listed.state(), NodeState::Suspect | NodeState::Dead) {
             return;
         }
-        let found = self.fetch_info(&listed.id).await;
-        if found.is_none_or(|found| {
-            (&found.id, &found.boot, &found.offline_devices) != (&listed.id, &listed.boot, &listed.offline_devices)
+        let stats = self.fetch_stats(&listed.id, wakes_disks).await.unwrap_or_default();
+        if stats.node.is_some_and(|found| {
+            (&found.id, &found.boot, &found.offline_devices) == (&listed.id, &listed.boot, &listed.offline_devices)
         }) {
+            listed.disk_probe_age_s = stats.disk_probe_age_s;
+        } else {
             listed.set_state(NodeState::Suspect);
         }
     }
 
-    /// Returns the description of the process at a node's address, or `None` if none responds.
-    async fn fetch_info(&self, id: &[u8]) -> Option<wire::NodeInfo> {
+    /// Returns the stats of the process at a node's address, or `None` if none responds.
+    async fn fetch_stats(&self, id: &[u8], wakes_disks: bool) -> Option<wire::GetStatsResponse> {
         let node = self.table.get(NodeId::from_wire(id).ok()?)?.node;
-        self.orders.get_stats(&node, 0, PROBE_TIMEOUT).await.ok()?.node
+        self.orders.confirm(&node, wakes_disks, PROBE_TIMEOUT).await.ok()
     }
 
     /// Records that a node is shutting down, optionally for a planned maintenance. Does nothing if `boot` is not the

@@ -252,7 +252,7 @@ async fn confirmation_detects_a_crash_or_restart_before_the_next_heartbeat() {
     for (number, expected) in [(1, NodeState::Suspect), (2, NodeState::Suspect), (3, NodeState::Active)] {
         let mut listed = world.leader.nodes.info(id(number)).unwrap();
         assert_eq!(listed.state(), NodeState::Active);
-        world.leader.nodes.confirm_running(&mut listed).await;
+        world.leader.nodes.confirm_running(&mut listed, false).await;
         assert_eq!(listed.state(), expected, "node {number}");
     }
 }

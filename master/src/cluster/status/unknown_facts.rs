@@ -1,6 +1,6 @@
 //! Finds the facts about responding daemons that are missing or out of date. A daemon that is down is reported as such.
 
-use cairn_proto::wire::{Encryption, Fact, GetStatusResponse, MasterState, UnknownFact};
+use cairn_proto::wire::{Encryption, Fact, GetStatusResponse, MasterState, NodeInfo, UnknownFact};
 
 use crate::cluster::plan::ServerDisk;
 use crate::store::REPORT_LIFETIME;
@@ -10,6 +10,18 @@ use crate::store::REPORT_LIFETIME;
 const CLOCKS_SINCE: u32 = 5;
 const ENCRYPTION_SINCE: u32 = 5;
 const SERVER_REPORTS_SINCE: u32 = 6;
+/// Age up to which the probe of a disk that may sleep counts as current. Nodes probe every 2 s while that is requested.
+const CURRENT_PROBE_AGE_S: u64 = 3;
+
+/// Returns the nodes whose disks may be asleep, and have not just proved to work.
+pub(crate) fn unprobed_disks(status: &GetStatusResponse) -> impl Iterator<Item = UnknownFact> {
+    let is_unprobed = |node: &&NodeInfo| node.disk_probe_age_s.is_some_and(|age_s| age_s > CURRENT_PROBE_AGE_S);
+    status.nodes.iter().filter(|node| node.is_responding()).filter(is_unprobed).map(|node| UnknownFact {
+        fact: Fact::SleepingDisk.into(),
+        of: node.name.clone(),
+        is_earlier_release: false,
+    })
+}
 
 /// Returns the unknown facts of `status`. `is_silent` returns whether the report of a server is overdue.
 pub(crate) fn unknown_facts(status: &GetStatusResponse, is_silent: impl Fn(&str) -> bool) -> Vec<UnknownFact> {

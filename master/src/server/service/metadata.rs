@@ -17,7 +17,7 @@ use super::request_gate::RequestGate;
 use super::sender::{Sender, commit_permissions, drop_forbidden_key_locks, has_right, overwrite_audit, peer_of};
 use super::state_check::admit_listing;
 use super::{LeaderService, RpcResult, lookups, plain_handlers};
-use crate::cluster::status::unknown_facts;
+use crate::cluster::status::{unknown_facts, unprobed_disks};
 use crate::cluster::transactions::{AbortRequest, OpenRequest, ReplaceRequest};
 use crate::maintenance::fsck::FSCK_CHANNEL_CAPACITY;
 use crate::metadata::watch::{WatchRequest, Watcher};
@@ -188,6 +188,7 @@ impl Metadata for LeaderService {
     async fn get_status(&self, request: Request<wire::GetStatusRequest>) -> RpcResult<wire::GetStatusResponse> {
         let (masters, has_key) = (self.group.masters(), matches!(peer_of(&request), Peer::Key(_)));
         let scope = request.get_ref().scope();
+        let wakes_disks = request.get_ref().wakes_disks && scope == wire::StatusScope::ConfirmedHealth;
         let status = |leader: Arc<LeaderState>| async move {
             let mut status = leader.status_for(scope, masters).await?;
             status.expected_masters = self.gate.leadership().expected_masters.load(Ordering::Relaxed);
@@ -199,12 +200,15 @@ impl Metadata for LeaderService {
             }
             let mut confirmed_at = None;
             if scope == wire::StatusScope::ConfirmedHealth {
-                let daemons = confirm_daemons(&mut status, self.group.as_ref(), &leader.nodes);
+                let daemons = confirm_daemons(&mut status, self.group.as_ref(), &leader.nodes, wakes_disks);
                 confirmed_at = Some(tokio::join!(leader.links.confirm(), daemons).0);
             }
             if scope != wire::StatusScope::Capacity {
                 let mut evidence = leader.links.evidence(&status, confirmed_at);
                 evidence.unknown.extend(unknown_facts(&status, |host| leader.planner.is_silent(host)));
+                if wakes_disks {
+                    evidence.unknown.extend(unprobed_disks(&status));
+                }
                 status.evidence = Some(evidence);
             }
             self.gate.leadership().backup_reports.add_to(&mut status, tokio::time::Instant::now());

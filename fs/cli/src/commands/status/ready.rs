@@ -1,11 +1,11 @@
 use std::time::Duration;
 
-use cairn_health::{Health, Level, OperatorStep, Requirement, confirmed_health, settled_status};
+use cairn_health::{Health, Level, OperatorStep, Requirement, probed_health, settled_status};
 use cairn_proto::wire::StatusScope;
 use cairn_report::{ExitStatus, Failure, exact_duration};
 use clap::Args;
 use serde::Serialize;
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout_at};
 
 use crate::connection::QueryArguments;
 use crate::output::console;
@@ -14,6 +14,8 @@ use crate::output::console;
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Poll interval for `--wait`. The masters send no notification when the cluster becomes ready.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Maximum time for which `--redundant` without `--wait` waits for disks to wake. A node reports a hang sooner.
+const WAKE_TIMEOUT: Duration = Duration::from_secs(45);
 /// Time before the first message about what `--wait --redundant` waits for, and the minimum time between two.
 const FIRST_MESSAGE_DELAY: Duration = Duration::from_secs(1);
 const MESSAGE_INTERVAL: Duration = Duration::from_secs(5);
@@ -27,8 +29,8 @@ pub(crate) struct ReadyArguments {
     wait: bool,
 
     /// Also require full redundancy: every master and node responds, no chunk is missing or poorly spread, and no
-    /// file needs `cairn recode --exposed`. Use this between the steps of a rolling restart. With --wait, it prints
-    /// what it waits for, and stops early if only an operator can help
+    /// file needs `cairn recode --exposed`. Use this between the steps of a rolling restart. It wakes and probes
+    /// sleeping disks. With --wait, it prints what it waits for, and stops early if only an operator can help
     #[arg(long)]
     redundant: bool,
 
@@ -56,6 +58,8 @@ struct Readiness {
 struct Check {
     health: Health,
     operator_step: Option<OperatorStep>,
+    /// Whether the probe of a disk that may sleep is still running.
+    awaits_disks: bool,
 }
 
 /// What `--wait --redundant` has seen and printed.
@@ -90,8 +94,8 @@ impl Wait {
 
 impl ReadyArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        let (health, failure) = match if self.wait { self.wait_ready().await } else { self.check().await } {
-            Ok(Check { health, operator_step }) => {
+        let (health, failure) = match if self.wait { self.wait_ready().await } else { self.check_awake().await } {
+            Ok(Check { health, operator_step, .. }) => {
                 let step = operator_step.filter(|_| self.wait && self.redundant).map(|step| step.message);
                 let blocker = step.or_else(|| health.blocker(self.requirement()));
                 (Some(health), blocker.map(Failure::NotReady))
@@ -156,14 +160,30 @@ impl ReadyArguments {
         }
     }
 
+    /// Checks once, but waits for the probes of sleeping disks.
+    async fn check_awake(&self) -> Result<Check, Failure> {
+        let deadline = Instant::now() + WAKE_TIMEOUT;
+        loop {
+            let check = self.check().await?;
+            if !check.awaits_disks || Instant::now() >= deadline {
+                return Ok(check);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
     async fn check(&self) -> Result<Check, Failure> {
         let client = self.query.cluster.connect_within("ready", CHECK_TIMEOUT).await?;
         let scope = StatusScope::Health;
         let status = if self.wait { client.status_for(scope).await } else { settled_status(&client, scope).await };
-        let operator_step = status.as_ref().ok().and_then(OperatorStep::of);
-        let health = confirmed_health(&client, status, self.requirement()).await;
+        let check = async {
+            let status = status?;
+            let (health, awaits_disks) = probed_health(&client, &status, self.requirement()).await?;
+            Ok(Check { health, operator_step: OperatorStep::of(&status), awaits_disks })
+        };
+        let check = check.await;
         client.close().await;
-        Ok(Check { health: health?, operator_step })
+        check
     }
 }
 

@@ -68,7 +68,25 @@ fn probe_finds_a_sleeping_disk_that_never_wakes() {
         let variables = format!("LD_PRELOAD={} CAIRN_SERVER_DISK_PROBE_INTERVAL=5s", disks.library().display());
         hosts.run(1, &format!("(export {variables}; start --disk-sleep /mnt/disk{{1..4}}); {REDUNDANT}"));
         disks.spin_down();
-        hosts.wait_for_log(1, "disk4.*the disk has not responded for 45 s");
+        hosts.wait_for_log(1, "disk4.*the disk has not responded for 30 s");
         hosts.wait_until(1, "cairn status | grep 'unreachable nodes: disk4'");
+    });
+}
+
+#[test]
+fn ready_wakes_the_disks_and_fails_for_one_that_hangs() {
+    let mut disks = SleepingDisks::new("/mnt/disk4/*", Duration::from_hours(1));
+    Hosts::with(1, |hosts| {
+        hosts.set_masters(1, "127.0.0.1:7001");
+        let preload = format!("export LD_PRELOAD={}", disks.library().display());
+        hosts.run(1, &format!("({preload}; start --disk-sleep /mnt/disk{{1..4}}); {REDUNDANT}"));
+        // The status leaves the disk alone, or its probe would not age.
+        hosts.run(
+            1,
+            &format!("{AGES}rest 6; cairn ready --redundant; until [ $(ages) -lt 6 ]; do sleep 0.2; done; rest 6"),
+        );
+        disks.spin_down();
+        hosts.run(1, "if cairn ready --redundant; then false; else [ $? = 5 ]; fi");
+        hosts.wait_for_log(1, "disk4.*the disk has not responded for 30 s");
     });
 }
