@@ -173,27 +173,31 @@ impl<S: BlobStore> FileSystem<S> {
         }
     }
 
-    /// Copies a whole committed file into an empty file by sharing its rows, and returns the number of bytes copied.
-    /// Returns `None` for any other copy, which the caller must perform by reading and writing.
+    /// Copies the next range of a committed file to the same offset by sharing its rows. Returns the number of bytes
+    /// copied, which may be less than requested. Returns `None` for any other copy, which the caller must perform by
+    /// reading and writing.
     pub async fn copy(&self, range: CopyRange, drops_privileges: bool) -> Result<Option<u64>, FsError> {
         let Some(blob) = self.committed_blob(range.from).await? else { return Ok(None) };
-        let size_bytes = blob.entry().size_bytes;
-        if size_bytes == 0 {
+        if blob.entry().size_bytes == 0 {
             return Ok(Some(0));
         }
         let target = self.handles.get(range.to)?;
         let writer @ Writer { session, inode, role, .. } = target.writer()?;
         writer.check_refusal()?;
-        let is_whole = range.from_offset == 0 && range.to_offset == 0 && range.length >= size_bytes;
         // The kernel would give the copy's length to an inode that shows an older version.
-        if !is_whole || !self.inodes.shows(*inode, session) {
+        if range.from_offset != range.to_offset || !self.inodes.shows(*inode, session) {
             return Ok(None);
         }
         let mut state = session.lock().await;
+        // An overwrite would leave the inode to its pinned readers, with the same effect.
+        if range.to_offset < session.file_attributes().size_bytes && self.inodes.readers_of(session).1 {
+            return Ok(None);
+        }
         session.check_handle(*role)?;
-        let is_shared = state.share(blob, drops_privileges).await;
+        let offsets = range.to_offset..range.to_offset.saturating_add(range.length);
+        let shared = state.share(blob, offsets, drops_privileges).await;
         self.files.unlock(session, state, None).await;
-        Ok(is_shared?.then_some(size_bytes))
+        shared
     }
 
     /// Returns the blob that contains all data of an open file, or `None` if the file has uncommitted changes.

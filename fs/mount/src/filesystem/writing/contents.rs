@@ -11,6 +11,7 @@ mod rebase;
 mod row_buffers;
 mod row_map;
 mod rows;
+mod sharing;
 
 use std::sync::Arc;
 
@@ -30,6 +31,7 @@ use merge_plan::plan_merges;
 use open_segment::PartialRow;
 use row_buffers::RowBuffers;
 use row_map::RowMap;
+use sharing::SharedPrefix;
 
 pub(super) use open_segment::Checkpoint;
 
@@ -117,7 +119,7 @@ pub(crate) struct FrozenContents {
 /// - The first `filled_bytes` are in rows, and each row has a location. The rest of the file is implicit zeros.
 /// - Every row except the last is full. Only the stored version of a dirty row may have another length.
 /// - A buffered row is not a hole. If it is dirty and needs sealed bytes, `source` is open.
-/// - `digest` is the sum over the stored versions of the rows.
+/// - `digest` is the sum over the stored versions of the rows, minus the digest of the rows in `shared`.
 /// - In the open segment, only the row `partial` is not full. At the seal it must be the last row.
 pub(crate) struct Contents {
     pub(super) store: Arc<Store>,
@@ -130,6 +132,8 @@ pub(crate) struct Contents {
     rows: RowMap,
     buffers: RowBuffers,
     digest: Digest,
+    /// The part of `source` that an unfinished copy has shared.
+    shared: Option<SharedPrefix>,
     segment: Option<Box<dyn NewSegment>>,
     /// The time at which the segment was opened, if it was opened before its first row was written.
     begun: Instant,
@@ -167,6 +171,7 @@ impl Contents {
             reserved_bytes: 0,
             rows: RowMap::default(),
             digest: Digest::ZERO,
+            shared: None,
             segment: None,
             begun: Instant::now(),
             next_open_row: 0,
@@ -305,6 +310,7 @@ impl Contents {
     /// then makes the data durable. Needs no memory from the row budget.
     pub(crate) async fn freeze(&mut self, target: &CommitTarget) -> Result<FrozenContents, FsError> {
         self.check_hole(self.size_bytes)?;
+        self.finish_sharing().await?;
         self.zero_fill_to_size(target).await?;
         self.send_dirty_rows(target).await?;
         if self.rows.hole_rows() == self.rows.rows() {
@@ -363,16 +369,6 @@ impl Contents {
         Ok(self.source.clone())
     }
 
-    /// Makes an empty file a copy of `blob` by sharing its rows, without transferring data.
-    pub(crate) async fn share(&mut self, blob: Arc<dyn Blob>) {
-        self.clear().await;
-        if let Some(layout) = blob.layout().filter(|layout| *layout != self.layout) {
-            self.abort_segment().await;
-            self.layout = layout;
-        }
-        self.set_source(blob);
-    }
-
     /// Returns the layout of the existing rows, if there are any. Later segments must use the same layout.
     pub(crate) fn fixed_layout(&self) -> Option<Layout> {
         (self.rows.rows() > 0).then_some(self.layout)
@@ -380,7 +376,7 @@ impl Contents {
 
     /// Discards everything written since the last commit.
     pub(super) async fn abandon(&mut self) {
-        (self.source, self.earlier_source, self.hold) = (None, None, None);
+        (self.source, self.earlier_source, self.hold, self.shared) = (None, None, None, None);
         self.buffers.clear();
         self.abort_segment().await;
     }

@@ -83,7 +83,7 @@ impl Adapter {
         }
     }
 
-    /// Copies a file by sharing its rows. Otherwise replies EOPNOTSUPP, so that the kernel copies the data itself.
+    /// Copies a range by sharing its rows. Otherwise replies EOPNOTSUPP, so that the kernel copies the data itself.
     pub(super) fn copy_bytes(
         &self,
         inode: INodeNo,

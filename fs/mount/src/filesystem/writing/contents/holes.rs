@@ -103,6 +103,7 @@ impl Contents {
         target: &CommitTarget,
         removed: Range<u64>,
     ) -> Result<Digest, FsError> {
+        self.finish_sharing().await?;
         let adds = self.rows.rows() - self.rows.hole_rows() < 2 * self.data_rows(removed.clone());
         let (mut digest, read): (_, Vec<Range<u64>>) = if adds {
             (

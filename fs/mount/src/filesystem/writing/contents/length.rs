@@ -67,7 +67,7 @@ impl Contents {
         Ok(())
     }
 
-    pub(super) async fn clear(&mut self) {
+    async fn clear(&mut self) {
         if let Some(unused) = self.drop_all() {
             unused.abort().await;
         }
@@ -77,7 +77,7 @@ impl Contents {
     pub(crate) fn drop_all(&mut self) -> Option<Box<dyn NewSegment>> {
         self.buffers.clear();
         self.rows = RowMap::default();
-        self.digest = Digest::ZERO;
+        (self.digest, self.shared) = (Digest::ZERO, None);
         (self.size_bytes, self.filled_bytes, self.reserved_bytes) = (0, 0, 0);
         if self.next_open_row > 0 { self.take_segment() } else { None }
     }

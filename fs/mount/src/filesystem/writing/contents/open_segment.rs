@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::row_buffers::{Base, RowState};
 use super::row_map::{RowLocation, RowMap};
+use super::sharing::SharedPrefix;
 use super::{CommitTarget, Contents, ZERO_FILL_LIMIT_BYTES};
 use crate::filesystem::posix::FsError;
 use crate::filesystem::store::NewSegment;
@@ -23,6 +24,7 @@ const EMPTY_SEGMENT_LIFETIME: Duration = Duration::from_secs(5);
 pub(crate) struct Checkpoint {
     rows: RowMap,
     digest: Digest,
+    shared: Option<SharedPrefix>,
     dirty_rows: Vec<(u64, Base)>,
 }
 
@@ -219,6 +221,7 @@ impl Contents {
         is_in_memory.then(|| Checkpoint {
             rows: self.rows.clone(),
             digest: self.digest,
+            shared: self.shared.clone(),
             dirty_rows: self.buffers.dirty_rows(),
         })
     }
@@ -233,6 +236,7 @@ impl Contents {
             self.buffers.update(row, |buffered| (buffered.base, buffered.state) = (base, RowState::Dirty));
         }
         (self.rows, self.digest, self.filled_bytes) = (checkpoint.rows, checkpoint.digest, self.size_bytes);
+        self.shared = checkpoint.shared;
         self.take_segment();
         true
     }

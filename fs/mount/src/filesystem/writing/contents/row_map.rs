@@ -95,9 +95,13 @@ impl RowMap {
 
     /// Returns the parts of `rows` that are mapped and are not holes, in order.
     pub(super) fn data_in(&self, rows: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+        self.runs_in(rows).filter(|run| run.place != RowLocation::Hole).map(|run| run.first..run.end())
+    }
+
+    /// Returns the parts of the runs that are within `rows`, in order.
+    fn runs_in(&self, rows: Range<u64>) -> impl Iterator<Item = Run> {
         let runs = self.runs[self.first_run_after(rows.start).saturating_sub(1)..].iter();
-        let runs = runs.take_while(move |run| run.first < rows.end).filter_map(move |run| run.within(&rows));
-        runs.filter(|run| run.place != RowLocation::Hole).map(|run| run.first..run.end())
+        runs.take_while(move |run| run.first < rows.end).filter_map(move |run| run.within(&rows))
     }
 
     /// Returns the number of mapped rows.
@@ -134,6 +138,13 @@ impl RowMap {
         debug_assert!(rows.start <= self.rows(), "rows must be mapped without gaps");
         if !rows.is_empty() {
             self.splice(&rows, Some(Run { first: rows.start, rows: rows.end - rows.start, place }));
+        }
+    }
+
+    /// Adds the rows of `other` from the end of this map up to row `end`.
+    pub(super) fn extend_from(&mut self, other: &Self, end: u64) {
+        for run in other.runs_in(self.rows()..end) {
+            self.replace(run.first..run.end(), run.place);
         }
     }
 

@@ -59,22 +59,26 @@ impl SessionState {
         self.end_change(written).await
     }
 
-    /// Makes an empty file a copy of `blob` by sharing its rows. Returns false, and changes nothing, if the file is not
-    /// empty.
-    pub(crate) async fn share(&mut self, blob: Arc<dyn Blob>, drops_privileges: bool) -> Result<bool, FsError> {
+    /// Copies the start of `range` of `blob` to the same offset by sharing its rows, and returns the number of bytes.
+    /// Returns `None`, and changes nothing, if the file cannot share them.
+    pub(crate) async fn share(
+        &mut self,
+        blob: Arc<dyn Blob>,
+        range: Range<u64>,
+        drops_privileges: bool,
+    ) -> Result<Option<u64>, FsError> {
         self.check()?;
-        if self.contents.size_bytes() != 0 {
-            return Ok(false);
-        }
+        let Some(prefix) = self.contents.plan_share(blob, &range) else { return Ok(None) };
+        let length = prefix.end_bytes() - range.start;
         self.check_may_replace().await?;
         if drops_privileges {
             self.drop_privileges();
         }
-        self.note_change(0);
+        self.note_change(range.start);
         self.begin_change();
-        self.contents.share(blob).await;
+        self.contents.share(prefix).await;
         self.end_change(Ok(())).await?;
-        Ok(true)
+        Ok(Some(length))
     }
 
     /// Changes the file size. Afterwards a flush commits the file even if it is empty.

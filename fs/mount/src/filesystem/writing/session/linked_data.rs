@@ -39,7 +39,7 @@ impl SessionState {
             LinkedData::Committed(blob) => {
                 self.resize(0).await?;
                 if blob.entry().size_bytes > 0 {
-                    self.share(Arc::clone(blob), false).await?;
+                    self.share(Arc::clone(blob), 0..u64::MAX, false).await?;
                 }
                 blob.entry().attributes
             }
