@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_proto::ids::{BlobId, TransactionId};
-use cairn_proto::records::{Attributes, ExtentPage, Key, KeyEntry, Precondition, Segment, UserAttributes, VersionId};
+use cairn_proto::records::{Attributes, Key, KeyEntry, Precondition, Segment, UserAttributes, VersionId};
 use cairn_proto::transport::Method;
 use cairn_proto::wire::metadata_client::MetadataClient;
 use cairn_proto::wire::node_admin_client::NodeAdminClient;
@@ -30,6 +30,7 @@ use crate::directories::Anchor;
 use crate::error::ClientError;
 use crate::keys::NameChange;
 use crate::master_calls::{CallError, CallKind, decode};
+use crate::reading::BlobHold;
 use crate::responses::{checked_entry, optional_key};
 use crate::session::ClientSession;
 
@@ -73,8 +74,8 @@ impl<'a> CommitCopy<'a> {
 
     /// Encodes the commit request with `sealed` as its segment.
     pub(crate) fn encode_with(self, sealed: &Segment) -> Bytes {
-        let (mut request, pages) = (commit_request(self.commit, FileChange::default()), self.commit.pages());
-        request.sealed = Some(sealed.into());
+        let commit = BlobCommit { sealed: Some(sealed.clone()), ..self.commit.clone() };
+        let (mut request, pages) = (commit_request(&commit, FileChange::default()), commit.pages());
         request.pages =
             if self.is_composed { pages.iter().map(Into::into).collect() } else { pages_for_nodes(&pages, sealed.id) };
         if let Some(options) = self.options {
@@ -99,6 +100,13 @@ impl Client {
     ) -> Result<(KeyEntry, Vec<Result<(), ClientError>>), ClientError> {
         let (committed, results) = self.connection.commit(commit, file, Origin::Written, options).await?;
         Ok((committed.entry, results))
+    }
+
+    /// Keeps a blob that this client has just committed available to [`Client::look_up_blob`]. Sends no
+    /// request, because the heartbeats report it.
+    #[doc(hidden)]
+    pub fn hold_committed(&self, commit: &BlobCommit) -> BlobHold {
+        BlobHold::new(&self.connection.open_segments, commit.blob, &commit.extents, commit.is_paged())
     }
 
     /// Aborts a sealed segment that will not be committed, so that its chunks are deleted.
@@ -327,7 +335,7 @@ const fn is_conflict(error: &ClientError) -> bool {
 
 /// Builds the request for `commit`, without its pages.
 fn commit_request(commit: &BlobCommit, file: FileChange) -> wire::CommitBlobRequest {
-    let extents = if ExtentPage::are_needed_for(&commit.extents) { &[] } else { commit.extents.as_slice() };
+    let extents = if commit.is_paged() { &[] } else { commit.extents.as_slice() };
     wire::CommitBlobRequest {
         key: commit.key.as_str().to_owned(),
         precondition: commit.precondition.to_wire(),

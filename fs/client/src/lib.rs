@@ -18,6 +18,7 @@ mod history;
 mod key_value;
 mod keys;
 mod locks;
+mod log_layout;
 mod master_calls;
 mod node_connections;
 mod object_versions;
@@ -81,6 +82,7 @@ pub use {
     commit::{CommitOptions, CommitTarget, Committed},
     history::{ChangedKey, Scope},
     locks::{Acquired, ReleaseError},
+    log_layout::{is_log_layout, log_layout, ordinary_layout},
     object_versions::{
         ClusterDate, DeletedObject, ListedVersion, LockChange, ObjectDeletion, VersionAuthority, VersionListing,
     },

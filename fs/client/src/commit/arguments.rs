@@ -3,12 +3,13 @@
 use cairn_codec::Digest;
 use cairn_proto::ids::BlobId;
 use cairn_proto::records::{
-    AttributeMerge, Attributes, ETag, Extent, ExtentPage, Key, Precondition, Segment, UserAttributes,
+    AttributeMerge, Attributes, ETag, Extent, ExtentPage, Key, Precondition, Segment, UserAttributes, checked_layout,
 };
 use cairn_proto::wire::{ObjectLock, S3Signer, VersionImport};
 
 use crate::directories::Anchor;
 use crate::keys::NameChange;
+use crate::log_layout::is_log_layout;
 
 /// Arguments of [`crate::Client::commit`], which makes a blob visible under a key.
 #[derive(Debug, Clone)]
@@ -52,9 +53,17 @@ impl BlobCommit {
         }
     }
 
-    /// Returns the blob's extent pages, or none if its record can hold the extents.
+    /// Returns true if the blob stores its extents in pages. A log does so early, because the masters would otherwise
+    /// rewrite the record of each of its segments in every commit. Only a cluster that allows pages has logs.
+    pub(crate) fn is_paged(&self) -> bool {
+        let is_log = |sealed: &Segment| checked_layout(&sealed.layout).is_ok_and(|layout| is_log_layout(&layout));
+        ExtentPage::are_needed_for(&self.extents)
+            || (self.extents.len() > 1 && self.sealed.as_ref().is_some_and(is_log))
+    }
+
+    /// Returns the blob's extent pages, or none if its record holds the extents.
     pub(super) fn pages(&self) -> Vec<ExtentPage> {
-        if ExtentPage::are_needed_for(&self.extents) { ExtentPage::split(&self.extents) } else { Vec::new() }
+        if self.is_paged() { ExtentPage::split(&self.extents) } else { Vec::new() }
     }
 }
 

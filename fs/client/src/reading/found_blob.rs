@@ -58,7 +58,7 @@ pub struct BlobHold {
 }
 
 impl BlobHold {
-    pub(super) fn new(registry: &Arc<OpenSegments>, blob: BlobId, extents: &[Extent], is_paged: bool) -> Self {
+    pub(crate) fn new(registry: &Arc<OpenSegments>, blob: BlobId, extents: &[Extent], is_paged: bool) -> Self {
         // Versions of a paged file share most segments, so listing those would keep every version from being collected.
         registry.add(blob, if is_paged { vec![open_id_of_paged_blob(blob)] } else { Extent::segments_of(extents) });
         Self { registry: Arc::clone(registry), blob }

@@ -1,14 +1,12 @@
 use std::collections::HashSet;
 
 use cairn_proto::ids::{BlobId, PageId, SegmentId};
-use cairn_proto::records::{
-    BlobState, Extent, ExtentPage, Key, KeyEntry, PAGES_LIMIT, StampedEntry, Trim, UserAttributes, VersionId,
-};
+use cairn_proto::records::{BlobState, Key, KeyEntry, PAGES_LIMIT, StampedEntry, Trim, UserAttributes, VersionId};
 use cairn_proto::wire;
 use cairn_proto::wire::metadata_client::MetadataClient;
 
 use super::blob_reader::BlobReader;
-use super::found_blob::{BlobHold, FetchedMetadata, FoundBlob};
+use super::found_blob::{FetchedMetadata, FoundBlob};
 use super::version_lookup::VersionLookup;
 use crate::client::Client;
 use crate::connection::Connection;
@@ -46,13 +44,6 @@ impl Client {
             Err(ClientError::BlobNotFound { .. }) => Ok(None),
             Err(error) => Err(error),
         }
-    }
-
-    /// Keeps a blob that this client has just committed with `extents` available to [`Client::look_up_blob`]. Sends no
-    /// request, because the heartbeats report it.
-    #[doc(hidden)]
-    pub fn hold_committed(&self, blob: BlobId, extents: &[Extent]) -> BlobHold {
-        BlobHold::new(&self.connection.open_segments, blob, extents, ExtentPage::are_needed_for(extents))
     }
 
     /// Like [`Client::look_up`], for `version` or else the latest one.

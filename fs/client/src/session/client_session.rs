@@ -55,6 +55,8 @@ pub(crate) struct ClientSession {
     pub(crate) prepared_writes: Mutex<PreparedWrites>,
     /// The pool for further commits of open files. They keep their layout, which may differ from that of new files.
     pub(crate) prepared_updates: Mutex<PreparedWrites>,
+    /// The pool for further commits of logs. A database alternates between its log and other files.
+    pub(crate) prepared_appends: Mutex<PreparedWrites>,
     pub(crate) aborts: Aborts,
     pub(crate) reserved_keys: ReservedKeys,
     pub(crate) wide_locks: WideLocks,
@@ -90,6 +92,7 @@ impl ClientSession {
             transactions: Mutex::default(),
             prepared_writes: Mutex::default(),
             prepared_updates: Mutex::default(),
+            prepared_appends: Mutex::default(),
             aborts: Aborts::default(),
             reserved_keys: ReservedKeys::default(),
             wide_locks: WideLocks::default(),

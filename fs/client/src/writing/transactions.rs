@@ -19,6 +19,7 @@ use super::unsealed_segment::UnsealedSegment;
 use crate::client::Client;
 use crate::connection::Connection;
 use crate::error::ClientError;
+use crate::log_layout::is_log_layout;
 use crate::master_calls::{Call, CallError, CallKind};
 use crate::node_connections::{WriteTarget, with_transfer_plan};
 use crate::responses::checked_layout;
@@ -31,6 +32,7 @@ const PREPARE_DEADLINE: Duration = Duration::from_secs(1);
 type Pool = fn(&ClientSession) -> &Mutex<PreparedWrites>;
 const NEW_FILES: Pool = |session| &session.prepared_writes;
 const OPEN_FILES: Pool = |session| &session.prepared_updates;
+const LOGS: Pool = |session| &session.prepared_appends;
 
 impl Client {
     /// Opens a write transaction. The masters check `precondition`, place a new segment and reserve space for it. With
@@ -60,7 +62,8 @@ impl Client {
         if session.cluster().is_write_once || self.has_low_nodes() {
             return Ok(None);
         }
-        let opened = connection.take_from(OPEN_FILES, &session, key, Some(layout));
+        let pool = if is_log_layout(&layout) { LOGS } else { OPEN_FILES };
+        let opened = connection.take_from(pool, &session, key, Some(layout));
         Ok(opened.map(|opened| SegmentWriter::new(connection.start_segment(&session, opened, key, Precondition::None))))
     }
 

@@ -9,6 +9,7 @@ mod directory;
 mod extents;
 mod faults;
 mod kernel;
+mod logs;
 mod memory_limits;
 mod model;
 mod other_mounts;

@@ -22,11 +22,14 @@ def append_until_prepared():
             for _ in range(3):
                 append()
         awaited = {name: counts[name] for name in counts if re.match("Open|Commit|Seal|Put|LookUp|Find|Follow|GetChunk", name)}
-        # Each append seals its data cell and its code cell in parallel, and then commits.
-        if awaited == {"SealBlob": 6, "CommitBlob": 3}:
+        # Each append seals up to three chunks in parallel, and then commits.
+        if awaited.pop("SealBlob", 0) in range(6, 10) and awaited == {"CommitBlob": 3}:
             return
     raise AssertionError(counts)
 
+# The file becomes a log, and gets short rows.
+for _ in range(10):
+    append()
 append_until_prepared()
 write(f"{there}/log", b"theirs", "ab")
 expected += b"theirs"

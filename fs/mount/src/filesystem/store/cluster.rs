@@ -133,7 +133,7 @@ impl<'a> ClusterAccess<'a> {
 
     /// Keeps the blob of a successful `commit` from being collected.
     pub(crate) fn hold(self, commit: &BlobCommit) -> Option<BlobHold> {
-        self.0.map(|(view, _)| view.client().hold_committed(commit.blob, &commit.extents))
+        self.0.map(|(view, _)| view.client().hold_committed(commit))
     }
 
     /// Returns true if some node is nearly full, so that writers should call `OpenSegment::may_lack_space`.

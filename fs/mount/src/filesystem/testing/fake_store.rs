@@ -47,7 +47,7 @@ pub(crate) struct FakeStore(Arc<Mutex<FakeStoreState>>);
 struct FakeStoreState {
     layout: Layout,
     keys: BTreeMap<Key, (KeyEntry, Arc<StoredBlob>)>,
-    segments: HashMap<SegmentId, Arc<Vec<Bytes>>>,
+    segments: HashMap<SegmentId, (Layout, Vec<Bytes>)>,
     next_serial: u64,
     next_sequence: u64,
     faults: Vec<(Call, ClientError)>,
@@ -69,6 +69,7 @@ struct FakeStoreState {
 
 /// A committed blob.
 struct StoredBlob {
+    layout: Layout,
     extents: Vec<Extent>,
     digest: Digest,
     bytes: Bytes,
@@ -212,8 +213,8 @@ impl FakeStore {
         rows.iter().enumerate().for_each(|(row, bytes)| digest.add(&row_digest(row as u64, bytes)));
         let extent = Extent { segment: id, first_row: 0, rows: rows.len() as u64, length_bytes: bytes.len() as u64 };
         let extents = if bytes.is_empty() { Vec::new() } else { vec![extent] };
-        state.segments.insert(id, Arc::new(rows));
-        let stored = StoredBlob { extents, digest, bytes: Bytes::copy_from_slice(bytes), killed_by: 0 };
+        state.segments.insert(id, (layout, rows));
+        let stored = StoredBlob { layout, extents, digest, bytes: Bytes::copy_from_slice(bytes), killed_by: 0 };
         let attributes = Attributes { mode: 0o644, ..Attributes::default() };
         state.publish(key_of(key), BlobId::generate(), stored, attributes, FileChange::default());
     }
@@ -281,9 +282,16 @@ impl FakeStoreState {
         }
     }
 
+    /// Returns the layout that all segments of a commit must have.
+    fn layout_of(&self, commit: &BlobCommit) -> Layout {
+        let layouts: Vec<_> = Extent::segments_of(&commit.extents).iter().map(|id| self.segments[id].0).collect();
+        assert!(layouts.windows(2).all(|pair| pair[0] == pair[1]), "all extents must have one layout");
+        layouts.first().copied().unwrap_or(self.layout)
+    }
+
     /// Assembles a commit's data from its extents, and asserts the rules that a cluster enforces.
     fn gather(&self, commit: &BlobCommit) -> Bytes {
-        let row_size = self.layout.row_size_bytes();
+        let row_size = self.layout_of(commit).row_size_bytes();
         assert!(commit.extents.len() <= PAGED_EXTENTS_LIMIT, "too many extents");
         assert!(commit.extents.windows(2).all(|pair| !pair.iter().all(Extent::is_hole)), "neighbouring holes");
         let is_one_hole = commit.extents.is_empty() && commit.size_bytes > 0;
@@ -300,7 +308,7 @@ impl FakeStoreState {
                 bytes.resize(bytes.len() + left, 0);
                 continue;
             }
-            let segment = self.segments.get(&extent.segment).expect("every extent must refer to a sealed segment");
+            let (_, segment) = &self.segments[&extent.segment];
             for row in extent.first_row..extent.first_row + extent.rows {
                 let length = left.min(row_size);
                 let stored = segment[usize::try_from(row).unwrap()].slice(..length);
@@ -548,6 +556,7 @@ impl NameStore for FakeStore {
         }
         let bytes = state.gather(&commit);
         let stored = StoredBlob {
+            layout: state.layout_of(&commit),
             extents: commit.extents,
             digest: commit.digest,
             bytes,
@@ -616,7 +625,7 @@ impl OpenSegment for FakeSegment {
             "only the last row may be partial"
         );
         let length_bytes = rows.values().map(|bytes| bytes.len() as u64).sum();
-        self.store.0.lock().segments.insert(self.id, Arc::new(rows.into_values().collect()));
+        self.store.0.lock().segments.insert(self.id, (self.layout, rows.into_values().collect()));
         Ok(Some(Segment {
             id: self.id,
             layout: wire::Layout {
@@ -653,7 +662,7 @@ impl OpenBlob for FakeBlob {
     }
 
     fn layout(&self) -> Option<Layout> {
-        (!self.stored.extents.is_empty()).then(|| self.store.0.lock().layout)
+        (!self.stored.extents.is_empty()).then_some(self.stored.layout)
     }
 
     fn placement(&self) -> Placement {

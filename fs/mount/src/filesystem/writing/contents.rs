@@ -3,6 +3,7 @@
 
 mod buffering;
 mod holes;
+mod layout_change;
 mod length;
 mod merge_plan;
 mod open_segment;
@@ -27,6 +28,7 @@ use super::row_budget::RowBudget;
 use crate::filesystem::posix::FsError;
 use crate::filesystem::store::{Blob, NewSegment, Store};
 use buffering::KEPT_ROWS;
+use layout_change::WritePattern;
 use merge_plan::plan_merges;
 use open_segment::PartialRow;
 use row_buffers::RowBuffers;
@@ -134,6 +136,7 @@ pub(crate) struct Contents {
     digest: Digest,
     /// The part of `source` that an unfinished copy has shared.
     shared: Option<SharedPrefix>,
+    pattern: WritePattern,
     segment: Option<Box<dyn NewSegment>>,
     /// The time at which the segment was opened, if it was opened before its first row was written.
     begun: Instant,
@@ -172,6 +175,7 @@ impl Contents {
             rows: RowMap::default(),
             digest: Digest::ZERO,
             shared: None,
+            pattern: WritePattern::default(),
             segment: None,
             begun: Instant::now(),
             next_open_row: 0,
@@ -259,6 +263,7 @@ impl Contents {
             written += piece.len();
             self.write(target, at, piece).await?;
         }
+        self.adapt_to_write(target, written).await;
         Ok(())
     }
 
@@ -321,7 +326,7 @@ impl Contents {
         let splits =
             if has_several || self.store.cluster().is_low_on_space() { SegmentChain::SEGMENTS_LIMIT } else { 0 };
         let limit = if self.store.allows_extent_pages() { PAGED_EXTENTS_LIMIT - splits } else { EXTENTS_LIMIT };
-        self.merge(target, plan_merges(self.rows.runs(), self.row_size() as u64, limit)).await?;
+        self.merge(target, plan_merges(self.rows.runs(), &self.layout, limit)).await?;
         if self.rows.uses_open_segment() {
             self.pad_partial_row(self.next_open_row).await?;
         } else {
@@ -345,6 +350,7 @@ impl Contents {
             self.take_segment();
         }
         self.buffers.keep_latest(KEPT_ROWS);
+        self.pattern.record_commit();
         (self.committed, self.hold) = (Some(entry), self.store.cluster().hold(commit));
         if let Some(source) = self.source.take() {
             self.earlier_source = ExtentPage::are_needed_for(&source.extents()).then_some(source);

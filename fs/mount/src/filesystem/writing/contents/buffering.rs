@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use cairn_client::is_log_layout;
 use cairn_codec::{Digest, row_digest};
 
 use super::patches::{PATCH_OVERHEAD_BYTES, Patches};
@@ -49,7 +50,9 @@ impl Contents {
     /// Returns true if `row` is the one that a sequential writer would send next.
     fn is_in_order(&self, row: u64) -> bool {
         let Some(next) = self.next_in_order else {
-            return self.buffers.dirty_count() == usize::from(self.buffers.is_dirty(row));
+            // The rows of a log wait for the commit, which keeps them in memory for their first merge.
+            let is_only_change = self.buffers.dirty_count() == usize::from(self.buffers.is_dirty(row));
+            return is_only_change && !is_log_layout(&self.layout);
         };
         row == next || self.was_sent_partial(row)
     }

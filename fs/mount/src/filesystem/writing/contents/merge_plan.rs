@@ -2,6 +2,8 @@
 
 use std::ops::Range;
 
+use cairn_client::is_log_layout;
+use cairn_codec::Layout;
 use cairn_proto::records::EXTENTS_LIMIT;
 
 use super::row_map::{RowLocation, Run};
@@ -10,13 +12,18 @@ use super::row_map::{RowLocation, Run};
 const SMALL_EXTENT_BYTES: u64 = 2 << 20;
 /// The numbers of small extents at the end of a file that a commit merges. With the lowest, the result is not small.
 const TAIL_EXTENTS: Range<usize> = 32..65;
+/// The sizes of the extents into which a log merges its rows, one after the other. Each step copies every row once, and
+/// each extent adds to the size of every commit. The rows of the first step are still buffered.
+const LOG_EXTENT_BYTES: [u64; 3] = [256 << 10, 4 << 20, 32 << 20];
 /// The number of neighbouring extents that become one if a file exceeds its limit.
 const GROUP_EXTENTS: usize = 16;
 
 /// Returns the ranges of rows that a commit must copy, each into one extent, in order. The file then has at most
 /// `limit` extents.
-pub(super) fn plan_merges(runs: &[Run], row_size_bytes: u64, limit: usize) -> Vec<Range<u64>> {
-    let tail = small_tail(runs, row_size_bytes).filter(|tail| runs.len() - tail.len() < limit);
+pub(super) fn plan_merges(runs: &[Run], layout: &Layout, limit: usize) -> Vec<Range<u64>> {
+    let row_size_bytes = layout.row_size_bytes() as u64;
+    let tail = if is_log_layout(layout) { log_tail(runs, row_size_bytes) } else { small_tail(runs, row_size_bytes) };
+    let tail = tail.filter(|tail| runs.len() - tail.len() < limit);
     let merged = tail.map_or_else(|| smallest_groups(runs, limit), |tail| vec![tail]);
     merged.into_iter().map(|group| runs[group.start].first..runs[group.end - 1].end()).collect()
 }
@@ -30,6 +37,23 @@ fn small_tail(runs: &[Run], row_size_bytes: u64) -> Option<Range<usize>> {
     let count = earlier.iter().rev().take(TAIL_EXTENTS.end - 1).take_while(is_small).count();
     let is_append = matches!(appended.place, RowLocation::Open { .. });
     (is_append && TAIL_EXTENTS.contains(&count)).then(|| earlier.len() - count..earlier.len())
+}
+
+/// Returns the sealed runs before the commit's own rows that together reach one of [`LOG_EXTENT_BYTES`], the largest
+/// if there are several. They have at most twice that size.
+fn log_tail(runs: &[Run], row_size_bytes: u64) -> Option<Range<usize>> {
+    let (_, earlier) = runs.split_last().filter(|(last, _)| matches!(last.place, RowLocation::Open { .. }))?;
+    LOG_EXTENT_BYTES.into_iter().rev().find_map(|goal| {
+        let (mut start, mut total) = (earlier.len(), 0);
+        for run in earlier.iter().rev() {
+            let bytes = run.rows * row_size_bytes;
+            if !matches!(run.place, RowLocation::Sealed { .. }) || bytes >= goal || total + bytes > 2 * goal {
+                break;
+            }
+            (start, total) = (start - 1, total + bytes);
+        }
+        (total >= goal).then_some(start..earlier.len())
+    })
 }
 
 /// Returns the groups of runs with the fewest rows whose merges bring the file within `limit`, in order.
@@ -50,18 +74,21 @@ fn smallest_groups(runs: &[Run], limit: usize) -> Vec<Range<usize>> {
 
 #[cfg(test)]
 mod tests {
+    use cairn_client::log_layout;
     use cairn_proto::ids::SegmentId;
     use cairn_proto::records::{EXTENTS_LIMIT, PAGED_EXTENTS_LIMIT};
 
-    use super::{RowLocation, plan_merges};
+    use super::{LOG_EXTENT_BYTES, Layout, RowLocation, plan_merges};
     use crate::filesystem::writing::contents::row_map::RowMap;
-
-    const ROW: u64 = 256 << 10;
 
     /// Commits the rows that are open, and returns the number of rows that the commit copies.
     fn commit(map: &mut RowMap, limit: usize) -> u64 {
+        commit_in(&Layout::DEFAULT, map, limit)
+    }
+
+    fn commit_in(layout: &Layout, map: &mut RowMap, limit: usize) -> u64 {
         let mut copied = 0;
-        for rows in plan_merges(map.runs(), ROW, limit) {
+        for rows in plan_merges(map.runs(), layout, limit) {
             map.replace(rows.clone(), RowLocation::Open { row: (1 << 40) + 2 * copied });
             copied += rows.end - rows.start;
         }
@@ -97,6 +124,21 @@ mod tests {
         for write in 0..2000 {
             map.set(write * 7919 % (1 << 19), RowLocation::Open { row: 0 });
             assert_eq!(commit(&mut map, PAGED_EXTENTS_LIMIT), 0);
+        }
+    }
+
+    #[test]
+    fn s112_log_of_100_000_appends_has_few_extents_and_copies_each_row_at_most_three_times() {
+        for (text, append_bytes) in [("4+2", 4096_u64), ("3+2", 5000)] {
+            let layout = log_layout(&text.parse::<Layout>().unwrap()).unwrap();
+            let (mut map, row_size, mut copied) = (RowMap::default(), layout.row_size_bytes() as u64, 0);
+            for size in (0..100_000_u64).map(|number| number * append_bytes) {
+                map.replace(size / row_size..layout.row_count(size + append_bytes), RowLocation::Open { row: 0 });
+                let rows = commit_in(&layout, &mut map, PAGED_EXTENTS_LIMIT);
+                assert!(rows * row_size <= 2 * LOG_EXTENT_BYTES[2] && map.runs().len() <= 64, "{text} at {size}");
+                copied += rows;
+            }
+            assert!(copied <= 3 * map.rows(), "{text}: {copied} of {} rows", map.rows());
         }
     }
 

@@ -74,6 +74,10 @@ impl SessionState {
         }
         self.is_changing = true;
         self.pending.are_acknowledged = true;
+        // A commit that can be postponed keeps the layout, because it must be able to return to its buffered rows.
+        if self.has_only_appended() {
+            self.contents.adapt_to_append(&self.target).await;
+        }
         let attempt = self.try_commit(killed_by).await;
         let committed = self.resolve_conflicts(attempt, killed_by).await;
         self.finish_operation(committed).await

@@ -1,0 +1,112 @@
+//! Gives a log short rows, and gives it ordinary rows again if it is written in bulk.
+//!
+//! A commit stores whole rows, and all rows of a file have one size. Short rows make small commits cheap, but large
+//! reads and writes slower. A change copies the file, so it waits until the old layout has cost about as much.
+
+use cairn_client::{log_layout, ordinary_layout};
+use cairn_codec::Layout;
+
+use super::{CommitTarget, Contents};
+use crate::filesystem::posix::FsError;
+
+/// The most bytes that are written for a small commit.
+const SMALL_COMMIT_BYTES: u64 = 16 << 10;
+/// The bytes that a small append must store again for short rows to be cheaper.
+const RESENT_MINIMUM_BYTES: u64 = 32 << 10;
+/// The bytes that must be written without a small commit for a log to become an ordinary file.
+const BULK_MINIMUM_BYTES: u64 = 1 << 20;
+/// The size of the largest file whose layout changes, because one system call waits for the copy.
+const COPY_LIMIT_BYTES: u64 = 32 << 20;
+
+/// The way in which a file has been written since it was opened or changed its layout.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct WritePattern {
+    uncommitted_bytes: u64,
+    /// The bytes written since the last small commit.
+    bulk_bytes: u64,
+    /// The bytes that small appends have stored again.
+    resent_bytes: u64,
+    /// Whether a change of the layout has failed. It is not repeated.
+    has_failed: bool,
+}
+
+impl WritePattern {
+    /// Counts a write. Returns true if a log of `size_bytes` should become an ordinary file.
+    fn record_write(&mut self, length: u64, size_bytes: u64) -> bool {
+        self.uncommitted_bytes += length;
+        self.bulk_bytes += length;
+        self.bulk_bytes >= BULK_MINIMUM_BYTES.max(size_bytes / 2)
+    }
+
+    /// Counts a commit that is about to append `length` to `size_bytes`. Returns true if the file should become a log.
+    fn record_append(&mut self, length: u64, size_bytes: u64, row_size: u64) -> bool {
+        if !(1..=SMALL_COMMIT_BYTES).contains(&length) {
+            return false;
+        }
+        let resent = size_bytes % row_size;
+        self.resent_bytes += resent;
+        resent >= RESENT_MINIMUM_BYTES && size_bytes <= row_size + self.resent_bytes
+    }
+
+    pub(super) const fn record_commit(&mut self) {
+        if self.uncommitted_bytes <= SMALL_COMMIT_BYTES {
+            self.bulk_bytes = 0;
+        }
+        self.uncommitted_bytes = 0;
+    }
+}
+
+impl Contents {
+    /// Adapts the layout to the commit that follows, which must only append. A single append does not make a log.
+    pub(crate) async fn adapt_to_append(&mut self, target: &CommitTarget) {
+        let Some(last) = self.committed.filter(|last| last.grown_since != last.serial) else { return };
+        let length = self.size_bytes.saturating_sub(last.size_bytes);
+        if self.pattern.record_append(length, last.size_bytes, self.layout.row_size_bytes() as u64)
+            && self.store.allows_extent_pages()
+            && let Some(layout) = log_layout(&self.layout)
+        {
+            Box::pin(self.change_layout(target, layout)).await;
+        }
+    }
+
+    /// Adapts the layout after a write of `length` bytes.
+    pub(super) async fn adapt_to_write(&mut self, target: &CommitTarget, length: usize) {
+        if self.pattern.record_write(length as u64, self.size_bytes)
+            && let Some(layout) = ordinary_layout(&self.layout)
+        {
+            Box::pin(self.change_layout(target, layout)).await;
+        }
+    }
+
+    /// Rewrites the file in `layout` if that is cheap. The old contents stay in use unless the copy succeeds.
+    async fn change_layout(&mut self, target: &CommitTarget, layout: Layout) {
+        let is_cheap = self.size_bytes <= COPY_LIMIT_BYTES && self.hole_bytes() == 0;
+        if !is_cheap || self.pattern.has_failed || self.store.cluster().is_low_on_space() {
+            return;
+        }
+        match self.copy_in(target, layout).await {
+            Ok(copy) => {
+                // Dropping the old segment aborts it in the background.
+                let old = std::mem::replace(self, copy);
+                (self.source, self.committed, self.hold) = (old.source, old.committed, old.hold);
+                self.reserved_bytes = old.reserved_bytes;
+            }
+            Err(error) => {
+                tracing::debug!(key = %target.key, %error, "cannot change the size of the file's rows; keeping it");
+                self.pattern.has_failed = true;
+            }
+        }
+    }
+
+    /// Copies all bytes to a new open segment. Needs no memory from the row budget, and leaves conflicts to the commit.
+    async fn copy_in(&mut self, target: &CommitTarget, layout: Layout) -> Result<Self, FsError> {
+        let mut copy = self.new_empty();
+        copy.adopt(target.begin_for_rows(&self.store, layout, true).await?);
+        for row in 0..copy.layout.row_count(self.size_bytes) {
+            let bytes = self.read(target, row * copy.row_size() as u64, copy.row_size()).await?;
+            copy.replace_row(target, row, bytes).await?;
+        }
+        (copy.size_bytes, copy.filled_bytes) = (self.size_bytes, self.size_bytes);
+        Ok(copy)
+    }
+}
