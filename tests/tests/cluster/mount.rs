@@ -41,6 +41,7 @@ mod request_deadline;
 mod scattered_writes;
 mod search;
 mod settling;
+mod shared_rows;
 mod shell;
 mod small_changes;
 mod sparse_files;

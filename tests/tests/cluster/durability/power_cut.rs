@@ -1,7 +1,8 @@
 //! Goal: acknowledged writes survive a power cut under load. As a control, the same cuts must lose data when syncs are
 //! disabled.
 
-use std::fs;
+use std::fs::{self, OpenOptions};
+use std::io::Write;
 use std::time::{Duration, Instant};
 
 use cairn_proto::transport::ReservedAddress;
@@ -12,7 +13,7 @@ use cairn_tests::power_cut_disk::{PowerCutDisk, ProcessState};
 use cairn_tests::scale::{Scale, sized};
 use cairn_tests::value_load::ValueLoad;
 use cairn_tests::vote_request::VoteRequester;
-use cairn_tests::{Process, http, wait, workload};
+use cairn_tests::{Mount, Process, fuse, http, wait, workload};
 use nix::sys::signal::Signal;
 use rand::RngExt;
 
@@ -271,6 +272,40 @@ fn files_survive_a_power_cut_before_their_tables_are_ingested() {
             assert_eq!(workload::checksum(&cluster.run(&["cat", &file.name]).expect_success().stdout), file.sum);
         }
     }
+}
+
+/// The cuts follow the change to short rows, an inline last row, and a merge.
+#[test]
+fn synced_appends_survive_power_cuts() {
+    if !PowerCutDisk::is_usable() || !fuse::is_usable() {
+        return;
+    }
+    let mut cluster = BareCluster::with_masters(1, "2+1", DaemonMode::Cairn);
+    for node in ["node-1", "node-2", "node-3"] {
+        cluster.add_node(node, DaemonMode::Cairn);
+    }
+    let disk = PowerCutDisk::new(&cluster.disk());
+    let start = |cluster: &mut BareCluster| {
+        cluster.start_all();
+        wait::until_true_polling_slowly("the nodes are up", RESTART_DEADLINE, || cluster.run(&["ready"]).succeeded());
+    };
+    start(&mut cluster);
+    let (path, masters) = (cluster.root().join("mount"), cluster.addresses().join(","));
+    let _mount = Mount::start(&path, &masters, &[], &cluster.root().join("mount.log"));
+    let mut log = OpenOptions::new().create(true).append(true).open(path.join("log")).unwrap();
+    let mut written = Vec::new();
+    for seeds in [0..9, 9..13, 13..66] {
+        for record in seeds.map(|seed| workload::random_bytes(seed, 4096)) {
+            log.write_all(&record).and_then(|()| log.sync_all()).unwrap();
+            written.extend_from_slice(&record);
+        }
+        disk.cut(&cluster.processes(), ProcessState::Stopped);
+        start(&mut cluster);
+        assert!(cluster.run(&["cat", "log"]).expect_success().stdout == written);
+        let status: serde_json::Value = cluster.run(&["stat", "log", "--json"]).expect_success().json();
+        assert_eq!(status["cell_size"], 8 << 10, "inconclusive: the log has ordinary rows");
+    }
+    cluster.run(&["fsck", "--deep"]).expect_success();
 }
 
 #[test]

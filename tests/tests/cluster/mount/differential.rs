@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::ops::Range;
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -41,5 +42,20 @@ fn two_mounts_behave_like_a_local_directory() {
         let finished = CommandOutput::run(python.arg(seed.to_string()), BULK_DEADLINE);
         assert!(finished.succeeded(), "seed {seed} failed:\n{}{}", finished.text(), finished.stderr);
     }
+    assert_rows_were_shared(&cluster, a.path());
     CommandOutput::run(&mut cluster.cairn(&["fsck", "--deep"]), BULK_DEADLINE).expect_success();
+}
+
+/// Asserts that the last steps of each seed have changed the layout of logs in both directions, and shared a copy.
+fn assert_rows_were_shared(cluster: &DevCluster, mount: &Path) {
+    let entries = fs::read_dir(mount).unwrap().map(Result::unwrap);
+    for seed in entries.filter(|entry| entry.path().is_dir()).map(|entry| entry.file_name()) {
+        let [log, bulk, sparse, copy] = ["log", "log.1", "f", "g"].map(|name| {
+            let status = cluster.run(&["stat", &format!("{}/shared/{name}", seed.display()), "--json"]);
+            status.expect_success().json::<serde_json::Value>()
+        });
+        assert_eq!([&log["cell_size"], &bulk["cell_size"]], [8 << 10, 64 << 10], "inconclusive: no layout changed");
+        assert!(log["extents"].as_array().unwrap().len() < 16, "inconclusive: no rows were merged");
+        assert_eq!(sparse["extents"], copy["extents"], "inconclusive: the copy shares no rows");
+    }
 }

@@ -49,6 +49,9 @@ attach() { spawn "$1" program attach "$2" && read -r "volume[$1]" <&$(($1 + 20))
 # fill FILE LABEL OFFSET: writes a line through a mapping.
 fill() { "${programs[@]}" fill "$@"; }
 
+# copy_ranges FILE TARGET: works like `cp`, with many calls of `copy_file_range` that skip the holes.
+copy_ranges() { "${programs[@]}" copy "$@"; }
+
 # outage pause|kill SECONDS DAEMON...: returns when the daemons are down. `recovered` waits until they are back.
 outage() {
     [ "$A" != "$B" ] || return 0

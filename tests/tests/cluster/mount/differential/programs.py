@@ -1,6 +1,7 @@
 """The programs of the differential test that need calls which a shell lacks."""
 
 import ctypes
+import errno
 import fcntl
 import mmap
 import os
@@ -11,6 +12,7 @@ import zlib
 # The system call `open_tree`, which has this number on all architectures, and its arguments for a detached bind mount.
 OPEN_TREE, AT_FDCWD, OPEN_TREE_CLONE = 428, -100, 1
 LINE_TIMEOUT_S = 20
+COPY_CALL_BYTES = 200_000
 
 
 def fill(path: str, label: str, offset: str) -> None:
@@ -26,6 +28,25 @@ def fill(path: str, label: str, offset: str) -> None:
         sys.exit(f"cannot map {path}: {os.strerror(ctypes.get_errno())}")
     os.close(file)
     ctypes.memmove(pages + int(offset), text, len(text))
+
+
+def copy(source: str, target: str) -> None:
+    """Copies the ranges of data in calls that end within rows. Exits with 1 where `cp` does."""
+    if not os.path.isfile(source) or (os.path.exists(target) and os.path.samefile(source, target)):
+        sys.exit(f"cannot copy {source} to {target}")
+    old = os.open(source, os.O_RDONLY)
+    status, at = os.fstat(old), 0
+    new = os.open(target, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, status.st_mode & 0o777)
+    while at < status.st_size:
+        try:
+            at = os.lseek(old, at, os.SEEK_DATA)
+        except OSError as error:
+            if error.errno != errno.ENXIO:
+                raise
+            os.ftruncate(new, status.st_size)
+            break
+        at += os.copy_file_range(old, new, min(os.lseek(old, at, os.SEEK_HOLE) - at, COPY_CALL_BYTES), at, at)
+    os.close(new)
 
 
 def watch(path: str, lock: str | None = None) -> None:
@@ -63,4 +84,4 @@ def attach(path: str) -> None:
 
 
 if __name__ == "__main__":
-    {"fill": fill, "watch": watch, "trail": trail, "attach": attach}[sys.argv[1]](*sys.argv[2:])
+    {"fill": fill, "copy": copy, "watch": watch, "trail": trail, "attach": attach}[sys.argv[1]](*sys.argv[2:])

@@ -1,6 +1,7 @@
 """The shell commands of the differential test, and the generator that chooses them."""
 
 import random
+from collections.abc import Iterator
 from typing import NamedTuple
 
 MOUNTS = ("A", "B")
@@ -16,6 +17,7 @@ DAEMONS = ("master-1", "node-1 node-2 node-3", "master-1 node-1 node-2 node-3")
 WAITING_VERBS = ("echo", "close", "stop")
 # Most lines are short. The others exceed the limit of inline data, or a row.
 WIDTHS = (0,) * 12 + (5_000,) * 3 + (300_000,)
+COPIERS = ("cp", "cp", "copy_ranges")
 
 COMMANDS = {
     "write": "line {label} {width} {how}{path}",
@@ -42,7 +44,7 @@ COMMANDS = {
     "lock-and-watch": "watch {slot} {path} ${mount}/../guard",
     "peek": "peek {slot}",
     "show": "show {path}",
-    "copy": "cp {path} {target}",
+    "copy": "{how} {path} {target}",
     "chmod": "chmod {how} {path}",
     "move": "mv -T {path} {target}",
     "remove": "rm -r {path}",
@@ -60,7 +62,7 @@ class Step(NamedTuple):
     verb: str
     path: str = None
     target: str = None
-    # A redirection operator or a mode.
+    # A redirection operator, a mode, or one of `COPIERS`.
     how: str = None
     # The number of a descriptor or a job.
     slot: int = None
@@ -88,6 +90,7 @@ def generate(seed, actions, reference):
     """Yields the steps of a seed. The caller applies each one to `reference` before it requests the next."""
     chance = random.Random(seed)
     yield Step("A", "mkdir", "d", how="700")
+    yield from share_rows(chance, "./d")
     # Two of eight seeds have one slow outage. The pause exceeds the deadline of a mount's requests.
     slow = {6: "kill 0 master-1", 7: f"pause 35 {chance.choice(DAEMONS)}"}.get(seed % 8)
     for number in range(actions):
@@ -101,6 +104,22 @@ def generate(seed, actions, reference):
                 step = step._replace(outage=f"pause 0.1 {chance.choice(DAEMONS)}")
             yield step
     yield from read_in_order(chance)
+    yield Step("A", "mkdir", "./shared", how="755")
+    yield from share_rows(chance, "./shared")
+
+
+def share_rows(chance: random.Random, directory: str) -> Iterator[Step]:
+    """Yields steps that make a log with merged rows, a log that was written in bulk, and a sparse file with a copy."""
+    log, bulk, sparse, copy = (f"{directory}/{name}" for name in ("log", "log.1", "f", "g"))
+    for number in range(24):
+        yield Step(chance.choice(MOUNTS), "write", log, how=">>", label=f"l{number}", width=15_000)
+    mount = chance.choice(MOUNTS)
+    yield Step(mount, "copy", log, bulk, how="cp")
+    yield Step(mount, "write", bulk, how=">>", label="bulk", width=1_200_000)
+    yield Step(mount, "write", sparse, how=">", label="head", width=300_000)
+    yield Step(mount, "fill", sparse, label="tail", width=900_000)
+    yield Step(mount, "sync", sparse)
+    yield Step(mount, "copy", sparse, copy, how="copy_ranges")
 
 
 def read_in_order(chance):
@@ -131,6 +150,9 @@ def choose_action(chance, label, reference, again: str | None):
 
     def step(verb, path=None, target=None, **details):
         return Step(mount, verb, path, target, label=label, width=width, **details)
+
+    copier = pick(COPIERS)
+    backup = step("copy", file, rotated, how=copier)
 
     slot = pick(DESCRIPTORS + JOBS)
     if slot in reference.handles:
@@ -210,7 +232,7 @@ def choose_action(chance, label, reference, again: str | None):
         (2, [step("list", parent)]),
         (5, [step("chmod", file, how=mode)]),
         (1, [step("chmod", directory, how=pick(["700", "711", "775"]))]),
-        (2, [step("copy", file, new)]),
+        (2, [step("copy", file, new, how=copier)]),
         (7, [step("move", file, new)]),
         (8, [step("move", directory, pick(DIRECTORIES))]),
         (3, [step("mkdir", pick(DIRECTORIES), how=pick(["700", "750"]))]),
@@ -218,8 +240,8 @@ def choose_action(chance, label, reference, again: str | None):
         (2, [step("remove", file)]),
         # The three ways to rotate a log: rename and create, copy and truncate, compress.
         (3, [step("move", file, rotated), step("create-lock", file), step("chmod", file, how=mode)]),
-        (3, [step("copy", file, rotated), step(pick(["truncate", "empty"]), file, how=">")._replace(width=0)]),
-        (1, [step("copy", file, rotated), step("remove", file)]),
+        (3, [backup, step(pick(["truncate", "empty"]), file, how=">")._replace(width=0)]),
+        (1, [backup, step("remove", file)]),
         # An editor saves a file.
         (2, [step("write", f"{parent}/new", how=">"), step("move", f"{parent}/new", file)]),
         (5, [step(pick(["create-lock", "create-pid-file", "remove"]), f"{parent}/lock")]),
