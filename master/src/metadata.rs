@@ -6,6 +6,7 @@ pub(crate) mod buckets;
 pub(crate) mod directories;
 pub(crate) mod history;
 pub(crate) mod kv;
+mod listed_entry;
 mod listing;
 pub(crate) mod locks;
 pub(crate) mod quotas;

@@ -11,6 +11,7 @@ mod file_kind;
 mod key;
 mod key_change;
 mod key_sample;
+mod listed_name;
 mod lock_set;
 mod node;
 mod precondition;
@@ -41,6 +42,8 @@ pub use key::{
     OPEN_BITS, common_directory, escape_pattern, literal_start, parent_markers, prefix_pattern,
 };
 pub use key_change::{KeyChange, KeyEvent};
+#[doc(hidden)]
+pub use listed_name::{ListedName, NamePacker};
 pub use lock_set::LockSet;
 pub use node::{NODE_LIST_LIMIT, NODE_TEXT_LIMIT_BYTES, Node};
 pub use precondition::Precondition;

@@ -8,7 +8,7 @@ mod listing;
 
 pub use changes::{DirectoryChange, DirectoryTouch};
 pub use following::{Anchor, FollowedKey};
-pub use listing::{DirectoryPage, FoundDirectory, FoundName};
+pub use listing::FoundName;
 
 use cairn_proto::wire;
 

@@ -20,6 +20,7 @@ mod keys;
 mod locks;
 mod log_layout;
 mod master_calls;
+mod name_page;
 mod node_connections;
 mod object_versions;
 mod options;
@@ -61,13 +62,14 @@ pub use cairn_proto::security::{Credentials, Protection};
 pub use client::Client;
 pub use commit::{Anchoring, BlobCommit, CommitAttributes, FileChange, KeyReservation};
 pub use compat::ListPage;
-pub use directories::{Anchor, DirectoryChange, DirectoryPage, DirectoryTouch, FollowedKey, FoundDirectory, FoundName};
+pub use directories::{Anchor, DirectoryChange, DirectoryTouch, FollowedKey, FoundName};
 pub use error::ClientError;
 pub use history::{FormerKeys, HistoryError, KeyVersion, Point, VersionPage};
 pub use keys::{
     KeyView, KeyWatch, NAME_CHANGES_LIMIT, NameChange, NameChangeKind, StampedChange, StampedPage, UserAttributeError,
     WatchEvent,
 };
+pub use name_page::{DirectoryPage, FoundDirectory};
 pub use options::ClientOptions;
 #[doc(hidden)]
 pub use reading::BlobHold;
@@ -83,6 +85,7 @@ pub use {
     history::{ChangedKey, Scope},
     locks::{Acquired, ReleaseError},
     log_layout::{is_log_layout, log_layout, ordinary_layout},
+    name_page::{NamePage, PageDetail},
     object_versions::{
         ClusterDate, DeletedObject, ListedVersion, LockChange, ObjectDeletion, VersionAuthority, VersionListing,
     },

@@ -24,6 +24,7 @@ pub use inodes::Pages;
 pub use kernel::{Invalidation, NameCache};
 pub(crate) use locks::{Lock, LockError, LockFamily, LockKind, LockOwner, LockRange};
 pub use names::DirectoryEntry;
+pub(crate) use names::ListingUse;
 pub use open_files::LostFile;
 pub use operations::{
     CopyRange, CreatedFile, Drained, EXTENDED_ATTRIBUTES, FileSystem, OpenedDirectory, OpenedFile, SeekTarget,

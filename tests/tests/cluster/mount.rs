@@ -26,6 +26,7 @@ mod locks;
 mod memory_limit;
 mod moved_directories;
 mod moved_files;
+mod name_listings;
 mod one_version;
 mod open_files;
 mod open_writers;

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 
 use super::WeightedLru;
 use super::listing_cache::ListingCache;
+use crate::name_page::PageDetail;
 
 /// Memory limit of the cache, enough for about 30,000 keys.
 const KNOWN_LIMIT_BYTES: u64 = 8 << 20;
@@ -32,6 +33,9 @@ struct CacheState {
     changed: LruCache<Key, LastChange>,
     /// Responses up to this log index are not cached, because later changes may have been evicted.
     evicted_index: u64,
+    /// The highest index of an entry that was evicted for space. A listing at this index shows the same state, so
+    /// unlike other responses it is still cached.
+    displaced_index: u64,
     /// Highest log index of any response or change.
     highest_index: u64,
     listings: ListingCache,
@@ -59,6 +63,7 @@ impl KeyCache {
                 known: WeightedLru::default(),
                 changed: LruCache::unbounded(),
                 evicted_index: 0,
+                displaced_index: 0,
                 highest_index: 0,
                 listings: ListingCache::new(),
             }),
@@ -87,21 +92,24 @@ impl KeyCache {
     pub(crate) fn insert(&self, key: &Key, index: u64, stamped: StampedEntry) {
         let mut state = self.state.lock();
         state.listings.outdate(key);
-        if state.may_cache(key, index, stamped.entry.blob) {
+        if index > state.displaced_index && state.may_cache(key, index, stamped.entry.blob) {
             state.keep(key, CachedKey { index, stamped });
         }
     }
 
-    /// Caches the entries of a listing at `index` while there is free space. A long listing must not evict entries that
-    /// are in use.
-    pub(crate) fn insert_listed(&self, index: u64, listed: &[(Key, StampedEntry)]) {
+    /// Caches the entries of a listing at `index`. Unless they are needed, they use only free space: a long listing
+    /// must not evict entries that are in use.
+    pub(crate) fn insert_listed(&self, index: u64, listed: &[(Key, StampedEntry)], detail: PageDetail) {
         let mut state = self.state.lock();
         for (key, stamped) in listed {
-            if state.known.bytes() + size(key) > KNOWN_LIMIT_BYTES {
+            if detail != PageDetail::NeededEntries && state.known.bytes() + size(key) > KNOWN_LIMIT_BYTES {
                 return;
             }
-            if state.may_cache(key, index, stamped.entry.blob) {
+            if index >= state.displaced_index && state.may_cache(key, index, stamped.entry.blob) {
                 state.keep(key, CachedKey { index, stamped: *stamped });
+            } else if detail == PageDetail::NeededEntries {
+                // The rest of the page must not evict the entries that were cached before.
+                state.known.promote(key);
             }
         }
     }
@@ -198,7 +206,7 @@ impl CacheState {
         self.highest_index = self.highest_index.max(known.index);
         self.changed.pop(key);
         self.known.put(key.clone(), known, size(key));
-        self.known.shrink_to(KNOWN_LIMIT_BYTES, |oldest| self.evicted_index = self.evicted_index.max(oldest.index));
+        self.known.shrink_to(KNOWN_LIMIT_BYTES, |oldest| self.displaced_index = self.displaced_index.max(oldest.index));
     }
 
     fn change(&mut self, key: &Key, change: LastChange) {

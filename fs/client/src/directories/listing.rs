@@ -6,18 +6,12 @@ use cairn_proto::wire::directories_client::DirectoriesClient;
 use crate::error::ClientError;
 use crate::keys::KeyView;
 use crate::master_calls::CallKind;
+use crate::name_page::{DirectoryPage, FoundDirectory, NamePage, PageDetail};
 use crate::reading::FoundBlob;
-use crate::responses::{checked_entry, optional_key};
+use crate::responses::checked_entry;
 
 /// Maximum number of keys that one request fetches ahead of a tree walk.
 const SCAN_KEYS_LIMIT: u32 = 4096;
-
-/// A directory that exists.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct FoundDirectory {
-    /// The entry of the marker, or `None` if the directory exists only through the keys in it.
-    pub marker: Option<StampedEntry>,
-}
 
 /// The file and the directory with one name. Both may exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -26,17 +20,6 @@ pub struct FoundName {
     pub file: Option<StampedEntry>,
     /// The directory, if any key has its prefix.
     pub directory: Option<FoundDirectory>,
-}
-
-/// One page of the listing of a directory.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct DirectoryPage {
-    /// The full keys that have no `/` after the prefix, in order. A key equal to the prefix is one of them.
-    pub keys: Vec<(Key, StampedEntry)>,
-    /// The full prefixes of the subdirectories, including the final `/`, in order.
-    pub directories: Vec<(Key, FoundDirectory)>,
-    /// Cursor to pass as `start_after` for the next page; `None` on the last page.
-    pub continue_after: Option<Key>,
 }
 
 impl KeyView {
@@ -104,7 +87,19 @@ impl KeyView {
         start_after: Option<&Key>,
         limit: u32,
     ) -> Result<DirectoryPage, ClientError> {
-        self.request_page(prefix, start_after, limit, false).await
+        Ok(self.list_directory_names(prefix, start_after, limit, PageDetail::Entries).await?.entries)
+    }
+
+    /// Like [`Self::list_directory`], with only the attributes that `detail` requests.
+    #[doc(hidden)]
+    pub async fn list_directory_names(
+        &self,
+        prefix: &str,
+        start_after: Option<&Key>,
+        limit: u32,
+        detail: PageDetail,
+    ) -> Result<NamePage, ClientError> {
+        self.request_page(prefix, start_after, limit, detail, false).await
     }
 
     /// Like [`Self::list_directory`], with the time of the version as the modification time in a bucket with versioning.
@@ -115,7 +110,7 @@ impl KeyView {
         start_after: Option<&Key>,
         limit: u32,
     ) -> Result<DirectoryPage, ClientError> {
-        self.request_page(prefix, start_after, limit, true).await
+        Ok(self.request_page(prefix, start_after, limit, PageDetail::Entries, true).await?.entries)
     }
 
     async fn request_page(
@@ -123,11 +118,13 @@ impl KeyView {
         prefix: &str,
         start_after: Option<&Key>,
         limit: u32,
+        detail: PageDetail,
         dates_versions: bool,
-    ) -> Result<DirectoryPage, ClientError> {
+    ) -> Result<NamePage, ClientError> {
         self.check_covers(prefix)?;
         let request = wire::ListDirectoryRequest {
             dates_versions,
+            names_after: detail.names_after(),
             prefix: prefix.to_owned(),
             start_after: start_after.map(Key::to_string).unwrap_or_default(),
             limit,
@@ -138,24 +135,20 @@ impl KeyView {
             self.send(CallKind::Overview, "list the directory", DirectoriesClient::LIST_DIRECTORY, request).await?;
         let connection = &self.client().connection;
         connection.open_segments.observe_index(response.applied_index);
-        let keys = response.keys.into_iter().map(|listed| checked_entry(&listed.key, listed.entry));
-        let page = DirectoryPage {
-            keys: keys.collect::<Result<_, _>>()?,
-            directories: response.directories.into_iter().map(checked_directory).collect::<Result<_, _>>()?,
-            continue_after: optional_key(response.continue_after)?,
-        };
+        let mut page = NamePage::checked(response.keys, response.names, response.continue_after)?;
+        page.entries.directories = response.directories.into_iter().map(checked_directory).collect::<Result<_, _>>()?;
         if self.index().is_none() && !dates_versions {
-            self.cache_entries(response.applied_index, &page);
+            self.cache_entries(response.applied_index, &page.entries, detail);
         }
         Ok(page)
     }
 
-    /// Returns the first page of [`KeyView::list_directory`], and fetches ahead if the calls walk a tree. The page may
-    /// then lack other clients' changes that the watch has not reported yet.
+    /// Returns the first page of [`KeyView::list_directory_names`], and fetches ahead if the calls walk a tree. The page
+    /// may then lack other clients' changes that the watch has not reported yet.
     #[doc(hidden)]
-    pub async fn walk_directory(&self, prefix: &str, limit: u32) -> Result<DirectoryPage, ClientError> {
+    pub async fn walk_directory(&self, prefix: &str, limit: u32, detail: PageDetail) -> Result<NamePage, ClientError> {
         if self.index().is_some() {
-            return self.list_directory(prefix, None, limit).await;
+            return self.list_directory_names(prefix, None, limit, detail).await;
         }
         let connection = &self.client().connection;
         let cache = &connection.key_cache;
@@ -173,25 +166,25 @@ impl KeyView {
             }
         }
         cache.with_listings(prefix, |listings| listings.start_walk(prefix));
-        self.list_directory(prefix, None, limit).await
+        self.list_directory_names(prefix, None, limit, detail).await
     }
 
-    fn take_prefetched(&self, prefix: &str, limit: u32) -> Option<DirectoryPage> {
+    fn take_prefetched(&self, prefix: &str, limit: u32) -> Option<NamePage> {
         let listing = self.client().connection.key_cache.with_listings(prefix, |listings| listings.take(prefix))??;
         if listing.keys.len() + listing.directories.len() > limit as usize {
             return None;
         }
         let directories = listing.directories.into_iter().map(|(key, marker)| (key, FoundDirectory { marker }));
         let page = DirectoryPage { keys: listing.keys, directories: directories.collect(), continue_after: None };
-        self.cache_entries(listing.index, &page);
-        Some(page)
+        self.cache_entries(listing.index, &page, PageDetail::Entries);
+        Some(page.into())
     }
 
-    fn cache_entries(&self, index: u64, page: &DirectoryPage) {
+    fn cache_entries(&self, index: u64, page: &DirectoryPage, detail: PageDetail) {
         let cache = &self.client().connection.key_cache;
         let markers = page.directories.iter().filter_map(|(key, found)| Some((key.clone(), found.marker?)));
-        cache.insert_listed(index, &page.keys);
-        cache.insert_listed(index, &markers.collect::<Vec<_>>());
+        cache.insert_listed(index, &page.keys, detail);
+        cache.insert_listed(index, &markers.collect::<Vec<_>>(), detail);
     }
 
     /// Sends a read. For a past state it gets the timeout of a scan, because the master may have to pass many keys that

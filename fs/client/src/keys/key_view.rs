@@ -9,8 +9,9 @@ use cairn_proto::wire::metadata_client::MetadataClient;
 use crate::client::Client;
 use crate::connection::Connection;
 use crate::error::{ClientError, MASTER_TOO_OLD};
+use crate::name_page::{NamePage, PageDetail};
 use crate::reading::FoundBlob;
-use crate::responses::{checked_entry, entry_with_attributes, none_if_not_found, optional_key};
+use crate::responses::{checked_entry, entry_with_attributes, none_if_not_found};
 
 /// One page of a listing, in key order, with the change time of each file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,6 +20,13 @@ pub struct StampedPage {
     pub keys: Vec<(Key, StampedEntry)>,
     /// Cursor to pass as `start_after` for the next page; `None` on the last page.
     pub continue_after: Option<Key>,
+}
+
+impl NamePage {
+    /// Returns the keys of a flat listing with attributes.
+    fn into_stamped(self) -> StampedPage {
+        StampedPage { keys: self.entries.keys, continue_after: self.entries.continue_after }
+    }
 }
 
 /// Read access to the keys, either as they are now or as they were at one point.
@@ -90,20 +98,33 @@ impl KeyView {
     /// Lists one page of at most `limit` keys after `start_after`, in key order. `pattern` is a shell pattern; an empty
     /// pattern matches all keys. [`Blobs::list`](crate::Blobs::list) returns all pages as a stream.
     pub async fn list(&self, pattern: &str, start_after: Option<&Key>, limit: u32) -> Result<StampedPage, ClientError> {
+        Ok(self.list_names(pattern, start_after, limit, PageDetail::Entries).await?.into_stamped())
+    }
+
+    /// Like [`Self::list`], with only the attributes that `detail` requests.
+    #[doc(hidden)]
+    pub async fn list_names(
+        &self,
+        pattern: &str,
+        start_after: Option<&Key>,
+        limit: u32,
+        detail: PageDetail,
+    ) -> Result<NamePage, ClientError> {
         self.check_covers(literal_start(pattern))?;
         let (connection, at_index) = (&self.client.connection, self.index.unwrap_or(0));
-        let request = wire::ListRequest { at_index, ..connection.list_request(pattern, start_after, limit) };
-        let (page, applied_index) = connection.list_page(request).await?;
+        let request = connection.list_request(pattern, start_after, limit);
+        let request = wire::ListRequest { at_index, names_after: detail.names_after(), ..request };
+        let (page, applied_index) = connection.list_name_page(request).await?;
         if self.index.is_some() {
             return Ok(page);
         }
-        if page.continue_after.is_some() {
+        if page.entries.continue_after.is_some() && detail == PageDetail::Entries {
             // Fill the cache in the background, so that the next page is not delayed. The cache accepts responses in
             // any order.
-            let (connection, keys) = (Arc::clone(connection), page.keys.clone());
-            cairn_proto::spawn(async move { connection.key_cache.insert_listed(applied_index, &keys) });
+            let (connection, keys) = (Arc::clone(connection), page.entries.keys.clone());
+            cairn_proto::spawn(async move { connection.key_cache.insert_listed(applied_index, &keys, detail) });
         } else {
-            connection.key_cache.insert_listed(applied_index, &page.keys);
+            connection.key_cache.insert_listed(applied_index, &page.entries.keys, detail);
         }
         Ok(page)
     }
@@ -171,16 +192,17 @@ impl Connection {
 
     /// Lists one page, and returns it with the log index of the response.
     pub(crate) async fn list_page(&self, request: wire::ListRequest) -> Result<(StampedPage, u64), ClientError> {
+        let (page, index) = self.list_name_page(request).await?;
+        Ok((page.into_stamped(), index))
+    }
+
+    async fn list_name_page(&self, request: wire::ListRequest) -> Result<(NamePage, u64), ClientError> {
         let only_exposed = request.only_exposed;
         let response = self.overview("list keys", MetadataClient::LIST, request).await?;
         if only_exposed && !response.only_exposed {
             return Err(ClientError::Refused { what: "list the exposed files", why: MASTER_TOO_OLD.to_owned() });
         }
         self.open_segments.observe_index(response.applied_index);
-        let mut keys = Vec::with_capacity(response.keys.len());
-        for listed in response.keys {
-            keys.push(checked_entry(&listed.key, listed.entry)?);
-        }
-        Ok((StampedPage { keys, continue_after: optional_key(response.continue_after)? }, response.applied_index))
+        Ok((NamePage::checked(response.keys, response.names, response.continue_after)?, response.applied_index))
     }
 }

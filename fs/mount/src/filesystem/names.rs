@@ -6,6 +6,7 @@ mod directory_table;
 mod flat_names;
 mod guards;
 mod keys;
+mod listed_ranges;
 mod listing;
 mod remote_renames;
 mod touch_sender;
@@ -23,16 +24,17 @@ use crate::filesystem::store::Store;
 use crate::filesystem::writing::SessionTable;
 use directory_table::DirectoryTable;
 use guards::{NameLocks, SubtreeLocks};
+use listed_ranges::ListedRanges;
 use remote_renames::MoveSuspects;
 use touch_sender::TouchSender;
 
 pub(crate) use directories::NamedObject;
 pub(crate) use directory_path::{DirectoryPath, split_key};
-pub(crate) use directory_table::DirectoryState;
+pub(crate) use directory_table::{DirectoryState, ExpectedName};
 pub(crate) use guards::Turn;
 pub(crate) use keys::NamedKeys;
 pub use listing::DirectoryEntry;
-pub(crate) use listing::{DirectoryReader, ListedObject};
+pub(crate) use listing::{DirectoryReader, ListedObject, ListingUse};
 
 /// The evictions that a new name causes above the inode limit. An eviction fails if its inode is in use or the queue of
 /// invalidations is full, so with only one the excess could never shrink.
@@ -51,6 +53,7 @@ pub(crate) struct Namespace {
     pub(crate) name_locks: NameLocks,
     subtrees: SubtreeLocks,
     suspects: MoveSuspects,
+    listed: ListedRanges,
     /// The attributes of a directory that has none stored.
     defaults: Attributes,
     root: Mutex<Attributes>,
@@ -80,6 +83,7 @@ impl Namespace {
             name_locks: NameLocks::default(),
             subtrees: SubtreeLocks::default(),
             suspects: MoveSuspects::default(),
+            listed: ListedRanges::default(),
             defaults,
             root: Mutex::new(defaults),
             root_turn: AsyncMutex::new(()),

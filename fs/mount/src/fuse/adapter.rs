@@ -43,8 +43,7 @@ use file_io::WriteRequest;
 use handshake::negotiate;
 use locks::{LockRequest, split};
 use replies::{
-    attributes, errno, listing_flags, open_flags, reply_attributes, reply_directory_change, reply_empty, reply_space,
-    time_to_live,
+    attributes, errno, open_flags, reply_attributes, reply_directory_change, reply_empty, reply_space, time_to_live,
 };
 
 pub(super) use locks::LockWaits;
@@ -478,10 +477,8 @@ impl Filesystem for Adapter {
         self.run_empty(Self::on_inode("release", inode).by_kernel(), operation, reply);
     }
 
-    fn opendir(&self, _request: &Request, inode: INodeNo, _flags: OpenFlags, reply: ReplyOpen) {
-        let directory = self.nodes.inode(inode);
-        let opened = self.files.open_listing(directory, !self.nodes.is_shared(directory));
-        reply.opened(FileHandle(opened.handle), listing_flags(&opened));
+    fn opendir(&self, _request: &Request, inode: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
+        self.open_listing(inode, flags, reply);
     }
 
     fn readdir(&self, _: &Request, inode: INodeNo, handle: FileHandle, position: u64, reply: ReplyDirectory) {

@@ -1,15 +1,16 @@
-use cairn_proto::records::{KEY_LIMIT_BYTES, Key, UploadKey, VersionedPoint};
+use cairn_proto::records::{KEY_LIMIT_BYTES, Key, NamePacker, UploadKey, VersionedPoint};
 use cairn_proto::wire::VersionEnd;
 use cairn_proto::{Refusal, wire};
 use prost::Message;
 
 use super::Pattern;
 use super::key_scan::{EntryCursor, VersionCursor};
+use crate::metadata::listed_entry::{ListedEntry, add_name, lists_names};
 use crate::metadata::listing::date_versions;
 use crate::state::failure::{Failure, StateError};
 use crate::state::history::{Gap, Version, is_current_at};
 use crate::state::objects::{PastObject, PastObjects};
-use crate::state::{State, decode_entry, keys};
+use crate::state::{State, keys};
 
 /// Maximum number of keys in one response.
 const KEYS_LIMIT: usize = 10_000;
@@ -32,6 +33,7 @@ pub(crate) struct ListRequest {
     at_index: Option<u64>,
     dates_versions: bool,
     only_with_user_attributes: bool,
+    names_after: Option<u32>,
 }
 
 impl TryFrom<&wire::ListRequest> for ListRequest {
@@ -55,6 +57,8 @@ impl TryFrom<&wire::ListRequest> for ListRequest {
             at_index,
             dates_versions: request.dates_versions,
             only_with_user_attributes: request.only_with_user_attributes,
+            // These filters need the entries.
+            names_after: request.names_after.filter(|_| !request.only_exposed && !request.only_with_user_attributes),
         })
     }
 }
@@ -88,8 +92,9 @@ pub(crate) fn list(state: &State<'_>, request: &ListRequest) -> Result<wire::Lis
     let mut entries = EntryCursor::new(*state, prefix, after);
     let mut past = request.at_index.map(|_| VersionCursor::new(*state, prefix, after));
     let index = request.at_index.unwrap_or(u64::MAX);
-    let mut page = Page::new(request);
+    let (mut page, mut names) = (Page::new(request), NamePacker::default());
     loop {
+        let is_name = lists_names(request.names_after, page.items.len());
         let former = past.as_mut().map(VersionCursor::peek).transpose()?.flatten();
         let Some(key) = page.advance(entries.peek()?.into_iter().chain(former).min()) else { break };
         // Uploads have no history, so they belong to no past state.
@@ -99,25 +104,33 @@ pub(crate) fn list(state: &State<'_>, request: &ListRequest) -> Result<wire::Lis
             (Some((at, stored)), _)
                 if is_current_at(&at, stored.version, &stored.record, index).map_err(StateError::from)? =>
             {
-                Some(decode_entry(&at, &stored.record).map_err(StateError::from)?)
+                Some(ListedEntry::Encoded { at, value: stored.record })
             }
             (_, Some(versions)) => {
-                versions.newest(key, index)?.filter(|version| index < version.until).map(|found| found.entry.into())
+                let found = versions.newest(key, index)?.filter(|version| index < version.until);
+                found.map(|found| ListedEntry::decoded(found.entry))
             }
             _ => None,
         };
         if let Some(versions) = &mut past {
             versions.skip(key);
         }
-        let entry = if only_with_user_attributes { with_user_attributes(state, key, index, entry)? } else { entry };
-        let listed = entry.map(|entry| wire::ListedKey { key: key.to_owned(), entry: Some(entry) });
-        page.add(listed);
+        let Some(entry) = entry else { continue };
+        if is_name {
+            let size_bytes = add_name(&mut names, key, Some(&entry))?;
+            page.count(size_bytes);
+        } else {
+            let entry = Some(entry.into_entry()?);
+            let entry = if only_with_user_attributes { with_user_attributes(state, key, index, entry)? } else { entry };
+            let listed = entry.map(|entry| wire::ListedKey { key: key.to_owned(), entry: Some(entry) });
+            page.add(listed);
+        }
     }
     let (mut keys, continue_after) = page.finish();
     if request.dates_versions && request.at_index.is_none() {
         date_versions(state, prefix, &mut keys)?;
     }
-    Ok(wire::ListResponse { keys, continue_after, ..empty })
+    Ok(wire::ListResponse { keys, continue_after, names: names.finish(), ..empty })
 }
 
 /// Returns the `entry` that `key` has at `index` with its extended attributes, or `None` if it has none.
@@ -247,6 +260,8 @@ pub(crate) fn list_gaps(
 /// A page of a listing that is being filled.
 struct Page<T> {
     items: Vec<T>,
+    /// The number of listed keys, including those that have only a name.
+    listed: usize,
     limit: usize,
     /// The last key scanned.
     last: String,
@@ -260,6 +275,7 @@ impl<T: Message> Page<T> {
     fn new(request: &ListRequest) -> Self {
         Self {
             items: Vec::new(),
+            listed: 0,
             limit: request.limit,
             last: String::new(),
             size_bytes: 0,
@@ -273,7 +289,7 @@ impl<T: Message> Page<T> {
     fn advance(&mut self, next: Option<&str>) -> Option<&str> {
         let next = next?;
         self.has_more =
-            self.items.len() >= self.limit || self.size_bytes >= MAX_RESPONSE_BYTES || self.scanned >= self.scan_limit;
+            self.listed >= self.limit || self.size_bytes >= MAX_RESPONSE_BYTES || self.scanned >= self.scan_limit;
         if self.has_more {
             return None;
         }
@@ -283,8 +299,16 @@ impl<T: Message> Page<T> {
     }
 
     fn add(&mut self, item: Option<T>) {
-        self.size_bytes += item.as_ref().map_or(0, Message::encoded_len);
-        self.items.extend(item);
+        if let Some(item) = item {
+            self.count(item.encoded_len());
+            self.items.push(item);
+        }
+    }
+
+    /// Counts a listed key against the limits.
+    const fn count(&mut self, size_bytes: usize) {
+        self.listed += 1;
+        self.size_bytes += size_bytes;
     }
 
     /// Returns the items, and the cursor for the next page, which is empty after the last.
@@ -301,7 +325,7 @@ mod tests {
     use crate::state::ledger::Ledger;
     use crate::state::{State, encode};
     use crate::store::Command;
-    use cairn_proto::records::{Attributes, Key, KeyEntry};
+    use cairn_proto::records::{Attributes, Key, KeyEntry, ListedName};
     use cairn_proto::{ids::BlobId, wire};
     use proptest::prelude::{prop_assert_eq, proptest};
 
@@ -367,6 +391,25 @@ mod tests {
         let first = page(&ledger, "", "", 10_000);
         assert!(first.keys.len() < 2200 && !first.continue_after.is_empty());
         assert_eq!(all_pages(&ledger, "", 10_000), names);
+    }
+
+    #[tokio::test]
+    async fn names_follow_the_requested_entries_within_the_same_limits() {
+        let keys: Vec<String> = (0..4000).map(|number| format!("{number:05}{}", "x".repeat(1000))).collect();
+        let ledger = with_keys(keys.clone()).await;
+        let page = |limit, names_after, only_exposed| {
+            let request = wire::ListRequest { limit, names_after, only_exposed, ..Default::default() };
+            let page = list(&State(ledger.view().unwrap().as_ref()), &(&request).try_into().unwrap()).unwrap();
+            let names = ListedName::unpack(&page.names.unwrap_or_default()).unwrap();
+            let listed = page.keys.iter().map(|one| one.key.as_str()).chain(names.iter().map(|one| one.key.as_str()));
+            assert!(listed.eq(keys.iter().take_while(|key| **key <= page.continue_after)));
+            (page.keys.len(), names.len())
+        };
+        assert_eq!(page(10, Some(3), false), (3, 7));
+        assert_eq!(page(10, Some(11), false), (10, 0));
+        assert_eq!(page(10, None, false), (10, 0));
+        assert_eq!(page(10, Some(0), true), (10, 0));
+        assert!(matches!(page(0, Some(0), false), (0, 2000..2200)));
     }
 
     #[tokio::test]

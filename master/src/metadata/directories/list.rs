@@ -1,11 +1,12 @@
 //! Lookups and listings of directories. Their cost follows the entries shown, not the keys in subdirectories.
 
-use cairn_proto::records::Key;
+use cairn_proto::records::{Key, NamePacker};
 use cairn_proto::{Refusal, wire};
 use prost::Message;
 
 use super::key_walk::{KeyWalk, VisitedKey};
 use super::marker::Marker;
+use crate::metadata::listed_entry::{add_name, lists_names};
 use crate::metadata::listing::{PageLimit, check_bounds, date_versions, subdirectory};
 use crate::state::State;
 use crate::state::failure::Failure;
@@ -25,11 +26,13 @@ pub(super) fn list_directory(
     }
     let mut page = wire::ListDirectoryResponse { applied_index: state.0.applied_index(), ..Default::default() };
     let (mut last, mut size_bytes, mut visits) = (String::new(), 0, 0);
+    let mut names = NamePacker::default();
     while let Some(VisitedKey { key, entry }) = walk.visit()? {
         let directory = subdirectory(prefix, &key);
         let name = directory.unwrap_or(&key);
+        let entries = page.keys.len() + page.directories.len();
         if name != last {
-            if limit.is_reached(page.keys.len() + page.directories.len(), size_bytes, visits) {
+            if limit.is_reached(entries + names.count(), size_bytes, visits) {
                 page.continue_after = last;
                 break;
             }
@@ -37,9 +40,16 @@ pub(super) fn list_directory(
         }
         visits += 1;
         let Some(entry) = entry else { continue };
-        size_bytes += name.len() + entry.encoded_len();
         if let Some(directory) = directory {
             walk.skip_directory(directory);
+        }
+        if lists_names(request.names_after, entries) {
+            size_bytes += add_name(&mut names, name, (name == key).then_some(&entry))?;
+            continue;
+        }
+        let entry = entry.into_entry()?;
+        size_bytes += name.len() + entry.encoded_len();
+        if let Some(directory) = directory {
             page.directories.push(listed_directory(directory, &key, entry));
         } else {
             page.keys.push(wire::ListedKey { key, entry: Some(entry) });
@@ -48,7 +58,7 @@ pub(super) fn list_directory(
     if request.dates_versions && request.at_index == 0 {
         date_versions(state, prefix, &mut page.keys)?;
     }
-    Ok(page)
+    Ok(wire::ListDirectoryResponse { names: names.finish(), ..page })
 }
 
 /// Looks up a directory and, if `includes_file` is set, the file of the same name.
@@ -77,7 +87,7 @@ fn find_directory(state: &State<'_>, marker: &Marker, at_index: u64) -> Result<O
     let mut walk = open_walk(state, prefix, at_index)?;
     while let Some(VisitedKey { key, entry }) = walk.visit()? {
         if let Some(entry) = entry {
-            return Ok(Some(listed_directory(prefix, &key, entry)));
+            return Ok(Some(listed_directory(prefix, &key, entry.into_entry()?)));
         }
     }
     Ok(None)

@@ -1,6 +1,6 @@
 use bytesize::ByteSize;
 use cairn_backup::SpecialFile;
-use cairn_client::{Client, ClientError, FoundDirectory, Point, Scope};
+use cairn_client::{Client, ClientError, FoundDirectory, NamePage, PageDetail, Point, Scope};
 use cairn_proto::records::{
     Attributes, DEFAULT_OWNER, DELIMITER, FileKind, Key, KeyEntry, literal_start, prefix_pattern,
 };
@@ -18,6 +18,8 @@ use crate::output::{console, mtime};
 
 /// Number of keys per list request.
 const LIST_PAGE_SIZE: u32 = 1000;
+/// The same if only names are printed.
+const NAME_PAGE_SIZE: u32 = 4000;
 
 /// Arguments of `cairn ls`.
 #[derive(Debug, Args)]
@@ -126,14 +128,27 @@ impl LsArguments {
         }
     }
 
+    /// Returns the size of a page, and the attributes that the output needs.
+    const fn paging(&self) -> (u32, PageDetail) {
+        if self.long || self.json {
+            (LIST_PAGE_SIZE, PageDetail::Entries)
+        } else {
+            (NAME_PAGE_SIZE, PageDetail::NamesAfter(0))
+        }
+    }
+
     /// Prints the matching keys. Returns false if there are none.
     async fn list_keys(&self, client: &Client, pattern: &str) -> Result<bool, Failure> {
         let (view, mut after, mut found) = (self.at.view(client, literal_start(pattern)).await?, None, false);
+        let (limit, detail) = self.paging();
         loop {
-            let page = view.list(pattern, after.as_ref(), LIST_PAGE_SIZE).await?;
-            found |= !page.keys.is_empty();
+            let NamePage { entries: page, names } = view.list_names(pattern, after.as_ref(), limit, detail).await?;
+            found |= !page.keys.is_empty() || !names.is_empty();
             for (key, stamped) in &page.keys {
                 self.print(key, &stamped.entry, None)?;
+            }
+            for name in &names {
+                console::line(console::name(name.key.as_str()))?;
             }
             after = page.continue_after;
             if after.is_none() {
@@ -146,20 +161,26 @@ impl LsArguments {
     /// Prints the keys and subdirectories under `prefix` in one order. Returns false if there are none.
     async fn list_directory(&self, client: &Client, prefix: &str) -> Result<bool, Failure> {
         let (view, mut after, mut found) = (self.at.view(client, prefix).await?, None, false);
+        let (limit, detail) = self.paging();
+        // The directory's own marker is not one of its entries, unless it has data.
+        let is_shown = |key: &Key, size_bytes| key.as_str() != prefix || !prefix.ends_with(DELIMITER) || size_bytes > 0;
         loop {
-            let page = view.list_directory(prefix, after.as_ref(), LIST_PAGE_SIZE).await?;
-            found |= !page.keys.is_empty() || !page.directories.is_empty();
+            let NamePage { entries: page, names } =
+                view.list_directory_names(prefix, after.as_ref(), limit, detail).await?;
+            found |= !page.keys.is_empty() || !page.directories.is_empty() || !names.is_empty();
             let mut directories = page.directories.iter().peekable();
             for (key, stamped) in &page.keys {
                 while let Some((name, directory)) = directories.next_if(|(name, _)| name < key) {
                     self.print_directory(name, directory)?;
                 }
-                // The directory's own marker is not one of its entries, unless it has data.
-                if !key.as_str().ends_with(DELIMITER) || stamped.entry.size_bytes > 0 {
+                if is_shown(key, stamped.entry.size_bytes) {
                     self.print(key, &stamped.entry, None)?;
                 }
             }
             directories.try_for_each(|(name, directory)| self.print_directory(name, directory))?;
+            for name in names.iter().filter(|name| is_shown(&name.key, name.size_bytes)) {
+                console::line(console::name(name.key.as_str()))?;
+            }
             after = page.continue_after;
             if after.is_none() {
                 warn_if_inexact(&view, Scope::Pattern(&prefix_pattern(prefix))).await?;

@@ -2,6 +2,7 @@ use cairn_proto::ids::BlobId;
 use cairn_proto::records::{Attributes, Key, KeyChange, KeyEntry, KeyEvent, StampedEntry};
 
 use super::{CHANGED_LIMIT, ENTRY_BYTES, KNOWN_LIMIT_BYTES, KeyCache};
+use crate::name_page::PageDetail;
 
 fn key(name: &str) -> Key {
     Key::try_from(name).unwrap()
@@ -136,10 +137,25 @@ fn listing_does_not_evict_cached_keys() {
     known.insert(&key("used"), 11, used);
     let names = KNOWN_LIMIT_BYTES / (ENTRY_BYTES + 5);
     let listed: Vec<_> = (0..=names).map(|number| (key(&format!("{number:05}")), entry())).collect();
-    known.insert_listed(12, &listed);
+    known.insert_listed(12, &listed, PageDetail::Entries);
     let [first, last] = [&listed[0], listed.last().unwrap()];
     assert_eq!((known.get(&first.0), known.get(&last.0)), (Some(first.1), None));
     assert_eq!(known.get(&key("used")), Some(used));
+}
+
+#[test]
+fn needed_entries_evict_others_but_admit_no_older_state() {
+    let known = watched_cache();
+    let names = 2 * KNOWN_LIMIT_BYTES / (ENTRY_BYTES + 5);
+    let listed: Vec<_> = (0..names).map(|number| (key(&format!("{number:05}")), entry())).collect();
+    known.insert_listed(12, &listed, PageDetail::NeededEntries);
+    let [first, last] = [&listed[0], listed.last().unwrap()];
+    assert_eq!((known.get(&first.0), known.get(&last.0)), (None, Some(last.1)));
+    known.insert_listed(11, &listed[..1], PageDetail::NeededEntries);
+    assert_eq!(known.get(&first.0), None);
+    known.apply("", &change(13, "00001", KeyEvent::Removed));
+    known.insert_listed(12, &listed[..2], PageDetail::NeededEntries);
+    assert_eq!((known.get(&first.0), known.get(&listed[1].0)), (Some(first.1), None));
 }
 
 #[test]
@@ -161,6 +177,6 @@ fn change_of_a_prefix_drops_its_keys_and_rejects_older_responses() {
 fn watch_of_a_prefix_caches_only_its_keys() {
     let (known, first) = (KeyCache::new(), entry());
     known.resume("a/", 10);
-    known.insert_listed(10, &[(key("a/x"), first), (key("b/x"), first)]);
+    known.insert_listed(10, &[(key("a/x"), first), (key("b/x"), first)], PageDetail::Entries);
     assert_eq!((known.get(&key("a/x")), known.get(&key("b/x"))), (Some(first), None));
 }

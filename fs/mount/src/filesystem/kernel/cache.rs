@@ -20,6 +20,9 @@ use crate::filesystem::posix::Inode;
 const LISTING_TTL: Duration = Duration::from_mins(5);
 /// A listing counts as read with attributes if it had at least this many READDIRPLUS requests per READDIR request.
 const REQUESTS_WITH_ATTRIBUTES: u64 = 10;
+/// A listing of at most this many entries is cached even without attributes if it is repeated, as by a program that
+/// polls. A later `ls -l` then looks each name up once.
+const REPEATED_ENTRIES_LIMIT: u64 = 1000;
 
 /// An item to invalidate in the kernel's caches.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -192,6 +195,8 @@ struct DirectoryState {
 struct CachedListing {
     since: Instant,
     is_worth_keeping: bool,
+    /// Whether the directory was opened before in this generation.
+    is_repeated: bool,
 }
 
 impl KernelCache {
@@ -265,9 +270,9 @@ impl KernelCache {
             *state.readers.entry((directory, generation)).or_default() += 1;
         }
         if !keeps {
-            state.kept.remove(&directory);
+            let is_repeated = state.kept.remove(&directory).is_some();
             if caches && state.kept.len() <= self.inode_limit {
-                state.kept.insert(directory, CachedListing { since: now, is_worth_keeping: false });
+                state.kept.insert(directory, CachedListing { since: now, is_worth_keeping: false, is_repeated });
             }
         }
         ListingCachePolicy { caches, keeps, directory, generation }
@@ -278,7 +283,8 @@ impl KernelCache {
         let mut state = self.state.lock();
         let is_current = listing.caches && state.generation == listing.generation;
         if let Some(kept) = state.kept.get_mut(&listing.directory).filter(|_| is_current) {
-            kept.is_worth_keeping = is_worth_keeping(read, self.inode_limit);
+            kept.is_worth_keeping = is_worth_keeping(read, self.inode_limit)
+                || (kept.is_repeated && read.without_attributes > 0 && read.entries <= REPEATED_ENTRIES_LIMIT);
         }
     }
 

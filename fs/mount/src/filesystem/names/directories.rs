@@ -9,7 +9,7 @@ use cairn_proto::records::{Attributes, ChangeTime, DEFAULT_OWNER, Key, KeyChange
 use tokio::sync::MutexGuard;
 
 use super::directory_path::{DirectoryPath, paths_above};
-use super::directory_table::{DirectoryRecord, DirectoryStamp, DirectoryState};
+use super::directory_table::{DirectoryRecord, DirectoryStamp, DirectoryState, ExpectedName};
 use super::keys::NamedKeys;
 use super::{MAX_EVICTIONS_PER_NAME, Namespace};
 use crate::filesystem::kernel::Invalidation;
@@ -38,9 +38,15 @@ impl Namespace {
         if let Some(known) = self.directories.count_known(marker.as_str(), is_known) {
             return Ok(counted(known));
         }
-        let plain = file.filter(|file| self.directories.take_plain_name(file, marker) && self.kernel.is_watched());
-        if let Some(known) = plain.and_then(|file| self.store.known_stamped_entry(file)) {
-            return Ok(NamedObject::File(Some(known), None));
+        if let Some(file) = file {
+            let mut expected = self.find_expected(file, marker);
+            if expected.is_none() && self.directories.inode_at(marker.as_str()).is_none() {
+                self.fetch_listed(file).await;
+                expected = self.find_expected(file, marker);
+            }
+            if let Some(found) = expected {
+                return Ok(found);
+            }
         }
         let (path, stamp) = (DirectoryPath::of_marker(marker), self.directories.stamp());
         let (found, blob) = match self.confirm_directory(marker) {
@@ -56,7 +62,7 @@ impl Namespace {
         }
         self.directories.apply(&path, None, stamp);
         if let Some(file) = file.filter(|_| blob.is_some()) {
-            self.directories.note_plain_name(file, stamp);
+            self.directories.expect_lookup(file, ExpectedName::Plain, stamp);
         }
         if found.file.is_some() {
             self.directories.unlink(&path, DirectoryState::Detached);
@@ -65,6 +71,16 @@ impl Namespace {
         let has_writers = !self.sessions.below(marker).is_empty();
         let kept = self.directories.count_known(marker.as_str(), |record| record.is_kept || has_writers);
         Ok(kept.map_or(NamedObject::File(None, None), counted))
+    }
+
+    /// Returns the object that a recent response has shown under the name of `file` and `marker`, if it is unchanged.
+    fn find_expected(&self, file: &Key, marker: &Key) -> Option<NamedObject> {
+        match self.directories.take_expected(file, marker).filter(|_| self.kernel.is_watched())? {
+            (ExpectedName::Plain, _) => Some(NamedObject::File(Some(self.store.known_stamped_entry(file)?), None)),
+            (ExpectedName::Directory(found), stamp) => {
+                Some(NamedObject::Directory(self.count_directory(&DirectoryPath::of_marker(marker), *found, stamp)))
+            }
+        }
     }
 
     /// Returns the directory that the table has at `marker`, if the key cache has the current entry of the same marker.

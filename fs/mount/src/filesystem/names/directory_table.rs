@@ -3,7 +3,7 @@
 //! A directory's inode stays with it through renames. If the store no longer has a directory's marker under its path,
 //! the inode is *detached*, and cannot be used until the marker is found elsewhere.
 
-mod plain_names;
+mod expected_names;
 mod record;
 #[cfg(test)]
 mod tests;
@@ -19,8 +19,9 @@ use parking_lot::Mutex;
 
 use super::directory_path::DirectoryPath;
 use crate::filesystem::posix::{FsError, Inode};
-use plain_names::PlainNames;
+use expected_names::ExpectedNames;
 
+pub(crate) use expected_names::ExpectedName;
 pub(crate) use record::{DirectoryRecord, DirectoryState};
 
 /// The number of files that keep the name that they had beside a directory after that directory is gone.
@@ -51,7 +52,7 @@ struct Records {
     touched: BTreeSet<Inode>,
     /// The directories that show a later modification time than they store.
     inexact: BTreeSet<Inode>,
-    plain_names: PlainNames<DirectoryStamp>,
+    expected: ExpectedNames<DirectoryStamp>,
     now: DirectoryStamp,
 }
 
@@ -95,11 +96,12 @@ impl DirectoryTable {
         self.records.lock().by_path.get(path).copied()
     }
 
-    /// Returns the inode that [`DirectoryTable::count_found`] would most likely choose.
-    pub(super) fn expected_inode(&self, path: &DirectoryPath, found: FoundDirectory) -> Inode {
+    /// Returns the inode that [`DirectoryTable::count_found`] would most likely choose for a directory whose marker has
+    /// the file number `marker`.
+    pub(super) fn expected_inode(&self, path: &DirectoryPath, marker: Option<u64>) -> Inode {
         let records = self.records.lock();
-        let known = records.by_path.get(path).filter(|inode| !records.by_inode[inode].is_replaced_by(Some(found)));
-        known.copied().unwrap_or_else(|| records.unused_inode(path, found))
+        let known = records.by_path.get(path).filter(|inode| !records.by_inode[inode].has_other_marker(marker));
+        known.copied().unwrap_or_else(|| records.unused_inode(path, marker))
     }
 
     /// Increments the lookup count of the directory at `path` if `accepts` is true for it.
@@ -234,7 +236,7 @@ impl DirectoryTable {
     pub(crate) fn outdate(&self, path: &str, is_affected: impl FnOnce(&DirectoryRecord) -> bool) -> Option<Inode> {
         let mut records = self.records.lock();
         let now = records.advance();
-        records.plain_names.outdate(path, now);
+        records.expected.outdate(path, now);
         let inode = *records.by_path.get(path)?;
         Some(records.record(inode)).filter(|record| is_affected(record))?.outdated_at = now;
         Some(inode)
@@ -244,7 +246,7 @@ impl DirectoryTable {
     pub(crate) fn outdate_all(&self) -> Vec<(DirectoryPath, Inode)> {
         let mut records = self.records.lock();
         let now = records.advance();
-        records.plain_names.outdate_all(now);
+        records.expected.outdate_all(now);
         records.by_inode.values_mut().for_each(|record| record.outdated_at = now);
         records.below("")
     }
@@ -294,16 +296,17 @@ impl DirectoryTable {
         touches
     }
 
-    /// Records that a request after `stamp` found no directory with the name of `file`, and that the kernel will not
-    /// cache the result.
-    pub(crate) fn note_plain_name(&self, file: &Key, stamp: DirectoryStamp) {
-        self.records.lock().plain_names.add(file, stamp);
+    /// Records the object that the store had under `name` at `stamp`, so that the next lookup needs no request.
+    pub(crate) fn expect_lookup(&self, name: &Key, object: ExpectedName, stamp: DirectoryStamp) {
+        self.records.lock().expected.add(name, object, stamp);
     }
 
-    /// Returns true once after [`DirectoryTable::note_plain_name`], unless the directory `marker` may have appeared.
-    pub(super) fn take_plain_name(&self, file: &Key, marker: &Key) -> bool {
+    /// Returns the object of [`DirectoryTable::expect_lookup`] once, with a stamp at which it is current. Returns
+    /// `None` if the directory `marker` may have changed.
+    pub(super) fn take_expected(&self, name: &Key, marker: &Key) -> Option<(ExpectedName, DirectoryStamp)> {
         let mut records = self.records.lock();
-        records.plain_names.take(file) && !records.by_path.contains_key(marker.as_str())
+        let object = records.expected.take(name).filter(|_| !records.by_path.contains_key(marker.as_str()))?;
+        Some((object, records.now))
     }
 
     /// Records that the file `key` is shown beside a directory with the same component.
@@ -383,7 +386,7 @@ impl Records {
     /// Returns a record for a change by this mount, which responses to earlier requests must not undo.
     fn change(&mut self, inode: Inode) -> &mut DirectoryRecord {
         let now = self.advance();
-        self.plain_names.outdate(self.by_inode[&inode].path.as_str(), now);
+        self.expected.outdate(self.by_inode[&inode].path.as_str(), now);
         let record = self.record(inode);
         record.changed_here_at = now;
         record
@@ -404,7 +407,7 @@ impl Records {
     }
 
     fn insert(&mut self, path: &DirectoryPath, found: FoundDirectory, stamp: DirectoryStamp) -> Inode {
-        let inode = self.unused_inode(path, found);
+        let inode = self.unused_inode(path, found.marker.map(|marker| marker.entry.file));
         let mut record = DirectoryRecord::new(path.clone(), self.now);
         record.update(Some(found), stamp);
         // Compact the queue once most of its inodes have been forgotten.
@@ -420,14 +423,14 @@ impl Records {
     }
 
     /// Chooses the inode that other mounts choose too, unless another record has it.
-    fn unused_inode(&self, path: &DirectoryPath, found: FoundDirectory) -> Inode {
+    fn unused_inode(&self, path: &DirectoryPath, marker: Option<u64>) -> Inode {
         let hashes = || {
             let hash = blake3::hash(path.as_str().as_bytes());
             let first = u64::from_le_bytes(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes"));
             (0..).map(move |step| Inode::of_path_hash(first.wrapping_add(step)))
         };
         let is_unused = |inode: &Inode| !self.by_inode.contains_key(inode);
-        let numbered = found.marker.map(|marker| Inode::of_marker(marker.entry.file)).filter(is_unused);
+        let numbered = marker.map(Inode::of_marker).filter(is_unused);
         numbered.or_else(|| hashes().find(is_unused)).expect("the sequence of hashes is endless")
     }
 
@@ -440,7 +443,7 @@ impl Records {
     /// Gives the directories `moved`, which are at or below `from`, their paths at `to`. Returns their inodes.
     fn move_all(&mut self, moved: Vec<(DirectoryPath, Inode)>, from: &DirectoryPath, to: &DirectoryPath) -> Vec<Inode> {
         let now = self.advance();
-        self.plain_names.outdate_all(now);
+        self.expected.outdate_all(now);
         for (old, inode) in &moved {
             self.vacate(old, *inode);
         }
@@ -495,6 +498,9 @@ impl Records {
         let removed = self.by_inode.remove(&inode).filter(|record| self.by_path.get(&record.path) == Some(&inode));
         if let Some(record) = removed {
             self.by_path.remove(&record.path);
+            // The record may have had a later state than a listing.
+            let now = self.advance();
+            self.expected.outdate(record.path.as_str(), now);
         }
     }
 }

@@ -6,7 +6,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cairn_client::{ClientError, DirectoryPage, FoundDirectory};
+use cairn_client::{ClientError, FoundDirectory, NamePage, PageDetail};
 use cairn_proto::records::Key;
 use tokio::sync::Mutex as AsyncMutex;
 use tokio_util::task::AbortOnDropHandle;
@@ -15,6 +15,7 @@ use super::Namespace;
 use super::directory_path::DirectoryPath;
 use super::directory_table::DirectoryStamp;
 use super::guards::Turn;
+use super::listed_ranges::ListedRange;
 use crate::filesystem::inodes::InodeFile;
 use crate::filesystem::kernel::{ChangeStamp, ListingCachePolicy, ListingStats};
 use crate::filesystem::posix::{FileAttributes, FsError, Inode};
@@ -25,6 +26,18 @@ use scope::ListingScope;
 const DOT_ENTRIES: u64 = 2;
 /// The age after which a prefetched page is fetched again. It equals the cache timeout of names without a watch.
 const PREFETCH_TTL: Duration = Duration::from_secs(1);
+/// The number of first entries that always have attributes. A small directory then needs one request for any use, and
+/// in a large one the kernel sees whether the program uses them.
+const SAMPLE_ENTRIES: u32 = 64;
+
+/// The expected use of a listing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ListingUse {
+    /// Attributes are fetched only if the kernel requests them.
+    Unknown,
+    /// Every entry has its attributes.
+    Attributes,
+}
 
 /// An entry of a directory listing.
 pub struct DirectoryEntry<S: BlobStore = ClientStore> {
@@ -49,6 +62,8 @@ pub(crate) enum ListedObject {
     /// `.` or `..`, whose lookups the kernel does not count.
     Dot,
     File(InodeFile),
+    /// A file or a subdirectory that was listed without attributes. Only its inode, type and size are set.
+    Name(Key),
     Directory {
         marker: Key,
         found: FoundDirectory,
@@ -68,22 +83,57 @@ impl<S: BlobStore> DirectoryEntry<S> {
     pub const fn is_dot(&self) -> bool {
         matches!(self.object, ListedObject::Dot)
     }
+
+    const fn has_attributes(&self) -> bool {
+        !matches!(self.object, ListedObject::Name(_))
+    }
 }
 
 /// One page of a directory listing, in key order.
 struct EntryPage {
     first_position: u64,
+    start: Option<Cursor>,
     entries: Vec<Arc<DirectoryEntry>>,
+    /// The key of each entry at the time of the request.
+    keys: Vec<Key>,
     continue_after: Option<Cursor>,
+    /// Whether a READDIR request has got some of the entries.
+    is_read_plainly: bool,
+}
+
+impl EntryPage {
+    /// Returns the cursor from which the listing continues with the entry at `index`.
+    fn cursor_before(&self, index: usize) -> Option<Cursor> {
+        match index.checked_sub(1) {
+            Some(previous) => Some(Cursor::new(&self.keys[previous], &self.entries[previous].parent.1)),
+            None => self.start.clone(),
+        }
+    }
+
+    fn range(&self) -> ListedRange {
+        let text = |cursor: &Option<Cursor>| cursor.clone().map(|Cursor(rest)| rest);
+        ListedRange::new(text(&self.start).unwrap_or_default(), text(&self.continue_after), self.entries.len())
+    }
 }
 
 /// The last key of a page without the path of its directory, so that it stays valid if the directory is renamed.
 #[derive(Debug, Clone)]
 struct Cursor(String);
 
+impl Cursor {
+    fn new(key: &Key, path: &DirectoryPath) -> Self {
+        Self(key.as_str()[path.as_str().len()..].to_owned())
+    }
+
+    fn key(&self, path: &DirectoryPath) -> Result<Key, FsError> {
+        Key::try_from(format!("{path}{}", self.0)).map_err(|error| FsError::InvalidName { why: error.to_string() })
+    }
+}
+
 /// The listing of one directory handle. Positions count entries of this listing, so they are not valid for other
 /// handles.
 struct Listing {
+    usage: ListingUse,
     /// The first position and the start of each page fetched so far.
     starts: Vec<(u64, Option<Cursor>)>,
     page: Option<EntryPage>,
@@ -91,71 +141,117 @@ struct Listing {
 }
 
 impl Listing {
-    const fn new() -> Self {
-        Self { starts: Vec::new(), page: None, prefetched: None }
+    const fn new(usage: ListingUse) -> Self {
+        Self { usage, starts: Vec::new(), page: None, prefetched: None }
     }
 
-    /// Returns the entries from `position` to the end of their page, or none at the end of the directory.
-    async fn read(&mut self, scope: &ListingScope<'_>, position: u64) -> Result<Vec<Arc<DirectoryEntry>>, FsError> {
+    /// Returns the entries from `position` to the end of their page, or none at the end of the directory. If they must
+    /// have attributes, they end before the first one without.
+    async fn read(
+        &mut self,
+        scope: &ListingScope<'_>,
+        position: u64,
+        with_attributes: bool,
+    ) -> Result<Vec<Arc<DirectoryEntry>>, FsError> {
         let position = position.max(DOT_ENTRIES);
         if position == DOT_ENTRIES {
             // A rewind starts a fresh listing.
-            *self = Self::new();
+            *self = Self::new(self.usage);
         }
         let mut page = match self.page.take() {
             Some(page) if page.first_position <= position => page,
-            _ => self.fetch_around(scope, position).await?,
+            _ => self.fetch_around(scope, position, with_attributes).await?,
         };
         loop {
             let skipped = usize::try_from(position - page.first_position).unwrap_or(usize::MAX);
-            let end = page.first_position + page.entries.len() as u64;
-            if let Some(entries) = page.entries.get(skipped..).filter(|entries| !entries.is_empty()) {
-                let entries = entries.to_vec();
+            let rest = page.entries.get(skipped..).unwrap_or_default();
+            let usable = rest.iter().take_while(|entry| !with_attributes || entry.has_attributes());
+            let entries: Vec<_> = usable.cloned().collect();
+            if !entries.is_empty() {
+                if !with_attributes && !std::mem::replace(&mut page.is_read_plainly, true) {
+                    self.expect_plain_reads(scope, &page)?;
+                }
                 self.page = Some(page);
                 return Ok(entries);
             }
-            let Some(after) = page.continue_after.clone() else {
+            page = if !rest.is_empty() {
+                // The program uses attributes, so a page with them replaces the remaining names.
+                self.fetch(scope, position, page.cursor_before(skipped), PageDetail::Entries).await?
+            } else if let Some(after) = page.continue_after.clone() {
+                let end = page.first_position + page.entries.len() as u64;
+                self.fetch(scope, end, Some(after), self.detail(scope, with_attributes)).await?
+            } else {
                 self.page = Some(page);
                 return Ok(Vec::new());
             };
-            page = self.fetch(scope, end, Some(after)).await?;
         }
     }
 
-    async fn fetch_around(&mut self, scope: &ListingScope<'_>, position: u64) -> Result<EntryPage, FsError> {
+    /// Returns the detail of the pages that follow the first.
+    fn detail(&self, scope: &ListingScope<'_>, with_attributes: bool) -> PageDetail {
+        let defers = !with_attributes && self.usage == ListingUse::Unknown && scope.names.can_defer_attributes();
+        if defers { PageDetail::NamesAfter(0) } else { PageDetail::Entries }
+    }
+
+    /// Prepares for the lookups and the next page of a program that gets `page` without attributes.
+    fn expect_plain_reads(&mut self, scope: &ListingScope<'_>, page: &EntryPage) -> Result<(), FsError> {
+        if scope.names.can_defer_attributes() {
+            scope.names.listed.add(scope.inode, page.range());
+        }
+        if let Some(after) = page.continue_after.as_ref().filter(|_| self.prefetched.is_none()) {
+            self.prefetch(scope, after.key(&scope.path)?, self.detail(scope, false));
+        }
+        Ok(())
+    }
+
+    async fn fetch_around(
+        &mut self,
+        scope: &ListingScope<'_>,
+        position: u64,
+        with_attributes: bool,
+    ) -> Result<EntryPage, FsError> {
         let behind = self.starts.partition_point(|(start, _)| *start <= position);
         self.starts.truncate(behind);
         let (start, after) = self.starts.pop().unwrap_or((DOT_ENTRIES, None));
-        self.fetch(scope, start, after).await
+        // The kernel requests attributes at the start of every listing.
+        let detail = match self.detail(scope, with_attributes && after.is_some()) {
+            PageDetail::NamesAfter(_) if after.is_none() => PageDetail::NamesAfter(SAMPLE_ENTRIES),
+            detail => detail,
+        };
+        self.fetch(scope, start, after, detail).await
     }
 
     async fn fetch(
         &mut self,
         scope: &ListingScope<'_>,
         first_position: u64,
-        cursor: Option<Cursor>,
+        start: Option<Cursor>,
+        detail: PageDetail,
     ) -> Result<EntryPage, FsError> {
-        let after = cursor.as_ref().map(|Cursor(rest)| Key::try_from(format!("{}{rest}", scope.path)));
-        let after = after.transpose().map_err(|error| FsError::InvalidName { why: error.to_string() })?;
+        let after = start.as_ref().map(|start| start.key(&scope.path)).transpose()?;
         let written = scope.written_keys(after.as_ref());
-        let (listed, stamps) = self.list(scope, after.as_ref()).await?;
-        let rest = |key: &Key| Cursor(key.as_str()[scope.path.as_str().len()..].to_owned());
-        let continue_after = listed.continue_after.as_ref().map(rest);
-        let entries = scope.entries(listed, written, after.as_ref(), first_position, stamps).await?;
-        self.starts.push((first_position, cursor));
-        Ok(EntryPage { first_position, entries, continue_after })
+        let (mut listed, mut stamps) = self.list(scope, after.as_ref(), detail).await?;
+        if scope.has_many_escaped(&listed) {
+            self.usage = ListingUse::Attributes;
+            (listed, stamps) = self.list(scope, after.as_ref(), PageDetail::Entries).await?;
+        }
+        let continue_after = listed.entries.continue_after.as_ref().map(|last| Cursor::new(last, &scope.path));
+        let (keys, entries) = scope.entries(listed, written, after.as_ref(), first_position, stamps).await?;
+        self.starts.push((first_position, start.clone()));
+        Ok(EntryPage { first_position, start, entries, keys, continue_after, is_read_plainly: false })
     }
 
     /// Returns the page of committed keys after `after`, with the change counters from before the request. Also starts
-    /// prefetching the next page.
+    /// prefetching the next page, unless the use of the listing is still unknown.
     async fn list(
         &mut self,
         scope: &ListingScope<'_>,
         after: Option<&Key>,
-    ) -> Result<(DirectoryPage, (ChangeStamp, DirectoryStamp)), FsError> {
+        detail: PageDetail,
+    ) -> Result<(NamePage, (ChangeStamp, DirectoryStamp)), FsError> {
         let prefetched = match (self.prefetched.take(), after) {
             (Some((prefetched, of_directories)), Some(after)) => {
-                let page = prefetched.take(after, || scope.stamps().0).await;
+                let page = prefetched.take(after, detail, || scope.stamps().0).await;
                 page.map(|(page, stamp)| (page, (stamp, of_directories)))
             }
             _ => None,
@@ -164,17 +260,22 @@ impl Listing {
             found
         } else {
             let stamps = scope.stamps();
-            (scope.page_after(after.cloned()).await?, stamps)
+            (scope.page_after(after.cloned(), detail).await?, stamps)
         };
-        if let Some(after) = listed.continue_after.clone() {
-            let (stamp, of_directories) = scope.stamps();
-            let fetch = scope.page_after(Some(after.clone()));
-            self.prefetched = Some((PrefetchedPage::start(after, stamp, fetch), of_directories));
+        let is_sample = detail == PageDetail::NamesAfter(SAMPLE_ENTRIES);
+        if let Some(after) = listed.entries.continue_after.clone().filter(|_| !is_sample) {
+            self.prefetch(scope, after, detail);
             // A spawned task does not run until this thread yields. The prefetch should be sent before this page is
             // processed.
             tokio::task::yield_now().await;
         }
         Ok((listed, stamps))
+    }
+
+    fn prefetch(&mut self, scope: &ListingScope<'_>, after: Key, detail: PageDetail) {
+        let (stamp, of_directories) = scope.stamps();
+        let fetch = scope.page_after(Some(after.clone()), detail);
+        self.prefetched = Some((PrefetchedPage::start(after, detail, stamp, fetch), of_directories));
     }
 }
 
@@ -186,8 +287,8 @@ pub(crate) struct DirectoryReader {
 }
 
 impl DirectoryReader {
-    pub(crate) fn new(directory: Inode, listing: ListingCachePolicy) -> Self {
-        Self { directory, listing, state: AsyncMutex::new((Listing::new(), ListingStats::default())) }
+    pub(crate) fn new(directory: Inode, listing: ListingCachePolicy, usage: ListingUse) -> Self {
+        Self { directory, listing, state: AsyncMutex::new((Listing::new(usage), ListingStats::default())) }
     }
 
     /// Returns the entries from `position` to the end of their page, or none at the end of the directory.
@@ -206,7 +307,7 @@ impl DirectoryReader {
         let scope = ListingScope { names, directories: names.is_tree.then_some(&names.directories), inode, path };
         tracing::trace!(position, with_attributes, "reading directory entries");
         let (listing, stats) = &mut *self.state.lock().await;
-        let files = listing.read(&scope, position).await?;
+        let files = listing.read(&scope, position, with_attributes).await?;
         if position == 0 {
             *stats = ListingStats::default();
             names.record_listing(inode);
@@ -227,26 +328,35 @@ impl DirectoryReader {
 /// The next page of a directory listing, fetched in the background while the reader processes the current page.
 struct PrefetchedPage {
     after: Key,
+    detail: PageDetail,
     stamp: ChangeStamp,
     asked_at: Instant,
-    listed: AbortOnDropHandle<Result<DirectoryPage, ClientError>>,
+    listed: AbortOnDropHandle<Result<NamePage, ClientError>>,
 }
 
 impl PrefetchedPage {
     /// Starts `fetch`, which requests the page after `after`. `stamp` is the change counter from before this call.
     fn start(
         after: Key,
+        detail: PageDetail,
         stamp: ChangeStamp,
-        fetch: impl Future<Output = Result<DirectoryPage, ClientError>> + Send + 'static,
+        fetch: impl Future<Output = Result<NamePage, ClientError>> + Send + 'static,
     ) -> Self {
         let listed = cairn_proto::spawn(fetch);
-        Self { after, stamp, asked_at: Instant::now(), listed: AbortOnDropHandle::new(listed) }
+        Self { after, detail, stamp, asked_at: Instant::now(), listed: AbortOnDropHandle::new(listed) }
     }
 
-    /// Returns the page and its stamp if the page starts after `after`, has not expired, and the directory has not
-    /// changed since the request. `now` returns the current stamp, and is called once the page has arrived.
-    async fn take(self, after: &Key, now: impl FnOnce() -> ChangeStamp) -> Option<(DirectoryPage, ChangeStamp)> {
-        if *after != self.after || self.asked_at.elapsed() > PREFETCH_TTL {
+    /// Returns the page and its stamp if the page starts after `after`, has at least `detail`, has not expired, and the
+    /// directory has not changed since the request. `now` returns the current stamp, and is called once the page has
+    /// arrived.
+    async fn take(
+        self,
+        after: &Key,
+        detail: PageDetail,
+        now: impl FnOnce() -> ChangeStamp,
+    ) -> Option<(NamePage, ChangeStamp)> {
+        let has_detail = self.detail == detail || self.detail == PageDetail::Entries;
+        if *after != self.after || !has_detail || self.asked_at.elapsed() > PREFETCH_TTL {
             return None;
         }
         match self.listed.await {

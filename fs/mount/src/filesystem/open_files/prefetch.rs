@@ -238,7 +238,10 @@ fn is_small(blob: &dyn Blob) -> bool {
 
 /// Returns the file of `entry` if it is committed and has data. Some programs skip the others, and some do not.
 fn readable_file(entry: &DirectoryEntry) -> Option<ListedFile> {
-    let ListedObject::File(InodeFile::Committed { key, entry }) = &entry.object else { return None };
-    let has_data = entry.attributes.is_regular() && entry.size_bytes > 0;
-    has_data.then(|| ListedFile { key: key.clone(), number: entry.file, size_bytes: entry.size_bytes })
+    let (ListedObject::File(InodeFile::Committed { key, .. }) | ListedObject::Name(key)) = &entry.object else {
+        return None;
+    };
+    let file = &entry.file;
+    let has_data = file.attributes.is_regular() && file.size_bytes > 0;
+    has_data.then(|| ListedFile { key: key.clone(), number: file.inode.raw(), size_bytes: file.size_bytes })
 }

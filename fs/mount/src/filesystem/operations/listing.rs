@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::FileSystem;
-use crate::filesystem::names::{DirectoryEntry, DirectoryReader};
+use crate::filesystem::names::{DirectoryEntry, DirectoryReader, ListingUse};
 use crate::filesystem::open_files::Handle;
 use crate::filesystem::posix::{FsError, Inode};
 use crate::filesystem::store::BlobStore;
@@ -23,16 +23,16 @@ pub struct OpenedDirectory {
 impl<S: BlobStore> FileSystem<S> {
     /// Opens a directory.
     pub fn open_directory_at(&self, inode: Inode) -> OpenedDirectory {
-        self.open_listing(inode, true)
+        self.open_listing(inode, true, ListingUse::Attributes)
     }
 
     /// Opens a directory. Unless `may_cache`, the kernel neither uses nor fills its copy of the listing.
-    pub(crate) fn open_listing(&self, inode: Inode, may_cache: bool) -> OpenedDirectory {
+    pub(crate) fn open_listing(&self, inode: Inode, may_cache: bool, usage: ListingUse) -> OpenedDirectory {
         let listing = self.kernel.begin_listing(inode, Instant::now(), !may_cache || self.sessions.has_live());
         if listing.keeps {
             self.names.record_listing(inode);
         }
-        let handle = self.handles.add(Handle::Directory(Box::new(DirectoryReader::new(inode, listing))));
+        let handle = self.handles.add(Handle::Directory(Box::new(DirectoryReader::new(inode, listing, usage))));
         OpenedDirectory { handle, caches: listing.caches, keeps: listing.keeps }
     }
 

@@ -10,7 +10,9 @@ use cairn_proto::security::Right;
 use super::FileSystem;
 use crate::filesystem::inodes::InodeFile;
 use crate::filesystem::kernel::Invalidation;
-use crate::filesystem::names::{DirectoryEntry, DirectoryPath, ListedObject, NamedKeys, NamedObject, split_key};
+use crate::filesystem::names::{
+    DirectoryEntry, DirectoryPath, ExpectedName, ListedObject, NamedKeys, NamedObject, split_key,
+};
 use crate::filesystem::posix::{FileAttributes, FsError, Inode, check_caller};
 use crate::filesystem::store::{Blob, BlobStore};
 use crate::filesystem::writing::WriteSession;
@@ -175,7 +177,7 @@ impl<S: BlobStore> FileSystem<S> {
             && entry.stamp.is_some()
             && self.inodes.inode_for_key(key).is_none()
         {
-            self.names.directories.note_plain_name(key, entry.directory_stamp);
+            self.names.directories.expect_lookup(key, ExpectedName::Plain, entry.directory_stamp);
         }
     }
 
@@ -215,6 +217,7 @@ impl<S: BlobStore> FileSystem<S> {
                 *stamp,
             )),
             ListedObject::Dot => Ok(entry.file),
+            ListedObject::Name(key) => Err(FsError::Internal { why: format!("{key} was listed without attributes") }),
         }
     }
 
@@ -231,6 +234,9 @@ impl<S: BlobStore> FileSystem<S> {
     /// the blob if it was fetched because an open is likely to follow.
     async fn find(&self, name: &Key) -> Result<(Option<FoundFile>, Option<Arc<dyn Blob>>), FsError> {
         let committed = |key: &Key, stamped| FoundFile::Committed(key.clone(), stamped);
+        if !self.features.directories && self.store.known_stamped_entry(name).is_none() {
+            self.names.fetch_listed(name).await;
+        }
         let is_asked = self.kernel.is_watched() && self.store.known_stamped_entry(name).is_none();
         if is_asked && self.recent.predicts_open() && self.store.check_rights(name, &[Right::Read]).await.is_ok() {
             if let Some(blob) = self.store.open(name).await? {

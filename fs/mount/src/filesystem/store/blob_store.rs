@@ -8,8 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_client::{
     Anchor, Anchoring, BlobCommit, ClientError, CommitAttributes, DirectoryChange, DirectoryPage, DirectoryTouch,
-    FileChange, FoundName, ListPage, NameChange, Precondition, StampedChange, StampedPage, UserAttributeError,
-    WatchEvent,
+    FileChange, FoundName, ListPage, NameChange, NamePage, PageDetail, Precondition, StampedChange, StampedPage,
+    UserAttributeError, WatchEvent,
 };
 use cairn_codec::{Digest, Layout};
 use cairn_proto::ids::SegmentId;
@@ -295,6 +295,24 @@ pub trait BlobStore: Send + Sync + 'static {
         _limit: u32,
     ) -> impl Future<Output = Result<DirectoryPage, ClientError>> + Send {
         no_directories()
+    }
+    /// Works like [`BlobStore::list_directory`], or like [`BlobStore::list_stamped`] without a `directory`. May omit
+    /// the attributes that `detail` does not request.
+    #[doc(hidden)]
+    fn list_names(
+        &self,
+        directory: Option<&str>,
+        start_after: Option<&Key>,
+        limit: u32,
+        _detail: PageDetail,
+    ) -> impl Future<Output = Result<NamePage, ClientError>> + Send {
+        async move {
+            if let Some(prefix) = directory {
+                return Ok(self.list_directory(prefix, start_after, limit).await?.into());
+            }
+            let StampedPage { keys, continue_after } = self.list_stamped(start_after, limit).await?;
+            Ok(DirectoryPage { keys, directories: Vec::new(), continue_after }.into())
+        }
     }
     /// Deletes a marker if its directory is empty.
     fn remove_directory(&self, _marker: &Key) -> impl Future<Output = Result<DirectoryChange, ClientError>> + Send {

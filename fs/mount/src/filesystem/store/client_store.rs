@@ -10,8 +10,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cairn_client::{
     Anchor, Anchoring, BlobCommit, BlobReader, Client, ClientError, CommitAttributes, CommitOptions, DirectoryChange,
-    DirectoryPage, DirectoryTouch, FileChange, FoundBlob, FoundName, KeyView, KeyWatch, ListPage, NameChange,
-    Precondition, SegmentChain, StampedChange, StampedPage, Transfer, UserAttributeError, WatchEvent,
+    DirectoryPage, DirectoryTouch, FileChange, FoundBlob, FoundName, KeyView, KeyWatch, ListPage, NameChange, NamePage,
+    PageDetail, Precondition, SegmentChain, StampedChange, StampedPage, Transfer, UserAttributeError, WatchEvent,
 };
 use cairn_codec::{Digest, Layout};
 use cairn_proto::ids::SegmentId;
@@ -84,10 +84,19 @@ impl ClientStore {
     }
 
     /// Strips the prefix from listed keys, and omits a key of which no name remains.
-    fn without_prefix<T>(&self, listed: Vec<(Key, T)>) -> Vec<(Key, T)> {
+    /// Returns the name of a listed key, or `None` if it is not shown.
+    fn listed_name(&self, key: &Key) -> Option<Key> {
         // An ordinary file under `.s3/` leads `rm -r` into directories whose listings have the keys of uploads.
-        let shown = listed.into_iter().filter(|(key, _)| !UploadKey::is_hidden(key.as_str(), &self.prefix.0));
-        shown.filter_map(|(key, value)| Some((self.prefix.strip(&key)?, value))).collect()
+        self.prefix.strip(key).filter(|_| !UploadKey::is_hidden(key.as_str(), &self.prefix.0))
+    }
+
+    fn without_prefix(&self, mut page: NamePage) -> NamePage {
+        let rename = |key: &mut Key| self.listed_name(key).map(|name| *key = name).is_some();
+        page.entries.keys.retain_mut(|(key, _)| rename(key));
+        page.entries.directories.retain_mut(|(key, _)| rename(key));
+        page.names.retain_mut(|name| rename(&mut name.key));
+        page.entries.continue_after = page.entries.continue_after.and_then(|key| self.prefix.strip(&key));
+        page
     }
 
     fn directory_key(&self) -> Key {
@@ -175,15 +184,8 @@ impl BlobStore for ClientStore {
     }
 
     async fn list_stamped(&self, start_after: Option<&Key>, limit: u32) -> Result<StampedPage, ClientError> {
-        let start_after = start_after.map(|name| self.prefix.prepend(name)).transpose()?;
-        let page = self.view.list(&prefix_pattern(&self.prefix.0), start_after.as_ref(), limit).await?;
-        if self.prefix.0.is_empty() {
-            return Ok(page);
-        }
-        Ok(StampedPage {
-            keys: self.without_prefix(page.keys),
-            continue_after: page.continue_after.and_then(|key| self.prefix.strip(&key)),
-        })
+        let page = self.list_names(None, start_after, limit, PageDetail::Entries).await?.entries;
+        Ok(StampedPage { keys: page.keys, continue_after: page.continue_after })
     }
 
     async fn discard(&self, sealed: &Segment) {
@@ -329,17 +331,28 @@ impl BlobStore for ClientStore {
         start_after: Option<&Key>,
         limit: u32,
     ) -> Result<DirectoryPage, ClientError> {
-        let start_after = start_after.map(|name| self.prefix.prepend(name)).transpose()?;
-        let prefix = format!("{}{prefix}", self.prefix.0);
-        let page = match &start_after {
-            None => self.view.walk_directory(&prefix, limit).await?,
-            Some(after) => self.view.list_directory(&prefix, Some(after), limit).await?,
+        Ok(self.list_names(Some(prefix), start_after, limit, PageDetail::Entries).await?.entries)
+    }
+
+    async fn list_names(
+        &self,
+        directory: Option<&str>,
+        start_after: Option<&Key>,
+        limit: u32,
+        detail: PageDetail,
+    ) -> Result<NamePage, ClientError> {
+        let after = start_after.map(|name| self.prefix.prepend(name)).transpose()?;
+        let Some(directory) = directory else {
+            let page = self.view.list_names(&prefix_pattern(&self.prefix.0), after.as_ref(), limit, detail).await?;
+            return Ok(if self.prefix.0.is_empty() { page } else { self.without_prefix(page) });
         };
-        Ok(DirectoryPage {
-            keys: self.without_prefix(page.keys),
-            directories: self.without_prefix(page.directories),
-            continue_after: page.continue_after.and_then(|key| self.prefix.strip(&key)),
-        })
+        let prefix = format!("{}{directory}", self.prefix.0);
+        let page = if after.is_none() && detail != PageDetail::NeededEntries {
+            self.view.walk_directory(&prefix, limit, detail).await?
+        } else {
+            self.view.list_directory_names(&prefix, after.as_ref(), limit, detail).await?
+        };
+        Ok(self.without_prefix(page))
     }
 
     async fn remove_directory(&self, marker: &Key) -> Result<DirectoryChange, ClientError> {

@@ -166,6 +166,11 @@ impl<'a> ClusterAccess<'a> {
         self.0.is_some()
     }
 
+    /// Returns true if the store caches the entries that it lists, which that of a past state does not.
+    pub(crate) fn caches_entries(self) -> bool {
+        self.0.is_some_and(|(view, _)| view.index().is_none())
+    }
+
     /// Returns true if the store has lacked masters or nodes at any time since `start`.
     pub(crate) fn had_outage_since(self, start: Instant) -> bool {
         self.0.is_some_and(|(view, _)| view.client().had_outage_since(start))

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cairn_client::{
     Anchor, Anchoring, BlobCommit, ClientError, CommitAttributes, DirectoryChange, DirectoryPage, DirectoryTouch,
-    FileChange, FoundName, ListPage, Precondition, StampedPage, UserAttributeError, WatchEvent,
+    FileChange, FoundName, ListPage, NamePage, PageDetail, Precondition, StampedPage, UserAttributeError, WatchEvent,
 };
 use cairn_codec::Layout;
 use cairn_proto::records::{
@@ -179,6 +179,8 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
             -> Result<(FoundName, Option<S::Blob>), ClientError> => |(found, blob)| (found, typed(blob));
         async fn list_directory(prefix: &str, start_after: Option<&Key>, limit: u32)
             -> Result<DirectoryPage, ClientError>;
+        async fn list_names(directory: Option<&str>, start_after: Option<&Key>, limit: u32, detail: PageDetail)
+            -> Result<NamePage, ClientError>;
         async fn remove_directory(marker: &Key) -> Result<DirectoryChange, ClientError>;
         async fn rename_directory(from: &Key, to: &Key, no_replace: bool, parent_file: Option<u64>)
             -> Result<DirectoryChange, ClientError>;

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use cairn_client::{
     Anchor, Anchoring, BlobCommit, ClientError, CommitAttributes, DirectoryChange, DirectoryPage, DirectoryTouch,
-    FileChange, FoundName, RequestContext, StampedPage, UserAttributeError,
+    FileChange, FoundName, NamePage, PageDetail, RequestContext, StampedPage, UserAttributeError,
 };
 use cairn_proto::records::{AttributeMask, Attributes, Key, KeyEntry, StampedEntry, UserAttributeChange};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -270,6 +270,17 @@ impl Store {
     ) -> Result<DirectoryPage, ClientError> {
         self.wait_before_listing().await;
         self.backend.list_directory(prefix, start_after, limit).await
+    }
+
+    pub(crate) async fn list_names(
+        &self,
+        directory: Option<&str>,
+        start_after: Option<&Key>,
+        limit: u32,
+        detail: PageDetail,
+    ) -> Result<NamePage, ClientError> {
+        self.wait_before_listing().await;
+        self.backend.list_names(directory, start_after, limit, detail).await
     }
 
     pub(crate) async fn remove_directory(&self, marker: &Key) -> Result<DirectoryChange, ClientError> {

@@ -11,7 +11,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_client::{
     Anchor, Anchoring, BlobCommit, ClientError, CommitAttributes, DirectoryChange, DirectoryPage, DirectoryTouch,
-    FileChange, FoundName, Precondition, StampedChange, StampedPage, UserAttributeError, WatchEvent,
+    FileChange, FoundName, NamePage, PageDetail, Precondition, StampedChange, StampedPage, UserAttributeError,
+    WatchEvent,
 };
 use cairn_codec::{Digest, Layout};
 use cairn_proto::ids::SegmentId;
@@ -105,6 +106,8 @@ dyn_trait! {
         fn find_name_with_blob(marker: &'a Key)
             -> Result<(FoundName, Option<Arc<dyn Blob>>)> => |(found, blob)| (found, shared(blob));
         fn list_directory(prefix: &'a str, start_after: Option<&'a Key>, limit: u32) -> Result<DirectoryPage>;
+        fn list_names(directory: Option<&'a str>, start_after: Option<&'a Key>, limit: u32, detail: PageDetail)
+            -> Result<NamePage>;
         fn remove_directory(marker: &'a Key) -> Result<DirectoryChange>;
         fn rename_directory(from: &'a Key, to: &'a Key, no_replace: bool, parent_file: Option<u64>)
             -> Result<DirectoryChange>;

@@ -1,13 +1,23 @@
 use std::time::Duration;
 
-use fuser::{FileHandle, Generation, INodeNo, ReplyDirectory, ReplyDirectoryPlus};
+use fuser::{FileHandle, Generation, INodeNo, OpenFlags, ReplyDirectory, ReplyDirectoryPlus, ReplyOpen};
 
 use super::Adapter;
-use super::replies::{attributes, errno, kind};
+use super::replies::{attributes, errno, kind, listing_flags};
+use crate::filesystem::ListingUse;
 use crate::fuse::directory_nodes::Naming;
 
-/// Handlers for READDIR and READDIRPLUS.
+/// Handlers for OPENDIR, READDIR and READDIRPLUS.
 impl Adapter {
+    pub(super) fn open_listing(&self, inode: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
+        // `find`, `du`, `tar` and `rm -r` read all names before the first `stat`, so the kernel cannot predict it. They
+        // pass this flag, which `opendir` does not.
+        let usage = if flags.0 & nix::libc::O_NOFOLLOW == 0 { ListingUse::Unknown } else { ListingUse::Attributes };
+        let directory = self.nodes.inode(inode);
+        let opened = self.files.open_listing(directory, !self.nodes.is_shared(directory), usage);
+        reply.opened(FileHandle(opened.handle), listing_flags(&opened));
+    }
+
     pub(super) fn list(&self, inode: INodeNo, handle: FileHandle, position: u64, mut reply: ReplyDirectory) {
         let (files, known) = (self.files.clone(), self.files.clone());
         let operation = async move { files.read_entries(handle.0, position, false).await };

@@ -2,6 +2,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
+use cairn_proto::records::{FileKind, KeyEntry, ListedName};
 use cairn_proto::{Refusal, wire};
 use proptest::collection::vec;
 use proptest::prelude::{ProptestConfig, any, proptest};
@@ -22,6 +23,7 @@ fn all_pages(view: &dyn View, prefix: &str, limit: u32, at_index: u64) -> Listin
     loop {
         let page = list_directory(&State(view), &request).unwrap();
         assert!(page.keys.len() + page.directories.len() <= limit as usize);
+        check_names(view, &request, &page);
         let directories = page.directories.into_iter().map(|one| (one.prefix, one.marker));
         for (name, entry) in page.keys.into_iter().map(|one| (one.key, one.entry)).chain(directories) {
             assert!(name > request.start_after && listing.insert(name, entry).is_none());
@@ -31,6 +33,25 @@ fn all_pages(view: &dyn View, prefix: &str, limit: u32, at_index: u64) -> Listin
         }
         request.start_after = page.continue_after;
     }
+}
+
+/// Checks that `request` lists the same items as `full` if only the first one has its entry.
+fn check_names(view: &dyn View, request: &wire::ListDirectoryRequest, full: &wire::ListDirectoryResponse) {
+    let items = |page: &wire::ListDirectoryResponse| {
+        let keys = page.keys.iter().map(|one| (&one.key, &one.entry));
+        let entries = keys.chain(page.directories.iter().map(|one| (&one.prefix, &one.marker))).map(|(key, entry)| {
+            let entry = entry.clone().map(|entry| KeyEntry::try_from(entry).unwrap());
+            let fields = entry.map(|entry| (entry.file, entry.size_bytes, entry.attributes.kind()));
+            (key.clone(), fields.unwrap_or((0, 0, FileKind::Regular)))
+        });
+        let names = ListedName::unpack(&page.names.clone().unwrap_or_default()).unwrap().into_iter();
+        let names = names.map(|name| (name.key.to_string(), (name.file, name.size_bytes, name.kind)));
+        entries.chain(names).collect::<BTreeMap<_, _>>()
+    };
+    let request = wire::ListDirectoryRequest { names_after: Some(1), ..request.clone() };
+    let page = list_directory(&State(view), &request).unwrap();
+    assert!(full.names.is_none() && page.keys.len() + page.directories.len() <= 1);
+    assert_eq!((items(&page), &page.continue_after), (items(full), &full.continue_after));
 }
 
 fn expected(keys: &BTreeMap<String, wire::KeyEntry>, prefix: &str) -> Listing {
@@ -124,7 +145,8 @@ async fn listing_reads_one_record_for_each_entry_whatever_is_below_it() {
         for at_index in [0, index] {
             let view = CountingView(ledger.view().unwrap(), AtomicUsize::new(0));
             assert_eq!(all_pages(&view, "d/", 100, at_index).len(), 10);
-            assert_eq!(view.1.swap(0, Ordering::Relaxed), 10);
+            // Each page is requested with entries and with names.
+            assert_eq!(view.1.swap(0, Ordering::Relaxed), 2 * 10);
             assert!(find_name(&State(&view), &"d/".try_into().unwrap(), at_index, true).unwrap().directory.is_some());
             assert_eq!(view.1.into_inner(), 1);
         }

@@ -114,6 +114,12 @@ fn listing_is_cached_only_if_it_saves_lookups() {
 }
 
 #[test]
+fn short_listing_without_attributes_is_cached_once_it_is_repeated() {
+    let (cache, now) = (watched_cache(), Instant::now());
+    assert_eq!([(); 3].map(|()| list(&cache, now, plain_ls(100)).keeps), [false, false, true]);
+}
+
+#[test]
 fn long_ttl_requires_no_change_since_request() {
     let cache = KernelCache::new(LIMIT);
     let stamp = cache.stamp();

@@ -85,8 +85,12 @@ impl DirectoryRecord {
 
     /// Returns true if `found` shows that the directory is gone or that its path belongs to another one.
     pub(crate) fn is_replaced_by(&self, found: Option<FoundDirectory>) -> bool {
-        let now = found.and_then(|found| found.marker).map(|marker| marker.entry.file);
-        self.marker.is_some_and(|own| now != Some(own.entry.file))
+        self.has_other_marker(found.and_then(|found| found.marker).map(|marker| marker.entry.file))
+    }
+
+    /// Returns true if the directory has a marker whose file number is not `number`.
+    pub(super) fn has_other_marker(&self, number: Option<u64>) -> bool {
+        self.marker.is_some_and(|own| number != Some(own.entry.file))
     }
 
     pub(super) fn update(&mut self, found: Option<FoundDirectory>, stamp: DirectoryStamp) {

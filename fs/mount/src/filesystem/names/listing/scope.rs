@@ -1,8 +1,9 @@
+use std::collections::HashSet;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use cairn_client::{ClientError, DirectoryPage, FoundDirectory};
-use cairn_proto::records::{Attributes, ChangeTime, Key, StampedEntry};
+use cairn_client::{ClientError, DirectoryPage, FoundDirectory, NamePage, PageDetail};
+use cairn_proto::records::{Attributes, ChangeTime, Key, ListedName, StampedEntry};
 
 use super::{DirectoryEntry, ListedObject};
 use crate::filesystem::inodes::InodeFile;
@@ -11,11 +12,16 @@ use crate::filesystem::names::Namespace;
 use crate::filesystem::names::directory_path::DirectoryPath;
 use crate::filesystem::names::directory_table::{DirectoryStamp, DirectoryTable};
 use crate::filesystem::names::flat_names::{is_escaped, name_of};
+use crate::filesystem::names::listed_ranges::{directory_names, may_follow};
 use crate::filesystem::posix::{FileAttributes, FsError, Inode};
 use crate::tree_names;
 
 /// The number of entries fetched per request.
 const PAGE_ENTRIES: u32 = 1000;
+/// The same for a page of names.
+const PAGE_NAMES: u32 = 2048;
+/// A flat mount fetches attributes if more than one in this many names is escaped.
+const NAMES_PER_ESCAPED: usize = 16;
 
 /// The directory that a request lists. Turns the store's keys and this mount's sessions into its entries.
 pub(super) struct ListingScope<'a> {
@@ -38,15 +44,17 @@ impl ListingScope<'_> {
     pub(super) fn page_after(
         &self,
         after: Option<Key>,
-    ) -> impl Future<Output = Result<DirectoryPage, ClientError>> + Send + use<> {
+        detail: PageDetail,
+    ) -> impl Future<Output = Result<NamePage, ClientError>> + Send + use<> {
         let (store, path) = (Arc::clone(&self.names.store), self.directories.map(|_| self.path.clone()));
-        async move {
-            if let Some(path) = path {
-                return store.list_directory(path.as_str(), after.as_ref(), PAGE_ENTRIES).await;
-            }
-            let page = store.list_stamped(after.as_ref(), PAGE_ENTRIES).await?;
-            Ok(DirectoryPage { keys: page.keys, directories: Vec::new(), continue_after: page.continue_after })
-        }
+        let limit = if detail == PageDetail::Entries { PAGE_ENTRIES } else { PAGE_NAMES };
+        async move { store.list_names(path.as_ref().map(DirectoryPath::as_str), after.as_ref(), limit, detail).await }
+    }
+
+    /// Returns true if `page` should have had attributes, because the lookup of an escaped name always needs a request.
+    pub(super) fn has_many_escaped(&self, page: &NamePage) -> bool {
+        let escaped = || page.names.iter().filter(|name| is_escaped(&name.key)).count();
+        self.directories.is_none() && escaped() * NAMES_PER_ESCAPED > page.names.len()
     }
 
     /// Returns the keys after `after` of the files that are being written in the directory.
@@ -60,17 +68,17 @@ impl ListingScope<'_> {
             || key.as_str().strip_prefix(self.path.as_str()).is_some_and(|rest| !rest.contains('/'))
     }
 
-    /// Returns the entries for `page`, which starts after `after`, and for the files that are being written in its
-    /// range. `written` has the [`Self::written_keys`] from before the request.
+    /// Returns the keys and the entries for a page that starts after `after`, and for the files that are being written
+    /// in its range. `written` has the [`Self::written_keys`] from before the request.
     pub(super) async fn entries(
         &self,
-        mut page: DirectoryPage,
+        NamePage { entries: mut page, names }: NamePage,
         mut written: Vec<Key>,
         after: Option<&Key>,
         first_position: u64,
         (stamp, directory_stamp): (ChangeStamp, DirectoryStamp),
-    ) -> Result<Vec<Arc<DirectoryEntry>>, FsError> {
-        let mut listed = self.files(&mut page, after)?;
+    ) -> Result<(Vec<Key>, Vec<Arc<DirectoryEntry>>), FsError> {
+        let mut listed = self.files(&mut page, &names, after)?;
         written.retain(|key| page.continue_after.as_ref().is_none_or(|last| key <= last));
         for key in written {
             // A session that has ended since may have committed its file after the store read the page.
@@ -87,9 +95,11 @@ impl ListingScope<'_> {
             );
             listed.sort_by(|one, other| one.0.cmp(&other.0));
         }
-        let mut entries = Vec::with_capacity(listed.len());
+        let markers = page.directories.iter().map(|(marker, _)| marker).chain(names.iter().map(|name| &name.key));
+        let (directories, last) = (directory_names(markers), page.continue_after.as_ref());
+        let (mut keys, mut entries) = (Vec::with_capacity(listed.len()), Vec::with_capacity(listed.len()));
         for (key, file, object) in listed {
-            let Some((name, is_shadowed)) = self.name(&key, &file, &page).await? else { continue };
+            let Some((name, is_shadowed)) = self.name(&key, &file, &directories, last).await? else { continue };
             let next_position = first_position + entries.len() as u64 + 1;
             let (parent, stamp) = ((self.inode, self.path.clone()), (!is_shadowed).then_some(stamp));
             entries.push(Arc::new(DirectoryEntry {
@@ -102,15 +112,24 @@ impl ListingScope<'_> {
                 directory_stamp,
                 store_type: PhantomData,
             }));
+            keys.push(key);
         }
-        Ok(entries)
+        Ok((keys, entries))
     }
 
-    /// Takes the files from `page`, and merges the sessions into them.
-    fn files(&self, page: &mut DirectoryPage, after: Option<&Key>) -> Result<Vec<Listed>, FsError> {
-        let mut files = Vec::with_capacity(page.keys.len() + page.directories.len());
+    /// Takes the files from `page`, appends `names`, and merges the sessions into them.
+    fn files(
+        &self,
+        page: &mut DirectoryPage,
+        names: &[ListedName],
+        after: Option<&Key>,
+    ) -> Result<Vec<Listed>, FsError> {
+        let mut files = Vec::with_capacity(page.keys.len() + page.directories.len() + names.len());
         for (key, stamped) in page.keys.drain(..) {
             files.push(committed(key, &stamped)?);
+        }
+        for name in names {
+            files.push(self.without_attributes(name)?);
         }
         for (key, session) in self.names.sessions.between(after, page.continue_after.as_ref()) {
             if self.contains(&key) {
@@ -121,13 +140,26 @@ impl ListingScope<'_> {
         Ok(files)
     }
 
+    fn without_attributes(&self, name: &ListedName) -> Result<Listed, FsError> {
+        let key = &name.key;
+        let is_subdirectory = key.as_str().ends_with('/') && key.as_str() != self.path.as_str();
+        let file = if let Some(table) = self.directories.filter(|_| is_subdirectory) {
+            blank(table.expected_inode(&DirectoryPath::of_marker(key), Some(name.file).filter(|file| *file != 0)))
+        } else {
+            let attributes = Attributes::default().with_kind(name.kind);
+            FileAttributes { size_bytes: name.size_bytes, attributes, ..blank(Inode::of_file(name.file)?) }
+        };
+        Ok((key.clone(), file, ListedObject::Name(key.clone())))
+    }
+
     /// Returns the name of a listed key, and whether its plain name belongs to a directory. Returns `None` if the key
-    /// is not shown.
+    /// is not shown. The key's page has `directories`, and is continued after `last`.
     async fn name(
         &self,
         key: &Key,
         file: &FileAttributes,
-        page: &DirectoryPage,
+        directories: &HashSet<&str>,
+        last: Option<&Key>,
     ) -> Result<Option<(String, bool)>, FsError> {
         let Some(table) = self.directories else { return Ok(self.flat_name(key).await?.map(|name| (name, false))) };
         let rest = &key.as_str()[self.path.as_str().len()..];
@@ -137,7 +169,11 @@ impl ListingScope<'_> {
         if rest.is_empty() {
             return Ok((file.size_bytes > 0).then(|| (tree_names::shadowed_name_of(rest), true)));
         }
-        let is_shadowed = self.has_directory(key, page).await?;
+        let is_shadowed = if may_follow(key, last) {
+            Box::pin(self.has_directory(key)).await?
+        } else {
+            directories.contains(key.as_str())
+        };
         if is_shadowed {
             table.note_shadowed(key);
         }
@@ -159,14 +195,11 @@ impl ListingScope<'_> {
         Ok((!is_taken).then_some(name))
     }
 
-    /// Returns true if a directory has the same component as the file `key` of `page`.
-    async fn has_directory(&self, key: &Key, page: &DirectoryPage) -> Result<bool, FsError> {
+    /// Asks the store whether a directory has the same component as the file `key`.
+    async fn has_directory(&self, key: &Key) -> Result<bool, FsError> {
         let marker = Some(format!("{key}/")).filter(|marker| marker.len() <= self.names.store.key_limit_bytes());
         let Some(marker) = marker.and_then(|marker| Key::try_from(marker).ok()) else { return Ok(false) };
-        if page.continue_after.as_ref().is_some_and(|last| *last < marker) {
-            return Ok(self.names.store.find_name(&marker).await?.directory.is_some());
-        }
-        Ok(page.directories.binary_search_by(|(listed, _)| listed.cmp(&marker)).is_ok())
+        Ok(self.names.store.find_name(&marker).await?.directory.is_some())
     }
 }
 
@@ -184,8 +217,13 @@ fn place(files: &mut Vec<Listed>, file: Listed) {
 }
 
 fn subdirectory(table: &DirectoryTable, marker: &Key, found: FoundDirectory, stamp: DirectoryStamp) -> Listed {
-    let inode = table.expected_inode(&DirectoryPath::of_marker(marker), found);
-    let file = FileAttributes {
+    let inode = table.expected_inode(&DirectoryPath::of_marker(marker), found.marker.map(|marker| marker.entry.file));
+    (marker.clone(), blank(inode), ListedObject::Directory { marker: marker.clone(), found, stamp })
+}
+
+/// Returns attributes that have only `inode`.
+fn blank(inode: Inode) -> FileAttributes {
+    FileAttributes {
         inode,
         shown_inode: inode,
         size_bytes: 0,
@@ -195,6 +233,5 @@ fn subdirectory(table: &DirectoryTable, marker: &Key, found: FoundDirectory, sta
         has_name: true,
         is_committed: false,
         is_watched: false,
-    };
-    (marker.clone(), file, ListedObject::Directory { marker: marker.clone(), found, stamp })
+    }
 }
