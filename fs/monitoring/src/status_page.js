@@ -241,8 +241,8 @@ function hosts(view) {
     grid(all.slice(0, VISIBLE_HOSTS)), more("hosts", all.length - VISIBLE_HOSTS, grid(all.slice(VISIBLE_HOSTS)))];
 }
 
-/** @type {(space: Json) => Part[]} */
-function accounts(space) {
+/** @type {(space: Json, free_bytes: number) => Part[]} The whole bar is the used and the free space. */
+function accounts(space, free_bytes) {
   const all = ["files", "noncurrent", "history", "snapshots", "uploads", "reclaimable"]
     .map(use => [use, space[`${use}_bytes`]]).filter(([use, bytes]) => use !== "noncurrent" || bytes > 0);
   /** @type {(account: (string | number)[]) => Element} */
@@ -250,8 +250,8 @@ function accounts(space) {
   /** @type {(account: any[]) => Element} */
   const entry = ([use, bytes]) =>
     el("li", {style: `--tone: var(--${use})`}, `${size(bytes)} `, el("span", {class: "soft"}, use));
-  const parts = space.used_bytes > 0 ? all.filter(([, bytes]) => bytes > 0) : [["track", 1]];
-  return [el("div", {class: "spare", role: "img", "aria-label": "Used space by account"}, ...parts.map(part)),
+  const parts = [...all, ["track", space.used_bytes > 0 ? free_bytes : 1]].filter(([, bytes]) => bytes > 0);
+  return [el("div", {class: "spare", role: "img", "aria-label": "Used space by account, and free space"}, ...parts.map(part)),
     el("ul", {class: "key"}, ...all.map(entry))];
 }
 
@@ -267,7 +267,7 @@ function space({cluster}) {
   const lacks_nodes = cluster.older_state || cluster.health.problems.some((/** @type {Json} */ {kind}) => kind === "too_few_nodes");
   const free = lacks_nodes ? "free space unknown until more nodes are writable" : `${size(cluster.free_bytes)} free`;
   return [heading("Space", `${used}${free}`, staleness),
-    ...(is_known ? accounts(cluster.space) : []),
+    ...(is_known ? accounts(cluster.space, cluster.free_bytes) : []),
     el("p", {}, `${stored}. ${plural(cluster.open_transactions, "file")} being written, `
       + `${plural(cluster.sessions, "client session")}.`),
     ...(cluster.history ? history_lines(cluster) : []),
