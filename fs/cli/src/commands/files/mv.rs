@@ -1,6 +1,7 @@
-use cairn_client::{Client, DirectoryChange};
+use cairn_client::{Client, ClientError, DirectoryChange};
 use cairn_proto::records::Key;
 use cairn_report::{ExitStatus, Failure};
+use cairn_undo::LeftBehind;
 use cairn_undo::key_streams::directory_prefix;
 use clap::Args;
 
@@ -51,7 +52,14 @@ impl MvArguments {
 
     async fn rename_directory(&self) -> Result<ExitStatus, Failure> {
         let (old, new) = (Key::try_from(directory_prefix(&self.old))?, Key::try_from(directory_prefix(&self.new))?);
-        let rename = async |client: &Client| client.rename_directory(&old, &new, self.no_replace).await;
+        let rename = async |client: &Client| {
+            let left = LeftBehind::read(client, &old).await;
+            let change = client.rename_directory(&old, &new, self.no_replace).await;
+            if matches!(change, Ok(DirectoryChange::Done)) && old != new {
+                warn_of(left);
+            }
+            change
+        };
         match self.cluster.with_client("mv", rename).await? {
             DirectoryChange::Done => Ok(ExitStatus::Done),
             DirectoryChange::NotEmpty => {
@@ -59,5 +67,24 @@ impl MvArguments {
             }
             DirectoryChange::TooLarge => Err(Failure::DirectoryTooLarge),
         }
+    }
+}
+
+fn warn_of(left: Result<LeftBehind, ClientError>) {
+    let LeftBehind { settings, quotas } = match left {
+        Ok(left) => left,
+        Err(error) => return console::warning(format_args!("quotas and bucket settings do not move; {error}")),
+    };
+    if !settings.is_empty() {
+        console::warning(format_args!(
+            "the bucket has lost these settings: {}; set them again, or reverse the rename with cairn undo",
+            settings.join(", ")
+        ));
+    }
+    for prefix in quotas {
+        let prefix = console::name_in_message(&prefix);
+        console::warning(format_args!(
+            "the quota on {prefix} stays with that name; set a new one with cairn quota set"
+        ));
     }
 }
