@@ -98,6 +98,13 @@ impl RecentChanges {
         listed.find(|change| change.first().origin.command == command).as_ref().map(Change::number)
     }
 
+    /// Returns the numbers of the listed changes whose keys have all returned to their former state.
+    pub fn undone(&self) -> Vec<u64> {
+        let changes = self.search.changes(&self.events);
+        let listed = self.search.listed(&changes, &self.events, None);
+        listed.iter().filter(|change| change.is_undone(&self.events)).map(Change::number).collect()
+    }
+
     /// Returns the number that the undo gets as a change.
     pub const fn undo_number(&self) -> u64 {
         self.now

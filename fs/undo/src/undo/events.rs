@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use cairn_client::ChangedKey;
-use cairn_proto::records::Key;
+use cairn_proto::records::{Attributes, Key, StampedEntry};
 use cairn_proto::wire::ThinnedChange;
 
 use crate::action::access;
@@ -105,6 +105,11 @@ pub(super) fn actor_of(event: &ChangedKey) -> Actor<'_> {
 
 pub(super) fn is_restore(event: &ChangedKey) -> bool {
     event.client.starts_with(UNDO_PROGRAM) || ["revert", "undelete"].contains(&event.client.as_str())
+}
+
+/// Returns the facts that a restored file shares with its source. Its blob is a new one.
+pub(super) const fn outline(file: StampedEntry) -> (u64, Attributes, bool) {
+    (file.entry.size_bytes, file.entry.attributes, file.has_user_attributes)
 }
 
 /// Returns whether the states before and after an event are unknown.

@@ -6,9 +6,10 @@ use std::collections::HashMap;
 use cairn_client::ChangedKey;
 use cairn_proto::records::Key;
 
-use super::events::{Events, destroys, is_append, is_restore, is_thinned};
+use super::events::{Events, destroys, is_append, is_restore, is_thinned, outline};
 use super::lanes::{ACTION_PAUSE_MS, Boundary, Lane, Lanes, Vantage, ancestry_of, boundary, is_own};
 use super::own_files::{hidden_part, is_by_shell, is_in_own_directory, is_record_of_use};
+use crate::action::access;
 use crate::actor::{Actor, UNDO_PROGRAM, default_pause_ms, is_one_command, is_shell};
 use crate::key_streams::is_marker;
 
@@ -156,6 +157,20 @@ impl<'a> Change<'a> {
 
     pub(super) fn is_undo(&self) -> bool {
         self.first().client.starts_with(UNDO_PROGRAM)
+    }
+
+    /// Returns whether later `events` have returned each affected key to its former state. It needs no request, so it
+    /// serves lists; only a plan knows what is left of a change.
+    pub(super) fn is_undone(&self, events: &Events) -> bool {
+        let has_returned = |(first, last): Ends<'_>| {
+            let newest = events.of_key(&first.key).next_back().filter(|event| event.index > last.index);
+            let is_former = |event: &ChangedKey| match (first.before, event.after) {
+                (Some(old), Some(new)) if is_marker(&first.key) => access(&old) == access(&new),
+                (old, new) => old.map(outline) == new.map(outline),
+            };
+            !is_thinned(first) && events.last_restore(&first.key, last.index).into_iter().chain(newest).any(is_former)
+        };
+        self.effects().next().is_some() && self.effects().all(has_returned)
     }
 
     /// Returns the boundary before `event`, which is the next one of this lane and kind of work.

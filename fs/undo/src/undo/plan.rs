@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use cairn_proto::records::{Attributes, Key, KeyEntry, StampedEntry, parent_markers};
+use cairn_proto::records::{Attributes, Key, KeyEntry, parent_markers};
 
-use super::events::{Events, is_restore};
+use super::events::{Events, is_restore, outline};
 use super::survey::{Contents, KeyStates, Survey, number};
 use super::uncommitted::Uncommitted;
 use crate::action::{Action, Operation, Phase, access};
@@ -271,7 +271,6 @@ fn was_undone(key: &Key, states: &KeyStates, is_damaged: bool, events: &Events) 
     let (Some(wanted), Some(restored)) = (states.wanted.file, restore.after) else {
         return states.wanted.file.is_none() && restore.after.is_none();
     };
-    let outline = |file: StampedEntry| (file.entry.size_bytes, file.entry.attributes, file.has_user_attributes);
     // A file that was only moved or reset has kept the other changes that were made before the undo.
     let is_reset = || {
         let left = states.left.file.unwrap_or(wanted);
