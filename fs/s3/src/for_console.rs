@@ -2,9 +2,11 @@
 
 use std::time::SystemTime;
 
-use cairn_client::{Attributes, FoundBlob, Key, Layout, OffsetDigests, UserAttributes};
+use cairn_client::{Attributes, ETag, FoundBlob, Key, Layout, OffsetDigests, UserAttributes};
 use cairn_codec::Digest;
+use cairn_proto::records::StampedEntry;
 use cairn_proto::wire::{BucketSetting, BucketSettingKind};
+use http::HeaderValue;
 #[doc(hidden)]
 pub use s3s::Body;
 #[doc(hidden)]
@@ -14,6 +16,7 @@ use serde_json::json;
 #[doc(hidden)]
 pub use crate::daemon::console::{ConsoleHandler, ConsoleHost, ConsolePlan, ConsoleSettings};
 use crate::model::names::{self, UploadId};
+use crate::model::properties::Properties;
 use crate::model::{object, policy};
 use crate::uploads::part_record::PartRecord;
 use crate::uploads::upload;
@@ -32,6 +35,25 @@ pub fn new_upload_id() -> String {
 #[doc(hidden)]
 pub fn new_attributes(key: &Key, now: SystemTime) -> Attributes {
     object::new_attributes(key, now)
+}
+
+/// Returns the ETag of the file that the upload `id` creates. It has the form of a file without an MD5.
+#[doc(hidden)]
+pub fn upload_etag(id: &str) -> Option<ETag> {
+    format!("{id}-1").parse().ok()
+}
+
+/// Returns the extended attributes of an uploaded file, which apply only with an ETag. Returns `None` if those of the
+/// `replaced` file leave no room.
+#[doc(hidden)]
+pub fn upload_attributes(
+    content_type: Option<HeaderValue>,
+    replaced: Option<&(StampedEntry, UserAttributes)>,
+) -> Option<UserAttributes> {
+    let old = replaced.map(|(file, attributes)| object::properties_of(file, attributes)).unwrap_or_default();
+    let new =
+        Properties { headers: old.headers.for_new_contents(content_type), tags: old.tags, ..Properties::default() };
+    new.encode_into(replaced.map_or(&UserAttributes::default(), |(_, attributes)| attributes)).ok()
 }
 
 /// Returns the layout in which parts of whole mebibytes can be joined.

@@ -1,6 +1,6 @@
 //! The HTTP headers that are stored with an object: its content headers and its user metadata.
 
-use http::header::CONTENT_ENCODING;
+use http::header::{CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE, CONTENT_TYPE};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use s3s::{S3Result, s3_error};
 
@@ -54,6 +54,16 @@ impl StoredHeaders {
             Some((name, HeaderValue::from_bytes(value[1..].trim_ascii_start()).ok()?))
         };
         Self(stored.split(|byte| *byte == b'\n').filter_map(parse).collect())
+    }
+
+    /// Keeps the headers that do not depend on the bytes. `content_type` applies unless a specific type is stored.
+    pub(crate) fn for_new_contents(&self, content_type: Option<HeaderValue>) -> Self {
+        let is_specific = |stored: &&HeaderValue| !stored.as_bytes().ends_with(b"/octet-stream");
+        let content_type = self.0.get(CONTENT_TYPE).filter(is_specific).cloned().or(content_type);
+        let kept =
+            self.0.iter().filter(|(name, _)| [CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_LANGUAGE].contains(name));
+        let kept = kept.map(|(name, value)| (name.clone(), value.clone()));
+        Self(kept.chain(content_type.map(|value| (CONTENT_TYPE, value))).collect())
     }
 
     pub(crate) fn into_headers(self) -> HeaderMap {
