@@ -1,16 +1,19 @@
-// Sends the requests to the gateway. The tab keeps the token and sends it in a header; there are no cookies.
+// Sends the requests to the gateway. The token is in a header.
 
-// Consoles under different subpaths of one host share the tab's storage.
-const TOKEN_ITEM = `cairn-token ${location.pathname}`;
+import {token} from "./token.js";
+
+// A part that makes no progress for this long is sent again. A broken connection need not report an error.
+const STALL_LIMIT_MS = 120_000;
 
 /** @typedef {Record<string, unknown>} Fields */
 /** @typedef {{signal?: AbortSignal, action?: string, keepalive?: boolean}} Options `action` joins requests into one change. */
 
 export class ApiError extends Error {
-  /** @param {string} code @param {string} message */
-  constructor(code, message) {
+  /** @param {string} code @param {string} message @param {number} deleted What the request has deleted before it failed. */
+  constructor(code, message, deleted = 0) {
     super(message);
     this.code = code;
+    this.deleted = deleted;
   }
 }
 
@@ -23,21 +26,14 @@ export function null_if_missing(error) {
   throw error;
 }
 
+/** @type {(text: string) => string} Turns a message of the gateway into a sentence. */
+export const sentence = text => text.replace(/^[a-z]+(?= )/, word => word[0].toUpperCase() + word.slice(1)).replace(/[^.]$/, "$&.");
+
 /** @type {(error: unknown) => string} Returns a sentence for the user. Also logs errors that are faults of this code. */
 export function explain(error) {
   if (!(error instanceof ApiError || error instanceof DOMException)) reportError(error);
-  const text = error instanceof Error ? error.message : String(error);
-  return text.replace(/^[a-z]+(?= )/, word => word[0].toUpperCase() + word.slice(1)).replace(/[^.]$/, "$&.");
+  return sentence(error instanceof Error ? error.message : String(error));
 }
-
-export const token = {
-  /** @type {() => string | null} */
-  get: () => sessionStorage.getItem(TOKEN_ITEM),
-  /** @type {(value: string) => void} */
-  set: value => sessionStorage.setItem(TOKEN_ITEM, value),
-  /** @type {() => void} */
-  forget: () => sessionStorage.removeItem(TOKEN_ITEM),
-};
 
 /** @type {() => string} Returns a random number that identifies one action of the user. */
 export function new_action() {
@@ -70,7 +66,7 @@ function outcome(status, text, sent_token) {
     token.forget();
     dispatchEvent(new Event("signed-out"));
   }
-  throw new ApiError(body.error, body.message ?? `The request failed with status ${status}.`);
+  throw new ApiError(body.error, body.message ?? `The request failed with status ${status}.`, body.deleted);
 }
 
 /**
@@ -88,7 +84,7 @@ export async function call(method, route, fields = {}, {signal, action, keepaliv
     response = await fetch(url, {method, headers, signal, keepalive, body: has_body ? JSON.stringify(fields) : null});
     text = await response.text();
   } catch {
-    signal?.throwIfAborted();
+    if (signal?.reason?.name !== "TimeoutError") signal?.throwIfAborted();
     throw unreachable();
   }
   return outcome(response.status, text, sent_token);
@@ -103,12 +99,18 @@ export async function put_bytes(route, fields, body, signal, progress) {
   const request = new XMLHttpRequest(), sent_token = token.get(), abort = () => request.abort();
   request.open("PUT", `api/${route}${query_of(fields)}`);
   request.setRequestHeader("Authorization", `Bearer ${sent_token}`);
-  request.upload.onprogress = event => progress(event.loaded);
+  let stall = setTimeout(abort, STALL_LIMIT_MS);
+  request.upload.onprogress = event => {
+    clearTimeout(stall);
+    stall = setTimeout(abort, STALL_LIMIT_MS);
+    progress(event.loaded);
+  };
   signal.addEventListener("abort", abort);
   await new Promise(resolve => {
     request.onloadend = resolve;
     request.send(body);
   });
+  clearTimeout(stall);
   signal.removeEventListener("abort", abort);
   signal.throwIfAborted();
   if (request.status === 0) throw unreachable();

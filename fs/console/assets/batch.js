@@ -1,8 +1,8 @@
 // Runs one action on several entries of a directory, as one change, and reports exactly how far it got.
 
 import {ApiError, explain, has_code, new_action} from "./api.js";
+import {undo_offer} from "./changes.js";
 import {el, fill, user_text} from "./dom.js";
-import {undo_offer} from "./file_actions.js";
 import {is_directory, name_of, refresh} from "./routes.js";
 import {count, plural} from "./status_page.js";
 import {toast} from "./toast.js";

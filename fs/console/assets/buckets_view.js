@@ -23,9 +23,11 @@ const UNITS = [["bytes", 1], ["KiB", 2 ** 10], ["MiB", 2 ** 20], ["GiB", 2 ** 30
 
 /** @type {(question: import("./dialog.js").Question, outcome: string) => Promise<void>} */
 async function change(question, outcome) {
-  if (!await ask(question)) return;
-  toast([outcome]);
-  refresh();
+  let was_sent = false;
+  const is_done = await ask({...question, submit: closed => { was_sent = true; return question.submit?.(closed); }});
+  if (is_done) toast([outcome]);
+  // A change that failed may have removed one setting of several.
+  if (was_sent) refresh();
 }
 
 /** @type {() => Promise<void>} */
@@ -126,7 +128,8 @@ export async function buckets_view(query, signal) {
   return {
     title: "Buckets",
     content: [
-      view_head(title("Buckets"), may_create && button({label: "New bucket", icon: "plus", tone: "primary", run: create})),
+      view_head(title("Buckets"), link_button("Unfinished uploads", url_of("uploads")),
+        may_create && button({label: "New bucket", icon: "plus", tone: "primary", run: create})),
       el("p.lead", {}, "A bucket is a top-level directory that S3 clients can use.", !public_allowed && " This gateway allows no public access."),
       buckets.length === 0
         ? empty_state("bucket", "There are no buckets", may_create ? "Create one to use S3 clients and to share files by link." : "Ask an administrator to create one.")

@@ -2,24 +2,29 @@
 
 import {call, null_if_missing} from "./api.js";
 import {el, user_text} from "./dom.js";
-import {url_of, url_of_key} from "./routes.js";
+import {go, url_of, url_of_key} from "./routes.js";
+import {has_history, may, may_undo, session} from "./session.js";
 import {count} from "./status_page.js";
-import {badge} from "./widgets.js";
+import {badge, button} from "./widgets.js";
 
 /** @typedef {import("./dom.js").Part} Part */
 /** @typedef {{host: string, user: string, program: string}} Origin */
 /**
  * @typedef {{change: number, before: string, started_at: string, origin: Origin, path: string,
- *   counts: Record<string, number>}} Change
+ *   counts: Record<string, number>, is_undone: boolean}} Change
  */
 /** @typedef {{prefix: string, all: boolean}} Scope A change's number is valid only with the scope that listed it. */
 
+// The offer to undo looks for the change of its action among this many.
+const SEARCHED_CHANGES = 20;
 /** @type {Record<string, string>} */
 const TONES = {deleted: "bad", overwritten: "warn", created: "good"};
 
 /** @type {(scope: Scope, limit: number, signal?: AbortSignal) => Promise<Change[] | null>} Null if the history is off. */
 export async function load_changes(scope, limit, signal) {
-  return (await call("GET", "changes", {...scope, limit}, {signal}).catch(null_if_missing))?.changes ?? null;
+  /** @type {{changes: Change[], undone: number[]} | null} */
+  const found = await call("GET", "changes", {...scope, limit}, {signal}).catch(null_if_missing);
+  return found?.changes.map(change => ({...change, is_undone: found.undone.includes(change.change)})) ?? null;
 }
 
 /** @type {(change: Change) => number} */
@@ -35,6 +40,23 @@ export const effects = ({counts}) => Object.entries(counts).filter(([, keys]) =>
 
 /** @type {(scope: Scope, change: number) => string} */
 export const undo_url = ({prefix, all}, change) => url_of("undo", {path: prefix, all, change});
+
+/** @type {(right: import("./session.js").Right, path: string) => boolean} The preview checks each file. */
+const may_somewhere = (right, path) => may(right, path) || session.grants.some(grant => grant[right] && grant.prefix.startsWith(path));
+
+/** @type {(scope: Scope, change: Change, link: (url: string) => Part) => Part} Returns `link` only if an undo can work. */
+export function undo_link(scope, {change, path, counts, is_undone}, link) {
+  const href = undo_url(scope, change), removes = counts.created > 0 || counts.overwritten > 0 || counts.moved > 0;
+  if (is_undone) return el("a.badge", {href}, "undone");
+  return (removes ? may_somewhere("delete", path) : may_somewhere("write", path)) && link(href);
+}
+
+/** @type {(prefix: string, action: string, all?: boolean) => Part} Opens the preview of the undo of `action`. `all` includes additions. */
+export const undo_offer = (prefix, action, all = false) =>
+  has_history() && may_undo(prefix) && button({label: "Undo", icon: "undo", run: async () => {
+    const scope = {prefix, all}, {of_action} = await call("GET", "changes", {...scope, limit: SEARCHED_CHANGES, action});
+    go(of_action === null ? url_of("changes", {path: prefix, all}) : undo_url(scope, of_action));
+  }});
 
 /** @type {(key: string, change: Change) => string} Returns the URL of `key` as it was just before the change. */
 export const before_url = (key, change) => url_of_key(key, {at: change.before, when: started_ms(change)});

@@ -1,6 +1,6 @@
 // Lists who changed what under a path.
 
-import {before_url, effects, load_changes, started_ms, undo_url, who} from "./changes.js";
+import {before_url, effects, load_changes, started_ms, undo_link, who} from "./changes.js";
 import {el, user_text} from "./dom.js";
 import {go, is_directory, parent_of, url_of} from "./routes.js";
 import {may, session} from "./session.js";
@@ -33,7 +33,7 @@ export async function changes_view(query, signal) {
     change.path ? user_text(change.path) : el("span.soft", {}, "all files"),
     effects(change),
     [el("a.button.quiet", {href: before_url(is_directory(change.path) ? change.path : parent_of(change.path), change)}, "View before"),
-      link_button("Undo", undo_url(scope, change.change), "undo")],
+      undo_link(scope, change, url => link_button("Undo", url, "undo"))],
   ]);
   const advice = scope.all ? "The history has no change under this path. Check the path; a directory ends with a slash."
     : "Nothing was deleted, overwritten or moved under this path. Include additions to see new files too.";

@@ -1,19 +1,18 @@
 // The actions on files and directories. Each names the contents that were shown, and fails if they have changed.
 
-import {ApiError, call, has_code, new_action, null_if_missing} from "./api.js";
-import {undo_url} from "./changes.js";
+import {ApiError, call, explain, has_code, new_action, null_if_missing, sentence} from "./api.js";
+import {undo_offer} from "./changes.js";
 import {ask} from "./dialog.js";
 import {el, fill, user_text} from "./dom.js";
-import {go, is_directory, name_of, parent_of, refresh, url_of, url_of_key} from "./routes.js";
-import {has_history, load_session, may, undo_outlook} from "./session.js";
+import {go, is_directory, name_of, parent_of, refresh, url_of_key} from "./routes.js";
+import {load_session, may, may_undo, undo_outlook} from "./session.js";
 import {plural} from "./status_page.js";
-import {toast} from "./toast.js";
-import {button, choice, copy_field, date_text, field, text_input} from "./widgets.js";
+import {lasting_toast, toast} from "./toast.js";
+import {choice, copy_field, date_text, field, text_input} from "./widgets.js";
 
 // A deletion's dialog names this many of the selected entries.
 const NAMED_ENTRIES = 6;
-// The offer to undo looks for the change of its action among this many.
-const SEARCHED_CHANGES = 20;
+const VERSIONED_BUCKET = "A bucket with versioning is only emptied. It stays while it keeps the deleted files as versions.";
 /** @type {[string, number][]} */
 const LINK_LIFETIMES_S = [["15 minutes", 900], ["1 hour", 3600], ["1 day", 86_400], ["7 days", 604_800]];
 
@@ -24,21 +23,32 @@ const LINK_LIFETIMES_S = [["15 minutes", 900], ["1 hour", 3600], ["1 day", 86_40
  * @typedef {object} Place The circumstances in which an entry is shown.
  * @property {string | null} at The earlier state, or null for the present.
  * @property {string | null} versioning
- * @property {boolean} is_shareable
  * @property {(key: string | null) => void} moved Runs after a rename, or with null after a deletion.
  */
 
-/** @type {(prefix: string, action: string, all?: boolean) => Part} Opens the preview of the undo of `action`. */
-export const undo_offer = (prefix, action, all = false) => has_history() && button({label: "Undo", icon: "undo", run: async () => {
-  const scope = {prefix, all}, {of_action} = await call("GET", "changes", {...scope, limit: SEARCHED_CHANGES, action});
-  go(of_action === null ? url_of("changes", {path: prefix}) : undo_url(scope, of_action));
-}});
-
-/** @type {(versioning: string | null) => Promise<HTMLElement>} Loads the settings again, since they may have changed. */
-export async function undo_notice(versioning) {
+/** @type {(versioning: string | null, place: string) => Promise<HTMLElement>} Loads the settings again, since they may have changed. */
+export async function undo_notice(versioning, place) {
   await load_session();
-  const {is_certain, text} = undo_outlook(versioning);
+  const {is_certain, text} = undo_outlook(versioning, may_undo(place));
   return el(is_certain ? "p.notice.safe" : "p.notice.bad", {}, text);
+}
+
+/** @type {(keys: string[]) => string} Returns the place whose undo covers entries of one directory. The rights may begin at an entry. */
+export const undo_place = keys => keys.length === 1 && !may_undo(parent_of(keys[0])) ? keys[0] : parent_of(keys[0]);
+
+/** @type {(key: string) => Promise<Part[]>} Names the settings that do not follow a directory to another name. */
+export async function rename_notices(key) {
+  if (!is_directory(key)) return [];
+  /** @type {{settings: string[], quotas: string[]}} */
+  const {settings, quotas} = await call("GET", "rename/losses", {key});
+  const more = quotas.length > NAMED_ENTRIES && ` and ${quotas.length - NAMED_ENTRIES} more`;
+  return [
+    settings.length > 0 && el("p.notice.bad", {}, "The bucket ", user_text(key.slice(0, -1)),
+      ` loses these settings: ${settings.join(", ")}. Its links stop working, and its S3 clients need the new name.`,
+      settings.includes("versioning") && " It cannot be renamed or moved while it has versions."),
+    quotas.length > 0 && el("p.notice.bad", {}, "The quota on ", user_text(quotas.slice(0, NAMED_ENTRIES).join(", ")), more,
+      " stays with the old name, and no longer limits these files."),
+  ];
 }
 
 /** @type {(key: string, blob?: string | null, at?: string | null) => Promise<void>} The browser writes straight to disk. */
@@ -49,6 +59,11 @@ export async function download(key, blob, at) {
 
 /** @type {(entry: Entry) => Promise<void>} */
 async function share({key}) {
+  const {share_obstacle} = await call("GET", "file", {key});
+  if (share_obstacle) {
+    await ask({title: "This file cannot be shared", body: [el("p", {}, sentence(share_obstacle))]});
+    return;
+  }
   const lifetime = choice(LINK_LIFETIMES_S, 86_400);
   let link = {url: "", expires_at_ms: 0, has_public_url: false};
   const is_created = await ask({
@@ -89,7 +104,8 @@ async function rename({key, blob}, place) {
   let to = key;
   const is_done = await ask({
     title: slash ? "Rename directory" : "Rename file",
-    body: [field("New name", input, "To move it, enter a path: archive/old starts here, and /archive/old at the top.")],
+    body: [field("New name", input, "To move it, enter a path: archive/old starts here, and /archive/old at the top."),
+      ...await rename_notices(key)],
     confirm: "Rename",
     submit: async () => {
       const start = input.value.startsWith("/") ? "" : parent_of(key);
@@ -104,16 +120,22 @@ async function rename({key, blob}, place) {
   place.moved(to);
 }
 
+/** @type {(entries: Entry[]) => Promise<boolean[]>} Returns for each entry whether it is a bucket that keeps versions. */
+const keeps_versions = entries => Promise.all(entries.map(async ({key}) => is_directory(key) && parent_of(key) === "" && may("list", key)
+  && (await call("GET", "files", {prefix: key, limit: 1})).versioning === "enabled"));
+
 /** @type {(entries: Entry[], place: Place) => Promise<void>} Deletes entries of one directory, as one change. */
 export async function remove(entries, place) {
   const action = new_action(), progress = el("p.soft", {role: "status"}), pending = [...entries];
   const names = entries.slice(0, NAMED_ENTRIES).map(({key}) =>
     el("li", {}, user_text(name_of(key)), is_directory(key) && el("span.soft", {}, " and everything in it")));
   const rest = entries.length > names.length && el("li.soft", {}, `and ${entries.length - names.length} more`);
-  let deleted = 0, is_started = false;
+  const scope = undo_place(entries.map(({key}) => key)), versioned = await keeps_versions(entries);
+  let deleted = 0, is_started = false, is_unknown = false, problem = "";
   await ask({
     title: entries.length > 1 ? `Delete ${entries.length} items?` : is_directory(entries[0].key) ? "Delete this directory?" : "Delete this file?",
-    body: [el("ul.names", {}, ...names, rest), await undo_notice(place.versioning), progress],
+    body: [el("ul.names", {}, ...names, rest), versioned.some(Boolean) && el("p.notice", {}, VERSIONED_BUCKET),
+      await undo_notice(versioned.every(Boolean) ? "enabled" : place.versioning, scope), progress],
     confirm: "Delete",
     is_dangerous: true,
     submit: async closed => {
@@ -122,9 +144,14 @@ export async function remove(entries, place) {
         const round = await call("POST", "delete", {key, blob}, {action}).catch(error => {
           // A directory without a marker is gone with the last keys of the previous round.
           if (is_started && !blob && has_code(error, "not_found")) return {deleted: 0, done: true};
-          if (entries.length > 1) fill(progress, "The deletion stopped at ", user_text(name_of(key)), ".");
-          throw error;
+          deleted += error instanceof ApiError ? error.deleted : 0;
+          is_unknown ||= has_code(error, "unavailable");
+          // An open question would look as if nothing had happened.
+          if (deleted === 0 && !is_unknown) throw error;
+          problem = explain(error);
+          return null;
         });
+        if (round === null) return;
         deleted += round.deleted;
         is_started = !round.done;
         if (round.done) pending.shift();
@@ -132,10 +159,14 @@ export async function remove(entries, place) {
       }
     },
   });
-  if (deleted === 0 && pending.length > 0) return;
-  const what = pending.length === 0 && entries.length === 1 ? user_text(name_of(entries[0].key)) : plural(deleted, "item");
-  toast([pending.length > 0 ? "Stopped after deleting " : "Deleted ", what, "."], undo_offer(parent_of(entries[0].key), action));
-  place.moved(null);
+  if (pending.length === 0) {
+    toast(["Deleted ", entries.length === 1 ? user_text(name_of(entries[0].key)) : plural(deleted, "item"), "."], undo_offer(scope, action));
+    place.moved(null);
+  } else if (deleted > 0 || is_unknown) {
+    const done = !is_unknown ? `Deleted ${plural(deleted, "item")}` : deleted > 0 ? `Deleted at least ${plural(deleted, "item")}` : "May have deleted files";
+    lasting_toast([`${done}, and stopped at `, user_text(name_of(pending[0].key)), `. ${problem}`], undo_offer(scope, action));
+    refresh();
+  }
 }
 
 /** @type {(key: string, at: string, versioning: string | null) => Promise<void>} Makes an earlier version current. */
@@ -144,14 +175,18 @@ export async function restore(key, at, versioning) {
   const current = await call("GET", "file", {key}).catch(null_if_missing);
   const effect = current ? ` replaces the current file, which was modified on ${date_text(current.modified_ms ?? 0)}.`
     : " returns under its former name.";
+  const action = new_action();
+  /** @type {string[]} */
+  let warnings = [];
   const is_done = await ask({
     title: "Restore this version?",
-    body: [el("p", {}, "This version of ", user_text(name_of(key)), effect), current && await undo_notice(versioning)],
+    body: [el("p", {}, "This version of ", user_text(name_of(key)), effect), current && await undo_notice(versioning, undo_place([key]))],
     confirm: "Restore",
-    submit: () => call("POST", "restore", {key, at, blob: current?.blob ?? null}),
+    submit: async () => { ({warnings} = await call("POST", "restore", {key, at, blob: current?.blob ?? null}, {action})); },
   });
   if (!is_done) return;
-  toast(["Restored ", user_text(name_of(key)), "."]);
+  (warnings.length > 0 ? lasting_toast : toast)(["Restored ", user_text(name_of(key)), ".", ...warnings.map(text => ` ${sentence(text)}`)],
+    current && undo_offer(undo_place([key]), action));
   go(url_of_key(key));
 }
 
@@ -169,8 +204,8 @@ export function actions_for(entry, place) {
   const actions = [
     is_readable && {label: "Download", icon: "download", run: () => download(key, blob, at)},
     is_readable && at !== null && may("write", key) && {label: "Restore", icon: "undo", run: () => restore(key, at, place.versioning)},
-    is_readable && at === null && place.is_shareable && {label: "Share", icon: "link", run: () => share(entry)},
-    at === null && may("delete", key) && may("write", key) && {label: "Rename", icon: "rename", run: () => rename(entry, place)},
+    is_readable && at === null && {label: "Share", icon: "link", run: () => share(entry)},
+    at === null && may("read", key) && may("delete", key) && may("write", key) && {label: "Rename", icon: "rename", run: () => rename(entry, place)},
     at === null && may("delete", key) && {label: "Delete", icon: "trash", tone: "danger", run: () => remove([entry], place)},
   ];
   return actions.filter(action => action !== false);

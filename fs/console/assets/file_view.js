@@ -134,7 +134,7 @@ export async function file_view(query, signal) {
   const versions = call("GET", "versions", {key}, {signal}).then(found => version_lists(key, found, moment.at, versioning));
   /** @type {(to: string | null) => void} The former URL leads nowhere, so the new one takes its place in the browser's history. */
   const moved = to => { if (!signal.aborted) location.replace(url_of_key(to ?? parent_of(key))); };
-  const actions = file ? actions_for(file, {at: file.at, versioning, is_shareable: file.shareable, moved}) : [];
+  const actions = file ? actions_for(file, {at: file.at, versioning, moved}) : [];
   const contents = file ? later(preview(file, signal), message => empty_state("alert", "The preview did not load", message))
     : empty_state("file", moment.at ? "No such file at that time" : "This file does not exist", "If it has earlier versions, you can restore one from the list.");
   // A version belongs to this file alone, so the links to its directories lead to the present.

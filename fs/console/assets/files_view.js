@@ -1,7 +1,7 @@
 // Shows one page of a directory, now or at an earlier moment.
 
 import {explain, has_code} from "./api.js";
-import {before_url, effects, load_changes, started_ms, undo_url, who} from "./changes.js";
+import {before_url, effects, load_changes, started_ms, undo_link, who} from "./changes.js";
 import {el, escaped, fill, user_text} from "./dom.js";
 import {accept_drops, pick_files} from "./dropped_files.js";
 import {create_directory} from "./file_actions.js";
@@ -27,7 +27,7 @@ const PAGE_ENTRIES = 200;
 /** @typedef {import("./listing.js").Position} Position */
 
 /** @type {(listing: Listing) => import("./file_actions.js").Place} */
-const place_of = listing => ({at: listing.at, versioning: listing.versioning, is_shareable: listing.bucket !== null, moved: refresh});
+const place_of = listing => ({at: listing.at, versioning: listing.versioning, moved: refresh});
 
 /** @type {(position: Position, listing: Listing) => HTMLElement} */
 function empty_listing({path, filter, at}, {partial, next, has_marker}) {
@@ -150,7 +150,7 @@ function recent_changes(path, signal) {
     el("div.pair", {}, who(change.origin), when(started_ms(change))),
     change.path !== path && el("div.path", {}, user_text(shown_path(change.path))),
     el("div.pair", {}, el("span", {}, ...effects(change)), el("span.links", {},
-      el("a", {href: before_url(path, change)}, "View before"), el("a", {href: undo_url(scope, change.change)}, "Undo"))));
+      el("a", {href: before_url(path, change)}, "View before"), undo_link(scope, change, href => el("a", {href}, "Undo")))));
   load_changes(scope, RECENT_CHANGES, signal)
     .then(changes => changes?.length ? el("ol.timeline", {}, ...changes.map(item))
       : el("p.soft", {}, changes ? "Nothing was deleted, overwritten or moved here." : "The history is off."),

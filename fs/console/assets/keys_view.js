@@ -1,8 +1,8 @@
 // Lists, creates, rotates and disables access keys.
 
-import {call} from "./api.js";
+import {ApiError, call} from "./api.js";
 import {ask} from "./dialog.js";
-import {el, user_text} from "./dom.js";
+import {el, fill, user_text} from "./dom.js";
 import {icon} from "./icons.js";
 import {refresh} from "./routes.js";
 import {now_ms, session, sign_in} from "./session.js";
@@ -35,41 +35,72 @@ const show_secret = (heading, {s3_id, secret}) => ask({
   body: [copy_field("Access key id", s3_id), copy_field("Secret", secret), el("p.notice", {}, "Copy the secret now. It is not shown again.")],
 });
 
-/** @type {() => {element: HTMLElement, value: () => Grant}} */
+/** @type {() => {element: HTMLElement, value: () => Grant | null}} The value is null while the row grants nothing. */
 function grant_editor() {
-  const prefix = text_input({placeholder: "photos/", pattern: "[^\\/].*", title: "A prefix has no slash at its start."});
+  const prefix = text_input({pattern: "[^\\/].*", title: "A prefix has no slash at its start."});
+  const all = el("input", {onchange: () => { prefix.disabled = all.checked; }});
   const boxes = RIGHTS.map(([right]) => el("input", {checked: right === "read" || right === "list"}));
   return {
-    element: el("div.grant", {}, field("Prefix", prefix, "End it with a slash. An empty prefix means all files."),
+    element: el("div.grant", {}, el("div.copy", {}, field("Prefix", prefix), checkbox("All files", all)),
+      el("small", {}, "For example photos/. A row without a prefix is ignored."),
       el("div.checks", {}, ...RIGHTS.map(([, label], index) => checkbox(label, boxes[index])))),
-    value: () => ({prefix: prefix.value, ...Object.fromEntries(RIGHTS.map(([right], index) => [right, boxes[index].checked]))}),
+    value: () => (all.checked || prefix.value.trim() !== "") && boxes.some(box => box.checked)
+      ? {prefix: all.checked ? "" : prefix.value, ...Object.fromEntries(RIGHTS.map(([right], index) => [right, boxes[index].checked]))}
+      : null,
   };
+}
+
+/** @type {(grant: Grant) => string} */
+const rights_text = grant => RIGHTS.filter(([right]) => grant[right]).map(([, label]) => label).join(", ");
+
+/** @type {(is_administrator: boolean, grants: Grant[]) => Part[]} */
+function summary_of(is_administrator, grants) {
+  if (is_administrator) return [el("p.notice.bad", {}, "This access key can do everything, with all files and access keys.")];
+  if (grants.length === 0) return [el("p.notice", {}, "This access key has no rights yet.")];
+  return grants.map(grant => {
+    const {prefix} = grant, start = `It can ${rights_text(grant)}: `;
+    if (prefix === "") return el("p.notice.bad", {}, start, el("b", {}, "all files"), ".");
+    return prefix.endsWith("/") ? el("p.notice.safe", {}, start, "the files in ", user_text(prefix))
+      : el("p.notice", {}, start, "every path that starts with ", user_text(prefix), ". End it with a slash to mean one directory.");
+  });
 }
 
 /** @type {() => Promise<void>} */
 async function create() {
   const name = text_input({required: true}), lifetime = choice(LIFETIMES_MS, 0), [confirm_field, confirm] = confirmation();
-  const editors = new Set([grant_editor()]);
+  const editors = new Set([grant_editor()]), summary = el("div.grants", {role: "status"});
+  const chosen = () => administrator.checked ? [] : [...editors].flatMap(editor => editor.value() ?? []);
+  const summarize = () => fill(summary, ...summary_of(administrator.checked, chosen()));
   const add = button({label: "Add a prefix", icon: "plus", tone: "quiet", run: () => {
     const editor = grant_editor();
-    editor.element.append(button({label: "Remove", tone: "quiet", run: () => { editors.delete(editor); editor.element.remove(); add.focus(); }}));
+    editor.element.append(button({label: "Remove", tone: "quiet", run: () => {
+      editors.delete(editor);
+      editor.element.remove();
+      summarize();
+      add.focus();
+    }}));
     editors.add(editor);
     add.before(editor.element);
     editor.element.querySelector("input")?.focus();
   }});
-  const grants = el("div.grants", {}, ...[...editors].map(editor => editor.element), add);
-  const administrator = el("input", {onchange: () => { grants.hidden = administrator.checked; }});
+  const grants = el("div.grants", {oninput: summarize}, ...[...editors].map(editor => editor.element), add);
+  /** @type {HTMLInputElement} */
+  const administrator = el("input", {onchange: () => { grants.hidden = administrator.checked; summarize(); }});
+  summarize();
   let created = {id: "", s3_id: "", secret: ""};
   const is_done = await ask({
     title: "New access key",
     body: [el("div.copy", {}, field("Name", name), field("Expires", lifetime)),
-      checkbox("Administrator, with all rights", administrator), grants, confirm_field],
+      checkbox("Administrator, with all rights", administrator), grants, summary, confirm_field],
     confirm: "Create",
     submit: async () => {
+      if (!administrator.checked && chosen().length === 0) {
+        throw new ApiError("invalid", "Enter a prefix or choose “All files”, and select at least one right.");
+      }
       created = await call("POST", "keys", {
         name: name.value,
         administrator: administrator.checked,
-        grants: administrator.checked ? [] : [...editors].map(editor => editor.value()),
+        grants: chosen(),
         expires_at_ms: lifetime.value === "0" ? null : now_ms() + Number(lifetime.value),
         confirm: confirm.value.trim(),
       });
@@ -116,8 +147,7 @@ async function set_disabled({id, name}, disabled) {
 }
 
 /** @type {(grant: Grant) => HTMLElement} */
-const grant_line = grant => el("div", {}, grant.prefix ? user_text(grant.prefix) : "all files", " ",
-  el("span.soft", {}, RIGHTS.filter(([right]) => grant[right]).map(([, label]) => label).join(", ")));
+const grant_line = grant => el("div", {}, grant.prefix ? user_text(grant.prefix) : "all files", " ", el("span.soft", {}, rights_text(grant)));
 
 /** @type {(key: AccessKey) => (Part | Part[])[]} */
 const row = key => [

@@ -1,6 +1,6 @@
 // Shows the view that the URL names, or the sign-in form.
 
-import {explain, has_code, token} from "./api.js";
+import {explain, has_code} from "./api.js";
 import {buckets_view} from "./buckets_view.js";
 import {changes_view} from "./changes_view.js";
 import {ask, close_dialogs} from "./dialog.js";
@@ -10,11 +10,14 @@ import {files_view} from "./files_view.js";
 import {keys_view} from "./keys_view.js";
 import {overview_view} from "./overview_view.js";
 import {current_route, refresh, url_of} from "./routes.js";
+import {leave_position, restore_position} from "./scroll_memory.js";
 import {load_session, session} from "./session.js";
 import {sign_in_page} from "./sign_in_view.js";
 import {toast} from "./toast.js";
+import {join_other_tabs, token} from "./token.js";
 import {undo_view} from "./undo_view.js";
-import {cancel_uploads, is_uploading} from "./upload_queue.js";
+import {unfinished_view} from "./unfinished_view.js";
+import {abandon_uploads, is_uploading} from "./upload_queue.js";
 import {button, empty_state, link_button} from "./widgets.js";
 
 /** @typedef {import("./routes.js").Page} Page */
@@ -27,23 +30,35 @@ const VIEWS = new Map([
   ["changes", {view: changes_view, tab: "changes"}],
   ["undo", {view: undo_view, tab: "changes"}],
   ["buckets", {view: buckets_view, tab: "buckets"}],
+  ["uploads", {view: unfinished_view, tab: "buckets"}],
   ["keys", {view: keys_view, tab: "keys"}],
   ["overview", {view: overview_view, tab: "overview"}],
 ]);
 /** @type {[ViewName, string][]} */
 const TABS = [["files", "Files"], ["changes", "Changes"], ["buckets", "Buckets"], ["keys", "Access keys"], ["overview", "Overview"]];
 
+// A tab that signs out waits this long for the removal of its unfinished uploads.
+const CLEANUP_LIMIT_MS = 5000;
+
 let shown = new AbortController();
 /** @type {string | null} The token that `session` describes. */
 let session_token = null;
 
-async function sign_out() {
-  const body = [el("p", {}, "Signing out cancels the unfinished uploads. Finished files stay.")];
-  if (is_uploading() && !await ask({title: "Cancel the uploads?", body, confirm: "Sign out", is_dangerous: true})) return;
-  await cancel_uploads();
+async function end_session() {
+  shown.abort();
+  close_dialogs();
+  document.body.hidden = true;
+  await Promise.race([abandon_uploads(), new Promise(resolve => setTimeout(resolve, CLEANUP_LIMIT_MS))]);
   token.forget();
   // A new page holds nothing that this access key has seen.
   location.replace(location.pathname);
+}
+
+async function sign_out() {
+  const body = [el("p", {}, "Signing out cancels the unfinished uploads. Finished files stay.")];
+  if (is_uploading() && !await ask({title: "Cancel the uploads?", body, confirm: "Sign out", is_dangerous: true})) return;
+  token.revoke();
+  await end_session();
 }
 
 /** @type {(current?: ViewName) => void} */
@@ -91,7 +106,10 @@ async function render(is_new_view) {
   shown.abort();
   shown = new AbortController();
   const {signal} = shown, root = by_id("view");
-  if (is_new_view) close_dialogs();
+  if (is_new_view) {
+    close_dialogs();
+    leave_position();
+  }
   root.ariaBusy = "true";
   const page = await load_page(signal);
   if (signal.aborted) return;
@@ -99,7 +117,7 @@ async function render(is_new_view) {
   fill(root, ...page.content);
   root.ariaBusy = null;
   document.title = `${escaped(page.title)} – Cairn`;
-  if (is_new_view) scrollTo(0, 0);
+  restore_position();
   if (!is_new_view && !had_focus) return;
   const same = !is_new_view && focused?.id ? document.getElementById(focused.id) : null;
   const start = same ?? root.querySelector("[autofocus]") ?? root.querySelector("h1, button");
@@ -109,6 +127,7 @@ async function render(is_new_view) {
 addEventListener("hashchange", () => render(true));
 addEventListener("refresh", () => render(false));
 addEventListener("signed-out", () => render(true));
+addEventListener("revoked", end_session);
 // Otherwise the browser would leave the console and open a file that is dropped outside a directory's view.
 addEventListener("dragover", event => { if (event.dataTransfer?.types.includes("Files")) event.preventDefault(); });
 addEventListener("drop", event => {
@@ -117,4 +136,6 @@ addEventListener("drop", event => {
   toast(["Nothing was uploaded. Drop files on the present state of a directory that you can write to."]);
 });
 fill(by_id("view"), el("p.starting", {}, "Loading…"));
+await join_other_tabs();
+addEventListener("token", () => render(false));
 render(true);

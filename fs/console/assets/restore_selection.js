@@ -4,7 +4,7 @@ import {ApiError, call, explain, has_code} from "./api.js";
 import {Batch, name_list, PartlyDone, subject_of} from "./batch.js";
 import {ask} from "./dialog.js";
 import {el, fill, user_text} from "./dom.js";
-import {undo_notice} from "./file_actions.js";
+import {undo_notice, undo_place} from "./file_actions.js";
 import {is_directory, parent_of} from "./routes.js";
 import {may} from "./session.js";
 import {plural} from "./status_page.js";
@@ -17,8 +17,9 @@ const STEPS = [["to bring back", "good"], ["to replace", "warn"], ["to delete", 
 /** @typedef {import("./file_actions.js").Entry} Entry */
 /** @typedef {{counts: number[], named: string[][], settings: number, plan: string, has_work: boolean, has_gaps: boolean}} Preview */
 
-/** @type {(previews: Preview[], directory: string, versioning: string | null) => Promise<Part[]>} */
-async function describe(previews, directory, versioning) {
+/** @type {(previews: Preview[], keys: string[], versioning: string | null) => Promise<Part[]>} */
+async function describe(previews, keys, versioning) {
+  const directory = parent_of(keys[0]);
   const totals = STEPS.map((_, step) => previews.reduce((sum, {counts}) => sum + counts[step], 0));
   const lists = STEPS.flatMap(([heading, tone], step) => totals[step] === 0 ? [] : [el("div", {},
     badge(`${plural(totals[step], "item")} ${heading}`, tone),
@@ -28,13 +29,13 @@ async function describe(previews, directory, versioning) {
     ...(lists.length > 0 ? lists : [el("p", {}, unchanged)]),
     previews.some(({has_gaps}) => has_gaps) && el("p.notice", {}, "The history no longer has every change, so some files may return in an older state, or not at all."),
     previews.some(({settings}) => settings > 0) && el("p.notice", {}, "This also restores S3 settings, which can make files public."),
-    totals[1] + totals[2] > 0 && await undo_notice(versioning),
+    totals[1] + totals[2] > 0 && await undo_notice(versioning, undo_place(keys)),
   ];
 }
 
 /** @type {(entries: Entry[], at: string, versioning: string | null) => Promise<void>} */
 export async function restore_selection(entries, at, versioning) {
-  const batch = new Batch(entries, "restored"), directory = parent_of(entries[0].key), summary = el("div.notices.preview", {role: "status"});
+  const batch = new Batch(entries, "restored"), keys = entries.map(({key}) => key), summary = el("div.notices.preview", {role: "status"});
   const may_replace = entries.every(({key}) => may("delete", key));
   const only_missing = el("input", {checked: !may_replace, disabled: !may_replace, onchange: show_preview});
   let loading = new AbortController();
@@ -51,7 +52,7 @@ export async function restore_selection(entries, at, versioning) {
       for (const entry of [...batch.pending]) {
         wanted.plans.set(entry, await call("POST", "revert/preview", {key: entry.key, at, only_missing: wanted.only_missing}, {signal}));
       }
-      const parts = await describe([...wanted.plans.values()], directory, versioning);
+      const parts = await describe([...wanted.plans.values()], keys, versioning);
       if (signal.aborted) return;
       fill(summary, ...parts);
       shown = wanted;
@@ -87,5 +88,5 @@ export async function restore_selection(entries, at, versioning) {
     submit,
   });
   loading.abort();
-  batch.report(may("list", directory) ? directory : entries[0].key);
+  batch.report(undo_place(keys));
 }

@@ -2,7 +2,7 @@
 
 import {query_of} from "./api.js";
 
-/** @typedef {"files" | "file" | "changes" | "undo" | "buckets" | "keys" | "overview"} ViewName */
+/** @typedef {"files" | "file" | "changes" | "undo" | "buckets" | "uploads" | "keys" | "overview"} ViewName */
 /** @typedef {{title: string, content: import("./dom.js").Part[]}} Page */
 /** @typedef {(query: URLSearchParams, signal: AbortSignal) => Promise<Page>} View `signal` aborts when the view ends. */
 

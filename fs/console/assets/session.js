@@ -1,7 +1,8 @@
 // The signed-in access key. Its rights only select the buttons to show; the masters check each action.
 
-import {call, token} from "./api.js";
+import {call} from "./api.js";
 import {time} from "./status_page.js";
+import {token} from "./token.js";
 
 /** @typedef {"read" | "list" | "write" | "delete" | "publish" | "manage_versions"} Right */
 /** @typedef {{prefix: string} & Partial<Record<Right, boolean>>} Grant */
@@ -20,7 +21,7 @@ export async function load_session() {
   clock_offset_ms = session.now_ms - Date.now();
 }
 
-/** @type {(id: string, secret: string) => Promise<void>} */
+/** @type {(id: string, secret: string) => Promise<void>} `id` may also be the name of the access key. */
 export async function sign_in(id, secret) {
   token.set((await call("POST", "session", {id, secret})).token);
 }
@@ -35,14 +36,20 @@ export const may = (right, key) =>
 /** @type {() => boolean} */
 export const has_history = () => session.history_ms > 0 && session.history_oldest_ms !== null;
 
-/** @type {(versioning: string | null) => {is_certain: boolean, text: string}} Says whether a loss can be undone. */
-export function undo_outlook(versioning) {
-  if (versioning === "enabled") return {is_certain: true, text: `You can ${has_history() ? "undo this" : "restore each file from its page"}: the bucket keeps earlier versions.`};
-  if (!has_history()) {
+/** @type {(place: string) => boolean} Returns whether the access key can undo its deletions in a directory or of a file. */
+export const may_undo = place => may("list", place) && may("read", place) && may("write", place);
+
+/** @type {(versioning: string | null, is_allowed: boolean) => {is_certain: boolean, text: string}} Says whether a loss can be undone. */
+export function undo_outlook(versioning, is_allowed) {
+  if (versioning !== "enabled" && !has_history()) {
     return {is_certain: false, text: "This cannot be undone, because the history is off. Only snapshots and buckets with versioning keep earlier files."};
   }
+  const who = is_allowed ? "You" : "Your access key cannot undo this: that needs the rights to list, read and write here. An administrator";
   const period = time(session.history_ms / 1000);
+  if (versioning === "enabled") {
+    return {is_certain: is_allowed, text: `${who} can ${has_history() ? "undo this" : "restore each file from its page"}: the bucket keeps earlier versions.`};
+  }
   return session.history_short
-    ? {is_certain: false, text: `You may be unable to undo this: space is short, so the history keeps less than ${period}.`}
-    : {is_certain: true, text: `You can undo this for ${period}, unless space runs short.`};
+    ? {is_certain: false, text: `${who} may be unable to undo this: space is short, so the history keeps less than ${period}.`}
+    : {is_certain: is_allowed, text: `${who} can undo this for ${period}, unless space runs short.`};
 }

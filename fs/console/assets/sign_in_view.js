@@ -13,7 +13,7 @@ export function sign_in_page(was_signed_in) {
   const problem = el("p.notice.bad", {role: "alert"}), submit = el("button.primary", {type: "submit"}, "Sign in");
   const form = el("form.card", {},
     was_signed_in && el("p.notice", {}, "Your session has expired, or its access key has changed. Sign in again."),
-    field("Access key id", id), field("Secret", secret), problem, submit);
+    field("Access key name or id", id), field("Secret", secret), problem, submit);
   form.onsubmit = async event => {
     event.preventDefault();
     if (submit.ariaBusy) return;
@@ -27,7 +27,7 @@ export function sign_in_page(was_signed_in) {
     }
     submit.ariaBusy = null;
   };
-  const help = el("p.soft", {}, "Use the id and secret of your S3 client. To create a pair, run ",
+  const help = el("p.soft", {}, "Use the access key and secret of your S3 client. To create one, run ",
     el("code", {}, "cairn access-key create NAME --all PREFIX --s3"));
   const content = [el("div.sign-in", {}, el("img", {src: "icon.svg", alt: ""}), el("h1", {}, "Sign in to Cairn"), form, help)];
   return {title: "Sign in", content};

@@ -26,6 +26,9 @@ function show(is_failure, parts, offer) {
 /** @type {(parts: Part[], offer?: Part) => void} `offer` is a button or link for the next step. */
 export const toast = (parts, offer) => show(false, parts, offer);
 
+/** @type {(parts: Part[], offer?: Part) => void} Reports an action that has stopped halfway. */
+export const lasting_toast = (parts, offer) => show(true, parts, offer);
+
 /** @type {(work: () => unknown) => () => Promise<void>} Wraps an event handler, so that its failure is shown. */
 export const reporting = work => async () => {
   try {

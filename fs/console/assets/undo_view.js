@@ -1,6 +1,6 @@
 // Previews the undo of one change, and applies exactly that plan.
 
-import {call, explain, has_code} from "./api.js";
+import {call, explain, has_code, sentence} from "./api.js";
 import {effects, load_changes, started_ms, undo_url, who} from "./changes.js";
 import {el, fill, user_text} from "./dom.js";
 import {go, is_directory, parent_of, refresh, url_of, url_of_key} from "./routes.js";
@@ -17,7 +17,7 @@ const TONES = {restore: "good", replace: "warn", delete: "bad"};
 /**
  * @typedef {{summary: string, plan: string, has_work: boolean, warnings: string[], total_actions: number,
  *   actions: {action: string, key: string, from: string | null}[], total_conflicts: number,
- *   conflicts: {key: string, reason: string}[]}} Preview
+ *   conflicts: {key: string, reason: string}[], obstacle?: string}} Preview
  */
 /** @typedef {{complete: boolean, undo: number | null, problems: string[]}} Outcome */
 
@@ -72,7 +72,7 @@ export async function undo_view(query, signal) {
     } catch (error) {
       if (signal.aborted) throw error;
       fill(problems, el("p.notice.bad", {}, explain(error)));
-      if (has_code(error, "changed")) confirm.replaceWith(button({label: "Preview again", tone: "primary", run: refresh}));
+      if (!has_code(error, "signed_out")) confirm.replaceWith(button({label: "Preview again", tone: "primary", run: refresh}));
     } finally {
       confirm.ariaBusy = null;
     }
@@ -86,11 +86,12 @@ export async function undo_view(query, signal) {
     title: `Undo change ${request.change}`,
     content: [
       view_head(title(el("a", {href: changes_url}, "Changes"), el("span.slash", {}, " / "), `Undo ${request.change}`),
-        preview.has_work && confirm),
+        preview.has_work && !preview.obstacle && confirm),
       change && el("p.lead", {}, who(change.origin), " on ", user_text(change.origin.host || "an unknown host"),
         `, ${date_text(started_ms(change))}`, path && ", in ", user_text(path), " ", ...effects(change)),
       scope.prefix && el("p.soft", {}, "This undo covers only what the command did", ...place(), "."),
       problems,
+      preview.obstacle && el("div.notices", {}, el("p.notice.bad", {}, "You cannot undo this change. ", sentence(preview.obstacle))),
       el("div.notices", {}, ...preview.warnings.map(text => el("p.notice", {}, text))),
       ...(preview.total_actions > 0 ? action_list(preview) : []),
       !preview.has_work && empty_state("undo", "Nothing to undo",

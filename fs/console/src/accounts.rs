@@ -1,8 +1,9 @@
-//! Authenticates users. This is the only use of the gateway's own rights.
+//! Authenticates users, with the gateway's own rights.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use cairn_client::{Client, CommitOptions};
+use cairn_client::{Client, ClientError, CommitOptions};
 use cairn_proto::ids::AccessKeyId;
 use cairn_proto::security::{Peer, RefusalLog, Requester, Right, is_granted};
 use cairn_proto::wire::{AccessKey, S3Signer};
@@ -11,10 +12,13 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use crate::clock::now_ms;
-use crate::error::{Code, Error, Result};
+use crate::clock::{now_ms, whole_ms};
+use crate::error::{Code, Error, Result, link_expired};
 use crate::sign_in_limit::SignInLimit;
 use crate::token::{self, Claims, Purpose};
+
+/// Maximum number of access keys with one name whose secrets a sign-in compares.
+const NAMESAKES_LIMIT: usize = 16;
 
 /// The sender of a request, before it is authenticated.
 #[derive(Debug, Clone)]
@@ -69,31 +73,44 @@ impl Accounts {
         Self { gateway, limit: Mutex::default(), refusals: RefusalLog::new() }
     }
 
-    /// Returns the valid access key with the S3 `id` and `secret`. Failures are limited and audited.
-    pub(crate) async fn check_secret(&self, visitor: &Visitor, id: &str, secret: &str) -> Result<Account> {
-        // The id is not logged, because users paste secrets into its field.
+    /// Returns the valid access key with `secret` whose S3 id or name is `user`. Failures are limited and audited.
+    pub(crate) async fn check_secret(&self, visitor: &Visitor, user: &str, secret: &str) -> Result<Account> {
+        // `user` is not logged, because users paste secrets into its field.
         let audit = |key, why: &str| self.refusals.request_refused(&visitor.requester(key), "ConsoleSignIn", why);
-        if !self.limit.lock().admit(visitor.address.ip(), id, Instant::now()) {
+        let admit = |text: &str| {
+            if self.limit.lock().admit(visitor.address.ip(), text, Instant::now()) {
+                return Ok(());
+            }
             audit(None, "too many failed sign-ins");
-            return Err(Code::SlowDown.because("too many sign-ins have failed; try again in a minute"));
-        }
-        let refund = || self.limit.lock().refund(visitor.address.ip(), id);
-        let wrong = || Code::WrongSecret.because("the access key's id or secret is wrong; check both");
-        let Some(account) = self.find(id).await.inspect_err(|_| refund())? else {
-            audit(None, "the access key does not exist, or has no S3 secret");
-            return Err(wrong());
+            Err(Code::SlowDown.because("too many sign-ins have failed; try again in a minute"))
         };
-        if !token::is_same_secret(secret, &account.secret) {
-            audit(None, &format!("wrong secret for access key {:?} ({})", account.key.name, account.id));
-            return Err(wrong());
+        let refund = |text: &str| self.limit.lock().refund(visitor.address.ip(), text);
+        admit(user)?;
+        let candidates = self.candidates(user).await.inspect_err(|_| refund(user))?;
+        // A failure counts under the name of each candidate, so that the id of an access key adds no attempts.
+        let mut counted = vec![user];
+        if let Some(by_id) = candidates.first().filter(|first| first.key.name != user) {
+            admit(&by_id.key.name)?;
+            if candidates.len() == 1 {
+                counted.drain(..).for_each(refund);
+            }
+            counted.push(&by_id.key.name);
         }
+        let matching = candidates.iter().filter(|account| token::is_same_secret(secret, &account.secret));
+        let Some(account) = matching.min_by_key(|account| !account.is_valid) else {
+            match candidates.first() {
+                Some(first) => audit(None, &format!("wrong secret for access key {:?} ({})", first.key.name, first.id)),
+                None => audit(None, "the access key does not exist, or has no S3 secret"),
+            }
+            return Err(wrong_secret());
+        };
         if !account.is_valid {
             let why = format!("access key {:?} is disabled or has expired", account.key.name);
             audit(Some(account.id), &why);
             return Err(Code::WrongSecret.because(format!("{why}; an administrator can enable it")));
         }
-        refund();
-        Ok(account)
+        counted.into_iter().for_each(refund);
+        Ok(account.clone())
     }
 
     /// Returns the valid access key that has signed `text` for `purpose`, and the claims.
@@ -103,13 +120,23 @@ impl Accounts {
         purpose: Purpose,
         text: &str,
     ) -> Result<(Account, Claims<T>)> {
+        self.check_token_within(visitor, purpose, text, Duration::ZERO).await
+    }
+
+    /// Like [`Self::check_token`], but accepts `text` for `grace` after its expiry.
+    pub(crate) async fn check_token_within<T: DeserializeOwned>(
+        &self,
+        visitor: &Visitor,
+        purpose: Purpose,
+        text: &str,
+        grace: Duration,
+    ) -> Result<(Account, Claims<T>)> {
         let ended = || match purpose {
             Purpose::SignIn => Code::SignedOut.because("you are not signed in, or no longer; sign in again"),
-            Purpose::Download => {
-                Code::SignedOut.because("this link has expired; download the file in the console again")
-            }
+            Purpose::Download => link_expired(),
         };
-        let claims = token::unverified::<T>(text).filter(|claims| now_ms() < claims.expires_at_ms).ok_or_else(ended)?;
+        let is_current = |claims: &Claims<T>| now_ms() < claims.expires_at_ms.saturating_add(whole_ms(grace));
+        let claims = token::unverified::<T>(text).filter(is_current).ok_or_else(ended)?;
         let account = self.find(&claims.id).await?;
         // An imported id can equal that of a disabled access key.
         let account = account.filter(|it| it.id.to_string() == claims.id && it.secret_version == claims.secret_version);
@@ -136,13 +163,22 @@ impl Accounts {
         self.gateway.own_access_key() == Some(id)
     }
 
+    /// Returns the access key with the S3 id `user`, and then those with that name. Each has a secret.
+    async fn candidates(&self, user: &str) -> Result<Vec<Account>> {
+        let mut accounts = Vec::from_iter(self.find(user).await?);
+        let listing = self.gateway.access_key_listing().await.map_err(|error| unavailable(&error))?;
+        let is_named = |key: &&AccessKey| key.name == user && listing.ids_with_s3_secret.contains(&key.id);
+        let mut named: Vec<&AccessKey> = listing.keys.iter().rev().filter(is_named).collect();
+        named.sort_by_key(|key| key.disabled || key.is_expired(listing.now_ms));
+        for id in named.iter().take(NAMESAKES_LIMIT).filter_map(|key| AccessKeyId::from_wire(&key.id).ok()) {
+            accounts.extend(self.find(&id.to_string()).await?.filter(|account| account.id == id));
+        }
+        Ok(accounts)
+    }
+
     /// Nothing is cached, so that changes apply at once.
     async fn find(&self, id: &str) -> Result<Option<Account>> {
-        // The sender is not authenticated yet, so only the log gets the cause, which names the masters.
-        let found = self.gateway.s3_secret_of_signer(id).await.map_err(|error| -> Error {
-            tracing::debug!(%error, "cannot look up an access key");
-            Code::Unavailable.because("no elected master responds; try again, or run cairn status")
-        })?;
+        let found = self.gateway.s3_secret_of_signer(id).await.map_err(|error| unavailable(&error))?;
         let Some(key) = found.key else { return Ok(None) };
         let id = AccessKeyId::from_wire(&key.id).map_err(|error| Code::Internal.because(error))?;
         Ok(Some(Account {
@@ -153,4 +189,14 @@ impl Accounts {
             is_valid: found.is_valid,
         }))
     }
+}
+
+pub(crate) fn wrong_secret() -> Error {
+    Code::WrongSecret.because("the access key or its secret is wrong; check both")
+}
+
+/// The sender is not authenticated yet, so only the log gets the cause, which names the masters.
+fn unavailable(error: &ClientError) -> Error {
+    tracing::debug!(%error, "cannot look up an access key");
+    Code::Unavailable.because("the cluster does not respond; try again later, or run cairn status")
 }

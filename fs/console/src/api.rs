@@ -1,4 +1,4 @@
-//! The routes. They reach the cluster only through the signed-in user's client.
+//! The routes. They change the cluster only through the signed-in user's client.
 
 pub(crate) mod archive;
 mod archive_plan;
@@ -14,4 +14,5 @@ pub(crate) mod session;
 pub(crate) mod share;
 pub(crate) mod timeline;
 pub(crate) mod undo;
+pub(crate) mod unfinished;
 pub(crate) mod uploads;

@@ -14,11 +14,13 @@ use crate::accounts::{Account, Accounts, Visitor};
 use crate::clients::{Clients, UserClient};
 use crate::error::{Code, Result};
 use crate::input::Input;
+use crate::lookups::Lookups;
 use crate::points::At;
 
 pub(crate) struct Shared {
     pub(crate) accounts: Accounts,
     pub(crate) clients: Clients,
+    pub(crate) lookups: Lookups,
     pub(crate) s3: S3Address,
     /// The S3 ids of the access keys whose secrets the gateway sets at each start.
     pub(crate) declared_ids: Vec<String>,

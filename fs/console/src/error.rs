@@ -35,11 +35,14 @@ pub(crate) struct Error {
     #[serde(rename = "error")]
     pub(crate) code: Code,
     pub(crate) message: String,
+    /// The number of keys that the request has deleted before it failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) deleted: Option<usize>,
 }
 
 impl Code {
     pub(crate) fn because(self, message: impl Display) -> Error {
-        Error { code: self, message: message.to_string() }
+        Error { code: self, message: message.to_string(), deleted: None }
     }
 
     pub(crate) const fn status(self) -> StatusCode {
@@ -63,6 +66,10 @@ pub(crate) fn changed() -> Error {
     Code::Changed.because("the file has changed since it was shown; reload the page, and check it first")
 }
 
+pub(crate) fn link_expired() -> Error {
+    Code::SignedOut.because("this link has expired; download the file in the console again")
+}
+
 impl From<ClientError> for Error {
     fn from(error: ClientError) -> Self {
         let code = match &error {
@@ -79,7 +86,42 @@ impl From<ClientError> for Error {
             ClientError::Refused { .. } => Code::Refused,
             _ => Code::Internal,
         };
-        code.because(error)
+        // The log keeps the nodes, addresses and ids that the user's message omits.
+        if [Code::Unavailable, Code::Internal].contains(&code) {
+            tracing::info!(%error, "the cluster failed a request of the console");
+        }
+        code.because(in_plain_words(&error))
+    }
+}
+
+/// Describes `error` without the terms of the cluster's interior, such as blobs, segments and sessions.
+pub(crate) fn in_plain_words(error: &ClientError) -> String {
+    let with_overview = |fault: &str| format!("{fault}; try again later, or see the Overview");
+    match error {
+        ClientError::KeyExists { key } => format!("{key:?} exists already; choose another name"),
+        ClientError::KeyNotFound { key } => format!("{key:?} does not exist; reload the page"),
+        ClientError::KeyChanged { key } => format!("another writer has changed {key:?}; check it first"),
+        ClientError::BlobNotFound { .. } => "the file was deleted or replaced; reload the page".to_owned(),
+        ClientError::InvalidKey { why } => format!("the name is invalid: {why}"),
+        ClientError::Unreachable { .. } | ClientError::Unavailable { .. } | ClientError::SessionLost { .. } => {
+            with_overview("the cluster does not respond")
+        }
+        ClientError::OutcomeUnknown { .. } => {
+            "the cluster has not confirmed this, so it may or may not have happened; reload the page to check"
+                .to_owned()
+        }
+        ClientError::TooFewNodes { .. } | ClientError::TargetsLost { .. } => {
+            with_overview("too few disks accept new data")
+        }
+        ClientError::TooFewChunks { .. } => with_overview("too many disks of this file are unavailable"),
+        ClientError::Corrupt { .. } => "the file is damaged; ask an administrator to run cairn fsck".to_owned(),
+        ClientError::AccessDenied { what, why }
+        | ClientError::NotAuthenticated { what, why }
+        | ClientError::Refused { what, why } => {
+            let what = what.replace("commit the", "store the").replace("the blob", "the file");
+            format!("cannot {}: {why}", what.replace("the key", "the file"))
+        }
+        _ => error.to_string(),
     }
 }
 
@@ -105,5 +147,29 @@ impl From<HistoryError> for Error {
 impl From<InvalidKey> for Error {
     fn from(error: InvalidKey) -> Self {
         Code::Invalid.because(error)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_proto::ids::SessionId;
+
+    use super::{ClientError, Error};
+
+    #[test]
+    fn messages_have_no_internal_words() {
+        let (what, why) = ("commit the blob", "the reason".to_owned());
+        let refusal = Error::from(ClientError::Refused { what, why: why.clone() });
+        assert_eq!(refusal.message, "cannot store the file: the reason");
+        for error in [
+            ClientError::AccessDenied { what: "look up the blob", why: why.clone() },
+            ClientError::Unreachable { what, masters: "127.0.0.1:1".to_owned(), why: why.clone() },
+            ClientError::OutcomeUnknown { what, why },
+            ClientError::BlobNotFound { blob: "1".to_owned() },
+            ClientError::SessionLost { session: SessionId(1) },
+        ] {
+            let message = Error::from(error).message;
+            assert!(["blob", "commit", "session", "127"].iter().all(|word| !message.contains(word)), "{message}");
+        }
     }
 }

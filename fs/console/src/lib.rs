@@ -1,7 +1,7 @@
 //! The web console: the pages in `assets/`, and the HTTP routes that they call. A gateway runs it on a second port.
 //!
-//! The gateway's own client only looks up secrets, in `accounts`. Every route gets a client that acts as the signed-in
-//! access key, so the masters decide what it may do. Each module imports only from those below it.
+//! The gateway's own client only reads, in `accounts` and `lookups`. Every route gets a client that acts as the
+//! signed-in access key, so the masters decide what it may do. Each module imports only from those below it.
 //!
 //! | module | job |
 //! |---|---|
@@ -10,7 +10,8 @@
 //! | `api` | the routes |
 //! | `call` | the signed-in user of a request, and the state that requests share |
 //! | `accounts`, `clients`, `sign_in_limit` | the check of secrets and tokens; each user's client; failed sign-ins |
-//! | `token`, `points`, `input`, `reply`, `clock`, `error`, `zip` | formats, without requests to the cluster |
+//! | `lookups` | buckets and unfinished uploads, which S3 also reads for its callers |
+//! | `token`, `points`, `input`, `reply`, `clock`, `error`, `error_page`, `zip` | formats, without any request |
 
 #![allow(missing_docs, reason = "the crate is not part of the public API")]
 
@@ -21,7 +22,9 @@ mod call;
 mod clients;
 mod clock;
 mod error;
+mod error_page;
 mod input;
+mod lookups;
 mod points;
 mod reply;
 mod routes;

@@ -2,7 +2,7 @@
 
 use futures_util::future::BoxFuture;
 
-use crate::api::{archive, buckets, content, files, keys, revert, session, share, timeline, undo, uploads};
+use crate::api::{archive, buckets, content, files, keys, revert, session, share, timeline, undo, unfinished, uploads};
 use crate::call::{Call, Visit};
 use crate::reply::Reply;
 
@@ -44,6 +44,8 @@ routes! {
     "PUT" "upload" => SignedIn(uploads::put_part),
     "POST" "upload/complete" => SignedIn(uploads::complete),
     "DELETE" "upload" => SignedIn(uploads::cancel),
+    "GET" "uploads" => SignedIn(unfinished::list),
+    "DELETE" "uploads" => SignedIn(unfinished::remove),
     "GET" "snapshots" => SignedIn(timeline::snapshots),
     "GET" "versions" => SignedIn(timeline::versions),
     "POST" "restore" => SignedIn(undo::restore),
@@ -54,6 +56,7 @@ routes! {
     "POST" "undo" => SignedIn(undo::apply),
     "GET" "buckets" => SignedIn(buckets::list),
     "POST" "buckets" => SignedIn(buckets::create),
+    "GET" "rename/losses" => SignedIn(buckets::rename_losses),
     "PUT" "bucket/quota" => SignedIn(buckets::set_quota),
     "PUT" "bucket/versioning" => SignedIn(buckets::set_versioning),
     "PUT" "bucket/public" => SignedIn(buckets::set_public),

@@ -8,7 +8,7 @@ use cairn_client::RequestContext;
 use cairn_proto::{Origin, wire};
 use cairn_s3::for_console::{Body, ConsoleHandler, ConsoleHost};
 use futures_util::future::BoxFuture;
-use http::header::{AUTHORIZATION, RETRY_AFTER, USER_AGENT};
+use http::header::{ACCEPT, AUTHORIZATION, RETRY_AFTER, USER_AGENT};
 use http::{HeaderMap, HeaderValue, Method, Request, Response};
 use hyper::body::Incoming;
 use tokio::sync::Semaphore;
@@ -20,10 +20,11 @@ use crate::call::{Call, S3Address, Shared, Visit};
 use crate::clients::{Clients, IDLE_LIMIT};
 use crate::error::{Code, Error, Result};
 use crate::input::{Input, parsed};
+use crate::lookups::Lookups;
 use crate::reply::{self, Reply};
 use crate::routes::{self, Route};
 use crate::token::Purpose;
-use crate::{assets, sign_in_limit};
+use crate::{assets, error_page, sign_in_limit};
 
 /// The headers of every response that does not set them itself.
 const HEADERS: [(&str, &str); 7] = [
@@ -62,6 +63,7 @@ pub fn start(host: ConsoleHost<'_>) -> Arc<dyn ConsoleHandler> {
     let shared = Arc::new(Shared {
         accounts: Accounts::new(client.clone()),
         clients: Clients::new(client.clone()),
+        lookups: Lookups::new(client.clone()),
         s3: S3Address { public_url, is_https, port: s3_port, region: config.region.clone() },
         declared_ids,
         client_timeout: config.client_timeout,
@@ -83,7 +85,8 @@ impl ConsoleHandler for Console {
         Box::pin(async move {
             // The query may hold a ticket, so it is not logged.
             let (started, method, path) = (Instant::now(), request.method().clone(), request.uri().path().to_owned());
-            let mut response = self.respond(request, remote).await.unwrap_or_else(|error| error_response(&error));
+            let page = wants_page(request.headers()).then_some(path.as_str());
+            let mut response = self.respond(request, remote).await.unwrap_or_else(|error| error_response(&error, page));
             for (name, value) in HEADERS {
                 response.headers_mut().entry(name).or_insert(HeaderValue::from_static(value));
             }
@@ -153,8 +156,14 @@ fn origin(call: &Call) -> Result<Origin> {
     Ok(Origin::new(wire::Origin { host, user, command, ..wire::Origin::default() }))
 }
 
-fn error_response(error: &Error) -> Response<Body> {
-    let mut response = reply::json(error);
+/// Returns whether the browser will show the response itself. Scripts do not ask for HTML.
+fn wants_page(headers: &HeaderMap) -> bool {
+    headers.get(ACCEPT).is_some_and(|types| types.as_bytes().starts_with(b"text/html"))
+}
+
+/// Returns `error` as JSON, or as the page at the path `page`.
+fn error_response(error: &Error, page: Option<&str>) -> Response<Body> {
+    let mut response = page.map_or_else(|| reply::json(error), |path| error_page::respond(path, &error.message));
     *response.status_mut() = error.code.status();
     match error.code {
         Code::SlowDown => drop(response.headers_mut().insert(RETRY_AFTER, sign_in_limit::WINDOW.as_secs().into())),

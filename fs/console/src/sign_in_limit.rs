@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 /// The time after which all counts start again.
 pub(crate) const WINDOW: Duration = Duration::from_mins(1);
-/// Maximum number of failures in a window for one id from one address. Users behind a proxy share its address, so one
+/// Maximum number of failures in a window for one name from one address. Users behind a proxy share its address, so one
 /// of them must not lock out the others.
 const ID_FAILURES_LIMIT: u32 = 10;
 /// Maximum number of failures in a window for all ids from one address.

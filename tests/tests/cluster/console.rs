@@ -4,4 +4,5 @@ mod browser;
 mod files;
 mod large_sets;
 mod rights;
+mod sign_in;
 mod tab;

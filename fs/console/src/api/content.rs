@@ -9,27 +9,33 @@ use cairn_client::{BlobReader, FoundBlob};
 use cairn_proto::records::{DELIMITER, Key};
 use cairn_s3::for_console::Body;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use hex_simd::AsciiCase;
 use http::header::{
-    ACCEPT_RANGES, CONTENT_DISPOSITION, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_SECURITY_POLICY, ETAG, RANGE,
+    ACCEPT_RANGES, CONTENT_DISPOSITION, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_SECURITY_POLICY, ETAG, IF_MATCH,
+    IF_RANGE, RANGE,
 };
 use http::{HeaderValue, StatusCode};
 use http_body::Frame;
 use http_body_util::StreamBody;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use ring::hmac;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::time::{Instant, timeout};
 
+use crate::accounts::Account;
 use crate::call::{Call, Shared, User, Visit};
 use crate::clock::{now_ms, whole_ms};
-use crate::error::{Code, Error, Result, changed};
+use crate::error::{Code, Error, Result, changed, link_expired};
 use crate::input::{self, required};
 use crate::points::At;
 use crate::reply::{self, Reply};
-use crate::token::Purpose;
+use crate::token::{Purpose, hmac_key, is_same_secret};
 
 /// The time in which a download must start. A ticket is in a URL, which proxies log.
 pub(super) const TICKET_LIFETIME: Duration = Duration::from_mins(1);
+/// The time after that in which the browser that has started a download can resume it.
+const RESUMPTION_PERIOD: Duration = Duration::from_hours(24);
 const TEXT_LIMIT_BYTES: usize = 256 << 10;
 /// A larger image has no preview, because the browser would hold it in memory.
 const IMAGE_LIMIT_BYTES: u64 = 64 << 20;
@@ -108,11 +114,17 @@ pub(crate) async fn issue_ticket(Call { user, mut input, .. }: Call) -> Reply {
 pub(crate) async fn send(visit: Visit) -> Reply {
     let [ticket] = visit.input.parameters(["ticket"])?;
     let ticket = ticket.unwrap_or_default();
+    let accounts = &visit.shared.accounts;
     let (account, claims) =
-        visit.shared.accounts.check_token::<Wanted>(&visit.visitor, Purpose::Download, &ticket).await?;
+        accounts.check_token_within::<Wanted>(&visit.visitor, Purpose::Download, &ticket, RESUMPTION_PERIOD).await?;
+    let tag = resumption_tag(&account, &ticket);
+    let mut validators = [IF_RANGE, IF_MATCH].into_iter().filter_map(|name| visit.headers.get(name)?.to_str().ok());
+    if now_ms() >= claims.expires_at_ms && !validators.any(|sent| is_same_secret(sent, &tag)) {
+        return Err(link_expired());
+    }
     let Call { shared, visitor, headers, user, .. } = visit.signed_in(account, claims.expires_at_ms);
     let (key, found) = visitor.requester(Some(user.account.id)).attribute(claims.subject.open(&user)).await?;
-    let (size_bytes, blob) = (found.entry().size_bytes, found.entry().blob);
+    let size_bytes = found.entry().size_bytes;
     let part = headers.get(RANGE).and_then(|range| parse_range(range.to_str().ok()?, size_bytes));
     let range = part.clone().unwrap_or(0..size_bytes);
     let reader = user.client.reader_until(found, range.end);
@@ -130,7 +142,7 @@ pub(crate) async fn send(visit: Visit) -> Reply {
         (CONTENT_SECURITY_POLICY, "sandbox; default-src 'none'; frame-ancestors 'none'".to_owned()),
         (CONTENT_LENGTH, (range.end - range.start).to_string()),
         (ACCEPT_RANGES, "bytes".to_owned()),
-        (ETAG, format!("\"{blob}\"")),
+        (ETAG, tag),
     ];
     if part.is_some() {
         *response.status_mut() = StatusCode::PARTIAL_CONTENT;
@@ -139,6 +151,14 @@ pub(crate) async fn send(visit: Visit) -> Reply {
     let ascii = |text| HeaderValue::try_from(text).expect("the text is printable ASCII");
     response.headers_mut().extend(fields.into_iter().map(|(name, text)| (name, ascii(text))));
     Ok(response)
+}
+
+/// Returns the ETag of a download, which a browser sends back when it resumes. The URL does not reveal it, so it shows
+/// that the sender has started the download in time.
+fn resumption_tag(account: &Account, ticket: &str) -> String {
+    let tag =
+        hmac::sign(&hmac_key(account.secret.as_bytes()), format!("cairn console resumption\n{ticket}").as_bytes());
+    format!("\"{}\"", hex_simd::encode_to_string(tag, AsciiCase::Lower))
 }
 
 /// Parses `bytes=FIRST-` and `bytes=FIRST-LAST`. HTTP allows answering any other range with the whole file.

@@ -12,8 +12,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::buckets::{self, versioning_name};
-use super::share::check_shareable;
-use super::{directory_page, paths};
+use super::{directory_page, paths, share};
 use crate::call::{Call, User};
 use crate::error::{Code, Error, Result, changed};
 use crate::input::{self, required};
@@ -66,20 +65,19 @@ pub(crate) async fn list(Call { user, input, .. }: Call) -> Reply {
     })))
 }
 
-pub(crate) async fn describe(Call { user, input, .. }: Call) -> Reply {
+pub(crate) async fn describe(Call { shared, user, input, .. }: Call) -> Reply {
     let [key, at_text] = input.parameters(["key", "at"])?;
     let (key, at) = (input::file_key(&required("key", key)?)?, At::parse(at_text.as_deref())?);
     let entry = *user.open(&key, &at).await?.entry();
-    let is_shareable = at == At::Now
-        && check_shareable(&key, &entry).is_ok()
-        && buckets::containing(&user, key.as_str()).await?.is_some();
+    let obstacle = share::obstacle(&shared, &key, &entry).await?;
     let (mut file, attributes) = (reply::file(&key, &entry), entry.attributes);
     file["at"] = at_text.into();
     file["mode"] = (attributes.mode & 0o7777).into();
     for (name, id) in [("uid", attributes.uid), ("gid", attributes.gid)] {
         file[name] = (id != DEFAULT_OWNER).then_some(id).into();
     }
-    file["shareable"] = is_shareable.into();
+    file["shareable"] = (at == At::Now && obstacle.is_none()).into();
+    file["share_obstacle"] = obstacle.into();
     Ok(reply::json(&file))
 }
 
@@ -158,7 +156,9 @@ pub(crate) async fn delete(Call { user, mut input, .. }: Call) -> Reply {
     let (deleted, done) = if key.ends_with(DELIMITER) {
         let directory = input::directory_key(&key)?;
         check_directory(&user, &directory, blob.as_deref()).await?;
-        delete_page(&user, &directory).await?
+        let mut deleted = 0;
+        let done = delete_page(&user, &directory, &mut deleted).await;
+        (deleted, done.map_err(|error| Error { deleted: Some(deleted), ..error })?)
     } else {
         let shown = input::parsed("blob", &required("blob", blob)?)?;
         user.client.delete(&input::file_key(&key)?, Precondition::Blob(shown)).await?;
@@ -167,10 +167,10 @@ pub(crate) async fn delete(Call { user, mut input, .. }: Call) -> Reply {
     Ok(reply::json(&json!({"deleted": deleted, "done": done})))
 }
 
-/// Deletes the first keys of a directory. Returns their number, and whether the directory is gone.
+/// Deletes the first keys of a directory. Counts them even if it fails. Returns whether the directory is gone.
 ///
 /// A directory without its marker is open to all users of a mount, so a marker is deleted only after its contents.
-async fn delete_page(user: &User, directory: &Key) -> Result<(usize, bool)> {
+async fn delete_page(user: &User, directory: &Key, deleted: &mut usize) -> Result<bool> {
     let (pattern, mut keys, mut after) = (prefix_pattern(directory.as_str()), Vec::new(), None);
     // The masters may return shorter pages.
     loop {
@@ -192,24 +192,25 @@ async fn delete_page(user: &User, directory: &Key) -> Result<(usize, bool)> {
         file: file.entry.file,
         serial: file.entry.serial,
     };
-    let mut deleted = 0;
+    let mut failure = None;
     for result in user.client.change_names(&files.into_iter().map(deletion).collect::<Vec<_>>()).await {
         match result {
-            Ok(()) => deleted += 1,
+            Ok(()) => *deleted += 1,
             Err(ClientError::KeyNotFound { .. }) => {}
-            Err(ClientError::KeyChanged { key }) => return Err(is_in_use(&key)),
-            Err(error) => return Err(error.into()),
+            Err(ClientError::KeyChanged { key }) => failure = failure.or_else(|| Some(is_in_use(&key))),
+            Err(error) => failure = failure.or_else(|| Some(error.into())),
         }
     }
+    failure.map_or(Ok(()), Err)?;
     for (marker, _) in markers.iter().rev() {
         match user.client.remove_directory(marker).await {
-            Ok(DirectoryChange::Done) => deleted += 1,
+            Ok(DirectoryChange::Done) => *deleted += 1,
             Ok(_) => return Err(why_it_stays(user, marker.as_str()).await?),
             Err(ClientError::KeyNotFound { .. }) => {}
             Err(error) => return Err(error.into()),
         }
     }
-    Ok((deleted, after.is_none()))
+    Ok(after.is_none())
 }
 
 async fn why_it_stays(user: &User, marker: &str) -> Result<Error> {

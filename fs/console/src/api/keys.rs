@@ -11,6 +11,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::grant::Grant;
+use crate::accounts::wrong_secret;
 use crate::call::{Call, User};
 use crate::error::{Code, Result};
 use crate::input;
@@ -55,7 +56,9 @@ fn find(listing: &ListAccessKeysResponse, id: AccessKeyId) -> Result<AccessKey> 
 
 async fn confirm(call: &Call, secret: &str) -> Result<()> {
     let id = call.user.account.id.to_string();
-    call.shared.accounts.check_secret(&call.visitor, &id, secret).await.map(drop)
+    let confirmed = call.shared.accounts.check_secret(&call.visitor, &id, secret).await?;
+    // Another access key can have this id as its name.
+    if confirmed.id == call.user.account.id { Ok(()) } else { Err(wrong_secret()) }
 }
 
 async fn issue_secret(user: &User, id: AccessKeyId, s3_id: &str) -> Reply {
@@ -89,7 +92,10 @@ pub(crate) async fn create(mut call: Call) -> Reply {
     }
     let key = AccessKey { id: id.to_wire(), name, grants, administrator, expires_at_ms, disabled: false };
     call.user.client.put_access_key(key).await?;
-    issue_secret(&call.user, id, &id.to_string()).await
+    issue_secret(&call.user, id, &id.to_string()).await.map_err(|error| {
+        let done = "the access key was created, but has no usable secret yet; add or rotate one in its menu";
+        Code::Changed.because(format!("{done}; {}", error.message))
+    })
 }
 
 #[derive(Deserialize)]

@@ -4,13 +4,16 @@
 //! keys; a mount then shows the file under another name.
 
 use cairn_client::{ClientError, CommitOptions, CommitTarget};
-use cairn_proto::records::{DELIMITER, Key, Precondition, prefix_pattern};
+use cairn_proto::records::{Attributes, DELIMITER, Key, Precondition, StampedEntry, parent_markers, prefix_pattern};
 use cairn_proto::security::Right;
 use cairn_s3::for_console::new_attributes;
 
 use crate::call::User;
 use crate::clock::{now_ms, time_of};
 use crate::error::{Code, Error, Result};
+
+const SET_GROUP_ID: u32 = 0o2000;
+const GROUP_WRITE: u32 = 0o020;
 
 /// Fails if the new file or directory `key` would hide a file or be hidden by a directory. Returns the directories
 /// above it that do not exist, the deepest first.
@@ -72,8 +75,34 @@ pub(super) async fn create_marker(user: &User, key: Key) -> std::result::Result<
     let mut options = CommitOptions::default();
     options.anchoring.excludes_namesake = true;
     let (writer, precondition) = (user.client.writer(key.clone(), Precondition::Absent, None), Precondition::Absent);
-    let target = CommitTarget { attributes: new_attributes(&key, time_of(now_ms())), key, precondition, options };
+    let target = CommitTarget { attributes: inherited(user, &key, now_ms()).await?, key, precondition, options };
     writer.commit_to(target).await.map(drop)
+}
+
+/// Returns the entry of `key`, if it exists and the user may know.
+pub(super) async fn visible(user: &User, key: &Key) -> std::result::Result<Option<StampedEntry>, ClientError> {
+    if user.account.expects(Right::List, key.as_str()) {
+        user.client.view().entry(key).await
+    } else if user.account.expects(Right::Read, key.as_str()) {
+        Ok(user.client.view().user_attributes(key).await?.map(|(entry, _)| entry))
+    } else {
+        Ok(None)
+    }
+}
+
+/// Returns the attributes of the new file or directory `key`, with which the users of its directory can change it.
+pub(super) async fn inherited(
+    user: &User,
+    key: &Key,
+    modified_ms: u64,
+) -> std::result::Result<Attributes, ClientError> {
+    let new = new_attributes(key, time_of(modified_ms));
+    let Some(parent) = parent_markers(key.as_str()).last() else { return Ok(new) };
+    let Some(parent) = visible(user, &Key::try_from(parent)?).await? else { return Ok(new) };
+    let Attributes { mode, uid, gid, .. } = parent.entry.attributes;
+    let passed_on = if key.as_str().ends_with(DELIMITER) { SET_GROUP_ID | GROUP_WRITE } else { GROUP_WRITE };
+    let shared = if mode & SET_GROUP_ID == 0 { 0 } else { mode & passed_on };
+    Ok(Attributes { mode: new.mode | shared, uid, gid, ..new })
 }
 
 /// Returns whether a key begins with `directory`, or `None` if the user may not know.

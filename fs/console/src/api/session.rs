@@ -21,6 +21,7 @@ const TOKEN_LIFETIME: Duration = Duration::from_hours(8);
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Credentials {
+    /// The S3 id or the name of the access key.
     id: String,
     secret: String,
 }

@@ -14,7 +14,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::buckets;
-use crate::call::{Call, S3Address};
+use crate::call::{Call, S3Address, Shared};
 use crate::clock::{now_ms, time_of};
 use crate::error::{Code, Result};
 use crate::input;
@@ -42,9 +42,9 @@ pub(crate) async fn create_link(Call { shared, headers, user, mut input, .. }: C
         return Err(Code::Invalid.because("a link can last from one second to seven days"));
     }
     let key = input::file_key(&key)?;
-    check_shareable(&key, user.open(&key, &At::Now).await?.entry())?;
-    if buckets::containing(&user, key.as_str()).await?.is_none() {
-        return Err(Code::Refused.because("only a file in a bucket can be shared; move it into one"));
+    let entry = *user.open(&key, &At::Now).await?.entry();
+    if let Some(why) = obstacle(&shared, &key, &entry).await? {
+        return Err(Code::Refused.because(why));
     }
     let (now_ms, origin, id) = (now_ms() / 1000 * 1000, s3_origin(&shared.s3, &headers)?, user.account.id.to_string());
     let link = Link { origin: &origin, region: &shared.s3.region, key: key.as_str(), now_ms, expires_s };
@@ -55,15 +55,21 @@ pub(crate) async fn create_link(Call { shared, headers, user, mut input, .. }: C
     })))
 }
 
-/// Fails unless a link can lead to the file.
-pub(super) fn check_shareable(key: &Key, entry: &KeyEntry) -> Result<()> {
+/// Returns the reason why no link can lead to a file that the user has opened, if there is one.
+pub(super) async fn obstacle(shared: &Shared, key: &Key, entry: &KeyEntry) -> Result<Option<String>> {
     if !entry.attributes.is_regular() {
-        return Err(Code::Refused.because("only a regular file can be shared"));
+        return Ok(Some("only a regular file can be shared".to_owned()));
     }
     if key.as_str().split(DELIMITER).any(|name| [".", ".."].contains(&name)) {
-        return Err(Code::Refused.because("browsers remove . and .. from a link; rename the file first"));
+        return Ok(Some("browsers remove . and .. from a link; rename the file first".to_owned()));
     }
-    Ok(())
+    let why = match key.as_str().split_once(DELIMITER).map(|(top, _)| (top, buckets::marker(top))) {
+        None => "this file is in none; move it into one".to_owned(),
+        Some((top, Err(rule))) => format!("{top:?} cannot be one: {}; move the file into a bucket", rule.message),
+        Some((_, Ok(marker))) if shared.lookups.has_bucket(&marker).await? => return Ok(None),
+        Some((top, Ok(_))) => format!("{top:?} is not one yet; create a bucket of that name, which keeps its files"),
+    };
+    Ok(Some(format!("a link needs a bucket, and {why}")))
 }
 
 fn s3_origin(s3: &S3Address, headers: &HeaderMap) -> Result<String> {

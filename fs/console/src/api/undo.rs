@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use crate::call::{Call, Shared, User};
 use crate::clients::UserClient;
-use crate::error::{Code, Result, changed};
+use crate::error::{Code, Error, Result, changed, in_plain_words};
 use crate::input;
 use crate::points::At;
 use crate::reply::{self, Reply};
@@ -58,7 +58,8 @@ impl Reporter for Messages {
     }
 
     fn key_failed(&self, _: &str, key: &str, failure: &Failure) {
-        self.warning(&format_args!("{key:?}: {failure}"));
+        let why = if let Failure::Client(error) = failure { in_plain_words(error) } else { failure.to_string() };
+        self.warning(&format_args!("{key:?}: {why}"));
     }
 
     fn counter(&self, _: &str) -> Box<dyn Counter> {
@@ -109,7 +110,8 @@ pub(crate) async fn list(Call { shared, user, input, .. }: Call) -> Reply {
         (Search { includes_all, limit, only_lists: true, ..Search::default() }, Messages::default());
     let found = find(&shared, &user, &prefix.unwrap_or_default(), search, &messages).await?;
     let of_action = action.and_then(|command| found.recent.number_of(command));
-    Ok(reply::json(&json!({"changes": found.recent.list(), "of_action": of_action, "warnings": messages.take()})))
+    let (changes, undone) = (found.recent.list(), found.recent.undone());
+    Ok(reply::json(&json!({"changes": changes, "undone": undone, "of_action": of_action, "warnings": messages.take()})))
 }
 
 #[derive(Deserialize)]
@@ -142,7 +144,18 @@ async fn run(shared: &Shared, user: &User, Wanted { prefix, change, all, overwri
     let chosen = found.recent.choose().ok_or_else(gone)?;
     let writer = shared.clients.separate(user.delegation, Some(found.recent.writer_purpose()));
     let preview = Box::pin(chosen.preview(&writer, &messages, overwrite.unwrap_or(false))).await?;
-    let Some(plan) = plan else { return Ok(reply::json(&describe(&preview, messages.take()))) };
+    let consent = Consent { confirms_preview: true, waives_undo: false };
+    let Some(plan) = plan else {
+        let mut description = describe(&preview, messages.take());
+        // The page offers only an undo that would be accepted.
+        if let Err(error) = preview.check(consent).await.map_err(Error::from) {
+            if ![Code::Denied, Code::Refused].contains(&error.code) {
+                return Err(error);
+            }
+            description["obstacle"] = error.message.into();
+        }
+        return Ok(reply::json(&description));
+    };
     if plan != fingerprint(&preview) {
         return Err(
             Code::Changed.because("the files have changed since the preview; nothing was undone; check it again")
@@ -150,10 +163,12 @@ async fn run(shared: &Shared, user: &User, Wanted { prefix, change, all, overwri
     }
     // The preview has shown the earlier warnings.
     messages.take();
-    let checked = preview.check(Consent { confirms_preview: true, waives_undo: false }).await?;
-    let outcome = Box::pin(checked.apply()).await?;
+    let outcome = Box::pin(preview.check(consent).await?.apply()).await.map_err(|failure| {
+        let Error { code, message, .. } = failure.into();
+        code.because(format!("the undo has stopped, and some of its steps may be done: {message}"))
+    })?;
     let (failed_keys, mut problems) = (outcome.applied.failed_keys, messages.take());
-    problems.extend((failed_keys > 0).then(|| format!("{} failed; undo again to resume", plural(failed_keys, "key"))));
+    problems.extend((failed_keys > 0).then(|| format!("{} failed; undo again to resume", plural(failed_keys, "step"))));
     problems.extend(outcome.remainders.iter().map(|remainder| explain(*remainder)));
     Ok(reply::json(&json!({
         "complete": outcome.status() == cairn_report::ExitStatus::Done,

@@ -11,9 +11,11 @@ use cairn_proto::ids::BlobId;
 use cairn_proto::records::{Attributes, Key, Precondition, UploadKey, Usage, saturated};
 use cairn_proto::security::Right;
 use cairn_s3::for_console::{
-    PARTS_LIMIT, layout_for_parts, new_attributes, new_upload_id, part_attributes, part_digest,
+    PARTS_LIMIT, layout_for_parts, new_attributes, new_upload_id, part_attributes, part_digest, upload_attributes,
+    upload_etag,
 };
 use futures_util::{StreamExt, TryFutureExt, TryStreamExt, stream};
+use http::HeaderValue;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -33,8 +35,9 @@ const PART_UNIT_BYTES: u64 = 1 << 20;
 const SIZE_LIMIT_BYTES: u64 = 5 << 40;
 /// Maximum number of parts that are looked up at a time.
 const CONCURRENT_PARTS: usize = 16;
-const QUOTA_ADVICE: &str = "have the quota raised, or delete files; unfinished uploads count too, and aws s3api \
-    list-multipart-uploads shows them";
+const QUOTA_ADVICE: &str = "have the quota raised, or delete files; unfinished uploads count too";
+/// Maximum length of a content type.
+const CONTENT_TYPE_LIMIT_BYTES: usize = 255;
 
 /// The facts of an upload, which the page sends back with each request. They need no signature, because the masters
 /// check each use, and the record of the upload ties the id to the key.
@@ -46,6 +49,7 @@ struct Ticket {
     /// The blob that the file had at the start.
     replaces: Option<String>,
     modified_ms: Option<u64>,
+    content_type: Option<String>,
 }
 
 struct Upload {
@@ -53,6 +57,7 @@ struct Upload {
     key: Key,
     record: Key,
     replaces: Option<BlobId>,
+    content_type: Option<HeaderValue>,
 }
 
 impl Upload {
@@ -61,12 +66,9 @@ impl Upload {
             return Err(Code::TooLarge.because("the console uploads at most 5 TiB; use cairn put"));
         }
         let (key, replaces) = (input::file_key(&ticket.key)?, input::blob(ticket.replaces.as_deref())?);
-        let record = Key::try_from(format!("{}{key}{}{}", UploadKey::RECORDS, UploadKey::ID_SEPARATOR, ticket.id))
-            .map_err(|_| Code::Invalid.because("the path is too long for an upload; upload it under a shorter one"))?;
-        if UploadKey::parse(record.as_str()) != Some(UploadKey::Record { object: key.as_str(), id: &ticket.id }) {
-            return Err(unknown());
-        }
-        Ok(Self { ticket, key, record, replaces })
+        let record = record_of(&key, &ticket.id)?;
+        let content_type = ticket.content_type.as_deref().map(parse_content_type).transpose()?;
+        Ok(Self { ticket, key, record, replaces, content_type })
     }
 
     fn parse(text: &str) -> Result<Self> {
@@ -118,24 +120,25 @@ impl Upload {
     }
 }
 
+/// Returns the key of the record of the upload `id` to `key`.
+pub(super) fn record_of(key: &Key, id: &str) -> Result<Key> {
+    let record = Key::try_from(format!("{}{key}{}{id}", UploadKey::RECORDS, UploadKey::ID_SEPARATOR))
+        .map_err(|_| Code::Invalid.because("the path is too long for an upload; upload it under a shorter one"))?;
+    let is_valid = UploadKey::parse(record.as_str()) == Some(UploadKey::Record { object: key.as_str(), id });
+    if is_valid { Ok(record) } else { Err(unknown()) }
+}
+
+fn parse_content_type(text: &str) -> Result<HeaderValue> {
+    let value = HeaderValue::from_str(text).ok().filter(|_| (1..=CONTENT_TYPE_LIMIT_BYTES).contains(&text.len()));
+    value.ok_or_else(|| Code::Invalid.because("the content type is invalid; send one such as text/html, or none"))
+}
+
 fn unknown() -> Error {
     Code::NotFound.because("the upload has ended or expired; upload the file again")
 }
 
 fn internal_attributes(key: &Key) -> Attributes {
     new_attributes(key, time_of(now_ms()))
-}
-
-/// Returns the blob and the attributes of the file `key`, if it exists and the user may know.
-async fn current(user: &User, key: &Key) -> Result<Option<(BlobId, Attributes)>> {
-    let entry = if user.account.expects(Right::List, key.as_str()) {
-        user.client.view().entry(key).await?
-    } else if user.account.expects(Right::Read, key.as_str()) {
-        user.client.view().user_attributes(key).await?.map(|(entry, _)| entry)
-    } else {
-        None
-    };
-    Ok(entry.map(|file| (file.entry.blob, file.entry.attributes)))
 }
 
 #[derive(Deserialize)]
@@ -145,13 +148,14 @@ struct NewUpload {
     size: u64,
     replace: Option<bool>,
     modified_ms: Option<u64>,
+    content_type: Option<String>,
 }
 
 /// Starts an upload. Fails now if its completion would fail now, so that no data is sent in vain.
 pub(crate) async fn begin(Call { user, mut input, .. }: Call) -> Reply {
-    let NewUpload { key, size, replace, modified_ms } = input.document().await?;
-    let replaces = current(&user, &input::file_key(&key)?).await?.map(|(blob, _)| blob.to_string());
-    let upload = Upload::new(Ticket { key, id: new_upload_id(), size, replaces, modified_ms })?;
+    let NewUpload { key, size, replace, modified_ms, content_type } = input.document().await?;
+    let replaces = paths::visible(&user, &input::file_key(&key)?).await?.map(|file| file.entry.blob.to_string());
+    let upload = Upload::new(Ticket { key, id: new_upload_id(), size, replaces, modified_ms, content_type })?;
     if upload.replaces.is_some() {
         if replace != Some(true) {
             return Err(Code::Exists.because("a file has this name; replace it, or choose another name"));
@@ -213,17 +217,31 @@ struct Completion {
 /// Joins the parts without copying them. One command creates the file and ends the upload.
 pub(crate) async fn complete(Call { user, mut input, .. }: Call) -> Reply {
     let upload = Upload::parse(&input.document::<Completion>().await?.upload)?;
+    let (current, etag) = (paths::visible(&user, &upload.key).await?, upload_etag(&upload.ticket.id));
+    // The page repeats a completion whose response was lost.
+    if let Some(file) = current.filter(|file| file.etag.is_some() && file.etag == etag) {
+        return Ok(reply::json(&reply::file(&upload.key, &file.entry)));
+    }
     upload.require_open(&user.client).await?;
     let contents = join_parts(&user.client, &upload).await?.adoptable(upload.key.clone(), upload.precondition());
-    let mut attributes = new_attributes(&upload.key, time_of(upload.ticket.modified_ms.unwrap_or_else(now_ms)));
-    // As with `cp`, a replaced file keeps its owner, and does not become more open.
-    if let Some((_, old)) = current(&user, &upload.key).await?.filter(|(_, old)| old.is_regular()) {
-        attributes = Attributes { mode: old.mode & 0o777, uid: old.uid, gid: old.gid, ..attributes };
-    }
     let mut options = upload.commit_options(&user, upload.record.clone());
     options.anchoring.excludes_namesake = upload.replaces.is_none();
-    let target = CommitTarget { key: upload.key.clone(), precondition: upload.precondition(), attributes, options };
-    let commit = Box::pin(user.client.commit_composition(contents, target)).map_err(|error| upload.explain(error));
+    let may_read = current.is_some() && user.account.expects(Right::Read, upload.key.as_str());
+    let replaced = if may_read { user.client.view().user_attributes(&upload.key).await? } else { None };
+    options.user_attributes = upload_attributes(upload.content_type.clone(), replaced.as_ref());
+    // With an ETag, the properties of the replaced contents would apply to these.
+    options.etag = etag.filter(|_| options.user_attributes.is_some());
+    let commit = async {
+        let modified_ms = upload.ticket.modified_ms.unwrap_or_else(now_ms);
+        let mut attributes = paths::inherited(&user, &upload.key, modified_ms).await?;
+        // As with `cp`, a replaced file keeps its owner, and does not become more open.
+        if let Some(old) = current.map(|file| file.entry.attributes).filter(Attributes::is_regular) {
+            attributes = Attributes { mode: old.mode & 0o777, uid: old.uid, gid: old.gid, ..attributes };
+        }
+        let target = CommitTarget { key: upload.key.clone(), precondition: upload.precondition(), attributes, options };
+        Box::pin(user.client.commit_composition(contents, target)).await
+    };
+    let commit = Box::pin(commit).map_err(|error| upload.explain(error));
     let committed = if upload.replaces.is_some() {
         commit.await?
     } else {
@@ -250,8 +268,11 @@ async fn join_parts(client: &Client, upload: &Upload) -> Result<Composition> {
 /// Deletes an upload. Also succeeds if it has ended.
 pub(crate) async fn cancel(Call { user, input, .. }: Call) -> Reply {
     let [upload] = input.parameters(["upload"])?;
-    let upload = Upload::parse(&required("upload", upload)?)?;
-    match user.client.delete(&upload.record, Precondition::None).await {
+    abort(&user, &Upload::parse(&required("upload", upload)?)?.record).await
+}
+
+pub(super) async fn abort(user: &User, record: &Key) -> Reply {
+    match user.client.delete(record, Precondition::None).await {
         Ok(()) | Err(ClientError::KeyNotFound { .. }) => Ok(reply::done()),
         Err(error) => Err(error.into()),
     }

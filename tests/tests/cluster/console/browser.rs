@@ -68,6 +68,16 @@ fn zip_unpacks_equal_and_stays_in_its_directory() {
 }
 
 #[test]
+fn reports_and_offers_are_true() {
+    run_scripts(false, &["promises"]);
+}
+
+#[test]
+fn transfers_resume_and_tabs_share_a_session() {
+    run_scripts(false, &["uploads", "tabs"]);
+}
+
+#[test]
 fn names_stay_text_and_large_files_stream() {
     run_scripts(false, &["inert", "transfers"]);
 }

@@ -149,6 +149,7 @@ fn check_versioned_bucket(tab: &Tab) {
     tab.upload("vault/file", b"1");
     let (_, refusal) = tab.call("POST delete", &json!({"key": "vault/"}));
     assert!(text(&refusal["message"]).contains("keeps the deleted files as versions"), "{refusal}");
+    assert_eq!(refusal["deleted"], 1);
 }
 
 fn check_unfinished_uploads(cluster: &DevCluster, tab: &Tab) {

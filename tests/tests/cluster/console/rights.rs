@@ -31,6 +31,7 @@ enum Restricted {
 fn requests(administrator: &Tab, upload: &Value, secret: &str) -> Vec<(&'static str, Value, Restricted)> {
     use Restricted::{Denied, Filtered, Open};
     let (key, id) = ("hidden/file", &administrator.id);
+    let unfinished = administrator.ok("GET uploads", &json!({"prefix": "hidden/"}))["uploads"][0].clone();
     let blob = administrator.ok("GET file", &json!({"key": key}))["blob"].clone();
     let change = administrator.ok("GET changes", &json!({"prefix": key, "all": true}))["changes"][0]["change"].clone();
     let plan =
@@ -71,6 +72,11 @@ fn requests(administrator: &Tab, upload: &Value, secret: &str) -> Vec<(&'static 
         ("PUT upload", json!({"upload": upload["upload"], "part": 1}), Denied),
         ("POST upload/complete", upload.clone(), Denied),
         ("DELETE upload", upload.clone(), Denied),
+        ("GET uploads", json!({"prefix": "own/"}), Filtered),
+        ("GET uploads", json!({"prefix": ""}), Denied),
+        ("GET uploads", json!({"prefix": "hidden/"}), Denied),
+        ("DELETE uploads", json!({"key": unfinished["key"], "id": unfinished["id"]}), Denied),
+        ("GET rename/losses", json!({"key": "hidden/"}), Denied),
         ("POST buckets", json!({"name": "another"}), Denied),
         ("PUT bucket/quota", json!({"name": "own", "limit_bytes": 1}), Denied),
         ("PUT bucket/versioning", json!({"name": HIDDEN, "enabled": true}), Denied),

@@ -1,7 +1,6 @@
 """Buckets, access keys and the overview."""
 
 import errno
-import json
 
 from botocore.exceptions import ClientError
 from fixture import DEV_KEY, S3_URL, AccessKey, ConsoleTest, cairn, fetch, s3, write_tree
@@ -13,12 +12,6 @@ class Administration(ConsoleTest):
         key = AccessKey(self.value("Access key id"), self.value("Secret"))
         self.confirm("Close")
         return key
-
-    def sign_in_with_new_key(self, *rights: str) -> None:
-        created = json.loads(cairn("access-key", "create", self.name, *rights, "--s3", "--json"))
-        self.leave_session()
-        self.sign_out()
-        self.sign_in(AccessKey(created["s3_access_key_id"], created["s3_secret_access_key"]))
 
     def status_of(self, key: AccessKey) -> int:
         try:

@@ -119,7 +119,7 @@ class Files(ConsoleTest):
         self.browser.drop(write_tree(self.local, {second: b"uploaded"}) / second)
         self.see_names(first, second)
         self.click(f"Actions for {first}")
-        self.see_all(".menu button", ["Download", "Rename", "Move", "Delete"])
+        self.see_all(".menu button", ["Download", "Share", "Rename", "Move", "Delete"])
         self.click("Download")
         self.assertEqual(self.downloaded().read_bytes(), b"mounted")
         self.act_on(second, "Rename")

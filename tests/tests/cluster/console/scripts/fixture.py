@@ -228,10 +228,16 @@ class ConsoleTest(unittest.TestCase):
         return file.rename(Path(tempfile.mkdtemp(dir=self.local)) / file.name)
 
     def sign_in(self, key: AccessKey) -> None:
-        self.type("Access key id", key.id)
+        self.type("Access key name or id", key.id)
         self.type("Secret", key.secret)
         self.click("Sign in")
         self.control("Sign out", "button")
+
+    def sign_in_with_new_key(self, *rights: str) -> None:
+        created = json.loads(cairn("access-key", "create", self.name, *rights, "--s3", "--json"))
+        self.leave_session()
+        self.sign_out()
+        self.sign_in(AccessKey(created["s3_access_key_id"], created["s3_secret_access_key"]))
 
     def sign_out(self) -> None:
         self.click("Sign out")

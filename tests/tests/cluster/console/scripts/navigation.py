@@ -21,7 +21,7 @@ class Navigation(ConsoleTest):
         self.leave_session()
         self.sign_out()
         self.browser.command("/url", {"url": f"{dev_status()['console_url']}#/file?key={self.prefix}file"})
-        self.type("Access key id", DEV_KEY.id)
+        self.type("Access key name or id", DEV_KEY.id)
         self.type("Secret", "wrong" + ENTER)
         self.until("the form shows the refusal", lambda: self.texts("form [role=alert]")[0])
         self.sign_in(DEV_KEY)

@@ -33,12 +33,15 @@ class Handler(BaseHTTPRequestHandler):
             left -= len(piece)
             yield piece
 
+    def described(self) -> Request:
+        return Request(self.command, self.path.removeprefix(SUBPATH), self.headers["Sec-Fetch-Mode"] == "cors")
+
     def refusal(self) -> int | None:
         if not self.path.startswith(SUBPATH):
             return 404
         if int(self.headers.get("Content-Length", 0)) > LARGEST_BODY:
             return 413
-        request = Request(self.command, self.path.removeprefix(SUBPATH), self.headers["Sec-Fetch-Mode"] == "cors")
+        request = self.described()
         self.server.requests.append(request)
         return self.server.disturb(request)
 
@@ -55,6 +58,10 @@ class Handler(BaseHTTPRequestHandler):
             body = self.body() if "Content-Length" in self.headers else None
             upstream.request(self.command, "/" + self.path.removeprefix(SUBPATH), body, headers)
             response = upstream.getresponse()
+            if self.server.loses_response(self.described()):
+                self.send_error(502)
+                return
+            self.server.resumed_downloads += response.status == 206
             self.send_response_only(response.status)
             for name, value in response.getheaders():
                 if name.lower() != "transfer-encoding":
@@ -62,6 +69,10 @@ class Handler(BaseHTTPRequestHandler):
             if response.chunked:
                 self.send_header("Connection", "close")
             self.end_headers()
+            if self.server.download_cuts and "api/content" in self.path:
+                self.wfile.write(response.read(self.server.download_cuts.pop()))
+                self.close_connection = True
+                return
             shutil.copyfileobj(response, self.wfile, BUFFER_BYTES)
         except ConnectionError:
             # The page cancels requests. If it is the gateway that has left, the page reports that.
@@ -89,3 +100,8 @@ class Proxy(ThreadingHTTPServer):
         self.requests: list[Request] = []
         # May delay a request, or return a status to respond with instead of forwarding it.
         self.disturb: Callable[[Request], int | None] = lambda _: None
+        # Selects the requests that are forwarded, but whose response is replaced by an error.
+        self.loses_response: Callable[[Request], bool] = lambda _: False
+        # The next downloads break after these numbers of bytes.
+        self.download_cuts: list[int] = []
+        self.resumed_downloads = 0
