@@ -8,16 +8,17 @@ import {create_directory} from "./file_actions.js";
 import {icon} from "./icons.js";
 import {load_listing, position_of} from "./listing.js";
 import {is_directory, name_of, refresh, url_of, url_of_key} from "./routes.js";
+import {may_search_deleted, measure, search_results} from "./search.js";
 import {entry_actions, selection_actions} from "./selection_actions.js";
 import {has_history, may} from "./session.js";
 import {count, plural, size} from "./status_page.js";
 import {listed_url} from "./stepper.js";
 import {moment_of, past_banner, time_button} from "./time_travel.js";
 import {upload} from "./upload_queue.js";
-import {button, empty_state, link_button, path_title, row_menu, table, text_input, view_head, when, with_menu} from "./widgets.js";
+import {button, checkbox, empty_state, link_button, path_title, row_menu, table, text_input, view_head, when, with_menu} from "./widgets.js";
 
 const RECENT_CHANGES = 5;
-const FILTER_DELAY_MS = 200;
+const TYPING_DELAY_MS = 250;
 // The number of rows on a page of a sorted directory. A ZIP's link has space for as many.
 const PAGE_ENTRIES = 200;
 
@@ -32,7 +33,7 @@ const place_of = listing => ({at: listing.at, versioning: listing.versioning, mo
 /** @type {(position: Position, listing: Listing) => HTMLElement} */
 function empty_listing({path, filter, at}, {partial, next, has_marker}) {
   if (next !== null) return empty_state("directory", "No files on this page", "Continue with the next page.");
-  if (filter) return empty_state("directory", "No name starts with this", "The filter matches the start of a name, and its case.");
+  if (filter) return empty_state("directory", "No name starts with this", "This field matches the start of a name, and its case. The search matches any part.");
   if (partial) return empty_state("key", "Your access key cannot list this directory",
     may("write", path) ? "You can still drop files on this page to upload them." : "Ask an administrator for the right to list it.");
   if (at) return empty_state("clock", "Nothing was here at that time", "Choose another time, or return to now.");
@@ -50,11 +51,17 @@ function sorting_headings(position, {is_whole}) {
     const href = url_of("files", {...position, sort: current === first ? second : first});
     return is_whole ? el("a", {className: `sort ${order}`, href, title: order && `Sorted in ${order} order`}, label) : label;
   };
-  return {name: heading("Name", "name"), size: heading("Size", "size"), when: heading("Modified", "time")};
+  // A narrow screen has no column for the times.
+  const name = el("span", {}, heading("Name", "name"), is_whole && el("span.narrow", {}, heading("Modified", "time")));
+  return {name, size: heading("Size", "size"), when: heading("Modified", "time")};
 }
 
-/** @type {(position: Position, listing: Listing, entries: Entry[]) => Part[]} */
-function entry_table(position, listing, entries) {
+/** @type {(key: string, listing: Listing, output: HTMLElement, signal: AbortSignal) => import("./widgets.js").Action | false} */
+const size_action = (key, {at}, output, signal) => key.endsWith("/") && may("list", key)
+  && {label: "Show size", icon: "bucket", run: () => measure(key, at, (...parts) => fill(output, ...parts), signal)};
+
+/** @type {(position: Position, listing: Listing, entries: Entry[], signal: AbortSignal) => Part[]} */
+function entry_table(position, listing, entries, signal) {
   const place = place_of(listing), {at, when: label, sort} = position;
   const boxes = new Map(entries.filter(entry => selection_actions([entry], place).length > 0).map(entry =>
     [entry, el("input", {type: "checkbox", ariaLabel: `Select ${escaped(name_of(entry.key))}`, onchange: show_selection})]));
@@ -79,24 +86,25 @@ function entry_table(position, listing, entries) {
     const {key} = entry, name = name_of(key);
     const picture = icon(is_directory(key) ? "directory" : entry.kind === "symlink" ? "link" : "file");
     const href = is_directory(key) ? url_of("files", {path: key, at, when: label, sort}) : listed_url(key, position);
+    const bytes = el("span", {}, entry.size !== undefined && size(entry.size));
     return [
       boxes.get(entry),
       el("a", {href}, picture, user_text(name.replace(/(?<=.)\/$/s, ""))),
-      entry.size === undefined ? null : size(entry.size),
+      bytes,
       when(entry.modified_ms),
-      row_menu(name, entry_actions(entry, place)),
+      row_menu(name, entry_actions(entry, place, size_action(key, listing, bytes, signal))),
     ];
   });
   return [table("entries", {select: boxes.size > 0 && all, ...sorting_headings(position, listing), actions: ""}, rows), bar];
 }
 
-/** @type {(position: Position, listing: Listing, wanted_page?: number) => Part[]} The pages of a sorted directory count from 1. */
-function listing_parts(position, listing, wanted_page = 1) {
+/** @type {(position: Position, listing: Listing, signal: AbortSignal, wanted_page?: number) => Part[]} The pages of a sorted directory count from 1. */
+function listing_parts(position, listing, signal, wanted_page = 1) {
   const all = [...listing.directories, ...listing.files], pages = Math.ceil(all.length / PAGE_ENTRIES);
   const page = Math.max(1, Math.min(wanted_page, pages)), entries = all.slice((page - 1) * PAGE_ENTRIES, page * PAGE_ENTRIES);
   return [
     !listing.is_whole && el("p.soft.order", {}, `Above ${count(listing.sorted_limit)} entries, a directory is not sorted: names are in the order of their bytes.`),
-    ...(all.length === 0 ? [empty_listing(position, listing)] : entry_table(position, listing, entries)),
+    ...(all.length === 0 ? [empty_listing(position, listing)] : entry_table(position, listing, entries, signal)),
     listing.partial && all.length > 0 && el("p.soft", {}, "Only the directories that your access key can use are shown."),
     el("div.pages", {},
       position.after !== null && link_button("First page", url_of("files", {...position, after: null})),
@@ -107,37 +115,56 @@ function listing_parts(position, listing, wanted_page = 1) {
   ];
 }
 
-/** @type {(path: string, listing: Listing) => Part} The actions that leave the shown directory where it is. */
-function directory_menu(path, listing) {
+/** @type {(path: string, listing: Listing, total: HTMLElement, signal: AbortSignal) => Part} The actions that leave the shown directory where it is. */
+function directory_menu(path, listing, total, signal) {
   const exists = listing.has_marker || listing.directories.length + listing.files.length > 0;
   const actions = path && exists ? selection_actions([{key: path, modified_ms: null}], place_of(listing)) : [];
-  const offered = actions.filter(({label}) => label !== "Move" && label !== "Delete");
+  const offered = [...actions.filter(({label}) => label !== "Move" && label !== "Delete"), exists && size_action(path, listing, total, signal)]
+    .filter(action => action !== false);
   return offered.length > 0 && with_menu(el("button.square", {ariaLabel: "Actions for this directory"}, icon("more")), offered);
 }
 
-/** @type {(position: Position, results: HTMLElement, signal: AbortSignal) => HTMLElement} Reloads only the results. */
-function filter_input(position, results, signal) {
+/**
+ * The fields that select the results, and the results. Typing reloads only those.
+ * @type {(position: Position, listing: Listing, query: URLSearchParams, signal: AbortSignal) => Part[]}
+ */
+function searchable_listing(position, listing, query, signal) {
+  const {path, at} = position, results = el("div.results");
+  const search = text_input({id: "search", type: "search", value: query.get("search") ?? "", placeholder: "Search", ariaLabel: "Search", oninput: update});
+  const filter = text_input({id: "filter", type: "search", value: position.filter, placeholder: "Start of a name", ariaLabel: "Start of a name", oninput: update});
+  const deleted = el("input", {id: "deleted", checked: query.has("deleted"), onchange: update}), option = checkbox("Include deleted files", deleted);
   let timer = 0, loading = new AbortController();
-  const input = text_input({id: "filter", type: "search", value: position.filter, placeholder: "Filter", ariaLabel: "Filter"});
-  input.oninput = () => {
-    if (signal.aborted) return;
-    const filtered = {...position, filter: input.value, after: null};
-    clearTimeout(timer);
+
+  /** @type {() => AbortSignal} Ends the requests for the former results. */
+  function restart() {
     loading.abort();
     loading = new AbortController();
-    const ended = AbortSignal.any([signal, loading.signal]);
+    // The masters find the start of a name without reading the whole directory.
+    filter.hidden = search.value !== "" || (listing.is_whole && !position.filter);
+    option.hidden = search.value === "" || at !== null || !may_search_deleted(path);
+    return AbortSignal.any([signal, loading.signal]);
+  }
+
+  function update() {
+    if (signal.aborted) return;
+    const filtered = {...position, filter: filter.value, after: null}, ended = restart();
+    clearTimeout(timer);
     results.ariaBusy = "true";
     timer = setTimeout(async () => {
       if (ended.aborted) return;
-      history.replaceState(null, "", url_of("files", filtered));
-      const parts = await load_listing(filtered, ended).then(listing => listing_parts(filtered, listing),
-        error => [empty_state("alert", "The list did not load", explain(error), button({label: "Try again", run: refresh}))]);
+      history.replaceState(history.state, "", url_of("files", {...filtered, search: search.value, deleted: deleted.checked}));
+      const parts = search.value ? search_results(filtered, search.value, deleted.checked, ended)
+        : await load_listing(filtered, ended).then(loaded => listing_parts(filtered, loaded, ended),
+          error => [empty_state("alert", "The list did not load", explain(error), button({label: "Try again", run: refresh}))]);
       if (ended.aborted) return;
       fill(results, ...parts);
       results.ariaBusy = null;
-    }, FILTER_DELAY_MS);
-  };
-  return input;
+    }, TYPING_DELAY_MS);
+  }
+
+  const ended = restart(), page = Math.floor(Number(query.get("page"))) || 1;
+  fill(results, ...(search.value ? search_results(position, search.value, deleted.checked, ended) : listing_parts(position, listing, ended, page)));
+  return [el("div.toolbar", {}, search, filter, time_button(path, moment_of(query))), el("div.option", {}, option), results];
 }
 
 /** @type {(path: string, signal: AbortSignal) => HTMLElement} Loads after the listing is shown, and never delays it. */
@@ -179,7 +206,7 @@ function writing_tools(path, versioning, signal) {
 export async function files_view(query, signal) {
   const moment = moment_of(query), path = query.get("path") ?? "";
   const position = position_of(path, query);
-  const results = el("div.results"), page_title = name_of(path) || "Files";
+  const total = el("p.lead.total", {role: "status"}), page_title = name_of(path) || "Files";
   let listing;
   try {
     listing = await load_listing(position, signal);
@@ -188,15 +215,15 @@ export async function files_view(query, signal) {
     const offers = [time_button(path, moment), link_button("Return to now", url_of_key(path))];
     return {title: page_title, content: [view_head(path_title(path)), empty_state("clock", "This state is not available", explain(error), ...offers)]};
   }
-  fill(results, ...listing_parts(position, listing, Math.floor(Number(query.get("page"))) || 1));
   const tools = !moment.at && may("write", path) ? writing_tools(path, listing.versioning, signal) : [];
   return {
     title: page_title,
     content: [
-      view_head(path_title(path, moment), ...tools, directory_menu(path, listing)),
+      view_head(path_title(path, moment), ...tools, directory_menu(path, listing, total, signal)),
+      total,
       past_banner(path, moment),
       el("div.split", {},
-        el("div", {}, el("div.toolbar", {}, filter_input(position, results, signal), time_button(path, moment)), results),
+        el("div", {}, ...searchable_listing(position, listing, query, signal)),
         has_history() && !listing.partial && recent_changes(path, signal)),
     ],
   };

@@ -1,7 +1,7 @@
 // The actions on a directory, or on several entries of one.
 
-import {ApiError, call} from "./api.js";
-import {Batch, name_list, subject_of} from "./batch.js";
+import {ApiError, call, has_code} from "./api.js";
+import {Batch, name_list, PartlyDone, subject_of} from "./batch.js";
 import {destination_picker} from "./destination.js";
 import {ask} from "./dialog.js";
 import {el, user_text} from "./dom.js";
@@ -11,6 +11,9 @@ import {is_directory, name_of, parent_of} from "./routes.js";
 import {may, session} from "./session.js";
 import {plural} from "./status_page.js";
 import {toast} from "./toast.js";
+
+// A copy beside its source tries this many names.
+const COPY_NAMES = 20;
 
 /** @typedef {import("./file_actions.js").Entry} Entry */
 /** @typedef {import("./file_actions.js").Place} Place */
@@ -39,8 +42,8 @@ function check_destination(entries, directory) {
   }
 }
 
-/** @type {(entries: Entry[], place: Place) => Promise<void>} */
-async function move(entries, place) {
+/** @type {(entries: Entry[]) => Promise<void>} */
+async function move(entries) {
   const batch = new Batch(entries, "moved"), from = parent_of(entries[0].key);
   const destination = destination_picker(from, entries.map(({key}) => key));
   const losses = (await Promise.all(entries.map(({key}) => rename_notices(key)))).flat();
@@ -60,9 +63,58 @@ async function move(entries, place) {
       }, closed);
     },
   });
-  const scope = [...used].reduce((shared, to) => common_directory(`${shared}.`, to), from);
+  const scope = [...used].reduce((shared, to) => common_directory(`${shared}file`, to), from);
   batch.report(scope, ...(used.size === 1 ? [" to ", user_text(`/${[...used][0]}`)] : []));
-  if (entries.length === 1 && batch.done.length === 1) place.moved([...used][0] + name_of(entries[0].key));
+}
+
+/** @type {(known: string, to: string) => string} Returns the directory that contains both, or else `to`. */
+function widest_scope(known, to) {
+  const shared = common_directory(`${known}file`, to);
+  return to.startsWith(shared) ? shared : to;
+}
+
+/** @type {(name: string, number: number) => string} Returns `a.txt`, `a copy.txt`, `a copy 2.txt` and so on. */
+const copy_name = (name, number) =>
+  number === 0 ? name : name.replace(/(?<=.)(\.[^./]+|\/)?$/s, end => ` copy${number > 1 ? ` ${number}` : ""}${end}`);
+
+/** @type {(entries: Entry[], at: string | null) => Promise<void>} */
+async function copy(entries, at) {
+  const batch = new Batch(entries, "copied"), from = parent_of(entries[0].key);
+  const destination = destination_picker(from, entries.map(({key}) => key));
+  /** @type {string[]} */
+  const copies = [];
+  let scope = "", has_gaps = false;
+
+  /** @type {(entry: Entry, directory: string, number?: number) => Promise<void>} */
+  async function copy_one(entry, directory, number = 0) {
+    const {key, blob} = entry, to = directory + copy_name(name_of(key), number);
+    const outcome = await call("POST", "copy", {from: key, to, blob, at}, {action: batch.action}).catch(error => {
+      if (has_code(error, "exists") && directory === from && number < COPY_NAMES) return null;
+      // A directory is copied file by file.
+      batch.is_partial ||= is_directory(key) && !has_code(error, "exists", "invalid");
+      throw error;
+    });
+    if (outcome === null) return copy_one(entry, directory, number + 1);
+    if (outcome.failed > 0) throw new PartlyDone(`${plural(outcome.failed, "file")} could not be copied, such as ${outcome.problems.at(-1)}`);
+    has_gaps ||= outcome.has_gaps;
+    copies.push(to);
+  }
+
+  await ask({
+    title: `Copy ${subject_of(entries)}`,
+    body: [name_list(entries.map(({key}) => [user_text(name_of(key))])), ...destination.parts, batch.status],
+    confirm: "Copy",
+    submit: closed => {
+      const to = destination.value();
+      check_destination(batch.pending, to);
+      // The undo also removes the directories that the copy creates.
+      scope = widest_scope(batch.done.length > 0 || batch.is_partial ? scope : from, to);
+      return batch.run(entry => copy_one(entry, to), closed);
+    },
+  });
+  const directories = new Set(copies.map(parent_of));
+  batch.report(scope, directories.size === 1 && " to ", directories.size === 1 && user_text(`/${copies.length === 1 ? copies[0] : [...directories][0]}`),
+    has_gaps && ", but the history no longer has every change, so some files may be older or missing");
 }
 
 /** @type {(entries: Entry[], place: Place) => Action[]} Returns the actions that the access key's rights allow for all entries. */
@@ -74,7 +126,8 @@ export function selection_actions(entries, place) {
   const actions = [
     all("read") && {label: "Download", icon: "download", run: () => download_selection(entries, at)},
     at !== null && all("read") && all("write") && {label: "Restore", icon: "undo", run: () => restore_selection(entries, at, place.versioning)},
-    at === null && all("read") && all("delete") && may_write && {label: "Move", icon: "move", run: () => move(entries, place)},
+    at === null && all("read") && all("delete") && may_write && {label: "Move", icon: "move", run: () => move(entries)},
+    all("read") && may_write && {label: "Copy", icon: "copy", run: () => copy(entries, at)},
     at === null && entries.every(({key}) => may("delete", key)) && {label: "Delete", icon: "trash", tone: "danger", run: () => remove(entries, place)},
   ];
   return actions.filter(action => action !== false);

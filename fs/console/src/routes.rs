@@ -2,7 +2,9 @@
 
 use futures_util::future::BoxFuture;
 
-use crate::api::{archive, buckets, content, files, keys, revert, session, share, timeline, undo, unfinished, uploads};
+use crate::api::{
+    archive, buckets, content, copy, files, keys, revert, search, session, share, timeline, undo, unfinished, uploads,
+};
 use crate::call::{Call, Visit};
 use crate::reply::Reply;
 
@@ -31,6 +33,9 @@ routes! {
     "GET" "overview" => SignedIn(session::overview),
     "GET" "files" => SignedIn(files::list),
     "GET" "file" => SignedIn(files::describe),
+    "GET" "search" => SignedIn(search::find),
+    "GET" "size" => SignedIn(search::sum),
+    "POST" "copy" => SignedIn(copy::copy),
     "POST" "directory" => SignedIn(files::create_directory),
     "POST" "rename" => SignedIn(files::rename),
     "POST" "delete" => SignedIn(files::delete),

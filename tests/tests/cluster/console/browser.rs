@@ -62,6 +62,11 @@ fn selections_are_moved_copied_and_restored() {
 }
 
 #[test]
+fn names_are_searched_and_sizes_summed() {
+    run_scripts(false, &["searches"]);
+}
+
+#[test]
 fn zip_unpacks_equal_and_stays_in_its_directory() {
     assert_installed("unzip");
     run_scripts(false, &["archives"]);

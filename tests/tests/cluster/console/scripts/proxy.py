@@ -74,6 +74,9 @@ class Handler(BaseHTTPRequestHandler):
                 self.close_connection = True
                 return
             shutil.copyfileobj(response, self.wfile, BUFFER_BYTES)
+            # Otherwise the browser would wait for the rest of an interrupted response.
+            if response.length:
+                self.close_connection = True
         except ConnectionError:
             # The page cancels requests. If it is the gateway that has left, the page reports that.
             self.close_connection = True

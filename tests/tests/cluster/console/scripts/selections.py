@@ -48,6 +48,39 @@ class Selections(ConsoleTest):
         self.see_mounted({"to/a": b"1", "from/b": b"2", "to/c": b"3", "to/b": b"taken"})
         self.undo("1 item was not moved", files)
 
+    def test_copy_is_one_change_and_replaces_nothing(self) -> None:
+        files = {"a.txt": b"1", "dir/sub/b": b"2"}
+        write_tree(self.mounted, files)
+        for destination, copies in [
+            (f"/{self.prefix}new/deep", {"new/deep/a.txt": b"1", "new/deep/dir/sub/b": b"2"}),
+            (f"/{self.prefix}", {"a copy.txt": b"1", "dir copy/sub/b": b"2"}),
+        ]:
+            self.open("files", path=self.prefix)
+            self.select("a.txt", "dir/")
+            self.click("Copy")
+            self.type("Destination", destination)
+            self.confirm("Copy")
+            self.see_mounted(files | copies)
+            self.undo("Copied 2 items", files)
+            self.see_names("dir", "a.txt")
+        write_tree(self.mounted, {"dir/a.txt": b"other"})
+        self.act_on("a.txt", "Copy")
+        self.click("dir")
+        self.click("Copy")
+        self.see("exists in the destination")
+        self.confirm("Cancel")
+        self.see_mounted(files | {"dir/a.txt": b"other"})
+
+    def test_directory_is_copied_from_a_snapshot(self) -> None:
+        write_tree(self.mounted, {"dir/a": b"1"})
+        cairn("snapshot", "create", self.name)
+        write_tree(self.mounted, {"dir/a": b"later"})
+        self.open("files", path=self.prefix, at=f"snapshot:{self.name}")
+        self.act_on("dir/", "Copy")
+        self.confirm("Copy")
+        self.see(f"Copied dir/ to /{self.prefix}dir copy/.")
+        self.see_mounted({"dir/a": b"later", "dir copy/a": b"1"})
+
     def test_restore_is_previewed_and_is_one_change(self) -> None:
         write_tree(self.mounted, {"dir/changed": b"1", "dir/sub/gone": b"2", "file": b"3", "other": b"4", "same": b"5"})
         cairn("snapshot", "create", self.name)

@@ -1,0 +1,76 @@
+"""Searching below a directory, and the sizes of directories."""
+
+from fixture import PHONE, ConsoleTest, cairn, run, s3, write_tree
+from navigation import OVERFLOW
+
+INVOICE = "2025 Invoice dentist.pdf"
+
+
+class Searches(ConsoleTest):
+    def see_results(self, *names: str) -> None:
+        self.see(f"{len(names)} result{'s' * (len(names) > 1)}.")
+        self.see_all(".found td.name > a", list(names))
+
+    def test_part_of_a_name_is_found_now_deleted_and_earlier(self) -> None:
+        files = {f"in/bills/{INVOICE}": b"1", "in/Dentists/other": b"2", "in/old dentist": b"3", "dentist": b"outside"}
+        write_tree(self.mounted, files)
+        cairn("snapshot", "create", self.name)
+        run("rm", self.mounted / "in/old dentist")
+        self.open("files", path=f"{self.prefix}in/")
+        self.type("Search", "DENTIST")
+        self.see_results("Dentists", INVOICE)
+        self.click(INVOICE)
+        self.see_all("pre", ["1"])
+        self.browser.command("/back")
+        self.click("Include deleted files")
+        self.see_results("Dentists", INVOICE, "old dentist deleted")
+        self.browser.resize(*PHONE)
+        self.assertEqual(self.browser.script(OVERFLOW), 0)
+        self.click("old dentist deleted")
+        self.click("Restore")
+        self.confirm("Restore")
+        self.see_mounted(files)
+
+        run("rm", "-r", self.mounted / "in/bills")
+        self.open("files", path=self.prefix, at=f"snapshot:{self.name}", search="invoice")
+        self.see_results(INVOICE)
+        self.type("Search", "nothing")
+        self.see("No name contains this")
+        self.type("Search", "")
+        self.see_names("in", "dentist")
+
+    def test_search_pauses_and_survives_a_failed_request(self) -> None:
+        write_tree(self.mounted, {f"{number:03}.jpg": b"" for number in range(210)})
+        self.open("files", path=self.prefix, search=".JPG")
+        self.see("The first 200 results")
+        self.proxy.disturb = lambda _: 502
+        self.click("Find more")
+        self.see("The search is incomplete")
+        self.proxy.reset()
+        self.click("Try again")
+        self.see_results(*(f"{number:03}.jpg" for number in range(210)))
+
+    def test_deleted_version_is_found_once_and_without_the_history(self) -> None:
+        s3().create_bucket(Bucket=self.name)
+        s3().put_bucket_versioning(Bucket=self.name, VersioningConfiguration={"Status": "Enabled"})
+        s3().put_object(Bucket=self.name, Key="unmarked/file", Body=b"1")
+        self.open("files", path=self.prefix, search="marked")
+        self.see_results("unmarked")
+        s3().delete_object(Bucket=self.name, Key="unmarked/file")
+        self.addCleanup(cairn, "settings", "set", "--history", "1d")
+        for history in ["1d", "off"]:
+            cairn("settings", "set", "--history", history, "--yes")
+            self.open("files", path=self.prefix, search="file", deleted="true")
+            self.see_results("file deleted")
+
+    def test_size_is_computed_on_request(self) -> None:
+        write_tree(self.mounted, {"dir/a": b"123", "dir/sub/b": b"45", "dir2": b"6"})
+        cairn("snapshot", "create", self.name)
+        write_tree(self.mounted, {"dir/c": b"7"})
+        self.open("files", path=self.prefix)
+        self.act_on("dir/", "Show size")
+        self.see_all("td.size", ["6 B in 3 files", "1 B"])
+        self.open("files", path=self.prefix, at=f"snapshot:{self.name}")
+        self.click("Actions for this directory")
+        self.click("Show size")
+        self.see_all(".total", ["6 B in 3 files"])
