@@ -5,7 +5,7 @@ import {undo_offer} from "./changes.js";
 import {el, fill, user_text} from "./dom.js";
 import {is_directory, name_of, refresh} from "./routes.js";
 import {count, plural} from "./status_page.js";
-import {toast} from "./toast.js";
+import {lasting_toast, toast} from "./toast.js";
 
 // A dialog names this many entries, and as many failures.
 const NAMED_ENTRIES = 6;
@@ -81,7 +81,8 @@ export class Batch {
     const what = done.length === 1 ? user_text(name_of(done[0].key)) : plural(done.length, "item");
     const rest = `${plural(pending.length, "item")} ${pending.length === 1 ? "was" : "were"} not ${verb}${this.is_partial ? ", or only in part" : ""}.`;
     const finished = done.length === 0 ? [] : [`${verb[0].toUpperCase()}${verb.slice(1)} `, what, ...place, "."];
-    toast([...finished, finished.length > 0 && pending.length > 0 && " ", pending.length > 0 && rest], undo_offer(scope, this.action, true));
+    const show = pending.length > 0 ? lasting_toast : toast;
+    show([...finished, finished.length > 0 && pending.length > 0 && " ", pending.length > 0 && rest], undo_offer(scope, this.action, true));
     refresh();
   }
 }
