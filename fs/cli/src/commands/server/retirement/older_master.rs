@@ -46,7 +46,7 @@ fn check_remaining(status: &GetStatusResponse, nodes: &[&NodeInfo]) -> Result<()
         for node in nodes {
             *disks.entry(host_of(node).to_owned()).or_default() += 1;
         }
-        Vec::from_iter(disks.into_values())
+        disks.into_values().collect::<Vec<_>>()
     };
     let chunks = layout.data + layout.code;
     let survives_host = |disks: &[usize]| disks.iter().map(|disks| layout.code.min(*disks)).sum::<usize>() >= chunks;
