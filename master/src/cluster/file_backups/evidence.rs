@@ -84,7 +84,7 @@ impl Evidence {
             }
         }
         match &report.check {
-            // A run by hand reads no sector, so its check neither ends a failure nor an acknowledgement.
+            // The check after a run has met damage reads no sector, so it ends no failure and no acknowledgement.
             Some(check) if report.is_unassigned && report.options.is_none() => drop(self.record_damage(check)),
             Some(check) => self.record_check(check, started),
             None => {}

@@ -28,9 +28,14 @@ pub(super) async fn find(
 ) -> Result<Reusable, BackupError> {
     let (notes, listed) = (DamageNotes::list(target).await?, target.packs().await?);
     let inherited = match &parent.filter(|_| !is_full) {
-        Some(parent) => {
-            inherit(target, parent, &listed, &notes).await?.inspect_err(|damage| target.report_damage(damage)).ok()
-        }
+        Some(parent) => match inherit(target, parent, &listed, &notes).await? {
+            Ok(inherited) => Some(inherited),
+            Err(damage) => {
+                target.report_damage(&damage);
+                note_part(target, &notes, &damage).await?;
+                None
+            }
+        },
         None => None,
     };
     let (copies, mut packs) = match inherited {
@@ -55,6 +60,15 @@ pub(super) async fn find(
         packs.insert(id, ReusablePack { size, etag, is_sparse: false });
     }
     Ok(Reusable { copies, pieces: Table::new(write_lines(pieces.finish()?)?)?, packs })
+}
+
+/// Records the damage of a part whose listing looks right, so that the next check need not wait for its sector.
+async fn note_part(target: &Target, notes: &DamageNotes, damage: &Damage) -> Result<(), BackupError> {
+    let (Damage::Altered(part) | Damage::Unreadable(part, _) | Damage::Archived(part)) = damage else { return Ok(()) };
+    match target.listed_parts().await?.get(part) {
+        Some(listed) => notes.record(target, part, listed, false).await,
+        None => Ok(()),
+    }
 }
 
 /// Returns the parent's catalog, and those of its packs that are still intact.

@@ -55,10 +55,10 @@ impl MonitoredRun {
         send(client, self.check(target, plan.sectors, &plan.last_backup).await).await;
     }
 
-    /// Without `--every`, reports the damage that the run has met. Its prune may remove all traces of that.
+    /// Reports the damage that the run has met. Its prune may remove all traces of that.
     pub(super) async fn report_damage(&self, client: &Client, target: &Target) {
-        if self.base.interval_ms == 0 && target.has_met_damage() {
-            offer(client, self.check(target, 0, "").await).await;
+        if target.has_met_damage() {
+            offer(client, ReportFileBackupRequest { options: None, ..self.check(target, 0, "").await }).await;
         }
     }
 

@@ -167,6 +167,11 @@ class Health(EvidenceTest):
         self.backup("create", "--keep", 1, saying="sending its data again")
         self.assertEqual(numbers(self.record()["damaged"]), {1, 2})
         self.acknowledge()
+        for number, options in [(3, []), (4, [*HOURLY, "--verify-within", "off"])]:
+            self.target.flip_bit([key for key in self.target.keys("parts") if key.endswith("-pieces-0")][-1])
+            self.backup("create", *options, saying="sending its data again")
+            self.assertEqual(numbers(self.record()["damaged"]), {number})
+            self.acknowledge()
 
     def test_pack_that_the_store_cannot_send_is_damage_and_no_outage(self) -> None:
         ends_early: Response = (200, b"part", {"Content-Length": "20000"})
