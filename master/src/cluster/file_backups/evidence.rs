@@ -11,6 +11,7 @@ use crate::state::cluster_clock::Deadline;
 
 /// Number of sectors into which the objects of a target are divided. A run reads whole sectors.
 const SECTORS: usize = u64::BITS as usize;
+const LOST_CAUSE: &str = "the target has lost them, and new backups have their numbers";
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Evidence {
@@ -56,9 +57,10 @@ pub(super) struct Evidence {
     found: Vec<BackupNumbers>,
 }
 
-/// Returns the number in the URL of a backup, which ends with `NUMBER-INDEX-RANDOM`.
-fn number_of(backup: &str) -> Option<u64> {
-    backup.rsplit('/').next()?.split('-').next()?.parse().ok()
+/// Returns the number and the log index in the URL of a backup, which ends with `NUMBER-INDEX-RANDOM`.
+fn number_and_index(backup: &str) -> Option<(u64, u64)> {
+    let mut fields = backup.rsplit('/').next()?.split('-');
+    Some((fields.next()?.parse().ok()?, u64::from_str_radix(fields.next()?, 16).ok()?))
 }
 
 /// Removes `number` and all higher ones from `ranges`.
@@ -90,7 +92,17 @@ impl Evidence {
             None => {}
         }
         // The numbers start again at a target that has lost everything.
-        if let Some(number) = number_of(&report.backup) {
+        if let Some((number, index)) = number_and_index(&report.backup) {
+            // A run by hand makes no check. Further ones would pass the last number, and so hide the loss.
+            if let Some((last, last_index)) = number_and_index(&self.last_backup)
+                && report.event() == FileBackupEvent::Added
+                && number < last
+                && index > last_index
+            {
+                let (damaged, cause) = (vec![BackupNumbers { first: number, last }], LOST_CAUSE.to_owned());
+                self.record_damage(&BackupCheck { damaged, cause, ..BackupCheck::default() });
+                self.last_backup.clone_from(&report.backup);
+            }
             keep_below(&mut self.acknowledged, number);
             keep_below(&mut self.found, number);
         }

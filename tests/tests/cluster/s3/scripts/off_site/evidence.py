@@ -173,6 +173,15 @@ class Health(EvidenceTest):
             self.assertEqual(numbers(self.record()["damaged"]), {number})
             self.acknowledge()
 
+    def test_runs_by_hand_hide_no_emptied_bucket(self) -> None:
+        self.add_backups(2, *HOURLY)
+        self.target.objects.clear()
+        self.add_backups(3)
+        self.assertEqual(numbers(self.record()["damaged"]), {1, 2})
+        self.acknowledge()
+        self.backup("create", *HOURLY)
+        self.assertEqual(problems(), {})
+
     def test_pack_that_the_store_cannot_send_is_damage_and_no_outage(self) -> None:
         ends_early: Response = (200, b"part", {"Content-Length": "20000"})
         for failure in [ends_early, error(503, "SlowDownRead")]:
