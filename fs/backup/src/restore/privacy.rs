@@ -30,6 +30,7 @@ pub(super) struct Privacy {
     /// The keys of the list, which shows the grants of a bucket only if its marker is among them.
     scope: Scope,
     warning: Once,
+    policy_warning: Once,
 }
 
 /// Returns the grants of a bucket that its other `settings` do not suspend.
@@ -64,6 +65,7 @@ impl Privacy {
             grants: BTreeMap::new(),
             scope: Scope::All,
             warning: Once::new(),
+            policy_warning: Once::new(),
         }
     }
 
@@ -86,6 +88,7 @@ impl Privacy {
             grants,
             scope: list.scope().clone(),
             warning: Once::new(),
+            policy_warning: Once::new(),
         })
     }
 
@@ -110,6 +113,7 @@ impl Privacy {
         client: &Client,
         public: &ListPublicResponse,
         file: &SavedFile,
+        notify: Notify,
     ) -> Result<bool, ClientError> {
         let key = file.key.as_str();
         let is_directory = key.ends_with('/') && file.size == 0;
@@ -119,9 +123,16 @@ impl Privacy {
         let has_acl = file.public && !self.suspending.contains(marker);
         let has_grant = self.grants.get(marker).is_some_and(|grants| publish(grants, key));
         let was_private = match self.allows_public_access {
-            Some(true) => self.scope.contains(marker) && !has_acl && !has_grant,
             Some(false) => true,
-            None => false,
+            Some(true) if self.scope.contains(marker) => !has_acl && !has_grant,
+            _ => {
+                if !has_acl && !has_grant && publish(&public.grants, key) {
+                    let warning = "the bucket's policy publishes restored objects, and the backup does not show whether \
+                                   they were public; see cairn status";
+                    self.policy_warning.call_once(|| notify(format_args!("backup restore: {warning}")));
+                }
+                false
+            }
         };
         if !was_private {
             return Ok(false);

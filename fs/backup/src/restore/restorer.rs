@@ -184,6 +184,11 @@ impl Restorer<'_> {
         if file.public && !is_public { self.privacy.forbids_acl(self.client, &file.key).await } else { Ok(None) }
     }
 
+    /// Returns whether `file` was private, and its bucket would publish it now.
+    pub(super) async fn would_expose(&self, file: &SavedFile) -> Result<bool, ClientError> {
+        self.privacy.would_expose(self.client, self.public, file, self.directory.notifier()).await
+    }
+
     /// Returns the saved settings, and disables the lifecycle rules whose date has passed here or in the cluster.
     async fn settings_to_store(&self, file: &SavedFile) -> Result<Vec<SavedSetting>, ClientError> {
         if file.bucket_settings.is_empty() {
@@ -318,7 +323,7 @@ impl Restorer<'_> {
         precondition: Precondition,
         import: Option<VersionImport>,
     ) -> Result<RestoreOutcome, BackupError> {
-        if self.privacy.would_expose(self.client, self.public, file).await? {
+        if self.would_expose(file).await? {
             return Ok(RestoreOutcome::Conflict(EXPOSED_MESSAGE));
         }
         let saved = file.layout().map_err(|error| ClientError::InvalidLayout { why: error.to_string() })?;

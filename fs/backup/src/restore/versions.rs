@@ -7,6 +7,7 @@ use cairn_client::{ClientError, FoundBlob, LockChange, Precondition, VersionAuth
 use cairn_proto::records::{Key, VersionId, VersioningMode, bucket_of};
 use cairn_proto::wire::{ObjectLock, ObjectVersion, Retention, RetentionMode, VersionImport};
 
+use super::privacy::EXPOSED_MESSAGE;
 use super::restorer::{Action, CONFLICT_MESSAGE, RestoreOutcome, Restorer, WRITE_ONCE_MESSAGE, choose_action};
 use crate::error::{BackupError, ends_restore};
 use crate::list::saved_file::SavedFile;
@@ -194,10 +195,13 @@ impl WantedVersion<'_> {
             Some(_) if !restorer.overwrite && self.is_deletion() => conflict(DELETED_MESSAGE),
             Some(_) if !restorer.overwrite => conflict(CONFLICT_MESSAGE),
             Some(_) if restorer.is_write_once && self.file.is_some() => conflict(WRITE_ONCE_MESSAGE),
-            _ if !self.is_latest && !restorer.salvage => Err(self.refused(
-                "the key's latest version was not restored; restore that first, or let an older one become current with \
-                 --salvage",
-            )),
+            _ if !self.is_latest && !restorer.salvage => match self.file {
+                Some(file) if restorer.would_expose(file).await? => conflict(EXPOSED_MESSAGE),
+                _ => Err(self.refused(
+                    "the key's latest version was not restored; restore that first, or use an earlier backup; from a \
+                     directory, --salvage lets an older version become current",
+                )),
+            },
             _ => {
                 let precondition = current.map_or(Precondition::Absent, Precondition::Blob);
                 self.import(restorer, key, precondition, self.version.import(true)).await

@@ -77,6 +77,9 @@ class ClusterSettings(TargetTest):
         source("rm", f"{self.prefix}plain")
         source("backup", "restore", *self.places[0])
         self.assertEqual(Request("GET", f"/{self.prefix}plain", endpoint=gateway()[0]).send().status, 200)
+        source("backup", "create", self.scratch / "one", "--key", f"{self.prefix}plain")
+        source("rm", f"{self.prefix}plain")
+        source("backup", "restore", self.scratch / "one", saying="does not show whether they were public")
 
     def test_every_setting_is_saved_and_none_is_loosened(self) -> None:
         source("settings", "set", "--cell-size", "32KiB")
