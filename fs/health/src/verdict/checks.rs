@@ -18,6 +18,8 @@ use crate::warnings::{
     ADD_MASTER, low_disk_warnings, master_replacement, outdated_master_warnings, recovery_warnings, shortage,
 };
 
+/// Maximum number of full nodes that a note names.
+const MAX_LISTED_FULL_NODES: usize = 8;
 /// Percentage of free space below which a cluster is nearly full. The `CairnFillsUp` alert uses the same threshold.
 const NEARLY_FULL_PERCENT: u64 = 10;
 /// Maximum number of daemon names in one message.
@@ -530,10 +532,7 @@ impl WriteCapacity {
     fn of(status: &GetStatusResponse) -> Self {
         let (active, chunks) = active_and_needed_nodes(status);
         let layout = status.default_layout.unwrap_or_default();
-        let has_space = |node: &&NodeInfo| {
-            let fits = |device: &Device| free_bytes(device) >= u64::from(layout.cell_size_bytes);
-            node.state() == NodeState::Active && (node.devices.is_empty() || node.devices.iter().any(fits))
-        };
+        let has_space = |node: &&NodeInfo| node.state() == NodeState::Active && !is_full(node, status);
         // Masters of b327958 send neither `writable_nodes` nor `unwritable_nodes`. Both are also empty in a full
         // cluster, which has `free_bytes == 0`.
         let is_reported = status.writable_nodes > 0 || !status.unwritable_nodes.is_empty() || status.free_bytes == 0;
@@ -546,6 +545,21 @@ impl WriteCapacity {
             chunks,
         }
     }
+}
+
+fn is_full(node: &NodeInfo, status: &GetStatusResponse) -> bool {
+    let cell_bytes = status.default_layout.unwrap_or_default().cell_size_bytes;
+    !node.devices.is_empty() && node.devices.iter().all(|device| free_bytes(device) < u64::from(cell_bytes))
+}
+
+/// Returns a note on the full nodes. The files survive the same failures with them, but writes survive fewer.
+pub(super) fn full_nodes_note(status: &GetStatusResponse) -> Option<String> {
+    let full = status.nodes.iter().filter(|node| node.state() == NodeState::Active && is_full(node, status));
+    let names: Vec<&str> = full.map(|node| node.name.as_str()).collect();
+    let (listed, minimum) = (&names[..names.len().min(MAX_LISTED_FULL_NODES)], WriteCapacity::of(status).minimum);
+    let more = if listed.len() < names.len() { " and more" } else { "" };
+    (!names.is_empty())
+        .then(|| format!("writes need {minimum} working disks with free space; full: {}{more}", listed.join(", ")))
 }
 
 fn free_bytes(device: &Device) -> u64 {

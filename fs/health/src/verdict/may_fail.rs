@@ -94,7 +94,9 @@ fn notes(status: &GetStatusResponse, tolerance: &Tolerance, disks: &DiskToleranc
     for layout in &tolerance.former_layouts {
         notes.push(format!("limited by files in the earlier layout {layout}; cairn recode '*' converts them"));
     }
-    if disks.stops_writes {
+    if let Some(note) = super::checks::full_nodes_note(status) {
+        notes.push(note);
+    } else if disks.stops_writes {
         notes.push(format!("writes need {} working disks", status.default_layout.unwrap_or_default().data + 1));
     }
     if !disks.essential_host.is_empty() && disks.hosts > 1 {

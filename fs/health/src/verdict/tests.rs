@@ -297,6 +297,16 @@ fn may_fail_is_unknown_without_a_plan_or_full_redundancy() {
 }
 
 #[test]
+fn tolerance_names_the_full_disks_that_writes_cannot_use() {
+    let mut status = GetStatusResponse { tolerance: Some(Tolerance::default()), ..healthy() };
+    status.default_layout.get_or_insert_default().data = 3;
+    status.plan.get_or_insert_default().tolerance.get_or_insert_default().disks = 2;
+    (status.nodes[3].devices[0].limit_bytes, status.writable_nodes) = (0, 5);
+    let text = Health::of(&status).may_fail(&status).text("; ");
+    assert!(text.contains("writes need 4 working disks with free space; full: n4"), "{text}");
+}
+
+#[test]
 fn cluster_is_not_redundant_until_its_masters_have_spread() {
     let step = MasterStep { kind: MasterStepKind::Add.into(), node: "c-disk1".to_owned(), ..MasterStep::default() };
     let plan = Some(ClusterPlan { step: Some(step), ..ClusterPlan::default() });
