@@ -497,8 +497,10 @@ fn master_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> 
     let advice = "wait until they have caught up; see cairn master list";
     let joining = problem_with_names(ProblemKind::MastersJoining, learners, "masters that do not vote yet", advice);
     let missing = u64::from(status.expected_masters).saturating_sub(status.masters.len() as u64);
-    let advice =
-        format!("start their hosts, and wait until cairn master list shows them (separate daemons: {ADD_MASTER})");
+    let advice = format!(
+        "start their hosts, and wait until cairn master list shows them (separate daemons: {ADD_MASTER}); if \
+         those hosts are retired, restart the servers without them in their list of hosts"
+    );
     let absent = problem_with_count(ProblemKind::MastersJoining, missing, "masters that have not joined yet", &advice);
     low.chain(outdated).chain(single).chain(two).chain(joining).chain(absent.or_else(|| planned_step(status)))
 }
