@@ -28,8 +28,6 @@ const MIN_INTERVAL: Duration = Duration::from_secs(1);
 const CONFIRM_AFTER: Duration = Duration::from_secs(3);
 /// Age at which a result counts as unknown.
 const MAX_AGE: Duration = Duration::from_mins(1);
-/// A caller that needs a current result waits only for the hosts whose last probe took less than this.
-const QUICK_PROBE: Duration = Duration::from_millis(500);
 /// Number of daemons that a probe covers in turn, besides the masters and the faulty links.
 const TARGETS_PER_PROBE: usize = 32;
 /// Maximum number of faults in the status.
@@ -190,7 +188,9 @@ impl HostLinks {
 
     fn is_awaited(&self, wanted_at: Instant) -> bool {
         self.last.as_ref().is_none_or(|last| {
-            !last.is_earlier_release && last.ended - last.started < QUICK_PROBE && last.ended + MIN_INTERVAL < wanted_at
+            // The last result of a host with a fault already fails the caller.
+            let is_good = last.has_response && self.faults.is_empty();
+            !last.is_earlier_release && is_good && last.ended + MIN_INTERVAL < wanted_at
         })
     }
 

@@ -18,8 +18,8 @@ use crate::server::group_status::Group;
 use crate::state::failure::Failure;
 use crate::state::job::{Job, JobSpec};
 
-/// Time for which a status waits for current results. It contacts the daemons for as long.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time for which a status waits for current results. A probe takes about eight round trips.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time for a host to receive a request and return the results, besides that of the probe.
 const REQUEST_MARGIN: Duration = Duration::from_secs(4);
 /// Minimum pause between the job's rounds, each of which reads the whole roster.

@@ -105,6 +105,17 @@ fn caller_waits_for_a_current_result_unless_the_host_cannot_probe() {
 }
 
 #[test]
+fn caller_waits_for_a_current_result_after_a_slow_probe() {
+    let (mut table, start) = (table(2), Instant::now());
+    for probe in table.start_due(start).0 {
+        table.record(probe, Outcome::Results(Vec::new()), start + CONFIRM_AFTER);
+    }
+    let now = start + 2 * CONFIRM_AFTER;
+    table.request_current(now);
+    assert_eq!((table.awaits_results(now), table.evidence(Some(now), now).unknown.len()), (true, 2));
+}
+
+#[test]
 fn bounded_probes_cover_all_links_of_a_large_cluster_in_turn() {
     let (mut table, start, mut covered) = (table(50), Instant::now(), BTreeSet::new());
     for round in 0..4 {
