@@ -335,6 +335,10 @@ impl RecodeReport {
             Err(ClientError::KeyNotFound { .. }) => self.vanished_files += 1,
             Err(error) => {
                 self.locked_files += u64::from(is_locked(&error));
+                if let ClientError::KeyChanged { .. } = error {
+                    let why = format!("{error}; pause that writer, and run the command again");
+                    return Err(Failure::new(Failure::from(error).exit_status(), why));
+                }
                 return Err(error.into());
             }
         }
