@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cairn_tests::scale::sized;
 use cairn_tests::workload::random_bytes;
-use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, ForegroundDaemon, http, wait};
+use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, ForegroundDaemon, TwoMounts, http, wait};
 use serde_json::Value;
 
 use super::trees::run_script;
@@ -271,4 +271,19 @@ fn copy_needs_the_rights_of_both_ends() {
     {
         assert_eq!(cluster.run(&["cat", key]).expect_success().stdout, fs::read(format!("/etc/{source}")).unwrap());
     }
+}
+
+#[test]
+fn copy_lands_where_its_paths_say() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    let script = r#"
+put("d/f", b"data")
+with mounted("-o", "directories") as top:
+    for source, target in [(f"{top}/d", f"{top}/by-path"), ("d/.", "by-dot/."), (f"{top}/d/f", f"{top}/one/")]:
+        run("cp", "-r", source, target)
+for target in ["d2/../up", "d2//y", "/not/a/mount"]:
+    assert "write a key such as" in run("cp", "-r", "d", target, code=2)
+assert run("ls", "*f").split() == ["by-dot/f", "by-path/f", "d/f", "one/f"]
+"#;
+    mounts.run(script);
 }

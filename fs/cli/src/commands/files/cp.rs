@@ -9,8 +9,10 @@ use clap::Args;
 
 use super::tree_copy::given_prefix;
 use crate::arguments::history_point::SourceArguments;
+use crate::arguments::mount_path::resolve_key;
 use crate::connection::ClusterArguments;
-use crate::keys::directory_note::{suggest_recursive, warn_if_mount_path};
+use crate::keys::directory_note::suggest_recursive;
+use crate::mount_description::locate;
 use crate::output::{ConsoleReporter, console};
 
 /// Arguments of `cairn cp`.
@@ -18,7 +20,7 @@ use crate::output::{ConsoleReporter, console};
 #[command(after_help = "Examples:\n  cairn cp disk.img disk-2.img\n  cairn cp -r datasets/2026 work/trial\n  \
     cairn cp -r project project-before --at 2h")]
 pub(crate) struct CpArguments {
-    /// Key to copy; with -r, a directory
+    /// Key to copy, or its absolute path in a mount; with -r, a directory
     source: String,
 
     /// Key of the copy, which is replaced if it exists; DIR/ copies a file into that directory
@@ -44,8 +46,15 @@ impl CpArguments {
         format!("cp {} {}", console::name_in_message(&self.source), console::name_in_message(&self.target))
     }
 
-    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        warn_if_mount_path(&self.target);
+    pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
+        for argument in [&mut self.source, &mut self.target] {
+            // `DIR/.` is the usual way to name the contents of a directory.
+            if argument.ends_with("/.") {
+                argument.pop();
+            }
+        }
+        self.resolve_paths().await?;
+        check_target(&self.target)?;
         let (report, status) = self.cluster.with_client("cp", async |client| Box::pin(self.copy(client)).await).await?;
         if report.failed > 0 {
             let (failed, copied) = (plural(report.failed, "key"), report.copied());
@@ -55,6 +64,19 @@ impl CpArguments {
             console::json(&report)?;
         }
         Ok(status)
+    }
+
+    /// Replaces paths in a mount with their keys.
+    async fn resolve_paths(&mut self) -> Result<(), Failure> {
+        let mounts =
+            [&self.source, &self.target].map(|path| path.starts_with(DELIMITER).then(|| locate(path)).flatten());
+        if let [Some((source, _)), Some((target, _))] = &mounts
+            && source.masters != target.masters
+        {
+            return Err(Failure::usage("the two mounts have different masters; use cp -a, which copies the data"));
+        }
+        resolve_key(&mut self.cluster, &mut self.source).await?;
+        resolve_key(&mut self.cluster, &mut self.target).await
     }
 
     async fn copy(&self, client: &Client) -> Result<(CopyReport, ExitStatus), Failure> {
@@ -94,12 +116,24 @@ impl CpArguments {
     }
 }
 
+/// Refuses a target whose copy no mount would show at that path.
+fn check_target(target: &str) -> Result<(), Failure> {
+    if given_prefix(target).split_terminator(DELIMITER).any(|part| matches!(part, "" | "." | "..")) {
+        return Err(Failure::usage(format!(
+            "the target {} is no path in a mount, and as a key it has an empty part, . or ..; write a key such as \
+             work/copy, or copy to a local path with cairn get",
+            quote(target)
+        )));
+    }
+    Ok(())
+}
+
 /// Returns the key of the copy of one file. It depends only on the arguments, so a repeated command has the same one.
 fn file_target(source: &str, target: &str) -> String {
     if target.is_empty() || target == "." || target.ends_with(DELIMITER) {
         given_prefix(target) + source.rsplit(DELIMITER).next().unwrap_or(source)
     } else {
-        target.to_owned()
+        target.trim_start_matches("./").to_owned()
     }
 }
 
