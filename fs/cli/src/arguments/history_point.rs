@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_client::{Client, ClientError, FoundBlob, KeyView, Point, Scope};
-use cairn_proto::records::{Key, VersionId, check_snapshot_name};
+use cairn_proto::records::{Key, VersionId, VersionedPoint, check_snapshot_name};
 use cairn_proto::values;
 use cairn_report::Failure;
 use cairn_undo::object_versions::find_version;
@@ -75,6 +75,22 @@ impl SourceArguments {
             None => self.at.find(view, key).await,
         }
     }
+}
+
+/// Returns the state at `since`, with which the keys of `view` that begin with `start` are compared.
+pub(crate) async fn earlier_view(
+    view: &KeyView,
+    start: &str,
+    since: Option<&Point>,
+) -> Result<Option<KeyView>, Failure> {
+    let Some(since) = since else { return Ok(None) };
+    let earlier = view.client().view_under(start, since).await?;
+    // The index of a state of object versions is no log index.
+    let log_index = |view: &KeyView| view.index().filter(|index| VersionedPoint::of_index(*index).is_none());
+    if log_index(&earlier).zip(log_index(view)).is_some_and(|(earlier, later)| earlier > later) {
+        return Err(Failure::usage("the point to compare with is later than --at; exchange the two"));
+    }
+    Ok(Some(earlier))
 }
 
 /// Prints the result of [`inexactness`] as a warning.

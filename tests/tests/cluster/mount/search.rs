@@ -117,6 +117,10 @@ with mounted("-o", "directories") as top:
     os.chdir(f"{top}/p")
     assert find(".") == lines("find", ".", "-print0")
     os.chdir("/")
+    os.symlink("p", f"{top}/link")
+    for start in [f"{top}/link", f"{top}/link/"]:
+        assert find(start) == lines("find", start, "-print0")
+    os.unlink(f"{top}/link")
 assert find("p") == ["p/", "p/a/", "p/a/red", "p/a/tagged", "p/plain"] and find("file") == ["file"]
 for condition in ["tag album", "tag album=2026", "tag kind=", "metadata Camera=X100", "metadata x-amz-meta-camera"]:
     assert find(*f"--{condition}".split()) == ["p/a/tagged"], condition
@@ -127,6 +131,8 @@ run("recode", "p/", "--layout", "1+2")
 assert find("--changed-since", "before", "--type", "f") == ["p/a/red"]
 assert find("--newer", "1h", "--older", "p/plain") == ["p/a/red", "p/a/tagged"]
 assert "cairn find --iname '*plain*'" in run("find", "plain", code=3) and find("--iname", "*plain*") == ["p/plain"]
+assert "no directory" in run("du", "file", "--depth", "1", code=3)
+assert "exchange the two" in run("find", "--changed-since", "now", "--at", "before", code=2)
 for condition in ["size 10MB", "type x", "mtime 1d", "user no-such-user", "name a/b", "tag =a", "newer no-such-file"]:
     option = f"--{condition.split()[0]}".replace("--name", "--path")
     assert f": {option} " in run("find", *f"--{condition}".split(), code=2), condition

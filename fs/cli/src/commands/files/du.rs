@@ -11,7 +11,7 @@ use cairn_undo::object_versions::VersionsOf;
 use clap::Args;
 use serde::Serialize;
 
-use crate::arguments::history_point::{AtArguments, parse_point, warn_if_inexact};
+use crate::arguments::history_point::{AtArguments, earlier_view, parse_point, warn_if_inexact};
 use crate::arguments::key_prefix::KeyPrefix;
 use crate::arguments::mount_path::resolve_prefix;
 use crate::connection::ClusterArguments;
@@ -88,10 +88,7 @@ impl DuArguments {
         self.prefix.warn_if_misspelled();
         let prefix = directory_prefix(self.prefix.as_str());
         let view = self.at.view(client, &prefix).await?;
-        let earlier = match &self.since {
-            Some(point) => Some(client.view_under(&prefix, point).await?),
-            None => None,
-        };
+        let earlier = earlier_view(&view, &prefix, self.since.as_ref()).await?;
         let rows = directories::rows(&view, earlier.as_ref(), &prefix, self.depth.unwrap_or(1)).await?;
         if self.json {
             rows.iter().try_for_each(console::json)?;

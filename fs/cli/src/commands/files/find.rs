@@ -6,6 +6,7 @@ mod wildcard;
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use cairn_client::search::{Baseline, Found, Position, Walk};
@@ -16,9 +17,9 @@ use cairn_undo::key_streams::directory_prefix;
 use clap::Args;
 use serde::Serialize;
 
-use crate::arguments::history_point::{AtArguments, parse_point, warn_if_inexact};
+use crate::arguments::history_point::{AtArguments, earlier_view, parse_point, warn_if_inexact};
 use crate::arguments::key_prefix::KeyPrefix;
-use crate::arguments::mount_path::resolve_prefix;
+use crate::arguments::mount_path::{resolve_key, resolve_prefix};
 use crate::connection::ClusterArguments;
 use crate::mount_description::key_of_path;
 use crate::output::{Progress, console, mtime};
@@ -161,7 +162,14 @@ impl FindArguments {
             let absolute = std::path::absolute(&given).map_err(|error| Failure::usage(format!("{given}: {error}")))?;
             self.directory = absolute.to_string_lossy().parse()?;
         }
-        resolve_prefix(&mut self.cluster, &mut self.directory).await?;
+        // Like GNU find, do not follow a symbolic link that is the argument.
+        if Path::new(&given).is_symlink() {
+            let mut key = self.directory.as_str().to_owned();
+            resolve_key(&mut self.cluster, &mut key).await?;
+            self.directory = key.parse()?;
+        } else {
+            resolve_prefix(&mut self.cluster, &mut self.directory).await?;
+        }
         let path = Some(given.as_str()).filter(|given| *given != self.directory.as_str());
         self.cluster.with_client("find", async |client| Box::pin(self.find(client, path)).await).await?;
         Ok(ExitStatus::Done)
@@ -173,10 +181,7 @@ impl FindArguments {
         let caller = Caller { now, uid: nix::unistd::geteuid().as_raw(), gid: nix::unistd::getegid().as_raw() };
         let conditions = self.conditions.resolve(&view, now).await?;
         let search = Search { arguments: self, path, conditions, caller, prefix };
-        let earlier = match &self.conditions.changed_since {
-            Some(point) => Some(client.view_under(&search.prefix, point).await?),
-            None => None,
-        };
+        let earlier = earlier_view(&view, &search.prefix, self.conditions.changed_since.as_ref()).await?;
         let is_file = search.print_start(&view, earlier.as_ref()).await?;
         let (is_directory, pattern) =
             (search.print_walk(&view, earlier.as_ref()).await?, prefix_pattern(&search.prefix));

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use cairn_client::search::{Position, Usage, Walk};
 use cairn_client::{KeyView, Scope};
 use cairn_proto::records::{DELIMITER, prefix_pattern};
-use cairn_report::{Failure, size};
+use cairn_report::{Failure, quote, size};
 use serde::Serialize;
 
 use crate::arguments::history_point::warn_if_inexact;
@@ -58,6 +58,9 @@ pub(super) async fn rows(
         }
         drop(progress);
         warn_if_inexact(view, Scope::Pattern(&prefix_pattern(prefix))).await?;
+    }
+    if !prefix.is_empty() && sums[prefix] == [Usage::default(); 2] {
+        return Err(Failure::NotFound(format!("no directory {} exists; see cairn ls -d", quote(prefix))));
     }
     let growth = |now: u64, before: u64| earlier.map(|_| i128::from(now) - i128::from(before));
     let row = |(prefix, [now, before]): (String, [Usage; 2])| Row {
