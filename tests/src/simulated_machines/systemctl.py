@@ -81,7 +81,7 @@ def spawn(unit, settings, notify):
             stdout=log,
             stderr=log,
             cwd="/",
-            env={"NOTIFY_SOCKET": notify, "CAIRN_MACHINE": os.environ["CAIRN_MACHINE"]},
+            env={"NOTIFY_SOCKET": notify, "CAIRN_MACHINE": socket.gethostname()},
             user=user.pw_uid,
             group=user.pw_gid,
             extra_groups=[],
