@@ -8,6 +8,10 @@ test "$(count . node_ids 'node-.')" = 6
 
 # Run fs/docs/start.md: Use directories and S3
 cmp numbers.txt blobs/photos/numbers.txt
+cp numbers.txt 'blobs/photos/2025 Invoice Dentist.pdf'
+
+# Run fs/docs/search.md
+# Expect photos/2025 Invoice Dentist.pdf
 
 # Run fs/docs/object-lock.md
 # Expect compliance until
