@@ -127,7 +127,7 @@ for condition in ["tag album", "tag album=2026", "tag kind=", "metadata Camera=X
 for condition in ["tag album=202", "tag alb", "tag 2026", "metadata camera=x100", "attribute color=red"]:
     assert find(*f"--{condition}".split()) == [], condition
 assert find("--attribute", "user.color") == find("--attribute", "color=red", "--at", "before") == ["p/a/red"]
-run("recode", "p/", "--layout", "1+2")
+run("recode", "p/*", "--layout", "1+2")
 assert find("--changed-since", "before", "--type", "f") == ["p/a/red"]
 assert find("--newer", "1h", "--older", "p/plain") == ["p/a/red", "p/a/tagged"]
 assert "cairn find --iname '*plain*'" in run("find", "plain", code=3) and find("--iname", "*plain*") == ["p/plain"]
@@ -147,6 +147,8 @@ def peak_kib(*arguments: str) -> int:
     assert status == 0
     return usage.ru_maxrss
 
+# In a mount, the commands also check whether their argument is a path.
+os.chdir("/")
 last = f"d/9/{files - 1:07}"
 with counted(masters) as counts:
     assert find("d/", "--name", last[4:]) == [last]
