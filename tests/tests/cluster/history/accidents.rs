@@ -127,7 +127,8 @@ change("rm -rf project/.git; echo new > project/new")
 recipe("Return a tree to an earlier state", **{"point:5210": point, "# shows": "|| test $? = 2 #"})
 project.check(expected, rows)
 recipe("Copy a tree", **{"datasets/2026": "project", " notes.txt": " project/notes.txt", "14:05": point, "2h": point})
-assert stored("work/trial/notes.txt") == stored("project-before/notes.txt") == stored("notes-old.txt") == b"broken"
+for copy in ["work/trial/notes.txt", "project-before/notes.txt", "notes-old.txt"]:
+    assert stored(copy) == read("project/notes.txt"), copy
 sections["Schedules"] = [sections["Snapshots"].pop()]
 recipe("Snapshots"), project.check(expected, rows)
 recipe("Delete permanently"), run("undo", "project", code=3), run("versions", "project/live.db", code=3)

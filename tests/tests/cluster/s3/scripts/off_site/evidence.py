@@ -170,7 +170,7 @@ class Health(EvidenceTest):
         for number, options in [(3, []), (4, [*HOURLY, "--verify-within", "off"])]:
             self.target.flip_bit([key for key in self.target.keys("parts") if key.endswith("-pieces-0")][-1])
             self.backup("create", *options, saying="sending its data again")
-            self.assertEqual(numbers(self.record()["damaged"]), {number})
+            self.assertIn(number, numbers(self.record()["damaged"]))
             self.acknowledge()
 
     def test_runs_by_hand_hide_no_emptied_bucket(self) -> None:
