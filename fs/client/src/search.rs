@@ -17,6 +17,7 @@ const PAGE_KEYS: u32 = 10_000;
 
 /// A file or a directory.
 #[derive(Debug, Clone)]
+#[doc(hidden)]
 pub struct Found {
     pub key: Key,
     /// `None` for a directory that has no marker.
@@ -52,6 +53,7 @@ impl Found {
 
 /// The place at which a walk continues. The default is its start.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[doc(hidden)]
 pub struct Position {
     /// The last key that the masters have examined.
     pub after: Option<Key>,
@@ -61,6 +63,7 @@ pub struct Position {
 
 /// Everything below a prefix, in key order. A directory precedes its contents, and `prefix` itself comes first.
 #[derive(Debug)]
+#[doc(hidden)]
 pub struct Walk {
     view: KeyView,
     prefix: String,
@@ -156,6 +159,7 @@ fn new_parents<'a>(prefix: &'a str, previous: Option<&'a Key>, key: &'a Key) -> 
 
 /// The walk of an earlier state, with which a walk of a later one is compared.
 #[derive(Debug)]
+#[doc(hidden)]
 pub struct Baseline {
     walk: Walk,
     page: VecDeque<Found>,
@@ -185,6 +189,7 @@ impl Baseline {
 
 /// The number of some keys, and their size without holes, as a quota counts them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[doc(hidden)]
 pub struct Usage {
     pub keys: u64,
     pub bytes: u64,
