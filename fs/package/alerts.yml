@@ -134,6 +134,24 @@ groups:
           summary: "The latest backup of the masters is {{ $value | humanizeDuration }} old"
           description: "Check the elected master's log for the cause. Every master needs a [backup] section, and backups pause while CairnOlderState fires."
 
+      - alert: CairnQueueHasFailedFiles
+        expr: max by (job, queue) (last_over_time(cairn_queue_failed_files[2m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Failed files in the queue {{ $labels.queue }}: {{ $value }}"
+          description: "`cairn queue show {{ $labels.queue }}` lists the errors. End their cause and run `cairn queue retry`, or give up on the files with `cairn queue skip`."
+
+      - alert: CairnQueueStalled
+        expr: >-
+          max by (job, queue) (last_over_time(cairn_queue_oldest_age_seconds[2m])) >= 3600
+          or max by (job, queue) (last_over_time(cairn_queue_blocked[2m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The workers of the queue {{ $labels.queue }} are missing, blocked or an hour behind"
+          description: "Run `cairn status` for the cause and the next step."
+
       - alert: CairnMasterDiskFillsUp
         expr: cairn_master_disk_free_bytes < 2 * cairn_master_disk_floor_bytes
         for: 15m

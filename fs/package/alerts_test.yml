@@ -215,3 +215,24 @@ tests:
         eval_time: 20m
         exp_samples:
           - {labels: '{instance="old"}', value: 1}
+
+  - name: only queues with failed files, a long wait or a blocked worker fire alerts, across an election
+    interval: 1m
+    input_series:
+      - {series: 'cairn_queue_failed_files{job="cairn",instance="m1",queue="broken"}', values: '2x8 stale'}
+      - {series: 'cairn_queue_failed_files{job="cairn",instance="m2",queue="broken"}', values: '_x10 2x10'}
+      - {series: 'cairn_queue_failed_files{job="cairn",instance="m1",queue="busy"}', values: '0x20'}
+      - {series: 'cairn_queue_oldest_age_seconds{job="cairn",instance="m1",queue="busy"}', values: '3000x20'}
+      - {series: 'cairn_queue_oldest_age_seconds{job="cairn",instance="m1",queue="idle"}', values: '3600+60x20'}
+      - {series: 'cairn_queue_blocked{job="cairn",instance="m1",queue="busy"}', values: '1x5 0x15'}
+      - {series: 'cairn_queue_blocked{job="cairn",instance="m1",queue="webhook:down"}', values: '1x20'}
+    promql_expr_test:
+      - expr: count by (alertname, queue) (ALERTS{alertstate="firing",queue!=""})
+        eval_time: 10m
+        exp_samples: []
+      - expr: count by (alertname, queue) (ALERTS{alertstate="firing",queue!=""})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="CairnQueueHasFailedFiles",queue="broken"}', value: 1}
+          - {labels: '{alertname="CairnQueueStalled",queue="idle"}', value: 1}
+          - {labels: '{alertname="CairnQueueStalled",queue="webhook:down"}', value: 1}

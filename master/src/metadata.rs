@@ -1,4 +1,4 @@
-//! Client requests on the metadata: keys and blobs, their history, quotas, key-value entries, watches and access keys.
+//! Client requests on the metadata: keys and blobs, their history, quotas, queues, values, watches and access keys.
 
 pub(crate) mod access;
 pub(crate) mod blobs;
@@ -9,6 +9,7 @@ pub(crate) mod kv;
 mod listed_entry;
 mod listing;
 pub(crate) mod locks;
+pub(crate) mod queues;
 pub(crate) mod quotas;
 pub(crate) mod reservations;
 pub(crate) mod watch;

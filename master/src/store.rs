@@ -124,7 +124,7 @@ pub const RECORD_FORMAT: u8 = 1;
 
 /// The newest state format that this program supports. `state/format` describes the formats. The first byte of the
 /// value at [`CLUSTER_KEY`] is the format of the state, so a master that does not support it refuses to start.
-pub const STATE_FORMAT: u8 = 9;
+pub const STATE_FORMAT: u8 = 10;
 
 /// The interface through which a master's managers read and change the replicated state.
 #[async_trait]

@@ -23,6 +23,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             "node",
             "node_admin",
             "object_versions",
+            "queue",
             "quota",
             "raft",
             "recoding",

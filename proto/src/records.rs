@@ -16,6 +16,7 @@ mod lock_set;
 mod node;
 mod precondition;
 mod public_block;
+mod queue;
 mod quota;
 mod segment;
 mod snapshot_name;
@@ -49,6 +50,8 @@ pub use node::{NODE_LIST_LIMIT, NODE_TEXT_LIMIT_BYTES, Node};
 pub use precondition::Precondition;
 #[doc(hidden)]
 pub use public_block::{PublicBlock, disables_acls};
+#[doc(hidden)]
+pub use queue::{NotificationRule, QUEUE_BATCH_LIMIT, QUEUE_DELAY_LIMIT, QUEUES_PER_KEY_LIMIT, check_queue_name};
 pub use quota::{Usage, saturated};
 pub use segment::{Chunk, ChunkPlace, INLINE_DATA_LIMIT_BYTES, InlineData, Segment, checked_layout, wire_layout};
 pub use snapshot_name::check_snapshot_name;

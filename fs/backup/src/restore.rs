@@ -3,6 +3,7 @@
 mod buckets;
 mod cluster_settings;
 pub(crate) mod dates;
+mod notifications;
 mod parents;
 pub(crate) mod plan;
 mod privacy;
@@ -36,6 +37,7 @@ use crate::scope::Scope;
 use buckets::{read_modes, restore_bucket};
 use cluster_settings::Moment;
 pub use cluster_settings::SettingCounts;
+use notifications::restore_rules;
 use parents::{Depth, restore_parents};
 use plan::RestorePlan;
 use privacy::Privacy;
@@ -206,6 +208,7 @@ impl Restore {
         for pass in [Pass::Latest, Pass::Noncurrent] {
             self.run_pass(&restorer, pass, &buckets, |outcome| tally.count(outcome)).await?;
         }
+        self.restore_notification_rules(&restorer, |outcome| tally.count(outcome)).await?;
         self.omitted_versions().for_each(&mut tally.on_problem);
         if *wanted != Scope::All && tally.is_empty() {
             (tally.on_problem)(RestoreProblem::NoMatch(match self.remote {
@@ -297,11 +300,32 @@ impl Restore {
         Ok(())
     }
 
+    async fn restore_notification_rules(
+        &self,
+        restorer: &Restorer<'_>,
+        mut count: impl FnMut(RecordOutcome) -> Result<(), BackupError>,
+    ) -> Result<(), BackupError> {
+        let is_needed = |list: &ListInfo| !self.options.no_bucket_settings && list.may_have_notification_rules();
+        for (index, list) in self.plan.sources.iter().enumerate().filter(|(_, list)| is_needed(list)) {
+            // Only a salvaged list has damaged lines, and the restore of its files reports them.
+            for record in ListReader::open(&list.path)?.flatten() {
+                if let Record::File(file) = record
+                    && let Some(rules) = file.bucket_settings.iter().find(|setting| setting.notifies())
+                    && self.selects(index, &file.key)
+                    && let Some(outcome) = restore_rules(restorer, &file.key, &rules.to_wire()).await.transpose()
+                {
+                    count(RecordOutcome::Attempted(outcome, format!("notification rules of {}", file.key)))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Returns a problem for each list that an earlier release wrote after a backup with versions.
     fn omitted_versions(&self) -> impl Iterator<Item = RestoreProblem> {
         self.plan.sources.iter().filter(|list| self.with_versions && !list.covers_versions()).filter_map(|list| {
             let earlier = self.lists.iter().skip_while(|path| **path != list.path).skip(1).find(|path| {
-                let header = ListReader::header_of(path).filter(|header| header.format == VERSIONS_FORMAT);
+                let header = ListReader::header_of(path).filter(|header| header.format >= VERSIONS_FORMAT);
                 header.is_some_and(|it| it.scope.overlaps(list.scope()) && it.scope.overlaps(&self.options.wanted))
             })?;
             let (list, earlier) = (list.path.display(), earlier.display());

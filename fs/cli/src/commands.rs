@@ -12,6 +12,7 @@ mod master;
 mod mount;
 mod node;
 mod packaging;
+mod queue;
 mod quota;
 mod repair;
 mod s3;
@@ -139,6 +140,11 @@ enum Command {
     Recode(files::RecodeArguments),
     /// Print changes to keys until interrupted
     Watch(files::WatchArguments),
+    /// Run a command for each new or changed file
+    ///
+    /// A queue records the files that arrive through any mount, gateway or command. Workers on any host process each of
+    /// them at least once after its last change.
+    Queue(queue::QueueArguments),
     /// Back up files to a directory or an S3 bucket, or restore them
     ///
     /// A backup includes the key-value entries. To back up the masters' metadata, use `cairn master backup`.
@@ -232,6 +238,7 @@ impl Command {
             Self::Versioning(versioning) => Invocation::new(versioning.subject(), versioning.run()),
             Self::Retain(retain) => Invocation::new(retain.subject(), retain.run()),
             Self::Client(client) => client.invocation(),
+            Self::Queue(queue) => queue.invocation(),
             Self::Quota(quota) => quota.invocation(),
             Self::Recode(recode) => Invocation::new(recode.subject(), recode.run()),
             Self::Find(find) => Invocation::new("find", find.run()).only_printing(),

@@ -25,6 +25,7 @@ mod node_connections;
 mod object_versions;
 mod options;
 mod outage_wait;
+mod queues;
 mod quotas;
 mod reading;
 mod request_context;
@@ -89,6 +90,7 @@ pub use {
     object_versions::{
         ClusterDate, DeletedObject, ListedVersion, LockChange, ObjectDeletion, VersionAuthority, VersionListing,
     },
+    queues::{FileOutcome, QueueWorker},
     reading::VersionLookup,
     request_context::{OnOutage, RequestContext, Transfer},
     session::{LockLease, OpenWriteSource, locks_lost},

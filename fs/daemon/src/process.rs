@@ -2,10 +2,12 @@
 
 mod child;
 mod directory_owner;
+mod group_guard;
 mod startup;
 mod stop_signals;
 
 pub use child::{DAEMON_STOP_TIMEOUT, Process, StopOutcome, daemon_command, kill_with_parent};
 pub use directory_owner::become_directory_owner;
+pub use group_guard::GroupGuard;
 pub use startup::{NOTIFY_STDOUT, is_supervised, notify_ready, prepare_process, use_one_malloc_arena};
 pub use stop_signals::StopSignals;

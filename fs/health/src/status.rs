@@ -1,6 +1,7 @@
 //! The status of a cluster, as `cairn status --json` and the status page report it.
 
 pub(crate) mod public;
+mod queues;
 pub(crate) mod sections;
 pub(crate) mod versioning;
 
@@ -14,6 +15,7 @@ use cairn_proto::wire::{
 use cairn_report::{id_text, locality, master_state, sort_by_name};
 use serde::Serialize;
 
+use crate::queue::QueueLine;
 use crate::verdict::{Health, MayFail, UnknownFactLine, drain_advice, space_limit};
 use crate::warnings::{host_limitation, recovery_warnings, shortage, warnings};
 use public::PublicAccess;
@@ -47,7 +49,7 @@ pub struct ClusterStatus {
     pub setting_contradictions: Vec<SettingContradiction>,
     /// Reason why the masters refuse new data; null while they accept it.
     pub shortage: Option<String>,
-    /// Warnings about the masters' disks and unfinished recoveries.
+    /// Warnings about the masters' disks, unfinished recoveries and queues.
     pub warnings: Vec<String>,
     pub health: Health,
     pub may_fail: MayFail,
@@ -81,6 +83,10 @@ pub struct ClusterStatus {
     pub metadata_backups: Vec<BackupLine>,
     pub file_backups: Vec<FileBackupStatus>,
     pub failing_jobs: Vec<FailingJob>,
+    /// Those that need attention come first.
+    pub queues: Vec<QueueLine>,
+    /// The `warnings` about queues. Unlike the others, they are no problems of the health.
+    pub queue_warnings: Vec<String>,
     /// Omitted on the status page, and if the elected master is too old for public access.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub public: Option<PublicAccess>,
@@ -137,6 +143,9 @@ impl From<GetStatusResponse> for ClusterStatus {
                 line.state = "newer";
             }
         }
+        let (queues, queue_warnings) = queues::lines_and_warnings(status.queues.clone());
+        let warnings = warnings(&status.masters).into_iter().chain(recovery_warnings(&status));
+        let warnings = warnings.chain(queue_warnings.iter().cloned()).collect();
         Self {
             counting: counting.into_iter().filter_map(|(name, is_counting)| is_counting.then_some(name)).collect(),
             cluster: id_text(ClusterId::from_wire(&status.cluster)),
@@ -151,7 +160,9 @@ impl From<GetStatusResponse> for ClusterStatus {
             history: status.history.map(HistoryLine::from),
             encryption: EncryptionLine::from(&status),
             shortage: shortage(&status),
-            warnings: warnings(&status.masters).into_iter().chain(recovery_warnings(&status)).collect(),
+            warnings,
+            queues,
+            queue_warnings,
             redundancy: counts.filter(|_| !redundancy).collect(),
             masters: sort_by_name(masters.into_iter(), |master| &master.name),
             newer_masters: status.newer_masters,
@@ -255,6 +266,9 @@ impl ClusterStatus {
         self.lost_keys.clear();
         self.versioning.iter_mut().for_each(VersioningLine::hide_names);
         self.failing_jobs.iter_mut().for_each(|job| job.cause.clear());
+        for queue in &mut self.queues {
+            (queue.pattern, queue.oldest_key, queue.problem) = (None, None, None);
+        }
         self.lost_writes.iter_mut().for_each(LostWritesLine::hide_names);
     }
 }

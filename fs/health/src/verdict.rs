@@ -11,6 +11,7 @@ mod machines;
 mod may_fail;
 mod operator_step;
 mod problem;
+mod queues;
 #[cfg(test)]
 mod tests;
 mod unknown_facts;
@@ -53,6 +54,7 @@ impl Health {
             backups::problems,
             inodes::problems,
             links::problems,
+            queues::problems,
             unknown_facts::problems,
         ];
         Self::new(checks.iter().flat_map(|check| check(status)).collect(), status.unreported_sessions)

@@ -1,5 +1,5 @@
 use cairn_health::{Health, Level, ProblemKind, SpaceLine};
-use cairn_proto::wire::{BackupNumbers, GetHealStatusResponse, GetStatusResponse, MasterState, NodeState};
+use cairn_proto::wire::{BackupNumbers, GetHealStatusResponse, GetStatusResponse, MasterState, NodeState, QueueStatus};
 use cairn_report::{master_state, node_state};
 
 use crate::metrics_snapshot::MetricsSnapshot;
@@ -27,6 +27,7 @@ pub(crate) fn add_cluster_metrics(
     add_snapshot_metrics(snapshot, status);
     add_versioning_metrics(snapshot, status);
     add_file_backup_metrics(snapshot, status);
+    add_queue_metrics(snapshot, &status.queues);
     let of_nodes = NODE_STATES.map(|state| (node_state(state), 0)).into_iter();
     let nodes = status.nodes.iter().map(|node| (node_state(node.state()), 1));
     snapshot.gauges("cairn_nodes", "Number of storage nodes by state", "state", of_nodes.chain(nodes));
@@ -57,6 +58,23 @@ fn add_file_backup_metrics(snapshot: &MetricsSnapshot, status: &GetStatusRespons
     let counts = status.file_backups.iter().map(|backup| (&backup.target, BackupNumbers::count(&backup.damaged)));
     let count = "Number of backups that cannot be fully restored, without the acknowledged ones";
     snapshot.gauges("cairn_file_backups_damaged", count, "target", counts);
+}
+
+fn add_queue_metrics(snapshot: &MetricsSnapshot, queues: &[QueueStatus]) {
+    let add = |name, help, value: fn(&QueueStatus) -> u64| {
+        let values = queues.iter().filter_map(|status| Some((&status.queue.as_ref()?.name, value(status))));
+        snapshot.gauges(name, help, "queue", values);
+    };
+    add("cairn_queue_waiting_files", "Number of unprocessed files, including the running ones", |it| it.waiting);
+    add("cairn_queue_running_files", "Number of files that workers have claimed", |it| it.running);
+    add("cairn_queue_failed_files", "Number of files that were set aside after their last attempt", |it| it.failed);
+    let age = "Time for which the oldest waiting file has been due; 0 if none is";
+    add("cairn_queue_oldest_age_seconds", age, |it| it.oldest_age_ms / 1000);
+    add("cairn_queue_dropped_removals", "Number of removals that were not recorded since the last retry", |it| {
+        it.dropped
+    });
+    add("cairn_queue_workers", "Number of workers that request files", |it| it.workers.into());
+    add("cairn_queue_blocked", "1 while a worker cannot finish any file", |it| (!it.problem.is_empty()).into());
 }
 
 fn add_health_metrics(snapshot: &MetricsSnapshot, health: &Health) {

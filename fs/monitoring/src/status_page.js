@@ -6,6 +6,8 @@ const VISIBLE_ITEMS = 5;
 // With more disks than this, only hosts with a fault start expanded.
 const VISIBLE_DISKS = 24;
 const VISIBLE_HOSTS = 12;
+// Queues beyond this number are only counted.
+const LISTED_QUEUES = 100;
 const NEARLY_FULL = 0.9;
 
 /** @typedef {Record<string, any>} Json A part of the response to `/status`; see `cluster_view.rs`. */
@@ -98,6 +100,7 @@ function verdict(view) {
   for (const problem of health.problems) parts.push(el("p", {class: `notice ${TONES[problem.level]}`}, problem.message));
   if (!cluster) return parts;
   parts.push(lost_files(cluster), ...cluster.lost_writes.map(lost_writes));
+  for (const warning of cluster.queue_warnings) parts.push(el("p", {class: "notice warn"}, warning));
   const most = cluster.layout ? Number(cluster.layout.split("+")[1]) : 0;
   const spares = Object.keys(cluster.redundancy).filter(spare => spare !== "lost").map(Number).sort((a, b) => b - a);
   parts.push(el("p", {}, `May fail: ${[cluster.may_fail.summary, ...cluster.may_fail.notes].join("; ")}.`));
@@ -342,6 +345,24 @@ function gateways(view) {
   return view.cluster ? listing("S3 gateways", view.gateways, row, texts) : [];
 }
 
+/** @type {(queue: Json) => Part[]} Only administrators receive the key and the problem. */
+function queue_row({name, waiting, running, failed, dropped, workers, adding_existing, oldest_key, oldest_age_s, problem}) {
+  /** @type {(files: number, state: string) => Part} */
+  const fault = (files, state) => files > 0 ? el("span", {class: "warn"}, `, ${count(files)} ${state}`) : null;
+  const length = `${count(waiting)}${adding_existing ? "+" : ""} waiting${running > 0 ? `, ${count(running)} running` : ""}`;
+  const counts = el("small", {}, length, fault(failed, "failed"), fault(dropped, "dropped"), `, ${plural(workers, "worker")}`);
+  const oldest = oldest_age_s === null ? null : el("small", {class: "oldest"}, `Oldest file: ${time(oldest_age_s)}`,
+    oldest_key && ", ", oldest_key && user_text(JSON.stringify(oldest_key)));
+  return [pair(user_text(name), counts), oldest, problem && el("p", {class: "notice"}, problem)];
+}
+
+/** @type {(view: Json) => Part[]} */
+function queues({cluster}) {
+  if (!cluster?.queues.length) return [];
+  const list = {total: cluster.queues.length, items: cluster.queues.slice(0, LISTED_QUEUES)};
+  return listing("Queues", list, queue_row, {command: "cairn queue list"});
+}
+
 /** @type {(age_s: number | null | undefined) => string} */
 const backup_age = age_s => typeof age_s === "number" ? `${time(age_s)} ago` : "none yet";
 
@@ -504,7 +525,7 @@ function events(view) {
   return [el("h2", {}, "Recent events"), el("table", {class: "rows"}, el("tbody", {}, ...view.events.map(row)))];
 }
 
-const SECTIONS = {verdict, hosts, repairs, space, backups, snapshots, quotas, gateways, masters, throughput, events};
+const SECTIONS = {verdict, hosts, repairs, space, backups, queues, snapshots, quotas, gateways, masters, throughput, events};
 
 /** @type {(view: Json) => string} Names the cluster, the responding daemon and its version. */
 export const source_of = view =>
@@ -517,10 +538,10 @@ export const source_of = view =>
  */
 export function status_sections(root) {
   const sections = Object.fromEntries(Object.keys(SECTIONS).map(id => [id, el("section", {id})]));
-  const {verdict, hosts, repairs, space, backups, snapshots, quotas, gateways, masters, throughput, events} = sections;
+  const {verdict, hosts, repairs, space, backups, queues, snapshots, quotas, gateways, masters, throughput, events} = sections;
   verdict.setAttribute("aria-live", "polite");
   root.classList.add("status");
-  root.append(verdict, hosts, repairs, space, backups, el("div", {class: "columns"}, snapshots, quotas, gateways),
+  root.append(verdict, hosts, repairs, space, backups, queues, el("div", {class: "columns"}, snapshots, quotas, gateways),
     masters, throughput, events);
   /** @type {Map<string, string>} */
   const shown = new Map();

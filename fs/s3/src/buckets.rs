@@ -5,6 +5,7 @@ pub(super) mod access;
 pub(super) mod encryption;
 pub(super) mod expiry;
 pub(super) mod lifecycle;
+pub(super) mod notification;
 pub(super) mod public_block;
 pub(super) mod tags;
 pub(super) mod versioning;

@@ -6,6 +6,7 @@ mod connection;
 pub(crate) mod console;
 pub(crate) mod declared;
 mod declared_key;
+mod declared_webhook;
 pub(crate) mod error;
 mod gathered_body;
 mod listener;
@@ -25,6 +26,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::gateway::Gateway;
+use crate::webhooks;
 use config::GatewayConfig;
 use connection::Server;
 use console::{ConsoleHost, ConsolePlan};
@@ -80,19 +82,21 @@ pub async fn run_declaring(
 
 async fn serve(
     config: &GatewayConfig,
-    declared: Option<Declared>,
+    mut declared: Option<Declared>,
     console: Option<ConsolePlan>,
     is_supervised: bool,
     client: &Client,
     on_ready: impl FnOnce(Gateway, String),
     stop: impl Future<Output = ()>,
 ) -> Result<(), GatewayError> {
-    let gateway = Gateway::new(client.clone(), config.gateway_options());
+    let webhooks = declared.as_mut().map(Declared::take_webhooks).unwrap_or_default();
+    let names = webhooks.iter().map(|webhook| webhook.name.clone()).collect();
+    let gateway = Gateway::new(client.clone(), config.gateway_options(names));
     // After its result, a fused future stays pending.
     let mut checked = pin!(check_credentials(&gateway, config).fuse());
     let mut stop = pin!(stop);
     let declared_ids = declared.as_ref().map(Declared::key_ids).unwrap_or_default();
-    if let Some(declared) = declared {
+    if let Some(declared) = declared.filter(Declared::changes_cluster) {
         // An application that finds the port open must also find its bucket and access key.
         let applied = async {
             (&mut checked).await?;
@@ -153,7 +157,8 @@ async fn serve(
         Box::pin(listener.serve_until(server, ended.cancelled(), STOP_GRACE)).await;
         handler.close().await;
     };
-    tokio::join!(end.inspect(|_| ended.cancel()), serve_requests(listener, server, &ended), console).0
+    let events = Box::pin(webhooks::run(client, webhooks, &config.region, &ended));
+    tokio::join!(end.inspect(|_| ended.cancel()), serve_requests(listener, server, &ended), console, events).0
 }
 
 /// An `async fn` would be compiled as part of the command line, which is optimized less.

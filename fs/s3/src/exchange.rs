@@ -15,7 +15,7 @@ use s3s::auth::SimpleAuth;
 use s3s::service::S3ServiceBuilder;
 use s3s::{Body, S3, S3Error, S3Request, S3Response, S3Result, dto, s3_error};
 
-use super::buckets::{absent, access, encryption, lifecycle, public_block, tags, versioning};
+use super::buckets::{absent, access, encryption, lifecycle, notification, public_block, tags, versioning};
 use super::error::no_elected_master;
 use super::outage::wait_for_outage;
 use super::request::{
@@ -255,7 +255,9 @@ operations! {
         -> GetBucketAccelerateConfigurationOutput = absent::acceleration;
     get_bucket_logging(GetBucketLoggingInput) -> GetBucketLoggingOutput = absent::logging;
     get_bucket_notification_configuration(GetBucketNotificationConfigurationInput)
-        -> GetBucketNotificationConfigurationOutput = absent::notification;
+        -> GetBucketNotificationConfigurationOutput = notification::get;
+    put_bucket_notification_configuration(PutBucketNotificationConfigurationInput)
+        -> PutBucketNotificationConfigurationOutput = notification::put;
     get_bucket_request_payment(GetBucketRequestPaymentInput) -> GetBucketRequestPaymentOutput = absent::payment;
     get_bucket_encryption(GetBucketEncryptionInput) -> GetBucketEncryptionOutput = encryption::get;
     put_bucket_encryption(PutBucketEncryptionInput) -> PutBucketEncryptionOutput = encryption::put;

@@ -9,6 +9,7 @@
 //! | `gateway` | responds to an HTTP request in time, and logs it |
 //! | `exchange` | one request: its authentication, its admission, and its way through `s3s` to an operation |
 //! | `cors`, `forms`, `buckets`, `uploads`, `objects`, `health` | the operations |
+//! | `webhooks` | sends event notifications |
 //! | `digest_repair` | `cairn fsck --repair-digest` |
 //! | `request`, `response` | signatures, bodies, unsupported features, and corrections to the output of `s3s` |
 //! | `store` | the client, the caller's rights, bucket settings, and the transfer and listing of objects |
@@ -38,6 +39,7 @@ mod request;
 mod response;
 mod store;
 mod uploads;
+mod webhooks;
 
 #[doc(hidden)]
 pub use cairn_client::WritePath;

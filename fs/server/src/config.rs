@@ -23,6 +23,9 @@ const MIN_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const DEFAULT_BASE_PORT: u16 = 7000;
 /// Highest base port that leaves space for all ports of a host.
 const MAX_BASE_PORT: u16 = 65_000;
+/// The lists in `[gateway]` whose entries have paths, each with the name of such a path.
+const GATEWAY_LIST_PATHS: [(&str, &str); 4] =
+    [("keys", "secret_file"), ("webhooks", "url_file"), ("webhooks", "token_file"), ("webhooks", "ca_file")];
 
 /// The configuration of `cairn server`, as read from `server.toml`.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
@@ -83,7 +86,7 @@ pub struct ServerConfig {
     #[serde(default)]
     #[schemars(with = "BTreeMap<String, serde_json::Value>")]
     pub(crate) node: Table,
-    /// Further settings of the S3 gateway, such as its `buckets` and `keys`; see `cairn config reference s3`.
+    /// Further settings of the S3 gateway, such as its `buckets`, `keys` and `webhooks`; see `cairn config reference s3`.
     #[serde(default)]
     #[schemars(with = "BTreeMap<String, serde_json::Value>")]
     pub(crate) gateway: Table,
@@ -175,9 +178,11 @@ impl ServerConfig {
                 *path = absolute(&directory.join(&*path))?.display().to_string();
             }
         }
-        for key in self.gateway.get_mut("keys").and_then(Value::as_array_mut).into_iter().flatten() {
-            if let Some(Value::String(path)) = key.get_mut("secret_file") {
-                *path = absolute(&directory.join(&*path))?.display().to_string();
+        for (list, key) in GATEWAY_LIST_PATHS {
+            for entry in self.gateway.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten() {
+                if let Some(Value::String(path)) = entry.get_mut(key) {
+                    *path = absolute(&directory.join(&*path))?.display().to_string();
+                }
             }
         }
         Ok(self)
@@ -226,6 +231,14 @@ pub(crate) fn absolute(path: &Path) -> Result<PathBuf, Failure> {
         return Err(ServerFailure::Settings(format!("{} is not valid UTF-8; rename it", path.display())).into());
     }
     Ok(path)
+}
+
+#[test]
+fn files_of_webhooks_are_relative_to_the_configuration() {
+    let text = "gateway.webhooks = [{ name = 'a', url_file = 'u', token_file = 't', ca_file = '/c' }]";
+    let config = toml::from_str::<ServerConfig>(text).unwrap().relative_to(Path::new("/etc")).unwrap();
+    let paths = ["url_file", "token_file", "ca_file"].map(|key| config.gateway["webhooks"][0][key].as_str());
+    assert_eq!(paths, ["/etc/u", "/etc/t", "/c"].map(Some));
 }
 
 #[test]

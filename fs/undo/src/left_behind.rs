@@ -41,6 +41,7 @@ fn name(kind: BucketSettingKind) -> &'static str {
         BucketSettingKind::Lifecycle => "lifecycle rules",
         BucketSettingKind::PublicAccessBlock => "public access block",
         BucketSettingKind::ObjectLock => "object lock",
+        BucketSettingKind::Notification => "notification rules",
         other => other.name(),
     }
 }

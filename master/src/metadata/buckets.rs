@@ -15,6 +15,7 @@ use crate::clock::WallClock;
 use crate::cluster::context::Context;
 use crate::metadata::access::{check_manages_versions, check_s3_signer, permits};
 use crate::metadata::blobs::plan_public_access;
+use crate::metadata::queues::plan_notification_setting;
 use crate::state::buckets::{restart_pass, setting_key, write_setting};
 use crate::state::failure::{Failure, StateError};
 use crate::state::format::Format;
@@ -88,6 +89,7 @@ impl BucketManager {
                 }
             }
             plan_versioning_setting(session, marker, setting)?;
+            plan_notification_setting(session, marker, setting)?;
             if !setting.grants.is_empty() {
                 plan_public_access(session)?;
             }

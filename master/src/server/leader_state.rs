@@ -44,6 +44,7 @@ use crate::metadata::directories::Directories;
 use crate::metadata::history::HistoryManager;
 use crate::metadata::kv::KeyValueManager;
 use crate::metadata::locks::LockManager;
+use crate::metadata::queues::QueueManager;
 use crate::metadata::quotas::QuotaManager;
 use crate::metadata::reservations::ReservationManager;
 use crate::metadata::watch::Watchers;
@@ -118,6 +119,7 @@ pub(crate) struct LeaderState {
     pub history: HistoryManager,
     pub snapshot_retention: SnapshotRetention,
     pub quotas: QuotaManager,
+    pub queues: QueueManager,
     /// The settings of buckets.
     pub buckets: BucketManager,
     pub adoption: Arc<Adoption>,
@@ -207,6 +209,7 @@ impl LeaderState {
             history: HistoryManager::new(context.clone()),
             buckets: BucketManager::new(context.clone()),
             quotas: QuotaManager::new(ledger.clone(), Arc::clone(&context.clock)),
+            queues: QueueManager::new(context.clone(), Arc::clone(&sessions))?,
             adoption,
             supplies: Supplies::new(context.clone()),
             snapshot_retention: SnapshotRetention::new(context.clone()),
@@ -390,6 +393,7 @@ impl LeaderState {
         self.file_numbers.forget(session);
         self.reservations.forget(session);
         self.locks.forget(session);
+        self.queues.forget(session);
     }
 
     /// Opens a transaction.

@@ -16,6 +16,7 @@ mod metadata;
 mod node_admin;
 mod object_versions;
 mod plain_handlers;
+mod queues;
 mod quotas;
 mod recoding;
 mod registry;
@@ -65,6 +66,7 @@ pub(crate) fn services(leadership: &Arc<Leadership>, group: Arc<dyn Group>, memo
         .with(wire::buckets_server::BucketsServer::new(service()))
         .with(wire::object_versions_server::ObjectVersionsServer::new(service()))
         .with(wire::recoding_server::RecodingServer::new(service()))
+        .with(wire::queues_server::QueuesServer::new(service()))
         .with(wire::quotas_server::QuotasServer::new(service()))
         .with(wire::reservations_server::ReservationsServer::new(service()))
         .with(wire::locks_server::LocksServer::new(service()))

@@ -4,12 +4,12 @@
 //! the entry covers that record.
 
 use bytes::Bytes;
-use cairn_proto::records::{Key, KeyEntry, PublicBlock, VersionedPoint, bucket_of};
+use cairn_proto::records::{Key, KeyEntry, NotificationRule, PublicBlock, VersionedPoint, bucket_of};
 use cairn_proto::wire::{self, BucketSettingKind};
 
 use crate::state::cluster_clock::{CLIENT_TOLERANCE_MS, ClusterTime};
 use crate::state::failure::StateError;
-use crate::state::{State, encode, keys};
+use crate::state::{State, damaged, encode, keys};
 use crate::store::StoreSession;
 
 /// Returns the store key of a setting of the bucket with `marker`.
@@ -132,6 +132,13 @@ impl State<'_> {
             settings.extend(self.message::<wire::BucketSetting>(&setting_key(kind, marker))?.map(|found| found.record));
         }
         Ok(settings)
+    }
+
+    /// Returns the rules with which the bucket of `marker` selects files for webhooks.
+    pub(crate) fn notification_rules(&self, marker: &str) -> Result<Vec<NotificationRule>, StateError> {
+        let at = setting_key(BucketSettingKind::Notification, marker);
+        let document = self.message::<wire::BucketSetting>(&at)?.map(|found| found.record.document);
+        Ok(NotificationRule::parse_all(&document.unwrap_or_default()).map_err(|error| damaged(&at, &error))?)
     }
 
     /// Returns the setting `public_access`.

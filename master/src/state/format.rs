@@ -33,11 +33,13 @@ pub(crate) enum Format {
     Buckets = 8,
     /// Renames of directories in batches, and the backdated entries and versions that they leave.
     BatchedRenames = 9,
+    /// Queues, to which an older master would add no files.
+    Queues = 10,
 }
 
 /// Each format with the key that marks it as allowed. [`Format::History`] has none: its first use checks the masters'
 /// reports instead.
-const MARKERS: [(Format, &[u8]); 7] = [
+const MARKERS: [(Format, &[u8]); 8] = [
     (Format::Pages, keys::ALLOWS_PAGES),
     (Format::FileTree, keys::ALLOWS_FILE_TREE),
     (Format::Objects, keys::ALLOWS_OBJECTS),
@@ -45,6 +47,7 @@ const MARKERS: [(Format, &[u8]); 7] = [
     (Format::Upkeep, keys::ALLOWS_UPKEEP),
     (Format::Buckets, keys::ALLOWS_BUCKETS),
     (Format::BatchedRenames, keys::ALLOWS_BATCHED_RENAMES),
+    (Format::Queues, keys::ALLOWS_QUEUES),
 ];
 
 impl Format {

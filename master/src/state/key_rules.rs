@@ -1,8 +1,8 @@
 //! The record that every change of a key reads.
 //!
-//! A command that starts the history or a rename in batches, steps the date, or changes a snapshot, a quota or a
-//! bucket's versioning, writes this record. Key changes that were planned before it are therefore planned again, and
-//! need no condition on those other records.
+//! A command that starts the history or a rename in batches, steps the date, or changes a snapshot, a quota, a
+//! queue, or a bucket's versioning or webhooks, writes this record. Key changes that were planned before it are
+//! therefore planned again, and need no condition on those other records.
 
 use cairn_proto::records::bucket_of;
 
@@ -22,6 +22,12 @@ pub(crate) struct KeyRules {
     /// A Bloom filter of the buckets that have had versioning. It spares most other buckets the read of that setting.
     #[prost(fixed64, tag = "3")]
     pub versioned_buckets: u64,
+    /// The distinct lengths of the literal prefixes of the queues' patterns.
+    #[prost(uint32, repeated, tag = "4")]
+    pub queue_lengths: Vec<u32>,
+    /// A Bloom filter of the buckets that have had rules for webhooks.
+    #[prost(fixed64, tag = "5")]
+    pub webhook_buckets: u64,
 }
 
 fn filter_bit(marker: &str) -> u64 {
@@ -37,6 +43,21 @@ impl KeyRules {
     /// Returns false if `key` is certainly not in a bucket with versioning.
     pub(crate) fn may_have_versions(&self, key: &str) -> bool {
         bucket_of(key).is_some_and(|marker| self.versioned_buckets & filter_bit(marker) != 0)
+    }
+
+    /// Returns the rules with webhooks for the bucket of `marker`.
+    pub(crate) fn with_webhook_bucket(self, marker: &str) -> Self {
+        Self { webhook_buckets: self.webhook_buckets | filter_bit(marker), ..self }
+    }
+
+    /// Returns false if `key` is certainly not in a bucket with webhooks.
+    pub(crate) fn may_have_webhooks(&self, key: &str) -> bool {
+        bucket_of(key).is_some_and(|marker| self.webhook_buckets & filter_bit(marker) != 0)
+    }
+
+    /// Returns false if no change can join a queue.
+    pub(crate) fn has_queues(&self) -> bool {
+        !self.queue_lengths.is_empty() || self.webhook_buckets != 0
     }
 
     /// Reads the rules.

@@ -41,6 +41,8 @@ pub(crate) const ALLOWS_UPKEEP: &[u8] = b"allows-upkeep";
 pub(crate) const ALLOWS_BUCKETS: &[u8] = b"allows-buckets";
 /// `allows-batched-renames`: a marker that all masters support state format 9.
 pub(crate) const ALLOWS_BATCHED_RENAMES: &[u8] = b"allows-batched-renames";
+/// `allows-queues`: a marker that all masters support state format 10.
+pub(crate) const ALLOWS_QUEUES: &[u8] = b"allows-queues";
 /// `job/rename`: the directory that is being renamed in batches.
 pub(crate) const PENDING_RENAME: &[u8] = crate::store::PENDING_RENAME_KEY;
 /// `file/<number>`: the current key of a file, or its last key until its last blob is collected.
@@ -117,7 +119,24 @@ pub(crate) const OBJECTS: &[u8] = b"object/";
 /// `object-head/<key>`: the ids of the latest and the null version of an object.
 pub(crate) const OBJECT_HEADS: &[u8] = b"object-head/";
 
-/// `key-rules`: whether changes of keys are recorded in the history, and the lengths of the quotas' prefixes.
+/// `queue/<name>`: the id and the definition of a queue.
+pub(crate) const QUEUES: &[u8] = b"queue/";
+/// `queue-prefix/<prefix>`: the names of the queues whose patterns have this literal prefix.
+pub(crate) const QUEUE_PREFIXES: &[u8] = b"queue-prefix/";
+/// `queued/<queue><key>\0<version>`: a waiting or failed file.
+pub(crate) const QUEUED_FILES: &[u8] = b"queued/";
+/// `queue-position/<queue><due time><key>\0<version>`: a marker that orders a file in its queue.
+pub(crate) const QUEUE_POSITIONS: &[u8] = b"queue-position/";
+/// `queue-count/<queue><counter>`: a counter of a queue's files.
+pub(crate) const QUEUE_COUNTERS: &[u8] = b"queue-count/";
+/// The common prefix of the next two.
+pub(crate) const QUEUE_JOBS: &[u8] = b"job/queue/";
+/// `job/queue/erase/<queue>`: a marker that the records of a deleted queue must be deleted.
+pub(crate) const DELETED_QUEUES: &[u8] = b"job/queue/erase/";
+/// `job/queue/fill/<queue>`: the progress of adding the existing files to a queue.
+pub(crate) const FILLING_QUEUES: &[u8] = b"job/queue/fill/";
+
+/// `key-rules`: whether changes of keys are recorded in the history, and which quotas and queues may cover them.
 pub const KEY_RULES: &[u8] = b"key-rules";
 /// `history/<key>\0<inverted index>`: a former version of a key. A key's newest version sorts first.
 pub const HISTORY: &[u8] = b"history/";

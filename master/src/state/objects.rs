@@ -11,7 +11,7 @@ mod properties;
 mod version;
 
 pub(crate) use bucket::{is_kept_by_versions, plan_versioning_setting};
-pub(crate) use edit::{FIRST_ID, VersionEdit};
+pub(crate) use edit::{FIRST_ID, VersionEdit, VersionEvent};
 pub(crate) use expiry::VersionExpiry;
 pub(crate) use lock::{ObjectLock, check_future, check_retention};
 pub(crate) use past::{PastObject, PastObjects};

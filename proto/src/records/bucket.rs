@@ -2,7 +2,7 @@
 
 use prost::Message;
 
-use super::{DELIMITER, LockSetting, VersioningMode, disables_acls};
+use super::{DELIMITER, LockSetting, NotificationRule, VersioningMode, disables_acls};
 use crate::Refusal;
 use crate::security::{MANAGE_VERSIONS, Right, is_granted, may_manage_versions, may_publish};
 use crate::wire::{BucketSetting, BucketSettingKind, Grant, PublicAction, PublicGrant};
@@ -30,6 +30,7 @@ impl BucketSettingKind {
         Self::PublicAccessBlock,
         Self::Versioning,
         Self::ObjectLock,
+        Self::Notification,
     ];
     /// The kinds that have grants.
     pub const PUBLIC: &'static [Self] = &[Self::Acl, Self::Policy];
@@ -48,6 +49,7 @@ impl BucketSettingKind {
             Self::PublicAccessBlock => "public-access-block",
             Self::Versioning => "versioning",
             Self::ObjectLock => "object-lock",
+            Self::Notification => "notification",
         }
     }
 }
@@ -96,6 +98,7 @@ impl BucketSetting {
             match self.kind() {
                 BucketSettingKind::Versioning => VersioningMode::parse(&self.document).map(drop),
                 BucketSettingKind::ObjectLock => LockSetting::parse(&self.document).map(drop),
+                BucketSettingKind::Notification => NotificationRule::parse_all(&self.document).map(drop),
                 _ => Ok(()),
             }
         }
@@ -132,6 +135,10 @@ impl BucketSetting {
         };
         match self.kind() {
             BucketSettingKind::Ownership if disables_acls(self) => lacks(Right::Write, marker),
+            // The events reveal the names of all objects.
+            BucketSettingKind::Notification => [Right::Read, Right::Write, Right::Delete, Right::List]
+                .into_iter()
+                .find_map(|right| lacks(right, marker)),
             BucketSettingKind::Cors
             | BucketSettingKind::Tags
             | BucketSettingKind::Lifecycle

@@ -31,6 +31,10 @@ use crate::wire::{
     TouchDirectoriesRequest,
 };
 use crate::wire::{
+    ClaimFilesRequest, CreateQueueRequest, DeleteQueueRequest, FinishFilesRequest, ListQueuedFilesRequest,
+    ListQueuesRequest, RetryFilesRequest,
+};
+use crate::wire::{
     CreateSnapshotRequest, DeleteSnapshotRequest, GetQuotasRequest, ListDeletedRequest, ListQuotasRequest,
     ListSnapshotsRequest, ListVersionsRequest, PurgeRequest, ResolvePointRequest, RestoreVersionRequest,
     SetQuotaRequest,
@@ -154,6 +158,8 @@ require_role!(Member: PutChunkRequest, SealBlobRequest);
 require_role!(Client: OpenSessionRequest, GetStatusRequest, ResolvePointRequest, ListSnapshotsRequest);
 // The service omits the prefixes that the sender may not list.
 require_role!(Client: ListQuotasRequest, ListPublicRequest);
+// The service admits only the worker of each queue.
+require_role!(Client: ListQueuesRequest, ListQueuedFilesRequest, RetryFilesRequest, FinishFilesRequest);
 require_role!(Administrator:
     AddMasterRequest, RemoveMasterRequest, TransferElectedRequest, BackupRequest,
     ListNodesRequest, ListNodeEventsRequest, GetActivityRequest, PlanDrainRequest, SetNodeIntentRequest,
@@ -291,6 +297,10 @@ needs! {
     LockSnapshotRequest: |it| Needs::of(Role::Administrator).in_request_session(it.request.as_ref());
     SetSnapshotScheduleRequest: |it| Needs::of(Role::Administrator).in_request_session(it.request.as_ref());
     SetQuotaRequest: |it| Needs::of(Role::Administrator).in_request_session(it.request.as_ref());
+    CreateQueueRequest: |it| Needs::of(Role::Administrator).in_request_session(it.request.as_ref());
+    DeleteQueueRequest: |it| Needs::of(Role::Administrator).in_request_session(it.request.as_ref());
+    // The service admits only the worker of the queue.
+    ClaimFilesRequest: |it| Needs::of(Role::Client).in_session(it.session);
     GetQuotasRequest: |it| match &it.target {
         Some(get_quotas_request::Target::Key(key)) => Needs::keys([(Right::Write, key.as_str())]),
         Some(get_quotas_request::Target::Prefix(prefix)) => Needs::keys([(Right::List, prefix.as_str())]),

@@ -2,7 +2,7 @@
 //!
 //! Format 1, written by release 7cf1506, has only file lines. Format 2 begins with a [`Header`] and ends with the
 //! checksum of all earlier lines. Format 3 adds object versions; earlier releases refuse it, and then prune nothing.
-//! These numbers are independent of the cluster's data format.
+//! Format 4 adds the notification rules of buckets. These numbers are independent of the cluster's data format.
 
 use cairn_client::{Client, ClientError};
 use cairn_proto::ids::ClusterId;
@@ -17,8 +17,10 @@ use crate::scope::Scope;
 
 /// The list format of a new backup whose records all fit it.
 pub(crate) const FORMAT: u32 = 2;
-/// The list format of any other new backup.
+/// The first list format with object versions.
 pub(crate) const VERSIONS_FORMAT: u32 = 3;
+/// The first list format with notification rules, and the highest one.
+pub(crate) const NOTIFICATIONS_FORMAT: u32 = 4;
 
 /// The first line of a list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -105,11 +107,15 @@ impl Record {
         }
     }
 
-    pub(crate) fn fits_format_2(&self) -> bool {
+    /// Returns the lowest list format that can hold the record.
+    pub(crate) fn format(&self) -> u32 {
         match self {
-            Self::File(file) => file.version.is_none() && file.bucket_settings.iter().all(SavedSetting::fits_format_2),
-            Self::Value(_) | Self::Unsaved(_) => true,
-            Self::Bucket(_) | Self::Noncurrent(_) | Self::DeleteMarker(_) => false,
+            Self::File(file) => {
+                let own = if file.version.is_none() { FORMAT } else { VERSIONS_FORMAT };
+                file.bucket_settings.iter().map(SavedSetting::format).fold(own, u32::max)
+            }
+            Self::Value(_) | Self::Unsaved(_) => FORMAT,
+            Self::Bucket(_) | Self::Noncurrent(_) | Self::DeleteMarker(_) => VERSIONS_FORMAT,
         }
     }
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use cairn_proto::VALUE_LIMIT_BYTES;
 
-use super::format::{FORMAT, Frame, Header, Record, VERSIONS_FORMAT};
+use super::format::{FORMAT, Frame, Header, NOTIFICATIONS_FORMAT, Record, VERSIONS_FORMAT};
 use super::saved_file::SavedFile;
 use crate::error::BackupError;
 use crate::scope::Scope;
@@ -60,7 +60,11 @@ impl ListInfo {
     }
 
     pub(crate) fn may_have_versions(&self) -> bool {
-        self.header.as_ref().map_or(self.damage.is_some(), |header| header.format == VERSIONS_FORMAT)
+        self.header.as_ref().map_or(self.damage.is_some(), |header| header.format >= VERSIONS_FORMAT)
+    }
+
+    pub(crate) fn may_have_notification_rules(&self) -> bool {
+        self.header.as_ref().map_or(self.damage.is_some(), |header| header.format >= NOTIFICATIONS_FORMAT)
     }
 
     pub(crate) fn covers_versions(&self) -> bool {
@@ -129,7 +133,7 @@ impl ListReader {
     fn accept_frame(&mut self, frame: Frame) -> Result<(), String> {
         match frame {
             Frame::Backup(_) if self.lines > 1 => Err("unexpected header after the first line".to_owned()),
-            Frame::Backup(Header { format, .. }) if !(FORMAT..=VERSIONS_FORMAT).contains(&format) => {
+            Frame::Backup(Header { format, .. }) if !(FORMAT..=NOTIFICATIONS_FORMAT).contains(&format) => {
                 Err(format!("unknown format {format}; upgrade cairn to read it"))
             }
             Frame::Backup(header) => {

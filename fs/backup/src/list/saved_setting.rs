@@ -7,6 +7,7 @@ use cairn_proto::records::{Key, PublicBlock, bucket_of};
 use cairn_proto::wire::{BucketSetting, BucketSettingKind, PublicAction, PublicGrant};
 use serde::{Deserialize, Serialize};
 
+use super::format::{FORMAT, NOTIFICATIONS_FORMAT, VERSIONS_FORMAT};
 use super::saved_version::SavedBucket;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -86,8 +87,18 @@ impl SavedSetting {
         !self.grants.is_empty()
     }
 
-    pub(crate) fn fits_format_2(&self) -> bool {
-        !self.expires_versions && self.to_wire().kind() <= BucketSettingKind::Ownership
+    /// Returns whether the setting has notification rules, which a restore stores after all files.
+    pub(crate) fn notifies(&self) -> bool {
+        self.kind == BucketSettingKind::Notification.name()
+    }
+
+    /// Returns the lowest list format that can hold the setting.
+    pub(crate) fn format(&self) -> u32 {
+        match self.to_wire().kind() {
+            BucketSettingKind::Notification => NOTIFICATIONS_FORMAT,
+            kind if self.expires_versions || kind > BucketSettingKind::Ownership => VERSIONS_FORMAT,
+            _ => FORMAT,
+        }
     }
 
     /// Disables the lifecycle rules whose `Date` is not after `now`, because they would delete the restored objects.

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use cairn_disk::{AtomicFile, parent_of, sync_dir};
 use serde::Serialize;
 
-use super::format::{FORMAT, Frame, Header, Record, VERSIONS_FORMAT};
+use super::format::{FORMAT, Frame, Header, NOTIFICATIONS_FORMAT, Record, VERSIONS_FORMAT};
 use crate::error::BackupError;
 
 /// A writer for a backup list. The file appears only at [`Self::publish`], so an interrupted backup leaves no list.
@@ -16,9 +16,10 @@ pub(crate) struct ListWriter {
     output: BufWriter<File>,
     /// `None` for a temporary list.
     draft: Option<AtomicFile>,
-    /// The format depends on the records, so the list is hashed with both headers, and gets its own at the end.
-    candidates: [Candidate; 2],
-    fits_format_2: bool,
+    /// The format depends on the records, so the list is hashed with each header, and gets its own at the end.
+    candidates: [Candidate; 3],
+    /// The lowest format that can hold the records so far.
+    format: u32,
     path: PathBuf,
 }
 
@@ -44,27 +45,28 @@ impl ListWriter {
             Ok(Candidate { header, checksum })
         };
         let create = || -> io::Result<Self> {
-            let candidates = [candidate(FORMAT)?, candidate(VERSIONS_FORMAT)?];
-            assert_eq!(candidates[0].header.len(), candidates[1].header.len(), "one header overwrites the other");
+            let candidates = [candidate(FORMAT)?, candidate(VERSIONS_FORMAT)?, candidate(NOTIFICATIONS_FORMAT)?];
+            let length = candidates[0].header.len();
+            assert!(candidates.iter().all(|it| it.header.len() == length), "one header overwrites another");
             let mut output = BufWriter::new(file.try_clone()?);
             output.write_all(&candidates[0].header)?;
-            Ok(Self { output, draft: None, candidates, fits_format_2: true, path: path.to_owned() })
+            Ok(Self { output, draft: None, candidates, format: FORMAT, path: path.to_owned() })
         };
         create().map_err(BackupError::file("create", path))
     }
 
     pub(crate) fn add(&mut self, record: &Record) -> Result<(), BackupError> {
-        self.fits_format_2 &= record.fits_format_2();
+        self.format = self.format.max(record.format());
         self.write_line(record)
     }
 
     /// Completes the list. In a directory, syncs all blob copies and their entries, then publishes the list durably.
     pub(crate) fn publish(mut self) -> Result<(), BackupError> {
-        let chosen = usize::from(!self.fits_format_2);
+        let chosen = (self.format - FORMAT) as usize;
         self.write_line(&Frame::End { blake3: self.candidates[chosen].checksum.finalize().to_hex().to_string() })?;
         let publish = || {
             let file = self.output.into_inner().map_err(io::IntoInnerError::into_error)?;
-            if !self.fits_format_2 {
+            if self.format != FORMAT {
                 file.write_all_at(&self.candidates[chosen].header, 0)?;
             }
             let Some(draft) = self.draft else { return Ok(()) };

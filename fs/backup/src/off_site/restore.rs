@@ -16,7 +16,7 @@ use crate::restore::{Restore, RestoreOptions, RestoreProblem};
 #[non_exhaustive]
 pub struct ChosenBackup {
     pub restore: Restore,
-    /// The access keys, quotas and schedules, if they were asked for.
+    /// The access keys, quotas, schedules and queues, if they were asked for.
     pub settings: Option<SavedSettings>,
     /// A problem for each newer backup that is damaged.
     pub skipped: Vec<RestoreProblem>,

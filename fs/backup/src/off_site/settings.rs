@@ -1,5 +1,5 @@
-//! Saves and restores the access keys, quotas and snapshot schedules. Only an encrypted backup has them, because they
-//! include the S3 secrets.
+//! Saves and restores the access keys, quotas, snapshot schedules and queues. Only an encrypted backup has them,
+//! because they include the S3 secrets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -8,7 +8,7 @@ use std::io;
 use cairn_client::{Client, ClientError};
 use cairn_proto::ids::AccessKeyId;
 use cairn_proto::security::Peer;
-use cairn_proto::wire::{AccessKey, ImportS3KeyRequest, QuotaLimits, SnapshotSchedule};
+use cairn_proto::wire::{AccessKey, ImportS3KeyRequest, Queue, QuotaLimits, SnapshotSchedule};
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +19,10 @@ use crate::list::saved_file::{from_hex, to_hex};
 use crate::restore::{RestoreProblem, SettingCounts};
 
 const CONFLICT_MESSAGE: &str = "the setting exists and differs from the backup; replace it with --overwrite";
+const QUEUE_CONFLICT_MESSAGE: &str = "the queue exists and differs from the backup; a restore never drops its waiting \
+    files, so to replace it, run cairn queue delete and restore again";
+const EMPTY_QUEUE_MESSAGE: &str =
+    "which starts empty; to process the present files too, delete it and run cairn queue create with --existing";
 const FIRST_ADMINISTRATOR_MESSAGE: &str = "administrator.pem was disabled or had an expiry in the backup, and \
     that is not restored; if this cluster has the old credentials, run: cairn access-key disable administrator.cairn";
 const FIRST_SECRET_MESSAGE: &str = "the S3 secret of administrator.cairn is not restored; if S3 clients use it, run: \
@@ -26,12 +30,14 @@ const FIRST_SECRET_MESSAGE: &str = "the S3 secret of administrator.cairn is not 
 const NAMESAKE_MESSAGE: &str =
     "but another one has the same name; see cairn access-key list, and disable the one that you do not need by its id";
 
+/// The kinds in the order of their restore. A queue needs the access key of its worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Kind {
     AccessKey,
     Quota,
     Schedule,
+    Queue,
 }
 
 /// One line of the stream.
@@ -81,6 +87,11 @@ impl SavedSettings {
         for listed in unless_unsupported(client.snapshot_schedules().await)? {
             settings.insert((Kind::Schedule, listed.name), listed.schedule.unwrap_or_default().encode_to_vec());
         }
+        // The queue of a webhook returns with the rules of its buckets.
+        let queues = client.queues().await?.into_iter().filter_map(|status| status.queue);
+        for queue in queues.filter(|queue| queue.webhook_target().is_none()) {
+            settings.insert((Kind::Queue, queue.name.clone()), queue.encode_to_vec());
+        }
         Ok(Self(settings))
     }
 
@@ -100,7 +111,7 @@ impl SavedSettings {
         read_lines(file).map(parse).collect::<Result<_, _>>().map(Self)
     }
 
-    /// Stores the missing settings, and replaces those that differ if `overwrite` is set. Removes none.
+    /// Stores the missing settings, and replaces those that differ if `overwrite` is set, except queues. Removes none.
     pub async fn restore(
         &self,
         client: &Client,
@@ -125,18 +136,22 @@ impl SavedSettings {
                 Kind::AccessKey => format!("access key {:?} ({name})", key.as_ref().map_or("", |key| &key.name)),
                 Kind::Quota => format!("quota of {name}"),
                 Kind::Schedule => format!("snapshot schedule {name}"),
+                Kind::Queue => format!("queue {name}"),
             };
             let problem = match existing.get(setting) {
                 Some(current) if current == message => {
                     counts.present += 1;
                     continue;
                 }
+                Some(_) if *kind == Kind::Queue => RestoreProblem::Conflict(subject, QUEUE_CONFLICT_MESSAGE),
                 Some(_) if !overwrite => RestoreProblem::Conflict(subject, CONFLICT_MESSAGE),
                 current => match store(client, *kind, name, message, current.is_some()).await {
                     Ok(()) => {
                         counts.restored += 1;
                         if current.is_some() {
                             notify(format_args!("backup restore: replaced the {subject}"));
+                        } else if *kind == Kind::Queue {
+                            notify(format_args!("backup restore: restored the {subject}, {EMPTY_QUEUE_MESSAGE}"));
                         } else if key.is_some_and(|key| other_names.contains(&key.name)) {
                             notify(format_args!("backup restore: restored the {subject}, {NAMESAKE_MESSAGE}"));
                         }
@@ -197,6 +212,7 @@ async fn store(client: &Client, kind: Kind, name: &str, message: &[u8], exists: 
             .set_snapshot_schedule(name, Some(&SnapshotSchedule::decode(message).map_err(invalid)?))
             .await
             .map(drop),
+        Kind::Queue => client.create_queue(&Queue::decode(message).map_err(invalid)?, false).await,
         Kind::AccessKey => {
             let saved = ImportS3KeyRequest::decode(message).map_err(invalid)?;
             if !exists && !saved.imported_id.is_empty() && !saved.secret.is_empty() {

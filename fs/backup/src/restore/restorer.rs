@@ -163,14 +163,14 @@ impl Restorer<'_> {
 
     async fn settings_of(&self, key: &str, file: u64) -> Result<Vec<SavedSetting>, ClientError> {
         let mut settings = SavedSetting::read_all(self.client, key, file).await?;
-        settings.retain(|setting| !setting.concerns_versions());
+        settings.retain(|setting| !setting.concerns_versions() && !setting.notifies());
         Ok(settings)
     }
 
     /// Returns whether the key has its settings as they were saved, or as a restore stores them.
     async fn has_settings_of(&self, file: &SavedFile, number: u64) -> Result<bool, ClientError> {
-        let (saved, current) = (&file.bucket_settings, self.settings_of(&file.key, number).await?);
-        Ok(current == *saved || current == self.without_new_grants(self.settings_to_store(file).await?, &current))
+        let (saved, current) = (marker_settings(file), self.settings_of(&file.key, number).await?);
+        Ok(current == saved || current == self.without_new_grants(self.settings_to_store(file).await?, &current))
     }
 
     /// Removes the policy and the ACL that would publish what was private, unless the bucket has them already.
@@ -195,7 +195,7 @@ impl Restorer<'_> {
             return Ok(Vec::new());
         }
         let date = lifecycle_date(self.client, &file.key, self.started).await?;
-        Ok(SavedSetting::with_past_rules_disabled(&file.bucket_settings, date))
+        Ok(SavedSetting::with_past_rules_disabled(&marker_settings(file), date))
     }
 
     /// Restores the ACL of an object or the settings of a bucket. These follow the commit, so that the data is also
@@ -222,13 +222,13 @@ impl Restorer<'_> {
             return Ok(());
         }
         let (current, mut result) = (self.settings_of(&file.key, entry.file).await?, Ok(()));
-        let wanted = self.settings_to_store(file).await?;
-        if wanted != file.bucket_settings {
+        let (saved, wanted) = (marker_settings(file), self.settings_to_store(file).await?);
+        if wanted != saved {
             let notice = "lifecycle rules with a past Date are disabled, because they would delete restored objects";
             self.directory.notify(format_args!("backup restore: {:?}: {notice}", file.key));
         }
         let wanted = self.without_new_grants(wanted, &current);
-        if let Some(why) = self.privacy.forbids_all().filter(|_| wanted.len() < file.bucket_settings.len()) {
+        if let Some(why) = self.privacy.forbids_all().filter(|_| wanted.len() < saved.len()) {
             let key = &file.key;
             self.directory
                 .notify(format_args!("backup restore: {key:?} stays private, without its policy or ACL: {why}"));
@@ -423,6 +423,11 @@ impl Restorer<'_> {
         }
         check.finish().map_err(|fault| self.copies.unusable(file, fault))
     }
+}
+
+/// Returns the saved settings that are stored together with the marker of a bucket.
+fn marker_settings(file: &SavedFile) -> Vec<SavedSetting> {
+    file.bucket_settings.iter().filter(|setting| !setting.notifies()).cloned().collect()
 }
 
 /// Orders the kinds so that one which blocks public access is stored before the grants, and removed after them.

@@ -16,7 +16,7 @@ use crate::output::console;
 use config_file::gateway::GatewayFile;
 
 /// The settings of an S3 gateway that a client's file does not have.
-const GATEWAY_SETTINGS: [&str; 22] = [
+const GATEWAY_SETTINGS: [&str; 23] = [
     "listen",
     "tls_certificate",
     "tls_key",
@@ -37,6 +37,7 @@ const GATEWAY_SETTINGS: [&str; 22] = [
     "write_path",
     "buckets",
     "keys",
+    "webhooks",
     "console_listen",
     "public_url",
 ];

@@ -21,6 +21,7 @@ use keys::{ChangeArguments, EnableArguments, ListArguments};
 use s3_secret::S3SecretArguments;
 use trust::{CertificateArguments, TrustArguments};
 
+pub(crate) use keys::find as find_access_key;
 pub(crate) use s3_secret::S3Credentials;
 
 /// Arguments of `cairn security`.

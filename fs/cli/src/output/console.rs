@@ -83,6 +83,11 @@ pub(crate) fn message(text: impl Display) {
     drop(write_line(io::stderr().lock(), *STDERR_IS_TERMINAL, text));
 }
 
+/// Passes on the standard error of a child process unchanged. Ignores write errors, like [`message`].
+pub(crate) fn relay_errors(bytes: &[u8]) {
+    drop(io::stderr().lock().write_all(bytes));
+}
+
 /// Prints a warning to standard error.
 pub(crate) fn warning(text: impl Display) {
     message_at(Level::WARN, format_args!("{WARNING_PREFIX}{text}"));

@@ -3,9 +3,10 @@
 use clap::Command;
 
 /// Headings and their commands, in the order of the help.
-const GROUPS: [(&str, &[&str]); 10] = [
+const GROUPS: [(&str, &[&str]); 11] = [
     ("Run a cluster", &["dev", "server", "master", "node", "s3"]),
-    ("Work with files", &["mount", "umount", "put", "get", "cat", "ls", "stat", "cp", "mv", "rm", "watch"]),
+    ("Work with files", &["mount", "umount", "put", "get", "cat", "ls", "stat", "cp", "mv", "rm"]),
+    ("React to changes", &["watch", "queue"]),
     ("Undo and back up", &["undo", "changes", "versions", "undelete", "revert", "snapshot", "backup"]),
     ("Keep and lock versions", &["versioning", "retain"]),
     ("Search and manage space", &["find", "du", "quota", "recode"]),

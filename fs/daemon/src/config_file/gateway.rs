@@ -12,7 +12,7 @@ use toml::Table;
 
 use super::{ConfigFileError, load, load_daemon};
 
-const DECLARATIONS: [&str; 2] = ["buckets", "keys"];
+const DECLARATIONS: [&str; 3] = ["buckets", "keys", "webhooks"];
 const WRITE_PATH: &str = "write_path";
 const CONSOLE: [&str; 2] = ["console_listen", "public_url"];
 

@@ -88,10 +88,12 @@ pub enum ProblemKind {
     FactsUnknown,
     LinksDown,
     LinksSlow,
+    /// A queue has not recorded some removals, and no `cairn queue retry` has acknowledged that.
+    RemovalsDropped,
 }
 
 impl ProblemKind {
-    pub const ALL: [Self; 50] = [
+    pub const ALL: [Self; 51] = [
         Self::NoMaster,
         Self::OlderState,
         Self::MastersFull,
@@ -142,6 +144,7 @@ impl ProblemKind {
         Self::FactsUnknown,
         Self::LinksDown,
         Self::LinksSlow,
+        Self::RemovalsDropped,
     ];
 
     /// Returns the problem's stable name in JSON and metrics, its severity, and the weakest requirement that it blocks.
@@ -196,6 +199,7 @@ impl ProblemKind {
             Self::BackupDamaged => ("backup_damaged", Degraded, None),
             Self::BackupProofOverdue => ("backup_proof_overdue", Degraded, None),
             Self::BackupPruneFailing => ("backup_prune_failing", Degraded, None),
+            Self::RemovalsDropped => ("removals_dropped", Degraded, None),
             // An upgrade waits for full redundancy after each host.
             Self::UpgradeUnfinished => ("upgrade_unfinished", Degraded, None),
             Self::FactsUnknown => ("facts_unknown", Degraded, Some(FullRedundancy)),

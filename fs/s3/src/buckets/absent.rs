@@ -24,7 +24,6 @@ macro_rules! answers {
 answers! {
     acceleration(GetBucketAccelerateConfigurationInput) -> GetBucketAccelerateConfigurationOutput = Ok(empty());
     logging(GetBucketLoggingInput) -> GetBucketLoggingOutput = Ok(empty());
-    notification(GetBucketNotificationConfigurationInput) -> GetBucketNotificationConfigurationOutput = Ok(empty());
     payment(GetBucketRequestPaymentInput) -> GetBucketRequestPaymentOutput =
         Ok(dto::GetBucketRequestPaymentOutput { payer: Some(Payer::from_static(Payer::BUCKET_OWNER)) });
     replication(GetBucketReplicationInput) -> GetBucketReplicationOutput =

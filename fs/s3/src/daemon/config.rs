@@ -198,7 +198,7 @@ impl GatewayConfig {
         })
     }
 
-    pub(super) fn gateway_options(&self) -> GatewayOptions {
+    pub(super) fn gateway_options(&self, webhooks: Vec<String>) -> GatewayOptions {
         GatewayOptions {
             region: self.region.clone(),
             domains: self.domains.clone(),
@@ -206,6 +206,7 @@ impl GatewayConfig {
             is_https: self.tls_certificate.is_some(),
             upload_expiry: self.upload_expiry,
             client_timeout: self.client_timeout,
+            webhooks,
         }
     }
 }
@@ -326,7 +327,7 @@ mod tests {
         let config = with("");
         assert_eq!(config.check(), Ok(()));
         assert_eq!((config.listen.to_string().as_str(), config.max_connections), ("127.0.0.1:9000", 1024));
-        let options = config.gateway_options();
+        let options = config.gateway_options(Vec::new());
         assert_eq!((options.region.as_str(), options.domains), ("us-east-1", vec!["localhost".to_owned()]));
         assert_eq!((options.client_timeout.as_secs(), options.upload_expiry.as_secs()), (30, 7 * 24 * 3600));
     }

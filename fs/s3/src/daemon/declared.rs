@@ -1,4 +1,4 @@
-//! The buckets and access keys that the configuration declares. Gateways may apply them concurrently.
+//! The buckets, access keys and webhooks that the configuration declares. Gateways may apply them concurrently.
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
@@ -13,15 +13,17 @@ use tokio::time::sleep;
 
 use super::config::words;
 use super::declared_key::DeclaredKey;
+use super::declared_webhook::DeclaredWebhook;
 use crate::model::names::bucket_marker;
 use crate::model::object::new_attributes;
+use crate::webhooks::Webhook;
 
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Number of failures that are not logged. Another gateway may win a race, and the masters of a new cluster need a
 /// moment to learn that all of them support S3.
 const QUIET_FAILURES: usize = 4;
 
-/// The settings `buckets` and `keys`.
+/// The settings `buckets`, `keys` and `webhooks`.
 #[doc(hidden)]
 #[derive(Debug, Deserialize, JsonSchema)]
 pub struct Declarations {
@@ -34,11 +36,18 @@ pub struct Declarations {
     /// path is relative to the configuration file.
     #[serde(default)]
     keys: Vec<DeclaredKey>,
+    /// Receivers of S3 event notifications, such as `[{ name = "thumbnails", url = "https://example.com/events" }]`.
+    /// The rules of a bucket select one as `arn:minio:sqs::NAME:webhook`. `token_file` holds a bearer token, and
+    /// `ca_file` the certificates to trust instead of the system's. `url_file` replaces `url` if that has credentials
+    /// or a query. Paths are relative to the configuration file. Use the same list on all gateways of a cluster.
+    #[serde(default)]
+    webhooks: Vec<DeclaredWebhook>,
 }
 
 impl Declarations {
     pub fn secret_files(&mut self) -> impl Iterator<Item = &mut PathBuf> {
-        self.keys.iter_mut().map(|key| &mut key.secret_file)
+        let of_webhooks = self.webhooks.iter_mut().flat_map(DeclaredWebhook::files);
+        self.keys.iter_mut().map(|key| &mut key.secret_file).chain(of_webhooks)
     }
 
     /// Validates the declarations without reading their secrets.
@@ -49,6 +58,12 @@ impl Declarations {
                 return Err(format!("access key {:?} is listed twice; list each id once", key.id));
             }
             key.check().map_err(|why| format!("access key {:?}: {why}", key.id))?;
+        }
+        for (index, webhook) in self.webhooks.iter().enumerate() {
+            webhook.check()?;
+            if self.webhooks[..index].iter().any(|other| other.name == webhook.name) {
+                return Err(format!("webhook {:?} is listed twice; list each name once", webhook.name));
+            }
         }
         Ok(())
     }
@@ -65,12 +80,13 @@ impl Declarations {
     /// Validates the declarations and reads their secrets. Returns `None` if there are none.
     pub fn read(self) -> Result<Option<Declared>, String> {
         self.check()?;
-        let mut declared = Declared { markers: self.markers()?, keys: Vec::new() };
+        let webhooks = self.webhooks.iter().map(DeclaredWebhook::read).collect::<Result<_, _>>()?;
+        let mut declared = Declared { markers: self.markers()?, keys: Vec::new(), webhooks };
         for key in self.keys {
             let secret = key.read_secret().map_err(|why| format!("access key {:?}: {why}", key.id))?;
             declared.keys.push((key, secret));
         }
-        Ok((!declared.markers.is_empty() || !declared.keys.is_empty()).then_some(declared))
+        Ok((declared.changes_cluster() || !declared.webhooks.is_empty()).then_some(declared))
     }
 }
 
@@ -79,9 +95,19 @@ impl Declarations {
 pub struct Declared {
     markers: Vec<Key>,
     keys: Vec<(DeclaredKey, String)>,
+    webhooks: Vec<Webhook>,
 }
 
 impl Declared {
+    /// Returns whether there is a bucket or an access key to store. A webhook alone stores nothing.
+    pub(super) fn changes_cluster(&self) -> bool {
+        !self.markers.is_empty() || !self.keys.is_empty()
+    }
+
+    pub(super) fn take_webhooks(&mut self) -> Vec<Webhook> {
+        std::mem::take(&mut self.webhooks)
+    }
+
     pub(super) fn key_ids(&self) -> Vec<String> {
         self.keys.iter().map(|(key, _)| key.id.clone()).collect()
     }

@@ -88,6 +88,8 @@ mod tests {
             "<AccessControlList><Deny/></AccessControlList>",
             "<CompleteMultipartUpload><part/></CompleteMultipartUpload>",
             "<TagSet>keep=yes</TagSet>",
+            "<NotificationConfiguration><QueueConfigurations/></NotificationConfiguration>",
+            "<S3Key>logs/</S3Key>",
             "a<Delete/>",
             "<Delete/>a",
         ] {

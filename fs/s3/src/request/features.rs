@@ -61,6 +61,7 @@ const OPERATIONS: &[(&str, &str)] = &[
     ("PutBucketCors", "cors"),
     ("PutBucketEncryption", "encryption"),
     ("PutBucketLifecycleConfiguration", "lifecycle"),
+    ("PutBucketNotificationConfiguration", "notification"),
     ("PutBucketOwnershipControls", "ownershipControls"),
     ("PutBucketPolicy", "policy"),
     ("PutBucketTagging", "tagging"),

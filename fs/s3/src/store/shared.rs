@@ -32,6 +32,8 @@ pub(crate) struct GatewayOptions {
     pub upload_expiry: Duration,
     /// The longest pause in a request's body.
     pub client_timeout: Duration,
+    /// The names of the webhooks that the rules of a bucket may select.
+    pub webhooks: Vec<String>,
 }
 
 /// The state that all requests share. Cloning is cheap.

@@ -1,8 +1,9 @@
 //! The only way in which a command changes the entries of keys. It keeps the blobs' states, the file index, the
-//! history, the versions of objects and the usage of quotas consistent with those entries.
+//! history, the versions of objects, the queues and the usage of quotas consistent with those entries.
 
 mod history;
 mod objects;
+mod queues;
 mod recoding;
 
 use std::cell::OnceCell;
@@ -14,6 +15,8 @@ use cairn_proto::ids::{BlobId, SessionId};
 use cairn_proto::records::{BlobState, Key, KeyEntry, StampedEntry, UploadKey, Usage, UserAttributes};
 use cairn_proto::{Origin, Refusal, wire};
 
+use self::queues::FileChange;
+pub(crate) use self::queues::is_queueable;
 use super::user_attributes::inherited_user_attributes;
 use crate::clock::WallClock;
 use crate::metadata::access::{RemovalCause, RemovedBlob};
@@ -74,7 +77,10 @@ pub(crate) struct KeyChanges {
     quotas: BTreeMap<String, (wire::Quota, Usage)>,
     removals: Vec<RemovedBlob>,
     ignores_limits: bool,
-    edits_versions: bool,
+    /// The changes that queues may select, by key and version id.
+    file_changes: BTreeMap<(Key, u64), FileChange>,
+    /// Whether the command writes records that clients omit when they size their batches.
+    needs_large_limit: bool,
     index_bytes: usize,
     /// The rename whose keys this command must not change.
     pending_rename: Option<PendingRename>,
@@ -107,7 +113,8 @@ impl KeyChanges {
             quotas: BTreeMap::new(),
             removals: Vec::new(),
             ignores_limits: false,
-            edits_versions: false,
+            file_changes: BTreeMap::new(),
+            needs_large_limit: false,
             index_bytes: 0,
             pending_rename,
             backdated_to: 0,
@@ -247,6 +254,7 @@ impl KeyChanges {
             account.write(session, id);
         }
         self.quotas.extend(usage);
+        self.note_for_queues(updates, edits);
         Ok(())
     }
 
@@ -338,6 +346,7 @@ impl KeyChanges {
         for (quota, change) in self.quotas.values() {
             add_usage(session, quota, *change);
         }
+        self.record_in_queues(session)?;
         self.allow_large_command(session)
     }
 }

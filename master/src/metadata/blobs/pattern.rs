@@ -1,11 +1,19 @@
+use std::num::NonZeroUsize;
+use std::sync::{Arc, LazyLock};
+
 use cairn_proto::records::UploadKey;
 use globset::{GlobBuilder, GlobMatcher};
+use lru::LruCache;
+use parking_lot::Mutex;
 
 /// Maximum length of a pattern.
 const PATTERN_LIMIT_BYTES: usize = 4096;
 /// Maximum nesting depth of braces. `globset` panics at about 125 levels, where its regular expression fails to
 /// compile.
 const NESTING_LIMIT: usize = 16;
+
+/// Maximum number of patterns that [`Pattern::cached`] keeps.
+const CACHED_PATTERNS_LIMIT: NonZeroUsize = NonZeroUsize::new(256).expect("not 0");
 
 /// An error from parsing a key pattern.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -51,6 +59,18 @@ impl Pattern {
             .build()
             .map_err(|error| InvalidPattern::Malformed(error.to_string()))?;
         Ok(Self { literal_prefix, matcher: Some(glob.compile_matcher()) })
+    }
+
+    /// Like [`Self::new`], for the pattern of a queue. Compiling one costs more than the commit that it examines.
+    pub(crate) fn cached(text: &str) -> Result<Arc<Self>, InvalidPattern> {
+        static CACHE: LazyLock<Mutex<LruCache<String, Arc<Pattern>>>> =
+            LazyLock::new(|| Mutex::new(LruCache::new(CACHED_PATTERNS_LIMIT)));
+        CACHE.lock().try_get_or_insert_ref(text, || Self::new(text).map(Arc::new)).cloned()
+    }
+
+    /// Returns the [`Self::literal_prefix`] of a pattern without compiling it.
+    pub(crate) fn literal_prefix_of(text: &str) -> String {
+        split_literal_prefix(text).0
     }
 
     /// Returns a prefix that all matching keys share.

@@ -45,6 +45,7 @@ impl LeaderState {
         jobs.start(Trimming::new(context.clone()));
         jobs.start(self.directories.rename_job());
         jobs.start(self.quotas.count_job());
+        jobs.start(self.queues.job());
         jobs.start(Arc::clone(&self.repair).job());
         jobs.start(Arc::clone(&self.rebalancing));
         jobs.start(LayoutJob::new(context.clone(), Arc::clone(&self.planner)));

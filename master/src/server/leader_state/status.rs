@@ -86,6 +86,7 @@ impl LeaderState {
         let (figures, goal) = self.figures.read(scope, &hardware, &masters).await?;
         let (counting, counts_age_s, space) = (figures.counting(), figures.age_s(), figures.space.unwrap_or_default());
         let (totals, redundancy) = (figures.totals.unwrap_or_default(), figures.redundancy.unwrap_or_default());
+        let queues = if scope == wire::StatusScope::Capacity { Vec::new() } else { self.queues.status().await? };
         let view = self.context.ledger.view()?;
         let state = State(view.as_ref());
         let (cluster, period) = (state.cluster_settings()?, history_period(&state)?.unwrap_or_default());
@@ -172,6 +173,7 @@ impl LeaderState {
             space: figures.space.map(|space| space.accounts()),
             counting,
             counts_age_s,
+            queues,
             requires_encryption: state.requires_encryption()?,
             versioning: Some(versioning_status(&state, &totals, redundancy.lost_noncurrent_blobs)?),
         })

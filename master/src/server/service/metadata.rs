@@ -20,6 +20,7 @@ use super::{LeaderService, RpcResult, lookups, plain_handlers};
 use crate::cluster::status::{unknown_facts, unprobed_disks};
 use crate::cluster::transactions::{AbortRequest, OpenRequest, ReplaceRequest};
 use crate::maintenance::fsck::FSCK_CHANNEL_CAPACITY;
+use crate::metadata::queues::QueueManager;
 use crate::metadata::watch::{WatchRequest, Watcher};
 use crate::server::group_status::{addresses, confirm_daemons};
 use crate::server::leader_state::LeaderState;
@@ -215,6 +216,7 @@ impl Metadata for LeaderService {
             if has_key {
                 // The access key may not be allowed to list these keys.
                 status.lost_keys.clear();
+                status.queues.iter_mut().for_each(QueueManager::redact);
                 if let Some(paused) = status.versioning.as_mut().and_then(|it| it.paused_buckets.as_mut()) {
                     paused.keys.clear();
                 }

@@ -237,7 +237,8 @@ replies!(
     DeleteSnapshotResponse,
     LockSnapshotResponse,
     SetSnapshotScheduleResponse,
-    SetQuotaResponse
+    SetQuotaResponse,
+    QueueChangeResponse
 );
 
 /// The id of one mutation of one client, used to deduplicate retries.

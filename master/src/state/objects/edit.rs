@@ -26,6 +26,16 @@ struct RecordChange {
     after: Option<ObjectVersion>,
 }
 
+/// What an edit has done to a version, other than changing its attributes, lock or layout.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum VersionEvent {
+    /// The version is new, or its contents are current again.
+    Added,
+    Destroyed,
+    /// A new version has taken its place.
+    Replaced,
+}
+
 /// Changes to the versions of one key that are not written yet. `KeyChanges` writes them with the key's entry.
 #[derive(Debug)]
 pub(crate) struct VersionEdit {
@@ -33,6 +43,8 @@ pub(crate) struct VersionEdit {
     head: ObjectHead,
     /// The records that were read or changed, by id. The latest is always among them.
     records: BTreeMap<u64, RecordChange>,
+    /// The object from before its bucket's versioning, if this edit gives it its record.
+    unrecorded: Option<ObjectVersion>,
     now: ClusterTime,
     moment: Moment,
 }
@@ -41,10 +53,18 @@ impl VersionEdit {
     /// Begins an edit on a store session, before the key's entry changes. An object without a record gets one.
     pub(crate) fn open(state: &State<'_>, key: &Key, now: ClusterTime, moment: Moment) -> Result<Self, StateError> {
         let head = state.object_head(key.as_str())?;
-        let mut edit = Self { key: key.clone(), head: head.unwrap_or_default(), records: BTreeMap::new(), now, moment };
+        let mut edit = Self {
+            key: key.clone(),
+            head: head.unwrap_or_default(),
+            records: BTreeMap::new(),
+            unrecorded: None,
+            now,
+            moment,
+        };
         if head.is_some() {
             edit.record(state, edit.head.latest_id)?;
         } else if let Some(unrecorded) = state.unrecorded_version(key)? {
+            edit.unrecorded = Some(unrecorded.clone());
             edit.insert(ObjectVersion { id: FIRST_ID, ..unrecorded });
         }
         Ok(edit)
@@ -285,6 +305,25 @@ impl VersionEdit {
         let blobs = |one: &RecordChange| [&one.before, &one.after].map(|it| Some(it.as_ref()?.entry?.entry.blob));
         let changed = self.records.values().map(blobs).filter(|[before, after]| before != after);
         changed.flat_map(|[before, after]| [before.zip(Some(-1)), after.zip(Some(1))]).flatten()
+    }
+
+    /// Returns the versions that the edit adds or drops, in order of their ids.
+    pub(crate) fn events(&self) -> impl Iterator<Item = (&ObjectVersion, VersionEvent)> {
+        let states = || {
+            self.records.iter().map(|(id, one)| {
+                (one.before.as_ref().or(self.unrecorded.as_ref().filter(|_| *id == FIRST_ID)), one.after.as_ref())
+            })
+        };
+        let adds = states().any(|(before, after)| before.is_none() && after.is_some());
+        let dropped = if adds { VersionEvent::Replaced } else { VersionEvent::Destroyed };
+        states().filter_map(move |states| match states {
+            (Some(old), None) => Some((old, dropped)),
+            (Some(old), Some(new)) if !old.is_latest() && new.is_latest() && new.entry.is_some() => {
+                Some((new, VersionEvent::Added))
+            }
+            (None, Some(new)) => Some((new, VersionEvent::Added)),
+            _ => None,
+        })
     }
 
     /// Writes the records. The caller applies [`Self::blob_changes`] and [`Self::usage`].

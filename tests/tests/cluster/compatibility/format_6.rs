@@ -4,11 +4,11 @@ use super::samples::Samples;
 
 const SAMPLES: Samples = Samples(6);
 
-/// After the first use of a higher format, the daemons of 0.6.0 would refuse to start.
+/// After the first use of a higher format, the daemons of 0.6.0 would refuse to start. Queues use state format 10.
 #[test]
-fn highest_formats_are_those_of_0_6_0() {
+fn only_queues_need_a_higher_format_than_0_6_0() {
     use cairn_master::store::{RECORD_FORMAT, STATE_FORMAT};
-    assert_eq!((STATE_FORMAT, RECORD_FORMAT, cairn_node::FORMAT_VERSION), (9, 1, 2));
+    assert_eq!((STATE_FORMAT, RECORD_FORMAT, cairn_node::FORMAT_VERSION), (10, 1, 2));
 }
 
 #[test]

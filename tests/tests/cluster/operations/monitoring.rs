@@ -158,6 +158,7 @@ fn dashboard_and_alerts_use_only_exported_metrics() {
     } else {
         cluster.run(&["put", file.path.to_str().unwrap()]).expect_success();
     }
+    cluster.run(&["queue", "create", "ocr", "scans/"]).expect_success();
     assert_eq!(http::get(&cluster.address("s3"), "/").unwrap().status, 403);
     let texts: Vec<String> = cluster.daemons().iter().map(|daemon| get_body(daemon, "/metrics")).collect();
     let mut exported = BTreeSet::new();

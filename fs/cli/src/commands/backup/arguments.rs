@@ -136,8 +136,8 @@ pub(super) struct RestoreArguments {
     #[arg(long)]
     pub(super) no_versions: bool,
 
-    /// Also restore the stricter cluster settings, and from an s3:// target the access keys, quotas and snapshot
-    /// schedules
+    /// Also restore the stricter cluster settings, and from an s3:// target the access keys, quotas, snapshot
+    /// schedules and queues
     #[arg(long)]
     pub(super) settings: bool,
 

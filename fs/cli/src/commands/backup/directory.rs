@@ -67,7 +67,7 @@ pub(super) async fn restore(arguments: RestoreArguments) -> Result<ExitStatus, F
     };
     let (report, versions, settings) = arguments.copying.cluster().with_client("backup restore", run).await?;
     if arguments.settings {
-        notify(format_args!("backup restore: a directory has no access keys, quotas or snapshot schedules"));
+        notify(format_args!("backup restore: a directory has no access keys, quotas, snapshot schedules or queues"));
     }
     let result = WithSettings { report: WithVersions { report: &report, versions }, settings };
     finish(arguments.json, &result, || restore_text(&report, versions) + &settings_text(settings), status)

@@ -166,7 +166,7 @@ pub(super) async fn restore(arguments: RestoreArguments, config: &Path) -> Resul
         let files = Box::pin(chosen.restore.run_with_settings(client, arguments.settings, &mut on_problem, count));
         let files = with_progress(files, text).await;
         let (report, versions, mut settings) = files.map_err(|error| failure_of(target.restore_error(error)))?;
-        // These come last, so that no quota refuses a file, and a schedule's first snapshot has them all.
+        // These come last, so that no quota refuses a file, no queue gets one, and a first snapshot has them all.
         if let Some((saved, counts)) = chosen.settings.as_ref().zip(settings.as_mut()) {
             let more = saved.restore(client, arguments.overwrite, notify, on_problem).await.map_err(failure_of)?;
             counts.restored += more.restored;

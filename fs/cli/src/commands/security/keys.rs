@@ -180,7 +180,7 @@ impl EnableArguments {
 
 /// Finds an access key by name or id, preferring enabled access keys if several share the name. Fails unless exactly
 /// one matches.
-pub(super) async fn find(client: &Client, name: &str) -> Result<AccessKey, Failure> {
+pub(crate) async fn find(client: &Client, name: &str) -> Result<AccessKey, Failure> {
     let mut named = client.access_keys().await?;
     let initial = AccessKey::of_initial_administrator();
     if named.iter().all(|key| key.id != initial.id) {

@@ -8,6 +8,7 @@ use cairn_health::{
 use cairn_proto::wire::{SettingContradiction, StatusScope};
 use cairn_report::{duration, escape, plural, setting_value, size};
 
+use super::queues::{queue_table, queue_warnings};
 use crate::connection::QueryArguments;
 use crate::invocation::Invocation;
 use crate::output::{console, number, plain_table};
@@ -48,22 +49,16 @@ fn status_text(status: &ClusterStatus) -> String {
     let summary = summary.into_iter().chain(details.into_iter().flatten()).chain(status.encryption.text());
     let summary = summary.chain(disk_sleep_line(status)).chain(BackupLine::text(&status.metadata_backups));
     let summary = summary.chain(status.file_backups.iter().map(file_backup_text));
-    let lines = [
-        String::new(),
-        master_table(status),
-        String::new(),
-        node_table(status),
-        String::new(),
-        redundancy_line(status),
-        format!("May fail   {}", status.may_fail.text("\n           ")),
-    ];
+    let tables = [String::new(), master_table(status), String::new(), node_table(status), String::new()];
+    let may_fail = format!("May fail   {}", status.may_fail.text("\n           "));
+    let lines = tables.into_iter().chain(queue_table(&status.queues)).chain([redundancy_line(status), may_fail]);
     let problems = status.health.messages().map(|line| format!("Attention: {line}"));
     let causes = status.failing_jobs.iter().filter(|line| !line.cause.is_empty());
     let problems =
         problems.chain(causes.map(|line| format!("Latest error of the job \"{}\": {}", line.job, line.cause)));
     let drains = status.drain_advice.iter().filter(|advice| !status.health.messages().any(|it| it.contains(*advice)));
     let problems = problems.chain(drains.map(|advice| format!("Attention: {advice}"))).chain(unreachable_line(status));
-    let problems = problems.chain(status.lost_writes.iter().map(LostWritesLine::text));
+    let problems = problems.chain(status.lost_writes.iter().map(LostWritesLine::text)).chain(queue_warnings(status));
     let problems = problems.chain(status.versioning.as_ref().and_then(|line| line.warning(console::name)));
     let tolerance = domain_lines(status).chain(status.host_limitation.clone());
     let public = status.public.as_ref().and_then(|public| public.text(console::name));

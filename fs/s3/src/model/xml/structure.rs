@@ -32,7 +32,13 @@ impl Contents {
             | "NewerNoncurrentVersions"
             | "ObjectSizeGreaterThan"
             | "ObjectSizeLessThan" => Self::Number,
-            "Filter" | "And" | "Tag" | "NoncurrentVersionExpiration" => Self::Elements,
+            "Filter" | "And" | "Tag" | "NoncurrentVersionExpiration" | "S3Key" => Self::Elements,
+            "NotificationConfiguration" => Self::Only(&[
+                "QueueConfiguration",
+                "TopicConfiguration",
+                "CloudFunctionConfiguration",
+                "EventBridgeConfiguration",
+            ]),
             "LifecycleConfiguration" | "OwnershipControls" | "ServerSideEncryptionConfiguration" => {
                 Self::Only(&["Rule"])
             }

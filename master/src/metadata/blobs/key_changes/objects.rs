@@ -121,15 +121,15 @@ impl KeyChanges {
         self.blobs.extend(counted);
         for edit in edits {
             edit.write(session);
-            self.edits_versions = true;
+            self.needs_large_limit = true;
         }
         Ok(())
     }
 
     /// Gives a large batch the store's higher limit for commands with a condition on a prefix. Clients size their
-    /// batches without the records of versions. The condition repeats the one on the key rules.
+    /// batches without the records of versions and queues. The condition repeats the one on the key rules.
     pub(super) fn allow_large_command(&self, session: &mut StoreSession) -> Result<(), StateError> {
-        if self.edits_versions && session.written_bytes() > LARGE_COMMAND_BYTES {
+        if self.needs_large_limit && session.written_bytes() > LARGE_COMMAND_BYTES {
             let at = Bytes::from_static(keys::KEY_RULES);
             let record = session.committed_version(&at)?.map(|version| (at.clone(), version));
             session.require_prefix(at, record.into_iter());

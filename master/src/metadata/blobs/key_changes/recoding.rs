@@ -75,7 +75,7 @@ impl KeyChanges {
         }
         old.blob.state = BlobState::Deleted { index: 0, at_ms: self.now_ms };
         self.blobs.extend([(old.blob.id, old), (blob, new)]);
-        self.edits_versions = true;
+        self.needs_large_limit = true;
         Ok(())
     }
 }

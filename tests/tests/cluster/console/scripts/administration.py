@@ -126,6 +126,14 @@ class Administration(ConsoleTest):
         self.click("Undo this change")
         self.see_mounted({"mine/file": b"old"})
 
+    def test_overview_shows_a_queue_with_its_oldest_file_as_text(self) -> None:
+        write_tree(self.mounted, {"<u>scan": b"1"})
+        cairn("queue", "create", self.name, self.prefix, "--existing")
+        self.addCleanup(cairn, "queue", "delete", self.name, "--yes")
+        self.click("Overview")
+        self.see("1 waiting, 0 workers")
+        self.see(f'"{self.prefix}<u>scan"')
+
     def test_overview_shows_the_cluster_and_a_lost_connection(self) -> None:
         self.click("Overview")
         self.see("is the only master")

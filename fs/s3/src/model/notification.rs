@@ -1,0 +1,115 @@
+//! Converts between S3's notification configuration and the rules that the masters store.
+
+use cairn_proto::records::{KEY_LIMIT_BYTES, NotificationRule};
+use cairn_proto::wire::QueueEvent;
+use s3s::dto::{self, FilterRuleName};
+use s3s::{S3Result, s3_error};
+use uuid::Uuid;
+
+const ARN_FORM: &str = "arn:minio:sqs::NAME:webhook";
+/// The events that the masters record.
+const OCCURRING: [QueueEvent; 3] = [QueueEvent::Created, QueueEvent::Removed, QueueEvent::DeleteMarker];
+/// The ends of the events of S3 and MinIO that begin with `s3:ObjectCreated:`, and with `s3:ObjectRemoved:`.
+const CREATIONS: &str = "* Put Post Copy CompleteMultipartUpload PutTagging DeleteTagging PutRetention PutLegalHold";
+const REMOVALS: &str = "* Delete DeleteMarkerCreated DeleteAllVersions NoOP";
+/// The other kinds of events. They never occur, but `mc event add` names reads by default.
+const OTHER_KINDS: &str = "ObjectAccessed ObjectAcl ObjectRestore ObjectTagging ObjectTransition BucketCreated \
+    BucketRemoved IntelligentTiering LifecycleExpiration LifecycleTransition ReducedRedundancyLostObject Replication \
+    Scanner";
+
+/// Validates a configuration, whose rules may name only `webhooks`.
+pub(crate) fn rules_of(
+    configuration: dto::NotificationConfiguration,
+    webhooks: &[String],
+) -> S3Result<Vec<NotificationRule>> {
+    if configuration.event_bridge_configuration.is_some()
+        || configuration.lambda_function_configurations.is_some()
+        || configuration.topic_configurations.is_some()
+    {
+        return Err(s3_error!(NotImplemented, "only webhooks get events; use a QueueConfiguration with {ARN_FORM}"));
+    }
+    let queues = configuration.queue_configurations.into_iter().flatten();
+    let rules = queues.map(|queue| rule_of(queue, webhooks)).collect::<S3Result<Vec<_>>>()?;
+    let mut ids: Vec<&str> = rules.iter().map(|rule| rule.id.as_str()).collect();
+    ids.sort_unstable();
+    match ids.windows(2).find(|pair| pair[0] == pair[1]) {
+        Some(pair) => Err(s3_error!(InvalidArgument, "two rules have the id {:.100}; give each its own", pair[0])),
+        None => Ok(rules),
+    }
+}
+
+fn rule_of(queue: dto::QueueConfiguration, webhooks: &[String]) -> S3Result<NotificationRule> {
+    let mut rule = NotificationRule {
+        id: queue.id.filter(|id| !id.is_empty()).unwrap_or_else(|| Uuid::now_v7().to_string()),
+        target: target_of(&queue.queue_arn, webhooks)?,
+        arn: queue.queue_arn,
+        events: queue.events.into_iter().map(String::from).collect(),
+        ..NotificationRule::default()
+    };
+    if let Some(unknown) = rule.events.iter().find(|event| !is_known(event)) {
+        return Err(s3_error!(InvalidArgument, "{unknown:.100} is not an event; use one such as s3:ObjectCreated:*"));
+    }
+    if !OCCURRING.into_iter().any(|event| rule.selects(event)) {
+        return Err(s3_error!(
+            InvalidArgument,
+            "a rule has only events that never occur; add s3:ObjectCreated:* or s3:ObjectRemoved:*. Copies, forms and \
+             multipart uploads are reported as s3:ObjectCreated:Put"
+        ));
+    }
+    let (mut prefix, mut suffix) = (None, None);
+    for filter in queue.filter.and_then(|filter| filter.key?.filter_rules).into_iter().flatten() {
+        let field = match filter.name.map(|name| name.as_str().to_ascii_lowercase()).as_deref() {
+            Some(FilterRuleName::PREFIX) => &mut prefix,
+            Some(FilterRuleName::SUFFIX) => &mut suffix,
+            _ => return Err(s3_error!(InvalidArgument, "the name of a FilterRule must be prefix or suffix")),
+        };
+        let value = filter.value.filter(|value| value.len() <= KEY_LIMIT_BYTES);
+        let value = value
+            .ok_or_else(|| s3_error!(InvalidArgument, "a FilterRule needs a value of up to {KEY_LIMIT_BYTES} bytes"));
+        if field.replace(value?).is_some() {
+            return Err(s3_error!(InvalidArgument, "a rule has two prefixes or two suffixes; use one rule for each"));
+        }
+    }
+    (rule.prefix, rule.suffix) = (prefix.unwrap_or_default(), suffix.unwrap_or_default());
+    Ok(rule)
+}
+
+/// Returns the webhook that `arn` names. Like signatures, it may name any region.
+fn target_of(arn: &str, webhooks: &[String]) -> S3Result<String> {
+    let ["arn", _, "sqs", _, target, "webhook"] = arn.split(':').collect::<Vec<_>>()[..] else {
+        return Err(s3_error!(InvalidArgument, "the ARN of a rule is not valid; write it like {ARN_FORM}"));
+    };
+    webhooks.iter().find(|name| *name == target).cloned().ok_or_else(|| {
+        s3_error!(
+            InvalidArgument,
+            "Unable to validate the following destination configurations: the gateway has no webhook {target:.100}; \
+             an administrator must add it to the gateway's setting `webhooks`"
+        )
+    })
+}
+
+fn is_known(event: &str) -> bool {
+    let is_among = |words: &str, word: &str| words.split(' ').any(|known| known == word);
+    let Some(name) = event.strip_prefix("s3:") else { return false };
+    match name.split_once(':').unwrap_or((name, "")) {
+        ("ObjectCreated", end) => is_among(CREATIONS, end),
+        ("ObjectRemoved", end) => is_among(REMOVALS, end),
+        (kind, _) => is_among(OTHER_KINDS, kind),
+    }
+}
+
+/// Returns a stored rule as S3 reports it.
+pub(crate) fn configuration_of(rule: NotificationRule) -> dto::QueueConfiguration {
+    let filters: Vec<_> = [(FilterRuleName::PREFIX, rule.prefix), (FilterRuleName::SUFFIX, rule.suffix)]
+        .into_iter()
+        .filter(|(_, value)| !value.is_empty())
+        .map(|(name, value)| dto::FilterRule { name: Some(FilterRuleName::from_static(name)), value: Some(value) })
+        .collect();
+    let key = (!filters.is_empty()).then_some(dto::S3KeyFilter { filter_rules: Some(filters) });
+    dto::QueueConfiguration {
+        id: Some(rule.id),
+        queue_arn: rule.arn,
+        events: rule.events.into_iter().map(Into::into).collect(),
+        filter: key.map(|key| dto::NotificationConfigurationFilter { key: Some(key) }),
+    }
+}

@@ -1,0 +1,121 @@
+//! One HTTP request to a webhook. The URL may hold a secret and a response may repeat it, so no error quotes either.
+
+use std::error::Error;
+use std::fmt;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::header::{AUTHORIZATION, CONTENT_TYPE};
+use http::{HeaderMap, HeaderValue, StatusCode};
+use reqwest::redirect::Policy;
+use reqwest::{Certificate, Url};
+
+/// Time limit of a request, from the connection to the end of the response.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// A body is read only so that its connection can be used again. A longer one closes the connection.
+const RESPONSE_LIMIT_BYTES: usize = 64 << 10;
+
+/// The cause of a failed request.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum SendError {
+    /// The cause concerns all events.
+    Unavailable(String),
+    /// The receiver has refused this event.
+    Refused(String),
+}
+
+/// A receiver of events.
+pub(crate) struct Webhook {
+    pub name: String,
+    url: Url,
+    client: reqwest::Client,
+}
+
+impl Webhook {
+    /// Prepares the client without connecting. If there are `authorities`, they replace those of the system.
+    pub(crate) fn new(
+        name: String,
+        url: Url,
+        authorization: Option<HeaderValue>,
+        authorities: Vec<Certificate>,
+    ) -> Result<Self, &'static str> {
+        #[expect(
+            deprecated,
+            reason = "post-quantum key exchange needs a library that is six times as large to compile"
+        )]
+        let provider = rustls::crypto::ring::default_provider();
+        // This fails only if the process has its provider already.
+        drop(provider.install_default());
+        let mut headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
+        headers.extend(authorization.map(|value| (AUTHORIZATION, value)));
+        // A proxy from the environment or a redirect would send the token to an address that is not configured.
+        let mut client = reqwest::Client::builder().no_proxy().redirect(Policy::none());
+        if !authorities.is_empty() || url.scheme() == "http" {
+            client = client.tls_certs_only(authorities);
+        }
+        let client = client.connect_timeout(CONNECT_TIMEOUT).timeout(REQUEST_TIMEOUT);
+        let client = client.user_agent("cairn-s3").default_headers(headers).build().map_err(
+            |_| "no certificate of an authority can be loaded; install the package ca-certificates, or correct ca_file",
+        )?;
+        Ok(Self { name, url, client })
+    }
+
+    /// Posts one event. It is delivered once the status is 2xx.
+    pub(super) async fn send(&self, event: Bytes) -> Result<(), SendError> {
+        let sent = self.client.post(self.url.clone()).body(event).send().await;
+        let mut response = sent.map_err(|error| SendError::Unavailable(describe(&error.without_url())))?;
+        let mut received_bytes = 0;
+        // The status decides, even if the body breaks off.
+        while received_bytes <= RESPONSE_LIMIT_BYTES
+            && let Ok(Some(chunk)) = response.chunk().await
+        {
+            received_bytes += chunk.len();
+        }
+        check_status(response.status())
+    }
+}
+
+impl fmt::Debug for Webhook {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Webhook").field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+fn check_status(status: StatusCode) -> Result<(), SendError> {
+    let advice = match status.as_u16() {
+        200..=299 => return Ok(()),
+        300..=399 => "redirects are not followed, so configure the final URL",
+        401 | 403 => "check the webhook's token_file",
+        404 => "check the webhook's URL",
+        408 | 429 | 502..=504 => "check the receiver",
+        _ => return Err(SendError::Refused(format!("the receiver responded with {status}"))),
+    };
+    Err(SendError::Unavailable(format!("the receiver responded with {status}; {advice}")))
+}
+
+fn describe(error: &reqwest::Error) -> String {
+    let first: &dyn Error = error;
+    let causes = std::iter::successors(Some(first), |error| (*error).source());
+    let cause = if error.is_timeout() { "timed out".to_owned() } else { causes.last().unwrap_or(first).to_string() };
+    let advice = if cause.contains("CaUsedAsEndEntity") {
+        "give the receiver a certificate with basicConstraints=CA:FALSE"
+    } else if cause.contains("certificate") {
+        "check the receiver's certificate, and the webhook's ca_file"
+    } else {
+        "check that the receiver runs, and the webhook's URL"
+    };
+    format!("no response from the receiver: {cause}; {advice}")
+}
+
+#[test]
+fn only_a_refusal_of_the_event_uses_an_attempt() {
+    let check = |status| check_status(StatusCode::from_u16(status).unwrap());
+    assert_eq!([200, 204].map(check), [Ok(()), Ok(())]);
+    for status in [301, 307, 401, 403, 404, 408, 429, 502, 503, 504] {
+        assert!(matches!(check(status), Err(SendError::Unavailable(_))), "{status}");
+    }
+    for status in [400, 413, 422, 500] {
+        assert!(matches!(check(status), Err(SendError::Refused(_))), "{status}");
+    }
+}

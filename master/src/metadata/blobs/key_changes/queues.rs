@@ -1,0 +1,150 @@
+//! Adds the changed files of a command to the queues that select them.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use cairn_proto::ids::BlobId;
+use cairn_proto::records::{DELIMITER, Key, NotificationRule, StampedEntry, UploadKey, bucket_of};
+use cairn_proto::wire::{self, QueueEvent};
+
+use super::{KeyChanges, KeyUpdate};
+use crate::metadata::blobs::Pattern;
+use crate::state::failure::StateError;
+use crate::state::objects::{VersionEdit, VersionEvent};
+use crate::state::queues::{FileRecord, QueueCounter, QueueEdit, QueueRecord};
+use crate::state::{State, damaged, keys};
+use crate::store::StoreSession;
+
+/// The last change of a key or an object version in a command.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct FileChange {
+    /// `None` for a version that a later one has made redundant.
+    event: Option<QueueEvent>,
+    entry: Option<StampedEntry>,
+    /// The blob that the key had before.
+    replaced: Option<BlobId>,
+    /// True for the change of a key whose versions have changes of their own.
+    has_versions: bool,
+}
+
+/// Returns whether queues take the file of an entry. They ignore directories, uploads, links and special files.
+pub(crate) fn is_queueable(key: &str, entry: Option<&StampedEntry>) -> bool {
+    entry.is_none_or(|entry| entry.entry.attributes.is_regular())
+        && !key.ends_with(DELIMITER)
+        && UploadKey::parse(key).is_none()
+}
+
+/// The rules of the buckets that a command has read, by marker.
+type BucketRules = BTreeMap<String, Vec<NotificationRule>>;
+
+impl KeyChanges {
+    /// Notes the changes among `updates` and `edits` that a queue may select.
+    pub(super) fn note_for_queues(&mut self, updates: &[KeyUpdate<'_>], edits: &[VersionEdit]) {
+        if !self.rules.has_queues() {
+            return;
+        }
+        for &KeyUpdate { key, old, new } in updates {
+            let [old, new] = [old, new].map(|entry| entry.filter(|entry| is_queueable(key.as_str(), Some(entry))));
+            let [replaced, blob] = [old, new].map(|entry| entry.map(|entry| entry.entry.blob));
+            if replaced != blob {
+                let event = Some(if new.is_some() { QueueEvent::Created } else { QueueEvent::Removed });
+                let has_versions = edits.iter().any(|edit| edit.key() == key);
+                self.file_changes.insert((key.clone(), 0), FileChange { event, entry: new, replaced, has_versions });
+            }
+        }
+        for edit in edits.iter().filter(|edit| self.rules.may_have_webhooks(edit.key().as_str())) {
+            for (version, event) in edit.events() {
+                let (event, entry) = match (event, version.entry) {
+                    (VersionEvent::Added, Some(entry)) => (Some(QueueEvent::Created), Some(entry)),
+                    (VersionEvent::Added, None) => (Some(QueueEvent::DeleteMarker), None),
+                    (VersionEvent::Destroyed, _) => (Some(QueueEvent::Removed), None),
+                    (VersionEvent::Replaced, _) => (None, None),
+                };
+                if is_queueable(edit.key().as_str(), version.entry.as_ref()) {
+                    let change = FileChange { event, entry, replaced: None, has_versions: false };
+                    self.file_changes.insert((edit.key().clone(), version.version_id().to_wire()), change);
+                }
+            }
+        }
+    }
+
+    /// Writes the noted changes to their queues.
+    pub(super) fn record_in_queues(&mut self, session: &mut StoreSession) -> Result<(), StateError> {
+        let (mut edit, mut buckets) = (QueueEdit::default(), BucketRules::new());
+        for ((key, version_id), change) in std::mem::take(&mut self.file_changes) {
+            let queues = self.queues_over(&State(session.view()), (&key, version_id), &change, &mut buckets)?;
+            let blob = change.entry.filter(|_| !queues.is_empty()).map(|entry| State(session).blob(entry.entry.blob));
+            let blob = blob.transpose()?.flatten().map(|found| found.record);
+            // Older clients recode a file by overwriting it.
+            if blob.as_ref().zip(change.replaced).is_some_and(|(new, old)| new.recoded_from.contains(&old)) {
+                continue;
+            }
+            let signal = blob.map_or(0, |record| record.blob.writer_killed_by_signal);
+            for (queue, rule) in queues {
+                self.needs_large_limit = true;
+                if let Some(old) = State(session).queued_file(queue.id(), key.as_str(), version_id)? {
+                    edit.remove(session, queue.id(), &old);
+                }
+                let Some((event, rule)) = change.event.zip(rule) else { continue };
+                if event != QueueEvent::Created && edit.is_full_of_removals(&State(session.view()), queue.id())? {
+                    edit.add(queue.id(), QueueCounter::Dropped, 1);
+                    continue;
+                }
+                let file = wire::QueuedFile {
+                    key: key.to_string(),
+                    version_id,
+                    event: event.into(),
+                    at_ms: self.now_ms,
+                    entry: change.entry.map(Into::into),
+                    rule,
+                    ..Default::default()
+                };
+                let due_ms = self.arrival.run_ms + queue.definition.settle_ms;
+                edit.insert(session, queue.id(), FileRecord::of_change(file, due_ms, signal));
+            }
+        }
+        edit.finish(session);
+        Ok(())
+    }
+
+    /// Returns the queues that cover a file. Those that also select its change come with the id of the selecting rule.
+    fn queues_over(
+        &self,
+        state: &State<'_>,
+        (key, version_id): (&Key, u64),
+        change: &FileChange,
+        buckets: &mut BucketRules,
+    ) -> Result<Vec<(QueueRecord, Option<String>)>, StateError> {
+        let (key, mut found) = (key.as_str(), Vec::new());
+        let prefixes = self.rules.queue_lengths.iter().filter_map(|length| key.get(..*length as usize));
+        // A command gets the current contents, so its queue ignores the versions.
+        for prefix in prefixes.filter(|_| version_id == 0) {
+            for name in state.queues_at(prefix)? {
+                let at = keys::named(keys::QUEUES, &name);
+                let queue = state.queue(&name)?.ok_or_else(|| damaged(&at, &"the queue is missing"))?;
+                if Pattern::cached(&queue.definition.pattern).map_err(|error| damaged(&at, &error))?.matches(key) {
+                    let selects = change.entry.is_some() || queue.definition.counts_removals;
+                    found.push((queue, selects.then(String::new)));
+                }
+            }
+        }
+        let Some(marker) = bucket_of(key).filter(|_| !change.has_versions && self.rules.may_have_webhooks(key)) else {
+            return Ok(found);
+        };
+        let rules = match buckets.entry(marker.to_owned()) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(unknown) => unknown.insert(state.notification_rules(marker)?),
+        };
+        let mut targets: BTreeMap<&str, Option<String>> = BTreeMap::new();
+        for rule in rules.iter().filter(|rule| rule.covers(&key[marker.len()..])) {
+            let selecting = targets.entry(&rule.target).or_default();
+            if selecting.is_none() && change.event.is_some_and(|event| rule.selects(event)) {
+                *selecting = Some(rule.id.clone());
+            }
+        }
+        for (target, rule) in targets {
+            found.extend(state.queue(&wire::Queue::for_webhook(target).name)?.map(|queue| (queue, rule)));
+        }
+        Ok(found)
+    }
+}

@@ -1,0 +1,128 @@
+//! The job that adds the existing files to new queues, and erases the records of deleted ones.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use cairn_proto::wire::{self, QueueEvent};
+use tonic::async_trait;
+
+use crate::clock::WallClock;
+use crate::cluster::context::Context;
+use crate::metadata::blobs::{Pattern, is_queueable};
+use crate::state::cluster_clock::arrival_at;
+use crate::state::failure::{Failure, StateError};
+use crate::state::job::{Job, JobSpec};
+use crate::state::queues::{FileRecord, QueueEdit, QueueId};
+use crate::state::{State, damaged, decode, decode_key, decode_stamped_entry, encode, keys};
+use crate::store::{StoreSession, WriteWatch};
+
+/// Maximum number of keys or records that one command handles.
+const RECORDS_PER_COMMAND: usize = if cfg!(test) { 4 } else { 1024 };
+/// Delay after a failed round.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// The progress with which the existing files are added to a queue.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(super) struct FillProgress {
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// The last key that was examined.
+    #[prost(string, tag = "2")]
+    pub after: String,
+}
+
+pub(crate) struct QueueJob {
+    context: Context,
+    requested: WriteWatch,
+    /// The last record that this job has erased. The next search starts there, behind the tombstones.
+    erased: Bytes,
+}
+
+impl QueueJob {
+    pub(super) fn new(context: Context) -> Self {
+        Self { requested: context.ledger.watch(keys::QUEUE_JOBS), context, erased: Bytes::new() }
+    }
+
+    /// Commits one batch. Returns false if no work is left.
+    pub(super) async fn step(&mut self) -> Result<bool, Failure> {
+        let ledger = &self.context.ledger;
+        let Some((at, _)) = State(ledger.view()?.as_ref()).page(keys::QUEUE_JOBS, &[], 1)?.pop() else {
+            return Ok(false);
+        };
+        if let Some(number) = keys::parse_number(keys::DELETED_QUEUES, &at) {
+            let plan = |session: &mut _, limit| Ok(plan_erase(session, QueueId(number), &self.erased, limit)?);
+            self.erased = ledger.transact_bounded(RECORDS_PER_COMMAND, plan).await?.result;
+        } else {
+            ledger.check_free_space()?;
+            let plan = |session: &mut _, limit| Ok(plan_fill(session, &at, self.context.clock.unix_ms(), limit)?);
+            ledger.transact_bounded(RECORDS_PER_COMMAND, plan).await?;
+        }
+        Ok(true)
+    }
+}
+
+#[async_trait]
+impl Job for QueueJob {
+    fn spec(&self) -> JobSpec {
+        JobSpec::new("queue upkeep", RETRY_DELAY)
+    }
+
+    async fn work(&mut self) -> Result<Duration, Failure> {
+        self.requested.take_change();
+        Ok(if self.step().await? { Duration::ZERO } else { Duration::MAX })
+    }
+
+    async fn wake(&mut self) {
+        self.requested.changed().await;
+    }
+}
+
+/// Deletes up to `limit` records of a deleted queue, and returns the last one. It skips those up to `erased`.
+fn plan_erase(session: &mut StoreSession, queue: QueueId, erased: &[u8], limit: usize) -> Result<Bytes, StateError> {
+    for table in [keys::QUEUE_COUNTERS, keys::QUEUE_POSITIONS, keys::QUEUED_FILES] {
+        let prefix = queue.under(table);
+        let start = if erased.starts_with(&prefix) { erased } else { &[] };
+        let page = State(session.view()).page(&prefix, start, limit)?;
+        if let Some((last, _)) = page.last().cloned() {
+            page.into_iter().for_each(|(at, _)| session.delete(at));
+            return Ok(last);
+        }
+    }
+    session.delete(queue.under(keys::DELETED_QUEUES));
+    Ok(Bytes::new())
+}
+
+/// Examines the next `limit` keys for the queue whose progress is stored `at`.
+///
+/// A change of a key reads the key's record in the queue, as this plan does, so the later of the two is planned again.
+fn plan_fill(session: &mut StoreSession, at: &Bytes, date_ms: u64, limit: usize) -> Result<(), StateError> {
+    let Some(found) = session.committed_version(at)?.and(session.view().get(at)?) else { return Ok(()) };
+    let progress: FillProgress = decode(at, &found.value)?;
+    let queue = State(session).queue(&progress.name)?.ok_or_else(|| damaged(at, &"the queue is missing"))?;
+    let pattern = Pattern::cached(&queue.definition.pattern).map_err(|error| damaged(at, &error))?;
+    let start = keys::successor(&keys::named(keys::KEYS, &progress.after));
+    let page = State(session.view()).page(&keys::named(keys::KEYS, pattern.literal_prefix()), &start, limit)?;
+    let due_ms = arrival_at(&State(session.view()), date_ms)?.run_ms + queue.definition.settle_ms;
+    let mut edit = QueueEdit::default();
+    for (at, stored) in &page {
+        let (key, entry) = (decode_key(at)?, decode_stamped_entry(at, &stored.record)?);
+        if pattern.matches(key)
+            && is_queueable(key, Some(&entry))
+            && State(session).queued_file(queue.id(), key, 0)?.is_none()
+        {
+            let blob = State(session.view()).blob(entry.entry.blob)?;
+            let signal = blob.map_or(0, |found| found.record.blob.writer_killed_by_signal);
+            let (key, event, entry) = (key.to_owned(), QueueEvent::Created.into(), Some(entry.into()));
+            let file = wire::QueuedFile { key, event, at_ms: date_ms, entry, ..Default::default() };
+            edit.insert(session, queue.id(), FileRecord::of_change(file, due_ms, signal));
+        }
+    }
+    edit.finish(session);
+    match page.get(limit - 1) {
+        Some((last, _)) => {
+            session.put(at.clone(), encode(&FillProgress { after: decode_key(last)?.to_owned(), ..progress }));
+        }
+        None => session.delete(at.clone()),
+    }
+    Ok(())
+}
