@@ -9,7 +9,7 @@ mod scenario;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use cairn_tests::binary::clusters_directory;
+use cairn_tests::binary::{clusters_directory, workspace_root};
 use cairn_tests::fuse;
 use cairn_tests::simulated_machines::SimulatedMachines;
 
@@ -25,9 +25,17 @@ const ENCRYPTION: &str = "encryption";
 const THREE_HOSTS: &str = "three_hosts";
 const SEPARATE_DAEMONS: &str = "separate_daemons";
 /// Pages without a scenario. The first two describe no task on a cluster. `make release-check` tests the container
-/// image and the chart. The tests in `s3` and `console` cover the last three pages.
-const EXEMPT_PAGES: [&str; 7] =
-    ["README.md", "contributing.md", "container.md", "kubernetes.md", "minio.md", "off-site.md", "console.md"];
+/// image and the chart. The tests in `s3` and `console` cover the last four pages.
+const EXEMPT_PAGES: [&str; 8] = [
+    "README.md",
+    "contributing.md",
+    "container.md",
+    "kubernetes.md",
+    "minio.md",
+    "off-site.md",
+    "webhooks.md",
+    "console.md",
+];
 
 #[test]
 fn pages_work_on_one_host() {
@@ -101,7 +109,8 @@ fn run_script(script: &str) {
         return;
     }
     let python = python_with_clients();
-    let prelude = format!("PATH='{}':$PATH\n{}", python.parent().unwrap().display(), read_script("prelude"));
+    let (programs, source) = (python.parent().unwrap().display(), workspace_root());
+    let prelude = format!("PATH='{programs}':$PATH SOURCE='{}'\n{}", source.display(), read_script("prelude"));
     let root = tempfile::Builder::new().prefix("manual-").tempdir_in(clusters_directory()).unwrap();
     SimulatedMachines::with(root.path(), |mut machines| {
         for step in &steps {

@@ -42,7 +42,7 @@ impl Help {
     fn first_unknown(&mut self, arguments: &[String]) -> Option<String> {
         let mut help = self.of(&[]).unwrap();
         for (index, word) in arguments.iter().enumerate() {
-            let has_commands = help.contains("<COMMAND>") || help.contains("[COMMAND]");
+            let has_commands = ["<COMMAND>\n", "[COMMAND]"].iter().any(|usage| help.contains(usage));
             if !has_commands || !word.starts_with(char::is_lowercase) || word == "help" {
                 break;
             }
@@ -52,7 +52,8 @@ impl Help {
         let flags_of = |line| str::split_whitespace(line).take_while(|word| word.starts_with('-'));
         let known: Vec<&str> =
             help.lines().flat_map(flags_of).filter_map(|flag| flag.split([',', '.', '[', '=']).next()).collect();
-        arguments.iter().flat_map(|word| flags(word)).find(|flag| !known.contains(&flag.as_str()))
+        let own = arguments.iter().take_while(|word| *word != "--");
+        own.flat_map(|word| flags(word)).find(|flag| !known.contains(&flag.as_str()))
     }
 }
 

@@ -31,6 +31,11 @@ echo 'A sample' >README.md
 # Run README.md
 # Expect A sample
 fails mountpoint blobs
+cp "$SOURCE/fs/docs/images/status-page.png" scan.png
+
+# Run fs/docs/queues.md
+# Expect degraded
+cairn dev stop
 
 # On a:
 mkdir /mnt/disk{1..4}
