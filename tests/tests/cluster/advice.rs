@@ -8,6 +8,7 @@ mod masters;
 mod message;
 mod nodes;
 mod operator;
+mod queues;
 mod recovery;
 mod settings;
 mod space;

@@ -18,6 +18,7 @@ mod mount;
 mod network;
 mod nodes;
 mod operations;
+mod queues;
 mod recovery;
 mod s3;
 mod s3_daemon;

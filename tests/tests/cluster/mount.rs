@@ -37,7 +37,7 @@ mod prefetch;
 mod programs;
 mod read_requests;
 mod renames;
-mod request_counts;
+pub(crate) mod request_counts;
 mod request_deadline;
 mod scattered_writes;
 mod search;

@@ -57,6 +57,20 @@ fn versions_and_locks_behave_as_in_s3() {
 }
 
 #[test]
+fn webhooks_get_the_events_of_buckets() {
+    let runner = ScriptRunner::start(ClusterOptions::small().secure());
+    let key = runner.cluster.credentials("administrator");
+    let options = ["-o", "directories", "--access-key", key.to_str().unwrap()];
+    let _mount = fuse::is_usable().then(|| runner.cluster.mount_with(script_runner::MOUNT, &options));
+    runner.run(&["webhooks.Rules", "webhooks.Events"]);
+}
+
+#[test]
+fn webhooks_miss_no_event_when_they_fail() {
+    ScriptRunner::start(ClusterOptions::small().secure()).run(&["webhooks.Delivery"]);
+}
+
+#[test]
 fn killed_daemons_lose_no_acknowledged_upload() {
     ScriptRunner::start(ClusterOptions::small().masters(3).nodes(4)).run(&["crashes"]);
 }

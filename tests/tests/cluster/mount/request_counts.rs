@@ -36,7 +36,7 @@ def mounted_with_metrics(*options):
 "#;
 
 /// Runs a script like [`TwoMounts::run`], with [`COUNTERS`] and the addresses `masters` and `nodes` in scope.
-pub(super) fn run_counting(mounts: &TwoMounts, script: &str) {
+pub(crate) fn run_counting(mounts: &TwoMounts, script: &str) {
     let daemons = mounts.cluster().daemons();
     let [masters, nodes] = ["master-", "node-"].map(|kind| {
         daemons.iter().filter(|daemon| daemon.name.starts_with(kind)).map(|daemon| &daemon.http).collect::<Vec<_>>()

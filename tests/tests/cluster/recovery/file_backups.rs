@@ -4,6 +4,7 @@ mod damage;
 mod earlier_format;
 mod fixture;
 mod interruptions;
+mod notifications;
 mod renames;
 mod restores;
 mod retention;

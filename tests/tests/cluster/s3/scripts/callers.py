@@ -67,6 +67,7 @@ class Callers(BucketTest):
             ("PutBucketCors", "write delete", {"CORSConfiguration": cors}),
             ("PutBucketLifecycleConfiguration", "write delete", {"LifecycleConfiguration": rules}),
             ("DeleteBucketTagging DeleteBucketCors DeleteBucketLifecycle", "write delete", {}),
+            ("PutBucketNotificationConfiguration", "read write delete list", {"NotificationConfiguration": {}}),
             ("PutBucketEncryption", "write delete", {"ServerSideEncryptionConfiguration": {"Rules": [{}]}}),
             ("DeleteBucketEncryption", "write delete", {}),
             ("PutPublicAccessBlock", "publish", {"PublicAccessBlockConfiguration": {"BlockPublicAcls": True}}),

@@ -54,7 +54,8 @@ def describe_all(key: AccessKey) -> str:
     """Reads the bucket with an access key that only the backup brings into the second source."""
     schedules = [json.loads(line) for line in source("snapshot", "schedules", "--json").splitlines()]
     settings = source("quota", "list"), re.findall(r"'(?:name|keep|every\w*|prefix)': [^,]*", repr(schedules))
-    return repr([describe_tree(MOUNT / "tree"), describe_bucket(client(gateway()[0], key)), settings])
+    queue = source("queue", "show", "index", "--json")
+    return repr([describe_tree(MOUNT / "tree"), describe_bucket(client(gateway()[0], key)), settings, queue])
 
 
 class ToCairn(unittest.TestCase):
@@ -89,7 +90,9 @@ class ToCairn(unittest.TestCase):
         source("access-key", "s3-secret", "administrator.cairn")
         source("quota", "set", "records/", "--bytes", "1GiB")
         source("snapshot", "schedule", "daily", "--every", "1d", "--keep", 3)
-        return printed_key(source("access-key", "create", "reader", "--all", "records/", "--s3", "--json"))
+        reader = printed_key(source("access-key", "create", "reader", "--all", "records/", "--s3", "--json"))
+        source("queue", "create", "index", "records/", "--worker", "reader", "--removals", "--attempts", 2)
+        return reader
 
     def back_up(self) -> None:
         endpoint, key = self.open_target()
@@ -116,6 +119,9 @@ class ToCairn(unittest.TestCase):
 
         source("access-key", "s3-secret", reader[0], "--remove")
         source(*again, code=4, saying="reader.*differs from the backup")
+        source("queue", "delete", "index")
+        source("queue", "create", "index", "other/")
+        source(*again, "--overwrite", code=4, saying="queue index.*run cairn queue delete")
 
         create = ["backup", "create", "s3://vault/site", "--target-config", config, "--json"]
         source(*create, code=1, saying="another cluster")

@@ -1,0 +1,191 @@
+//! Goal: a worker processes every file at least once after its last change, or the file is listed as waiting or failed.
+
+mod full_cluster;
+
+use cairn_tests::{ClusterOptions, TwoMounts};
+
+use crate::mount::request_counts::run_counting;
+
+/// Definitions for the scripts. Commands run in a local directory, and `LOG` records each run there.
+const WORKERS: &str = r#"
+import atexit, hashlib
+
+scratch = tempfile.TemporaryDirectory(dir=os.path.dirname(here))
+os.chdir(scratch.name)
+write("runs", b"")
+LOG = r'printf "%s %s %s\0" "$CAIRN_EVENT" "$(md5sum | cut -c -32)" "$CAIRN_KEY" >>runs'
+
+def created(key: str, data: bytes) -> str:
+    return f"created {hashlib.md5(data).hexdigest()} {key}"
+
+def runs() -> list[str]:
+    return sorted(read("runs").decode().split("\0")[:-1])
+
+def shown(name: str = "q") -> dict:
+    return json.loads(run("queue", "show", name, "--json"))
+
+def worker(script: str = LOG, *options: str) -> subprocess.Popen:
+    process = subprocess.Popen([cairn, "queue", "run", "q", *options, "--", "sh", "-c", script])
+    atexit.register(process.kill)
+    return process
+
+def drain(script: str = LOG, *options: str, code: int = 0) -> list[str]:
+    """Runs a worker until the queue is empty. Returns the runs since the last call."""
+    run("queue", "run", "q", "--until-empty", *options, "--", "sh", "-c", script, code=code)
+    found = runs()
+    write("runs", b"")
+    return found
+
+def is_alive(pid: int) -> bool:
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+        return b") Z " not in read(f"/proc/{pid}/stat")
+    return False
+
+def pid_in(name: str) -> int:
+    until(lambda: os.path.exists(name) and read(name).endswith(b"\n"))
+    pid = int(read(name))
+    os.unlink(name)
+    return pid
+"#;
+
+fn run(options: ClusterOptions, script: &str) {
+    if let Some(mounts) = TwoMounts::start_with(options) {
+        run_counting(&mounts, &format!("{WORKERS}{script}"));
+    }
+}
+
+#[test]
+fn three_workers_run_each_file_once() {
+    let script = r#"
+os.mkdir("source")
+files = {f"in/{number}": os.urandom(number * 7) for number in range(996)}
+files |= {"in/$(touch injected) `id`;'\"": b"1", "in/-n two\nlines": b"2", "in/größe": b"3", "in/large": os.urandom(5 << 20)}
+for key, data in files.items():
+    write(f"source/{key[3:]}", data)
+run("queue", "create", "q", "in/")
+workers = [worker(LOG, "--jobs", "2") for _ in range(3)]
+until(lambda: shown()["workers"] == 3)
+run("put", "-r", "source", "in/")
+put("other", b"data")
+until(lambda: shown()["waiting"] == 0)
+for process in workers:
+    process.terminate()
+assert [process.wait() for process in workers] == [0, 0, 0]
+assert runs() == sorted(created(key, data) for key, data in files.items())
+assert sorted(os.listdir()) == ["runs", "source"]
+"#;
+    run(ClusterOptions::small(), script);
+}
+
+#[test]
+fn copy_costs_no_further_request_or_command() {
+    let script = r#"
+def applied_index() -> int:
+    with contextlib.closing(http.client.HTTPConnection(masters[0])) as connection:
+        connection.request("GET", "/metrics")
+        return int(re.search(r"^cairn_raft_applied_index (\d+)", connection.getresponse().read().decode(), re.M)[1])
+
+def cost(prefix: str) -> collections.Counter:
+    """The cost of one `cp`. The minimum of several omits the periodic requests and commands."""
+    least = None
+    for number in range(10):
+        before = applied_index()
+        with counted(masters) as counts:
+            shell(f"cp source {here}/{prefix}{number}")
+        counts["commands"] = applied_index() - before
+        least = counts if least is None else least & counts
+    return least
+
+write("source", os.urandom(100_000))
+without = cost("plain")
+run("queue", "create", "q", "queued*")
+assert without["commands"] and not (more := cost("queued") - without), (without, more)
+assert shown()["waiting"] == 10
+"#;
+    run(ClusterOptions::small(), script);
+}
+
+#[test]
+fn only_complete_files_with_new_contents_run() {
+    let script = r#"
+run("queue", "create", "q", "*")
+data = os.urandom(3 << 20)
+write("source", data)
+with subprocess.Popen(["cp", "/dev/stdin", f"{here}/slow"], stdin=subprocess.PIPE) as copy:
+    copy.stdin.write(data[:2 << 20])
+    copy.stdin.flush()
+    assert drain() == []
+    copy.stdin.write(data[2 << 20:])
+assert drain() == [created("slow", data)]
+
+shell(f"rsync source {here}/synced")
+assert drain() == [created("synced", data)]
+
+run("recode", "s*", "--layout", "1+2")
+shell(f"chmod 600 {here}/slow; touch {here}/synced; ln -s slow {here}/link; sync {here}")
+assert shown()["waiting"] == 0
+
+with open(f"{here}/log", "ab", buffering=0) as log:
+    for _ in range(sized(100, 1000)):
+        log.write(b"line\n")
+        os.fsync(log.fileno())
+assert shown()["waiting"] == 1 and drain() == [created("log", b"line\n" * sized(100, 1000))]
+
+run("rm", "slow")
+run("undo", "--yes")
+assert drain() == [created("slow", data)]
+"#;
+    run(ClusterOptions::small(), script);
+}
+
+#[test]
+fn failing_file_is_set_aside_and_blocks_no_other() {
+    let script = r#"
+for key in ["bad", "good", "hangs"]:
+    put(key, b"data")
+run("queue", "create", "q", "*", "--existing", "--removals", "--settle", "0", "--attempts", "2", "--retry-delay", "10ms")
+assert "not an executable program" in run("queue", "run", "q", "--", "./typo", code=2)
+assert drain(f'[ "$CAIRN_KEY" = good ] || {{ echo no ink >&2; exit 7; }}; {LOG}', code=5) == [created("good", b"data")]
+failures = lambda: [(file["key"], file["failures"], file["error"]) for file in shown()["failed_files"]]
+assert failures() == [(key, 2, "exit code 7: no ink") for key in ["bad", "hangs"]], failures()
+
+run("queue", "retry", "q", "hangs")
+assert drain("sleep 600", "--timeout", "500ms", code=5) == []
+assert "killed after 500" in failures()[1][2], failures()
+assert "has not failed" in run("queue", "retry", "q", "good", code=3)
+assert "--yes" in run("queue", "delete", "q", code=2)
+run("queue", "skip", "q", "hangs")
+run("queue", "retry", "q")
+run("rm", "good")
+assert drain() == [created("bad", b"data"), created("good", b"").replace("created", "removed")]
+run("queue", "delete", "q")
+assert "no queue has this name" in run("queue", "show", "q", code=3)
+"#;
+    run(ClusterOptions::small(), script);
+}
+
+#[test]
+fn files_of_a_stopped_worker_return_to_the_queue() {
+    let script = r#"
+run("queue", "create", "q", "*", "--settle", "0")
+put("file", b"data")
+for stop in [signal.SIGKILL, signal.SIGINT]:
+    # A process that outlived the worker would take the closed pipe for the end of the file.
+    process = worker("sleep 600 & echo $! >pid; wait")
+    command = pid_in("pid")
+    assert shown()["running"] == 1
+    until(lambda: process.send_signal(stop) or process.poll() is not None)
+    until(lambda: not is_alive(command))
+assert shown()["waiting_files"][0]["failures"] == 0
+
+os.mkfifo("gate")
+process = worker(f"sleep 600 >/dev/null & echo $! >pid; cat gate; {LOG}")
+detached = pid_in("pid")
+process.terminate()
+write("gate", b"")
+assert process.wait() == 0 and shown()["waiting"] == 0 and runs() == [created("file", b"data")]
+assert is_alive(detached)
+os.kill(detached, signal.SIGKILL)
+"#;
+    run(ClusterOptions::small(), script);
+}
