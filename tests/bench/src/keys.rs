@@ -1,6 +1,7 @@
 //! The key-count benchmark, which creates many keys and lists them through a mount.
 
 mod directory;
+mod queue;
 mod report;
 mod requests;
 mod search;
@@ -15,6 +16,7 @@ use cairn_tests::numbered_keys::create_keys;
 use cairn_tests::resident_memory::{current_bytes, peak_bytes};
 use cairn_tests::{ClusterOptions, DevCluster, Mount};
 pub use directory::{DirectoryResult, measure_directory};
+pub use queue::measure_queue;
 pub use report::KeysReport;
 pub use requests::RequestResults;
 use requests::Requests;

@@ -20,7 +20,7 @@ mod tables;
 pub use heartbeats::measure_heartbeats;
 pub use heartbeats::{HeartbeatsError, HeartbeatsOptions, HeartbeatsReport, HeartbeatsResult};
 pub use history::{HistoryBenchError, HistoryOptions, HistoryReport, measure_history};
-pub use keys::{DirectoryResult, measure_directory, measure_search};
+pub use keys::{DirectoryResult, measure_directory, measure_queue, measure_search};
 pub use keys::{KeysError, KeysOptions, KeysReport, KeysResult, RequestResults, measure_keys};
 pub use kv::{KvError, KvOptions, KvReport, Measurement, compare_kv};
 pub use node_writes::measure_node_writes;

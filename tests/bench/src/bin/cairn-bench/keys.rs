@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use cairn_bench::{KeysOptions, KeysResult, measure_directory, measure_keys, measure_search};
+use cairn_bench::{KeysOptions, KeysResult, measure_directory, measure_keys, measure_queue, measure_search};
 use clap::Args;
 
 use crate::BenchError;
@@ -25,6 +25,9 @@ pub(crate) struct KeysArguments {
     /// Also time searches among this many keys, against their listing and GNU find
     #[arg(long, value_name = "KEYS")]
     search: Option<u32>,
+    /// Also create this many keys in a cluster with a queue, against one without
+    #[arg(long, value_name = "KEYS")]
+    queue: Option<u32>,
     /// Directory for the results, such as bench-keys.md and bench-keys.json [default: `bench` next to this executable]
     #[arg(long)]
     output: Option<PathBuf>,
@@ -32,13 +35,16 @@ pub(crate) struct KeysArguments {
 
 impl KeysArguments {
     pub(crate) fn run(self) -> Result<(), BenchError> {
-        let Self { keys, rounds, requests, keys_below, search, output } = self;
+        let Self { keys, rounds, requests, keys_below, search, queue, output } = self;
         let report = measure_keys(&KeysOptions { keys, rounds, requests }, &mut show_keys)?;
         publish(output.clone(), &report.markdown(), |directory| report.write(directory))?;
         if let Some(result) = keys_below.map(measure_directory).transpose()? {
             publish(output, &result.markdown(), |directory| result.write(directory))?;
         }
         if let Some(table) = search.map(measure_search).transpose()? {
+            show(format_args!("{table}"));
+        }
+        if let Some(table) = queue.map(measure_queue).transpose()? {
             show(format_args!("{table}"));
         }
         Ok(())

@@ -1,0 +1,66 @@
+//! Measures what a queue costs the writers and the masters, and what its idle worker costs.
+
+use std::time::{Duration, Instant};
+
+use cairn_tests::binary::profile_directory;
+use cairn_tests::numbered_keys::create_keys;
+use cairn_tests::resident_memory::peak_bytes;
+use cairn_tests::{ClusterOptions, DevCluster, ForegroundDaemon, wait};
+
+use super::KeysError;
+use crate::cpu_time;
+use crate::spread::Spread;
+
+/// Number of times that the two clusters take turns.
+const ROUNDS: u32 = 20;
+const IDLE_TIME: Duration = Duration::from_secs(30);
+
+/// Fills two new dev clusters in turns with `keys` empty files, which all wait in a queue of the second one. Returns a
+/// Markdown table.
+pub fn measure_queue(keys: u32) -> Result<String, KeysError> {
+    let parent = profile_directory().join("clusters");
+    std::fs::create_dir_all(&parent)?;
+    let clusters =
+        [(); 2].map(|()| DevCluster::start(ClusterOptions::default().nodes(1).layout("1+0").inside(&parent)));
+    let queued = &clusters[1];
+    for (name, pattern) in [("all", "key-*[0-9]"), ("idle", "other/")] {
+        queued.run(&["queue", "create", name, pattern]).expect_success();
+    }
+    let (step, mut rates) = (keys.div_ceil(ROUNDS), [Vec::new(), Vec::new()]);
+    for round in 0..ROUNDS {
+        for index in if round % 2 == 0 { [0, 1] } else { [1, 0] } {
+            let started = Instant::now();
+            create_keys(&clusters[index].addresses(), round * step..(round + 1) * step)?;
+            rates[index].push(f64::from(step) / started.elapsed().as_secs_f64());
+        }
+    }
+    let keys = ROUNDS * step;
+    let shown: serde_json::Value = queued.run(&["queue", "show", "all", "--json"]).expect_success().json();
+    if shown["waiting"] != keys {
+        return Err(KeysError::Wrong { listed: format!("{} in the queue", shown["waiting"]), keys });
+    }
+    let ratios: Vec<f64> = rates[1].iter().zip(&rates[0]).map(|(with, without)| with / without).collect();
+    let spread = |values: &[f64]| Spread::of(values).expect("there are rounds");
+    let (without, with) = (spread(&rates[0]).median, spread(&rates[1]).median);
+    let Spread { median, low, high } = spread(&ratios);
+    let [plain_mib, queued_mib] = clusters.each_ref().map(|it| peak_bytes(it.process(&it.elected())) >> 20);
+    let idle_percent = idle_worker_percent(queued);
+    Ok(format!(
+        "| with {keys} keys | no queue | all in a queue | ratio |\n|---|---:|---:|---:|\n\
+         | creates per second | {without:.0} | {with:.0} | {median:.2} ({low:.2} to {high:.2}) |\n\
+         | peak memory of the elected master, MiB | {plain_mib} | {queued_mib} | |\n\
+         | an idle worker's share of one CPU | | {idle_percent:.2} % | |\n"
+    ))
+}
+
+fn idle_worker_percent(cluster: &DevCluster) -> f64 {
+    let log = cluster.scratch_dir("worker").join("log");
+    let worker = ForegroundDaemon::spawn_command(&mut cluster.cairn(&["queue", "run", "idle", "--", "true"]), &log);
+    wait::until_true("the worker runs", IDLE_TIME, || {
+        cluster.run(&["queue", "show", "idle", "--json"]).json::<serde_json::Value>()["workers"] == 1
+    });
+    let used = || cpu_time::of(&[worker.process()]);
+    let before = used();
+    std::thread::sleep(IDLE_TIME);
+    100.0 * used().saturating_sub(before).as_secs_f64() / IDLE_TIME.as_secs_f64()
+}
