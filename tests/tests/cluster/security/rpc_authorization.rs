@@ -10,6 +10,7 @@ use cairn_proto::security::{Authority, Credentials, Peer, Protection};
 use cairn_proto::transport::{Connector, Liveness, TcpConnector, channel};
 use cairn_proto::wire::chunk_batches_client::ChunkBatchesClient;
 use cairn_proto::wire::metadata_client::MetadataClient;
+use cairn_proto::wire::queues_client::QueuesClient;
 use cairn_proto::wire::{self, PATHS};
 use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, wait, workload};
 use tokio::runtime::Runtime;
@@ -72,6 +73,12 @@ const CALLS: [(Audience, &[&str]); 8] = [
             "Locks/ReleaseLocks",
             "Locks/ChangeWideLock",
             "Reservations/ReportReservations",
+            // An empty request names no queue. `check_worker_of_a_queue` covers the rights on one.
+            "Queues/ListQueues",
+            "Queues/ListQueuedFiles",
+            "Queues/RetryFiles",
+            "Queues/ClaimFiles",
+            "Queues/FinishFiles",
         ],
     ),
     (
@@ -126,6 +133,8 @@ const CALLS: [(Audience, &[&str]); 8] = [
             "History/SetSnapshotSchedule",
             "History/ListSnapshotSchedules",
             "Quotas/SetQuota",
+            "Queues/CreateQueue",
+            "Queues/DeleteQueue",
             "Buckets/ListLifecyclePasses",
             "Buckets/GetKeyAges",
             "Buckets/AdvanceLifecyclePass",
@@ -311,6 +320,45 @@ fn every_rpc_accepts_only_its_intended_callers() {
         }
     }
     check_tokens_in_a_batch(&cluster, &runtime);
+    check_worker_of_a_queue(&cluster, &runtime);
+}
+
+/// Asserts that an access key can use its own queue, and that no response reveals the keys or the pattern of another.
+fn check_worker_of_a_queue(cluster: &DevCluster, runtime: &Runtime) {
+    let create = |arguments: &[&str]| cluster.run(&[&["queue", "create", "--settle", "0s"], arguments].concat());
+    let refusal = create(&["wide", "*", "--worker", "elsewhere"]).expect_failure();
+    assert!(refusal.stderr.contains("must be allowed to list and read"), "{refusal}");
+    create(&["own", "mine/", "--worker", "elsewhere"]).expect_success();
+    create(&["other", "secret/"]).expect_success();
+    for key in ["mine/file", "secret/file"] {
+        cluster.run(&["cp", "file", key]).expect_success();
+    }
+    let pem = std::fs::read_to_string(cluster.scratch_dir("keys").join("elsewhere")).ok();
+    runtime.block_on(async {
+        let channel = Caller { name: "", pem, allowed: &[] }.connect(&cluster.address("master-1"), Peer::Master);
+        let (mut master, mut queues) = (MetadataClient::new(channel.clone()), QueuesClient::new(channel));
+        let session = master.open_session(wire::OpenSessionRequest::default()).await.unwrap().into_inner().session;
+        for (queue, is_allowed) in [("own", true), ("other", false)] {
+            let name = || queue.to_owned();
+            let results = [
+                queues.list_queues(wire::ListQueuesRequest { name: name(), ..Default::default() }).await.err(),
+                queues
+                    .list_queued_files(wire::ListQueuedFilesRequest { name: name(), ..Default::default() })
+                    .await
+                    .err(),
+                queues.retry_files(wire::RetryFilesRequest { name: name(), ..Default::default() }).await.err(),
+                queues.claim_files(wire::ClaimFilesRequest { name: name(), session, ..Default::default() }).await.err(),
+                queues.finish_files(wire::FinishFilesRequest { name: name(), results: Vec::new() }).await.err(),
+            ];
+            let codes = results.each_ref().map(|error| error.as_ref().map(Status::code));
+            assert_eq!(codes, [(!is_allowed).then_some(tonic::Code::PermissionDenied); 5], "{queue}: {results:?}");
+            assert!(!format!("{results:?}").contains("secret/"), "{results:?}");
+        }
+        let listed = queues.list_queues(wire::ListQueuesRequest::default()).await.unwrap();
+        let status = master.get_status(wire::GetStatusRequest::default()).await.unwrap();
+        let seen = format!("{listed:?} {status:?}");
+        assert!(seen.contains("mine/file") && !seen.contains("secret/"), "{seen}");
+    });
 }
 
 /// Asserts that a valid token for one read of a batch does not authorize the others.
