@@ -1,13 +1,14 @@
 //! Goal: all features that change data work together on the same keys, as one model predicts.
 //!
 //! `generator` turns a seed into steps, `state` predicts their results, `driver` performs them on real daemons, and
-//! `views`, `versions`, `space` and `disaster` compare the two. `make model` runs 50 seeds.
+//! `views`, `versions`, `queue`, `space` and `disaster` compare the two. `make model` runs 50 seeds.
 
 pub(crate) mod coverage;
 mod disaster;
 mod driver;
 mod faults;
 mod generator;
+mod queue;
 mod settings;
 mod space;
 mod state;
@@ -77,8 +78,12 @@ fn run(seed: u64, log: &mut Vec<String>) {
 }
 
 fn check(subject: &mut Subject, step: &Step, before: &Model, model: &Model) {
+    if matches!(step, Step::Queue(_)) {
+        return queue::check(subject, model);
+    }
     // The mount may still have to send the step's changes.
     subject.synchronize_mount();
+    queue::check(subject, model);
     versions::check(subject, Some(before).filter(|_| !matches!(step, Step::Verify | Step::LoseMasters)), model);
     match step {
         Step::Verify | Step::LoseMasters => views::check_everything(subject, model),

@@ -7,7 +7,7 @@ use cairn_tests::binary::cairn_binary;
 use cairn_tests::{COMMAND_DEADLINE, CommandOutput};
 
 use super::generator;
-use super::step::{Point, Setting, Step, VersionChange, Versioning, Via};
+use super::step::{Point, QueueChange, Setting, Step, VersionChange, Versioning, Via};
 
 /// The table from which the gateway's implementation of each operation is generated.
 const GATEWAY_SOURCE: &str = include_str!("../../../../fs/s3/src/exchange.rs");
@@ -15,13 +15,13 @@ const GATEWAY_SOURCE: &str = include_str!("../../../../fs/s3/src/exchange.rs");
 const SEEDS: u64 = 50;
 
 /// Reasons, each with the comma-separated operations that it exempts.
-const EXEMPT: [(&str, &str); 15] = [
+const EXEMPT: [(&str, &str); 16] = [
     (
         "only reads",
         "get, cat, ls, stat, versions, changes, du, watch, status, ready, settings, snapshot list, quota list, kv get, \
          backup verify, backup list, master leader, master list, master verify, node list, node events, heal status, \
          find, scrub status, orphans list, access-key list, dev status, config check, config reference, debug bundle, \
-         completions",
+         completions, queue list, queue show",
     ),
     (
         "only reads",
@@ -51,6 +51,10 @@ const EXEMPT: [(&str, &str); 15] = [
     (
         "changes a setting in the same way as `PutBucketTagging`; see `s3/scripts/bucket_settings.py`",
         "PutBucketOwnershipControls, DeleteBucketOwnershipControls, PutPublicAccessBlock, DeletePublicAccessBlock",
+    ),
+    (
+        "selects the changes that webhooks get, and changes no key; see `s3/scripts/webhooks.py`",
+        "PutBucketNotificationConfiguration",
     ),
     ("stores nothing", "PutBucketEncryption, DeleteBucketEncryption"),
     ("lists or ends client sessions, and changes no key; see `mount/eviction.rs`", "client list, client evict"),
@@ -117,6 +121,11 @@ fn operations_of(step: &Step) -> &'static [&'static str] {
         Step::RemoveQuota(_) => &["quota remove"],
         Step::SetValue { appends: false, .. } => &["kv put"],
         Step::SetValue { appends: true, .. } => &["kv append"],
+        Step::Queue(QueueChange::Create { .. }) => &["queue create"],
+        Step::Queue(QueueChange::Run) => &["queue run"],
+        Step::Queue(QueueChange::FailAndRetry) => &["queue retry"],
+        Step::Queue(QueueChange::FailAndSkip) => &["queue skip"],
+        Step::Queue(QueueChange::Delete) => &["queue delete"],
         Step::BackUpFiles => &["backup create"],
         Step::PruneBackups => &["backup prune"],
         Step::RestoreFiles { .. } => &["backup restore"],

@@ -3,6 +3,7 @@
 //! There are few keys, and most steps act on the key of the previous step or on a directory above it, so that the
 //! features meet.
 
+mod queue;
 mod versions;
 
 use rand::rngs::StdRng;
@@ -90,7 +91,7 @@ pub(super) fn steps(seed: u64) -> Vec<Step> {
         generator.compliance();
     }
     assert!(!generator.model.is_unspecified, "seed {seed} has a step with an unspecified result");
-    generator.steps
+    if generator.undoes_trees { queue::interleave(generator.steps, &mut generator.rng) } else { generator.steps }
 }
 
 struct Generator {
@@ -100,7 +101,7 @@ struct Generator {
     /// The file key that was drawn last.
     focus: String,
     last_id: u64,
-    /// Whether to use `cp`, `rm -r`, `revert -r`, `undelete --at`, `undo`, versioning, locks and faults.
+    /// Whether to use `cp`, `rm -r`, `revert -r`, `undelete --at`, `undo`, versioning, locks, queues and faults.
     undoes_trees: bool,
     /// The strictest mode that is drawn.
     retention_mode: Mode,

@@ -1,5 +1,6 @@
 //! The model: the state that the documentation promises after each step. It does no I/O.
 
+mod queue;
 mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,6 +9,8 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use super::step::{Edit, Point, Setting, Step, Via, bucket_of, is_directory, parents};
+use queue::Queue;
+pub(super) use queue::regular_contents;
 pub(super) use versions::Version;
 use versions::Versions;
 
@@ -123,6 +126,7 @@ pub(super) struct Model {
     changed_keys: BTreeMap<Point, BTreeSet<String>>,
     /// The contents that may have a stored `ETag` although S3 did not write them: copied or restored ones.
     contents_with_etags: Vec<Bytes>,
+    pub(super) queue: Option<Queue>,
     /// Set by a step whose versions the model cannot predict. The generator discards such steps.
     pub(super) is_unspecified: bool,
 }
@@ -133,11 +137,12 @@ impl Model {
     }
 
     pub(super) fn apply(&mut self, step: &Step) {
-        let before = self.versions.is_some().then(|| self.clone());
+        let before = self.clone();
         self.change(step);
-        if let Some(before) = before {
+        if before.versions.is_some() {
             self.follow_files(step, &before);
         }
+        self.follow_in_queue(step, &before);
     }
 
     fn change(&mut self, step: &Step) {
@@ -229,6 +234,7 @@ impl Model {
             Step::LockSnapshot(_)
             | Step::Recode { .. }
             | Step::Refused(_)
+            | Step::Queue(_)
             | Step::Elect
             | Step::ShiftClock { .. }
             | Step::RunShortOfSpace(_)
@@ -305,6 +311,9 @@ impl Model {
     fn end_version(&mut self, key: &str) -> Option<File> {
         self.settings.remove(key);
         self.keep_version(key);
+        if let Some(queue) = &mut self.queue {
+            queue.touched.insert(key.to_owned());
+        }
         self.unrecoverable.insert(key.to_owned());
         if !self.has_history && self.is_held(key) {
             self.partly_dropped.insert(key.to_owned());

@@ -92,6 +92,23 @@ pub(super) enum VersionChange {
     Copy,
 }
 
+/// A command on the one queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum QueueChange {
+    Create {
+        pattern: &'static str,
+        adds_existing: bool,
+        counts_removals: bool,
+    },
+    /// Runs a worker until the queue is empty.
+    Run,
+    /// Fails all waiting files, and returns them to the queue.
+    FailAndRetry,
+    /// Fails all waiting files, and removes them from the queue.
+    FailAndSkip,
+    Delete,
+}
+
 /// A recorded state, for `--at` and `--since`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Point {
@@ -253,6 +270,7 @@ pub(super) enum Step {
         text: String,
         appends: bool,
     },
+    Queue(QueueChange),
     BackUpFiles,
     PruneBackups,
     RestoreFiles {
