@@ -22,6 +22,7 @@ mod operations;
 mod owned_tree;
 mod planted_bugs;
 mod point;
+mod queue;
 mod reader;
 mod report;
 mod run;

@@ -216,10 +216,15 @@ impl Client {
 
 /// Runs `cairn` against the cluster of `masters`.
 pub(super) fn run_cairn(masters: &str, access_key: Option<&Path>, arguments: &[&str]) -> CommandOutput {
+    let timeout = if arguments.contains(&"--deep") { DEEP_CHECK_TIMEOUT } else { COMMAND_TIMEOUT };
+    CommandOutput::run(cairn_command(masters, access_key).args(arguments), timeout)
+}
+
+/// Returns a `cairn` command without arguments for the cluster of `masters`.
+pub(super) fn cairn_command(masters: &str, access_key: Option<&Path>) -> Command {
     let mut command = Command::new(cairn_binary());
     command.env("CAIRN_MASTERS", masters).envs(access_key.map(|file| ("CAIRN_ACCESS_KEY_FILE", file)));
-    let timeout = if arguments.contains(&"--deep") { DEEP_CHECK_TIMEOUT } else { COMMAND_TIMEOUT };
-    CommandOutput::run(command.args(arguments), timeout)
+    command
 }
 
 /// Opens the root directory of a mount. During a restart the mount point is a plain directory, so all calls go through

@@ -1,4 +1,4 @@
-//! The checks that run after the load: the final state of every key, `fsck --deep`, and space reclamation.
+//! The checks that run after the load: the final state of every key, `fsck --deep`, the queue, and space reclamation.
 
 use std::collections::BTreeSet;
 use std::{fs, thread};
@@ -14,7 +14,7 @@ use super::host_loss::check_health;
 use super::testbed::{RECOVERY_TIMEOUT, Testbed, poll};
 use super::tree::split;
 use super::tree_client::TreeClient;
-use super::{reader, tenant_client};
+use super::{queue, reader, tenant_client};
 use crate::disk_usage::allocated_bytes;
 use crate::status::ListedNode;
 use crate::wait;
@@ -46,7 +46,7 @@ struct ListedSnapshot {
 }
 
 /// Records the final reads in the history, and returns the findings of the other checks.
-pub(super) fn run(testbed: &Testbed, client: &Client) -> Vec<Finding> {
+pub(super) fn run(testbed: &Testbed, client: &Client, has_queue: bool) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut check = |kind, expected: &str, probe: &dyn Fn() -> Result<(), String>| {
         let start = client.clock().now();
@@ -67,6 +67,7 @@ pub(super) fn run(testbed: &Testbed, client: &Client) -> Vec<Finding> {
         poll(RECOVERY_TIMEOUT, || check_fsck(testbed, &[]))?;
         check_fsck(testbed, &["--deep"]).map(drop)
     });
+    let unprocessed = if has_queue { queue::check(testbed, client) } else { Vec::new() };
     thread::scope(|scope| {
         for mount in Place::MOUNTS {
             let roots = &roots;
@@ -80,7 +81,7 @@ pub(super) fn run(testbed: &Testbed, client: &Client) -> Vec<Finding> {
     check(FindingKind::LeakedSpace, "empty nodes after all keys, versions and snapshots were deleted", &|| {
         poll(RECOVERY_TIMEOUT, || check_empty(testbed))
     });
-    findings
+    [findings, unprocessed].concat()
 }
 
 fn sync_directories(client: &Client) {

@@ -38,6 +38,8 @@ pub(super) enum FindingKind {
     /// A tenant could not read the right data under its own prefix.
     OwnFileUnreadable,
     ExceededQuota,
+    /// No worker of the queue has processed the final contents of a file.
+    UnprocessedFile,
     LockNotExclusive,
     RaceWithoutSingleWinner,
     /// A call failed although the cluster must tolerate the active faults.

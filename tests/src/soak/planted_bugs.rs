@@ -10,7 +10,7 @@ use super::tenant::Tenant;
 use super::tree::{Step, TREE_PREFIX};
 use super::worker::CELL_BYTES;
 use super::writer::{self, Writer};
-use super::{reader, tenant_client};
+use super::{queue, reader, tenant_client};
 
 /// The mode of a temporary file, which `cairn put` copies.
 const PUT_MODE: u32 = 0o600;
@@ -45,6 +45,7 @@ pub(super) fn plant(client: &Client) -> Recorded {
     log.write(&client.new_bytes(100), 100)?;
     tamper(client, "planted-duplicate", &log.close()?.repeat(2));
 
+    write(queue::PLANTED_KEY)?;
     plant_wrong_past_states(client)?;
     plant_split_rename(client)?;
     if client.environment().access_key.is_some() {

@@ -22,7 +22,7 @@ use super::report::Report;
 use super::testbed::{self, RECOVERY_TIMEOUT, Testbed};
 use super::worker::{S3_WORKERS, TENANT_WORKER, WORKERS};
 use super::worker_process::WorkerConfiguration;
-use super::{disk_caches, final_checks, history, operations, planted_bugs, stalls};
+use super::{disk_caches, final_checks, history, operations, planted_bugs, queue, stalls};
 use crate::binary::{cairn_binary, profile_directory};
 use crate::hosts::Hosts;
 use crate::watchdog::MAX_LIFETIME;
@@ -47,8 +47,6 @@ pub struct SoakOptions {
 
 /// Calls [`run_on`] with the first kind of cluster that the user and the binary can run.
 pub fn run(options: &SoakOptions) -> Report {
-    let has_command =
-        |name| CommandOutput::run(Command::new(cairn_binary()).args([name, "--help"]), COMMAND_DEADLINE).succeeded();
     let cluster = if !Uid::effective().is_root() || !has_command("security") {
         ClusterKind::Dev
     } else if has_command("server") {
@@ -84,6 +82,10 @@ pub fn run_on(cluster: ClusterKind, options: &SoakOptions) -> Report {
         fs::write(directory.join("report.txt"), format!("{report:#}\n")).expect("cannot write the report");
     }
     report
+}
+
+fn has_command(name: &str) -> bool {
+    CommandOutput::run(Command::new(cairn_binary()).args([name, "--help"]), COMMAND_DEADLINE).succeeded()
 }
 
 fn fault_kinds(names: Option<&[String]>) -> Vec<FaultKind> {
@@ -144,6 +146,8 @@ fn run_in(
     if access_key.is_none() {
         title.push_str("\nno tenants: this cluster has no credentials");
     }
+    let has_queue = has_command("queue");
+    let mut queue_summary = "\nno queue: this binary has no queues".to_owned();
     let environment =
         Environment { directory: directory.to_owned(), masters, access_key, s3_env, clock: Clock::start() };
     let client = Client::new(environment.clone(), 0);
@@ -152,6 +156,10 @@ fn run_in(
         let _stop = StopOnDrop(&stop);
         scope.spawn(|| title.push_str(&disk_caches::keep_damaging(directory, &stop)));
         scope.spawn(|| stalls::record_stalls(&client, directory, &stop));
+        if has_queue {
+            queue::create(&testbed);
+            scope.spawn(|| queue_summary = queue::keep_killing_workers(&environment, seed, &stop));
+        }
         operations::prepare(&client).expect("cannot create the initial files");
         if options.plant {
             // Any error is already recorded in the history.
@@ -164,7 +172,7 @@ fn run_in(
         findings.extend(recovery.err());
         findings.extend(stop_workers(workers, &environment));
         if findings.is_empty() {
-            match catch_panic(&client, "final checks", || final_checks::run(&testbed, &client)) {
+            match catch_panic(&client, "final checks", || final_checks::run(&testbed, &client, has_queue)) {
                 Ok(more) => findings.extend(more),
                 Err(finding) => findings.push(finding),
             }
@@ -182,7 +190,7 @@ fn run_in(
     drop(testbed);
     let events: Vec<Event> =
         [0].into_iter().chain(numbers).flat_map(|process| history::load(directory, process)).collect();
-    Report::new(title, &events, findings, directory.to_owned())
+    Report::new(title + &queue_summary, &events, findings, directory.to_owned())
 }
 
 /// Runs `step` and converts a panic into a finding. The harness panics when the cluster does not respond as expected.

@@ -72,6 +72,7 @@ fn planted_faults_are_found() {
         let is_found = report.contains(&format!("FINDING {kind}: tenants/mount-a/planted-owner"));
         assert!(is_found || report.contains("no tenants"), "{kind} is missing");
     }
+    assert!(report.contains("FINDING UnprocessedFile: planted-unprocessed") || report.contains("no queue"));
     assert!(report.lines().filter(|line| line.starts_with("FINDING")).all(|line| line.contains("planted-")));
     std::fs::remove_dir_all(directory).unwrap();
 }
