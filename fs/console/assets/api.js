@@ -9,6 +9,9 @@ const STALL_LIMIT_MS = 120_000;
 /** @typedef {{signal?: AbortSignal, action?: string, keepalive?: boolean}} Options `action` joins requests into one change. */
 
 export class ApiError extends Error {
+  /** Whether the request has done a part of its work. */
+  is_partial = false;
+
   /** @param {string} code @param {string} message @param {number} deleted What the request has deleted before it failed. */
   constructor(code, message, deleted = 0) {
     super(message);
@@ -66,7 +69,9 @@ function outcome(status, text, sent_token) {
     token.forget();
     dispatchEvent(new Event("signed-out"));
   }
-  throw new ApiError(body.error, body.message ?? `The request failed with status ${status}.`, body.deleted);
+  const error = new ApiError(body.error, body.message ?? `The request failed with status ${status}.`, body.deleted);
+  error.is_partial = body.is_partial === true;
+  throw error;
 }
 
 /**

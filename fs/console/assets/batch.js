@@ -28,8 +28,15 @@ export class PartlyDone extends ApiError {
   /** @param {string} message */
   constructor(message) {
     super("partly_done", message);
+    this.is_partial = true;
   }
 }
+
+/** @type {(error: unknown) => boolean} Returns whether a failed request may still have taken effect. */
+export const is_outcome_unknown = error => has_code(error, "unavailable", "proxy", "internal");
+
+/** @type {(error: unknown) => boolean} */
+export const is_partly_done = error => error instanceof ApiError && error.is_partial;
 
 export class Batch {
   action = new_action();
@@ -37,8 +44,8 @@ export class Batch {
   status = el("div.notices", {role: "status"});
   /** @type {Entry[]} */
   done = [];
-  /** Whether an entry that is not done may have changed. */
-  is_partial = false;
+  /** @type {Map<Entry, "partial" | "unknown">} The entries that a failed attempt has changed, or may have changed. */
+  affected = new Map();
 
   /** @param {Entry[]} entries @param {string} verb Such as "moved". */
   constructor(entries, verb) {
@@ -61,25 +68,51 @@ export class Batch {
         await step(entry);
         this.done.push(...this.pending.splice(this.pending.indexOf(entry), 1));
       } catch (error) {
-        // Without a response, the outcome is unknown.
-        const is_unknown = has_code(error, "unavailable", "proxy", "internal");
-        this.is_partial ||= is_unknown || error instanceof PartlyDone;
+        const failure = this.record_failure(entry, error);
         fill(this.status);
-        if (total === 1) throw error;
-        failures.push([user_text(name_of(entry.key)), el("span.soft", {}, `: ${explain(error)}`)]);
-        if (is_unknown || has_code(error, "signed_out")) break;
+        if (total === 1) throw failure;
+        failures.push([user_text(name_of(entry.key)), el("span.soft", {}, `: ${explain(failure)}`)]);
+        if (is_outcome_unknown(error) || has_code(error, "signed_out")) break;
       }
     }
     fill(this.status, failures.length > 0 && name_list(failures));
     if (failures.length > 0 && !closed.aborted) throw new ApiError("incomplete", `${progress()} You can try the others again.`);
   }
 
+  /** @type {(entry: Entry, error: unknown) => unknown} Returns the error to show. */
+  record_failure(entry, error) {
+    const earlier = this.affected.get(entry);
+    if (is_partly_done(error)) this.affected.set(entry, "partial");
+    else if (is_outcome_unknown(error)) this.affected.set(entry, earlier ?? "unknown");
+    else if (earlier && has_code(error, "exists", "not_found")) {
+      // The obstacle is probably the result of that attempt.
+      const effect = earlier === "partial" ? `has ${this.verb} a part of it` : `may have ${this.verb} it${is_directory(entry.key) ? ", or a part of it" : ""}`;
+      return new ApiError("incomplete", `The earlier attempt ${effect}. Close this dialog to check or undo that.`);
+    }
+    return error;
+  }
+
+  /** @type {() => string[]} Returns one sentence for each state of the entries that are not done. */
+  describe_pending() {
+    const {pending, affected, verb} = this;
+    /** @type {(state: string | undefined, text: (be: string) => string) => string[]} */
+    const describe = (state, text) => {
+      const number = pending.filter(entry => affected.get(entry) === state).length;
+      return number === 0 ? [] : [`${plural(number, "item")} ${text(number === 1 ? "was" : "were")}.`];
+    };
+    return [
+      ...describe("partial", be => `${be} ${verb} only in part`),
+      ...describe("unknown", () => `may have been ${verb}${pending.some(({key}) => is_directory(key)) ? ", wholly or in part" : ""}`),
+      ...describe(undefined, be => `${be} not ${verb}`),
+    ];
+  }
+
   /** @type {(scope: string, ...place: Part[]) => void} Shows the outcome, with the offer to undo what happened in `scope`. */
   report(scope, ...place) {
     const {done, pending, verb} = this;
-    if (done.length === 0 && !this.is_partial) return;
+    if (done.length === 0 && this.affected.size === 0) return;
     const what = done.length === 1 ? user_text(name_of(done[0].key)) : plural(done.length, "item");
-    const rest = `${plural(pending.length, "item")} ${pending.length === 1 ? "was" : "were"} not ${verb}${this.is_partial ? ", or only in part" : ""}.`;
+    const rest = this.describe_pending().join(" ");
     const finished = done.length === 0 ? [] : [`${verb[0].toUpperCase()}${verb.slice(1)} `, what, ...place, "."];
     const show = pending.length > 0 ? lasting_toast : toast;
     show([...finished, finished.length > 0 && pending.length > 0 && " ", pending.length > 0 && rest], undo_offer(scope, this.action, true));

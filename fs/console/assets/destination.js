@@ -14,7 +14,7 @@ const directory_of = text => text.replace(/^\//, "").replace(/[^/]$/s, "$&/");
 
 /**
  * `excluded` are the keys that cannot be entered. `value` fails for a path that a mount could not show.
- * @type {(start: string, excluded: string[]) => {parts: HTMLElement[], value: () => string}}
+ * @type {(start: string, excluded: string[]) => {parts: HTMLElement[], value: () => string, reload: () => void}}
  */
 export function destination_picker(start, excluded) {
   const input = text_input({value: `/${start}`, required: true}), list = el("div.choices.directories", {role: "group", ariaLabel: "Directories"});
@@ -53,5 +53,5 @@ export function destination_picker(start, excluded) {
     timer = setTimeout(show, TYPING_DELAY_MS, false);
   };
   show(false);
-  return {parts: [field("Destination", input), list], value};
+  return {parts: [field("Destination", input), list], value, reload: () => { show(false); }};
 }

@@ -70,7 +70,7 @@ export async function restore_selection(entries, at, versioning) {
       const request = {key: entry.key, at, only_missing: confirmed.only_missing, plan: confirmed.plans.get(entry)?.plan};
       const {failed, problems} = await call("POST", "revert", request, {action: batch.action}).catch(error => {
         // A directory is restored file by file.
-        batch.is_partial ||= is_directory(entry.key) && !has_code(error, "changed");
+        if (is_directory(entry.key) && !has_code(error, "changed") && !batch.affected.has(entry)) batch.affected.set(entry, "unknown");
         throw error;
       });
       if (failed > 0) throw new PartlyDone(`${plural(failed, "file")} could not be restored, such as ${problems.at(-1)}`);

@@ -1,7 +1,7 @@
 // The actions on a directory, or on several entries of one.
 
-import {ApiError, call, has_code} from "./api.js";
-import {Batch, name_list, PartlyDone, subject_of} from "./batch.js";
+import {ApiError, call, explain, has_code} from "./api.js";
+import {Batch, is_outcome_unknown, is_partly_done, name_list, PartlyDone, subject_of} from "./batch.js";
 import {destination_picker} from "./destination.js";
 import {ask} from "./dialog.js";
 import {el, user_text} from "./dom.js";
@@ -14,6 +14,7 @@ import {toast} from "./toast.js";
 
 // A copy beside its source tries this many names.
 const COPY_NAMES = 20;
+const INCOMPLETE_COPY = "The copy is incomplete. Close this dialog and undo it before you copy again.";
 
 /** @typedef {import("./file_actions.js").Entry} Entry */
 /** @typedef {import("./file_actions.js").Place} Place */
@@ -58,9 +59,12 @@ async function move(entries) {
       if (to === from) throw new ApiError("invalid", "This is the present directory. Choose another destination.");
       check_destination(batch.pending, to);
       return batch.run(async ({key, blob}) => {
-        await call("POST", "rename", {from: key, to: to + name_of(key), blob}, {action: batch.action});
+        await call("POST", "rename", {from: key, to: to + name_of(key), blob}, {action: batch.action}).catch(error => {
+          // This dialog has no field for another name.
+          throw has_code(error, "exists") ? new ApiError("exists", "This name exists in the destination already; choose another destination.") : error;
+        });
         used.add(to);
-      }, closed);
+      }, closed).finally(destination.reload);
     },
   });
   const scope = [...used].reduce((shared, to) => common_directory(`${shared}file`, to), from);
@@ -83,19 +87,25 @@ async function copy(entries, at) {
   const destination = destination_picker(from, entries.map(({key}) => key));
   /** @type {string[]} */
   const copies = [];
+  /** @type {Set<string>} The copies that failed attempts may have left. */
+  const leftovers = new Set();
   let scope = "", has_gaps = false;
 
   /** @type {(entry: Entry, directory: string, number?: number) => Promise<void>} */
   async function copy_one(entry, directory, number = 0) {
     const {key, blob} = entry, to = directory + copy_name(name_of(key), number);
     const outcome = await call("POST", "copy", {from: key, to, blob, at}, {action: batch.action}).catch(error => {
-      if (has_code(error, "exists") && directory === from && number < COPY_NAMES) return null;
-      // A directory is copied file by file.
-      batch.is_partial ||= is_directory(key) && !has_code(error, "exists", "invalid");
+      if (is_partly_done(error) || is_outcome_unknown(error)) leftovers.add(to);
+      if (is_partly_done(error)) throw new PartlyDone(`${explain(error)} ${INCOMPLETE_COPY}`);
+      if (has_code(error, "exists") && directory === from && number < COPY_NAMES && !leftovers.has(to)) return null;
       throw error;
     });
     if (outcome === null) return copy_one(entry, directory, number + 1);
-    if (outcome.failed > 0) throw new PartlyDone(`${plural(outcome.failed, "file")} could not be copied, such as ${outcome.problems.at(-1)}`);
+    if (outcome.failed > 0) {
+      leftovers.add(to);
+      throw new PartlyDone(`${plural(outcome.failed, "file")} could not be copied, such as ${outcome.problems.at(-1)}. ${INCOMPLETE_COPY}`);
+    }
+    leftovers.delete(to);
     has_gaps ||= outcome.has_gaps;
     copies.push(to);
   }
@@ -108,13 +118,15 @@ async function copy(entries, at) {
       const to = destination.value();
       check_destination(batch.pending, to);
       // The undo also removes the directories that the copy creates.
-      scope = widest_scope(batch.done.length > 0 || batch.is_partial ? scope : from, to);
-      return batch.run(entry => copy_one(entry, to), closed);
+      scope = widest_scope(batch.done.length > 0 || batch.affected.size > 0 ? scope : from, to);
+      // A present source has the first name itself.
+      return batch.run(entry => copy_one(entry, to, to === from && at === null ? 1 : 0), closed).finally(destination.reload);
     },
   });
   const directories = new Set(copies.map(parent_of));
   batch.report(scope, directories.size === 1 && " to ", directories.size === 1 && user_text(`/${copies.length === 1 ? copies[0] : [...directories][0]}`),
-    has_gaps && ", but the history no longer has every change, so some files may be older or missing");
+    has_gaps && ", but the history no longer has every change, so some files may be older or missing",
+    leftovers.size > 0 && ". A failed attempt may have left ", leftovers.size > 0 && user_text([...leftovers].map(key => `/${key}`).join(", ")));
 }
 
 /** @type {(entries: Entry[], place: Place) => Action[]} Returns the actions that the access key's rights allow for all entries. */

@@ -38,11 +38,14 @@ pub(crate) struct Error {
     /// The number of keys that the request has deleted before it failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) deleted: Option<usize>,
+    /// Whether the request has left an incomplete copy.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_partial: bool,
 }
 
 impl Code {
     pub(crate) fn because(self, message: impl Display) -> Error {
-        Error { code: self, message: message.to_string(), deleted: None }
+        Error { code: self, message: message.to_string(), deleted: None, is_partial: false }
     }
 
     pub(crate) const fn status(self) -> StatusCode {
@@ -119,6 +122,8 @@ pub(crate) fn in_plain_words(error: &ClientError) -> String {
         | ClientError::NotAuthenticated { what, why }
         | ClientError::Refused { what, why } => {
             let what = what.replace("commit the", "store the").replace("the blob", "the file");
+            // The console creates snapshots only to read one state.
+            let what = what.replace("create the snapshot", "read the files");
             format!("cannot {}: {why}", what.replace("the key", "the file"))
         }
         _ => error.to_string(),
@@ -163,13 +168,15 @@ mod tests {
         assert_eq!(refusal.message, "cannot store the file: the reason");
         for error in [
             ClientError::AccessDenied { what: "look up the blob", why: why.clone() },
+            ClientError::AccessDenied { what: "create the snapshot", why: why.clone() },
             ClientError::Unreachable { what, masters: "127.0.0.1:1".to_owned(), why: why.clone() },
             ClientError::OutcomeUnknown { what, why },
             ClientError::BlobNotFound { blob: "1".to_owned() },
             ClientError::SessionLost { session: SessionId(1) },
         ] {
             let message = Error::from(error).message;
-            assert!(["blob", "commit", "session", "127"].iter().all(|word| !message.contains(word)), "{message}");
+            let words = ["blob", "commit", "session", "snapshot", "127"];
+            assert!(words.iter().all(|word| !message.contains(word)), "{message}");
         }
     }
 }

@@ -1,15 +1,18 @@
 //! Copies a file or a directory to a new name, as `cairn cp` does.
 
-use cairn_proto::records::{DELIMITER, Key};
+use std::sync::Arc;
+
+use cairn_client::{ClientError, CommitOptions, CommitTarget, Composition, FoundBlob};
+use cairn_proto::records::{DELIMITER, Key, Precondition};
+use cairn_undo::TreeCopy;
 use cairn_undo::key_streams::is_marker;
-use cairn_undo::{TreeCopy, copy_file};
 use serde::Deserialize;
 use serde_json::json;
 
 use super::paths;
 use super::undo::Messages;
 use crate::call::{Call, User};
-use crate::error::{Code, Result, changed};
+use crate::error::{Code, Error, Result, changed};
 use crate::input;
 use crate::points::At;
 use crate::reply::{self, Reply};
@@ -34,7 +37,7 @@ pub(crate) async fn copy(Call { shared, user, mut input, .. }: Call) -> Reply {
         if input::blob(blob.as_deref())?.is_some_and(|shown| shown != source.entry().blob) {
             return Err(changed());
         }
-        paths::with_directories(&user, &to, async { Ok(copy_file(&user.client, source, &to).await?) }).await?;
+        paths::with_directories(&user, &to, create_copy(&user, source, &to)).await?;
         return Ok(reply::json(&json!({"failed": 0, "problems": []})));
     }
     if to.as_str().starts_with(from.as_str()) {
@@ -45,7 +48,15 @@ pub(crate) async fn copy(Call { shared, user, mut input, .. }: Call) -> Reply {
     let (view, messages) = (own.view(from.as_str(), &at).await?, Messages::default());
     let gone = || Code::NotFound.because("the directory no longer exists; reload the page");
     let tree = TreeCopy::new(&view, from.as_str(), to.as_str(), &messages).await?.ok_or_else(gone)?;
-    let (report, _) = paths::with_directories(&user, &to, async { Ok(tree.run().await?) }).await?;
+    let copy = async {
+        // `TreeCopy` merges, so it may only fill a directory that this request has created.
+        match view.look_up(&from).await? {
+            Some(marker) => create_copy(&user, Arc::new(marker), &to).await?,
+            None => paths::create_marker(&user, to.clone()).await.map_err(creation_error)?,
+        }
+        tree.run().await.map_err(|failure| Error { is_partial: true, ..failure.into() })
+    };
+    let (report, _) = paths::with_directories(&user, &to, copy).await?;
     // Without a failure, the only message is that about the gaps in the history.
     let problems = messages.take();
     Ok(reply::json(&json!({
@@ -55,12 +66,34 @@ pub(crate) async fn copy(Call { shared, user, mut input, .. }: Call) -> Reply {
     })))
 }
 
-/// Fails if a file or a directory has the name `key`, because `cairn cp` would replace or merge it.
+/// Commits a copy of `source`, unless a file or a directory marker has the name `key`.
+async fn create_copy(user: &User, source: Arc<FoundBlob>, key: &Key) -> Result<()> {
+    if !source.is_readable() {
+        return Err(Code::Refused.because("too many disks of this file are unavailable; see the Overview"));
+    }
+    let (user_attributes, etag) = (Some(source.user_attributes().clone()), source.stamped_entry().etag);
+    let mut options = CommitOptions { user_attributes, etag, ..CommitOptions::default() };
+    options.anchoring.excludes_namesake = true;
+    let attributes = source.entry().attributes;
+    let target = CommitTarget { key: key.clone(), precondition: Precondition::Absent, attributes, options };
+    let committed = Box::pin(user.client.commit_composition(Composition::of_blob(source), target)).await;
+    committed.map(drop).map_err(creation_error)
+}
+
+fn creation_error(error: ClientError) -> Error {
+    if matches!(error, ClientError::KeyExists { .. }) { name_is_taken() } else { error.into() }
+}
+
+fn name_is_taken() -> Error {
+    Code::Exists.because("this name exists in the destination already; choose another destination")
+}
+
+/// Fails if a file or a directory has the name `key`. Unlike a commit, this also finds a directory without a marker.
 async fn check_unused(user: &User, key: &Key) -> Result<()> {
     let marker = if is_marker(key) { key.clone() } else { Key::try_from(format!("{key}{DELIMITER}"))? };
     let found = user.client.view().find_name(&marker).await?;
     if found.file.is_some() || found.directory.is_some() {
-        return Err(Code::Exists.because("this name exists in the destination already; choose another destination"));
+        return Err(name_is_taken());
     }
     Ok(())
 }

@@ -62,6 +62,11 @@ fn selections_are_moved_copied_and_restored() {
 }
 
 #[test]
+fn interrupted_moves_and_copies_are_reported() {
+    run_scripts(false, &["interruptions"]);
+}
+
+#[test]
 fn names_are_searched_and_sizes_summed() {
     run_scripts(false, &["searches"]);
 }
