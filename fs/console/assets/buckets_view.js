@@ -124,7 +124,8 @@ function row(bucket, may_be_public) {
 export async function buckets_view(query, signal) {
   /** @type {{buckets: Bucket[], next: string | null, public_allowed: boolean}} */
   const {buckets, next, public_allowed} = await call("GET", "buckets", {after: query.get("after")}, {signal});
-  const may_create = session.administrator || session.grants.some(grant => grant.write);
+  // A right that starts inside a bucket cannot create one.
+  const may_create = session.administrator || session.grants.some(({prefix, write}) => write && !prefix.slice(0, -1).includes("/"));
   return {
     title: "Buckets",
     content: [

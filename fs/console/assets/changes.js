@@ -3,7 +3,7 @@
 import {call, null_if_missing} from "./api.js";
 import {el, user_text} from "./dom.js";
 import {go, url_of, url_of_key} from "./routes.js";
-import {has_history, may, may_undo, session} from "./session.js";
+import {has_history, may_somewhere, may_undo} from "./session.js";
 import {count} from "./status_page.js";
 import {badge, button} from "./widgets.js";
 
@@ -41,10 +41,7 @@ export const effects = ({counts}) => Object.entries(counts).filter(([, keys]) =>
 /** @type {(scope: Scope, change: number) => string} */
 export const undo_url = ({prefix, all}, change) => url_of("undo", {path: prefix, all, change});
 
-/** @type {(right: import("./session.js").Right, path: string) => boolean} The preview checks each file. */
-const may_somewhere = (right, path) => may(right, path) || session.grants.some(grant => grant[right] && grant.prefix.startsWith(path));
-
-/** @type {(scope: Scope, change: Change, link: (url: string) => Part) => Part} Returns `link` only if an undo can work. */
+/** @type {(scope: Scope, change: Change, link: (url: string) => Part) => Part} Returns `link` only if an undo can work. The preview checks each file. */
 export function undo_link(scope, {change, path, counts, is_undone}, link) {
   const href = undo_url(scope, change), removes = counts.created > 0 || counts.overwritten > 0 || counts.moved > 0;
   if (is_undone) return el("a.badge", {href}, "undone");

@@ -9,8 +9,8 @@ import {checkbox, empty_state, link_button, table, text_input, title, view_head,
 const FIRST_CHANGES = 50;
 const MOST_CHANGES = 500;
 
-/** @type {() => string} Returns the root, or the first prefix that a restricted access key may list. */
-const default_prefix = () => may("list", "") ? "" : session.grants.find(grant => grant.list)?.prefix ?? "";
+/** @type {() => string} Returns the root, or the first prefix that a restricted access key may list and read. */
+const default_prefix = () => ["", ...session.grants.map(({prefix}) => prefix)].find(prefix => may("list", prefix) && may("read", prefix)) ?? "";
 
 /** @type {import("./routes.js").View} */
 export async function changes_view(query, signal) {

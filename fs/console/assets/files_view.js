@@ -224,7 +224,7 @@ export async function files_view(query, signal) {
       past_banner(path, moment),
       el("div.split", {},
         el("div", {}, ...searchable_listing(position, listing, query, signal)),
-        has_history() && !listing.partial && recent_changes(path, signal)),
+        has_history() && !listing.partial && may("read", path) && recent_changes(path, signal)),
     ],
   };
 }

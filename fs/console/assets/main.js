@@ -11,7 +11,7 @@ import {keys_view} from "./keys_view.js";
 import {overview_view} from "./overview_view.js";
 import {current_route, refresh, url_of} from "./routes.js";
 import {leave_position, restore_position} from "./scroll_memory.js";
-import {load_session, session} from "./session.js";
+import {load_session, may_somewhere, session} from "./session.js";
 import {sign_in_page} from "./sign_in_view.js";
 import {toast} from "./toast.js";
 import {join_other_tabs, token} from "./token.js";
@@ -63,7 +63,7 @@ async function sign_out() {
 
 /** @type {(current?: ViewName) => void} */
 function show_header(current) {
-  const tabs = TABS.filter(([name]) => name !== "keys" || session.administrator)
+  const tabs = TABS.filter(([name]) => (name !== "keys" || session.administrator) && (name !== "changes" || may_somewhere("read", "")))
     .map(([name, label]) => el("a", {href: url_of(name), ariaCurrent: name === current ? "page" : null}, label));
   fill(by_id("top"), el("div", {},
     el("a.brand", {href: url_of("files")}, el("img", {src: "icon.svg", alt: ""}), "Cairn"),

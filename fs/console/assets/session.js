@@ -33,6 +33,9 @@ export const now_ms = () => Date.now() + clock_offset_ms;
 export const may = (right, key) =>
   session.administrator || session.grants.some(grant => grant[right] && key.startsWith(grant.prefix));
 
+/** @type {(right: Right, path: string) => boolean} Returns whether the right covers `path` or any key that starts with it. */
+export const may_somewhere = (right, path) => may(right, path) || session.grants.some(grant => grant[right] && grant.prefix.startsWith(path));
+
 /** @type {() => boolean} */
 export const has_history = () => session.history_ms > 0 && session.history_oldest_ms !== null;
 

@@ -5,7 +5,7 @@ import {ask} from "./dialog.js";
 import {el, fill, user_text} from "./dom.js";
 import {icon} from "./icons.js";
 import {go, url_of_key} from "./routes.js";
-import {has_history, load_session, now_ms, session} from "./session.js";
+import {has_history, load_session, may_somewhere, now_ms, session} from "./session.js";
 import {button, date_text, field, link_button, when} from "./widgets.js";
 
 const SHOWN_SNAPSHOTS = 200;
@@ -70,9 +70,9 @@ async function choose_moment(key, moment) {
   });
 }
 
-/** @type {(key: string, moment: Moment) => HTMLElement} */
+/** @type {(key: string, moment: Moment) => Part} Earlier states need the right to read. */
 export const time_button = (key, moment) =>
-  button({label: moment.at ? "Another time" : "Go back in time", icon: "clock", run: () => choose_moment(key, moment)});
+  may_somewhere("read", key) && button({label: moment.at ? "Another time" : "Go back in time", icon: "clock", run: () => choose_moment(key, moment)});
 
 /** @type {(key: string, moment: Moment) => Part} */
 export const past_banner = (key, moment) => moment.at !== null && el("div.past", {}, icon("clock"),

@@ -119,6 +119,20 @@ class Promises(ConsoleTest):
         self.see("You cannot undo this change")
         self.assertNotIn("Undo this change", self.text())
 
+    def test_restricted_key_is_offered_only_what_its_rights_allow(self) -> None:
+        write_tree(self.mounted, {"listed/a": b"1", "mine/b": b"2"})
+        os.remove(self.mounted / "mine/b")
+        self.sign_in_with_new_key("--list", f"{self.prefix}listed/", "--all", f"{self.prefix}mine/")
+        self.open("files", path=f"{self.prefix}listed/")
+        self.see_names("a")
+        self.assertNotRegex(self.text(), "Recent changes|Go back in time")
+        self.open("changes")
+        self.assertEqual(self.value("Path"), f"{self.prefix}mine/")
+        self.open("changes", path=f"{self.prefix}listed/")
+        self.see("Cannot read the files")
+        self.open("buckets")
+        self.assertNotIn("New bucket", self.text())
+
     def test_key_that_deletes_its_own_directory_can_undo_that(self) -> None:
         write_tree(self.mounted, {"mine/file": b"1"})
         self.sign_in_with_new_key("--all", f"{self.prefix}mine/")
