@@ -48,6 +48,8 @@ export function search_results(position, text, includes_deleted, signal) {
   const pending = [...starts.map(prefix => ({prefix})), ...["history", "versions"].flatMap(among => readable.map(prefix => ({prefix, among})))];
   /** @type {Map<string, Match>} */
   const matches = new Map();
+  // A keyboard types "é" as one character, but files from macOS often have it as two.
+  const alternative = [text.normalize("NFC"), text.normalize("NFD")].find(form => form !== text);
   let examined = 0, has_gaps = false;
 
   /** @type {(text: string, offer?: Part) => void} */
@@ -55,7 +57,7 @@ export function search_results(position, text, includes_deleted, signal) {
 
   async function read_page() {
     /** @type {Page} */
-    const page = await call("GET", "search", {...pending[0], text, at}, {signal});
+    const page = await call("GET", "search", {...pending[0], text, alternative, at}, {signal});
     const found = page.found.filter(({key}) => key !== path && !matches.has(key));
     for (const match of found) matches.set(match.key, match);
     examined += page.examined;

@@ -25,10 +25,11 @@ fn folded(text: &str) -> String {
     text.chars().flat_map(char::to_uppercase).flat_map(char::to_lowercase).collect()
 }
 
-/// Returns whether the last name of `key` contains `part`, which is [`folded`].
-fn has_in_name(key: &Key, part: &str) -> bool {
+/// Returns whether the last name of `key` contains one of `parts`, which are [`folded`].
+fn has_in_name(key: &Key, parts: &[String]) -> bool {
     let path = key.as_str().strip_suffix(DELIMITER).unwrap_or(key.as_str());
-    !key.as_str().starts_with(UploadKey::ROOT) && folded(path.rsplit(DELIMITER).next().unwrap_or(path)).contains(part)
+    let name = folded(path.rsplit(DELIMITER).next().unwrap_or(path));
+    !key.as_str().starts_with(UploadKey::ROOT) && parts.iter().any(|part| name.contains(part))
 }
 
 fn optional_key(text: Option<String>) -> Result<Option<Key>> {
@@ -44,19 +45,20 @@ struct Page {
 }
 
 pub(crate) async fn find(Call { user, input, .. }: Call) -> Reply {
-    let [prefix, text, among, at, after, previous] =
-        input.parameters(["prefix", "text", "among", "at", "after", "previous"])?;
-    let (prefix, part) = (prefix.unwrap_or_default(), folded(&required("text", text)?));
+    let [prefix, text, alternative, among, at, after, previous] =
+        input.parameters(["prefix", "text", "alternative", "among", "at", "after", "previous"])?;
+    let prefix = prefix.unwrap_or_default();
+    let parts: Vec<_> = [required("text", text)?].iter().chain(&alternative).map(|text| folded(text)).collect();
     if !prefix.is_empty() {
         input::key(&prefix)?;
     }
     let (at, after) = (At::parse(at.as_deref())?, optional_key(after)?);
     let Page { found, examined, next, has_gaps } = match (among.as_deref(), &at) {
         (None, _) => {
-            existing(&user, &prefix, &part, &at, Position { after, previous: optional_key(previous)? }).await?
+            existing(&user, &prefix, &parts, &at, Position { after, previous: optional_key(previous)? }).await?
         }
-        (Some("history"), At::Now) => deleted(&user, &prefix, &part, after).await?,
-        (Some("versions"), At::Now) => delete_markers(&user, &prefix, &part, after).await?,
+        (Some("history"), At::Now) => deleted(&user, &prefix, &parts, after).await?,
+        (Some("versions"), At::Now) => delete_markers(&user, &prefix, &parts, after).await?,
         _ => return Err(Code::Invalid.because("among must be history or versions, and excludes at")),
     };
     let next = next.map(|Position { after, previous }| {
@@ -65,13 +67,13 @@ pub(crate) async fn find(Call { user, input, .. }: Call) -> Reply {
     Ok(reply::json(&json!({"found": found, "examined": examined, "next": next, "has_gaps": has_gaps})))
 }
 
-async fn existing(user: &User, prefix: &str, part: &str, at: &At, position: Position) -> Result<Page> {
+async fn existing(user: &User, prefix: &str, parts: &[String], at: &At, position: Position) -> Result<Page> {
     let view = user.view(prefix, at).await?;
     let has_gaps = position.after.is_none() && has_gaps(&view, Scope::Pattern(&prefix_pattern(prefix))).await?;
     let mut walk = Walk::new(&view, prefix, position);
     let listed = walk.next_page().await?.unwrap_or_default();
     let mut page = Page { found: Vec::new(), examined: listed.len(), next: walk.position().cloned(), has_gaps };
-    for (number, found) in (1..).zip(listed).filter(|(_, found)| has_in_name(&found.key, part)) {
+    for (number, found) in (1..).zip(listed).filter(|(_, found)| has_in_name(&found.key, parts)) {
         page.found.push(match found.entry {
             Some(file) if !found.is_directory() => reply::file(&found.key, &file.entry),
             marker => {
@@ -87,9 +89,9 @@ async fn existing(user: &User, prefix: &str, part: &str, at: &At, position: Posi
 }
 
 /// Searches the files and directories that `cairn ls --deleted` lists.
-async fn deleted(user: &User, prefix: &str, part: &str, after: Option<Key>) -> Result<Page> {
+async fn deleted(user: &User, prefix: &str, parts: &[String], after: Option<Key>) -> Result<Page> {
     let page = user.client.former_keys(FormerKeys::DeletedAfter(0), &prefix_pattern(prefix), after.as_ref()).await?;
-    let found = page.versions.iter().filter(|last| has_in_name(&last.key, part)).map(|last| {
+    let found = page.versions.iter().filter(|last| has_in_name(&last.key, parts)).map(|last| {
         json!({
             "key": last.key.as_str(),
             "size": (!is_marker(&last.key)).then_some(last.entry.entry.size_bytes),
@@ -101,14 +103,14 @@ async fn deleted(user: &User, prefix: &str, part: &str, after: Option<Key>) -> R
 }
 
 /// Searches the deleted files that buckets keep as versions, which outlast the history.
-async fn delete_markers(user: &User, prefix: &str, part: &str, after: Option<Key>) -> Result<Page> {
+async fn delete_markers(user: &User, prefix: &str, parts: &[String], after: Option<Key>) -> Result<Page> {
     // The latest version of a key is listed first, so the others are skipped.
     let start_after = after.map(|key| VersionCursor { key: key.to_string(), version_id: 0 });
     let request =
         ListObjectVersionsRequest { prefix: prefix.to_owned(), only_recorded: true, start_after, ..Default::default() };
     let page = user.client.list_object_versions(request).await?.unwrap_or_default();
     let markers = page.versions.iter().filter(|it| it.version.is_latest && it.version.is_delete_marker);
-    let found = markers.filter(|marker| !is_marker(&marker.key) && has_in_name(&marker.key, part));
+    let found = markers.filter(|marker| !is_marker(&marker.key) && has_in_name(&marker.key, parts));
     let found = found.map(|marker| json!({"key": marker.key.as_str(), "deleted_ms": marker.version.created_at_ms}));
     let next = optional_key(page.continue_after.map(|last| last.key))?;
     let next = next.map(|last| Position { after: Some(last), previous: None });
@@ -136,7 +138,7 @@ mod tests {
 
     #[test]
     fn any_part_of_the_last_name_matches_in_any_case() {
-        let matches = |(key, text): (&str, &str)| has_in_name(&Key::try_from(key).unwrap(), &folded(text));
+        let matches = |(key, text): (&str, &str)| has_in_name(&Key::try_from(key).unwrap(), &[folded(text)]);
         let equal = [("a/2025 Invoice dentist.pdf", "E DENT"), ("Straße/", "STRASSE"), ("ΟΔΟΣ", "ος"), ("a*[", "*[")];
         assert_eq!(equal.map(matches), [true; 4]);
         assert_eq!([("dentist/a", "dentist"), ("abc", "a*c"), (".s3/parts/", "parts")].map(matches), [false; 3]);

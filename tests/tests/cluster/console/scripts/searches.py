@@ -11,6 +11,13 @@ class Searches(ConsoleTest):
         self.see(f"{len(names)} result{'s' * (len(names) > 1)}.")
         self.see_all(".found td.name > a", list(names))
 
+    def test_accents_match_in_both_unicode_forms(self) -> None:
+        names = ["1 \u00c4rztin", "2 A\u0308rztin"]
+        write_tree(self.mounted, {name: b"" for name in [*names, "3 Arztin"]})
+        for text in ["\u00e4rzt", "a\u0308rzt"]:
+            self.open("files", path=self.prefix, search=text)
+            self.see_results(*names)
+
     def test_part_of_a_name_is_found_now_deleted_and_earlier(self) -> None:
         files = {f"in/bills/{INVOICE}": b"1", "in/Dentists/other": b"2", "in/old dentist": b"3", "dentist": b"outside"}
         write_tree(self.mounted, files)
