@@ -171,6 +171,18 @@ class Selections(ConsoleTest):
         self.confirm("Restore")
         self.see_mounted({"file": b"1"})
 
+    def test_report_does_not_cover_the_actions_of_a_selection(self) -> None:
+        write_tree(self.mounted, {str(number): b"" for number in range(20)})
+        self.browser.resize(*PHONE)
+        self.open("files", path=self.prefix)
+        self.act_on("0", "Delete")
+        self.confirm("Delete")
+        self.see_names(*map(str, range(1, 20)))
+        self.select("1")
+        script = """const button = document.querySelector(".selection button"), box = button.getBoundingClientRect();
+            return button.contains(document.elementFromPoint(box.x + box.width / 2, box.y + box.height / 2))"""
+        self.assertTrue(self.browser.script(script))
+
     def test_selection_fits_a_phone(self) -> None:
         write_tree(self.mounted, {"unbroken" * 20 + "/file": b"1", "file": b"2"})
         self.browser.resize(*PHONE)
