@@ -28,10 +28,10 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use self::prefix_reservation::PrefixReservations;
 use self::tree_leases::{TreeLeases, changed_entries};
-use crate::state::State;
 use crate::state::failure::Failure;
 use crate::state::key_reservations::ReservationTable;
 use crate::state::totals::plan_totals;
+use crate::state::{State, keys};
 use crate::store::{
     ChangeHistory, Claims, Command, CommandQueue, CommitError, Epoch, KeyLockGuard, LeaderStatus, ReadError, Store,
     StoreSession, View,
@@ -92,7 +92,9 @@ impl<T> Planned<T> {
 fn finish_plan(mut session: StoreSession) -> Result<Option<(Command, Claims)>, Failure> {
     plan_totals(&mut session)?;
     Ok(session.has_writes().then(|| session.into_command()).map(|command| {
-        let claims = Claims::of(&command);
+        // These differ between the attempts of a plan, which would lose its turn each time. The record of each queued
+        // file guards them.
+        let claims = Claims::of(&command).without(&[keys::QUEUE_POSITIONS, keys::QUEUE_COUNTERS]);
         (command, claims)
     }))
 }

@@ -1,13 +1,15 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use cairn_proto::wire::QueuedFile;
 use futures_util::FutureExt;
 use tokio::sync::watch;
 use tokio::task::{JoinSet, yield_now};
 use tonic::async_trait;
 
-use super::Ledger;
+use super::{CommandQueue, Ledger, Planned};
 use crate::fakes;
+use crate::state::queues::{FileRecord, QueueEdit, QueueId};
 use crate::state::records::NumberRecord;
 use crate::state::{State, encode};
 use crate::store::{
@@ -158,4 +160,20 @@ async fn cancelled_transaction_leaves_the_command_queue() {
     drop(held);
     assert_eq!(ledger.transact(|session| Ok(increment(session, b"count"))).await.unwrap().result, 1);
     assert_eq!(ledger.queue.keys(), 0);
+}
+
+/// Otherwise the results of a busy worker starve the rename of a large directory.
+#[test]
+fn plan_that_queues_a_file_keeps_its_turn_when_it_is_repeated_later() {
+    let store = MemoryStore::elected();
+    let claims = |due_ms| {
+        let plan = |session: &mut StoreSession| {
+            let (mut edit, file) = (QueueEdit::default(), QueuedFile { key: "a".to_owned(), ..Default::default() });
+            edit.insert(session, QueueId(1), FileRecord { due_ms, file });
+            edit.finish(session);
+            Ok(())
+        };
+        Planned::run(store.view().unwrap(), plan).unwrap().command.unwrap().1
+    };
+    assert!(CommandQueue::default().enter(claims(1)).covers(&claims(2)));
 }

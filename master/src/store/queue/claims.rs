@@ -54,6 +54,12 @@ impl Claims {
         claims
     }
 
+    /// Drops the claims of the keys that begin with one of `prefixes`.
+    pub(crate) fn without(mut self, prefixes: &[&[u8]]) -> Self {
+        self.modes.retain(|key, _| !prefixes.iter().any(|prefix| key.starts_with(prefix)));
+        self
+    }
+
     /// Returns true if a claimed key begins with `prefix`.
     pub fn has_key_under(&self, prefix: &Bytes) -> bool {
         self.modes.range::<Bytes, _>(prefix..).next().is_some_and(|(key, _)| key.starts_with(prefix))
