@@ -50,6 +50,22 @@ impl Client {
         setting: &BucketSetting,
         on_behalf_of: Option<S3Signer>,
     ) -> Result<(), ClientError> {
+        self.store_bucket_setting(marker, setting, on_behalf_of, false).await
+    }
+
+    /// Sets a setting of a bucket that has returned. Notification rules then report its present objects as created.
+    #[doc(hidden)]
+    pub async fn restore_bucket_setting(&self, marker: &Key, setting: &BucketSetting) -> Result<(), ClientError> {
+        self.store_bucket_setting(marker, setting, None, true).await
+    }
+
+    async fn store_bucket_setting(
+        &self,
+        marker: &Key,
+        setting: &BucketSetting,
+        on_behalf_of: Option<S3Signer>,
+        reports_existing: bool,
+    ) -> Result<(), ClientError> {
         const OPERATION: &str = "change the bucket's settings";
         if setting.needs_format_9() {
             self.connection.require(Feature::Versions, OPERATION).await?;
@@ -59,6 +75,7 @@ impl Client {
             marker: marker.to_string(),
             setting: Some(setting.clone()),
             on_behalf_of: on_behalf_of.clone(),
+            reports_existing,
         };
         self.connection.mutate(OPERATION, BucketsClient::SET_BUCKET_SETTING, request).await.map(drop)
     }

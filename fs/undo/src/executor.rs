@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use cairn_client::{Client, ClientError};
-use cairn_proto::records::{Key, bucket_of, parent_markers};
+use cairn_proto::records::{Key, parent_markers};
 use cairn_report::{Counter, ExitStatus, Failure, KeyLoop, Reporter, stops_every_command};
 use futures_util::StreamExt;
 
@@ -89,10 +89,6 @@ impl<'a> Executor<'a> {
                 Err(error) => self.fail(&action.key, !action.arrives(), error)?,
             }
         }
-        let buckets = returned_buckets(batch, &outcomes);
-        if !buckets.is_empty() {
-            self.parents.settings.restore_notification_rules(&buckets).await?;
-        }
         Ok(outcomes)
     }
 
@@ -142,12 +138,4 @@ impl<'a> Executor<'a> {
         let (failed_keys, status) = (self.key_loop.failed_keys(), self.key_loop.status());
         Applied { failed_keys, settings: self.parents.settings.counts(), status }
     }
-}
-
-/// Returns the markers of the buckets that `batch` has restored, each with the log index of its former state.
-fn returned_buckets(batch: &[Action], outcomes: &[Outcome]) -> Vec<(Key, u64)> {
-    let restored =
-        batch.iter().zip(outcomes).filter(|(_, outcome)| matches!(outcome, Outcome::Done { restored: Some(_) }));
-    let buckets = restored.filter(|(action, _)| bucket_of(action.key.as_str()) == Some(action.key.as_str()));
-    buckets.map(|(action, _)| (action.key.clone(), action.span.start)).collect()
 }

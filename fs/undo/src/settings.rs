@@ -82,21 +82,6 @@ impl<'a> SettingsRestorer<'a> {
         concurrently(lost.into_iter().map(|lost| self.restore_one(lost))).try_collect().await
     }
 
-    /// Restores only the notification rules of buckets that have just returned, so that their webhooks learn of the
-    /// returning files. The caller must call [`Self::restore`] later, which reports rules that are refused.
-    pub(crate) async fn restore_notification_rules(&self, markers: &[(Key, u64)]) -> Result<(), ClientError> {
-        for lost in self.lost(markers).await?.iter().filter(|lost| lost.current.is_some()) {
-            for rules in lost.bucket_settings.iter().filter(|it| it.kind() == BucketSettingKind::Notification) {
-                match self.client.set_bucket_setting(&Key::try_from(lost.key.as_str())?, rules, None).await {
-                    Ok(()) => _ = self.restored.fetch_add(1, Ordering::Relaxed),
-                    Err(error) if error.is_no_answer() => return Err(error),
-                    Err(_refusal) => {}
-                }
-            }
-        }
-        Ok(())
-    }
-
     async fn lost(&self, keys: &[(Key, u64)]) -> Result<Vec<LostSettings>, ClientError> {
         let lost = self.client.lost_settings(keys).await?;
         if lost.is_none() && !self.has_old_master.swap(true, Ordering::Relaxed) {
@@ -129,7 +114,7 @@ impl<'a> SettingsRestorer<'a> {
                     "the lifecycle rules of {name} with a past Date are disabled, because they would delete the restored objects"
                 ));
             }
-            let result = self.client.set_bucket_setting(&key, &setting, None).await;
+            let result = self.client.restore_bucket_setting(&key, &setting).await;
             self.count(&lost, &format!("the bucket {name} stays without its {}", setting.kind().name()), result)?;
         }
         Ok(())

@@ -240,7 +240,7 @@ impl KeyClient {
 
     pub(crate) async fn set_bucket_setting(&self, marker: &str, setting: wire::BucketSetting) -> Result<(), Failure> {
         let (marker, setting) = (marker.to_owned(), Some(setting));
-        let request = wire::SetBucketSettingRequest { request: self.id(), marker, setting, on_behalf_of: None };
+        let request = wire::SetBucketSettingRequest { request: self.id(), marker, setting, ..Default::default() };
         self.world.leader.buckets.set(None, &request).await.map(drop)
     }
 

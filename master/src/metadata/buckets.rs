@@ -89,7 +89,7 @@ impl BucketManager {
                 }
             }
             plan_versioning_setting(session, marker, setting)?;
-            plan_notification_setting(session, marker, setting)?;
+            plan_notification_setting(session, marker, setting, request.reports_existing)?;
             if !setting.grants.is_empty() {
                 plan_public_access(session)?;
             }

@@ -133,7 +133,7 @@ pub(crate) const QUEUE_COUNTERS: &[u8] = b"queue-count/";
 pub(crate) const QUEUE_JOBS: &[u8] = b"job/queue/";
 /// `job/queue/erase/<queue>`: a marker that the records of a deleted queue must be deleted.
 pub(crate) const DELETED_QUEUES: &[u8] = b"job/queue/erase/";
-/// `job/queue/fill/<queue>`: the progress of adding the existing files to a queue.
+/// `job/queue/fill/<queue><marker>`: the progress of adding the existing files to a queue; for a webhook, of a bucket.
 pub(crate) const FILLING_QUEUES: &[u8] = b"job/queue/fill/";
 
 /// `key-rules`: whether changes of keys are recorded in the history, and which quotas and queues may cover them.

@@ -19,7 +19,7 @@ async fn due(client: &KeyClient) -> Option<wire::LifecyclePass> {
 async fn set_rules(client: &KeyClient) -> wire::LifecyclePass {
     let setting = Some(wire::BucketSetting::new(BucketSettingKind::Lifecycle, "rules".to_owned()));
     let request =
-        wire::SetBucketSettingRequest { request: client.id(), marker: "b/".into(), setting, on_behalf_of: None };
+        wire::SetBucketSettingRequest { request: client.id(), marker: "b/".into(), setting, ..Default::default() };
     client.world.leader.buckets.set(None, &request).await.unwrap();
     due(client).await.unwrap()
 }

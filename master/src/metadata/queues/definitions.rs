@@ -9,7 +9,7 @@ use cairn_proto::security::{Peer, Right};
 use cairn_proto::wire::BucketSettingKind;
 use cairn_proto::{Refusal, wire};
 
-use super::job::FillProgress;
+use super::job::request_fill;
 use crate::metadata::access::{access_key_record, permits, rights};
 use crate::metadata::blobs::Pattern;
 use crate::state::buckets::setting_key;
@@ -28,12 +28,21 @@ pub(super) fn existing(state: &State<'_>, name: &str) -> Result<QueueRecord, Fai
     Ok(state.queue(name)?.ok_or_else(|| Refusal::KeyNotFound { key: name.to_owned() })?)
 }
 
+/// Returns whether `peer` has the name of the queue's worker. A rotated access key keeps its name, but not its id.
+fn is_worker(state: &State<'_>, queue: &wire::Queue, peer: Peer) -> Result<bool, Failure> {
+    let Some((own, worker)) = peer.access_key().zip(AccessKeyId::from_wire(&queue.worker).ok()) else {
+        return Ok(false);
+    };
+    let keys = access_key_record(state, own)?.zip(access_key_record(state, worker)?);
+    Ok(keys.is_some_and(|(own, worker)| own.name == worker.name))
+}
+
 /// Fails unless `peer` is an administrator, or is the queue's worker and may list and read all that it can contain.
 pub(super) fn check_worker(state: &State<'_>, queue: &wire::Queue, peer: Peer) -> Result<(), Failure> {
     let Some(rights) = rights(state, peer)? else { return Ok(()) };
     let prefix = Pattern::literal_prefix_of(&queue.pattern);
-    let why = if peer.access_key().is_none_or(|id| id.to_wire() != queue.worker) {
-        format!("the access key is not the worker of queue {:?}; use the one that cairn queue show names", queue.name)
+    let why = if !is_worker(state, queue, peer)? {
+        format!("the access key is not the worker of queue {:?}; ask an administrator for the one that is", queue.name)
     } else if ![Right::List, Right::Read].into_iter().all(|right| permits(Some(&rights), right, &prefix)) {
         format!("the worker's access key must be allowed to list and read {prefix:?}")
     } else {
@@ -65,8 +74,7 @@ pub(super) fn plan_create(session: &mut StoreSession, queue: &wire::Queue, adds_
     let record = QueueRecord { number: session.view().applied_index(), definition: queue.clone() };
     session.put(keys::named(keys::QUEUES, &queue.name), encode(&record));
     if adds_existing && queue.webhook_target().is_none() {
-        let progress = FillProgress { name: queue.name.clone(), after: String::new() };
-        session.put(record.id().under(keys::FILLING_QUEUES), encode(&progress));
+        request_fill(session, &record, "");
     }
     let all: Vec<&wire::Queue> = others.iter().map(|other| &other.definition).chain([queue]).collect();
     plan_index(session, rules, queue, &all)
@@ -81,7 +89,6 @@ pub(super) fn plan_delete(session: &mut StoreSession, name: &str) -> Result<(), 
         return Err(Refusal::GroupRefused { why }.into());
     }
     session.delete(keys::named(keys::QUEUES, name));
-    session.delete(queue.id().under(keys::FILLING_QUEUES));
     session.put(queue.id().under(keys::DELETED_QUEUES), Bytes::new());
     let stored = State(session.view()).queues()?;
     let others: Vec<_> = stored.iter().map(|other| &other.definition).filter(|other| other.name != name).collect();
@@ -138,14 +145,18 @@ pub(crate) fn plan_notification_setting(
     session: &mut StoreSession,
     marker: &str,
     setting: &wire::BucketSetting,
+    reports_existing: bool,
 ) -> Result<(), Failure> {
     if setting.kind() != BucketSettingKind::Notification || setting.document.is_empty() {
         return Ok(());
     }
     for NotificationRule { target, .. } in NotificationRule::parse_all(&setting.document)? {
-        if State(session).queue(&wire::Queue::for_webhook(&target).name)?.is_none() {
+        let Some(queue) = State(session).queue(&wire::Queue::for_webhook(&target).name)? else {
             let why = format!("the webhook {target:?} has no queue; set the rules through a gateway that has it");
             return Err(Refusal::GroupRefused { why }.into());
+        };
+        if reports_existing {
+            request_fill(session, &queue, marker);
         }
     }
     KeyRules::read(&State(session))?.with_webhook_bucket(marker).write(session);

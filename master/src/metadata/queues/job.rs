@@ -12,7 +12,7 @@ use crate::metadata::blobs::{Pattern, is_queueable};
 use crate::state::cluster_clock::arrival_at;
 use crate::state::failure::{Failure, StateError};
 use crate::state::job::{Job, JobSpec};
-use crate::state::queues::{FileRecord, QueueEdit, QueueId};
+use crate::state::queues::{FileRecord, QueueEdit, QueueId, QueueRecord};
 use crate::state::{State, damaged, decode, decode_key, decode_stamped_entry, encode, keys};
 use crate::store::{StoreSession, WriteWatch};
 
@@ -23,12 +23,33 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The progress with which the existing files are added to a queue.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-pub(super) struct FillProgress {
+struct FillProgress {
     #[prost(string, tag = "1")]
-    pub name: String,
+    name: String,
     /// The last key that was examined.
     #[prost(string, tag = "2")]
-    pub after: String,
+    after: String,
+    /// For a webhook, the marker of the bucket whose rules select the files.
+    #[prost(string, tag = "3")]
+    marker: String,
+}
+
+impl FillProgress {
+    fn store_key(&self, queue: QueueId) -> Bytes {
+        [&queue.under(keys::FILLING_QUEUES), self.marker.as_bytes()].concat().into()
+    }
+}
+
+/// Makes the job add the existing files to `queue`. For a webhook, those are in the bucket with `marker`.
+pub(super) fn request_fill(session: &mut StoreSession, queue: &QueueRecord, marker: &str) {
+    let progress =
+        FillProgress { name: queue.definition.name.clone(), after: String::new(), marker: marker.to_owned() };
+    session.put(progress.store_key(queue.id()), encode(&progress));
+}
+
+/// Returns whether existing files are still being added to `queue`.
+pub(super) fn is_filling(state: &State<'_>, queue: QueueId) -> Result<bool, StateError> {
+    Ok(!state.page(&queue.under(keys::FILLING_QUEUES), &[], 1)?.is_empty())
 }
 
 pub(crate) struct QueueJob {
@@ -84,7 +105,9 @@ fn plan_erase(session: &mut StoreSession, queue: QueueId, erased: &[u8], limit: 
         let start = if erased.starts_with(&prefix) { erased } else { &[] };
         let page = State(session.view()).page(&prefix, start, limit)?;
         if let Some((last, _)) = page.last().cloned() {
-            page.into_iter().for_each(|(at, _)| session.delete(at));
+            for (at, _) in page {
+                session.delete(at);
+            }
             return Ok(last);
         }
     }
@@ -98,24 +121,37 @@ fn plan_erase(session: &mut StoreSession, queue: QueueId, erased: &[u8], limit: 
 fn plan_fill(session: &mut StoreSession, at: &Bytes, date_ms: u64, limit: usize) -> Result<(), StateError> {
     let Some(found) = session.committed_version(at)?.and(session.view().get(at)?) else { return Ok(()) };
     let progress: FillProgress = decode(at, &found.value)?;
-    let queue = State(session).queue(&progress.name)?.ok_or_else(|| damaged(at, &"the queue is missing"))?;
+    let Some(queue) = State(session).queue(&progress.name)?.filter(|queue| progress.store_key(queue.id()) == at) else {
+        session.delete(at.clone());
+        return Ok(());
+    };
     let pattern = Pattern::cached(&queue.definition.pattern).map_err(|error| damaged(at, &error))?;
+    let target = queue.definition.webhook_target();
+    let mut rules = if target.is_some() { State(session).notification_rules(&progress.marker)? } else { Vec::new() };
+    rules.retain(|rule| Some(rule.target.as_str()) == target && rule.selects(QueueEvent::Created));
+    let prefix = if target.is_some() { &progress.marker } else { pattern.literal_prefix() };
+    let selecting_rule = |key: &str| match target {
+        Some(_) => rules.iter().find(|rule| rule.covers(&key[prefix.len()..])).map(|rule| rule.id.clone()),
+        None => pattern.matches(key).then(String::new),
+    };
     let start = keys::successor(&keys::named(keys::KEYS, &progress.after));
-    let page = State(session.view()).page(&keys::named(keys::KEYS, pattern.literal_prefix()), &start, limit)?;
+    let page = State(session.view()).page(&keys::named(keys::KEYS, prefix), &start, limit)?;
     let due_ms = arrival_at(&State(session.view()), date_ms)?.run_ms + queue.definition.settle_ms;
     let mut edit = QueueEdit::default();
     for (at, stored) in &page {
         let (key, entry) = (decode_key(at)?, decode_stamped_entry(at, &stored.record)?);
-        if pattern.matches(key)
-            && is_queueable(key, Some(&entry))
-            && State(session).queued_file(queue.id(), key, 0)?.is_none()
-        {
-            let blob = State(session.view()).blob(entry.entry.blob)?;
-            let signal = blob.map_or(0, |found| found.record.blob.writer_killed_by_signal);
-            let (key, event, entry) = (key.to_owned(), QueueEvent::Created.into(), Some(entry.into()));
-            let file = wire::QueuedFile { key, event, at_ms: date_ms, entry, ..Default::default() };
-            edit.insert(session, queue.id(), FileRecord::of_change(file, due_ms, signal));
+        let Some(rule) = selecting_rule(key).filter(|_| is_queueable(key, Some(&entry))) else { continue };
+        let blob = State(session.view()).blob(entry.entry.blob)?;
+        let signal = blob.map_or(0, |found| found.record.blob.writer_killed_by_signal);
+        let (key, event, entry) = (key.to_owned(), QueueEvent::Created.into(), Some(entry.into()));
+        let file = wire::QueuedFile { key, event, at_ms: date_ms, entry, rule, ..Default::default() };
+        match State(session).queued_file(queue.id(), &file.key, 0)? {
+            // Every change of a command's file has its record, but a bucket has none from the time without rules.
+            Some(_) if target.is_none() => continue,
+            Some(old) => edit.remove(session, queue.id(), &old),
+            None => {}
         }
+        edit.insert(session, queue.id(), FileRecord::of_change(file, due_ms, signal));
     }
     edit.finish(session);
     match page.get(limit - 1) {

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::claims::{ClaimTable, WRITTEN_POSITIONS_LIMIT};
 use super::definitions::{check_worker, existing, plan_create, plan_delete};
-use super::job::QueueJob;
+use super::job::{QueueJob, is_filling};
 use super::results::{bounded_error, plan_finish, plan_retry};
 use crate::clock::WallClock;
 use crate::cluster::context::Context;
@@ -169,8 +169,7 @@ impl QueueManager {
             Ok(wire::ClaimFilesResponse {
                 files: claims.claim(state, session, now_ms, room.min(request.limit as usize))?,
                 applied_index: state.0.applied_index(),
-                is_empty: state.queue_count(id, QueueCounter::Waiting)? == 0
-                    && !state.exists(&id.under(keys::FILLING_QUEUES))?,
+                is_empty: state.queue_count(id, QueueCounter::Waiting)? == 0 && !is_filling(state, id)?,
             })
         })
         .await
@@ -248,7 +247,7 @@ fn status_of(
         dropped: state.queue_count(id, QueueCounter::Dropped)?,
         oldest_key: oldest.map(|position| position.key.to_owned()).unwrap_or_default(),
         oldest_age_ms: oldest.map_or(0, |position| now_ms.saturating_sub(position.due_ms)),
-        adds_existing: state.exists(&id.under(keys::FILLING_QUEUES))?,
+        adds_existing: is_filling(state, id)?,
         ..in_memory
     })
 }

@@ -4,7 +4,7 @@ use std::fs;
 
 use cairn_proto::records::NotificationRule;
 use cairn_proto::wire::{BucketSetting, BucketSettingKind, Queue};
-use cairn_tests::ClusterOptions;
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, wait};
 
 use super::fixture::{Fixture, assert_stderr_contains, key};
 
@@ -98,16 +98,19 @@ fn access_key_restores_rules_only_for_a_webhook_that_has_a_queue() {
 }
 
 #[test]
-fn rules_of_a_deleted_bucket_return_before_its_files_or_are_reported() {
+fn returning_bucket_reports_its_files_or_its_missing_rules() {
     let fixture = Fixture::with_notifying_bucket(ClusterOptions::small());
     let run = |line: &str| fixture.cluster.run(&line.split(' ').collect::<Vec<_>>());
     run("snapshot create before").expect_success();
-    for command in ["undo --yes", "undelete -r photos", "revert -r photos/ --at before --yes"] {
-        run("rm -r photos/").expect_success();
+    let (delete, rename, revert) = ("rm -r photos/", "mv -r photos/ moved/", "revert -r photos/ --at before --yes");
+    for (accident, command) in
+        [(delete, "undo --yes"), (delete, "undelete -r photos"), (delete, revert), (rename, "undo --yes")]
+    {
+        run(accident).expect_success();
         assert_eq!(fixture.waiting_keys(), [""; 0]);
         run(command).expect_success();
         assert_eq!(fixture.rules(), Some(rules("saved")), "{command}");
-        assert_eq!(fixture.waiting_keys(), ["photos/a", "photos/b"], "{command}");
+        wait::until_true(command, COMMAND_DEADLINE, || fixture.waiting_keys() == ["photos/a", "photos/b"]);
     }
     run("rm -r photos/").expect_success();
     run(&format!("queue delete {QUEUE}")).expect_success();
