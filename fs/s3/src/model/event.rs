@@ -14,8 +14,8 @@ pub(crate) fn event_of(file: &QueuedFile, region: &str) -> Result<Value, Refusal
     let (bucket, name) = file.key.split_once(DELIMITER).ok_or_else(|| Refusal::invalid("the key is in no bucket"))?;
     let mut object = json!({
         "key": form_urlencoded::byte_serialize(name.as_bytes()).collect::<String>(),
-        // With a fixed width, receivers can compare sequencers as text.
-        "sequencer": format!("{:016X}", file.index),
+        // With a fixed width, receivers can compare sequencers as text. A version that a removal uncovers follows it.
+        "sequencer": format!("{:016X}", 2 * file.index + u64::from(file.entry.is_some())),
     });
     if let Some(entry) = file.entry.clone().map(StampedEntry::try_from).transpose()? {
         object["size"] = entry.entry.size_bytes.into();

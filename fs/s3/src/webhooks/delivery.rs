@@ -7,7 +7,7 @@ use bytes::Bytes;
 use cairn_client::FileOutcome;
 use cairn_proto::wire::QueuedFile;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::endpoint::{SendError, Webhook};
@@ -16,6 +16,8 @@ use crate::model::event::event_of;
 /// The delay after the first request to an unavailable webhook. Each further one doubles it, up to the limit.
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(250);
 const RETRY_DELAY_LIMIT: Duration = Duration::from_secs(10);
+/// Time after which an event that reaches an unavailable webhook gives way to others, in case only it is the cause.
+const TURN_LIMIT: Duration = Duration::from_secs(5);
 /// Time in which a request may finish after the stop signal, so that a restart rarely repeats an event.
 pub(super) const REQUEST_STOP_GRACE: Duration = Duration::from_secs(2);
 
@@ -30,7 +32,7 @@ pub(super) struct Delivery {
 }
 
 impl Delivery {
-    /// Retries without limit while the webhook is unavailable, so that an outage uses none of the event's attempts.
+    /// Retries without limit while the webhook is unreachable, so that an outage uses none of the event's attempts.
     pub(super) async fn run(self, file: QueuedFile) -> FileOutcome {
         let event = match event_of(&file, &self.region) {
             Ok(event) => Bytes::from(event.to_string()),
@@ -40,7 +42,7 @@ impl Delivery {
             self.stop.cancelled().await;
             sleep(REQUEST_STOP_GRACE).await;
         };
-        let mut delay = FIRST_RETRY_DELAY;
+        let (mut delay, turn_ends) = (FIRST_RETRY_DELAY, Instant::now() + TURN_LIMIT);
         let outcome = loop {
             let sent = tokio::select! {
                 sent = self.webhook.send(event.clone()) => sent,
@@ -49,7 +51,13 @@ impl Delivery {
             match sent {
                 Ok(()) => break FileOutcome::Done,
                 Err(SendError::Refused(cause)) => break FileOutcome::Failed(cause),
-                Err(SendError::Unavailable(cause)) => self.report_problem(&cause),
+                Err(SendError::Unreachable(cause)) => self.report_problem(&cause),
+                Err(SendError::Unavailable(cause)) => {
+                    self.report_problem(&cause);
+                    if Instant::now() + delay > turn_ends {
+                        return FileOutcome::Failed(cause);
+                    }
+                }
             }
             if self.stop.run_until_cancelled(sleep(delay)).await.is_none() {
                 return FileOutcome::Abandoned;

@@ -19,7 +19,9 @@ const RESPONSE_LIMIT_BYTES: usize = 64 << 10;
 /// The cause of a failed request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum SendError {
-    /// The cause concerns all events.
+    /// No connection was made, so the cause concerns all events.
+    Unreachable(String),
+    /// The cause probably concerns all events.
     Unavailable(String),
     /// The receiver has refused this event.
     Refused(String),
@@ -64,7 +66,10 @@ impl Webhook {
     /// Posts one event. It is delivered once the status is 2xx.
     pub(super) async fn send(&self, event: Bytes) -> Result<(), SendError> {
         let sent = self.client.post(self.url.clone()).body(event).send().await;
-        let mut response = sent.map_err(|error| SendError::Unavailable(describe(&error.without_url())))?;
+        let mut response = sent.map_err(|error| {
+            let kind = if error.is_connect() { SendError::Unreachable } else { SendError::Unavailable };
+            kind(describe(&error.without_url()))
+        })?;
         let mut received_bytes = 0;
         // The status decides, even if the body breaks off.
         while received_bytes <= RESPONSE_LIMIT_BYTES
@@ -99,7 +104,7 @@ fn describe(error: &reqwest::Error) -> String {
     let causes = std::iter::successors(Some(first), |error| (*error).source());
     let cause = if error.is_timeout() { "timed out".to_owned() } else { causes.last().unwrap_or(first).to_string() };
     let advice = if cause.contains("CaUsedAsEndEntity") {
-        "give the receiver a certificate with basicConstraints=CA:FALSE"
+        "give the receiver a certificate with basicConstraints=CA:FALSE, and name it or its issuer in ca_file"
     } else if cause.contains("certificate") {
         "check the receiver's certificate, and the webhook's ca_file"
     } else {
@@ -109,7 +114,7 @@ fn describe(error: &reqwest::Error) -> String {
 }
 
 #[test]
-fn only_a_refusal_of_the_event_uses_an_attempt() {
+fn status_tells_a_refused_event_from_an_unavailable_receiver() {
     let check = |status| check_status(StatusCode::from_u16(status).unwrap());
     assert_eq!([200, 204].map(check), [Ok(()), Ok(())]);
     for status in [301, 307, 401, 403, 404, 408, 429, 502, 503, 504] {

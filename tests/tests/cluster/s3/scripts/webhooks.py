@@ -242,6 +242,10 @@ class Events(WebhookTest):
         self.assertEqual(take(3), list(zip([PUT, PUT, MARKER], ids)))
         self.s3.delete_object(**self.at("a"), VersionId=ids[0])
         self.assertEqual(take(1), [(DELETE, ids[0])])
+        self.s3.delete_object(**self.at("a"), VersionId=ids[2])
+        removal, creation = map(object_of, receiver.take(2))
+        self.assertEqual([removal["versionId"], creation["versionId"]], [ids[2], ids[1]])
+        self.assertLess(removal["sequencer"], creation["sequencer"])
 
 
 class Delivery(WebhookTest):
@@ -280,11 +284,11 @@ class Delivery(WebhookTest):
 
     def test_refused_events_block_no_other(self):
         receiver = self.receiver().start()
-        receiver.status_of = lambda event: 500 if "bad" in event["Key"] else 200
+        receiver.status_of = lambda event: {"500": 500, "404": 404}.get(event["Key"][-3:], 200)
         self.start_gateway(choosy={"url": receiver.url})
         self.notify(rule("choosy"))
         # They outnumber the gateway's concurrent requests.
-        names = [f"bad{number}" for number in range(20)]
+        names = [f"{number}-{status}" for status in [500, 404] for number in range(17)]
         for name in [*names, "good"]:
             self.put(name)
         self.assertEqual(summary(receiver.take(1)), [(PUT, "good")])
