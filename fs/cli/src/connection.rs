@@ -131,6 +131,13 @@ impl ClusterArguments {
         Ok(arguments)
     }
 
+    /// Returns the variables that give a child process this cluster and this access key, from any working directory.
+    pub(crate) fn resolved_variables(&self) -> Result<Vec<(&'static str, OsString)>, Failure> {
+        let masters = ("CAIRN_MASTERS", self.resolve_config()?.masters.join(",").into());
+        let key = self.access_key_file()?.map(|file| ("CAIRN_ACCESS_KEY_FILE", file.into()));
+        Ok(std::iter::once(masters).chain(key).collect())
+    }
+
     /// Returns the absolute path of the access key, if it is read from a file.
     pub(crate) fn access_key_file(&self) -> Result<Option<PathBuf>, Failure> {
         let configured = self.resolve_config()?.access_key.filter(|_| access_key_text().is_none());

@@ -2,7 +2,7 @@
 
 mod full_cluster;
 
-use cairn_tests::{ClusterOptions, TwoMounts};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, TwoMounts};
 
 use crate::mount::request_counts::run_counting;
 
@@ -188,4 +188,26 @@ assert is_alive(detached)
 os.kill(detached, signal.SIGKILL)
 "#;
     run(ClusterOptions::small(), script);
+}
+
+#[test]
+fn rotated_access_key_works_on_the_queue_and_its_command_gets_only_that_key() {
+    let cluster = DevCluster::start(ClusterOptions::small().secure());
+    let (directory, authority) = (cluster.scratch_dir("keys"), cluster.credentials("authority"));
+    let cairn = |line: &str, last: &str| {
+        let words: Vec<&str> = line.split(' ').chain([last]).collect();
+        CommandOutput::run(cluster.cairn(&words).current_dir(&directory), COMMAND_DEADLINE)
+    };
+    let issue = |line| cairn(&format!("access-key {line} --authority"), authority.to_str().unwrap()).expect_success();
+    issue("create w --all in/ -o old");
+    issue("create other --all in/ -o other");
+    cairn("queue create q in/ --settle 0 --attempts 1 --worker", "w").expect_success();
+    issue("rotate w -o new");
+    let program = cluster.cairn(&[]).get_program().display().to_string();
+    let script = format!("cd /; '{program}' ls 'in/*' && ! '{program}' put /dev/null outside");
+    for (key, code) in [("other", 1), ("old", 0), ("new", 0)] {
+        cairn("put /dev/null", &format!("in/{key}")).expect_success();
+        let ended = cairn(&format!("queue run q --until-empty --access-key {key} -- sh -c"), &script);
+        assert_eq!(ended.code(), Some(code), "{ended}");
+    }
 }

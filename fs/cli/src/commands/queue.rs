@@ -10,7 +10,7 @@ use cairn_client::{Client, ClientError};
 use cairn_proto::records::{Key, check_queue_name, escape_pattern};
 use cairn_proto::{values, wire};
 use cairn_report::{ExitStatus, Failure, plural};
-use clap::{ArgGroup, Args, Subcommand};
+use clap::{Args, Subcommand};
 
 use self::report::{ChangedFiles, QueueDetails, QueueList};
 use self::run::RunArguments;
@@ -78,17 +78,16 @@ enum QueueCommand {
     },
     /// Remove failed files from their queue without processing them; the files stay
     #[command(after_help = "Example:\n  cairn queue skip ocr scans/broken.png")]
-    #[command(group = ArgGroup::new("files").required(true))]
     Skip {
         /// The queue's name
         name: String,
 
         /// Keys of failed files
-        #[arg(group = "files")]
+        #[arg(required_unless_present = "all")]
         keys: Vec<String>,
 
         /// Skip all failed files
-        #[arg(long, group = "files")]
+        #[arg(long, conflicts_with = "keys")]
         all: bool,
 
         #[command(flatten)]
@@ -177,6 +176,9 @@ impl CreateArguments {
             self.pattern.push('*');
         }
         resolve_key(&mut self.query.cluster, &mut self.pattern).await?;
+        if self.pattern.is_empty() {
+            self.pattern.push('*');
+        }
         let whole_ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let queue = wire::Queue {
             name: self.name.clone(),
@@ -211,7 +213,7 @@ impl CreateArguments {
 fn pattern_warning(pattern: &str) -> Option<&'static str> {
     if pattern.starts_with('/') || pattern.starts_with("./") {
         Some("the pattern is not a path in a mount, so it matches only keys that begin with / or ./ themselves")
-    } else if !pattern.is_empty() && escape_pattern(pattern) == pattern {
+    } else if escape_pattern(pattern) == pattern {
         Some("the pattern has no wildcard, so it matches one key; quote it for the shell, or end a directory with /")
     } else {
         None

@@ -46,7 +46,7 @@ fn delay(line: &QueueLine, webhook: Option<&str>) -> Option<String> {
     if line.problem.is_some() {
         return Some(format!(
             "a worker of the queue {name} cannot finish any file; cairn queue show {name} names the cause. The files \
-             wait until it ends"
+             wait meanwhile"
         ));
     }
     let age = duration(line.oldest_age_s.filter(|age_s| *age_s >= LONG_WAIT_S)?);

@@ -26,7 +26,7 @@ fn assert_processes(cluster: &DevCluster, expected: &[(&str, usize)]) {
     let save = r#"cat > "inputs/$CAIRN_KEY""#;
     let inputs = cluster.scratch_dir("inputs");
     cluster.run(&["queue", "run", "all", "--until-empty", "--", "sh", "-c", save]).expect_success();
-    let mut expected = BTreeMap::from_iter(expected.iter().copied());
+    let mut expected = expected.iter().copied().collect::<BTreeMap<_, _>>();
     for input in fs::read_dir(&inputs).unwrap().map(Result::unwrap) {
         let key = input.file_name().into_string().unwrap();
         let length = expected.remove(key.as_str()).unwrap_or_else(|| panic!("the command ran for {key}"));

@@ -36,6 +36,8 @@ pub(super) struct FileCommand {
     queue: wire::Queue,
     /// The program and its arguments.
     words: Vec<OsString>,
+    /// The variables that give the command the worker's cluster and access key.
+    variables: Vec<(&'static str, OsString)>,
     timeout: Option<Duration>,
     running: AtomicUsize,
     /// Stops the worker if the program cannot start, which is no fault of a file.
@@ -65,6 +67,7 @@ impl FileCommand {
         client: Client,
         queue: wire::Queue,
         words: Vec<OsString>,
+        variables: Vec<(&'static str, OsString)>,
         timeout: Option<Duration>,
         stop: CancellationToken,
     ) -> Result<Self, Failure> {
@@ -76,7 +79,16 @@ impl FileCommand {
                 quote(&program)
             )));
         }
-        Ok(Self { client, queue, words, timeout, running: AtomicUsize::new(0), stop, start_error: Mutex::new(None) })
+        Ok(Self {
+            client,
+            queue,
+            words,
+            variables,
+            timeout,
+            running: AtomicUsize::new(0),
+            stop,
+            start_error: Mutex::new(None),
+        })
     }
 
     pub(super) fn is_running(&self) -> bool {
@@ -127,6 +139,7 @@ impl FileCommand {
     fn start(&self, file: &wire::QueuedFile, size_bytes: u64) -> io::Result<RunningCommand> {
         let mut command = daemon_command(Path::new(&self.words[0]));
         command.args(&self.words[1..]).stdin(Stdio::piped()).stderr(Stdio::piped());
+        command.envs(self.variables.iter().cloned());
         command.env("CAIRN_QUEUE", &self.queue.name).env("CAIRN_KEY", &file.key);
         command.env("CAIRN_EVENT", file.event().name()).env("CAIRN_SIZE", size_bytes.to_string());
         // These two cover the time until the guard exists.

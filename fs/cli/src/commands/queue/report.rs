@@ -141,6 +141,12 @@ impl QueueDetails {
         rows.extend(line.problem.as_ref().map(|problem| format!("Problem:  {}", escape(problem, &[]))));
         rows.extend(file_table("WAITING", &self.waiting_files, line.waiting));
         rows.extend(file_table("FAILED", &self.failed_files, line.failed));
+        if line.workers == 0 && line.waiting > 0 {
+            rows.push(match line.pattern {
+                Some(_) => format!("\nTo process the waiting files, run cairn queue run {name} -- COMMAND"),
+                None => "\nNo running gateway has this webhook; add it to the setting `webhooks`".to_owned(),
+            });
+        }
         if line.failed > 0 {
             rows.push(format!("\nTo try the failed files again, run cairn queue retry {name}"));
         }

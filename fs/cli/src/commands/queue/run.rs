@@ -59,7 +59,8 @@ impl RunArguments {
         }
         let stop = CancellationToken::new();
         let timeout = Some(self.timeout).filter(|timeout| !timeout.is_zero());
-        let command = Arc::new(FileCommand::new(client.clone(), queue, self.command.clone(), timeout, stop.clone())?);
+        let (words, variables) = (self.command.clone(), self.cluster.resolved_variables()?);
+        let command = Arc::new(FileCommand::new(client.clone(), queue, words, variables, timeout, stop.clone())?);
         let worker = QueueWorker {
             client: client.clone(),
             queue: self.name.clone(),
