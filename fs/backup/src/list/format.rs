@@ -110,12 +110,14 @@ impl Record {
     /// Returns the lowest list format that can hold the record.
     pub(crate) fn format(&self) -> u32 {
         match self {
-            Self::File(file) => {
-                let own = if file.version.is_none() { FORMAT } else { VERSIONS_FORMAT };
-                file.bucket_settings.iter().map(SavedSetting::format).fold(own, u32::max)
+            Self::File(file) if file.bucket_settings.iter().any(SavedSetting::notifies) => NOTIFICATIONS_FORMAT,
+            Self::File(file)
+                if file.version.is_none() && file.bucket_settings.iter().all(SavedSetting::fits_format_2) =>
+            {
+                FORMAT
             }
             Self::Value(_) | Self::Unsaved(_) => FORMAT,
-            Self::Bucket(_) | Self::Noncurrent(_) | Self::DeleteMarker(_) => VERSIONS_FORMAT,
+            Self::File(_) | Self::Bucket(_) | Self::Noncurrent(_) | Self::DeleteMarker(_) => VERSIONS_FORMAT,
         }
     }
 

@@ -7,7 +7,6 @@ use cairn_proto::records::{Key, PublicBlock, bucket_of};
 use cairn_proto::wire::{BucketSetting, BucketSettingKind, PublicAction, PublicGrant};
 use serde::{Deserialize, Serialize};
 
-use super::format::{FORMAT, NOTIFICATIONS_FORMAT, VERSIONS_FORMAT};
 use super::saved_version::SavedBucket;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -92,13 +91,9 @@ impl SavedSetting {
         self.kind == BucketSettingKind::Notification.name()
     }
 
-    /// Returns the lowest list format that can hold the setting.
-    pub(crate) fn format(&self) -> u32 {
-        match self.to_wire().kind() {
-            BucketSettingKind::Notification => NOTIFICATIONS_FORMAT,
-            kind if self.expires_versions || kind > BucketSettingKind::Ownership => VERSIONS_FORMAT,
-            _ => FORMAT,
-        }
+    /// Returns whether list format 2 can hold the setting.
+    pub(crate) fn fits_format_2(&self) -> bool {
+        !self.expires_versions && self.to_wire().kind() <= BucketSettingKind::Ownership
     }
 
     /// Disables the lifecycle rules whose `Date` is not after `now`, because they would delete the restored objects.
