@@ -61,6 +61,6 @@ fn idle_worker_percent(cluster: &DevCluster) -> f64 {
     });
     let used = || cpu_time::of(&[worker.process()]);
     let before = used();
-    std::thread::sleep(IDLE_TIME);
+    wait::pause(IDLE_TIME);
     100.0 * used().saturating_sub(before).as_secs_f64() / IDLE_TIME.as_secs_f64()
 }
