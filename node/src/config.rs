@@ -88,7 +88,7 @@ pub struct Config {
     #[schemars(with = "Option<String>")]
     pub planned_stop: Option<Duration>,
     /// Memory budget shared by write buffers, caches and streams. At least 64 MiB, plus 32 MiB for each device after
-    /// the first.
+    /// the first. With less than 6 GiB on the host or in the cgroup, the default is halved unless `devices` is set.
     #[serde(default = "default_memory", deserialize_with = "field::capacity")]
     #[schemars(with = "String")]
     pub memory: ByteSize,

@@ -14,10 +14,18 @@ struct Controller {
     events: &'static str,
     /// The start of the line in `events` that counts how often the limit was reached.
     limit_event: &'static str,
+    /// The file with the line `oom_kill`.
+    kills: &'static str,
 }
 
-const VERSION_1: Controller = Controller { limit: "memory.limit_in_bytes", events: "memory.failcnt", limit_event: "" };
-const VERSION_2: Controller = Controller { limit: "memory.max", events: "memory.events", limit_event: "max " };
+const VERSION_1: Controller = Controller {
+    limit: "memory.limit_in_bytes",
+    events: "memory.failcnt",
+    limit_event: "",
+    kills: "memory.oom_control",
+};
+const VERSION_2: Controller =
+    Controller { limit: "memory.max", events: "memory.events", limit_event: "max ", kills: "memory.events" };
 
 /// A new cgroup with a memory limit. Dropping it removes the group, once its processes have exited.
 #[derive(Debug)]
@@ -59,8 +67,21 @@ impl MemoryGroup {
     /// Panics if the kernel does not report that count.
     #[must_use]
     pub fn times_at_limit(&self) -> u64 {
-        let events = fs::read_to_string(self.path.join(self.controller.events)).expect("failed to read the events");
-        let count = events.lines().find_map(|line| line.strip_prefix(self.controller.limit_event)?.parse().ok());
+        self.count(self.controller.events, self.controller.limit_event)
+    }
+
+    /// Returns how many processes the kernel has killed for lack of memory.
+    ///
+    /// # Panics
+    /// Panics if the kernel does not report that count.
+    #[must_use]
+    pub fn killed_processes(&self) -> u64 {
+        self.count(self.controller.kills, "oom_kill ")
+    }
+
+    fn count(&self, file: &str, label: &str) -> u64 {
+        let events = fs::read_to_string(self.path.join(file)).expect("failed to read the events");
+        let count = events.lines().find_map(|line| line.strip_prefix(label)?.parse().ok());
         count.unwrap_or_else(|| panic!("no count in {events:?}"))
     }
 }

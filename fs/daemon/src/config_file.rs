@@ -15,6 +15,7 @@ use cairn_report::{Failure, hide_secrets};
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 
+use crate::memory;
 use environment::apply_environment;
 use schema::settings_of;
 
@@ -59,14 +60,18 @@ pub fn load<T: DeserializeOwned>(path: &Path) -> Result<T, ConfigFileError> {
     parse(path, &read(path)?)
 }
 
-/// Loads the configuration of a daemon (`master`, `node` or `s3`). Environment variables override the file.
+/// Loads the configuration of a daemon (`master`, `node` or `s3`). Environment variables override the file, and a
+/// host with little memory has smaller defaults.
 pub fn load_daemon<T: DeserializeOwned + JsonSchema>(path: &Path, daemon: &str) -> Result<T, ConfigFileError> {
     let text = read(path)?;
     let mut file: toml::Table = parse(path, &text)?;
     let overrides = apply_variables::<T>(&mut file, daemon);
     if overrides.is_empty() {
-        // Parse the original text, so that errors include line numbers.
-        return parse(path, &text);
+        // Parse the original text first, so that errors include line numbers.
+        parse::<T>(path, &text)?;
+    }
+    if memory::is_small() {
+        memory::add_small_defaults(&mut file, daemon);
     }
     let invalid = |source| ConfigFileError::InvalidWithOverrides {
         path: path.to_owned(),

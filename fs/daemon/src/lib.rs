@@ -7,6 +7,7 @@ mod credentials_directory;
 mod failures;
 mod http_address;
 pub mod log_filter;
+pub mod memory;
 pub mod process;
 pub mod startup_checks;
 

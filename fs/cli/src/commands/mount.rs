@@ -178,6 +178,13 @@ impl MountArguments {
         if let Some(deadline) = self.deadline {
             (client.deadline, options.deadline) = (*deadline, *deadline);
         }
+        if cairn_daemon::memory::is_small() {
+            let rows = &mut options.files.row_memory_bytes;
+            for bytes in [&mut client.write_memory_bytes, &mut client.read_memory_bytes, &mut client.cache_bytes, rows]
+            {
+                *bytes /= 2;
+            }
+        }
         self.options.iter().for_each(|option| option.apply(&mut client, &mut options));
         let is_public = self.options.contains(&MountOption::PublicHttp);
         let http = HttpServer::start(http, is_public, client.protection.is_some()).await?;

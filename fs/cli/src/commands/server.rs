@@ -94,6 +94,9 @@ impl ServerArguments {
         prepare_process()?;
         let config = ConfigOverrides::from(self.flags).apply(ServerConfig::load(self.config.as_deref())?)?;
         self.log.install()?;
+        if cairn_daemon::memory::is_small() {
+            tracing::info!("this host or its cgroup has little memory, so the default memory budgets are halved");
+        }
         let output = ServerOutput {
             is_json: self.log.log_format == LogFormat::Json,
             log_filter: self.log.log,

@@ -19,6 +19,7 @@ pub struct ConfigFile {
     #[schemars(flatten)]
     pub config: Config,
     /// Memory budget of this master, at any number of files. At least 512 MiB. A larger budget caches more metadata.
+    /// With less than 6 GiB on the host or in the cgroup, the default is halved.
     #[schemars(default, with = "String")]
     pub memory: MemoryBudget,
     /// Number of masters that must vote before `cairn ready --redundant` succeeds. `cairn server` sets it from its list

@@ -18,6 +18,7 @@ mod random_life;
 mod recovery;
 mod reverted;
 mod scheduled_backups;
+mod small_host;
 mod status;
 mod tolerance;
 
