@@ -1,6 +1,7 @@
 //! Cell frames: a 32-byte header followed by the payload. The same bytes are sent by the writer, stored on disk and
 //! returned to the reader.
 
+mod crc;
 pub(crate) mod slice;
 
 use bytes::{Bytes, BytesMut};
@@ -212,10 +213,7 @@ fn checksum(frame: &[u8]) -> u32 {
 }
 
 fn crc32c(header: &[u8], payload: &[u8]) -> u32 {
-    let mut crc = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
-    crc.update(header);
-    crc.update(payload);
-    u32::try_from(crc.finalize()).expect("a CRC32C has 32 bits")
+    !crc::update(crc::update(crc::INITIAL_STATE, header), payload)
 }
 
 fn field<const LENGTH: usize>(header: &[u8; FRAME_HEADER_BYTES], at: usize) -> [u8; LENGTH] {

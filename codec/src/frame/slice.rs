@@ -6,8 +6,8 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use crc_fast::{CrcAlgorithm, Digest};
 
+use super::crc::{INITIAL_STATE, update};
 use super::{CRC_OFFSET, FRAME_HEADER_BYTES, FrameHeader, SEGMENT_OFFSET};
 use crate::CellId;
 
@@ -28,11 +28,8 @@ const ZERO_FACTORS: [u32; usize::BITS as usize] = {
 pub fn encode_slice(frame: &[u8], range: Range<usize>) -> Option<Bytes> {
     let (header, payload) = frame.split_at_checked(FRAME_HEADER_BYTES)?;
     let wanted = payload.get(range.clone())?;
-    let mut outside = Digest::new_with_init_state(CrcAlgorithm::Crc32Iscsi, 0);
-    outside.update(&payload[..range.start]);
-    add_zeros(&mut outside, wanted.len());
-    outside.update(&payload[range.end..]);
-    let remainder = u32::try_from(outside.get_state()).ok()?;
+    let before = add_zeros(update(0, &payload[..range.start]), wanted.len());
+    let remainder = update(before, &payload[range.end..]);
     Some([header, &remainder.to_be_bytes(), wanted].concat().into())
 }
 
@@ -47,19 +44,14 @@ pub fn decode_slice(slice: &Bytes, id: &CellId, payload_len: usize, range: Range
     }
     let mut header = *header;
     header[CRC_OFFSET..SEGMENT_OFFSET].fill(0);
-    let mut inside = Digest::new(CrcAlgorithm::Crc32Iscsi);
-    inside.update(&header);
-    add_zeros(&mut inside, range.start);
-    inside.update(data);
-    add_zeros(&mut inside, following);
-    (inside.finalize() == u64::from(stated.crc ^ u32::from_be_bytes(*remainder))).then(|| slice.slice_ref(data))
+    let before = add_zeros(update(INITIAL_STATE, &header), range.start);
+    let inside = !add_zeros(update(before, data), following);
+    (inside == stated.crc ^ u32::from_be_bytes(*remainder)).then(|| slice.slice_ref(data))
 }
 
-fn add_zeros(crc: &mut Digest, count: usize) {
-    let state = u32::try_from(crc.get_state()).expect("a CRC32C has 32 bits");
+fn add_zeros(state: u32, count: usize) -> u32 {
     let factors = ZERO_FACTORS.iter().enumerate().filter(|(n, _)| (count >> n) & 1 == 1);
-    let state = factors.fold(state, |state, (_, factor)| multiply(state, *factor));
-    *crc = Digest::new_with_init_state(CrcAlgorithm::Crc32Iscsi, state.into());
+    factors.fold(state, |state, (_, factor)| multiply(state, *factor))
 }
 
 /// Multiplies two polynomials modulo that of CRC32C.
@@ -75,19 +67,13 @@ const fn multiply(mut left: u32, mut right: u32) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use crc_fast::{CrcAlgorithm, Digest};
-
-    use super::add_zeros;
+    use super::{INITIAL_STATE, add_zeros, update};
 
     #[test]
     fn multiplication_equals_a_checksum_over_zeros() {
         for count in (0..=22).flat_map(|bit| [(1 << bit) - 1, 1 << bit]) {
-            let mut computed = Digest::new(CrcAlgorithm::Crc32Iscsi);
-            computed.update(b"header");
-            let mut expected = computed;
-            add_zeros(&mut computed, count);
-            expected.update(&vec![0; count]);
-            assert_eq!(computed.finalize(), expected.finalize(), "{count} zeros");
+            let state = update(INITIAL_STATE, b"header");
+            assert_eq!(add_zeros(state, count), update(state, &vec![0; count]), "{count} zeros");
         }
     }
 }
