@@ -9,6 +9,8 @@ mod authority;
 mod authority_certificate;
 mod authority_error;
 mod caller;
+#[doc(hidden)]
+pub mod ciphers;
 mod credentials;
 mod credentials_file;
 mod current_tls;

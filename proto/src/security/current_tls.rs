@@ -5,13 +5,13 @@ use std::time::SystemTime;
 
 use parking_lot::Mutex;
 use rustls::client::Resumption;
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::server::WebPkiClientVerifier;
 use rustls::version::TLS13;
 use rustls::{ClientConfig, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use super::{Credentials, CredentialsError, Peer};
+use super::{Credentials, CredentialsError, Peer, ciphers};
 
 /// The TLS configuration for both directions.
 #[derive(Clone)]
@@ -114,9 +114,8 @@ fn read(file: &Path, wanted: Peer) -> Result<Tls, CredentialsError> {
 
 const HTTP_2: &[u8] = b"h2";
 
-#[expect(deprecated, reason = "post-quantum key exchange needs a library that is six times as large to compile")]
 pub(super) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
+    Arc::new(ciphers::provider())
 }
 
 /// Builds the TLS acceptor, which requires a client certificate from a trusted authority.
@@ -129,6 +128,7 @@ pub(super) fn acceptor(credentials: &Credentials) -> Result<TlsAcceptor, String>
     });
     let mut config = made.map_err(|error| error.to_string())?;
     config.alpn_protocols = vec![HTTP_2.to_vec()];
+    ciphers::set_server_order(&mut config);
     // Disable session resumption, because a resumed session presents no certificate.
     config.send_tls13_tickets = 0;
     Ok(Arc::new(config).into())

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use cairn_proto::security::ciphers;
 use parking_lot::Mutex;
 use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject;
@@ -130,8 +131,7 @@ fn read_acceptor(certificate: &Path, key: &Path) -> Result<(TlsAcceptor, Option<
     let private_key = PrivateKeyDer::from_pem_slice(&read(key).map_err(bad_key)?)
         .map_err(|_| bad_key("it has no valid PRIVATE KEY section; use a PEM file without a passphrase".to_owned()))?;
 
-    #[expect(deprecated, reason = "post-quantum key exchange needs a library that is six times as large to compile")]
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(ciphers::provider());
     let builder = ServerConfig::builder_with_provider(provider).with_protocol_versions(&[&TLS13, &TLS12]);
     let builder = builder.expect("the provider has cipher suites for both versions").with_no_client_auth();
     let mut config = builder.with_single_cert(chain, private_key).map_err(|error| match error {
@@ -141,6 +141,7 @@ fn read_acceptor(certificate: &Path, key: &Path) -> Result<(TlsAcceptor, Option<
         rustls::Error::InvalidCertificate(_) => bad_certificate(format!("{error}; use an X.509 version 3 certificate")),
         _ => bad_key(format!("{error}; use an ECDSA key, an Ed25519 key, or an RSA key of 2048 to 4096 bits")),
     })?;
+    ciphers::set_server_order(&mut config);
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     Ok((Arc::new(config).into(), validity))
 }

@@ -42,13 +42,8 @@ impl Webhook {
         authorization: Option<HeaderValue>,
         authorities: Vec<Certificate>,
     ) -> Result<Self, &'static str> {
-        #[expect(
-            deprecated,
-            reason = "post-quantum key exchange needs a library that is six times as large to compile"
-        )]
-        let provider = rustls::crypto::ring::default_provider();
         // This fails only if the process has its provider already.
-        drop(provider.install_default());
+        drop(cairn_proto::security::ciphers::provider().install_default());
         let mut headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
         headers.extend(authorization.map(|value| (AUTHORIZATION, value)));
         // A proxy from the environment or a redirect would send the token to an address that is not configured.

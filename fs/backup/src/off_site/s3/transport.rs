@@ -11,6 +11,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use cairn_proto::RateLimit;
+use cairn_proto::security::ciphers::provider;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, ETAG, RANGE};
 use http::{HeaderValue, Method, StatusCode};
@@ -24,7 +25,7 @@ use serde::Serialize;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::fault::Fault;
-use super::trust::{provider, trusting};
+use super::trust::trusting;
 use crate::directory::Notify;
 use crate::off_site::config::TargetConfig;
 

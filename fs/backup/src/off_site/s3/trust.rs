@@ -3,9 +3,9 @@
 use std::error::Error;
 use std::sync::Arc;
 
+use cairn_proto::security::ciphers::provider;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
-use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
@@ -17,11 +17,6 @@ pub(super) fn trusting(certificates: &[CertificateDer<'static>]) -> Result<Clien
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(Verifier::new(certificates)?))
         .with_no_client_auth())
-}
-
-#[expect(deprecated, reason = "post-quantum key exchange needs a library that is six times as large to compile")]
-pub(super) fn provider() -> CryptoProvider {
-    rustls::crypto::ring::default_provider()
 }
 
 /// Also accepts a listed certificate that is marked as an authority, as `openssl req -x509` creates them.
