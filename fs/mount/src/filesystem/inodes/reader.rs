@@ -1,16 +1,20 @@
 //! The state of a read-only handle.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 
 use cairn_proto::ids::BlobId;
+use nix::unistd::{SysconfVar, sysconf};
 use parking_lot::Mutex;
 
 use crate::filesystem::posix::Inode;
 use crate::filesystem::store::Blob;
 
-/// The smallest page size on Linux.
-const PAGE_BYTES: u64 = 4096;
+/// The size of the kernel's pages, which is 4, 16 or 64 KiB on ARM. A cached read starts at a multiple of it.
+static PAGE_BYTES: LazyLock<u64> = LazyLock::new(|| {
+    let bytes = sysconf(SysconfVar::PAGE_SIZE).ok().flatten().and_then(|bytes| u64::try_from(bytes).ok());
+    bytes.expect("Linux always reports its page size")
+});
 /// The number of fetches of appended data after which a reader follows the file. The kernel's read-ahead can cause the
 /// first fetch while the program is still far from the end, but not a second one.
 const FETCHES_BEFORE_FOLLOWING: u8 = 2;
@@ -170,7 +174,7 @@ impl Reader {
             state.has_read_appends |= returned > 0 && new_end > first_end;
         }
         let Role::Pinned { end, appends_fetched } = state.role else { return };
-        let starts_in_last_page = offset.saturating_add(PAGE_BYTES) > end;
+        let starts_in_last_page = offset.saturating_add(*PAGE_BYTES) > end;
         if !starts_in_last_page || new_end <= end || returned == requested {
             return;
         }
