@@ -381,7 +381,7 @@ impl OpenSegment {
         if target.chunk_index != self.chunk_index() {
             return Err(StoreError::ChunkConflict { segment: self.id });
         }
-        if target.attempt < self.attempt.fetch_max(target.attempt, Ordering::Relaxed) {
+        if target.attempt < self.attempt.fetch_max(target.attempt, Ordering::Release) {
             return Err(StoreError::StaleAttempt { segment: self.id });
         }
         Ok(())
@@ -397,12 +397,13 @@ impl OpenSegment {
     pub(crate) fn reset(&self, progress: &mut SegmentProgress, target: &Target) {
         *progress = SegmentProgress::new(self.generation);
         self.chunk_index.store(target.chunk_index, Ordering::Relaxed);
-        self.attempt.store(target.attempt, Ordering::Relaxed);
+        // `target` takes no lock, and must not pair this attempt with the previous chunk.
+        self.attempt.store(target.attempt, Ordering::Release);
     }
 
     /// Returns the target of the latest attempt.
     pub(crate) fn target(&self) -> Target {
-        let attempt = self.attempt.load(Ordering::Relaxed);
+        let attempt = self.attempt.load(Ordering::Acquire);
         Target { segment: self.id, transaction: self.transaction, chunk_index: self.chunk_index(), attempt }
     }
 

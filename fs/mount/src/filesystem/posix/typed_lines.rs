@@ -111,7 +111,7 @@ impl Line {
     /// Continues the line with a job from the tick `started`, if the shell's count of `reads` allows that it has only
     /// waited for a reply. Returns true if it has done so.
     fn resume(&self, started: u64, reads: Option<u32>) -> bool {
-        let resumes = self.ended.load(Ordering::Relaxed) <= started
+        let resumes = self.ended.load(Ordering::Acquire) <= started
             && reads.is_some_and(|reads| reads <= self.reply_reads.load(Ordering::Relaxed));
         if resumes {
             self.unclear_inputs.fetch_add(1, Ordering::Relaxed);
@@ -171,7 +171,8 @@ fn watch(shell: &Process, line: &Weak<Line>, dropped: &Receiver<()>) {
                 .store(reads.map_or(0, |(reply, (reads, _))| reads.saturating_add(reply)), Ordering::Relaxed);
         }
         if samples == PROMPT_SAMPLES {
-            return line.ended.store(since, Ordering::Relaxed);
+            // Publishes `reply_reads` to `resume`.
+            return line.ended.store(since, Ordering::Release);
         }
         drop(line);
         // The kernel reports no change of a terminal's mode, so the usual result is the timeout.
