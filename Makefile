@@ -16,7 +16,13 @@ PROGRAMS := $(CARGO_TARGET_DIR)/release
 PREFIX ?= /usr/local
 PREVIOUS_RELEASE := ac021729
 OTHER_PROGRAM := $(if $(CAIRN),CAIRN_PROGRAM=$(abspath $(CAIRN)))
-PROGRAM_TO_PACKAGE := $(or $(CAIRN),$(PROGRAMS)/cairn)
+
+# The processors that `build`, `deb` and `image` are for: amd64, arm64 or both. Only the command line sets ARCH, because
+# other tools export that variable with other names.
+NATIVE_ARCH := $(shell .setup/architecture)
+ARCH := $(NATIVE_ARCH)
+program_for = $(if $(filter $(NATIVE_ARCH),$1),$(PROGRAMS),$(CARGO_TARGET_DIR)/aarch64-unknown-linux-gnu/release)/cairn
+PROGRAMS_TO_PACKAGE := $(foreach program,$(or $(CAIRN),$(foreach arch,$(ARCH),$(call program_for,$(arch)))),"$(program)")
 
 # The demo, tests and lints use a profile that compiles quickly (see Cargo.toml).
 QUICK_FEATURES := --no-default-features --features cairn-node/failpoints
@@ -42,17 +48,17 @@ setup: ## install missing build and test dependencies (Debian, Ubuntu)
 setup-build setup-package setup-load setup-release setup-systemd setup-full:
 	@.setup/install $(@:setup-%=%)
 
-build: setup-build ## build the optimized `cairn` binary
-	$(CARGO) build --release $(WORKSPACE) --bin cairn
+build: setup-build ## build the optimized `cairn` binary; ARCH=arm64 cross-builds it
+	for arch in $(ARCH); do .setup/cross $$arch $(CARGO) build --release $(WORKSPACE) --bin cairn || exit; done
 
 install: ## install the binary from `make build`, the manual, man pages, completions and systemd units: PREFIX=/usr/local, DESTDIR
 	@PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" .package/install $(PROGRAMS)/cairn
 
-deb: setup-package $(if $(CAIRN),,build) ## build a Debian package in ~/.cache/cairn/target/debian; CAIRN=FILE packages that binary
-	@.package/deb "$(PROGRAM_TO_PACKAGE)" "$(CARGO_TARGET_DIR)/debian"
+deb: setup-package $(if $(CAIRN),,build) ## build a Debian package in ~/.cache/cairn/target/debian; ARCH=arm64 cross-builds it; CAIRN=FILE packages that binary
+	@for program in $(PROGRAMS_TO_PACKAGE); do .package/deb "$$program" "$(CARGO_TARGET_DIR)/debian" || exit; done
 
-image: setup-package $(if $(CAIRN),,build) ## build an OCI image in ~/.cache/cairn/target/image; CAIRN=FILE packages that binary
-	@.package/image "$(PROGRAM_TO_PACKAGE)" "$(CARGO_TARGET_DIR)/image"
+image: setup-package $(if $(CAIRN),,build) ## build an OCI image in ~/.cache/cairn/target/image; ARCH=arm64 cross-builds it, and ARCH='amd64 arm64' an index of both; CAIRN=FILE packages that binary
+	@.package/image $(PROGRAMS_TO_PACKAGE) "$(CARGO_TARGET_DIR)/image"
 
 quick-build: setup-build ## build `cairn` with the S3 gateway in the quick profile, in ~/.cache/cairn/target/quick
 	$(QUICK_CARGO) build $(QUICK) --bin cairn
