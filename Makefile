@@ -37,7 +37,7 @@ NEXTEST_QUICK := $(subst --profile,--cargo-profile,$(QUICK))
 DOC_TESTS := $(QUICK_CARGO) test $(QUICK) --doc --quiet
 
 .DEFAULT_GOAL := help
-.PHONY: help setup setup-build setup-package setup-load setup-release setup-systemd setup-full build install deb image quick-build bench-build demo test-build test test-rest test-extended test-all compat compat-api api-list sim soak differential model recovery fuzz lint-browser verify release-check bench bench-peers bench-files bench-trees bench-amplification bench-kv bench-keys bench-history bench-repair bench-scale bench-s3 figures fmt fix
+.PHONY: help setup setup-build setup-package setup-load setup-release setup-systemd setup-full build install deb image quick-build bench-build demo test-build test test-rest test-extended test-all test-arm compat compat-api api-list sim soak differential model recovery fuzz lint-browser verify release-check bench bench-peers bench-files bench-trees bench-amplification bench-kv bench-keys bench-history bench-repair bench-scale bench-s3 figures fmt fix
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-19s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -92,6 +92,10 @@ test-all: test-build setup-full ## run all tests at full size, or the subset TES
 	$(if $(TESTS),,$(DOC_TESTS))
 	CAIRN_FULL=1 CAIRN_SEEDS=200 $(NEXTEST) full $(NEXTEST_QUICK) --run-ignored all $(TESTS)
 
+test-arm: setup ## run the unit tests for ARM in an emulator, or those whose names contain TESTS
+	.setup/cross arm64 env $(QUICK_CARGO) test $(QUICK) --lib --no-fail-fast -- $(TESTS) \
+		$$(sed -n 's/^[^#]/--skip &/p' tests/release/not-emulated.txt)
+
 compat: test-build compat-api ## run compat-api, and upgrade loaded clusters from the previous release; CAIRN_OTHER=FILE saves building it
 	other=$(or $(abspath $(CAIRN_OTHER)),$$(.setup/rocksdb tests/compat/run binary $(PREVIOUS_RELEASE))) && \
 	CAIRN_OTHER=$$other $(NEXTEST) full $(NEXTEST_QUICK) --run-ignored all --test library --test cluster upgrade_and_downgrade
@@ -136,7 +140,7 @@ verify: setup lint-browser ## run the CI checks: formatting, lints, documentatio
 	$(MAKE) test-rest
 	tests/promises tests/DESIGN.md target/nextest/default/junit.xml target/nextest/rest/junit.xml
 
-release-check: ## run the checks that are too slow for CI (hours; needs root): PARTS='deb image containers systemd test-extended test-all compat sim model differential recovery soak fuzz cargo-install'
+release-check: ## run the checks that are too slow for CI (hours; needs root): PARTS='deb image containers systemd arm test-arm test-extended test-all compat sim model differential recovery soak fuzz cargo-install'
 	@tests/release/check $(PARTS)
 
 # Runs a plan of tests/bench/compare/plans.py, and prints its tables.
