@@ -3,7 +3,7 @@ use std::sync::atomic::Ordering;
 
 use cairn_proto::ids::SessionId;
 use cairn_proto::records::literal_start;
-use cairn_proto::security::{Caller, Peer, Requester, Right};
+use cairn_proto::security::{Caller, Requester, Right};
 use cairn_proto::wire;
 use cairn_proto::wire::metadata_server::Metadata;
 use futures_util::future::ready;
@@ -187,7 +187,7 @@ impl Metadata for LeaderService {
     }
 
     async fn get_status(&self, request: Request<wire::GetStatusRequest>) -> RpcResult<wire::GetStatusResponse> {
-        let (masters, has_key) = (self.group.masters(), matches!(peer_of(&request), Peer::Key(_)));
+        let (masters, peer) = (self.group.masters(), peer_of(&request));
         let scope = request.get_ref().scope();
         let wakes_disks = request.get_ref().wakes_disks && scope == wire::StatusScope::ConfirmedHealth;
         let status = |leader: Arc<LeaderState>| async move {
@@ -213,7 +213,7 @@ impl Metadata for LeaderService {
                 status.evidence = Some(evidence);
             }
             self.gate.leadership().backup_reports.add_to(&mut status, tokio::time::Instant::now());
-            if has_key {
+            if leader.rights(peer)?.is_some() {
                 // The access key may not be allowed to list these keys.
                 status.lost_keys.clear();
                 status.queues.iter_mut().for_each(QueueManager::redact);
