@@ -125,7 +125,8 @@ impl QueueDetails {
         let (line, name) = (&self.line, &self.line.name);
         let [settle, delay] = [self.settle_ms, self.retry_delay_ms].map(|ms| exact_duration(Duration::from_millis(ms)));
         let removals = if self.removals && line.pattern.is_some() { ", and their removals" } else { "" };
-        let allowed = self.worker.as_ref().map_or_else(String::new, |id| format!("access key {id} and "));
+        let allowed =
+            self.worker.as_ref().map_or_else(String::new, |id| format!("access key {id}, those with its name, and "));
         let adding = if line.adding_existing { "; the existing files are still being added" } else { "" };
         let mut rows = vec![
             format!("Queue:    {name}"),
