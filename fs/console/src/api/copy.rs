@@ -56,7 +56,7 @@ pub(crate) async fn copy(Call { shared, user, mut input, .. }: Call) -> Reply {
         }
         tree.run().await.map_err(|failure| Error { is_partial: true, ..failure.into() })
     };
-    let (report, _) = paths::with_directories(&user, &to, copy).await?;
+    let (report, _) = Box::pin(paths::with_directories(&user, &to, copy)).await?;
     // Without a failure, the only message is that about the gaps in the history.
     let problems = messages.take();
     Ok(reply::json(&json!({
