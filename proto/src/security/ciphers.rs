@@ -12,11 +12,13 @@ const CHACHA20: [CipherSuite; 3] = [
 ];
 
 /// Returns the TLS algorithms, with the fastest cipher for this CPU first.
+#[doc(hidden)]
 pub fn provider() -> CryptoProvider {
     provider_for(has_aes())
 }
 
 /// Makes a server without AES instructions choose its own first cipher. Other servers follow the client's order.
+#[doc(hidden)]
 pub fn set_server_order(config: &mut ServerConfig) {
     config.ignore_client_order = config.crypto_provider().cipher_suites.first().is_some_and(is_chacha20);
 }
