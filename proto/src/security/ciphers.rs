@@ -20,19 +20,19 @@ pub fn provider() -> CryptoProvider {
 /// Makes a server without AES instructions choose its own first cipher. Other servers follow the client's order.
 #[doc(hidden)]
 pub fn set_server_order(config: &mut ServerConfig) {
-    config.ignore_client_order = config.crypto_provider().cipher_suites.first().is_some_and(is_chacha20);
+    config.ignore_client_order = config.crypto_provider().cipher_suites.first().copied().is_some_and(is_chacha20);
 }
 
 #[expect(deprecated, reason = "post-quantum key exchange needs a library that is six times as large to compile")]
 fn provider_for(has_aes: bool) -> CryptoProvider {
     let mut provider = ring::default_provider();
     if !has_aes {
-        provider.cipher_suites.sort_by_key(|suite| !is_chacha20(suite));
+        provider.cipher_suites.sort_by_key(|suite| !is_chacha20(*suite));
     }
     provider
 }
 
-fn is_chacha20(suite: &rustls::SupportedCipherSuite) -> bool {
+fn is_chacha20(suite: rustls::SupportedCipherSuite) -> bool {
     CHACHA20.contains(&suite.suite())
 }
 
