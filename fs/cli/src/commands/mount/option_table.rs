@@ -42,8 +42,11 @@ const OPTIONS: &[(&str, &str)] = &[
         "Allow or refuse user.* extended attributes\n[default: allowed with directories or xattrs]",
     ),
     ("xattrs", "Show blob metadata as extended attributes"),
-    ("cache_size=SIZE", "Memory for the read cache; the default is halved with less than 6 GiB [default: 64MiB]"),
-    ("write_memory=SIZE", "Memory for write buffers; the default is halved with less than 6 GiB [default: 96MiB]"),
+    ("cache_size=SIZE", "Memory for the read cache; half the default on\na host with less than 6 GiB [default: 64MiB]"),
+    (
+        "write_memory=SIZE",
+        "Memory for write buffers; half the default on\na host with less than 6 GiB [default: 96MiB]",
+    ),
     (
         "write_path=auto|direct|relay",
         "Send each chunk to its node, or the data once\nthrough one node [default: auto, by the link]",
