@@ -45,6 +45,7 @@ mod mount_source;
 mod mount_table;
 mod options;
 mod request_runner;
+mod session;
 #[cfg(test)]
 mod tests;
 
@@ -56,7 +57,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use fuser::{BackgroundSession, Config, Session, SessionACL};
+use fuser::BackgroundSession;
 use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::select;
@@ -90,8 +91,6 @@ pub use mount_source::MountSource;
 pub use mount_table::{MountEntry, mount_points, mounted_at};
 pub use options::{MountOptions, ShownAttributes};
 
-/// The number of threads that read FUSE requests.
-const REQUEST_THREADS: usize = 2;
 /// Timeout for the watch of a new mount to connect. The mount also works without the watch, but the kernel then
 /// caches names for only one second.
 const WATCH_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -330,7 +329,7 @@ impl Attached {
             if let Some(number) = point.device_number() {
                 adapter.last_requests.set_device(number);
             }
-            let session = device.try_clone().and_then(|device| start(adapter, device));
+            let session = device.try_clone().and_then(|device| session::start(adapter, device));
             let session = session.map_err(|source| MountError::Mount { path: place, source })?;
             point.raise_read_ahead();
             Ok((point, session, device))
@@ -404,14 +403,4 @@ async fn wait_for_end(mut ended: watch::Receiver<bool>) {
     if ended.wait_for(|ended| *ended).await.is_err() {
         tracing::debug!("the FUSE session has ended");
     }
-}
-
-/// Starts the FUSE session, and returns after the INIT handshake with the kernel.
-fn start(adapter: Adapter, device: OwnedFd) -> io::Result<BackgroundSession> {
-    let mut config = Config::default();
-    config.n_threads = Some(REQUEST_THREADS);
-    // A user who mounts through `fusermount3` may be unable to open the device. The threads then share one descriptor.
-    config.clone_fd = std::fs::OpenOptions::new().read(true).write(true).open("/dev/fuse").is_ok();
-    // The kernel already enforces `allow_other`. A second check here would refuse users who were passed a descriptor.
-    Session::from_fd(adapter, device, SessionACL::All, config)?.spawn()
 }
