@@ -1,7 +1,7 @@
 //! The memory limit for the buffered rows of all open files.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering, fence};
 
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
@@ -63,6 +63,8 @@ impl RowBudget {
 
     /// Signals that a file has become idle, so that its buffered rows can be evicted.
     pub(crate) fn notify_idle(&self) {
+        // With the fence of a new waiter, either this call sees the waiter, or the reclaimer sees the file unlocked.
+        fence(Ordering::SeqCst);
         if self.has_waiters() {
             self.short.notify_one();
         }
@@ -131,6 +133,7 @@ struct WaiterGuard<'a>(&'a RowBudget);
 impl<'a> WaiterGuard<'a> {
     fn enter(budget: &'a RowBudget) -> Self {
         budget.waiting.fetch_add(1, Ordering::AcqRel);
+        fence(Ordering::SeqCst);
         budget.short.notify_one();
         Self(budget)
     }
