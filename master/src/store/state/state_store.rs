@@ -1,7 +1,7 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use cairn_proto::ids::ClusterId;
@@ -35,12 +35,16 @@ pub(crate) struct StateStore {
     changes: Arc<ChangeHistory>,
     /// Log index of the last write to a key other than the lease.
     last_change: AtomicU64,
-    /// Whether automatic compaction is enabled. Also applies to a state installed later.
-    auto_compaction: AtomicBool,
-    /// Size of the block cache. Also applies to a state installed later.
-    cache_bytes: AtomicUsize,
+    /// Locked while `current` is replaced, so that a concurrent change reaches the new database.
+    settings: Mutex<DatabaseSettings>,
     stopping: Arc<AtomicBool>,
     damage: Arc<Damage>,
+}
+
+/// The settings of the current database, which also apply to a state that is installed later.
+struct DatabaseSettings {
+    auto_compaction: bool,
+    cache_bytes: usize,
 }
 
 /// Error opening or replacing the state.
@@ -85,8 +89,7 @@ impl StateStore {
             masters: watch::Sender::default(),
             changes: Arc::default(),
             last_change: AtomicU64::new(0),
-            auto_compaction: AtomicBool::new(false),
-            cache_bytes: AtomicUsize::new(BASE_CACHE_BYTES),
+            settings: Mutex::new(DatabaseSettings { auto_compaction: false, cache_bytes: BASE_CACHE_BYTES }),
             stopping: Arc::default(),
             damage: Arc::default(),
         };
@@ -165,9 +168,11 @@ impl StateStore {
     /// Opens the newest `generation` of the directory in place of the current state. May be repeated on a full disk.
     pub(crate) fn switch_to(&self, generation: &Path) -> Result<(), StateError> {
         let installed = StateDatabase::open(generation, false)?;
-        installed.set_auto_compaction(self.auto_compaction.load(Ordering::Relaxed))?;
-        installed.tables().set_cache_bytes(self.cache_bytes.load(Ordering::Relaxed));
+        let settings = self.settings.lock();
+        installed.set_auto_compaction(settings.auto_compaction)?;
+        installed.tables().set_cache_bytes(settings.cache_bytes);
         let replaced = self.current.swap(Arc::new(installed));
+        drop(settings);
         // A view may keep the replaced state open for a while.
         replaced.tables().set_cache_bytes(BASE_CACHE_BYTES);
         self.invalidate_view();
@@ -178,16 +183,17 @@ impl StateStore {
 
     /// Resizes the block cache.
     pub(crate) fn set_cache_bytes(&self, bytes: usize) {
-        self.cache_bytes.store(bytes, Ordering::Relaxed);
+        let mut settings = self.settings.lock();
+        settings.cache_bytes = bytes;
         self.current().tables().set_cache_bytes(bytes);
     }
 
     /// Enables or disables automatic compaction. It stays disabled in a damaged state, because RocksDB refuses all
     /// writes once a compaction has read a bad block.
     pub(crate) fn set_auto_compaction(&self, allowed: bool) -> Result<(), ReadError> {
-        let allowed = allowed && !self.damage.is_known();
-        self.auto_compaction.store(allowed, Ordering::Relaxed);
-        self.current().set_auto_compaction(allowed)
+        let mut settings = self.settings.lock();
+        settings.auto_compaction = allowed && !self.damage.is_known();
+        self.current().set_auto_compaction(settings.auto_compaction)
     }
 
     /// Returns the change history of watched records.
