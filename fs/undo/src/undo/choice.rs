@@ -37,6 +37,7 @@ pub(super) struct Choice<'a> {
 pub(super) enum Doubt {
     Rival,
     OnlyAdded,
+    NoEffect,
     Transactions,
     HiddenFiles,
     Extent,
@@ -61,6 +62,7 @@ impl Doubt {
         match change.work {
             Work::Background => Self::Transactions,
             _ if change.is_routine(&events.prefix) => Self::HiddenFiles,
+            _ if !change.has_effect() => Self::NoEffect,
             _ => Self::OnlyAdded,
         }
     }
@@ -69,6 +71,7 @@ impl Doubt {
         match self {
             Self::Rival => "it is unclear which of the destructive changes here is your last one",
             Self::OnlyAdded => "your last change only added data, so it may not be the accident",
+            Self::NoEffect => "your last change deleted only files that it had created, which cairn undelete restores",
             Self::Transactions => "your last change wrote to a SQLite database, and may not be the accident",
             Self::HiddenFiles => "your last change only wrote hidden files, so it may not be the accident",
             Self::Extent => "it is unclear where your last change begins",
@@ -122,7 +125,9 @@ impl Search {
             choice.add_doubt(Doubt::Renamed, None);
         }
         let last = choice.change.clone();
-        if let Some(position) = self.unclear_cut(&last) {
+        if let Some(deletion) = last.final_cleanup() {
+            choice.change = deletion;
+        } else if let Some(position) = self.unclear_cut(&last) {
             choice.prefer(Doubt::Extent, last.tail(position));
         } else if !self.has_start(events, &last) {
             choice.add_doubt(Doubt::Extent, None);
@@ -152,10 +157,7 @@ impl Search {
         let numbers: Vec<u64> = listed.iter().map(Change::number).collect();
         // A person also sees their lines that only added data, because those can be accidents too.
         let is_own_line = |change: &Change<'_>| {
-            self.is_typed
-                && change.work == Work::Main
-                && self.is_near(change.first())
-                && change.effects().next().is_some()
+            self.is_typed && change.work == Work::Main && self.is_near(change.first()) && change.has_effect()
         };
         let others = changes.iter().filter(|change| {
             (self.includes_all || change.is_destructive() || change.is_undo() || is_own_line(change))
@@ -275,9 +277,7 @@ impl Search {
                     Lane::Line(_) => ancestry_of(first).is_some_and(has_counts),
                     lane => matches!(lane, Lane::Step { .. }) && !is_own(lane) && is_one_command(&first.origin),
                 };
-                is_awaited
-                    && change.effects().next().is_some()
-                    && chosen.is_none_or(|chosen| chosen.lane != change.lane)
+                is_awaited && change.has_effect() && chosen.is_none_or(|chosen| chosen.lane != change.lane)
             };
             chosen.is_none_or(|chosen| first.index > chosen.first().index)
                 && (self.is_near(first) || (!is_near && self.is_own(first)))

@@ -130,12 +130,27 @@ impl<'a> Change<'a> {
         ends.into_values().filter(|(first, last)| exists_before(first) || last.after.is_some())
     }
 
+    pub(super) fn has_effect(&self) -> bool {
+        self.effects().next().is_some()
+    }
+
     /// Returns whether its undo only brings deleted files back, and replaces or removes nothing.
     pub(super) fn only_deletes(&self) -> bool {
         let is_harmless = |(first, last): Ends<'_>| {
             is_deletion(last) || (is_marker(&first.key) && first.before.is_some() && !destroys(last))
         };
         self.effects().all(is_harmless)
+    }
+
+    /// Returns its last job, if that may be a line of its own, and only deleted all that the earlier jobs had created.
+    /// The whole change then has nothing to undo, and undoing the job is harmless.
+    pub(super) fn final_cleanup(&self) -> Option<Self> {
+        let (head, tail) = self.events.split_at(self.cuts.last()?.0);
+        let is_cleanup = matches!(self.lane, Lane::Line(_))
+            && begins_job(head.last()?, tail.first()?)
+            && head.iter().all(|event| event.after.is_some())
+            && !self.has_effect();
+        is_cleanup.then(|| self.slice(tail)).filter(Self::is_destructive)
     }
 
     /// Returns whether a key that existed before the change is gone.
@@ -170,7 +185,7 @@ impl<'a> Change<'a> {
             };
             !is_thinned(first) && events.last_restore(&first.key, last.index).into_iter().chain(newest).any(is_former)
         };
-        self.effects().next().is_some() && self.effects().all(has_returned)
+        self.has_effect() && self.effects().all(has_returned)
     }
 
     /// Returns the boundary before `event`, which is the next one of this lane and kind of work.

@@ -137,11 +137,12 @@ impl Search {
                 && other.lane == chosen.lane
                 && other.work != Work::RecordOfUse
                 && may_belong
+                && other.has_effect()
         });
         parts.min_by_key(|other| gap_ms(chosen, other))
     }
 
-    /// Returns the caller's destructive change before `chosen`.
+    /// Returns the caller's last destructive change before `chosen` that is not undone.
     pub(super) fn older<'a, 'b>(
         &self,
         changes: &'a [Change<'b>],
@@ -155,6 +156,8 @@ impl Search {
                 && self.is_own(other.first())
                 && self.is_candidate(other, events)
                 && self.is_complete(events, other)
+                && other.has_effect()
+                && !other.is_undone(events)
         });
         older.max_by_key(|other| other.first().index)
     }

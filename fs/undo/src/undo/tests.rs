@@ -6,6 +6,7 @@ use cairn_client::{BlobId, ChangedKey};
 use cairn_proto::records::{Attributes, Key, KeyEntry, StampedEntry};
 use cairn_proto::wire::{Ancestry, Origin, ThinnedChange};
 
+use super::choice::Doubt;
 use super::events::Events;
 use super::grouping::Change;
 use super::plan::Plan;
@@ -149,7 +150,7 @@ fn typed_line_is_one_change() {
 
 #[test]
 fn readings_that_differ_in_what_they_replace_need_a_choice() {
-    for (first, expected) in [("rm a", "a b"), ("write a", "b ?"), ("new a", "b ?"), ("new b", "b ?")] {
+    for (first, expected) in [("rm a", "a b"), ("write a", "b ?"), ("new a", "b ?")] {
         assert_chosen_in(TYPED, &format!("in 1 10 bash one; {first}; in 1 30 bash two; rm b"), expected);
         assert_chosen_in(
             TYPED,
@@ -161,6 +162,20 @@ fn readings_that_differ_in_what_they_replace_need_a_choice() {
     assert_chosen_in(TYPED, "in 1 10 bash sed; write a; in 2 10 zsh rm; rm b", "b ?");
     assert_chosen_in(TYPED, "in 1 10 bash sed; write a; in 0 0 sh job; write b", "a ?");
     assert_chosen_in(TYPED, "in 1 10 bash rm; rm a; in 0 0 sh job; write b", "a");
+}
+
+#[test]
+fn deletion_of_a_new_file_that_was_typed_ahead_is_undone() {
+    assert_chosen_in(TYPED, "in 1 10 bash cp; new b; in 1 30 bash rm; rm b", "b");
+    assert_chosen_in(TYPED, "in 1 10 bash cp; new a; new b; in 1 30 bash rm; rm a; in 1 50 bash rm2; rm b", "b ?");
+    assert_chosen_in(TYPED, "in 1 10 bash make cc; new b; 2000; in 1 10 bash make rm; rm b", "b ?");
+}
+
+#[test]
+fn line_without_an_effect_is_not_called_an_addition() {
+    let events = events("as ann 1; in 1 10 bash cp; new b; in 1 10 bash rm; rm b");
+    let search = Search { users: vec!["ann".to_owned()], caller: process(TYPED), is_typed: true, ..Search::default() };
+    assert_eq!(search.choose(&search.changes(&events), &events).unwrap().doubt, Some(Doubt::NoEffect));
 }
 
 #[test]

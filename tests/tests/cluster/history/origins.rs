@@ -216,6 +216,8 @@ if is_root:
     assert "former key s/p/" in undo("s/q", code=2) and keys("s/q/*") == ["s/q/"]
     shell("rm s/b"), shell("runuser -u nobody -- rm -f s/c; true")
     assert "before that, rm deleted s/b" in undo("s") and (stored("s/b"), stored("s/c")) == (None, b"old\n")
+    shell("rm s/c")
+    assert "before that, rm deleted s/b" in (text := undo("s")) and stored("s/c") == b"old\n", text
 "#;
     accidents::run(&format!("{USERS}{script}"));
 }

@@ -242,8 +242,7 @@ impl UndoArguments {
     fn warn_of_neighbor(&self, place: &Place, neighbor: Option<u64>) {
         if let Some(number) = neighbor {
             console::warning(format_args!(
-                "a pause separates this from change {number} of the same program; if that belongs to the accident, \
-                 run: {}",
+                "the same line or program also made change {number}; if that belongs to the accident, run: {}",
                 self.command(&place.argument, number)
             ));
         }
