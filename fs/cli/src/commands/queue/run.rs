@@ -94,7 +94,7 @@ impl RunArguments {
     async fn check_all_processed(&self, client: &Client) -> Result<ExitStatus, Failure> {
         match client.queue(&self.name).await.map_err(failure)?.failed {
             0 => Ok(ExitStatus::Done),
-            failed => Err(Failure::NotReady(format!(
+            failed => Err(Failure::Incomplete(format!(
                 "the queue has {}; for the errors, run cairn queue show {}",
                 plural(failed, "failed file"),
                 self.name
