@@ -163,3 +163,33 @@ fn rolling_upgrade_and_downgrade_succeed_under_load() {
     cluster.run(&earlier, &["fsck"]).expect_success();
     cluster.dev(&earlier, &["stop"]).expect_success();
 }
+
+#[test]
+#[ignore = "needs another release"]
+fn first_queue_serves_earlier_clients_and_ends_upgrade_and_downgrade() {
+    let (earlier, now) = (earlier_binary(), cairn_binary());
+    let root = tempfile::Builder::new().prefix("upgrade-").tempdir_in(profile_directory()).unwrap();
+    let dir = root.path().join("dev");
+    let cluster = Cluster { dir: &dir };
+    cluster.dev(&earlier, &["--daemon", "--masters", "1", "--nodes", "6"]).expect_success();
+    cluster.switch_binary("master-1", &now);
+    cluster.run(&now, &["queue", "create", "q", "in-*"]).expect_success();
+    for (name, bytes) in [("in-large", FILE_BYTES), ("in-small", 10), ("in-removed", 10), ("other", 10)] {
+        let file = workload::random_file(root.path(), name, bytes, bytes);
+        cluster.run(&earlier, &["put", file.path.to_str().unwrap()]).expect_success();
+    }
+    cluster.run(&earlier, &["rm", "in-removed"]).expect_success();
+
+    let refused = cluster.restart("master-1", &earlier);
+    assert!(!refused.succeeded() && refused.to_string().contains("format"), "{refused}");
+    cluster.dev(&now, &["start", "master-1"]).expect_success();
+    cluster.run(&now, &["ready", "--wait", "--timeout", "60s"]).expect_success();
+    let (runs, script) = (root.path().join("runs"), r#"echo "$CAIRN_KEY $(wc -c)" >>"$0""#);
+    let worker = ["queue", "run", "q", "--until-empty", "--", "sh", "-c", script, runs.to_str().unwrap()];
+    cluster.run(&now, &worker).expect_success();
+    let runs = std::fs::read_to_string(runs).unwrap();
+    let mut runs: Vec<&str> = runs.lines().collect();
+    runs.sort_unstable();
+    assert_eq!(runs, [&format!("in-large {FILE_BYTES}"), "in-small 10"]);
+    cluster.dev(&now, &["stop"]).expect_success();
+}
