@@ -91,14 +91,17 @@ pub struct GatewayConfig {
     #[schemars(with = "Vec<String>", extend("default" = []))]
     pub locality: Vec<Label>,
     /// Memory limit for encoded data that waits to be sent to nodes, over all uploads.
+    /// The default is halved on a host with less than 6 GiB.
     #[serde(default = "default_write_memory", deserialize_with = "field::capacity")]
     #[schemars(with = "String")]
     pub write_memory: ByteSize,
     /// Memory limit for data that is being read from nodes, including read-ahead, over all downloads.
+    /// The default is halved on a host with less than 6 GiB.
     #[serde(default = "default_read_memory", deserialize_with = "field::capacity")]
     #[schemars(with = "String")]
     pub read_memory: ByteSize,
     /// Size of the read cache in memory; 0 disables it.
+    /// The default is halved on a host with less than 6 GiB.
     #[serde(default = "default_cache_size", deserialize_with = "field::capacity")]
     #[schemars(with = "String")]
     pub cache_size: ByteSize,
