@@ -1,9 +1,9 @@
 //! Measures what a queue costs the writers and the masters, and what its idle worker costs.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use cairn_tests::binary::profile_directory;
-use cairn_tests::numbered_keys::create_keys;
+use cairn_tests::numbered_keys::{create_file, for_each};
 use cairn_tests::resident_memory::peak_bytes;
 use cairn_tests::{ClusterOptions, DevCluster, ForegroundDaemon, wait};
 
@@ -14,9 +14,12 @@ use crate::spread::Spread;
 /// Number of times that the two clusters take turns.
 const ROUNDS: u32 = 20;
 const IDLE_TIME: Duration = Duration::from_secs(30);
+const EMPTY_PER_STORED_FILE: u32 = 5;
+/// Too large for the metadata, so it goes to a node.
+static STORED_FILE: [u8; 16 << 10] = [1; 16 << 10];
 
-/// Fills two new dev clusters in turns with `keys` empty files, which all wait in a queue of the second one. Returns a
-/// Markdown table.
+/// Fills two new dev clusters in turns with `keys` empty files, and then with fewer small ones. All wait in a queue of
+/// the second cluster. Returns a Markdown table.
 pub fn measure_queue(keys: u32) -> Result<String, KeysError> {
     let parent = profile_directory().join("clusters");
     std::fs::create_dir_all(&parent)?;
@@ -26,31 +29,47 @@ pub fn measure_queue(keys: u32) -> Result<String, KeysError> {
     for (name, pattern) in [("all", "key-*[0-9]"), ("idle", "other/")] {
         queued.run(&["queue", "create", name, pattern]).expect_success();
     }
-    let (step, mut rates) = (keys.div_ceil(ROUNDS), [Vec::new(), Vec::new()]);
-    for round in 0..ROUNDS {
-        for index in if round % 2 == 0 { [0, 1] } else { [1, 0] } {
-            let started = Instant::now();
-            create_keys(&clusters[index].addresses(), round * step..(round + 1) * step)?;
-            rates[index].push(f64::from(step) / started.elapsed().as_secs_f64());
-        }
-    }
-    let keys = ROUNDS * step;
+    let step = keys.div_ceil(ROUNDS);
+    let (keys, stored_step) = (ROUNDS * step, step.div_ceil(EMPTY_PER_STORED_FILE));
+    let empty = creation_cells(&clusters, 0, step, &[])?;
+    let stored = creation_cells(&clusters, keys, stored_step, &STORED_FILE)?;
+    let keys = keys + ROUNDS * stored_step;
     let shown: serde_json::Value = queued.run(&["queue", "show", "all", "--json"]).expect_success().json();
     if shown["waiting"] != keys {
         return Err(KeysError::Wrong { listed: format!("{} in the queue", shown["waiting"]), keys });
+    }
+    let [plain_mib, queued_mib] = clusters.each_ref().map(|it| peak_bytes(it.process(&it.elected())) >> 20);
+    let idle_percent = idle_worker_percent(queued);
+    Ok(format!(
+        "| with {keys} keys | no queue | all in a queue | ratio |\n|---|---:|---:|---:|\n\
+         | empty files per second | {empty} |\n\
+         | files of 16 KiB per second | {stored} |\n\
+         | peak memory of the elected master, MiB | {plain_mib} | {queued_mib} | |\n\
+         | an idle worker's share of one CPU | | {idle_percent:.2} % | |\n"
+    ))
+}
+
+/// Creates `step` files in each cluster and round, from the number `first` on. Returns both rates and their ratio.
+fn creation_cells(
+    clusters: &[DevCluster; 2],
+    first: u32,
+    step: u32,
+    contents: &'static [u8],
+) -> Result<String, KeysError> {
+    let mut rates = [Vec::new(), Vec::new()];
+    for round in 0..ROUNDS {
+        for index in if round % 2 == 0 { [0, 1] } else { [1, 0] } {
+            let numbers = first + round * step..first + (round + 1) * step;
+            let create = move |client, number| create_file(client, number, contents);
+            let took = for_each(&clusters[index].addresses(), numbers, create)?;
+            rates[index].push(f64::from(step) / took.as_secs_f64());
+        }
     }
     let ratios: Vec<f64> = rates[1].iter().zip(&rates[0]).map(|(with, without)| with / without).collect();
     let spread = |values: &[f64]| Spread::of(values).expect("there are rounds");
     let (without, with) = (spread(&rates[0]).median, spread(&rates[1]).median);
     let Spread { median, low, high } = spread(&ratios);
-    let [plain_mib, queued_mib] = clusters.each_ref().map(|it| peak_bytes(it.process(&it.elected())) >> 20);
-    let idle_percent = idle_worker_percent(queued);
-    Ok(format!(
-        "| with {keys} keys | no queue | all in a queue | ratio |\n|---|---:|---:|---:|\n\
-         | creates per second | {without:.0} | {with:.0} | {median:.2} ({low:.2} to {high:.2}) |\n\
-         | peak memory of the elected master, MiB | {plain_mib} | {queued_mib} | |\n\
-         | an idle worker's share of one CPU | | {idle_percent:.2} % | |\n"
-    ))
+    Ok(format!("{without:.0} | {with:.0} | {median:.2} ({low:.2} to {high:.2})"))
 }
 
 fn idle_worker_percent(cluster: &DevCluster) -> f64 {
