@@ -27,8 +27,9 @@ fn servers_on_one_drive_survive_nothing_until_each_has_its_own_machine() {
         hosts.run(3, &format!("stop; {START} /mnt/disk1"));
         wait_for_status(hosts, " degraded.*Attention: the hosts h1, h2 run on one machine");
         hosts.run(2, &format!("stop; {START} /mnt/disk1"));
-        wait_for_status(hosts, " healthy.*May fail   any one host");
-        hosts.run(1, &format!("{COMPARE}; if cairn status | grep machine; then false; fi"));
+        // The machine of a restarted node is unknown until its server has reported it.
+        hosts.wait_until(1, "cairn status | grep -z ' healthy.*May fail   any one host' | grep -zv machine");
+        hosts.run(1, &format!("{REDUNDANT}; {COMPARE}"));
     });
 }
 
