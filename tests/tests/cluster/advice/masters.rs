@@ -4,6 +4,7 @@ use std::fs;
 
 use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
 use cairn_tests::host_readings::HostReadings;
+use cairn_tests::status::ClusterStatus;
 use cairn_tests::value_load::ValueLoad;
 use nix::sys::signal::Signal;
 
@@ -101,13 +102,19 @@ fn wrong_clock_is_synchronized() {
 fn clocks_that_jumped_together_are_synchronized() {
     let mut cluster = with_offset_clocks();
     let operator = start(&mut cluster);
-    // At an election, a step forward would count as downtime.
-    for name in MASTERS {
-        cluster.move_clock(name, -HOUR_MS);
-    }
+    // At an election, a step forward would count as downtime. The elected master causes one if its clock is wrong
+    // while another's still looks right, so its clock moves last.
+    let move_clocks = |offset_ms| {
+        let status: ClusterStatus = cluster.run(&["status", "--json"]).expect_success().json();
+        let (elected, others): (Vec<_>, Vec<_>) = status.masters.iter().partition(|master| master.elected);
+        for master in others {
+            cluster.move_clock(&master.name, offset_ms);
+            operator.wait_for_text("clock_wrong", &master.name);
+        }
+        cluster.move_clock(&elected[0].name, offset_ms);
+    };
+    move_clocks(-HOUR_MS);
     operator.wait_for("clock_stepped").says("if they are wrong, synchronize them");
-    for name in MASTERS {
-        cluster.move_clock(name, 0);
-    }
+    move_clocks(0);
     operator.assert_healthy();
 }
