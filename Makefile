@@ -88,7 +88,7 @@ test-rest: test-build ## run the other tests of CI: the examples in the API docu
 test-extended: test-build setup-full ## run the tests that extend those of CI, at the same size, or the subset TESTS
 	$(NEXTEST) extended $(NEXTEST_QUICK) --run-ignored only $(TESTS)
 
-test-all: test-build setup-full ## run all tests at full size, or the subset TESTS; needs 25 GiB of disk
+test-all: test-build setup-full ## run all tests at full size, or the subset TESTS; needs 65 GiB of disk
 	$(if $(TESTS),,$(DOC_TESTS))
 	CAIRN_FULL=1 CAIRN_SEEDS=200 $(NEXTEST) full $(NEXTEST_QUICK) --run-ignored all $(TESTS)
 
