@@ -285,7 +285,8 @@ impl Cluster<'_> {
         self.run(host, "stop");
         let files = "mkdir -p /tmp/many; for n in $(seq 600); do head -c 4000 /dev/urandom >/tmp/many/$n; done";
         self.run(CLIENT, &format!("{files}; cairn ready --wait --timeout 150s; cairn put -r /tmp/many many"));
-        let slow = "tc qdisc add dev eth0 root tbf rate 2mbit burst 16k latency 400ms";
+        // The transfer fills the queue, whose delay must stay within the supported round trip.
+        let slow = "tc qdisc add dev eth0 root tbf rate 2mbit burst 16k latency 50ms";
         self.drives.keys().for_each(|host| self.run(*host, slow));
         let watch = "until cairn status --json | grep -q master_behind; do sleep 0.3; done; touch /tmp/lagged";
         self.run(CLIENT, &format!("({watch}) >/dev/null 2>&1 </dev/null &"));
