@@ -17,10 +17,19 @@ PREFIX ?= /usr/local
 PREVIOUS_RELEASE := ac021729
 OTHER_PROGRAM := $(if $(CAIRN),CAIRN_PROGRAM=$(abspath $(CAIRN)))
 
-# The processors that `build`, `deb` and `image` are for: amd64, arm64 or both. Only the command line sets ARCH, because
-# other tools export that variable with other names.
+# The processors that `build`, `install`, `deb` and `image` are for: amd64, arm64 or both. Only the command line sets
+# ARCH, because other tools export that variable with other names.
 NATIVE_ARCH := $(shell .setup/architecture)
 ARCH := $(NATIVE_ARCH)
+ifneq ($(if $(strip $(ARCH)),$(filter-out amd64 arm64 $(NATIVE_ARCH),$(ARCH)),empty),)
+$(error ARCH is '$(ARCH)'; set it to amd64, arm64 or 'amd64 arm64')
+endif
+ifeq ($(and $(CAIRN),$(origin ARCH)),command line)
+CAIRN_ARCH := $(sort $(foreach program,$(CAIRN),$(shell .setup/architecture "$(program)")))
+ifneq ($(CAIRN_ARCH),$(sort $(ARCH)))
+$(error ARCH is '$(ARCH)', but CAIRN is for '$(CAIRN_ARCH)'; name one binary for each processor, or omit ARCH)
+endif
+endif
 program_for = $(if $(filter $(NATIVE_ARCH),$1),$(PROGRAMS),$(CARGO_TARGET_DIR)/aarch64-unknown-linux-gnu/release)/cairn
 PROGRAMS_TO_PACKAGE := $(foreach program,$(or $(CAIRN),$(foreach arch,$(ARCH),$(call program_for,$(arch)))),"$(program)")
 
@@ -52,7 +61,7 @@ build: setup-build ## build the optimized `cairn` binary; ARCH=arm64 cross-build
 	for arch in $(ARCH); do .setup/cross $$arch $(CARGO) build --release $(WORKSPACE) --bin cairn || exit; done
 
 install: ## install the binary from `make build`, the manual, man pages, completions and systemd units: PREFIX=/usr/local, DESTDIR
-	@PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" .package/install $(PROGRAMS)/cairn
+	@PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" .package/install $(call program_for,$(ARCH))
 
 deb: setup-package $(if $(CAIRN),,build) ## build a Debian package in ~/.cache/cairn/target/debian; ARCH=arm64 cross-builds it; CAIRN=FILE packages that binary
 	@for program in $(PROGRAMS_TO_PACKAGE); do .package/deb "$$program" "$(CARGO_TARGET_DIR)/debian" || exit; done

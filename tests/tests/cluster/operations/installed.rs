@@ -19,6 +19,25 @@ fn example(name: &str) -> String {
 }
 
 #[test]
+fn make_refuses_a_processor_that_is_unknown_or_differs_from_the_binary() {
+    let binary = format!("CAIRN={}", cairn_binary().display());
+    let make = |variables: &[&str]| {
+        let mut make = Command::new("make");
+        make.args(["--dry-run", "image"]).args(variables).env_remove("MAKEFLAGS").current_dir(workspace_root());
+        CommandOutput::run(&mut make, COMMAND_DEADLINE)
+    };
+    make(&[&binary]).expect_success();
+    for (variables, cause) in [
+        (&["ARCH="][..], "set it to amd64"),
+        (&["ARCH=x86_64"], "set it to amd64"),
+        (&["ARCH=amd64 arm64", &binary], "one binary for each processor"),
+    ] {
+        let refused = make(variables);
+        assert!(!refused.succeeded() && refused.stderr.contains(cause), "{refused}");
+    }
+}
+
+#[test]
 fn install_includes_manual_completions_units_and_examples() {
     let root = tempfile::tempdir().unwrap();
     let mut install = Command::new(workspace_root().join(".package/install"));
