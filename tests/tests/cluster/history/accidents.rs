@@ -207,6 +207,19 @@ run("undo", "d", "--change", "1", code=3), run("undo", "/nowhere", code=3)
 }
 
 #[test]
+fn undo_of_a_change_without_an_effect_names_undelete() {
+    run(r#"
+change("mkdir d; echo old > d/old"), change("rm d/old")
+change("python3 -c 'import os; os.symlink(\"target\", \"d/brief\"); os.remove(\"d/brief\")'")
+listed = json.loads(run("undo", "d", "--all", "--json", code=2).splitlines()[0])["changes"]
+[number] = [str(one["change"]) for one in listed if not one["counts"]]
+advice = printed(undo("d", "--all", "--change", number), "created and deleted:")
+run(*[word.replace("KEY", "d/brief") for word in advice])
+assert {"d/brief", "d/old"} & set(keys("d/*")) == {"d/brief"}
+"#);
+}
+
+#[test]
 #[ignore = "extends undo_reverses_accidents_beside_a_live_database_and_log"]
 fn undo_moves_files_back_with_their_later_contents() {
     run(r#"

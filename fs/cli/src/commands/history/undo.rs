@@ -324,10 +324,14 @@ fn is_typed(caller: &Origin) -> bool {
 /// Returns the last line of an undo that was applied.
 fn result_text(report: &Report<'_>, had_work: bool, remainders: &[Remainder]) -> String {
     let (number, settings) = (report.change, report.settings.suffix());
+    let has_no_effect = report.changes.iter().any(|listed| listed.change == number && listed.counts.is_empty());
     match report.conflicts.len() as u64 + report.failed_keys {
         0 if remainders.contains(&Remainder::DroppedStart) => {
             format!("the part of change {number} that the history still has is reversed{settings}")
         }
+        0 if !had_work && has_no_effect => format!(
+            "change {number} left nothing to undo; to restore a file that it created and deleted: cairn undelete KEY"
+        ),
         0 if !had_work => format!("change {number} is already undone; choose another one with --change"),
         0 => format!("change {number} is undone{settings}"),
         remaining if report.failed_keys >= report.actions.len() as u64 => {
