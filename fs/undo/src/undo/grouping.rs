@@ -1,7 +1,7 @@
 //! Groups events into the changes that `cairn undo` offers: typed lines, steps of scripts, and actions of servers.
 
 use std::cmp::Reverse;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use cairn_client::ChangedKey;
 use cairn_proto::records::Key;
@@ -142,15 +142,22 @@ impl<'a> Change<'a> {
         self.effects().all(is_harmless)
     }
 
-    /// Returns its last job, if that may be a line of its own, and only deleted all that the earlier jobs had created.
-    /// The whole change then has nothing to undo, and undoing the job is harmless.
+    /// Returns the last jobs of a line, if they only deleted all that its earlier jobs had created. The whole line then
+    /// has nothing to undo, and undoing those jobs is harmless.
     pub(super) fn final_cleanup(&self) -> Option<Self> {
-        let (head, tail) = self.events.split_at(self.cuts.last()?.0);
+        let (head, tail) = self.events.split_at(self.events.iter().position(|event| is_deletion(event))?);
         let is_cleanup = matches!(self.lane, Lane::Line(_))
+            && self.work == Work::Main
             && begins_job(head.last()?, tail.first()?)
-            && head.iter().all(|event| event.after.is_some())
             && !self.has_effect();
-        is_cleanup.then(|| self.slice(tail)).filter(Self::is_destructive)
+        is_cleanup.then(|| self.slice(tail)).filter(|cleanup| cleanup.is_destructive() && cleanup.only_deletes())
+    }
+
+    /// Returns whether it only created files that `later` has deleted, as in an example of `cairn undo`.
+    pub(super) fn prepares(&self, later: &Self) -> bool {
+        let deleted = later.events.iter().filter(|event| is_deletion(event) && event.index > self.last().index);
+        let deleted: HashSet<&Key> = deleted.map(|event| &event.key).collect();
+        !self.is_destructive() && self.effects().all(|(first, _)| deleted.contains(&first.key))
     }
 
     /// Returns whether a key that existed before the change is gone.

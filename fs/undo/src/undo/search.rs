@@ -138,6 +138,7 @@ impl Search {
                 && other.work != Work::RecordOfUse
                 && may_belong
                 && other.has_effect()
+                && !other.prepares(chosen)
         });
         parts.min_by_key(|other| gap_ms(chosen, other))
     }

@@ -165,15 +165,30 @@ fn readings_that_differ_in_what_they_replace_need_a_choice() {
 }
 
 #[test]
-fn deletion_of_a_new_file_that_was_typed_ahead_is_undone() {
-    assert_chosen_in(TYPED, "in 1 10 bash cp; new b; in 1 30 bash rm; rm b", "b");
-    assert_chosen_in(TYPED, "in 1 10 bash cp; new a; new b; in 1 30 bash rm; rm a; in 1 50 bash rm2; rm b", "b ?");
+fn line_that_deleted_all_its_new_files_gets_them_back() {
+    // The shell reads between lines that were typed ahead, but not within a line or a pasted block.
+    for reads in [10, 30] {
+        let line = format!("in 2 10 bash cp; new a; new b; in 2 {reads} bash rm; rm a; in 2 {reads} bash rm2; rm b");
+        assert_chosen_in(TYPED, &line, "a b");
+        assert_chosen_in(TYPED, &format!("in 1 5 bash rm0; rm old; {line}"), "a b");
+        assert_found(&Search { number: Some(6), ..Search::default() }, &format!("as ann 1; {line}"), "a b");
+    }
     assert_chosen_in(TYPED, "in 1 10 bash make cc; new b; 2000; in 1 10 bash make rm; rm b", "b ?");
+    assert_chosen_in(TYPED, "in 1 10 bash rm; rm old; in 2 30 bash sort; new tmp; rm tmp", "old");
+}
+
+#[test]
+fn step_that_only_created_the_deleted_files_is_no_neighbor() {
+    for (created, is_named) in [("new a", false), ("new a; new b", true)] {
+        let events = events(&format!("as ann 1; in 1 10 bash cp; {created}; 90000; in 1 10 bash rm; rm a"));
+        let changes = Search { caller: process("1 10 bash cairn"), ..Search::default() }.changes(&events);
+        assert_eq!((changes.len(), Search::neighbor(&changes, &changes[0]).is_some()), (2, is_named), "{created}");
+    }
 }
 
 #[test]
 fn line_without_an_effect_is_not_called_an_addition() {
-    let events = events("as ann 1; in 1 10 bash cp; new b; in 1 10 bash rm; rm b");
+    let events = events("as ann 1; in 1 10 bash sort; new b; rm b");
     let search = Search { users: vec!["ann".to_owned()], caller: process(TYPED), is_typed: true, ..Search::default() };
     assert_eq!(search.choose(&search.changes(&events), &events).unwrap().doubt, Some(Doubt::NoEffect));
 }

@@ -100,6 +100,8 @@ ACCIDENTS = [
     Accident(f"{PASTE}rm 1.txt\nmv 2.txt notes\nrm -r data{END_PASTE}"),
     Accident(f"rm 1.txt{ENTER}rm 2.txt{ENTER}rm -r data", after=ADD, routinely="bash"),
     Accident(f"cp notes copy{ENTER}rm copy", after="", wanted="cp notes copy", shells=("bash",), routinely="bash"),
+    Accident(f"{PASTE}rsync notes copy\nrm copy{END_PASTE}", before="rm 1.txt", after="", wanted="cp notes copy",
+             routinely="zsh"),
     Accident("cp -r data copy; rm -r copy; cairn undo --yes", after="", wanted="cp -r data copy", undo=""),
     # Background jobs.
     Accident("rm -r data &", awaits="! test -e data", after=ADD),
