@@ -25,7 +25,8 @@ ifneq ($(if $(strip $(ARCH)),$(filter-out amd64 arm64 $(NATIVE_ARCH),$(ARCH)),em
 $(error ARCH is '$(ARCH)'; set it to amd64, arm64 or 'amd64 arm64')
 endif
 ifeq ($(and $(CAIRN),$(origin ARCH)),command line)
-CAIRN_ARCH := $(sort $(foreach program,$(CAIRN),$(shell .setup/architecture "$(program)")))
+arch_of = $(or $(shell .setup/architecture "$1"),$(error cannot read $1))
+CAIRN_ARCH := $(sort $(foreach program,$(CAIRN),$(call arch_of,$(program))))
 ifneq ($(CAIRN_ARCH),$(sort $(ARCH)))
 $(error ARCH is '$(ARCH)', but CAIRN is for '$(CAIRN_ARCH)'; name one binary for each processor, or omit ARCH)
 endif
