@@ -106,8 +106,8 @@ impl Search {
     pub(super) fn choose<'a>(&self, changes: &[Change<'a>], events: &Events) -> Option<Choice<'a>> {
         if let Some(number) = self.number {
             let tail = |change: &Change<'a>| {
-                let cut = change.cuts.iter().find(|(position, _)| change.number_from(*position) == number);
-                cut.map(|cut| change.tail(cut.0)).or_else(|| change.final_cleanup().filter(|it| it.number() == number))
+                let cut = change.cuts.iter().find(|(position, _)| change.number_from(*position) == number)?;
+                Some(change.tail(cut.0))
             };
             let whole = changes.iter().find(|change| change.number() == number).cloned();
             return whole.or_else(|| changes.iter().find_map(tail)).map(|change| Choice::new(&change, true));
@@ -125,9 +125,7 @@ impl Search {
             choice.add_doubt(Doubt::Renamed, None);
         }
         let last = choice.change.clone();
-        if let Some(deletion) = last.final_cleanup() {
-            choice.change = deletion;
-        } else if let Some(position) = self.unclear_cut(&last) {
+        if let Some(position) = self.unclear_cut(&last) {
             choice.prefer(Doubt::Extent, last.tail(position));
         } else if !self.has_start(events, &last) {
             choice.add_doubt(Doubt::Extent, None);
@@ -173,7 +171,7 @@ impl Search {
     pub(super) fn is_candidate(&self, change: &Change<'_>, events: &Events) -> bool {
         let ends_badly =
             || change.work == Work::Main && change.cuts.last().is_some_and(|cut| change.tail(cut.0).is_destructive());
-        (change.is_destructive() || ends_badly() || change.final_cleanup().is_some())
+        (change.is_destructive() || ends_badly())
             && !change.is_undo()
             && !change.is_routine(&events.prefix)
             && !self.is_caller(change.last())

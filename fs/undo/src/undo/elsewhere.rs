@@ -53,7 +53,7 @@ impl Elsewhere {
             with_appends: true,
             ..Default::default()
         };
-        let (first, mut keys, mut number) = (change.first(), BTreeSet::new(), change.number());
+        let (first, mut keys, mut number) = (change.start(), BTreeSet::new(), change.number());
         let start_ms = ancestry_of(first).filter(|_| change.depth == 0).map_or(0, |ancestry| ancestry.started_ms);
         let start_ms = if start_ms == 0 { first.at_ms } else { start_ms.min(first.at_ms) };
         let (mut has_later, mut reached) = (false, now);

@@ -48,6 +48,8 @@ pub(super) struct Change<'a> {
     pub(super) destroys_since: Option<u64>,
     /// The time of the last event that prolongs it.
     active_ms: u64,
+    /// The first event of its line, if `events` has only the deletions.
+    omitted_start: Option<&'a ChangedKey>,
 }
 
 /// The first and the last event of a key in a change.
@@ -62,9 +64,14 @@ impl<'a> Change<'a> {
         self.events[self.events.len() - 1]
     }
 
+    /// Returns the event that gives the change its number.
+    pub(super) fn start(&self) -> &'a ChangedKey {
+        self.omitted_start.unwrap_or_else(|| self.first())
+    }
+
     /// Returns a number that has the log index of the first event. An undo chooses its number before it starts.
     pub(super) fn number(&self) -> u64 {
-        self.number_from(0)
+        self.number_beginning_at(self.start())
     }
 
     pub(super) fn number_from(&self, position: usize) -> u64 {
@@ -106,6 +113,7 @@ impl<'a> Change<'a> {
             destroyed_at: None,
             destroys_since: None,
             active_ms: 0,
+            omitted_start: None,
         }
     }
 
@@ -121,13 +129,17 @@ impl<'a> Change<'a> {
         self.destroyed_at.is_some()
     }
 
-    /// Returns the keys that differ after the change. Temporary files do not.
-    pub(super) fn effects(&self) -> impl Iterator<Item = Ends<'a>> + use<'a> {
+    fn ends(&self) -> impl Iterator<Item = Ends<'a>> + use<'a> {
         let mut ends: HashMap<&Key, Ends<'a>> = HashMap::new();
         for &event in &self.events {
             ends.entry(&event.key).or_insert((event, event)).1 = event;
         }
-        ends.into_values().filter(|(first, last)| exists_before(first) || last.after.is_some())
+        ends.into_values()
+    }
+
+    /// Returns the keys that differ after the change. Temporary files do not.
+    pub(super) fn effects(&self) -> impl Iterator<Item = Ends<'a>> + use<'a> {
+        self.ends().filter(|(first, last)| exists_before(first) || last.after.is_some())
     }
 
     pub(super) fn has_effect(&self) -> bool {
@@ -142,15 +154,17 @@ impl<'a> Change<'a> {
         self.effects().all(is_harmless)
     }
 
-    /// Returns the last jobs of a line, if they only deleted all that its earlier jobs had created. The whole line then
-    /// has nothing to undo, and undoing those jobs is harmless.
-    pub(super) fn final_cleanup(&self) -> Option<Self> {
-        let (head, tail) = self.events.split_at(self.events.iter().position(|event| is_deletion(event))?);
-        let is_cleanup = matches!(self.lane, Lane::Line(_))
-            && self.work == Work::Main
-            && begins_job(head.last()?, tail.first()?)
-            && !self.has_effect();
-        is_cleanup.then(|| self.slice(tail)).filter(|cleanup| cleanup.is_destructive() && cleanup.only_deletes())
+    /// Reduces a line without an effect to the final deletions of the files that its other jobs had created, as in
+    /// `cp a b; rm b`. The whole line has nothing to undo, and undoing those is harmless. A program's own temporary
+    /// files do not count.
+    fn reduce_to_deletions(self) -> Self {
+        if !matches!(self.lane, Lane::Line(_)) || self.work != Work::Main || self.has_effect() {
+            return self;
+        }
+        let deleted = self.ends().filter(|(first, last)| is_deletion(last) && begins_job(first, last));
+        let mut deletions: Vec<&'a ChangedKey> = deleted.map(|(_, last)| last).collect();
+        deletions.sort_by_key(|event| (event.index, event.part, &event.key));
+        if deletions.is_empty() { self } else { Self { omitted_start: Some(self.first()), ..self.slice(&deletions) } }
     }
 
     /// Returns whether it only created files that `later` has deleted, as in an example of `cairn undo`.
@@ -276,6 +290,7 @@ pub(super) fn group<'a>(
     if let Some(pause_ms) = pause_ms {
         changes = join(changes, pause_ms);
     }
+    changes = changes.into_iter().map(Change::reduce_to_deletions).collect();
     changes.sort_by_key(|change| Reverse((change.last().index, change.last().part)));
     changes
 }

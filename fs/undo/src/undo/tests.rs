@@ -171,8 +171,10 @@ fn line_that_deleted_all_its_new_files_gets_them_back() {
         let line = format!("in 2 10 bash cp; new a; new b; in 2 {reads} bash rm; rm a; in 2 {reads} bash rm2; rm b");
         assert_chosen_in(TYPED, &line, "a b");
         assert_chosen_in(TYPED, &format!("in 1 5 bash rm0; rm old; {line}"), "a b");
-        assert_found(&Search { number: Some(6), ..Search::default() }, &format!("as ann 1; {line}"), "a b");
+        assert_found(&Search { number: Some(3), ..Search::default() }, &format!("as ann 1; {line}"), "a b");
     }
+    let pairs = "in 1 10 bash cp; new a; in 1 10 bash rm; rm a; in 1 10 bash cp2; new b; in 1 10 bash rm2; rm b";
+    assert_chosen_in(TYPED, pairs, "a b");
     assert_chosen_in(TYPED, "in 1 10 bash make cc; new b; 2000; in 1 10 bash make rm; rm b", "b ?");
     assert_chosen_in(TYPED, "in 1 10 bash rm; rm old; in 2 30 bash sort; new tmp; rm tmp", "old");
 }

@@ -102,6 +102,11 @@ ACCIDENTS = [
     Accident(f"cp notes copy{ENTER}rm copy", after="", wanted="cp notes copy", shells=("bash",), routinely="bash"),
     Accident(f"{PASTE}rsync notes copy\nrm copy{END_PASTE}", before="rm 1.txt", after="", wanted="cp notes copy",
              routinely="zsh"),
+    loop("1.txt 2.txt", "cp $f $f.new; rm $f.new; cp log last; rm last; cp $f last; rm last", after="",
+         wanted="cp 1.txt 1.txt.new; cp 2.txt 2.txt.new; cp 2.txt last", routinely="bash"),
+    Accident("cp notes data/copy; rm 1.txt data/copy", after="", wanted="cp notes data/copy",
+             undo="eval $(cairn undo data --yes 2>&1 | sed -n 's/.*to undo all of it, run: //p')", shells=("bash",),
+             routinely="bash"),
     Accident("cp -r data copy; rm -r copy; cairn undo --yes", after="", wanted="cp -r data copy", undo=""),
     # Background jobs.
     Accident("rm -r data &", awaits="! test -e data", after=ADD),
