@@ -8,7 +8,7 @@ use cairn_proto::wire::ListKeyChangesRequest;
 use serde::Serialize;
 
 use super::events::{Events, destroys, is_append, is_restore};
-use super::grouping::Change;
+use super::grouping::{Change, begins_job};
 use super::lanes::{Lane, ancestry_of, common_length};
 use super::own_files::{is_in_own_directory, is_record_of_use};
 use super::search::Search;
@@ -53,7 +53,8 @@ impl Elsewhere {
             with_appends: true,
             ..Default::default()
         };
-        let (first, mut keys, mut number) = (change.start(), BTreeSet::new(), change.number());
+        let (first, mut keys) = (change.start(), BTreeSet::new());
+        let mut start = first.clone();
         let start_ms = ancestry_of(first).filter(|_| change.depth == 0).map_or(0, |ancestry| ancestry.started_ms);
         let start_ms = if start_ms == 0 { first.at_ms } else { start_ms.min(first.at_ms) };
         let (mut has_later, mut reached) = (false, now);
@@ -72,7 +73,10 @@ impl Elsewhere {
                 }
                 if belongs_to(change, &event) {
                     if event.index < first.index {
-                        number = change.number_beginning_at(&event);
+                        if is_preparation(change, &event, &start) {
+                            continue;
+                        }
+                        start = event.clone();
                     }
                     keys.insert(event.key);
                 } else if event.index > first.index {
@@ -85,6 +89,7 @@ impl Elsewhere {
             }
         }
         let path = keys.iter().map(Key::as_str).reduce(common_directory).map(str::to_owned);
+        let number = change.number_beginning_at(&start);
         Ok(Self {
             rest: path.map(|path| OtherKeys { keys: keys.len() as u64, path, change: number }),
             may_have_later: checks_later && (has_later || reached >= first.index),
@@ -105,6 +110,12 @@ fn belongs_to(change: &Change<'_>, event: &ChangedKey) -> bool {
         (Lane::Step { .. }, _) if !(first.index..=last.index).contains(&event.index) => false,
         _ => first.origin.command != 0 && first.origin.command == event.origin.command,
     }
+}
+
+/// Returns whether `event` is from a job before that of `start`, and only added data. In the line that runs the undo,
+/// such a job is a change of its own.
+fn is_preparation(change: &Change<'_>, event: &ChangedKey, start: &ChangedKey) -> bool {
+    matches!(change.lane, Lane::Line(_)) && change.depth == 1 && begins_job(event, start) && !destroys(event)
 }
 
 fn may_be_accident(search: &Search, event: &ChangedKey, scope: &str) -> bool {

@@ -310,7 +310,7 @@ fn is_server(lane: Lane<'_>, event: &ChangedKey) -> bool {
 }
 
 /// Returns whether two events of a line are not from one of its jobs, or from one redirection of its shell.
-fn begins_job(last: &ChangedKey, next: &ChangedKey) -> bool {
+pub(super) fn begins_job(last: &ChangedKey, next: &ChangedKey) -> bool {
     let job = |event: &ChangedKey| ancestry_of(event)?.processes.get(1).copied();
     job(last) != job(next) || (job(next).is_none() && last.origin.command != next.origin.command)
 }

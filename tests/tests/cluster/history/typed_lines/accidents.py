@@ -6,6 +6,8 @@ EDIT = "sed -i s/draft/final/ notes"
 ADD = "cp notes kept"
 # A job without a terminal, as from cron, which adds data.
 ADD_ELSEWHERE = "detached 'echo more >> log'"
+# Undoes the part of a line in `data`, and then runs the printed command for the rest.
+UNDO_IN_TWO_PARTS = "eval $(cairn undo data --yes 2>&1 | sed -n 's/.*to undo all of it, run: //p')"
 ENTER, PASTE, END_PASTE = "\r", "\x1b[200~", "\x1b[201~"
 
 
@@ -105,7 +107,8 @@ ACCIDENTS = [
     loop("1.txt 2.txt", "cp $f $f.new; rm $f.new; cp log last; rm last; cp $f last; rm last", after="",
          wanted="cp 1.txt 1.txt.new; cp 2.txt 2.txt.new; cp 2.txt last", routinely="bash"),
     Accident("cp notes data/copy; rm 1.txt data/copy", after="", wanted="cp notes data/copy",
-             undo="eval $(cairn undo data --yes 2>&1 | sed -n 's/.*to undo all of it, run: //p')", shells=("bash",),
+             undo=UNDO_IN_TWO_PARTS, shells=("bash",), routinely="bash"),
+    Accident(f"{ADD}; rm 1.txt data/a; {UNDO_IN_TWO_PARTS}", after="", wanted=ADD, undo="", shells=("bash",),
              routinely="bash"),
     Accident("cp -r data copy; rm -r copy; cairn undo --yes", after="", wanted="cp -r data copy", undo=""),
     # Background jobs.
