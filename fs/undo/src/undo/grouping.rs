@@ -143,7 +143,8 @@ impl<'a> Change<'a> {
     }
 
     pub(super) fn has_effect(&self) -> bool {
-        self.effects().next().is_some()
+        // The first event usually decides, which saves a map of all keys.
+        exists_before(self.first()) || self.effects().next().is_some()
     }
 
     /// Returns whether its undo only brings deleted files back, and replaces or removes nothing.
@@ -169,9 +170,12 @@ impl<'a> Change<'a> {
 
     /// Returns whether it only created files that `later` has deleted, as in an example of `cairn undo`.
     pub(super) fn prepares(&self, later: &Self) -> bool {
+        if self.is_destructive() {
+            return false;
+        }
         let deleted = later.events.iter().filter(|event| is_deletion(event) && event.index > self.last().index);
         let deleted: HashSet<&Key> = deleted.map(|event| &event.key).collect();
-        !self.is_destructive() && self.effects().all(|(first, _)| deleted.contains(&first.key))
+        self.effects().all(|(first, _)| deleted.contains(&first.key))
     }
 
     /// Returns whether a key that existed before the change is gone.
