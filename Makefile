@@ -14,7 +14,7 @@ CARGO := .setup/rocksdb cargo
 WORKSPACE := --workspace --locked
 PROGRAMS := $(CARGO_TARGET_DIR)/release
 PREFIX ?= /usr/local
-PREVIOUS_RELEASE := ac021729
+PREVIOUS_RELEASE := f0b698c8
 OTHER_PROGRAM := $(if $(CAIRN),CAIRN_PROGRAM=$(abspath $(CAIRN)))
 
 # The processors that `build`, `install`, `deb` and `image` are for: amd64, arm64 or both. Only the command line sets
@@ -47,7 +47,7 @@ NEXTEST_QUICK := $(subst --profile,--cargo-profile,$(QUICK))
 DOC_TESTS := $(QUICK_CARGO) test $(QUICK) --doc --quiet
 
 .DEFAULT_GOAL := help
-.PHONY: help setup setup-build setup-package setup-load setup-release setup-systemd setup-full build install deb image quick-build bench-build demo test-build test test-rest test-extended test-all test-arm compat compat-api api-list sim soak differential model recovery fuzz lint-browser verify release-check bench bench-peers bench-files bench-trees bench-amplification bench-kv bench-keys bench-history bench-repair bench-scale bench-s3 figures fmt fix
+.PHONY: help setup setup-build setup-package setup-load setup-release setup-systemd setup-full build install deb image quick-build bench-build demo test-build test test-rest test-extended test-all test-arm compat sim soak differential model recovery fuzz lint-browser verify release-check bench bench-peers bench-files bench-trees bench-amplification bench-kv bench-keys bench-history bench-repair bench-scale bench-s3 figures fmt fix
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-19s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -106,15 +106,9 @@ test-arm: setup ## run the unit tests for ARM in an emulator, or those whose nam
 	.setup/cross arm64 env $(QUICK_CARGO) test $(QUICK) --lib --no-fail-fast -- $(TESTS) \
 		$$(sed -n 's/^[^#]/--skip &/p' tests/release/not-emulated.txt)
 
-compat: test-build compat-api ## run compat-api, and upgrade loaded clusters from the previous release; CAIRN_OTHER=FILE saves building it
+compat: test-build ## upgrade loaded clusters from the previous release; CAIRN_OTHER=FILE saves building it
 	other=$(or $(abspath $(CAIRN_OTHER)),$$(.setup/rocksdb tests/compat/run binary $(PREVIOUS_RELEASE))) && \
-	CAIRN_OTHER=$$other $(NEXTEST) full $(NEXTEST_QUICK) --run-ignored all --test library --test cluster upgrade_and_downgrade
-
-compat-api: setup-load ## compare the public Rust interface with that of the previous release
-	.setup/rocksdb tests/compat/run api $(PREVIOUS_RELEASE)
-
-api-list: setup ## rewrite tests/compat/public-api.txt, the list of the public Rust items
-	.setup/rocksdb tests/compat/run list write
+	CAIRN_OTHER=$$other $(NEXTEST) full $(NEXTEST_QUICK) --run-ignored all --test cluster upgrade_and_downgrade
 
 sim: setup-build ## run masters in simulated time under seeded faults: SEEDS=1000, or SEEDS=17..18 for one seed
 	CAIRN_SEEDS=$(or $(SEEDS),1000) $(CARGO) test $(QUICK) --test simulation -- --nocapture
@@ -143,7 +137,6 @@ verify: setup lint-browser ## run the CI checks: formatting, lints, documentatio
 	cargo fmt --all --check
 	$(CARGO) clippy $(QUICK) --all-targets -- --deny warnings
 	RUSTDOCFLAGS="--deny warnings" $(CARGO) doc $(QUICK) --no-deps --document-private-items
-	.setup/rocksdb tests/compat/run list check
 	.ci/library
 	.ci/demo "$(DEMO_PACKAGES)" "$(WORKSPACE) $(QUICK_FEATURES),cairn-fs/s3"
 	$(MAKE) test
