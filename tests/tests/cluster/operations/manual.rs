@@ -24,10 +24,11 @@ const ONE_HOST: &str = "one_host";
 const ENCRYPTION: &str = "encryption";
 const THREE_HOSTS: &str = "three_hosts";
 const SEPARATE_DAEMONS: &str = "separate_daemons";
-/// Pages without a scenario. The first two describe no task on a cluster. `make release-check` tests the container
+/// Pages without a scenario. The first three describe no task on a cluster. `make release-check` tests the container
 /// image and the chart. The tests in `s3` and `console` cover the last four pages.
-const EXEMPT_PAGES: [&str; 8] = [
+const EXEMPT_PAGES: [&str; 9] = [
     "README.md",
+    "changelog.md",
     "contributing.md",
     "container.md",
     "kubernetes.md",
