@@ -86,7 +86,7 @@
 //! The library runs on Linux, and its build needs a C compiler. It selects its Reed-Solomon kernel at run time.
 
 #[cfg(feature = "cli")]
-#[doc(inline)]
+#[doc(hidden)]
 pub use cairn_cli as cli;
 #[doc(inline)]
 pub use cairn_client::{self as client, cache};

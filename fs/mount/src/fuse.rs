@@ -41,7 +41,6 @@ mod lazy_task;
 mod metrics;
 mod mount_end;
 mod mount_point;
-mod mount_source;
 mod mount_table;
 mod options;
 mod request_runner;
@@ -51,7 +50,6 @@ mod tests;
 
 use std::fs::File;
 use std::io;
-use std::marker::PhantomData;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
@@ -64,7 +62,7 @@ use tokio::select;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::filesystem::{ClientStore, Drained, FileSystem, LostFile, PayloadBuffer, Store};
+use crate::filesystem::{BlobStore, ClientStore, Drained, FileSystem, LostFile, PayloadBuffer};
 use adapter::Adapter;
 use deadline::Deadline;
 use directory_nodes::DirectoryNodes;
@@ -76,7 +74,6 @@ use mount_end::WaitingCommits;
 use mount_point::MountPoint;
 use request_runner::RequestRunner;
 
-pub use crate::filesystem::{LockScope, MountFeatures};
 #[doc(hidden)]
 pub use description::read_description;
 pub use error::MountError;
@@ -86,7 +83,6 @@ pub use mount_end::Terminator;
 pub use mount_point::clear_stale;
 #[doc(hidden)]
 pub use mount_point::is_disconnected;
-pub use mount_source::MountSource;
 #[doc(hidden)]
 pub use mount_table::{MountEntry, mount_points, mounted_at};
 pub use options::{MountOptions, ShownAttributes};
@@ -100,13 +96,7 @@ const REFUSAL_TIMEOUT: Duration = Duration::from_secs(2);
 const UNMOUNT_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 /// A mounted directory. Dropping it without calling [`Mount::unmount`] also unmounts it, but loses uncommitted data.
-pub struct Mount<S: MountSource> {
-    attached: Attached,
-    source_type: PhantomData<fn() -> S>,
-}
-
-/// The state of a [`Mount`], which does not depend on the type of its store.
-struct Attached {
+pub struct Mount {
     files: Arc<FileSystem>,
     point: MountPoint,
     session: BackgroundSession,
@@ -122,7 +112,7 @@ struct Attached {
 
 /// A mount that has been removed from the directory tree. Files that are already open keep working until this value is
 /// dropped.
-pub struct Detached<S: MountSource> {
+pub struct Detached {
     files: Arc<FileSystem>,
     is_in_use: bool,
     ended: watch::Receiver<bool>,
@@ -130,103 +120,60 @@ pub struct Detached<S: MountSource> {
     /// The watch task, which keeps running for the files that are still open.
     _following: AbortOnDropHandle<()>,
     _polling: PollingPermit,
-    source_type: PhantomData<fn() -> S>,
 }
 
-impl Mount<ClientStore> {
-    /// Works like [`Mount::with_features`]. The box makes the compiler generate the store's code in this crate
-    /// and with its optimization level, so a change to the caller does not compile it again.
-    #[doc(hidden)]
-    pub fn of_cluster(
-        store: ClientStore,
-        options: MountOptions,
-        features: MountFeatures,
-        path: &Path,
-    ) -> BoxFuture<'_, Result<Self, MountError>> {
-        Box::pin(Self::with_features(store, options, features, path))
-    }
-
-    /// Works like [`Mount::of_cluster`], but attaches the directory first, and succeeds even if no master responds.
-    #[doc(hidden)]
-    pub fn of_cluster_connecting_later(
-        store: ClientStore,
-        options: MountOptions,
-        features: MountFeatures,
-        path: &Path,
-    ) -> BoxFuture<'_, Result<Self, MountError>> {
-        Box::pin(Self::attach(store, options, features, path, FirstConnection::pending()))
-    }
-}
-
-impl<S: MountSource> Mount<S> {
+impl Mount {
     /// Mounts `store` at `path`, and returns when the directory is ready for use. A dead Cairn mount at `path` is
     /// cleared first.
     ///
-    /// `store` is usually a [`Client`](cairn_client::Client), which mounts all keys, or a
-    /// [`ClientStore`], which mounts the keys under a prefix.
-    pub async fn new(store: S, options: MountOptions, path: &Path) -> Result<Self, MountError> {
-        Self::with_features(store, options, MountFeatures::default(), path).await
+    /// `store` is a [`Client`](cairn_client::Client), which mounts all keys, or a [`ClientStore`], which mounts the keys
+    /// under a prefix.
+    pub async fn new(store: impl Into<ClientStore>, options: MountOptions, path: &Path) -> Result<Self, MountError> {
+        Self::of_cluster(store.into(), options, path, FirstConnection::default()).await
     }
 
-    /// Works like [`Mount::new`], with optional features such as directories.
-    pub async fn with_features(
-        store: S,
-        options: MountOptions,
-        features: MountFeatures,
-        path: &Path,
-    ) -> Result<Self, MountError> {
-        Self::attach(store, options, features, path, FirstConnection::default()).await
-    }
-
-    async fn attach(
-        store: S,
-        options: MountOptions,
-        features: MountFeatures,
-        path: &Path,
-        connection: FirstConnection,
-    ) -> Result<Self, MountError> {
-        let store = Store::deferring(Arc::new(store.into_store()));
-        let attached = Attached::start(store, options, features, path, connection).await?;
-        Ok(Self { attached, source_type: PhantomData })
+    /// Works like [`Mount::new`], but attaches the directory first, and succeeds even if no master responds.
+    #[doc(hidden)]
+    pub async fn connecting_later(store: ClientStore, options: MountOptions, path: &Path) -> Result<Self, MountError> {
+        Self::of_cluster(store, options, path, FirstConnection::pending()).await
     }
 
     /// Returns false until the mount has reached the cluster for the first time.
     #[doc(hidden)]
     pub fn is_connected(&self) -> bool {
-        self.attached.connection.is_established()
+        self.connection.is_established()
     }
 
     /// Returns true if the kernel has ended the mount while it was in use, as `umount -f` does.
     #[doc(hidden)]
     pub fn was_aborted(&self) -> bool {
-        mount_end::has_ended(&self.attached.device)
-            && (self.attached.waiting_commits.any() || self.is_there().unwrap_or(false))
+        mount_end::has_ended(&self.device) && (self.waiting_commits.any() || self.is_there().unwrap_or(false))
     }
 
     /// Returns a handle that can end this mount by force, also after [`Mount::detach`].
     #[doc(hidden)]
     pub fn terminator(&self) -> Terminator {
-        Terminator { files: self.attached.files.clone(), abort_switch: self.abort_switch().ok() }
+        Terminator { files: self.files.clone(), abort_switch: self.abort_switch().ok() }
     }
 
     /// Returns the canonical path of the mount point.
     pub fn path(&self) -> &Path {
-        self.attached.point.path()
+        self.point.path()
     }
 
     /// Returns true if this mount is still attached at its path. Another process may have detached it.
     pub fn is_there(&self) -> io::Result<bool> {
-        self.attached.point.is_there()
+        self.point.is_there()
     }
 
     /// Returns a future that completes when the kernel ends the mount, for example after an external `umount`.
     pub fn ended(&self) -> impl Future<Output = ()> + Send + 'static {
-        wait_for_end(self.attached.ended.clone())
+        wait_for_end(self.ended.clone())
     }
 
     /// Returns the files whose last writes could not be committed when they were closed.
     pub fn lost_files(&self) -> Vec<LostFile> {
-        self.attached.files.lost_files()
+        self.files.lost_files()
     }
 
     /// Unmounts the directory, commits the files that are still being written, and reports the result.
@@ -244,62 +191,51 @@ impl<S: MountSource> Mount<S> {
     /// Opens the connection's `abort` file in `/sys/fs/fuse/connections`. Writing to it makes the kernel end the
     /// connection and fail all pending requests.
     pub fn abort_switch(&self) -> io::Result<File> {
-        self.attached.point.abort_switch()
+        self.point.abort_switch()
     }
 
     /// Publishes the bytes that [`read_description`] returns. Returns false if they are too long or not the first.
     #[doc(hidden)]
     pub fn describe(&self, bytes: Vec<u8>) -> bool {
-        bytes.len() <= description::LIMIT_BYTES && self.attached.description.set(bytes).is_ok()
+        bytes.len() <= description::LIMIT_BYTES && self.description.set(bytes).is_ok()
     }
 
     /// Removes the mount from the directory tree immediately, even if programs are using it.
-    pub async fn detach(self) -> Result<Detached<S>, MountError> {
-        let Attached { files, point, session, device, ended, following, polling, .. } = self.attached;
+    pub async fn detach(self) -> Result<Detached, MountError> {
+        let Self { files, point, session, device, ended, following, polling, .. } = self;
         let taking = tokio::task::spawn_blocking(move || point.unmount());
         taking.await.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))?;
         let is_in_use = !mount_end::has_ended(&device);
-        Ok(Detached {
-            files,
-            is_in_use,
-            ended,
-            _session: session,
-            _following: following,
-            _polling: polling,
-            source_type: PhantomData,
-        })
+        Ok(Detached { files, is_in_use, ended, _session: session, _following: following, _polling: polling })
     }
-}
 
-impl Attached {
-    /// The box makes the compiler generate the file system's code in this crate, and not in each caller's.
-    fn start(
-        store: Store,
+    /// The box makes the compiler generate the file system's code in this crate and with its optimization level, and
+    /// not in each caller's.
+    fn of_cluster(
+        store: ClientStore,
         options: MountOptions,
-        features: MountFeatures,
         path: &Path,
         connection: FirstConnection,
     ) -> BoxFuture<'_, Result<Self, MountError>> {
-        Box::pin(Self::new(store, options, features, path, connection))
+        Box::pin(Self::attach(Arc::new(store), options, path, connection))
     }
 
-    async fn new(
-        store: Store,
+    async fn attach(
+        store: Arc<dyn BlobStore>,
         options: MountOptions,
-        features: MountFeatures,
         path: &Path,
         connection: FirstConnection,
     ) -> Result<Self, MountError> {
         let kernel_timeout = KernelTimeout::read();
-        let deadline = Deadline::new(options.deadline, store.activity())
-            .with_write_timeout(features.write_timeout)
+        let deadline = Deadline::new(options.deadline, store.clone())
+            .with_write_timeout(options.files.write_timeout)
             .with_reply_limit(kernel_timeout.reply_limit());
-        let mut files = FileSystem::of_store(store, options.files.clone(), features);
+        let mut files = FileSystem::new(store, options.files.clone());
         files.stall_limit = Some(options.deadline);
         let files = Arc::new(files);
         let store_error = |source| MountError::Store { path: path.to_path_buf(), source };
         if connection.is_established() {
-            first_connection::connect(&files).await.map_err(store_error)?;
+            files.load_directory_attributes().await.map_err(store_error)?;
         }
         let (ended_sender, ended) = watch::channel(false);
         let (mut runner, polling) = RequestRunner::new(Handle::current(), deadline);
@@ -325,7 +261,7 @@ impl Attached {
         let place = path.to_path_buf();
         let mounting = tokio::task::spawn_blocking(move || {
             clear_stale(&place)?;
-            let (point, device) = MountPoint::mount_at(&place, &options, features)?;
+            let (point, device) = MountPoint::mount_at(&place, &options)?;
             if let Some(number) = point.device_number() {
                 adapter.last_requests.set_device(number);
             }
@@ -353,7 +289,7 @@ impl Attached {
     }
 }
 
-impl<S: MountSource> Detached<S> {
+impl Detached {
     /// Returns true if an open file, a working directory or another mount of the file system outlasted the unmount.
     #[doc(hidden)]
     pub const fn is_in_use(&self) -> bool {

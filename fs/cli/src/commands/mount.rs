@@ -174,7 +174,8 @@ impl MountArguments {
         // The file is read again after the working directory has changed.
         cluster.access_key = cluster.access_key_file()?;
         let mut client = cluster.client_options(&format!("mount {}", path.display()))?;
-        let mut options = MountOptions { source: self.source, ..MountOptions::default() };
+        let files = MountOption::features(&self.options);
+        let mut options = MountOptions { source: self.source, files, ..MountOptions::default() };
         if let Some(deadline) = self.deadline {
             (client.deadline, options.deadline) = (*deadline, *deadline);
         }
@@ -197,8 +198,11 @@ impl MountArguments {
         options.read_only |= point.is_some();
         let store = store_at(&client, point, prefix.as_str()).await?;
         let force = ControlSocket::bind_for_force(path).map_err(MountFailure::Start)?;
-        let attach = if connects_later { Mount::of_cluster_connecting_later } else { Mount::of_cluster };
-        let mounted = attach(store, options, MountOption::features(&self.options), path).await;
+        let mounted = if connects_later {
+            Mount::connecting_later(store, options, path).await
+        } else {
+            Mount::new(store, options, path).await
+        };
         let mount = mounted.map_err(MountFailure::from)?;
         if !mount.is_connected() {
             let masters = masters.join(", ");

@@ -4,7 +4,7 @@ mod pages;
 mod reader;
 mod table;
 
-pub use pages::Pages;
+pub(crate) use pages::Pages;
 pub(crate) use pages::{WriterRecord, extends};
 pub(crate) use reader::Reader;
 pub(crate) use table::{InodeFile, InodeTable, ReadSource, SwitchCause, VersionSwitch};

@@ -6,7 +6,7 @@ mod recent_lookups;
 mod repeated_opens;
 
 pub(crate) use cache::{ChangeStamp, KernelCache, ListingCachePolicy, ListingStats};
-pub use cache::{Invalidation, NameCache};
+pub(crate) use cache::{Invalidation, NameCache};
 pub(crate) use failed_lookups::FailedLookups;
 pub(crate) use recent_lookups::RecentLookups;
 pub(crate) use repeated_opens::{Attempt, REPEATED_OPEN_TIMEOUT, RepeatedOpens};

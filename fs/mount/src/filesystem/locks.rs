@@ -11,7 +11,6 @@ mod watch_progress;
 use std::collections::HashMap;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cairn_client::{ClientError, ReleaseError, locks_lost};
@@ -71,7 +70,6 @@ pub(crate) struct Locks {
     /// The locks that were already held when their file moved to a newer version, by file.
     outdated: Mutex<HashMap<Inode, LockSet>>,
     waiting_requests: Semaphore,
-    has_warned: AtomicBool,
 }
 
 /// Exclusive access to the locks of one file. Nobody waits for another holder during a turn.
@@ -98,7 +96,6 @@ impl Locks {
             held: Mutex::default(),
             outdated: Mutex::default(),
             waiting_requests: Semaphore::new(WAITING_REQUESTS_LIMIT),
-            has_warned: AtomicBool::new(false),
         }
     }
 
@@ -134,16 +131,6 @@ impl Locks {
             self.released.notify_waiters();
         }
         Ok(())
-    }
-
-    /// Returns whether all masters support locks, and warns once if they do not.
-    pub(crate) async fn is_supported(&self) -> Result<bool, ClientError> {
-        let Some(service) = &self.service else { return Ok(false) };
-        let is_supported = service.is_supported().await?;
-        if !is_supported && !self.has_warned.swap(true, Ordering::Relaxed) {
-            tracing::warn!("other mounts do not see this mount's locks until all masters are upgraded");
-        }
-        Ok(is_supported)
     }
 
     /// Waits for earlier requests on a file, in order of arrival.

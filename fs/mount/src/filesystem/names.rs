@@ -33,7 +33,7 @@ pub(crate) use directory_path::{DirectoryPath, split_key};
 pub(crate) use directory_table::{DirectoryState, ExpectedName};
 pub(crate) use guards::Turn;
 pub(crate) use keys::NamedKeys;
-pub use listing::DirectoryEntry;
+pub(crate) use listing::DirectoryEntry;
 pub(crate) use listing::{DirectoryReader, ListedObject, ListingUse};
 
 /// The evictions that a new name causes above the inode limit. An eviction fails if its inode is in use or the queue of

@@ -21,7 +21,6 @@ mod space;
 mod unmount;
 mod waiting_files;
 
-use std::marker::PhantomData;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
@@ -35,20 +34,22 @@ use crate::filesystem::kernel::{FailedLookups, KernelCache, NameCache, RecentLoo
 use crate::filesystem::locks::Locks;
 use crate::filesystem::names::Namespace;
 use crate::filesystem::open_files::{HandleTable, LockHolders, OpenFiles, Prefetcher};
-use crate::filesystem::options::{FileSystemOptions, LockScope, MountFeatures};
+use crate::filesystem::options::{FileSystemOptions, LockScope};
 use crate::filesystem::posix::{CallerTable, FsError};
-use crate::filesystem::store::{Blob, BlobStore, Capacity, ClientStore, Store};
+use crate::filesystem::store::{Blob, BlobStore, Capacity, Store};
 use crate::filesystem::writing::SessionTable;
 use extended_attributes::UserAttributeCache;
 use held_inodes::ChangedInodes;
 use linked_files::LinkTable;
 
 pub use close::Drained;
-pub use extended_attributes::EXTENDED_ATTRIBUTES;
-pub use listing::OpenedDirectory;
+pub(crate) use extended_attributes::EXTENDED_ATTRIBUTES;
+pub(crate) use listing::OpenedDirectory;
 pub(crate) use locks::{LockFailure, Unlock};
-pub use open::{CreatedFile, OpenedFile};
-pub use read_write::{CopyRange, SeekTarget};
+#[cfg(test)]
+pub(crate) use open::CreatedFile;
+use open::OpenedFile;
+pub(crate) use read_write::{CopyRange, SeekTarget};
 pub(crate) use space::Space;
 
 /// Lifetime of the cached capacity of the cluster.
@@ -56,13 +57,9 @@ const CAPACITY_TTL: Duration = Duration::from_secs(1);
 
 /// The blobs of a store as files. All operations may run concurrently. Operations on the same write session are
 /// serialized.
-///
-/// `S` is the type of store that [`FileSystem::new`] accepts. It affects nothing else.
-pub struct FileSystem<S: BlobStore = ClientStore> {
+pub(crate) struct FileSystem {
     store: Arc<Store>,
-    store_type: PhantomData<fn() -> S>,
-    options: FileSystemOptions,
-    features: MountFeatures,
+    pub(crate) options: FileSystemOptions,
     inodes: Arc<InodeTable>,
     names: Arc<Namespace>,
     files: OpenFiles,
@@ -86,25 +83,15 @@ pub struct FileSystem<S: BlobStore = ClientStore> {
     _tasks: [AbortOnDropHandle<()>; 6],
 }
 
-impl<S: BlobStore> FileSystem<S> {
+impl FileSystem {
     /// Creates a file system on top of `store`. Must be called within a Tokio runtime.
-    pub fn new(store: S, options: FileSystemOptions) -> Self {
-        Self::with_features(store, options, MountFeatures::default())
-    }
-
-    /// Works like [`FileSystem::new`], with optional features.
-    pub fn with_features(store: S, options: FileSystemOptions, features: MountFeatures) -> Self {
-        Self::of_store(Store::direct(store), options, features)
-    }
-
-    /// Accepts a store of any type, so that all mounts share the code of one `FileSystem` type.
-    pub(crate) fn of_store(store: Store, options: FileSystemOptions, features: MountFeatures) -> Self {
-        let store = Arc::new(store);
-        store.cluster().set_write_timeout(features.write_timeout);
+    pub(crate) fn new(store: Arc<dyn BlobStore>, options: FileSystemOptions) -> Self {
+        let store = Arc::new(Store::new(store));
+        store.set_write_timeout(options.write_timeout);
         let kernel = Arc::new(KernelCache::new(options.inode_limit));
         let sessions = Arc::new(SessionTable::new(Arc::clone(&kernel)));
         let inodes = Arc::new(InodeTable::new(options.inode_limit));
-        let is_tree = features.directories;
+        let is_tree = options.directories;
         let names = Arc::new(Namespace::new(
             store.clone(),
             kernel.clone(),
@@ -116,9 +103,9 @@ impl<S: BlobStore> FileSystem<S> {
         let files =
             OpenFiles::new(store.clone(), kernel.clone(), sessions.clone(), inodes.clone(), names.clone(), &options);
         let recent = Arc::new(if is_tree { RecentLookups::expecting_opens() } else { RecentLookups::new() });
-        let prefetcher = Arc::new(Prefetcher::new(store.clone(), kernel.clone(), features));
-        let shared = store.shared_locks().filter(|_| features.locks == LockScope::Cluster);
-        let locks = Arc::new(Locks::new(shared.map(|shared| shared.0), store.clone(), sessions.clone()));
+        let prefetcher = Arc::new(Prefetcher::new(store.clone(), kernel.clone(), &options));
+        let shared = store.shared_locks().filter(|_| options.locks == LockScope::Cluster);
+        let locks = Arc::new(Locks::new(shared, store.clone(), sessions.clone()));
         let tasks = [
             cairn_proto::spawn(client_session::follow(store.clone(), sessions.clone(), inodes.clone(), locks.clone())),
             cairn_proto::spawn(names.touches.clone().run()),
@@ -130,13 +117,11 @@ impl<S: BlobStore> FileSystem<S> {
         Self {
             locks,
             store,
-            store_type: PhantomData,
             _tasks: tasks.map(AbortOnDropHandle::new),
             inodes,
             names,
             files,
             options,
-            features,
             handles: HandleTable::new(),
             callers: Arc::default(),
             stall_limit: None,
@@ -154,18 +139,13 @@ impl<S: BlobStore> FileSystem<S> {
         }
     }
 
-    /// Returns the optional features of this file system.
-    pub const fn features(&self) -> MountFeatures {
-        self.features
-    }
-
     /// Registers the kernel cache that receives invalidations. Calls after the first are ignored.
-    pub fn set_name_cache(&self, cache: Arc<dyn NameCache>) {
+    pub(crate) fn set_name_cache(&self, cache: Arc<dyn NameCache>) {
         self.kernel.set_kernel(cache);
     }
 
     /// Returns the cluster's total and free space, cached for up to one second.
-    pub async fn capacity(&self) -> Result<Capacity, FsError> {
+    pub(crate) async fn capacity(&self) -> Result<Capacity, FsError> {
         let mut known = self.capacity.lock().await;
         match *known {
             Some((at, capacity)) if at.elapsed() < CAPACITY_TTL => Ok(capacity),
@@ -183,12 +163,8 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Returns the number of files and subdirectories that the kernel knows.
-    pub fn inode_count(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn inode_count(&self) -> usize {
         self.inodes.count() + self.names.directories.count()
-    }
-
-    /// Fails if directories are enabled but the store does not support them.
-    pub async fn check_features(&self) -> Result<(), FsError> {
-        if self.features.directories { Ok(self.store.check_directories().await?) } else { Ok(()) }
     }
 }

@@ -21,8 +21,9 @@ pub enum KilledWriter {
     Aborts,
 }
 
-/// The options of a [`super::FileSystem`].
-#[derive(Debug, Clone)]
+/// The options of a file system.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(clippy::struct_excessive_bools, reason = "the flags are independent options")]
 pub struct FileSystemOptions {
     /// The layout of new files. `None` selects the cluster's default.
     pub layout: Option<Layout>,
@@ -38,38 +39,6 @@ pub struct FileSystemOptions {
     pub gid: u32,
     /// The directory's permission bits, unless they are stored in the cluster.
     pub directory_mode: u32,
-}
-
-impl Default for FileSystemOptions {
-    fn default() -> Self {
-        Self {
-            layout: None,
-            row_memory_bytes: ROW_MEMORY_BYTES,
-            inode_limit: INODE_LIMIT,
-            killed_writer: KilledWriter::default(),
-            uid: nix::unistd::getuid().as_raw(),
-            gid: nix::unistd::getgid().as_raw(),
-            directory_mode: DIRECTORY_MODE,
-        }
-    }
-}
-
-/// The programs among which `flock` and `fcntl` locks apply.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
-pub enum LockScope {
-    /// The programs of all mounts of the cluster.
-    #[default]
-    Cluster,
-    /// The programs of this mount. A lock needs no request to the masters.
-    Local,
-}
-
-/// The optional features of a mount. Start from the default, and set the fields that differ.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
-#[allow(clippy::struct_excessive_bools, reason = "the flags are independent options")]
-pub struct MountFeatures {
     /// Whether the key `a/b/c` is shown as a path. Otherwise the mount is one flat directory.
     pub directories: bool,
     /// Whether programs can store extended attributes in the `user` namespace.
@@ -85,10 +54,39 @@ pub struct MountFeatures {
     /// The time without progress after which a write or a commit fails, which discards the file's uncommitted data.
     /// With `None`, they wait for as long as that data can still be stored.
     pub write_timeout: Option<Duration>,
-    /// Whether the kernel refuses to follow the mount's symbolic links (`nosymfollow`).
-    #[doc(hidden)]
-    pub refuses_symlinks: bool,
     /// Whether an open for reading may rely on the watch instead of asking the masters (`nocto`).
-    #[doc(hidden)]
     pub trusts_watch: bool,
+}
+
+impl Default for FileSystemOptions {
+    fn default() -> Self {
+        Self {
+            layout: None,
+            row_memory_bytes: ROW_MEMORY_BYTES,
+            inode_limit: INODE_LIMIT,
+            killed_writer: KilledWriter::default(),
+            uid: nix::unistd::getuid().as_raw(),
+            gid: nix::unistd::getgid().as_raw(),
+            directory_mode: DIRECTORY_MODE,
+            directories: false,
+            user_attributes: false,
+            copies_hard_links: false,
+            locks: LockScope::default(),
+            commit_interval: None,
+            commits_all: false,
+            write_timeout: None,
+            trusts_watch: false,
+        }
+    }
+}
+
+/// The programs among which `flock` and `fcntl` locks apply.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub enum LockScope {
+    /// The programs of all mounts of the cluster.
+    #[default]
+    Cluster,
+    /// The programs of this mount. A lock needs no request to the masters.
+    Local,
 }

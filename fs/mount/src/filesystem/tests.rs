@@ -16,6 +16,7 @@ mod other_mounts;
 mod prefetch;
 mod readers;
 mod sessions;
+mod short_forms;
 mod timeouts;
 mod tree;
 mod tree_kernel;

@@ -33,8 +33,7 @@ pub(super) struct Deadline {
     write_timeout: Option<Duration>,
     /// Limits the total time of every request, because the kernel would abort the mount.
     reply_limit: Option<Duration>,
-    /// The store's progress reports. Without them, `limit` bounds the total time of a request.
-    activity: Option<Arc<dyn StoreActivity>>,
+    activity: Arc<dyn StoreActivity>,
 }
 
 /// The way a request fails when no master is reachable.
@@ -63,7 +62,7 @@ impl OutagePolicy {
 }
 
 impl Deadline {
-    pub(super) fn new(limit: Duration, activity: Option<Arc<dyn StoreActivity>>) -> Self {
+    pub(super) fn new(limit: Duration, activity: Arc<dyn StoreActivity>) -> Self {
         Self { limit, write_timeout: None, reply_limit: None, activity }
     }
 
@@ -93,7 +92,7 @@ impl Deadline {
     pub(super) async fn killed(&self, thread: u32, begun: Instant) {
         loop {
             sleep(if thread == 0 { MAX_WRITE_TIMEOUT } else { KILL_CHECK_INTERVAL }).await;
-            let is_outage = self.activity.as_ref().is_some_and(|activity| activity.outage_since().is_some());
+            let is_outage = self.activity.outage_since().is_some();
             if (is_outage || begun.elapsed() >= KILL_GRACE_PERIOD) && is_being_killed(thread) {
                 return;
             }
@@ -104,10 +103,7 @@ impl Deadline {
     async fn stalled(&self, operation: &str, begun: Instant, context: &RequestContext) -> FsError {
         let timed_out = passed(self.limit);
         let mut end = begun + self.limit;
-        let Some(activity) = &self.activity else {
-            sleep_until(end).await;
-            return timed_out;
-        };
+        let activity = &self.activity;
         let outage_policy = OutagePolicy::of(operation);
         let mut waiting_since = begun;
         loop {
@@ -206,7 +202,7 @@ mod tests {
     fn deadline(outage_seconds: Option<u64>) -> Deadline {
         let after = |seconds| Instant::now() + Duration::from_secs(seconds);
         let activity = Activity { transfers_until: after(100), outage_since: outage_seconds.map(after) };
-        Deadline::new(LIMIT, Some(Arc::new(activity)))
+        Deadline::new(LIMIT, Arc::new(activity))
     }
 
     /// Returns the seconds until a request that never ends is overdue.

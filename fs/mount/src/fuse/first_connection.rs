@@ -48,7 +48,7 @@ impl FirstConnection {
             return;
         }
         let mut logged = None;
-        while let Err(error) = connect(files).await {
+        while let Err(error) = files.load_directory_attributes().await {
             let is_outage = error.is_temporary() || matches!(error, FsError::Store(ClientError::OutcomeUnknown { .. }));
             if logged.replace(is_outage) != Some(is_outage) {
                 tracing::warn!(%error, "cannot connect to the cluster yet; retrying");
@@ -101,11 +101,4 @@ impl FirstConnection {
             }
         })
     }
-}
-
-/// Loads the state that a mount needs before its first request.
-pub(super) async fn connect(files: &FileSystem) -> Result<(), FsError> {
-    // A read comes first, because it fails immediately if the masters reject the access key.
-    files.load_directory_attributes().await?;
-    files.check_features().await
 }

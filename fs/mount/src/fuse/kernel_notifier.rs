@@ -114,16 +114,16 @@ impl KernelNotifier {
 /// Sends `what` for `node`, which is a node of [`Invalidation::inode`].
 fn invalidate(notifier: &Notifier, node: INodeNo, what: &Invalidation) -> io::Result<()> {
     match what {
-        Invalidation::Name(name) | Invalidation::NameIn(_, name) => notifier.inval_entry(node, OsStr::new(name)),
+        Invalidation::Name(_, name) => notifier.inval_entry(node, OsStr::new(name)),
         // Before Linux 6.2 this fails, and the name expires within a second.
         Invalidation::DirectoryName(_, name) => notifier.expire_entry(node, OsStr::new(name)),
-        Invalidation::Listing | Invalidation::ListingOf(_) => notifier.inval_inode(node, 0, TO_THE_END),
+        Invalidation::Listing(_) => notifier.inval_inode(node, 0, TO_THE_END),
         Invalidation::Attributes(_) => notifier.inval_inode(node, ATTRIBUTES_ONLY, TO_THE_END),
     }
 }
 
 fn expire(notifier: &Notifier, node: INodeNo, what: &Invalidation) -> io::Result<()> {
-    let (Invalidation::Name(name) | Invalidation::NameIn(_, name)) = what else {
+    let Invalidation::Name(_, name) = what else {
         return invalidate(notifier, node, what);
     };
     match notifier.expire_entry(node, OsStr::new(name)) {
@@ -161,16 +161,12 @@ fn store_without_data(device: &OwnedFd, inode: Inode, offset: u64) -> nix::Resul
 }
 
 impl NameCache for KernelNotifier {
-    fn forget_name(&self, name: &str) {
-        self.queue_if_possible(Job::Invalidate(Invalidation::Name(name.to_owned())));
-    }
-
-    fn forget_name_in(&self, parent: Inode, name: &str) {
-        self.queue_if_possible(Job::Invalidate(Invalidation::NameIn(parent, name.to_owned())));
+    fn forget_name(&self, parent: Inode, name: &str) {
+        self.queue_if_possible(Job::Invalidate(Invalidation::Name(parent, name.to_owned())));
     }
 
     fn expire_name(&self, parent: Inode, name: &str) {
-        self.queue_if_possible(Job::Expire(Invalidation::name(parent, name.to_owned())));
+        self.queue_if_possible(Job::Expire(Invalidation::Name(parent, name.to_owned())));
     }
 
     fn is_mount_point(&self, path: PathBuf) -> BoxFuture<'_, bool> {
@@ -185,7 +181,7 @@ impl NameCache for KernelNotifier {
     }
 
     fn evict(&self, inode: Inode, parent: Inode, name: &str) {
-        self.queue_if_possible(Job::Evict(inode, Invalidation::name(parent, name.to_owned())));
+        self.queue_if_possible(Job::Evict(inode, Invalidation::Name(parent, name.to_owned())));
     }
 
     /// Bypasses the invalidation thread, which may be waiting for the lock of a directory.

@@ -10,7 +10,7 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::unistd::{getgid, getuid};
 
 use super::mount_table::{KIND, MountEntry, NAME, mounted_at};
-use super::{MountError, MountFeatures, MountOptions, fusermount};
+use super::{MountError, MountOptions, fusermount};
 
 const DEVICE: &str = "/dev/fuse";
 /// The kernel's read-ahead size for sequential readers.
@@ -29,15 +29,11 @@ pub(super) struct MountPoint {
 impl MountPoint {
     /// Mounts at `path` and returns the FUSE device. Falls back to `fusermount3` if the user may not mount. Access to
     /// the directory blocks until the device is served.
-    pub(super) fn mount_at(
-        path: &Path,
-        options: &MountOptions,
-        features: MountFeatures,
-    ) -> Result<(Self, OwnedFd), MountError> {
+    pub(super) fn mount_at(path: &Path, options: &MountOptions) -> Result<(Self, OwnedFd), MountError> {
         let path = canonical(path)?;
         let failed = |source| MountError::Mount { path: path.clone(), source };
-        let device = match mount_device(&path, options, features) {
-            Err(Errno::EPERM | Errno::EACCES) => fusermount::mount(&path, &helper_options(options, features)),
+        let device = match mount_device(&path, options) {
+            Err(Errno::EPERM | Errno::EACCES) => fusermount::mount(&path, &helper_options(options)),
             other => other.map_err(io::Error::from),
         };
         let device = device.map_err(failed)?;
@@ -133,7 +129,7 @@ pub fn clear_stale(path: &Path) -> Result<(), MountError> {
 }
 
 /// Opens the FUSE device and mounts it with the `mount` system call.
-fn mount_device(path: &Path, options: &MountOptions, features: MountFeatures) -> nix::Result<OwnedFd> {
+fn mount_device(path: &Path, options: &MountOptions) -> nix::Result<OwnedFd> {
     let device = File::options()
         .read(true)
         .write(true)
@@ -145,7 +141,7 @@ fn mount_device(path: &Path, options: &MountOptions, features: MountFeatures) ->
     let mut flags = MsFlags::MS_NODEV | MsFlags::MS_NOSUID | MsFlags::MS_NOATIME;
     flags.set(MsFlags::MS_RDONLY, options.read_only);
     flags.set(MsFlags::MS_NOEXEC, options.refuses_programs);
-    flags.set(MsFlags::from_bits_retain(nix::libc::MS_NOSYMFOLLOW), features.refuses_symlinks);
+    flags.set(MsFlags::from_bits_retain(nix::libc::MS_NOSYMFOLLOW), options.refuses_symlinks);
     let (source, kind) = match &options.source {
         Some(source) => (source.as_str(), format!("{KIND}.{NAME}")),
         None => (NAME, KIND.to_owned()),
@@ -155,13 +151,13 @@ fn mount_device(path: &Path, options: &MountOptions, features: MountFeatures) ->
 }
 
 /// Returns the mount options in the syntax of `fusermount3`.
-fn helper_options(options: &MountOptions, features: MountFeatures) -> Vec<String> {
+fn helper_options(options: &MountOptions) -> Vec<String> {
     let mut words = ["default_permissions", "nodev", "nosuid", "noatime"].map(str::to_owned).to_vec();
     let further = [
         (options.read_only, "ro"),
         (options.refuses_programs, "noexec"),
         (options.allow_other, "allow_other"),
-        (features.refuses_symlinks, "nosymfollow"),
+        (options.refuses_symlinks, "nosymfollow"),
     ];
     words.extend(further.into_iter().filter(|(is_wanted, _)| *is_wanted).map(|(_, word)| word.to_owned()));
     if let Some(source) = &options.source {
@@ -191,7 +187,7 @@ fn canonical(path: &Path) -> Result<PathBuf, MountError> {
 
 #[cfg(test)]
 mod tests {
-    use super::{MountFeatures, MountOptions, helper_options};
+    use super::{MountOptions, helper_options};
 
     #[test]
     fn fusermount_gets_the_options_of_the_kernel_mount() {
@@ -202,13 +198,10 @@ mod tests {
             source: Some("a:1,b:2".to_owned()),
             ..MountOptions::default()
         };
-        let words =
-            helper_options(&options, MountFeatures { refuses_symlinks: true, ..MountFeatures::default() }).join(",");
+        let words = helper_options(&MountOptions { refuses_symlinks: true, ..options }).join(",");
         let expected =
             "default_permissions,nodev,nosuid,noatime,ro,noexec,allow_other,nosymfollow,fsname=a:1\\,b:2,subtype=cairn";
         assert_eq!(words, expected);
-        assert!(
-            helper_options(&MountOptions::default(), MountFeatures::default()).contains(&"fsname=cairn".to_owned())
-        );
+        assert!(helper_options(&MountOptions::default()).contains(&"fsname=cairn".to_owned()));
     }
 }

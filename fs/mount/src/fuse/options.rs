@@ -44,12 +44,14 @@ pub struct MountOptions {
     /// before it writes to a file.
     pub shows_extended_attributes: bool,
     /// Timeout of a request that makes no progress. Writes and commits have
-    /// [`MountFeatures::write_timeout`](super::MountFeatures::write_timeout) instead.
+    /// [`FileSystemOptions::write_timeout`] instead.
     pub deadline: Duration,
     /// Whether to mount read-only, so that changes fail with EROFS.
     pub read_only: bool,
     /// Whether to forbid executing programs from the mount (`noexec`).
     pub refuses_programs: bool,
+    /// Whether the kernel refuses to follow the mount's symbolic links (`nosymfollow`).
+    pub refuses_symlinks: bool,
     /// The source name in the mount table. The default is `cairn`.
     pub source: Option<String>,
     /// Overrides for the owner and permissions of all files.
@@ -66,6 +68,7 @@ impl Default for MountOptions {
             deadline: DEADLINE,
             read_only: false,
             refuses_programs: false,
+            refuses_symlinks: false,
             source: None,
             shown: ShownAttributes::default(),
             files: FileSystemOptions::default(),

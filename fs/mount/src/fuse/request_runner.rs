@@ -224,12 +224,20 @@ fn record_result(subject: &RequestLabel, begun: Instant, result: AnyResult) -> A
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
     use std::time::Duration;
 
+    use cairn_codec::Layout;
     use tokio::runtime::Handle;
     use tokio::sync::oneshot;
 
     use super::{Deadline, FsError, RequestLabel, RequestRunner};
+    use crate::filesystem::testing::FakeStore;
+
+    /// Returns a deadline that no transfer extends.
+    fn deadline(limit: Duration) -> Deadline {
+        Deadline::new(limit, Arc::new(FakeStore::new(Layout::new(2, 1, 4096, 1 << 20).unwrap())))
+    }
 
     fn subject() -> RequestLabel {
         RequestLabel::new("test", "nothing".to_owned())
@@ -237,7 +245,7 @@ mod tests {
 
     #[tokio::test]
     async fn ready_request_completes_on_calling_thread() {
-        let (runner, _permit) = RequestRunner::new(Handle::current(), Deadline::new(Duration::from_secs(1), None));
+        let (runner, _permit) = RequestRunner::new(Handle::current(), deadline(Duration::from_secs(1)));
         let here = std::thread::current().id();
         let (sender, mut receiver) = oneshot::channel();
         runner.run(subject(), async { Ok(7) }, move |result| {
@@ -248,7 +256,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn s42_request_times_out_while_operation_continues() {
-        let (runner, _permit) = RequestRunner::new(Handle::current(), Deadline::new(Duration::from_secs(30), None));
+        let (runner, _permit) = RequestRunner::new(Handle::current(), deadline(Duration::from_secs(30)));
         let (timed_out, respond) = oneshot::channel();
         let (ended, end) = oneshot::channel();
         let operation = async move {
@@ -264,8 +272,7 @@ mod tests {
     #[test]
     fn request_after_the_shutdown_of_the_runtime_is_dropped_without_a_panic() {
         let runtime = tokio::runtime::Runtime::new().unwrap();
-        let (runner, permit) =
-            RequestRunner::new(runtime.handle().clone(), Deadline::new(Duration::from_secs(1), None));
+        let (runner, permit) = RequestRunner::new(runtime.handle().clone(), deadline(Duration::from_secs(1)));
         drop((permit, runtime));
         let (sender, mut receiver) = oneshot::channel();
         let operation = async {
@@ -279,8 +286,7 @@ mod tests {
     #[test]
     fn shutdown_of_the_runtime_drops_a_waiting_request() {
         let runtime = tokio::runtime::Runtime::new().unwrap();
-        let (runner, permit) =
-            RequestRunner::new(runtime.handle().clone(), Deadline::new(Duration::from_hours(1), None));
+        let (runner, permit) = RequestRunner::new(runtime.handle().clone(), deadline(Duration::from_hours(1)));
         let (sender, receiver) = oneshot::channel::<Result<(), FsError>>();
         runner.run(subject(), std::future::pending(), |result| sender.send(result).unwrap());
         drop((permit, runtime));
@@ -289,7 +295,7 @@ mod tests {
 
     #[tokio::test]
     async fn panic_becomes_internal_error() {
-        let (runner, _permit) = RequestRunner::new(Handle::current(), Deadline::new(Duration::from_secs(1), None));
+        let (runner, _permit) = RequestRunner::new(Handle::current(), deadline(Duration::from_secs(1)));
         let (sender, mut receiver) = oneshot::channel();
         let operation = async { if std::hint::black_box(true) { panic!("broken") } else { Ok(()) } };
         runner.run(subject(), operation, |result| sender.send(result).unwrap());

@@ -6,18 +6,19 @@ use std::ffi::{CStr, CString};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::process::Output;
+use std::sync::Arc;
 
 use cairn_client::ClientError;
 use cairn_codec::Layout;
 use nix::libc::{getxattr, removexattr, setxattr};
 use tempfile::TempDir;
 
-use super::{Mount, MountOptions};
+use super::{FirstConnection, Mount, MountOptions};
 use crate::filesystem::testing::{Call, FakeStore};
 use crate::filesystem::{FileSystemOptions, KilledWriter};
 
 struct TestMount {
-    mount: Mount<FakeStore>,
+    mount: Mount,
     store: FakeStore,
     directory: TempDir,
 }
@@ -32,7 +33,8 @@ async fn mounted_with(options: MountOptions) -> Option<TestMount> {
     }
     let store = FakeStore::new(Layout::new(2, 1, 4096, 1 << 20).unwrap());
     let directory = tempfile::tempdir().unwrap();
-    let mount = Mount::new(store.clone(), options, directory.path()).await.unwrap();
+    let mount =
+        Mount::attach(Arc::new(store.clone()), options, directory.path(), FirstConnection::default()).await.unwrap();
     Some(TestMount { mount, store, directory })
 }
 
@@ -82,7 +84,7 @@ async fn s108_inode_limit_evicts_only_unused_names() {
     let link = mounted.succeeds("exec 3<0; for i in {1..39}; do test -e $i; done; readlink /proc/self/fd/3").await;
     assert!(link.ends_with("/0\n") || version < vec![6, 18], "{link}");
     let evicted = async {
-        while mounted.mount.attached.files.inode_count() > 10 {
+        while mounted.mount.files.inode_count() > 10 {
             mounted.succeeds("for i in {1..39}; do test -e $i; done").await;
         }
     };

@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use cairn_client::{ClientOptions, Point, WritePath};
 use cairn_codec::Layout;
-use cairn_mount::filesystem::KilledWriter;
-use cairn_mount::fuse::{LockScope, MountFeatures, MountOptions};
+use cairn_mount::filesystem::{FileSystemOptions, KilledWriter, LockScope};
+use cairn_mount::fuse::MountOptions;
 use cairn_proto::{RateLimit, values};
 
 use super::option_table;
@@ -165,6 +165,7 @@ impl MountOption {
             Self::Xattrs => mount.shows_extended_attributes = true,
             Self::ReadOnly(is_wanted) => mount.read_only = *is_wanted,
             Self::NoExec(is_wanted) => mount.refuses_programs = *is_wanted,
+            Self::NoSymlinkFollow(is_wanted) => mount.refuses_symlinks = *is_wanted,
             Self::Uid(uid) => mount.shown.uid = Some(*uid),
             Self::Gid(gid) => mount.shown.gid = Some(*gid),
             Self::Umask(umask) => mount.shown.umask = Some(*umask),
@@ -178,7 +179,6 @@ impl MountOption {
             | Self::PublicHttp
             | Self::Ignored
             | Self::Directories
-            | Self::NoSymlinkFollow(_)
             | Self::NoCloseToOpen(_)
             | Self::UserXattr(_)
             | Self::CopyHardLinks(_)
@@ -190,12 +190,11 @@ impl MountOption {
         }
     }
 
-    /// Returns the features that `options` select. `directories` and `xattrs` imply `user_xattr`.
-    pub(super) fn features(options: &[Self]) -> MountFeatures {
+    /// Returns default options with the features that `options` select. `directories` and `xattrs` imply `user_xattr`.
+    pub(super) fn features(options: &[Self]) -> FileSystemOptions {
         let directories = options.contains(&Self::Directories);
         let user_attributes = directories || options.contains(&Self::Xattrs);
-        let mut features = MountFeatures::default();
-        (features.directories, features.user_attributes) = (directories, user_attributes);
+        let mut features = FileSystemOptions { directories, user_attributes, ..FileSystemOptions::default() };
         for option in options {
             match option {
                 Self::UserXattr(is_wanted) => features.user_attributes = *is_wanted,
@@ -206,7 +205,6 @@ impl MountOption {
                     features.commit_interval.get_or_insert(COMMIT_ALL_INTERVAL);
                 }
                 Self::WriteTimeout(timeout) => features.write_timeout = (!timeout.is_zero()).then_some(*timeout),
-                Self::NoSymlinkFollow(is_wanted) => features.refuses_symlinks = *is_wanted,
                 Self::NoCloseToOpen(is_wanted) => features.trusts_watch = *is_wanted,
                 Self::Locks(scope) => features.locks = *scope,
                 _ => {}

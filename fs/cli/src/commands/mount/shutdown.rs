@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cairn_client::Client;
 use cairn_daemon::process::StopSignals;
-use cairn_mount::filesystem::{ClientStore, LostFile};
+use cairn_mount::filesystem::LostFile;
 use cairn_mount::fuse::{Detached, Mount};
 use cairn_report::{Failure, quote};
 use tokio::select;
@@ -35,7 +35,7 @@ struct Shutdown {
 
 /// Serves until shutdown is requested, then detaches the mount and commits pending writes.
 pub(super) async fn serve_until_shutdown(
-    mount: Mount<ClientStore>,
+    mount: Mount,
     control: ControlSocket,
     force: ControlSocket,
     mut signals: StopSignals,
@@ -68,7 +68,7 @@ pub(super) async fn serve_until_shutdown(
 
 impl Shutdown {
     /// Runs all stages of the shutdown, and returns the number of open files that it committed.
-    async fn unmount(&self, mount: Mount<ClientStore>, control: ControlSocket) -> Result<usize, MountFailure> {
+    async fn unmount(&self, mount: Mount, control: ControlSocket) -> Result<usize, MountFailure> {
         select! {
             () = self.stop.cancelled() => {}
             () = mount.ended() => {
@@ -98,7 +98,7 @@ impl Shutdown {
     }
 
     /// Reports the files that were closed so far, and waits until the kernel releases the file system.
-    async fn serve_remaining_users(&self, detached: &Detached<ClientStore>) {
+    async fn serve_remaining_users(&self, detached: &Detached) {
         tracing::info!("detached; serving the remaining users until they leave");
         let failures = describe_lost_files(&detached.losses().await);
         self.respond(&UmountOutcome { failures, is_in_use: true, ..UmountOutcome::default() }).await;

@@ -13,7 +13,7 @@ use crate::filesystem::store::Blob;
 
 /// The way in which a handle uses the kernel's page cache.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Pages {
+pub(crate) enum Pages {
     /// The handle uses the page cache. The mount has dropped all stale pages.
     Kept,
     /// The handle bypasses the page cache, so each read and write is a FUSE request.

@@ -62,11 +62,6 @@ impl InodeTable {
         Self { limit, nodes: Mutex::new(nodes) }
     }
 
-    /// Allocates an inode number that is local to this mount.
-    pub(crate) fn allocate_local(&self) -> Inode {
-        self.nodes.lock().allocate_local()
-    }
-
     pub(crate) fn get(&self, inode: Inode) -> Option<InodeFile> {
         self.nodes.lock().by_inode.get(&inode).map(|record| record.node.clone())
     }

@@ -26,122 +26,76 @@ const REPEATED_ENTRIES_LIMIT: u64 = 1000;
 
 /// An item to invalidate in the kernel's caches.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Invalidation {
-    /// The entry with this name in the root directory.
-    Name(String),
-    /// The entry with this name in a subdirectory.
-    NameIn(Inode, String),
+pub(crate) enum Invalidation {
+    /// The entry with this name in a directory.
+    Name(Inode, String),
     /// The entry of a subdirectory in its parent. It expires but stays in place, because programs may be inside it.
     DirectoryName(Inode, String),
     /// The attributes of an inode.
     Attributes(Inode),
-    /// The listing of the root directory.
-    Listing,
-    /// The listing of a subdirectory.
-    ListingOf(Inode),
+    /// The listing of a directory.
+    Listing(Inode),
 }
 
 impl Invalidation {
-    /// Returns the invalidation of the entry `name` in the directory `parent`.
-    pub(crate) fn name(parent: Inode, name: String) -> Self {
-        if parent == Inode::ROOT { Self::Name(name) } else { Self::NameIn(parent, name) }
-    }
-
     /// Returns the inode that the kernel is notified about. For a name, that is the directory.
     pub(crate) const fn inode(&self) -> Inode {
         match self {
-            Self::Name(_) | Self::Listing => Inode::ROOT,
-            Self::NameIn(inode, _)
-            | Self::DirectoryName(inode, _)
-            | Self::Attributes(inode)
-            | Self::ListingOf(inode) => *inode,
+            Self::Name(inode, _) | Self::DirectoryName(inode, _) | Self::Attributes(inode) | Self::Listing(inode) => {
+                *inode
+            }
         }
-    }
-
-    fn listing(directory: Inode) -> Self {
-        if directory == Inode::ROOT { Self::Listing } else { Self::ListingOf(directory) }
     }
 }
 
 impl fmt::Display for Invalidation {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Name(name) => write!(formatter, "name {name:?}"),
-            Self::NameIn(parent, name) | Self::DirectoryName(parent, name) => {
+            Self::Name(parent, name) | Self::DirectoryName(parent, name) => {
                 write!(formatter, "name {name:?} in inode {parent}")
             }
-            Self::ListingOf(directory) => write!(formatter, "listing of inode {directory}"),
+            Self::Listing(directory) => write!(formatter, "listing of inode {directory}"),
             Self::Attributes(inode) => write!(formatter, "attributes of inode {inode}"),
-            Self::Listing => formatter.write_str("directory listing"),
         }
     }
 }
 
 /// The interface for invalidating the kernel's caches of a mount.
-pub trait NameCache: Send + Sync {
-    /// Invalidates the directory entry `name` without blocking. The invalidation may be dropped under load.
-    fn forget_name(&self, name: &str);
-
-    /// Works like [`NameCache::forget_name`], for an entry of the subdirectory `parent`.
-    fn forget_name_in(&self, _parent: Inode, _name: &str) {}
+pub(crate) trait NameCache: Send + Sync {
+    /// Invalidates the entry `name` in `parent` without blocking. The invalidation may be dropped under load.
+    fn forget_name(&self, parent: Inode, name: &str);
 
     /// Queues an invalidation, and waits if the queue is full.
     fn forget(&self, what: Invalidation) -> BoxFuture<'_, ()>;
 
     /// Works like [`NameCache::forget`] for an item that may be unchanged. A name stays in place, with everything that
     /// is mounted on it, unless its next lookup has another result.
-    #[doc(hidden)]
-    fn expire(&self, what: Invalidation) -> BoxFuture<'_, ()> {
-        self.forget(what)
-    }
+    fn expire(&self, what: Invalidation) -> BoxFuture<'_, ()>;
 
     /// Works like [`NameCache::expire`] for the entry `name` in `parent`, but does not block.
-    #[doc(hidden)]
-    fn expire_name(&self, parent: Inode, name: &str) {
-        if parent == Inode::ROOT { self.forget_name(name) } else { self.forget_name_in(parent, name) }
-    }
+    fn expire_name(&self, parent: Inode, name: &str);
 
     /// Returns true if something is mounted on `path`, which starts at the root of this file system.
-    #[doc(hidden)]
-    fn is_mount_point(&self, _path: PathBuf) -> BoxFuture<'_, bool> {
-        Box::pin(std::future::ready(false))
-    }
+    fn is_mount_point(&self, path: PathBuf) -> BoxFuture<'_, bool>;
 
     /// Asks the kernel to forget `inode`, which is the entry `name` in `parent`, if it is unused. Does not block.
-    #[doc(hidden)]
-    fn evict(&self, _inode: Inode, parent: Inode, name: &str) {
-        if parent == Inode::ROOT { self.forget_name(name) } else { self.forget_name_in(parent, name) }
-    }
+    fn evict(&self, inode: Inode, parent: Inode, name: &str);
 
     /// Makes the kernel forget those of `inodes` that are unused, if it can do that without their names.
-    #[doc(hidden)]
-    fn prune(&self, _inodes: Vec<Inode>) -> BoxFuture<'_, ()> {
-        Box::pin(std::future::ready(()))
-    }
+    fn prune(&self, inodes: Vec<Inode>) -> BoxFuture<'_, ()>;
 
     /// Drops the attributes of `inode` and its cached pages from offset `from` on. Completes when the kernel has
     /// dropped them.
     fn drop_pages(&self, inode: Inode, from: u64) -> BoxFuture<'_, ()>;
 
     /// Completes when the kernel has applied all invalidations that were queued before the call.
-    fn flush(&self) -> BoxFuture<'_, ()> {
-        Box::pin(std::future::ready(()))
-    }
+    fn flush(&self) -> BoxFuture<'_, ()>;
 
     /// Raises the kernel's length of `inode` to include `offset`, where the file has `byte`.
-    #[doc(hidden)]
-    fn store_last_byte(&self, _inode: Inode, _offset: u64, _byte: u8) -> BoxFuture<'_, ()> {
-        Box::pin(std::future::ready(()))
-    }
+    fn store_last_byte(&self, inode: Inode, offset: u64, byte: u8) -> BoxFuture<'_, ()>;
 
     /// Raises the kernel's length of `inode` to `size_bytes`, and changes no cached byte.
-    #[doc(hidden)]
-    fn raise_length(&self, _inode: Inode, _size_bytes: u64) -> BoxFuture<'_, ()> {
-        Box::pin(std::future::ready(()))
-    }
-
-    /// Is never called, because a caller must wait until the kernel has the length.
-    fn extend(&self, _inode: Inode, _size_bytes: u64) {}
+    fn raise_length(&self, inode: Inode, size_bytes: u64) -> BoxFuture<'_, ()>;
 }
 
 /// A snapshot of the directory's change counter.
@@ -305,7 +259,7 @@ impl KernelCache {
     /// Returns the listings that have a caching handle open, which could rewind and read them from the cache.
     pub(crate) fn open_listings(&self) -> Vec<Invalidation> {
         let directories: BTreeSet<Inode> = self.state.lock().readers.keys().map(|(directory, _)| *directory).collect();
-        directories.into_iter().map(Invalidation::listing).collect()
+        directories.into_iter().map(Invalidation::Listing).collect()
     }
 
     /// Queues invalidations in the background, for a request whose caller may hold the locks that they need.

@@ -141,7 +141,7 @@ impl Namespace {
     ) -> Result<StampedEntry, FsError> {
         let commit = BlobCommit::of_new_empty_key(marker.clone(), attributes);
         check_caller()?;
-        match self.store.commit_anchored(commit, FileChange::default(), None, anchoring).await {
+        match self.store.commit_blob(commit, FileChange::default(), None, anchoring).await {
             Err(ClientError::KeyExists { .. }) => Err(FsError::Exists),
             committed => Ok(committed?.into()),
         }
@@ -226,7 +226,7 @@ impl Namespace {
 
     /// Records that a program gets a listing of `directory` that is as new as the store's latest response.
     pub(crate) fn record_listing(&self, directory: Inode) {
-        self.directories.record_listing(directory, self.store.cluster().observed_index());
+        self.directories.record_listing(directory, self.store.observed_index());
     }
 
     /// Returns the attributes of a directory without contacting the store.

@@ -329,6 +329,7 @@ impl DirectoryTable {
     }
 
     /// Returns the number of subdirectories in the table.
+    #[cfg(test)]
     pub(crate) fn count(&self) -> usize {
         self.records.lock().by_inode.len() - 1
     }

@@ -2,7 +2,7 @@
 
 use std::ffi::OsStr;
 
-use cairn_client::ClientError;
+use cairn_client::{ClientError, PageDetail};
 use cairn_proto::records::{Key, StampedEntry};
 
 use super::directory_path::{DirectoryPath, split_key};
@@ -120,7 +120,11 @@ impl Namespace {
             }
         };
         loop {
-            let page = self.store.list_directory(prefix.as_str(), after.as_ref(), SEARCH_PAGE_ENTRIES).await?;
+            let page = self
+                .store
+                .list_names(Some(prefix.as_str()), after.as_ref(), SEARCH_PAGE_ENTRIES, PageDetail::Entries)
+                .await?
+                .entries;
             let keys = page.keys.iter().map(|(key, _)| key).chain(page.directories.iter().map(|(key, _)| key));
             let mut components = keys.map(|key| key.as_str()[path.as_str().len()..].trim_end_matches('/'));
             if let Some(component) = components.find(has_name) {
@@ -180,7 +184,7 @@ impl Namespace {
 
     /// Returns the invalidation of the name of the file `key`.
     pub(crate) fn name_invalidation(&self, key: &Key) -> Option<Invalidation> {
-        self.entry_of_file(key).map(|(parent, name)| Invalidation::name(parent, name))
+        self.entry_of_file(key).map(|(parent, name)| Invalidation::Name(parent, name))
     }
 
     /// Returns the key of the file `name` without a request, which an escaped or shortened name would need.
@@ -207,10 +211,8 @@ impl Namespace {
 
     /// Invalidates the name of the file `key` without waiting.
     pub(crate) fn forget_name(&self, key: &Key) {
-        match self.kernel.kernel().zip(self.entry_of_file(key)) {
-            Some((cache, (Inode::ROOT, name))) => cache.forget_name(&name),
-            Some((cache, (parent, name))) => cache.forget_name_in(parent, &name),
-            None => {}
+        if let Some((cache, (parent, name))) = self.kernel.kernel().zip(self.entry_of_file(key)) {
+            cache.forget_name(parent, &name);
         }
     }
 

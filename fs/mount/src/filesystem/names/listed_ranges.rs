@@ -101,7 +101,7 @@ impl ListedRanges {
 impl Namespace {
     /// Returns true if lookups can use attributes that are fetched after the listing.
     pub(super) fn can_defer_attributes(&self) -> bool {
-        self.kernel.is_watched() && self.store.cluster().caches_entries()
+        self.kernel.is_watched() && self.store.caches_entries()
     }
 
     /// Caches the entries around `key`, whose own entry is not cached, if its name was listed without attributes.

@@ -2,7 +2,6 @@
 
 mod scope;
 
-use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -19,7 +18,6 @@ use super::listed_ranges::ListedRange;
 use crate::filesystem::inodes::InodeFile;
 use crate::filesystem::kernel::{ChangeStamp, ListingCachePolicy, ListingStats};
 use crate::filesystem::posix::{FileAttributes, FsError, Inode};
-use crate::filesystem::store::{BlobStore, ClientStore};
 use scope::ListingScope;
 
 /// The number of positions taken by `.` and `..`, which are listed first.
@@ -40,20 +38,19 @@ pub(crate) enum ListingUse {
 }
 
 /// An entry of a directory listing.
-pub struct DirectoryEntry<S: BlobStore = ClientStore> {
+pub(crate) struct DirectoryEntry {
     /// The position of the next entry.
-    pub next_position: u64,
+    pub(crate) next_position: u64,
     /// The file name.
-    pub name: String,
+    pub(crate) name: String,
     /// The file's attributes. For a subdirectory, only the inode is set until the entry is counted.
-    pub file: FileAttributes,
+    pub(crate) file: FileAttributes,
     pub(crate) object: ListedObject,
     /// The listed directory, and its path when the entry was fetched.
     pub(crate) parent: (Inode, DirectoryPath),
     /// The change counter from before the entry was fetched, or `None` if the name must not be cached for long.
     pub(crate) stamp: Option<ChangeStamp>,
     pub(crate) directory_stamp: DirectoryStamp,
-    pub(crate) store_type: PhantomData<fn() -> S>,
 }
 
 /// The object to record when the kernel receives a listed entry.
@@ -71,16 +68,10 @@ pub(crate) enum ListedObject {
     },
 }
 
-impl<S: BlobStore> DirectoryEntry<S> {
-    /// Returns true for a file, and false for a directory, including `.` and `..`.
-    #[must_use]
-    pub const fn is_file(&self) -> bool {
-        matches!(self.object, ListedObject::File(_))
-    }
-
+impl DirectoryEntry {
     /// Returns true for `.` and `..`.
     #[must_use]
-    pub const fn is_dot(&self) -> bool {
+    pub(crate) const fn is_dot(&self) -> bool {
         matches!(self.object, ListedObject::Dot)
     }
 
@@ -382,7 +373,6 @@ fn dots(directory: FileAttributes, parent: Inode, position: u64) -> Vec<Arc<Dire
             parent: (directory.inode, DirectoryPath::default()),
             stamp: None,
             directory_stamp: DirectoryStamp::default(),
-            store_type: PhantomData,
         })
     };
     let dots = [(1, ".", directory.inode), (DOT_ENTRIES, "..", parent)];

@@ -163,9 +163,7 @@ impl Namespace {
     pub(crate) async fn follow_session(&self, session: &Arc<WriteSession>) -> Result<bool, FsError> {
         let known = session.name();
         let Some(anchor) = session.anchor().filter(|_| session.was_opened()) else { return Ok(false) };
-        let Some(followed) = while_caller_waits(self.store.cluster().follow_key(&known.key, anchor)).await? else {
-            return Ok(false);
-        };
+        let followed = while_caller_waits(self.store.follow_key(&known.key, anchor)).await?;
         if followed.key.as_ref() != Some(&known.key) || !followed.exists {
             self.inodes.mark_moved(session.inode());
         }
@@ -190,9 +188,8 @@ impl Namespace {
             Some((_, InodeFile::Session(session))) => return self.follow_session(&session).await,
             Some((_, InodeFile::Committed { key, entry })) => (key, entry.file),
         };
-        let followed = while_caller_waits(self.store.cluster().follow_key(&key, Anchor::File(file))).await?;
-        let moved = followed.filter(|followed| followed.exists).and_then(|followed| followed.key);
-        let Some(moved) = moved.filter(|moved| *moved != key) else { return Ok(false) };
+        let followed = while_caller_waits(self.store.follow_key(&key, Anchor::File(file))).await?;
+        let Some(moved) = followed.key.filter(|moved| followed.exists && *moved != key) else { return Ok(false) };
         if self.inodes.get(inode).is_some_and(|node| node.key() == key) {
             self.forget_name(&key);
             self.inodes.mark_moved(inode);
@@ -320,14 +317,13 @@ impl Namespace {
         let Some((key, marker)) = record.and_then(|record| record.path.marker().zip(record.marker)) else {
             return Ok(false);
         };
-        let followed =
-            while_caller_waits(self.store.cluster().follow_key(&key, Anchor::File(marker.entry.file))).await?;
-        if let Some(FollowedKey { key: Some(current), exists: true, .. }) = &followed
+        let followed = while_caller_waits(self.store.follow_key(&key, Anchor::File(marker.entry.file))).await?;
+        if let FollowedKey { key: Some(current), exists: true, .. } = &followed
             && current.as_str().ends_with('/')
         {
             self.move_directory(inode, &DirectoryPath::of_marker(current), stamp);
         }
-        Ok(followed.is_some_and(|followed| !followed.exists))
+        Ok(!followed.exists)
     }
 
     /// Moves the sessions of the new files in `directories` to the present paths of those. The store does not have such
@@ -371,7 +367,7 @@ impl Namespace {
             if Some(parent) == new_parent {
                 Invalidation::DirectoryName(parent, name)
             } else {
-                Invalidation::name(parent, name)
+                Invalidation::Name(parent, name)
             }
         });
         let old_name = old_name.filter(|_| self.directories.inode_at(from.as_str()).is_none());

@@ -22,7 +22,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::filesystem::inodes::InodeFile;
 use crate::filesystem::kernel::KernelCache;
 use crate::filesystem::names::{DirectoryEntry, ListedObject};
-use crate::filesystem::options::MountFeatures;
+use crate::filesystem::options::FileSystemOptions;
 use crate::filesystem::posix::Inode;
 use crate::filesystem::store::{Blob, Store};
 use listed_files::ListedFile;
@@ -68,13 +68,13 @@ struct HeldBlob {
 }
 
 impl Prefetcher {
-    pub(crate) fn new(store: Arc<Store>, kernel: Arc<KernelCache>, features: MountFeatures) -> Self {
+    pub(crate) fn new(store: Arc<Store>, kernel: Arc<KernelCache>, options: &FileSystemOptions) -> Self {
         let state = PrefetchState {
-            planner: Planner::new(features.directories),
+            planner: Planner::new(options.directories),
             prefetched: LruCache::new(BLOBS_LIMIT),
             opened: LruCache::new(BLOBS_LIMIT),
         };
-        Self { store, kernel, trusts_watch: features.trusts_watch, state: Mutex::new(state), added: Notify::new() }
+        Self { store, kernel, trusts_watch: options.trusts_watch, state: Mutex::new(state), added: Notify::new() }
     }
 
     /// Records that the directory handle `handle` has read `entries`, which start at `position`.
@@ -185,11 +185,8 @@ impl Prefetcher {
 
     /// Keeps an instance of `blob` for further opens that trust the watch.
     fn keep(&self, key: &Key, requested_at: Instant, blob: &dyn Blob) {
-        if self.trusts_watch
-            && is_small(blob)
-            && let Some(blob) = blob.reopen()
-        {
-            self.state.lock().opened.put(key.clone(), HeldBlob { requested_at, blob });
+        if self.trusts_watch && is_small(blob) {
+            self.state.lock().opened.put(key.clone(), HeldBlob { requested_at, blob: blob.reopen() });
             self.added.notify_one();
         }
     }
@@ -197,7 +194,7 @@ impl Prefetcher {
     fn reopen(&self, key: &Key) -> Option<HeldBlob> {
         let state = self.state.lock();
         let held = state.opened.peek(key)?;
-        Some(HeldBlob { requested_at: held.requested_at, blob: held.blob.reopen()? })
+        Some(HeldBlob { requested_at: held.requested_at, blob: held.blob.reopen() })
     }
 }
 

@@ -52,10 +52,8 @@ impl OpenFiles {
             };
         let precondition = if must_be_new { Precondition::Absent } else { Precondition::None };
         let reservation =
-            if must_be_new { while_caller_waits(self.store.cluster().reserve(key, anchoring)).await? } else { None };
-        // Without a reservation, the transaction locks the key for as long as it is open.
-        let at_open = if reservation.is_some() { Precondition::None } else { precondition };
-        let segment = self.begin(key, at_open).await?;
+            if must_be_new { while_caller_waits(self.store.reserve(key, anchoring)).await? } else { None };
+        let segment = self.begin(key).await?;
         let new_file = segment.new_file();
         let contents = Contents::empty(self.store.clone(), self.budget.clone(), segment);
         let opening = SessionParams {
@@ -63,7 +61,7 @@ impl OpenFiles {
             key: key.clone(),
             precondition,
             attributes,
-            shown_inode: if new_file == 0 { self.inodes.allocate_local() } else { Inode::of_file(new_file)? },
+            shown_inode: Inode::of_file(new_file)?,
             new_file,
             directory: anchoring.anchor,
             reservation,
@@ -137,11 +135,11 @@ impl OpenFiles {
     /// Opens the first segment of a file that replaces whichever version `key` has.
     pub(crate) async fn begin_replacing_segment(&self, key: &Key) -> Result<Box<dyn NewSegment>, FsError> {
         self.store.check_rights(key, REPLACE_RIGHTS).await?;
-        self.begin(key, Precondition::None).await
+        self.begin(key).await
     }
 
-    async fn begin(&self, key: &Key, precondition: Precondition) -> Result<Box<dyn NewSegment>, FsError> {
-        while_caller_waits(self.store.begin_anchored(key, None, precondition, self.layout))
+    async fn begin(&self, key: &Key) -> Result<Box<dyn NewSegment>, FsError> {
+        while_caller_waits(self.store.create_blob(key, None, Precondition::None, self.layout))
             .await
             .map_err(stale_if_key_changed)
     }

@@ -16,20 +16,15 @@ use crate::filesystem::posix::{
     AttributeChange, FileAttributes, FsError, Inode, NO_CALLER, calling_command, check_caller, stale_if_key_changed,
     while_caller_waits,
 };
-use crate::filesystem::store::BlobStore;
 use crate::filesystem::writing::{SessionGuard, WriteSession};
 
 /// The longest time for which the change of a directory waits for the deferred changes.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(1);
 
-impl<S: BlobStore> FileSystem<S> {
+impl FileSystem {
     /// Returns the attributes of `inode` for `caller`, which is a thread ID or 0. If the key now points to another
     /// file, or a reader is pinned to an overwritten version, the last known attributes are returned.
-    pub async fn attributes(&self, inode: Inode, caller: u32) -> Result<FileAttributes, FsError> {
-        self.attributes_through(inode, caller, None).await
-    }
-
-    /// Works like [`Self::attributes`]. The kernel passes a handle if it needs the length for a `read` or `lseek`.
+    /// The kernel passes a handle if it needs the length for a `read` or `lseek`.
     pub(crate) async fn attributes_through(
         &self,
         inode: Inode,
@@ -99,7 +94,7 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Changes the attributes or the size of a file, or the attributes of a directory.
-    pub async fn change(&self, inode: Inode, change: AttributeChange) -> Result<FileAttributes, FsError> {
+    pub(crate) async fn change(&self, inode: Inode, change: AttributeChange) -> Result<FileAttributes, FsError> {
         if change.size_bytes.is_some() {
             // Without a writer's handle, a truncation concerns the file that has the name now.
             if change.handle.is_none() && self.names.follow_file(inode).await? {
@@ -203,7 +198,7 @@ impl<S: BlobStore> FileSystem<S> {
             // A descriptor or bind mount of an older version has no name to look up again.
             return self.change_session(inode, &session, change).await;
         }
-        // Earlier masters store all attributes together, so start from the current ones.
+        // The reply shows all attributes, so start from the current ones.
         let mut current =
             self.names.entry(key).await?.filter(|now| now.entry.file == entry.file).ok_or(FsError::LookAgain)?;
         if let Some(size_bytes) = change.size_bytes.filter(|size_bytes| *size_bytes != current.entry.size_bytes) {
@@ -268,12 +263,12 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Returns the attributes of the root directory.
-    pub fn directory(&self) -> FileAttributes {
+    pub(crate) fn directory(&self) -> FileAttributes {
         self.names.known_directory(Inode::ROOT).expect("the root is never forgotten")
     }
 
     /// Loads the directory attributes that earlier mounts have stored.
-    pub async fn load_directory_attributes(&self) -> Result<(), FsError> {
+    pub(crate) async fn load_directory_attributes(&self) -> Result<(), FsError> {
         self.names.update_root(None).await
     }
 

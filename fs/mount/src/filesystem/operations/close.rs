@@ -17,7 +17,6 @@ use crate::filesystem::kernel::Invalidation;
 use crate::filesystem::open_files::{Handle, LostFile, Writer};
 use crate::filesystem::options::KilledWriter;
 use crate::filesystem::posix::{FsError, Inode, terminating_signal, while_caller_waits};
-use crate::filesystem::store::BlobStore;
 use crate::filesystem::writing::{SessionGuard, WriteSession};
 
 /// The maximum number of concurrent commits during unmount.
@@ -36,12 +35,12 @@ pub struct Drained {
     pub lost: Vec<LostFile>,
 }
 
-impl<S: BlobStore> FileSystem<S> {
+impl FileSystem {
     /// Commits the written data when process `pid` closes a descriptor of `handle`.
     ///
     /// On success the data is durable and visible on all mounts. An empty file that was only opened is not committed
     /// yet.
-    pub async fn flush(&self, handle: u64, pid: u32) -> Result<(), FsError> {
+    pub(crate) async fn flush(&self, handle: u64, pid: u32) -> Result<(), FsError> {
         let handle = self.handles.get(handle)?;
         let Handle::Writer(writer) = handle.as_ref() else { return Ok(()) };
         self.files.restore_length(writer).await;
@@ -128,7 +127,7 @@ impl<S: BlobStore> FileSystem<S> {
     /// Waits for the file's deferred attribute changes, and fails if one was lost.
     ///
     /// On success the data is durable and visible on all mounts.
-    pub async fn sync(&self, handle: u64) -> Result<(), FsError> {
+    pub(crate) async fn sync(&self, handle: u64) -> Result<(), FsError> {
         let handle = self.handles.get(handle)?;
         let (inode, session) = match handle.as_ref() {
             Handle::Writer(writer) => (writer.inode, Some(Arc::clone(&writer.session))),
@@ -157,7 +156,7 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Waits until all acknowledged attribute changes are durable, and stores the modification times of
     /// directories.
-    pub async fn sync_names(&self) -> Result<(), FsError> {
+    pub(crate) async fn sync_names(&self) -> Result<(), FsError> {
         while_caller_waits(self.store.sync_names()).await?;
         while_caller_waits(self.names.touches.flush()).await
     }
@@ -170,7 +169,7 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Releases a handle. Releasing the last writable handle commits the remaining data. A failure of that commit
     /// cannot be returned to the program, so it is logged and recorded in [`FileSystem::lost_files`].
-    pub async fn release(&self, handle: u64) -> Result<(), FsError> {
+    pub(crate) async fn release(&self, handle: u64) -> Result<(), FsError> {
         let released = self.handles.remove(handle)?;
         self.lock_holders.lock().remove(handle);
         if !self.locks.are_shared() {
@@ -213,22 +212,22 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Returns the files whose last writes could not be committed on release.
-    pub fn lost_files(&self) -> Vec<LostFile> {
+    pub(crate) fn lost_files(&self) -> Vec<LostFile> {
         self.files.lost_files()
     }
 
     /// Returns the number of open file and directory handles.
-    pub fn open_handles(&self) -> usize {
+    pub(crate) fn open_handles(&self) -> usize {
         self.handles.count()
     }
 
     /// Waits until all handles are released.
-    pub async fn all_closed(&self) {
+    pub(crate) async fn all_closed(&self) {
         self.handles.all_closed().await;
     }
 
     /// Commits every file that is still being written, and lists everything that was lost. No operation may follow.
-    pub async fn drain(&self) -> Drained {
+    pub(crate) async fn drain(&self) -> Drained {
         let draining: Vec<_> = self.sessions.live().into_iter().map(|session| self.drain_session(session)).collect();
         let outcomes: Vec<bool> = stream::iter(draining).buffer_unordered(CONCURRENT_COMMITS_LIMIT).collect().await;
         let committed = outcomes.into_iter().filter(|is_committed| *is_committed).count();
@@ -245,7 +244,7 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Waits a limited time for deferred changes. Returns [`FileSystem::lost_files`], followed by the
     /// attribute changes that failed or are still unconfirmed.
-    pub async fn losses(&self) -> Vec<LostFile> {
+    pub(crate) async fn losses(&self) -> Vec<LostFile> {
         self.names.touches.flush_within(DEFERRED_CHANGES_TIMEOUT / 2).await;
         let changes = self.store.lost_changes(DEFERRED_CHANGES_TIMEOUT).await;
         let mut lost = self.lost_files();
@@ -258,8 +257,8 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Commits the changed open files once per interval, until dropped. Returns immediately if there is no interval.
-    pub async fn commit_periodically(&self) {
-        let Some(period) = self.features.commit_interval.filter(|period| !period.is_zero()) else { return };
+    pub(crate) async fn commit_periodically(&self) {
+        let Some(period) = self.options.commit_interval.filter(|period| !period.is_zero()) else { return };
         let (mut ticks, turns) = (interval(period), &Semaphore::new(PERIODIC_COMMITS_LIMIT));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut commits, mut started) = (FuturesUnordered::new(), HashSet::new());
@@ -317,7 +316,7 @@ impl<S: BlobStore> FileSystem<S> {
         let file = session.file_attributes();
         let can_commit = !session.has_failed() && !session.has_ended() && file.has_name;
         // `job >result` keeps the old result until the job writes something.
-        let has_output = self.features.commits_all && session.has_positional_handles() && file.size_bytes > 0;
+        let has_output = self.options.commits_all && session.has_positional_handles() && file.size_bytes > 0;
         can_commit && (session.has_appending_handles() || has_output) && session.clean_commit().is_none()
     }
 }

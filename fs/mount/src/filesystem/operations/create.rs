@@ -19,9 +19,9 @@ use crate::filesystem::posix::{
     FileAttributes, FsError, Inode, calling_command, check_caller, new_attributes, stale_if_key_changed,
     while_caller_waits,
 };
-use crate::filesystem::store::{Blob, BlobStore};
+use crate::filesystem::store::Blob;
 
-impl<S: BlobStore> FileSystem<S> {
+impl FileSystem {
     /// Creates and commits an empty file, a FIFO or a socket.
     pub(crate) async fn make_node(
         &self,
@@ -30,16 +30,13 @@ impl<S: BlobStore> FileSystem<S> {
         permissions: u32,
         owner: (u32, u32),
     ) -> Result<FileAttributes, FsError> {
-        if kind.is_special() && !self.features.directories {
+        if kind.is_special() && !self.options.directories {
             return Err(FsError::NotPermitted { what: "a FIFO or socket without the mount option `-o directories`" });
-        }
-        if kind.is_special() && !while_caller_waits(self.store.cluster().allows_special_files()).await? {
-            return Err(FsError::NotPermitted { what: "a FIFO or socket before all masters are upgraded" });
         }
         let attributes = new_attributes(permissions, owner.0, owner.1).with_kind(kind);
         self.create_entry(entry, 0, |key, anchoring| {
             let commit = BlobCommit::of_new_empty_key(key, attributes);
-            while_caller_waits(self.store.commit_anchored(commit, FileChange::default(), None, anchoring))
+            while_caller_waits(self.store.commit_blob(commit, FileChange::default(), None, anchoring))
         })
         .await
         .map(|(file, _)| file)
@@ -51,7 +48,7 @@ impl<S: BlobStore> FileSystem<S> {
         (source, caller): (Inode, u32),
         entry: (Inode, &OsStr),
     ) -> Result<FileAttributes, FsError> {
-        if !self.features.copies_hard_links {
+        if !self.options.copies_hard_links {
             return Err(FsError::NotPermitted { what: "a hard link without the mount option `-o hardlinks=copy`" });
         }
         self.check_link_limit()?;
@@ -66,7 +63,7 @@ impl<S: BlobStore> FileSystem<S> {
             let empty = BlobCommit::of_new_empty_key(key, attributes);
             let commit = BlobCommit { extents: blob.extents(), size_bytes, digest: blob.digest(), ..empty };
             let file = FileChange { source: Some(id), ..FileChange::default() };
-            while_caller_waits(self.store.commit_anchored(commit, file, user_attributes.as_ref(), anchoring))
+            while_caller_waits(self.store.commit_blob(commit, file, user_attributes.as_ref(), anchoring))
         });
         let (file, copy) = created.await?;
         if file.attributes.is_regular() {
@@ -120,20 +117,20 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Returns the owner and group for an entry that `uid` and `gid` create in `parent`, which may be set-group-ID.
-    pub fn owner_in(&self, parent: Inode, uid: u32, gid: u32) -> (u32, u32) {
+    pub(crate) fn owner_in(&self, parent: Inode, uid: u32, gid: u32) -> (u32, u32) {
         let directory = self.names.known_directory(parent).ok().map(|directory| directory.attributes);
         (uid, directory.filter(|directory| directory.mode & S_ISGID != 0).map_or(gid, |directory| directory.gid))
     }
 
     /// Creates the directory `name` in `parent`, and increments its lookup count.
-    pub async fn make_directory(
+    pub(crate) async fn make_directory(
         &self,
         parent: Inode,
         name: &OsStr,
         permissions: u32,
         owner: (u32, u32),
     ) -> Result<FileAttributes, FsError> {
-        if !self.features.directories {
+        if !self.options.directories {
             return Err(FsError::NotPermitted { what: "a directory without the mount option `-o directories`" });
         }
         let _held = self.names.hold_names(&[(parent, name)]).await?;
@@ -143,7 +140,7 @@ impl<S: BlobStore> FileSystem<S> {
         let attributes = new_attributes(permissions | inherited, owner.0, owner.1);
         let mut anchoring = Anchoring::from(self.names.anchor_in(parent));
         anchoring.excludes_namesake = true;
-        let preparing = self.store.cluster().prepare_directory(&marker, self.options.layout);
+        let preparing = self.store.prepare_directory(&marker, self.options.layout);
         let (written, prepared) = tokio::join!(self.names.write_marker(&marker, attributes, anchoring), preparing);
         if let Err(error) = prepared {
             tracing::debug!(%marker, %error, "cannot prepare for the files of a new directory");
@@ -158,17 +155,13 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Creates and commits the symbolic link `name` in `parent`, and increments its lookup count. Fails if it exists.
-    pub async fn make_symlink(
+    pub(crate) async fn make_symlink(
         &self,
         entry: (Inode, &OsStr),
         target: &[u8],
         owner: (u32, u32),
     ) -> Result<FileAttributes, FsError> {
         check_target(target)?;
-        if !while_caller_waits(self.store.allows_links_and_user_attributes()).await? {
-            tracing::warn!("symbolic links need support from all masters; start and upgrade them");
-            return Err(FsError::NotPermitted { what: "a symbolic link" });
-        }
         let attributes = new_attributes(0, owner.0, owner.1).into_symlink();
         self.create_entry(entry, 0, |key, anchoring| self.commit_symlink(key, anchoring, target, attributes))
             .await
@@ -183,7 +176,7 @@ impl<S: BlobStore> FileSystem<S> {
         attributes: Attributes,
     ) -> Result<KeyEntry, FsError> {
         // A precondition would lock the key, so that other callers got EEXIST before the link exists.
-        let begin = self.store.begin_anchored(&key, None, Precondition::None, self.options.layout);
+        let begin = self.store.create_blob(&key, None, Precondition::None, self.options.layout);
         // After an error, dropping the segment aborts it.
         let mut segment = while_caller_waits(begin).await?;
         let (mut digest, mut rows, size_bytes) = (Digest::ZERO, 0, target.len() as u64);
@@ -195,17 +188,12 @@ impl<S: BlobStore> FileSystem<S> {
         let extents = vec![Extent { segment: segment.id(), first_row: 0, rows, length_bytes: size_bytes }];
         let commit = BlobCommit { extents, size_bytes, digest, ..BlobCommit::of_new_empty_key(key, attributes) };
         let file = FileChange { number: segment.new_file(), ..FileChange::default() };
-        let sealed = segment.seal(&commit).await?;
-        let commit = BlobCommit { sealed: Some(sealed.clone()), ..commit };
-        let committed = while_caller_waits(self.store.commit_anchored(commit, file, None, anchoring)).await;
-        if committed.is_err() {
-            self.store.discard(&sealed).await;
-        }
-        committed
+        let commit = BlobCommit { sealed: Some(segment.seal(&commit).await?), ..commit };
+        while_caller_waits(self.store.commit_blob(commit, file, None, anchoring)).await
     }
 
     /// Returns the target of the symbolic link `inode`. It never changes, because a new link gets a new file number.
-    pub async fn read_symlink(&self, inode: Inode) -> Result<Bytes, FsError> {
+    pub(crate) async fn read_symlink(&self, inode: Inode) -> Result<Bytes, FsError> {
         let (key, entry) = match self.inodes.get(inode) {
             Some(InodeFile::Committed { key, entry }) if entry.attributes.is_symlink() => (key, entry),
             _ => return Err(FsError::InvalidArgument { why: "not a symbolic link" }),

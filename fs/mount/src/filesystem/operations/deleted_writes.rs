@@ -12,7 +12,7 @@ use super::FileSystem;
 use crate::filesystem::posix::{
     FsError, calling_thread, check_caller, file_is_waiting, has_writable_descriptor, while_caller_waits,
 };
-use crate::filesystem::store::{BlobStore, REPLACE_RIGHTS};
+use crate::filesystem::store::REPLACE_RIGHTS;
 use crate::filesystem::writing::{SessionGuard, WriteSession};
 
 /// The time without progress after which a deletion continues without the commit.
@@ -22,7 +22,7 @@ const OUTAGE_SAVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time for which an outage counts as recent.
 const RECENT_OUTAGE: Duration = Duration::from_secs(30);
 
-impl<S: BlobStore> FileSystem<S> {
+impl FileSystem {
     /// Prepares the deletion or the replacement of the file of `session`. Fails only if the caller has timed out.
     pub(super) async fn prepare_removal(
         &self,
@@ -30,8 +30,7 @@ impl<S: BlobStore> FileSystem<S> {
         state: &mut SessionGuard<'_>,
     ) -> Result<(), FsError> {
         let is_written = session.was_opened() && !session.has_ended() && state.has_uncommitted_data();
-        if is_written && self.store.cluster().exists() && !self.is_written_by_caller(session, state.last_writer()).await
-        {
+        if is_written && !self.is_written_by_caller(session, state.last_writer()).await {
             let saved = Box::pin(self.save_or_record_loss(session, state)).await;
             self.files.publish(session, state, None);
             check_caller()?;
@@ -39,7 +38,7 @@ impl<S: BlobStore> FileSystem<S> {
                 let key = session.key();
                 tracing::warn!(%key, %error, "the history gets no record of a deleted file's uncommitted data");
                 let cause = format!("{}, and the history cannot record that: {error}", Client::UNRECORDED_DELETION);
-                self.store.cluster().report_lost_write(&key, cause);
+                self.store.report_lost_write(&key, cause);
             }
         }
         state.keep_last_commit().await;
@@ -59,7 +58,7 @@ impl<S: BlobStore> FileSystem<S> {
     async fn save_or_record_loss(&self, session: &WriteSession, state: &mut SessionGuard<'_>) -> Result<(), FsError> {
         let key = session.key();
         let is_kept = while_caller_waits(async {
-            if !self.store.cluster().keeps_history().await? {
+            if !self.store.keeps_history().await? {
                 return Ok(false);
             }
             // A commit would otherwise make the deletion of a new file fail.
@@ -69,7 +68,7 @@ impl<S: BlobStore> FileSystem<S> {
         let is_kept = if state.is_in_store() {
             is_kept.await?
         } else {
-            let outage = self.store.activity().and_then(|activity| activity.outage_since());
+            let outage = self.store.outage_since();
             timeout_at(outage.unwrap_or_else(Instant::now) + self.save_timeout(), is_kept)
                 .await
                 .map_err(|_| file_is_waiting())??
@@ -95,7 +94,7 @@ impl<S: BlobStore> FileSystem<S> {
     /// Completes when no data has been transferred for the timeout.
     async fn lack_of_progress(&self) {
         let mut since = Instant::now();
-        let had_outage = since.checked_sub(RECENT_OUTAGE).is_some_and(|at| self.store.cluster().had_outage_since(at));
+        let had_outage = since.checked_sub(RECENT_OUTAGE).is_some_and(|at| self.store.had_outage_since(at));
         let limit = if had_outage { self.save_timeout().min(OUTAGE_SAVE_TIMEOUT) } else { self.save_timeout() };
         loop {
             sleep_until(since + limit).await;

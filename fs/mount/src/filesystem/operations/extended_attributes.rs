@@ -12,13 +12,13 @@ use super::FileSystem;
 use crate::filesystem::inodes::InodeFile;
 use crate::filesystem::names::Turn;
 use crate::filesystem::posix::{FsError, Inode, check_caller, stale_if_key_changed, while_caller_waits};
-use crate::filesystem::store::{Blob, BlobStore, Placement};
+use crate::filesystem::store::{Blob, Placement};
 use crate::filesystem::writing::{SessionState, WriteSession};
 
 /// Maximum number of files in the cache. Each has at most 4 KiB of names and values.
 const FILES_LIMIT: NonZeroUsize = NonZeroUsize::new(256).unwrap();
 /// The names of all supported extended attributes.
-pub const EXTENDED_ATTRIBUTES: [&str; 4] = [UUID, LAYOUT, NODES, HEALTH];
+pub(crate) const EXTENDED_ATTRIBUTES: [&str; 4] = [UUID, LAYOUT, NODES, HEALTH];
 const UUID: &str = "user.cairn.uuid";
 const LAYOUT: &str = "user.cairn.layout";
 const NODES: &str = "user.cairn.nodes";
@@ -36,9 +36,9 @@ enum AttributeOwner {
     Session(Arc<WriteSession>),
 }
 
-impl<S: BlobStore> FileSystem<S> {
+impl FileSystem {
     /// Returns the stored extended attributes of `inode`. Fails with [`FsError::LookAgain`] if its key has another file.
-    pub async fn user_attributes(&self, inode: Inode) -> Result<UserAttributes, FsError> {
+    pub(crate) async fn user_attributes(&self, inode: Inode) -> Result<UserAttributes, FsError> {
         self.names.at_current_key(inode, || self.user_attributes_at_known_key(inode)).await
     }
 
@@ -60,10 +60,11 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Changes the extended attributes of `inode`. The change is durable on return, unless the file has uncommitted
     /// data, with which it is then committed.
-    pub async fn change_user_attributes(&self, inode: Inode, change: &UserAttributeChange) -> Result<(), FsError> {
-        if !while_caller_waits(self.store.allows_links_and_user_attributes()).await? {
-            return Err(FsError::Unsupported { what: "storing extended attributes before all masters are upgraded" });
-        }
+    pub(crate) async fn change_user_attributes(
+        &self,
+        inode: Inode,
+        change: &UserAttributeChange,
+    ) -> Result<(), FsError> {
         self.names.at_current_key(inode, || self.change_user_attributes_at_known_key(inode, change)).await
     }
 
@@ -187,7 +188,7 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Returns an extended attribute of the file's last commit.
-    pub async fn extended_attribute(&self, inode: Inode, name: &str) -> Result<String, FsError> {
+    pub(crate) async fn extended_attribute(&self, inode: Inode, name: &str) -> Result<String, FsError> {
         if inode.is_directory() || !EXTENDED_ATTRIBUTES.contains(&name) {
             return Err(FsError::NoAttribute);
         }

@@ -15,7 +15,6 @@ use crate::filesystem::inodes::SwitchCause;
 use crate::filesystem::kernel::Invalidation;
 use crate::filesystem::names::Turn;
 use crate::filesystem::posix::{FsError, Inode};
-use crate::filesystem::store::BlobStore;
 
 /// The interval at which nameless files are checked. Two of them are well below the masters' `collection_grace`.
 const NAMELESS_INTERVAL: Duration = Duration::from_secs(2);
@@ -36,7 +35,7 @@ impl ChangedInodes {
     }
 }
 
-impl<S: BlobStore> FileSystem<S> {
+impl FileSystem {
     /// Moves open inodes to new versions before a program asks. The kernel would discard the length in a reply that has
     /// to drop pages first. Each inode has at most one update, which waits only for its own file. Runs until dropped.
     pub(super) async fn update_changed_inodes(&self) {
@@ -92,8 +91,8 @@ impl<S: BlobStore> FileSystem<S> {
     async fn follow_or_keep(&self, inode: Inode, last: KeyEntry) -> Result<(), FsError> {
         let _held = self.names.hold_inode(inode, Turn::AfterRenames).await?;
         let Some(key) = self.inodes.key(inode) else { return Ok(()) };
-        let followed = self.store.cluster().follow_key(&key, Anchor::File(last.file)).await?;
-        match followed.filter(|followed| followed.exists).and_then(|followed| followed.key) {
+        let followed = self.store.follow_key(&key, Anchor::File(last.file)).await?;
+        match followed.key.filter(|_| followed.exists) {
             Some(current) => {
                 if self.inodes.rename_nameless(inode, &current) {
                     self.kernel.invalidate(Invalidation::Attributes(inode)).await;

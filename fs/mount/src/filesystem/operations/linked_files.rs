@@ -15,13 +15,12 @@ use tokio::sync::OwnedMutexGuard;
 use super::FileSystem;
 use crate::filesystem::inodes::InodeFile;
 use crate::filesystem::posix::{AttributeChange, FileAttributes, FsError, Inode, while_caller_waits};
-use crate::filesystem::store::BlobStore;
 use crate::filesystem::writing::WriteSession;
 use table::{Group, Member};
 
 pub(super) use table::LinkTable;
 
-impl<S: BlobStore> FileSystem<S> {
+impl FileSystem {
     /// Fails if the mount cannot remember another link without forgetting one that a program may be about to fill.
     pub(super) fn check_link_limit(&self) -> Result<(), FsError> {
         let may_be_filled =
@@ -147,11 +146,8 @@ impl<S: BlobStore> FileSystem<S> {
         if let Some(found) = under(member.key.clone()).await? {
             return Ok(Some(found));
         }
-        let moved = match while_caller_waits(self.store.cluster().follow_key(&member.key, Anchor::File(file))).await? {
-            Some(followed) => followed.key.filter(|_| followed.exists),
-            None => self.inodes.key(Inode::of_file(file)?),
-        };
-        let Some(key) = moved else { return Ok(None) };
+        let followed = while_caller_waits(self.store.follow_key(&member.key, Anchor::File(file))).await?;
+        let Some(key) = followed.key.filter(|_| followed.exists) else { return Ok(None) };
         under(key).await
     }
 

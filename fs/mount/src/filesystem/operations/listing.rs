@@ -7,25 +7,19 @@ use super::FileSystem;
 use crate::filesystem::names::{DirectoryEntry, DirectoryReader, ListingUse};
 use crate::filesystem::open_files::Handle;
 use crate::filesystem::posix::{FsError, Inode};
-use crate::filesystem::store::BlobStore;
 
 /// The result of opening a directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct OpenedDirectory {
+pub(crate) struct OpenedDirectory {
     /// The directory handle.
-    pub handle: u64,
+    pub(crate) handle: u64,
     /// Whether the kernel may cache the listing that is read through this handle.
-    pub caches: bool,
+    pub(crate) caches: bool,
     /// Whether the listing that the kernel cached earlier is still valid.
-    pub keeps: bool,
+    pub(crate) keeps: bool,
 }
 
-impl<S: BlobStore> FileSystem<S> {
-    /// Opens a directory.
-    pub fn open_directory_at(&self, inode: Inode) -> OpenedDirectory {
-        self.open_listing(inode, true, ListingUse::Attributes)
-    }
-
+impl FileSystem {
     /// Opens a directory. Unless `may_cache`, the kernel neither uses nor fills its copy of the listing.
     pub(crate) fn open_listing(&self, inode: Inode, may_cache: bool, usage: ListingUse) -> OpenedDirectory {
         let listing = self.kernel.begin_listing(inode, Instant::now(), !may_cache || self.sessions.has_live());
@@ -52,7 +46,7 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Closes a directory.
-    pub fn release_directory(&self, handle: u64) -> Result<(), FsError> {
+    pub(crate) fn release_directory(&self, handle: u64) -> Result<(), FsError> {
         let handle = self.handles.remove(handle)?;
         let Handle::Directory(reader) = handle.as_ref() else { return Err(FsError::NotDirectory) };
         self.kernel.end_listing(reader.listing);

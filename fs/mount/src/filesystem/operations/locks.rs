@@ -17,7 +17,7 @@ use crate::filesystem::locks::{
 };
 use crate::filesystem::open_files::Handle;
 use crate::filesystem::posix::{FsError, Inode, check_caller, while_caller_waits};
-use crate::filesystem::store::{BlobStore, LockTarget};
+use crate::filesystem::store::LockTarget;
 use crate::filesystem::writing::WriteSession;
 use catch_up::RELEASE_WAIT;
 
@@ -69,7 +69,7 @@ struct Attempt<'a> {
     waits: bool,
 }
 
-impl<S: BlobStore> FileSystem<S> {
+impl FileSystem {
     /// Makes the file system hold its locks through `service`.
     #[cfg(test)]
     pub(in crate::filesystem) fn with_lock_service(
@@ -99,8 +99,7 @@ impl<S: BlobStore> FileSystem<S> {
         let (locks, handle) = (&self.locks, self.handles.get(request.handle)?);
         let inode = file_inode(&handle)?;
         self.prepare_for_lock(inode, &handle);
-        let is_supported = persist(|| waits, || async { Ok(while_caller_waits(locks.is_supported()).await?) }).await?;
-        let file = self.identify((request.handle, &handle), is_supported).await?;
+        let file = self.identify((request.handle, &handle)).await?;
         let is_shared = |held: &Lock| held.owner == request.owner && held.kind == LockKind::Shared;
         let is_flock_upgrade = request.owner.family == LockFamily::Flock && request.kind == LockKind::Exclusive;
         let may_conflict = || locks.are_shared() || locks.conflict(file.id, &request).is_some();
@@ -121,7 +120,7 @@ impl<S: BlobStore> FileSystem<S> {
         let file = self.locked_file((request.handle, &handle))?;
         let local = locks.conflict(file.id, &request);
         let Some(number) = self.stored_number(&handle)?.filter(|_| local.is_none()) else { return Ok(local) };
-        if !while_caller_waits(locks.is_supported()).await? {
+        if !locks.are_shared() {
             return Ok(None);
         }
         let target = self.lock_target(&handle, file.number.unwrap_or(number))?;
@@ -237,33 +236,31 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Returns the identity under which a handle locks. Commits a new file first, so that all mounts agree on it.
-    async fn identify(&self, (number, handle): (u64, &Handle), is_supported: bool) -> Result<LockedFile, FsError> {
+    async fn identify(&self, (number, handle): (u64, &Handle)) -> Result<LockedFile, FsError> {
         let known = self.locks.by_handle.lock().get(&number).copied();
         if let Some(known) = known.filter(|known| known.number.is_some() || self.locks.is_locked(known.id)) {
-            return Ok(LockedFile {
-                number: known.number.or(self.shared_number(handle, known, is_supported)?),
-                ..known
-            });
+            return Ok(LockedFile { number: known.number.or(self.shared_number(handle, known)?), ..known });
         }
-        if let Some(session) = self.session_of_handle(handle).filter(|open| is_supported && open.stored().is_none()) {
+        if let Some(session) =
+            self.session_of_handle(handle).filter(|open| self.locks.are_shared() && open.stored().is_none())
+        {
             let mut state = session.lock().await;
             check_caller()?;
             let established = state.establish().await;
             self.files.unlock(&session, state, None).await;
             established?;
         }
-        let current = self.current_file(handle)?;
-        let file = LockedFile { number: current.number.filter(|_| is_supported), ..current };
+        let file = self.current_file(handle)?;
         // The kernel releases the handle only after the caller has returned.
         check_caller()?;
         self.locks.by_handle.lock().insert(number, file);
         Ok(file)
     }
 
-    /// Returns the number of a file that was first locked before the masters supported locks, once they do.
-    fn shared_number(&self, handle: &Handle, known: LockedFile, is_supported: bool) -> Result<Option<u64>, FsError> {
+    /// Returns the number of a file that was first locked before the store had it, once it does.
+    fn shared_number(&self, handle: &Handle, known: LockedFile) -> Result<Option<u64>, FsError> {
         let current = self.current_file(handle)?;
-        Ok(current.number.filter(|_| is_supported && current.id == known.id))
+        Ok(current.number.filter(|_| current.id == known.id))
     }
 
     /// Returns the identity under which a handle has locked, or else that of its file.
@@ -307,7 +304,7 @@ impl<S: BlobStore> FileSystem<S> {
 }
 
 /// Releasing locks. If other mounts see them, the file is committed first, so that the next holder sees its data.
-impl<S: BlobStore> FileSystem<S> {
+impl FileSystem {
     /// Commits the file and releases locks on it. The locks are also released if the commit fails or if they had been
     /// lost, which the result reports.
     pub(crate) async fn release_lock(&self, handle: u64, unlock: Unlock) -> Result<(), LockFailure> {

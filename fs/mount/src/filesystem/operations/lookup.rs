@@ -14,7 +14,7 @@ use crate::filesystem::names::{
     DirectoryEntry, DirectoryPath, ExpectedName, ListedObject, NamedKeys, NamedObject, split_key,
 };
 use crate::filesystem::posix::{FileAttributes, FsError, Inode, check_caller};
-use crate::filesystem::store::{Blob, BlobStore};
+use crate::filesystem::store::Blob;
 use crate::filesystem::writing::WriteSession;
 
 /// The file that a name refers to.
@@ -23,13 +23,13 @@ enum FoundFile {
     Session(Arc<WriteSession>),
 }
 
-impl<S: BlobStore> FileSystem<S> {
+impl FileSystem {
     /// Looks up `name` in `parent` for `caller`, which is a thread ID or 0. Increments the inode's lookup count, which
     /// [`FileSystem::forget`] decrements.
-    pub async fn lookup_in(&self, parent: Inode, name: &OsStr, caller: u32) -> Result<FileAttributes, FsError> {
+    pub(crate) async fn lookup_in(&self, parent: Inode, name: &OsStr, caller: u32) -> Result<FileAttributes, FsError> {
         let held = self.names.hold_names(&[(parent, name)]).await?;
         let keys = match self.names.keys_of(parent, name).await {
-            Err(FsError::InvalidName { .. }) if self.features.directories => return Err(FsError::NotFound),
+            Err(FsError::InvalidName { .. }) if self.options.directories => return Err(FsError::NotFound),
             keys => keys?,
         };
         if let Some(key) = &keys.file {
@@ -137,7 +137,7 @@ impl<S: BlobStore> FileSystem<S> {
     /// Returns false if the kernel must not cache the name that `caller` has just looked up. Any later system call then
     /// starts with its own lookup, so only an open in this one gets the blob that came with the name.
     pub(crate) fn may_cache_name(&self, caller: u32, inode: Inode) -> bool {
-        !(self.features.directories && self.recent.holds_blob(caller, inode))
+        !(self.options.directories && self.recent.holds_blob(caller, inode))
     }
 
     /// Returns true if the kernel would repeat the path walk of `caller` after ESTALE, as far as the mount knows.
@@ -158,7 +158,7 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Makes the kernel look `name` up again before its next use.
     pub(crate) fn expire_entry(&self, (parent, name): (Inode, &OsStr)) {
-        self.kernel.expire_later(vec![Invalidation::name(parent, name.to_string_lossy().into_owned())]);
+        self.kernel.expire_later(vec![Invalidation::Name(parent, name.to_string_lossy().into_owned())]);
     }
 
     /// Makes the kernel request the attributes of `directory` and the names of its files again.
@@ -171,9 +171,9 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Records that the kernel got a listed entry without attributes, so that its lookup needs no request.
-    pub(crate) fn note_listed_name(&self, entry: &DirectoryEntry<S>) {
+    pub(crate) fn note_listed_name(&self, entry: &DirectoryEntry) {
         if let ListedObject::File(InodeFile::Committed { key, .. }) = &entry.object
-            && self.features.directories
+            && self.options.directories
             && entry.stamp.is_some()
             && self.inodes.inode_for_key(key).is_none()
         {
@@ -182,7 +182,7 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Decrements the lookup count of `inode` by `lookups`.
-    pub fn forget(&self, inode: Inode, lookups: u64) {
+    pub(crate) fn forget(&self, inode: Inode, lookups: u64) {
         if inode.is_directory() {
             self.names.directories.forget(inode, lookups);
         } else {
@@ -191,7 +191,7 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Increments the lookup count of a listed entry, and returns its latest known attributes.
-    pub fn count_listed_entry(&self, entry: &DirectoryEntry<S>) -> Result<FileAttributes, FsError> {
+    pub(crate) fn count_listed_entry(&self, entry: &DirectoryEntry) -> Result<FileAttributes, FsError> {
         match &entry.object {
             ListedObject::File(InodeFile::Session(session)) => {
                 self.inodes.count_listed_session(session).map(|file| self.inodes.keep_entry(file))
@@ -222,7 +222,7 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Returns the current form of a listed key, whose directory may have been renamed since it was fetched.
-    fn listed_key(&self, entry: &DirectoryEntry<S>, key: &Key) -> Result<Key, FsError> {
+    fn listed_key(&self, entry: &DirectoryEntry, key: &Key) -> Result<Key, FsError> {
         let (directory, listed_under) = &entry.parent;
         if *directory == Inode::ROOT {
             return Ok(key.clone());
@@ -234,7 +234,7 @@ impl<S: BlobStore> FileSystem<S> {
     /// the blob if it was fetched because an open is likely to follow.
     async fn find(&self, name: &Key) -> Result<(Option<FoundFile>, Option<Arc<dyn Blob>>), FsError> {
         let committed = |key: &Key, stamped| FoundFile::Committed(key.clone(), stamped);
-        if !self.features.directories && self.store.known_stamped_entry(name).is_none() {
+        if !self.options.directories && self.store.known_stamped_entry(name).is_none() {
             self.names.fetch_listed(name).await;
         }
         let is_asked = self.kernel.is_watched() && self.store.known_stamped_entry(name).is_none();

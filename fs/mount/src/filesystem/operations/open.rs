@@ -20,30 +20,29 @@ use crate::filesystem::open_files::{Handle, InitialContents, ReadOpen, Writer};
 use crate::filesystem::posix::{
     FileAttributes, FsError, Inode, OpenMode, check_caller, new_attributes, stale_if_key_changed, while_caller_waits,
 };
-use crate::filesystem::store::BlobStore;
 use crate::filesystem::writing::{HandleRole, WriteSession};
 
 /// The result of opening a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct OpenedFile {
+pub(crate) struct OpenedFile {
     /// The file handle.
-    pub handle: u64,
+    pub(crate) handle: u64,
     /// Whether the handle uses the page cache.
-    pub pages: Pages,
+    pub(crate) pages: Pages,
 }
 
 /// The result of creating a file. The inode's lookup count has been incremented.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct CreatedFile {
+pub(crate) struct CreatedFile {
     /// The attributes of the new file.
-    pub file: FileAttributes,
+    pub(crate) file: FileAttributes,
     /// The open handle of the new file.
-    pub opened: OpenedFile,
+    pub(crate) opened: OpenedFile,
 }
 
-impl<S: BlobStore> FileSystem<S> {
+impl FileSystem {
     /// Opens a file by its inode.
-    pub async fn open(&self, inode: Inode, mode: OpenMode) -> Result<OpenedFile, FsError> {
+    pub(crate) async fn open(&self, inode: Inode, mode: OpenMode) -> Result<OpenedFile, FsError> {
         if inode.is_directory() {
             return Err(FsError::IsDirectory);
         }
@@ -102,7 +101,7 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Creates the file `name` in `parent` and opens it for writing.
-    pub async fn create_in(
+    pub(crate) async fn create_in(
         &self,
         (parent, name): (Inode, &OsStr),
         permissions: u32,
@@ -114,10 +113,10 @@ impl<S: BlobStore> FileSystem<S> {
         let key = self.names.keys_of(parent, name).await?.file()?;
         // Such an open must keep the data of an existing file, so it does not rely on a clock.
         let keeps_data = !(mode.is_exclusive || mode.truncates || mode.appends);
-        if keeps_data && while_caller_waits(self.store.cluster().is_hidden_by_lease(&key)).await? {
+        if keeps_data && while_caller_waits(self.store.is_hidden_by_lease(&key)).await? {
             return Err(FsError::LookAgain);
         }
-        self.store.cluster().renew_lease(&key).await?;
+        self.store.renew_lease(&key).await?;
         // Until its first commit, the file follows the marker of its directory.
         self.names.mark_directory(parent, Anchoring::default()).await?;
         self.files.repeated_opens.remove(mode.caller);

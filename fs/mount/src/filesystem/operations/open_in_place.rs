@@ -17,13 +17,13 @@ use crate::filesystem::open_files::{Handle, InitialContents, RefreshOutcome};
 use crate::filesystem::posix::{
     FileAttributes, FsError, Inode, OpenMode, may_have_descriptor, parent_of, process_of, while_caller_waits,
 };
-use crate::filesystem::store::{Blob, BlobStore};
+use crate::filesystem::store::Blob;
 use crate::filesystem::writing::WriteSession;
 
 /// The number of generations of processes in which the opener of an inherited descriptor is searched.
 const ANCESTORS_LIMIT: usize = 8;
 
-impl<S: BlobStore> FileSystem<S> {
+impl FileSystem {
     /// Opens a file for `execve`, which maps it. So it cannot be a guest, and gets the version of the inode's pages.
     pub(crate) async fn open_executable(&self, inode: Inode, mode: OpenMode) -> Result<OpenedFile, FsError> {
         let opened = self.open(inode, mode).await?;
@@ -56,8 +56,8 @@ impl<S: BlobStore> FileSystem<S> {
             return self.open_session_in_place(inode, &session, mode).await;
         }
         let last = self.inodes.last_version(inode).ok_or(FsError::LookAgain)?;
-        let followed = while_caller_waits(self.store.cluster().follow_key(&key, Anchor::File(last.file))).await?;
-        let current = followed.filter(|followed| followed.exists).and_then(|followed| followed.key);
+        let followed = while_caller_waits(self.store.follow_key(&key, Anchor::File(last.file))).await?;
+        let current = followed.key.filter(|_| followed.exists);
         if current.as_ref() != Some(&key) {
             self.expire_name(&key).await?;
         }

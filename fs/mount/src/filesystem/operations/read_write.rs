@@ -11,39 +11,34 @@ use super::FileSystem;
 use crate::filesystem::inodes::{InodeFile, Pages};
 use crate::filesystem::open_files::{Handle, Writer};
 use crate::filesystem::posix::FsError;
-use crate::filesystem::store::{Blob, BlobStore};
+use crate::filesystem::store::Blob;
 use crate::filesystem::writing::{Payload, SessionGuard};
 
 /// The arguments of `copy_file_range`.
 #[derive(Debug, Clone, Copy)]
-pub struct CopyRange {
+pub(crate) struct CopyRange {
     /// The source handle.
-    pub from: u64,
+    pub(crate) from: u64,
     /// The offset in the source file.
-    pub from_offset: u64,
+    pub(crate) from_offset: u64,
     /// The destination handle.
-    pub to: u64,
+    pub(crate) to: u64,
     /// The offset in the destination file.
-    pub to_offset: u64,
+    pub(crate) to_offset: u64,
     /// The maximum number of bytes to copy.
-    pub length: u64,
+    pub(crate) length: u64,
 }
 
 /// The kind of position that `lseek` searches for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SeekTarget {
+pub(crate) enum SeekTarget {
     /// The next byte that is not in a hole (`SEEK_DATA`).
     Data,
     /// The next hole, or the end of the file (`SEEK_HOLE`).
     Hole,
 }
 
-impl<S: BlobStore> FileSystem<S> {
-    /// Reads `length` bytes at `offset`, or fewer at the end of the file.
-    pub async fn read(&self, handle: u64, offset: u64, length: usize) -> Result<Bytes, FsError> {
-        Ok(self.read_pieces(handle, offset, length).await?.concat().into())
-    }
-
+impl FileSystem {
     /// Reads bytes for the page cache, which all handles of the inode share.
     pub(crate) async fn read_for_pages(&self, handle: u64, offset: u64, length: usize) -> Result<Vec<Bytes>, FsError> {
         match self.handles.get(handle)?.as_ref() {
@@ -84,8 +79,8 @@ impl<S: BlobStore> FileSystem<S> {
         self.read_pieces(handle, offset, length).await
     }
 
-    /// Reads like [`Self::read`], but does not copy the bytes into one buffer.
-    async fn read_pieces(&self, handle: u64, offset: u64, length: usize) -> Result<Vec<Bytes>, FsError> {
+    /// Reads `length` bytes at `offset`, or fewer at the end of the file.
+    pub(crate) async fn read_pieces(&self, handle: u64, offset: u64, length: usize) -> Result<Vec<Bytes>, FsError> {
         match self.handles.get(handle)?.as_ref() {
             // The reader may have seen bytes that were never committed, so it receives the session's error too.
             Handle::Reader { session: Some(session), .. } if session.has_failed() => {
@@ -108,18 +103,7 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Writes `data` at `offset`, or appends it if `offset` is `None`. `drops_privileges` clears the file's set-user-ID
     /// and set-group-ID bits.
-    pub async fn write(
-        &self,
-        handle: u64,
-        offset: Option<u64>,
-        data: Bytes,
-        drops_privileges: bool,
-    ) -> Result<(), FsError> {
-        self.write_payload(handle, offset, data.into(), drops_privileges).await
-    }
-
-    /// Works like [`Self::write`], for bytes that may be spooled.
-    pub(crate) async fn write_payload(
+    pub(crate) async fn write(
         &self,
         handle: u64,
         offset: Option<u64>,
@@ -165,7 +149,7 @@ impl<S: BlobStore> FileSystem<S> {
     /// Fails the write session of `handle`, whose program is about to get `error`. The program cannot know which of its
     /// bytes were written, so none may be committed. Does not wait for the operation that failed, which may still be
     /// running. A lack of space fails only the handle if the session has nothing but appends to commit.
-    pub fn fail_writer(&self, handle: u64, error: &FsError) {
+    pub(crate) fn fail_writer(&self, handle: u64, error: &FsError) {
         if let Ok(handle) = self.handles.get(handle)
             && let Handle::Writer(writer) = handle.as_ref()
         {
@@ -176,7 +160,7 @@ impl<S: BlobStore> FileSystem<S> {
     /// Copies the next range of a committed file to the same offset by sharing its rows. Returns the number of bytes
     /// copied, which may be less than requested. Returns `None` for any other copy, which the caller must perform by
     /// reading and writing.
-    pub async fn copy(&self, range: CopyRange, drops_privileges: bool) -> Result<Option<u64>, FsError> {
+    pub(crate) async fn copy(&self, range: CopyRange, drops_privileges: bool) -> Result<Option<u64>, FsError> {
         let Some(blob) = self.committed_blob(range.from).await? else { return Ok(None) };
         if blob.entry().size_bytes == 0 {
             return Ok(Some(0));
@@ -221,7 +205,7 @@ impl<S: BlobStore> FileSystem<S> {
     ///
     /// Nodes do not reserve space before data arrives. Any part of the range that is unwritten at the next commit
     /// becomes a hole.
-    pub async fn reserve(&self, handle: u64, offset: u64, length: u64, keeps_size: bool) -> Result<(), FsError> {
+    pub(crate) async fn reserve(&self, handle: u64, offset: u64, length: u64, keeps_size: bool) -> Result<(), FsError> {
         let handle = self.handles.get(handle)?;
         let writer @ Writer { session, inode, .. } = handle.writer()?;
         writer.check_refusal()?;
@@ -242,7 +226,7 @@ impl<S: BlobStore> FileSystem<S> {
             return Ok(());
         }
         let mut state = session.lock().await;
-        let reserved = state.reserve(end).await;
+        let reserved = state.extend_to(end).await;
         self.files.unlock(session, state, Some(*inode)).await;
         if reserved.is_ok() && self.inodes.note_foreign_write(*inode, session, Some(end)) {
             self.files.drop_stale_pages_in_use(*inode).await;
@@ -251,7 +235,7 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Returns the first position of `target` at or after `offset`, or `None` if the file has none.
-    pub async fn seek(&self, handle: u64, offset: u64, target: SeekTarget) -> Result<Option<u64>, FsError> {
+    pub(crate) async fn seek(&self, handle: u64, offset: u64, target: SeekTarget) -> Result<Option<u64>, FsError> {
         let (size_bytes, data) = match self.handles.get(handle)?.as_ref() {
             Handle::Reader { session: Some(session), .. } if session.has_failed() => {
                 session.lock().await.next_data(offset)?
@@ -269,20 +253,20 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Turns `range` into zeros, and its whole rows into a hole. Extends the file to cover the range unless
     /// `keeps_size` is set. Returns false, and changes nothing, if the caller must write the zeros instead.
-    pub async fn punch(&self, handle: u64, range: Range<u64>, keeps_size: bool) -> Result<bool, FsError> {
+    pub(crate) async fn punch(&self, handle: u64, range: Range<u64>, keeps_size: bool) -> Result<bool, FsError> {
         let handle = self.handles.get(handle)?;
         let writer @ Writer { session, inode, role, .. } = handle.writer()?;
         writer.check_refusal()?;
         let mut state = session.lock().await;
         // The kernel zeroes the range in the cached pages of `inode`, so no reader may have another version there.
         let is_shown = self.inodes.shows(*inode, session);
-        if !is_shown || self.inodes.readers_of(session).1 || !self.store.allows_extent_pages() {
+        if !is_shown || self.inodes.readers_of(session).1 {
             return Ok(false);
         }
         session.check_handle(*role)?;
         let mut punched = state.punch(range.clone()).await;
         if punched.is_ok() && !keeps_size {
-            punched = state.reserve(range.end).await;
+            punched = state.extend_to(range.end).await;
         }
         self.files.unlock(session, state, Some(*inode)).await;
         punched.map(|()| true)

@@ -16,7 +16,7 @@ use crate::filesystem::inodes::{SwitchCause, extends};
 use crate::filesystem::kernel::Invalidation;
 use crate::filesystem::names::Turn;
 use crate::filesystem::posix::{FsError, Inode, OpenMode, while_caller_waits};
-use crate::filesystem::store::{Blob, BlobStore, StoreWatch};
+use crate::filesystem::store::Blob;
 use crate::filesystem::writing::WriteSession;
 
 /// The delay before retrying a failed watch.
@@ -37,9 +37,9 @@ struct StoredChange {
     overwritten: Option<Arc<dyn Blob>>,
 }
 
-impl<S: BlobStore> FileSystem<S> {
+impl FileSystem {
     /// Watches the store and invalidates the kernel's caches for each change by another client. Runs until dropped.
-    pub async fn watch_changes(&self) {
+    pub(crate) async fn watch_changes(&self) {
         tokio::join!(self.apply_watch(), self.update_changed_inodes(), self.keep_nameless_files());
     }
 
@@ -63,7 +63,7 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Waits until the watch of [`FileSystem::watch_changes`] is connected. From then on the kernel may cache names for
     /// longer.
-    pub async fn wait_for_watch(&self) {
+    pub(crate) async fn wait_for_watch(&self) {
         self.kernel.wait_for_watch().await;
     }
 
@@ -103,7 +103,7 @@ impl<S: BlobStore> FileSystem<S> {
             } else {
                 self.kernel.entry_changed();
             }
-            if self.features.directories {
+            if self.options.directories {
                 of_directories.extend(self.names.outdate_directories(change));
             }
             let keeps_file = self.keeps_file(change);

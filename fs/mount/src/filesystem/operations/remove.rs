@@ -9,12 +9,11 @@ use cairn_proto::records::Key;
 use super::FileSystem;
 use crate::filesystem::names::{DirectoryPath, DirectoryState};
 use crate::filesystem::posix::{FsError, Inode, map_key_error, while_caller_waits};
-use crate::filesystem::store::BlobStore;
 use crate::filesystem::writing::{SessionGuard, WriteSession};
 
-impl<S: BlobStore> FileSystem<S> {
+impl FileSystem {
     /// Deletes a file. If the file is being written, its handles keep working, but commit nothing afterwards.
-    pub async fn unlink_in(&self, parent: Inode, name: &OsStr) -> Result<(), FsError> {
+    pub(crate) async fn unlink_in(&self, parent: Inode, name: &OsStr) -> Result<(), FsError> {
         let _held = self.names.hold_names(&[(parent, name)]).await?;
         let keys = self.names.keys_of(parent, name).await?;
         let key = self.names.existing_key(&keys).await?;
@@ -64,7 +63,7 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// Removes the directory `name` from `parent` if it is empty.
-    pub async fn remove_directory(&self, parent: Inode, name: &OsStr) -> Result<DirectoryChange, FsError> {
+    pub(crate) async fn remove_directory(&self, parent: Inode, name: &OsStr) -> Result<DirectoryChange, FsError> {
         let _held = self.names.hold_names(&[(parent, name)]).await?;
         let marker = self.names.keys_of(parent, name).await?.marker.ok_or(FsError::NotDirectory)?;
         if !self.sessions.below(&marker).is_empty() {

@@ -11,7 +11,6 @@ use super::FileSystem;
 use crate::filesystem::kernel::Invalidation;
 use crate::filesystem::names::{DirectoryPath, Turn, split_key};
 use crate::filesystem::posix::{FsError, Inode, map_key_error, while_caller_waits};
-use crate::filesystem::store::BlobStore;
 use crate::filesystem::writing::{SessionGuard, SessionName, WriteSession};
 
 /// The position of a directory in its parent, which a rename of an ancestor does not change.
@@ -21,15 +20,10 @@ struct Subdirectory {
     rest: String,
 }
 
-impl<S: BlobStore> FileSystem<S> {
-    /// Renames a file in the root directory. See [`FileSystem::rename_in`].
-    pub async fn rename(&self, from: &OsStr, to: &OsStr, no_replace: bool) -> Result<(), FsError> {
-        self.rename_file((Inode::ROOT, from), (Inode::ROOT, to), no_replace).await
-    }
-
+impl FileSystem {
     /// Renames a file or a directory, atomically replacing what is under `to` unless `no_replace`. Returns once the
     /// masters have applied it. A file that is being written is committed first, and its later commits use the new name.
-    pub async fn rename_in(
+    pub(crate) async fn rename_in(
         &self,
         from: (Inode, &OsStr),
         to: (Inode, &OsStr),
@@ -219,7 +213,7 @@ impl<S: BlobStore> FileSystem<S> {
         to: (Inode, &OsStr),
         no_replace: bool,
     ) -> Result<Option<DirectoryChange>, FsError> {
-        if !self.features.directories {
+        if !self.options.directories {
             return Ok(None);
         }
         let held = self.names.hold_names(&[from, to]).await?;

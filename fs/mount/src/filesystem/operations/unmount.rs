@@ -10,12 +10,11 @@ use futures_util::{StreamExt, stream};
 use super::FileSystem;
 use crate::filesystem::open_files::LostFile;
 use crate::filesystem::posix::FsError;
-use crate::filesystem::store::BlobStore;
 
 /// The maximum number of files whose mapped pages are collected concurrently. Each needs a thread.
 const CONCURRENT_WRITEBACKS_LIMIT: usize = 64;
 
-impl<S: BlobStore> FileSystem<S> {
+impl FileSystem {
     /// Waits for the commits of the files whose last handle has been released, and for those of their links.
     pub(crate) async fn wait_for_released_files(&self) {
         for session in self.sessions.live().into_iter().filter(|session| !session.has_writers()) {

@@ -15,7 +15,6 @@ use super::FileSystem;
 use crate::filesystem::posix::{
     FsError, Inode, check_caller, file_is_waiting, is_changing_name, release_caller, while_caller_waits,
 };
-use crate::filesystem::store::BlobStore;
 use crate::filesystem::writing::{SessionGuard, WriteSession};
 
 /// Time after which a call makes the kernel look its file's name up again, and the interval of the checks for a stall.
@@ -23,7 +22,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 static UNTRACEABLE_WARNING: Once = Once::new();
 
-impl<S: BlobStore> FileSystem<S> {
+impl FileSystem {
     /// Runs `call`, during which the kernel locks the file of `handle`.
     pub(crate) async fn with_file_locked<T>(&self, handle: u64, call: impl Future<Output = T> + Unpin) -> T {
         let Some(session) = self.handles.get(handle).ok().and_then(|handle| self.session_of_handle(&handle)) else {
@@ -105,7 +104,7 @@ impl<S: BlobStore> FileSystem<S> {
     /// Completes when `session` has stalled. The time counts from the start of its own wait, so all requests that queue
     /// for the directory share one deadline.
     async fn stall_of(&self, session: &WriteSession) {
-        let Some(limit) = self.stall_limit.filter(|_| self.store.activity().is_some()) else {
+        let Some(limit) = self.stall_limit else {
             return std::future::pending().await;
         };
         loop {
@@ -121,7 +120,7 @@ impl<S: BlobStore> FileSystem<S> {
     /// Returns the time of the mount's last transfer, unless a write waits for an outage. The transfers of other files
     /// do not help a file whose servers are down.
     pub(super) fn last_useful_transfer(&self) -> Option<Instant> {
-        self.store.activity()?.last_transfer().filter(|_| !self.store.cluster().has_waiting_writes())
+        self.store.last_transfer().filter(|_| !self.store.has_waiting_writes())
     }
 }
 

@@ -12,26 +12,26 @@ pub(crate) const PERMISSION_BITS: u32 = 0o7777;
 
 /// The attributes of an inode, as reported by `stat`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct FileAttributes {
+pub(crate) struct FileAttributes {
     /// The kernel inode.
-    pub inode: Inode,
+    pub(crate) inode: Inode,
     /// The inode number that `stat` reports. It identifies the file, and differs from `inode` if the file has several
     /// kernel inodes.
-    pub shown_inode: Inode,
+    pub(crate) shown_inode: Inode,
     /// The file size in bytes.
-    pub size_bytes: u64,
+    pub(crate) size_bytes: u64,
     /// The part of the size that is in holes, or 0 if that is not known.
-    pub hole_bytes: u64,
+    pub(crate) hole_bytes: u64,
     /// Permissions, owner, group and modification time.
-    pub attributes: Attributes,
+    pub(crate) attributes: Attributes,
     /// The time of the last change to the file's data, attributes or name (`ctime`).
-    pub changed: ChangeTime,
+    pub(crate) changed: ChangeTime,
     /// Whether the file still has a directory entry.
-    pub has_name: bool,
+    pub(crate) has_name: bool,
     /// Whether these attributes describe a committed version, which the kernel may cache.
-    pub is_committed: bool,
+    pub(crate) is_committed: bool,
     /// Whether the watch will report changes to this file, which allows a long cache timeout.
-    pub is_watched: bool,
+    pub(crate) is_watched: bool,
 }
 
 impl FileAttributes {
@@ -56,19 +56,19 @@ impl FileAttributes {
 
 /// The changes requested by `chmod`, `chown`, `utimens` or `truncate`. Access times are not stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct AttributeChange {
+pub(crate) struct AttributeChange {
     /// The new permission bits.
-    pub mode: Option<u32>,
+    pub(crate) mode: Option<u32>,
     /// The new owner's user ID.
-    pub uid: Option<u32>,
+    pub(crate) uid: Option<u32>,
     /// The new group ID.
-    pub gid: Option<u32>,
+    pub(crate) gid: Option<u32>,
     /// The new modification time.
-    pub mtime: Option<SystemTime>,
+    pub(crate) mtime: Option<SystemTime>,
     /// The new file size in bytes.
-    pub size_bytes: Option<u64>,
+    pub(crate) size_bytes: Option<u64>,
     /// The handle that `ftruncate` was called on.
-    pub handle: Option<u64>,
+    pub(crate) handle: Option<u64>,
 }
 
 impl AttributeChange {

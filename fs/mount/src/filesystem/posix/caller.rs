@@ -8,7 +8,7 @@ use super::error::FsError;
 
 /// Runs `operation` on behalf of a caller. Cancelling `timed_out` signals that the caller has been sent an error and is
 /// no longer waiting.
-pub async fn run_for_caller<T>(timed_out: CancellationToken, operation: impl Future<Output = T>) -> T {
+pub(crate) async fn run_for_caller<T>(timed_out: CancellationToken, operation: impl Future<Output = T>) -> T {
     RequestContext::run_changed(|context| context.timed_out = timed_out, operation).await
 }
 

@@ -15,25 +15,25 @@ const FILE_OFFSET: u64 = 16;
 
 /// An inode number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Inode(u64);
+pub(crate) struct Inode(u64);
 
 impl Inode {
     /// The inode of the root directory.
-    pub const ROOT: Self = Self(1);
+    pub(crate) const ROOT: Self = Self(1);
 
     /// Wraps an inode number received from the kernel.
-    pub const fn from_raw(raw: u64) -> Self {
+    pub(crate) const fn from_raw(raw: u64) -> Self {
         Self(raw)
     }
 
     /// Returns the inode number to send to the kernel.
-    pub const fn raw(self) -> u64 {
+    pub(crate) const fn raw(self) -> u64 {
         self.0
     }
 
     /// Returns the inode for a file number assigned by the masters. It is the same on every mount and for every version
     /// of the file.
-    pub fn of_file(number: u64) -> Result<Self, FsError> {
+    pub(crate) fn of_file(number: u64) -> Result<Self, FsError> {
         number
             .checked_add(FILE_OFFSET)
             .filter(|inode| *inode < PATH_BIT)
@@ -61,12 +61,12 @@ impl Inode {
     }
 
     /// Returns true for the root directory and its subdirectories.
-    pub const fn is_directory(self) -> bool {
+    pub(crate) const fn is_directory(self) -> bool {
         self.0 == Self::ROOT.0 || self.0 & DIRECTORY_BIT != 0
     }
 
     /// Returns an inode that is local to this mount.
-    pub const fn mount_local(number: u64) -> Self {
+    pub(crate) const fn mount_local(number: u64) -> Self {
         Self(number | MOUNT_LOCAL_BIT)
     }
 }

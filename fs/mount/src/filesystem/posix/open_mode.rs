@@ -4,20 +4,20 @@ pub(crate) const NO_CALLER: u32 = u32::MAX;
 /// The flags of an open, and the thread that requested it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[allow(clippy::struct_excessive_bools)]
-pub struct OpenMode {
+pub(crate) struct OpenMode {
     /// Whether the file is opened for writing.
-    pub writes: bool,
+    pub(crate) writes: bool,
     /// Whether the handle should bypass the page cache. True if it is read-only or write-only and the kernel supports
     /// `mmap` on such handles.
-    pub prefers_bypass: bool,
+    pub(crate) prefers_bypass: bool,
     /// Whether writes append to the file (`O_APPEND`).
-    pub appends: bool,
+    pub(crate) appends: bool,
     /// Whether the open truncates the file (`O_TRUNC`).
-    pub truncates: bool,
+    pub(crate) truncates: bool,
     /// Whether creating fails if the file exists (`O_EXCL`).
-    pub is_exclusive: bool,
+    pub(crate) is_exclusive: bool,
     /// The ID of the calling thread, or 0 if unknown. It identifies an open that is repeated after ESTALE.
-    pub caller: u32,
+    pub(crate) caller: u32,
 }
 
 impl OpenMode {

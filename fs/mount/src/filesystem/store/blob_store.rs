@@ -1,546 +1,273 @@
-//! The public traits that a backing store implements. The file system calls them through `interface`.
+//! The interface between the file system and a cluster, and the objects that it returns.
 
-use std::future::{Future, ready};
+use std::any::Any;
+use std::fmt::Debug;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use cairn_client::{
-    Anchor, Anchoring, BlobCommit, ClientError, CommitAttributes, DirectoryChange, DirectoryPage, DirectoryTouch,
-    FileChange, FoundName, ListPage, NameChange, NamePage, PageDetail, Precondition, StampedChange, StampedPage,
-    UserAttributeError, WatchEvent,
+    Anchor, Anchoring, BlobCommit, BlobHold, ClientError, CommitAttributes, DirectoryChange, DirectoryTouch,
+    FileChange, FollowedKey, FoundName, KeyReservation, NamePage, OpenWriteSource, PageDetail, Precondition,
+    SessionFence, StampedChange, UserAttributeError, WatchEvent,
 };
 use cairn_codec::{Digest, Layout};
-use cairn_proto::ids::SegmentId;
+use cairn_proto::ids::{BlobId, SegmentId};
 use cairn_proto::records::{
-    AttributeMask, Attributes, Extent, KEY_LIMIT_BYTES, Key, KeyEntry, Segment, StampedEntry, UserAttributeChange,
-    UserAttributes,
+    AttributeMask, Attributes, Extent, Key, KeyEntry, Segment, StampedEntry, UserAttributeChange, UserAttributes,
 };
 use cairn_proto::security::Right;
 use cairn_proto::wire;
-use futures_util::future::try_join_all;
-use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
-use super::cluster::ClusterAccess;
-use super::lock_service::SharedLocks;
-use super::progress::StoreActivity;
-use crate::filesystem::posix::{AttributeChange, PERMISSION_BITS, with_mtime};
+use super::lock_service::LockService;
+use super::values::{Capacity, DirectoryAttributes, Placement};
 
-/// The rights that a commit needs if its key exists.
-pub(crate) const REPLACE_RIGHTS: &[Right] = &[Right::Write, Right::Delete];
+type Result<T, E = ClientError> = std::result::Result<T, E>;
+/// Lists the keys of the files that have uncommitted changes.
+pub(crate) type OpenWrites = Box<dyn Fn() -> Vec<Key> + Send + Sync>;
 
-/// The cluster's capacity in logical bytes, which exclude erasure coding overhead.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Capacity {
-    /// The total capacity with the default layout.
-    pub total_bytes: u64,
-    /// The free space with the default layout.
-    pub free_bytes: u64,
-    /// The number of keys in the cluster.
-    pub keys: u64,
-}
-
-/// A summary of the nodes that store a blob's chunks.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Placement {
-    /// The node names, without duplicates.
-    pub nodes: Vec<String>,
-    /// The number of chunks stored on nodes.
-    pub chunks: usize,
-    /// The number of chunks that are currently unreadable.
-    pub unreadable: usize,
-}
-
-/// The stored attributes of the directory, shared by all mounts. Unset fields fall back to each mount's options.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct DirectoryAttributes {
-    /// The permission bits.
-    pub mode: Option<u32>,
-    /// The owner's user ID.
-    pub uid: Option<u32>,
-    /// The group ID.
-    pub gid: Option<u32>,
-    /// The modification time, as seconds and nanoseconds since the Unix epoch.
-    pub mtime: Option<(i64, u32)>,
-}
-
-impl DirectoryAttributes {
-    /// Returns these attributes with `change` applied. Unlike for files, changing the owner keeps all permission bits.
-    pub(crate) fn with_change(self, change: &AttributeChange) -> Self {
-        let mtime = change.mtime.map(|time| with_mtime(Attributes::default(), time));
-        Self {
-            mode: change.mode.map(|mode| mode & PERMISSION_BITS).or(self.mode),
-            uid: change.uid.or(self.uid),
-            gid: change.gid.or(self.gid),
-            mtime: mtime.map(|time| (time.mtime_seconds, time.mtime_nanoseconds)).or(self.mtime),
-        }
-    }
-
-    /// Returns the complete attributes, taking unset fields from `given`.
-    pub(crate) fn with_defaults(self, given: Attributes) -> Attributes {
-        let (mtime_seconds, mtime_nanoseconds) = self.mtime.unwrap_or((given.mtime_seconds, given.mtime_nanoseconds));
-        Attributes {
-            mode: self.mode.unwrap_or(given.mode),
-            uid: self.uid.unwrap_or(given.uid),
-            gid: self.gid.unwrap_or(given.gid),
-            mtime_seconds,
-            mtime_nanoseconds,
-        }
-    }
-}
-
-/// The backing store of the file system: a cluster client, or an in-memory fake in tests.
+/// The requests of a file system. `ClientStore` sends them to a cluster, and the tests have a fake.
 ///
-/// Some operations have a basic form, such as `commit`, and a full one, such as `commit_anchored`. The file system
-/// calls the full form, whose default calls the basic one.
-pub trait BlobStore: Send + Sync + 'static {
-    /// A segment being written.
-    type Segment: OpenSegment;
-    /// A committed blob open for reading.
-    type Blob: OpenBlob;
-    /// A watch of all keys.
-    type Watch: StoreWatch;
-
+/// A blob is written in a `CreateBlob` transaction: [`BlobStore::create_blob`] opens it, the [`NewSegment`] writes and
+/// seals the rows, and [`BlobStore::commit_blob`] ends it.
+#[async_trait]
+pub(crate) trait BlobStore: StoreActivity {
     // Lookups and reads.
-    /// Returns [`BlobStore::known_entry`] with the file's change time. In this and the other stamped methods, the
-    /// default is the time of the last commit.
-    fn known_stamped_entry(&self, key: &Key) -> Option<StampedEntry> {
-        self.known_entry(key).map(Into::into)
-    }
-    /// Returns [`BlobStore::entry`] with the file's change time.
-    fn stamped_entry(&self, key: &Key) -> impl Future<Output = Result<Option<StampedEntry>, ClientError>> + Send {
-        async move { Ok(self.entry(key).await?.map(Into::into)) }
-    }
-    /// Returns [`BlobStore::list`] with the change time of each file.
-    fn list_stamped(
-        &self,
-        start_after: Option<&Key>,
-        limit: u32,
-    ) -> impl Future<Output = Result<StampedPage, ClientError>> + Send {
-        async move { Ok(self.list(start_after, limit).await?.into()) }
-    }
+    /// Returns the cached entry of `key` without sending a request. An entry stays cached only while a watch is
+    /// connected and has reported no change to the key.
+    fn known_stamped_entry(&self, key: &Key) -> Option<StampedEntry>;
+    /// Returns the file number and the blob that the store has last seen under `key`. Sends no request.
+    fn seen_version(&self, key: &Key) -> Option<(u64, BlobId)>;
+    /// Returns true if the store caches the entries that it lists, which that of a past state does not.
+    fn caches_entries(&self) -> bool;
+    /// Fetches the current entry of `key`.
+    async fn stamped_entry(&self, key: &Key) -> Result<Option<StampedEntry>>;
+    /// Returns what renames of `anchor` have made of `key`.
+    async fn follow_key(&self, key: &Key, anchor: Anchor) -> Result<FollowedKey>;
     /// Opens the blob that `key` points to. The blob stays readable until the returned value is dropped.
-    fn open(&self, key: &Key) -> impl Future<Output = Result<Option<Self::Blob>, ClientError>> + Send;
+    async fn open(&self, key: &Key) -> Result<Option<Arc<dyn Blob>>>;
+    /// Works like [`BlobStore::open`], and gives the blob the attributes and the change time of `shown`.
+    async fn open_showing(&self, key: &Key, shown: StampedEntry) -> Result<Option<Arc<dyn Blob>>>;
     /// Works like [`BlobStore::open`], and may reuse the metadata of `earlier`, an earlier version of the file.
-    fn open_after(
-        &self,
-        key: &Key,
-        _earlier: &Self::Blob,
-    ) -> impl Future<Output = Result<Option<Self::Blob>, ClientError>> + Send {
-        self.open(key)
-    }
+    async fn open_after(&self, key: &Key, earlier: &dyn Blob) -> Result<Option<Arc<dyn Blob>>>;
     /// Works like [`BlobStore::open`], at the current form of `key`, even if that is none of this store's keys.
-    fn open_anchored(
-        &self,
-        key: &Key,
-        _anchor: Anchor,
-    ) -> impl Future<Output = Result<Option<Self::Blob>, ClientError>> + Send {
-        self.open(key)
-    }
+    async fn open_anchored(&self, key: &Key, anchor: Anchor) -> Result<Option<Arc<dyn Blob>>>;
     /// Opens the blobs that a program is expected to read next. May return `None` for any of them.
-    #[doc(hidden)]
-    fn open_ahead(&self, keys: &[Key]) -> impl Future<Output = Result<Vec<Option<Self::Blob>>, ClientError>> + Send {
-        try_join_all(keys.iter().map(|key| self.open(key)))
-    }
+    async fn open_ahead(&self, keys: &[Key]) -> Result<Vec<Option<Arc<dyn Blob>>>>;
     /// Opens the blob of `entry` although its key has changed. Returns `None` if the store no longer has it.
-    fn open_former(&self, _entry: KeyEntry) -> impl Future<Output = Result<Option<Self::Blob>, ClientError>> + Send {
-        ready(Ok(None))
-    }
+    async fn open_former(&self, entry: KeyEntry) -> Result<Option<Arc<dyn Blob>>>;
     /// Starts a watch of all keys. No response from the store is older than the events that the watch has reported.
-    fn watch(&self) -> Self::Watch;
+    fn watch(&self) -> Box<dyn Watch>;
     /// Returns true if the command at log index `index` is known to have been sent through this store.
     fn made_change(&self, index: u64) -> bool;
+    /// Returns the highest log index in any response so far.
+    fn observed_index(&self) -> u64;
 
-    // Changes.
-    /// Works like [`BlobStore::begin`], and with an anchor repeats a refused request at the current form of `key`.
-    fn begin_anchored(
+    // The `CreateBlob` transaction.
+    /// Reserves `key` for an exclusive create, and fails if it exists. The fake returns no reservation to release.
+    async fn reserve(&self, key: &Key, anchoring: Anchoring) -> Result<Option<KeyReservation>>;
+    /// Opens a `CreateBlob` transaction, which checks the precondition, places a segment and reserves space. With an
+    /// anchor, a refused request is repeated at the current form of `key`. No `layout` selects the cluster's default.
+    async fn create_blob(
         &self,
         key: &Key,
-        _anchor: Option<Anchor>,
+        anchor: Option<Anchor>,
         precondition: Precondition,
         layout: Option<Layout>,
-    ) -> impl Future<Output = Result<Self::Segment, ClientError>> + Send {
-        self.begin(key, precondition, layout)
-    }
+    ) -> Result<Box<dyn NewSegment>>;
     /// Returns a transaction for a further commit of `key` if that needs no request. Only the commit checks the key.
-    #[doc(hidden)]
-    fn begin_prepared(
-        &self,
-        _key: &Key,
-        _layout: Layout,
-    ) -> impl Future<Output = Result<Option<Self::Segment>, ClientError>> + Send {
-        async { Ok(None) }
-    }
-    /// Commits a blob at the current form of its key. The default merges no attributes.
-    fn commit_anchored(
+    async fn take_prepared(&self, key: &Key, layout: Layout) -> Result<Option<Box<dyn NewSegment>>>;
+    /// Commits a blob at the current form of its key, which makes it visible and ends its `CreateBlob` transaction.
+    async fn commit_blob(
         &self,
         commit: BlobCommit,
         file: FileChange,
         attributes: Option<&CommitAttributes>,
-        _anchoring: Anchoring,
-    ) -> impl Future<Output = Result<KeyEntry, ClientError>> + Send {
-        async move {
-            match attributes.and_then(|attributes| attributes.user_attributes.as_ref()) {
-                Some(user_attributes) => self.commit_with_user_attributes(commit, file, user_attributes).await,
-                None => self.commit(commit, file).await,
-            }
-        }
-    }
-    /// Discards a sealed segment that will not be committed.
-    fn discard(&self, sealed: &Segment) -> impl Future<Output = ()> + Send;
-    /// Deletes a key.
-    fn delete(&self, key: &Key) -> impl Future<Output = Result<(), ClientError>> + Send;
-    /// Works like [`BlobStore::rename`]. The marker of the directory that contains `to` must have the number
-    /// `parent_file`, if that is given.
-    fn rename_into(
+        anchoring: Anchoring,
+    ) -> Result<KeyEntry>;
+    /// Keeps the blob of a successful `commit` from being collected. The fake collects nothing, and returns `None`.
+    fn hold(&self, commit: &BlobCommit) -> Option<BlobHold>;
+    /// Stores a commit that lost a conflict as a refused version, and returns the version's number. `source` is the
+    /// blob whose extents it reuses.
+    async fn keep_refused(&self, commit: BlobCommit, source: Option<BlobId>, anchor: Option<Anchor>) -> Result<u64>;
+
+    // Names and attributes.
+    async fn delete(&self, key: &Key) -> Result<()>;
+    /// Renames a key, atomically replacing `to` unless `no_replace`. The marker of the directory that contains `to`
+    /// must have the number `parent_file`, if that is given.
+    async fn rename_into(&self, from: &Key, to: &Key, no_replace: bool, parent_file: Option<u64>) -> Result<()>;
+    /// Renames a file once it has the attributes of `awaited`. Returns false if the caller must wait for them instead.
+    async fn rename_after(
         &self,
-        from: &Key,
-        to: &Key,
+        keys: (&Key, &Key),
         no_replace: bool,
-        _parent_file: Option<u64>,
-    ) -> impl Future<Output = Result<(), ClientError>> + Send {
-        self.rename(from, to, no_replace)
-    }
-    /// Works like [`BlobStore::set_attributes_stamped`], for the attributes in `mask`. The default sets all.
-    fn set_masked_attributes(
+        parent_file: Option<u64>,
+        awaited: &StampedEntry,
+    ) -> Result<bool>;
+    /// Sets the attributes in `mask` of a key that must still point at the blob of `current`.
+    async fn set_masked_attributes(
         &self,
         key: &Key,
         current: &StampedEntry,
         attributes: Attributes,
-        _mask: AttributeMask,
-    ) -> impl Future<Output = Result<StampedEntry, ClientError>> + Send {
-        self.set_attributes_stamped(key, current, attributes)
-    }
-
-    // Deferred changes.
-    /// Waits until the acknowledged attribute changes of `key` are durable. Fails once if one of them was lost.
-    fn sync_key(&self, _key: &Key) -> impl Future<Output = Result<(), ClientError>> + Send {
-        ready(Ok(()))
-    }
-    /// Waits until all acknowledged attribute changes are durable. Fails if one of them was lost and that
-    /// failure has not been reported yet.
-    fn sync_names(&self) -> impl Future<Output = Result<(), ClientError>> + Send {
-        ready(Ok(()))
-    }
-    /// Waits until all acknowledged attribute changes are applied or have failed.
-    fn settle_names(&self) -> impl Future<Output = ()> + Send {
-        ready(())
-    }
-    /// Lists the acknowledged attribute changes that failed, or that are not durable after `wait`.
-    fn lost_changes(&self, _wait: Duration) -> impl Future<Output = Vec<(Key, ClientError)>> + Send {
-        ready(Vec::new())
-    }
-
-    // Properties of the store.
-    /// Returns true if the cluster forbids overwriting existing keys.
-    fn is_write_once(&self) -> impl Future<Output = Result<bool, ClientError>> + Send;
-    /// Fails with [`ClientError::AccessDenied`] if one of `rights` on `key` is known to be missing.
-    fn check_rights(&self, _key: &Key, _rights: &[Right]) -> impl Future<Output = Result<(), ClientError>> + Send {
-        ready(Ok(()))
-    }
-    /// Returns true if a commit may have holes or more than 64 extents. Valid once a transaction has been opened.
-    fn allows_extent_pages(&self) -> bool {
-        false
-    }
-    /// Returns the maximum length of the store's keys.
-    fn key_limit_bytes(&self) -> usize {
-        KEY_LIMIT_BYTES
-    }
-    /// Returns the cluster's total and free space.
-    fn capacity(&self) -> impl Future<Output = Result<Capacity, ClientError>> + Send;
-    /// Returns the quotas that apply to all of the store's keys.
-    fn quotas(&self) -> impl Future<Output = Result<Vec<wire::Quota>, ClientError>> + Send {
-        ready(Ok(Vec::new()))
-    }
-    /// Returns a view of the store's progress. Without one, a mount's deadline limits the total time of a request.
-    fn activity(&self) -> Option<Arc<dyn StoreActivity>> {
-        None
-    }
-    /// Returns the access to locks that other mounts see. Without it, locks apply only within one mount.
-    fn shared_locks(&self) -> Option<SharedLocks> {
-        None
-    }
-    /// Returns the access to the services that only a cluster has.
-    fn cluster(&self) -> ClusterAccess<'_> {
-        ClusterAccess::default()
-    }
+        mask: AttributeMask,
+    ) -> Result<StampedEntry>;
+    /// Returns true if the masters are expected to accept a batched change of `key`.
+    async fn may_batch(&self, key: &Key) -> bool;
+    /// Applies `changes` in order and returns the result of each. A failed change does not prevent later ones. When
+    /// this returns, the request can no longer take effect. [`ClientError::OutcomeUnknown`] means that it may have.
+    async fn change_names(&self, changes: &[(StampedChange, AttributeMask)]) -> Vec<Result<()>>;
+    /// Fetches the current entry of `key` with its extended attributes.
+    async fn user_attributes(&self, key: &Key) -> Result<Option<(StampedEntry, UserAttributes)>>;
+    /// Changes the extended attributes of a key that must still have the file number `file`, and returns its new entry.
+    async fn change_user_attributes(
+        &self,
+        key: &Key,
+        file: u64,
+        change: &UserAttributeChange,
+    ) -> Result<StampedEntry, UserAttributeError>;
 
     // Directories.
-    /// Loads the stored attributes of the directory.
-    fn directory(&self) -> impl Future<Output = Result<DirectoryAttributes, ClientError>> + Send;
-    /// Stores the attributes of the directory durably.
-    fn set_directory(&self, attributes: DirectoryAttributes) -> impl Future<Output = Result<(), ClientError>> + Send;
-    /// Fails unless the store implements the following directory methods.
-    fn check_directories(&self) -> impl Future<Output = Result<(), ClientError>> + Send {
-        no_directories()
-    }
+    /// Loads the stored attributes of the root directory.
+    async fn directory(&self) -> Result<DirectoryAttributes>;
+    /// Stores the attributes of the root directory durably.
+    async fn set_directory(&self, attributes: DirectoryAttributes) -> Result<()>;
+    /// Loads the extended attributes of the root directory.
+    async fn root_user_attributes(&self) -> Result<UserAttributes>;
+    /// Stores the extended attributes of the root directory durably.
+    async fn set_root_user_attributes(&self, user_attributes: &UserAttributes) -> Result<()>;
     /// Finds the directory with this marker key, and the file whose key is the marker without its final `/`.
-    fn find_name(&self, _marker: &Key) -> impl Future<Output = Result<FoundName, ClientError>> + Send {
-        no_directories()
-    }
+    async fn find_name(&self, marker: &Key) -> Result<FoundName>;
     /// Works like [`BlobStore::find_name`], and also opens the file if that needs no further request.
-    fn find_name_with_blob(
-        &self,
-        marker: &Key,
-    ) -> impl Future<Output = Result<(FoundName, Option<Self::Blob>), ClientError>> + Send {
-        async move { Ok((self.find_name(marker).await?, None)) }
-    }
-    /// Lists up to `limit` keys and subdirectories directly below `prefix`, after `start_after`.
-    fn list_directory(
-        &self,
-        _prefix: &str,
-        _start_after: Option<&Key>,
-        _limit: u32,
-    ) -> impl Future<Output = Result<DirectoryPage, ClientError>> + Send {
-        no_directories()
-    }
-    /// Works like [`BlobStore::list_directory`], or like [`BlobStore::list_stamped`] without a `directory`. May omit
-    /// the attributes that `detail` does not request.
-    #[doc(hidden)]
-    fn list_names(
+    async fn find_name_with_blob(&self, marker: &Key) -> Result<(FoundName, Option<Arc<dyn Blob>>)>;
+    /// Lists up to `limit` keys and subdirectories directly below `directory`, or else of all keys, after
+    /// `start_after`. May omit the attributes that `detail` does not request.
+    async fn list_names(
         &self,
         directory: Option<&str>,
         start_after: Option<&Key>,
         limit: u32,
-        _detail: PageDetail,
-    ) -> impl Future<Output = Result<NamePage, ClientError>> + Send {
-        async move {
-            if let Some(prefix) = directory {
-                return Ok(self.list_directory(prefix, start_after, limit).await?.into());
-            }
-            let StampedPage { keys, continue_after } = self.list_stamped(start_after, limit).await?;
-            Ok(DirectoryPage { keys, directories: Vec::new(), continue_after }.into())
-        }
-    }
+        detail: PageDetail,
+    ) -> Result<NamePage>;
     /// Deletes a marker if its directory is empty.
-    fn remove_directory(&self, _marker: &Key) -> impl Future<Output = Result<DirectoryChange, ClientError>> + Send {
-        no_directories()
-    }
+    async fn remove_directory(&self, marker: &Key) -> Result<DirectoryChange>;
     /// Atomically renames all keys that start with the marker `from`. An empty directory `to` is replaced unless
     /// `no_replace`. The marker of the parent of `to` must have the number `parent_file`, if that is given.
-    fn rename_directory(
+    async fn rename_directory(
         &self,
-        _from: &Key,
-        _to: &Key,
-        _no_replace: bool,
-        _parent_file: Option<u64>,
-    ) -> impl Future<Output = Result<DirectoryChange, ClientError>> + Send {
-        no_directories()
-    }
+        from: &Key,
+        to: &Key,
+        no_replace: bool,
+        parent_file: Option<u64>,
+    ) -> Result<DirectoryChange>;
     /// Sets the modification times of markers that have not changed since those times.
-    fn touch_directories(&self, _touches: &[DirectoryTouch]) -> impl Future<Output = Result<(), ClientError>> + Send {
-        no_directories()
-    }
+    async fn touch_directories(&self, touches: &[DirectoryTouch]) -> Result<()>;
+    /// Requests the lease and the transactions that save round trips for the files of a new directory.
+    async fn prepare_directory(&self, marker: &Key, layout: Option<Layout>) -> Result<()>;
+    /// Renews the lease on the tree in which the file `key` is being created, if this store has created that tree.
+    async fn renew_lease(&self, key: &Key) -> Result<()>;
+    /// Returns true if `key` exists although a lease has reported it as missing.
+    async fn is_hidden_by_lease(&self, key: &Key) -> Result<bool>;
 
-    // Extended attributes.
-    /// Returns true if the store can keep symbolic links and extended attributes. The defaults of the following methods
-    /// are those of a store that cannot.
-    fn allows_links_and_user_attributes(&self) -> impl Future<Output = Result<bool, ClientError>> + Send {
-        ready(Ok(false))
-    }
-    /// Fetches the current entry of `key` with its extended attributes.
-    fn user_attributes(
-        &self,
-        key: &Key,
-    ) -> impl Future<Output = Result<Option<(StampedEntry, UserAttributes)>, ClientError>> + Send {
-        async move { Ok(self.stamped_entry(key).await?.map(|entry| (entry, UserAttributes::default()))) }
-    }
-    /// Changes the extended attributes of a key that must still have the file number `file`, and returns its new entry.
-    fn change_user_attributes(
-        &self,
-        _key: &Key,
-        _file: u64,
-        _change: &UserAttributeChange,
-    ) -> impl Future<Output = Result<StampedEntry, UserAttributeError>> + Send {
-        ready(Err(no_user_attributes().into()))
-    }
-    /// Loads the extended attributes of the root directory.
-    fn root_user_attributes(&self) -> impl Future<Output = Result<UserAttributes, ClientError>> + Send {
-        ready(Ok(UserAttributes::default()))
-    }
-    /// Stores the extended attributes of the root directory durably.
-    fn set_root_user_attributes(
-        &self,
-        _user_attributes: &UserAttributes,
-    ) -> impl Future<Output = Result<(), ClientError>> + Send {
-        ready(Err(no_user_attributes()))
-    }
+    // Settings, rights and space.
+    /// Returns true if the cluster forbids overwriting existing keys.
+    async fn is_write_once(&self) -> Result<bool>;
+    /// Returns true if the masters keep the versions of deleted files.
+    async fn keeps_history(&self) -> Result<bool>;
+    /// Fails with [`ClientError::AccessDenied`] if one of `rights` on `key` is known to be missing.
+    async fn check_rights(&self, key: &Key, rights: &[Right]) -> Result<()>;
+    /// Returns the maximum length of the store's keys.
+    fn key_limit_bytes(&self) -> usize;
+    /// Returns the cluster's total and free space.
+    async fn capacity(&self) -> Result<Capacity>;
+    /// Returns true if some node is nearly full, so that writers should call [`NewSegment::may_lack_space`].
+    fn is_low_on_space(&self) -> bool;
+    /// Returns the quotas that apply to all of the store's keys.
+    async fn quotas(&self) -> Result<Vec<wire::Quota>>;
+    /// Returns a number that changes with the quotas, or `None` if no quota or full master disk is known to limit
+    /// `key`.
+    fn limits_generation(&self, key: &Key) -> Option<u64>;
+    /// Fetches the limits of `key`, or of its current form if `anchor` is given.
+    async fn limits_of(&self, key: &Key, anchor: Option<Anchor>) -> Result<wire::GetQuotasResponse>;
 
-    // Basic forms.
-    /// Returns the cached entry of `key` without sending a request. An entry stays cached only while a watch is
-    /// connected and has reported no change to the key.
-    fn known_entry(&self, key: &Key) -> Option<KeyEntry>;
-    /// Fetches the current entry of `key`.
-    fn entry(&self, key: &Key) -> impl Future<Output = Result<Option<KeyEntry>, ClientError>> + Send;
-    /// Lists up to `limit` keys after `start_after`, in key order.
-    fn list(&self, start_after: Option<&Key>, limit: u32)
-    -> impl Future<Output = Result<ListPage, ClientError>> + Send;
-    /// Opens a transaction, which checks the precondition, places a segment and reserves space. A `layout` of `None`
-    /// selects the cluster's default.
-    fn begin(
-        &self,
-        key: &Key,
-        precondition: Precondition,
-        layout: Option<Layout>,
-    ) -> impl Future<Output = Result<Self::Segment, ClientError>> + Send;
-    /// Commits a blob, which makes it durable and visible.
-    fn commit(
-        &self,
-        commit: BlobCommit,
-        file: FileChange,
-    ) -> impl Future<Output = Result<KeyEntry, ClientError>> + Send;
-    /// Works like [`BlobStore::commit`], and replaces the file's extended attributes in the same command.
-    fn commit_with_user_attributes(
-        &self,
-        _commit: BlobCommit,
-        _file: FileChange,
-        _user_attributes: &UserAttributes,
-    ) -> impl Future<Output = Result<KeyEntry, ClientError>> + Send {
-        ready(Err(no_user_attributes()))
-    }
-    /// Renames a key, atomically replacing `to` unless `no_replace`.
-    fn rename(&self, from: &Key, to: &Key, no_replace: bool) -> impl Future<Output = Result<(), ClientError>> + Send;
-    /// Sets the attributes of a key that must still point at the blob of `entry`.
-    fn set_attributes(
-        &self,
-        key: &Key,
-        entry: &KeyEntry,
-        attributes: Attributes,
-    ) -> impl Future<Output = Result<KeyEntry, ClientError>> + Send;
-    /// Works like [`BlobStore::set_attributes`], and also returns the file's new change time.
-    fn set_attributes_stamped(
-        &self,
-        key: &Key,
-        current: &StampedEntry,
-        attributes: Attributes,
-    ) -> impl Future<Output = Result<StampedEntry, ClientError>> + Send {
-        async move { Ok(self.set_attributes(key, &current.entry, attributes).await?.into()) }
-    }
+    // The client session and outages.
+    /// Returns the access to locks that other mounts see, or `None` for a past state.
+    fn shared_locks(&self) -> Option<Arc<dyn LockService>>;
+    /// Returns the fence for a change that is accepted now.
+    fn session_fence(&self) -> SessionFence;
+    /// Limits the time for which writes wait for the cluster.
+    fn set_write_timeout(&self, timeout: Option<Duration>);
+    /// Returns the deadline of a request that the current operation starts now.
+    fn request_deadline(&self) -> Instant;
+    /// Returns true if the store has lacked masters or nodes at any time since `start`.
+    fn had_outage_since(&self, start: Instant) -> bool;
+    /// Returns true while some write waits for an outage.
+    fn has_waiting_writes(&self) -> bool;
+    /// Shows the files that `list` returns to the cluster's administrators, until the result is dropped.
+    fn report_open_writes(&self, list: OpenWrites) -> Arc<OpenWriteSource>;
+    /// Reports to the cluster's administrators that an acknowledged change of `key` was not stored.
+    fn report_lost_write(&self, key: &Key, cause: String);
 }
 
-fn no_user_attributes() -> ClientError {
-    ClientError::Refused { what: "store extended attributes", why: "the store does not support them".to_owned() }
-}
-
-fn no_directories<T: Send>() -> impl Future<Output = Result<T, ClientError>> + Send {
-    ready(Err(ClientError::Refused { what: "use directories", why: "the store does not support them".to_owned() }))
-}
-
-/// A store that can apply a batch of deletions, renames and attribute changes in one command.
-pub trait NameStore: BlobStore {
-    /// Returns true if the store can batch changes to `keys` and has all rights on those keys.
-    fn owns(&self, keys: &[&Key]) -> impl Future<Output = bool> + Send;
-    /// Returns `blob` with its attributes replaced by `attributes`.
-    fn with_attributes(blob: Self::Blob, attributes: Attributes) -> Self::Blob;
-    /// Returns `blob` with the attributes and the change time of `stamped`.
-    fn with_stamped_entry(blob: Self::Blob, stamped: StampedEntry) -> Self::Blob {
-        Self::with_attributes(blob, stamped.entry.attributes)
-    }
-    /// Applies `changes` in order and returns the result of each. A failed change does not prevent later ones.
-    fn change_names(&self, changes: &[NameChange]) -> impl Future<Output = Vec<Result<(), ClientError>>> + Send;
-    /// Works like [`NameStore::change_names`], for changes that must not apply twice. When this returns, the request
-    /// can no longer take effect. [`ClientError::OutcomeUnknown`] means that it may already have been applied.
-    fn change_names_once(
-        &self,
-        changes: &[StampedChange],
-    ) -> impl Future<Output = Vec<Result<(), ClientError>>> + Send {
-        let changes: Vec<NameChange> = changes.iter().map(|stamped| stamped.change.clone()).collect();
-        async move { self.change_names(&changes).await }
-    }
-    /// Works like [`NameStore::change_names_once`], for the attributes in each change's mask. The default sets all.
-    fn change_names_masked(
-        &self,
-        changes: &[(StampedChange, AttributeMask)],
-    ) -> impl Future<Output = Vec<Result<(), ClientError>>> + Send {
-        let changes: Vec<StampedChange> = changes.iter().map(|(stamped, _)| stamped.clone()).collect();
-        async move { self.change_names_once(&changes).await }
-    }
-    /// Applies `changes` and then commits a blob. Returns the new entry and the result of each change. If the commit
-    /// fails, no change is applied.
-    fn commit_after(
-        &self,
-        changes: &[NameChange],
-        commit: BlobCommit,
-        file: FileChange,
-    ) -> impl Future<Output = Result<(KeyEntry, Vec<Result<(), ClientError>>), ClientError>> + Send;
+/// Reports a store's data transfers and master outages, which distinguish a slow operation from a stuck one.
+pub(crate) trait StoreActivity: Debug + Send + Sync {
+    /// Returns the time of the last transfer of file data. Waiting for a bandwidth limit counts as a transfer.
+    fn last_transfer(&self) -> Option<Instant>;
+    /// Returns the time since which no elected master has been reachable, or `None` if there is no outage.
+    fn outage_since(&self) -> Option<Instant>;
 }
 
 /// A watch of all keys.
-pub trait StoreWatch: Send + 'static {
+#[async_trait]
+pub(crate) trait Watch: Send {
     /// Waits for the next event, without a timeout.
-    fn next(&mut self) -> impl Future<Output = Result<WatchEvent, ClientError>> + Send;
+    async fn next(&mut self) -> Result<WatchEvent>;
 }
 
-/// A segment that is being written. Rows are numbered from 0, and may be sent in any order and resent until the seal.
-/// At the seal, the rows must have no gaps and all but the last must be full.
-pub trait OpenSegment: Send + 'static {
-    /// Returns the segment's layout.
+/// The segment of an open `CreateBlob` transaction. Rows are numbered from 0, and may be sent in any order and resent
+/// until the seal. At the seal, the rows must have no gaps and all but the last must be full.
+///
+/// Dropping the segment aborts the transaction in the background, unless it was committed.
+#[async_trait]
+pub(crate) trait NewSegment: Send {
     fn layout(&self) -> Layout;
-    /// Returns the segment's ID.
     fn id(&self) -> SegmentId;
-    /// Returns the file number to use if the commit creates a new file, or 0 if the store assigns none.
+    /// Returns the file number to use if the commit creates a new file.
     fn new_file(&self) -> u64;
     /// Prepares for a row of `length` bytes. If its nodes are full, the store may pad the short rows and continue in a
-    /// further segment. The caller must then use [`OpenSegment::locate`] and [`OpenSegment::seal_readable`].
-    fn make_room(&mut self, _length: usize) -> impl Future<Output = Result<(), ClientError>> + Send {
-        ready(Ok(()))
-    }
+    /// further segment. The caller must then use [`NewSegment::locate`].
+    async fn make_room(&mut self, length: usize) -> Result<()>;
     /// Returns the row at which the latest further segment starts, or 0. Earlier rows can only be read.
-    fn first_writable_row(&self) -> u64 {
-        0
-    }
-    /// Replaces the rows of [`OpenSegment::id`] in `extents` with those of the segments that store them.
-    fn locate(&self, extents: Vec<Extent>) -> Vec<Extent> {
-        extents
-    }
-    /// Writes one row of the segment.
-    fn write_row(&mut self, row: u64, data: Bytes) -> impl Future<Output = Result<(), ClientError>> + Send;
-    /// Reads back the first `length` bytes of a row that was written earlier.
-    fn read_row(&mut self, row: u64, length: usize) -> impl Future<Output = Result<Bytes, ClientError>> + Send;
+    fn first_writable_row(&self) -> u64;
+    /// Replaces the rows of [`NewSegment::id`] in `extents` with those of the segments that store them.
+    fn locate(&self, extents: Vec<Extent>) -> Vec<Extent>;
+    async fn write_row(&mut self, row: u64, data: Bytes) -> Result<()>;
     /// Reads back `range` of a row that was written earlier.
-    #[doc(hidden)]
-    fn read_range(&mut self, row: u64, range: Range<usize>) -> impl Future<Output = Result<Bytes, ClientError>> + Send {
-        async move { Ok(self.read_row(row, range.end).await?.slice(range)) }
-    }
+    async fn read_range(&mut self, row: u64, range: Range<usize>) -> Result<Bytes>;
     /// Returns true if the store might lack space for the written rows, or for `row_length` more bytes of rows.
-    fn may_lack_space(&mut self, _row_length: usize) -> impl Future<Output = bool> + Send {
-        ready(false)
-    }
+    async fn may_lack_space(&mut self, row_length: usize) -> bool;
     /// Waits until the store has accepted the written rows. That does not make them durable.
-    fn confirm_rows(&mut self) -> impl Future<Output = Result<(), ClientError>> + Send {
-        ready(Ok(()))
-    }
-    /// Makes all rows durable in preparation for `commit`.
-    fn seal(self, commit: &BlobCommit) -> impl Future<Output = Result<Segment, ClientError>> + Send;
-    /// Works like [`OpenSegment::seal`], but the rows stay readable until the segment is dropped, even if the commit is
-    /// refused because the key has changed. Returns `None`, and leaves the segment unsealed, if the store does not
-    /// support this.
-    fn seal_readable(
-        &mut self,
-        _commit: &BlobCommit,
-    ) -> impl Future<Output = Result<Option<Segment>, ClientError>> + Send {
-        ready(Ok(None))
-    }
-    /// Aborts the segment and discards its rows.
-    fn abort(self) -> impl Future<Output = ()> + Send;
+    async fn confirm_rows(&mut self) -> Result<()>;
+    /// Makes all rows durable in preparation for `commit`. They stay readable until the segment is dropped, even if the
+    /// commit is refused because the key has changed.
+    async fn seal(&mut self, commit: &BlobCommit) -> Result<Segment>;
+    /// Aborts the transaction and discards the rows.
+    async fn abort(self: Box<Self>);
 }
 
 /// A committed blob open for reading.
-pub trait OpenBlob: Send + Sync + 'static {
+#[async_trait]
+pub(crate) trait Blob: Send + Sync + Any {
     /// Returns the key's entry at the time the blob was opened.
     fn entry(&self) -> KeyEntry;
-    /// Returns [`OpenBlob::entry`] with the file's change time.
-    fn stamped_entry(&self) -> StampedEntry {
-        self.entry().into()
-    }
-    /// Returns the extents that make up the blob.
+    /// Returns [`Blob::entry`] with the file's change time.
+    fn stamped_entry(&self) -> StampedEntry;
     fn extents(&self) -> Vec<Extent>;
     /// Returns the first range of data that ends after `offset`, or `None` if only a hole follows.
-    fn next_data(&self, offset: u64) -> Option<Range<u64>> {
-        Extent::data_ranges(&self.extents()).into_iter().find(|data| data.end > offset)
-    }
+    fn next_data(&self, offset: u64) -> Option<Range<u64>>;
     /// Returns the layout of the blob's extents, or `None` if the blob is empty or is one hole.
     fn layout(&self) -> Option<Layout>;
     /// Returns a summary of the nodes that store the blob's chunks.
@@ -548,26 +275,13 @@ pub trait OpenBlob: Send + Sync + 'static {
     /// Returns the blob's digest, which is the sum of its row digests.
     fn digest(&self) -> Digest;
     /// Reads `length` bytes at `offset`, or fewer at the end of the blob.
-    fn read(&self, offset: u64, length: usize) -> impl Future<Output = Result<Bytes, ClientError>> + Send;
-    /// Reads like [`OpenBlob::read`], but need not copy the bytes into one buffer.
-    #[doc(hidden)]
-    fn read_pieces(&self, offset: u64, length: usize) -> impl Future<Output = Result<Vec<Bytes>, ClientError>> + Send {
-        async move { Ok(vec![self.read(offset, length).await?]) }
-    }
-    /// Reads like [`OpenBlob::read`], but does not affect the read-ahead of other reads.
-    #[doc(hidden)]
-    fn peek(&self, offset: u64, length: usize) -> impl Future<Output = Result<Bytes, ClientError>> + Send {
-        self.read(offset, length)
-    }
+    async fn read(&self, offset: u64, length: usize) -> Result<Bytes>;
+    /// Reads like [`Blob::read`], but need not copy the bytes into one buffer.
+    async fn read_pieces(&self, offset: u64, length: usize) -> Result<Vec<Bytes>>;
+    /// Reads like [`Blob::read`], but does not affect the read-ahead of other reads.
+    async fn peek(&self, offset: u64, length: usize) -> Result<Bytes>;
     /// Announces that the first `length` bytes are likely to be read soon.
-    #[doc(hidden)]
-    fn prefetch(&self, _length: u64) {}
-    /// Returns another instance of the blob, if that needs no request.
-    #[doc(hidden)]
-    fn reopen(&self) -> Option<Self>
-    where
-        Self: Sized,
-    {
-        None
-    }
+    fn prefetch(&self, length: u64);
+    /// Returns another instance of the blob, without a request.
+    fn reopen(&self) -> Arc<dyn Blob>;
 }

@@ -1,39 +1,43 @@
 //! The [`BlobStore`] implementation that is backed by a cluster client.
 
+mod blob;
 mod following;
+mod key_prefix;
 mod locks;
+mod segment;
+mod watch;
 
-use std::collections::BTreeSet;
-use std::ops::Range;
+use std::any::Any;
 use std::sync::Arc;
+use std::time::Duration;
 
-use bytes::Bytes;
+use async_trait::async_trait;
 use cairn_client::{
-    Anchor, Anchoring, BlobCommit, BlobReader, Client, ClientError, CommitAttributes, CommitOptions, DirectoryChange,
-    DirectoryPage, DirectoryTouch, FileChange, FoundBlob, FoundName, KeyView, KeyWatch, ListPage, NameChange, NamePage,
-    PageDetail, Precondition, SegmentChain, StampedChange, StampedPage, Transfer, UserAttributeError, WatchEvent,
+    Anchor, Anchoring, BlobCommit, BlobHold, Client, ClientError, CommitAttributes, CommitOptions, DirectoryChange,
+    DirectoryTouch, FileChange, FollowedKey, FoundBlob, FoundName, KeyReservation, KeyView, NamePage, OpenWriteSource,
+    PageDetail, Precondition, SegmentWriter, SessionFence, StampedChange, UserAttributeError,
 };
-use cairn_codec::{Digest, Layout};
-use cairn_proto::ids::SegmentId;
+use cairn_codec::Layout;
+use cairn_proto::ids::BlobId;
 use cairn_proto::records::{
-    AttributeMask, Attributes, Chunk, Extent, KEY_LIMIT_BYTES, Key, KeyChange, KeyEntry, Segment, StampedEntry,
-    UploadKey, UserAttributeChange, UserAttributes, prefix_pattern,
+    AttributeMask, Attributes, KEY_LIMIT_BYTES, Key, KeyEntry, StampedEntry, UploadKey, UserAttributeChange,
+    UserAttributes, prefix_pattern,
 };
 use cairn_proto::security::Right;
 use cairn_proto::wire;
 use tokio::time::Instant;
 
-use super::blob_store::{
-    BlobStore, Capacity, DirectoryAttributes, NameStore, OpenBlob, OpenSegment, Placement, REPLACE_RIGHTS, StoreWatch,
-};
-use super::cluster::{ClusterAccess, KeyPrefix};
-use super::compat::basic_forms;
-use super::lock_service::SharedLocks;
-use super::progress::StoreActivity;
+use super::blob_store::{Blob, BlobStore, NewSegment, OpenWrites, StoreActivity, Watch};
+use super::lock_service::LockService;
+use super::values::{Capacity, DirectoryAttributes, REPLACE_RIGHTS};
+use blob::ClientBlob;
+use key_prefix::KeyPrefix;
+use segment::ClientSegment;
+use watch::ClientWatch;
 
 /// The key under which the key-value service stores the directory's attributes.
 const DIRECTORY_KEY: &str = "cairn/directory";
-/// The key of the directory's extended attributes. Older mounts would drop them from the value at [`DIRECTORY_KEY`].
+/// The key of the directory's extended attributes.
 const ROOT_USER_ATTRIBUTES_KEY: &str = "cairn/directory-xattrs";
 
 /// A store that exposes the cluster's keys under a prefix, with the prefix removed. The prefix may be empty.
@@ -42,31 +46,6 @@ pub struct ClientStore {
     client: Client,
     view: KeyView,
     prefix: KeyPrefix,
-}
-
-/// An open blob, with a separate reader for each file handle.
-pub struct ClientBlob {
-    stamped: StampedEntry,
-    found: Arc<FoundBlob>,
-    reader: BlobReader,
-}
-
-/// A segment being written.
-pub struct ClientSegment {
-    writer: SegmentChain,
-    store: ClientStore,
-}
-
-/// A watch of the keys under a store's prefix.
-pub struct ClientWatch {
-    source: WatchSource,
-    store: ClientStore,
-}
-
-enum WatchSource {
-    Masters(Box<KeyWatch>),
-    /// A past state, which never changes. Holds its log index until the start of the watch has been reported.
-    Past(Option<u64>),
 }
 
 impl ClientStore {
@@ -83,13 +62,13 @@ impl ClientStore {
         Self { view, ..present }
     }
 
-    /// Strips the prefix from listed keys, and omits a key of which no name remains.
     /// Returns the name of a listed key, or `None` if it is not shown.
     fn listed_name(&self, key: &Key) -> Option<Key> {
         // An ordinary file under `.s3/` leads `rm -r` into directories whose listings have the keys of uploads.
         self.prefix.strip(key).filter(|_| !UploadKey::is_hidden(key.as_str(), &self.prefix.0))
     }
 
+    /// Strips the prefix from listed keys, and omits a key of which no name remains.
     fn without_prefix(&self, mut page: NamePage) -> NamePage {
         let rename = |key: &mut Key| self.listed_name(key).map(|name| *key = name).is_some();
         page.entries.keys.retain_mut(|(key, _)| rename(key));
@@ -110,9 +89,12 @@ impl ClientStore {
         self.prefix.prepend(&ROOT_USER_ATTRIBUTES_KEY.try_into()?)
     }
 
-    fn blob_of(&self, found: FoundBlob) -> ClientBlob {
-        let found = Arc::new(found);
-        ClientBlob { stamped: found.stamped_entry(), reader: self.client.reader(found.clone()), found }
+    fn blob_of(&self, found: FoundBlob) -> Arc<dyn Blob> {
+        Arc::new(ClientBlob::new(&self.client, found))
+    }
+
+    fn segment_of(&self, writer: SegmentWriter) -> Box<dyn NewSegment> {
+        Box::new(ClientSegment { writer: writer.without_quota_checks().into(), prefix: self.prefix.clone() })
     }
 
     /// Opens a transaction for the cluster key `key`.
@@ -121,39 +103,33 @@ impl ClientStore {
         key: &Key,
         precondition: Precondition,
         layout: Option<Layout>,
-    ) -> Result<ClientSegment, ClientError> {
+    ) -> Result<Box<dyn NewSegment>, ClientError> {
         self.client.check_locks("write the file")?;
         // The masters check the right to replace only at the commit, and do not see the key of a prepared transaction.
         let replaces = matches!(precondition, Precondition::Blob(_));
         self.client.check_rights(key, if replaces { REPLACE_RIGHTS } else { &[Right::Write] }).await?;
-        let writer = self.client.begin(key, precondition, layout).await?.without_quota_checks().into();
-        Ok(ClientSegment { writer, store: self.clone() })
-    }
-
-    fn prefixed_changes(&self, changes: &[NameChange]) -> Result<Vec<NameChange>, ClientError> {
-        changes.iter().map(|change| change.with_keys(|name| self.prefix.prepend(name))).collect()
+        Ok(self.segment_of(self.client.begin(key, precondition, layout).await?))
     }
 }
 
-impl BlobStore for ClientStore {
-    type Segment = ClientSegment;
-    type Blob = ClientBlob;
-    type Watch = ClientWatch;
-
-    basic_forms!();
-
-    fn cluster(&self) -> ClusterAccess<'_> {
-        ClusterAccess::new(&self.view, &self.prefix)
+/// Exposes all keys of the client's cluster.
+impl From<Client> for ClientStore {
+    fn from(client: Client) -> Self {
+        Self::new(client, "")
     }
+}
 
-    async fn open(&self, key: &Key) -> Result<Option<ClientBlob>, ClientError> {
+#[async_trait]
+impl BlobStore for ClientStore {
+    async fn open(&self, key: &Key) -> Result<Option<Arc<dyn Blob>>, ClientError> {
         Ok(self.view.look_up(&self.prefix.prepend(key)?).await?.map(|found| self.blob_of(found)))
     }
 
-    async fn open_after(&self, key: &Key, earlier: &ClientBlob) -> Result<Option<ClientBlob>, ClientError> {
+    async fn open_after(&self, key: &Key, earlier: &dyn Blob) -> Result<Option<Arc<dyn Blob>>, ClientError> {
         if self.view.index().is_some() {
             return self.open(key).await;
         }
+        let earlier: &ClientBlob = (earlier as &dyn Any).downcast_ref().expect("all blobs come from one store");
         Ok(self
             .client
             .look_up_after(&self.prefix.prepend(key)?, &earlier.reader)
@@ -161,18 +137,14 @@ impl BlobStore for ClientStore {
             .map(|found| self.blob_of(found)))
     }
 
-    async fn open_ahead(&self, keys: &[Key]) -> Result<Vec<Option<ClientBlob>>, ClientError> {
+    async fn open_ahead(&self, keys: &[Key]) -> Result<Vec<Option<Arc<dyn Blob>>>, ClientError> {
         let keys = keys.iter().map(|key| self.prefix.prepend(key)).collect::<Result<Vec<_>, _>>()?;
         let found = self.view.look_up_many(&keys).await?;
         Ok(found.into_iter().map(|found| found.map(|found| self.blob_of(found))).collect())
     }
 
-    async fn open_former(&self, entry: KeyEntry) -> Result<Option<ClientBlob>, ClientError> {
+    async fn open_former(&self, entry: KeyEntry) -> Result<Option<Arc<dyn Blob>>, ClientError> {
         Ok(self.client.look_up_blob(entry).await?.map(|found| self.blob_of(found)))
-    }
-
-    fn allows_extent_pages(&self) -> bool {
-        self.client.allows_extent_pages()
     }
 
     async fn is_write_once(&self) -> Result<bool, ClientError> {
@@ -181,15 +153,6 @@ impl BlobStore for ClientStore {
 
     async fn check_rights(&self, key: &Key, rights: &[Right]) -> Result<(), ClientError> {
         self.client.check_rights(&self.prefix.prepend(key)?, rights).await
-    }
-
-    async fn list_stamped(&self, start_after: Option<&Key>, limit: u32) -> Result<StampedPage, ClientError> {
-        let page = self.list_names(None, start_after, limit, PageDetail::Entries).await?.entries;
-        Ok(StampedPage { keys: page.keys, continue_after: page.continue_after })
-    }
-
-    async fn discard(&self, sealed: &Segment) {
-        self.client.discard(sealed).await;
     }
 
     async fn delete(&self, key: &Key) -> Result<(), ClientError> {
@@ -222,24 +185,8 @@ impl BlobStore for ClientStore {
         self.client.put_value(&self.directory_key(), text.into()).await
     }
 
-    fn watch(&self) -> ClientWatch {
-        let source = match self.view.index() {
-            None => WatchSource::Masters(Box::new(self.client.watch_prefix(&self.prefix.0))),
-            index => WatchSource::Past(index),
-        };
-        ClientWatch { source, store: self.clone() }
-    }
-
-    fn shared_locks(&self) -> Option<SharedLocks> {
-        self.view.index().is_none().then(|| SharedLocks(Arc::new(self.clone())))
-    }
-
     fn made_change(&self, index: u64) -> bool {
         self.client.made_change(index)
-    }
-
-    fn activity(&self) -> Option<Arc<dyn StoreActivity>> {
-        Some(Arc::new(self.clone()))
     }
 
     fn known_stamped_entry(&self, key: &Key) -> Option<StampedEntry> {
@@ -260,17 +207,17 @@ impl BlobStore for ClientStore {
         self.client.set_masked_attributes(&self.prefix.prepend(key)?, current.entry.blob, attributes, mask).await
     }
 
-    async fn open_anchored(&self, key: &Key, anchor: Anchor) -> Result<Option<Self::Blob>, ClientError> {
+    async fn open_anchored(&self, key: &Key, anchor: Anchor) -> Result<Option<Arc<dyn Blob>>, ClientError> {
         self.open_following(self.prefix.prepend(key)?, anchor).await
     }
 
-    async fn begin_anchored(
+    async fn create_blob(
         &self,
         key: &Key,
         anchor: Option<Anchor>,
         precondition: Precondition,
         layout: Option<Layout>,
-    ) -> Result<Self::Segment, ClientError> {
+    ) -> Result<Box<dyn NewSegment>, ClientError> {
         let key = self.prefix.prepend(key)?;
         match anchor {
             Some(anchor) => Box::pin(self.begin_following(key, anchor, precondition, layout)).await,
@@ -278,15 +225,15 @@ impl BlobStore for ClientStore {
         }
     }
 
-    async fn begin_prepared(&self, key: &Key, layout: Layout) -> Result<Option<ClientSegment>, ClientError> {
+    async fn take_prepared(&self, key: &Key, layout: Layout) -> Result<Option<Box<dyn NewSegment>>, ClientError> {
         let key = self.prefix.prepend(key)?;
         self.client.check_locks("write the file")?;
         self.client.check_rights(&key, REPLACE_RIGHTS).await?;
         let writer = self.client.begin_prepared(&key, layout).await?;
-        Ok(writer.map(|writer| ClientSegment { writer: writer.without_quota_checks().into(), store: self.clone() }))
+        Ok(writer.map(|writer| self.segment_of(writer)))
     }
 
-    async fn commit_anchored(
+    async fn commit_blob(
         &self,
         commit: BlobCommit,
         file: FileChange,
@@ -295,7 +242,7 @@ impl BlobStore for ClientStore {
     ) -> Result<KeyEntry, ClientError> {
         let CommitAttributes { user_attributes, merge: attribute_merge, .. } = attributes.cloned().unwrap_or_default();
         let options = CommitOptions { user_attributes, attribute_merge, anchoring, ..CommitOptions::default() };
-        Ok(self.client.commit_with(self.prefix.prepend_to_commit(&commit)?, file, &options).await?.0)
+        Ok(self.client.commit_with(self.prefix.prepend_to_commit(commit)?, file, &options).await?.0)
     }
 
     async fn rename_into(
@@ -312,26 +259,13 @@ impl BlobStore for ClientStore {
         KEY_LIMIT_BYTES.saturating_sub(self.prefix.0.len())
     }
 
-    async fn check_directories(&self) -> Result<(), ClientError> {
-        self.client.check_directories().await
-    }
-
     async fn find_name(&self, marker: &Key) -> Result<FoundName, ClientError> {
         self.view.find_name(&self.prefix.prepend(marker)?).await
     }
 
-    async fn find_name_with_blob(&self, marker: &Key) -> Result<(FoundName, Option<ClientBlob>), ClientError> {
+    async fn find_name_with_blob(&self, marker: &Key) -> Result<(FoundName, Option<Arc<dyn Blob>>), ClientError> {
         let (found, blob) = self.view.find_name_with_blob(&self.prefix.prepend(marker)?).await?;
         Ok((found, blob.map(|blob| self.blob_of(blob))))
-    }
-
-    async fn list_directory(
-        &self,
-        prefix: &str,
-        start_after: Option<&Key>,
-        limit: u32,
-    ) -> Result<DirectoryPage, ClientError> {
-        Ok(self.list_names(Some(prefix), start_after, limit, PageDetail::Entries).await?.entries)
     }
 
     async fn list_names(
@@ -378,10 +312,6 @@ impl BlobStore for ClientStore {
         self.client.touch_directories(&touches.iter().map(full).collect::<Result<Vec<_>, ClientError>>()?).await
     }
 
-    async fn allows_links_and_user_attributes(&self) -> Result<bool, ClientError> {
-        self.client.allows_links_and_user_attributes().await
-    }
-
     async fn user_attributes(&self, key: &Key) -> Result<Option<(StampedEntry, UserAttributes)>, ClientError> {
         self.view.user_attributes(&self.prefix.prepend(key)?).await
     }
@@ -408,6 +338,156 @@ impl BlobStore for ClientStore {
     async fn set_root_user_attributes(&self, user_attributes: &UserAttributes) -> Result<(), ClientError> {
         self.client.put_value(&self.root_user_attributes_key()?, user_attributes.encode()).await
     }
+
+    fn watch(&self) -> Box<dyn Watch> {
+        Box::new(ClientWatch::new(&self.view, self.prefix.clone()))
+    }
+
+    fn shared_locks(&self) -> Option<Arc<dyn LockService>> {
+        self.view.index().is_none().then(|| Arc::new(self.clone()) as _)
+    }
+
+    async fn open_showing(&self, key: &Key, shown: StampedEntry) -> Result<Option<Arc<dyn Blob>>, ClientError> {
+        let Some(found) = self.view.look_up(&self.prefix.prepend(key)?).await? else { return Ok(None) };
+        let mut blob = ClientBlob::new(&self.client, found);
+        (blob.stamped.entry.attributes, blob.stamped.changed) = (shown.entry.attributes, shown.changed);
+        Ok(Some(Arc::new(blob)))
+    }
+
+    async fn may_batch(&self, key: &Key) -> bool {
+        let Ok(key) = self.prefix.prepend(key) else { return false };
+        // After the loss of a lock, the change must fail while its caller waits.
+        self.client.check_locks("defer the change").is_ok() && self.client.owns(&[&key]).await
+    }
+
+    async fn change_names(&self, changes: &[(StampedChange, AttributeMask)]) -> Vec<Result<(), ClientError>> {
+        let full = |(stamped, mask): &(StampedChange, AttributeMask)| {
+            let change = stamped.change.with_keys(|name| self.prefix.prepend(name))?;
+            Ok((StampedChange { change, ..*stamped }, *mask))
+        };
+        match changes.iter().map(full).collect::<Result<Vec<_>, ClientError>>() {
+            Ok(changes) => self.change_names_following(&changes).await,
+            Err(error) => vec![Err(error); changes.len()],
+        }
+    }
+
+    async fn rename_after(
+        &self,
+        (from, to): (&Key, &Key),
+        no_replace: bool,
+        parent_file: Option<u64>,
+        awaited: &StampedEntry,
+    ) -> Result<bool, ClientError> {
+        let (from, to) = (self.prefix.prepend(from)?, self.prefix.prepend(to)?);
+        self.client.rename_after((&from, &to), no_replace, parent_file, awaited).await
+    }
+
+    async fn follow_key(&self, key: &Key, anchor: Anchor) -> Result<FollowedKey, ClientError> {
+        // A past state never changes.
+        if self.view.index().is_some() {
+            return Ok(FollowedKey::new(Some(key.clone()), true));
+        }
+        let followed = self.follow_cluster_key(&self.prefix.prepend(key)?, anchor).await?;
+        Ok(FollowedKey::new(followed.key.and_then(|key| self.prefix.strip(&key)), followed.exists))
+    }
+
+    async fn reserve(&self, key: &Key, anchoring: Anchoring) -> Result<Option<KeyReservation>, ClientError> {
+        self.client.reserve_key(&self.prefix.prepend(key)?, anchoring).await
+    }
+
+    async fn prepare_directory(&self, marker: &Key, layout: Option<Layout>) -> Result<(), ClientError> {
+        let marker = self.prefix.prepend(marker)?;
+        self.client.expect_writes(&marker, layout).await?;
+        self.client.lease_tree(&marker).await;
+        Ok(())
+    }
+
+    async fn renew_lease(&self, key: &Key) -> Result<(), ClientError> {
+        self.client.lease_tree(&self.prefix.prepend(key)?).await;
+        Ok(())
+    }
+
+    async fn is_hidden_by_lease(&self, key: &Key) -> Result<bool, ClientError> {
+        self.client.is_hidden_by_lease(&self.prefix.prepend(key)?).await
+    }
+
+    fn limits_generation(&self, key: &Key) -> Option<u64> {
+        self.client.limits_generation(&self.prefix.0, key)
+    }
+
+    async fn limits_of(&self, key: &Key, anchor: Option<Anchor>) -> Result<wire::GetQuotasResponse, ClientError> {
+        let key = self.prefix.prepend(key)?;
+        let current = match anchor {
+            Some(anchor) => self.follow_cluster_key(&key, anchor).await?.key,
+            None => None,
+        };
+        self.client.limits_of(&current.unwrap_or(key)).await
+    }
+
+    fn hold(&self, commit: &BlobCommit) -> Option<BlobHold> {
+        Some(self.client.hold_committed(commit))
+    }
+
+    async fn keep_refused(
+        &self,
+        commit: BlobCommit,
+        source: Option<BlobId>,
+        anchor: Option<Anchor>,
+    ) -> Result<u64, ClientError> {
+        self.client.keep_refused(self.prefix.prepend_to_commit(commit)?, source, anchor).await
+    }
+
+    async fn keeps_history(&self) -> Result<bool, ClientError> {
+        Ok(self.client.cluster_settings().await?.history_ms() > 0)
+    }
+
+    fn is_low_on_space(&self) -> bool {
+        self.client.has_low_nodes()
+    }
+
+    fn caches_entries(&self) -> bool {
+        self.view.index().is_none()
+    }
+
+    fn seen_version(&self, key: &Key) -> Option<(u64, BlobId)> {
+        self.client.seen_version(&self.prefix.prepend(key).ok()?)
+    }
+
+    fn observed_index(&self) -> u64 {
+        self.client.observed_index()
+    }
+
+    fn session_fence(&self) -> SessionFence {
+        self.client.session_fence()
+    }
+
+    fn set_write_timeout(&self, timeout: Option<Duration>) {
+        self.client.set_write_timeout(timeout);
+    }
+
+    fn request_deadline(&self) -> Instant {
+        self.client.request_deadline()
+    }
+
+    fn had_outage_since(&self, start: Instant) -> bool {
+        self.client.had_outage_since(start)
+    }
+
+    fn has_waiting_writes(&self) -> bool {
+        self.client.has_waiting_writes()
+    }
+
+    fn report_open_writes(&self, list: OpenWrites) -> Arc<OpenWriteSource> {
+        let prefix = Arc::clone(&self.prefix.0);
+        let source: Arc<OpenWriteSource> =
+            Arc::new(move || list().iter().map(|key| format!("{prefix}{key}")).collect());
+        self.client.report_open_writes(&source);
+        source
+    }
+
+    fn report_lost_write(&self, key: &Key, cause: String) {
+        self.client.report_lost_write(format!("{}{key}", self.prefix.0), cause);
+    }
 }
 
 impl StoreActivity for ClientStore {
@@ -417,200 +497,5 @@ impl StoreActivity for ClientStore {
 
     fn outage_since(&self) -> Option<Instant> {
         self.client.outage_since()
-    }
-}
-
-impl NameStore for ClientStore {
-    fn with_attributes(mut blob: ClientBlob, attributes: Attributes) -> ClientBlob {
-        blob.stamped.entry.attributes = attributes;
-        blob
-    }
-
-    fn with_stamped_entry(mut blob: ClientBlob, stamped: StampedEntry) -> ClientBlob {
-        blob.stamped.changed = stamped.changed;
-        Self::with_attributes(blob, stamped.entry.attributes)
-    }
-
-    async fn commit_after(
-        &self,
-        changes: &[NameChange],
-        commit: BlobCommit,
-        file: FileChange,
-    ) -> Result<(KeyEntry, Vec<Result<(), ClientError>>), ClientError> {
-        let options = CommitOptions { before: self.prefixed_changes(changes)?, ..CommitOptions::default() };
-        self.client.commit_with(self.prefix.prepend_to_commit(&commit)?, file, &options).await
-    }
-
-    async fn owns(&self, keys: &[&Key]) -> bool {
-        match keys.iter().map(|key| self.prefix.prepend(key)).collect::<Result<Vec<_>, _>>() {
-            // After the loss of a lock, the change must fail while its caller waits.
-            Ok(_) if self.client.check_locks("defer the change").is_err() => false,
-            Ok(keys) => self.client.owns(&keys.iter().collect::<Vec<_>>()).await,
-            Err(_) => false,
-        }
-    }
-
-    async fn change_names(&self, changes: &[NameChange]) -> Vec<Result<(), ClientError>> {
-        match self.prefixed_changes(changes) {
-            Ok(changes) => self.client.change_names(&changes).await,
-            Err(error) => vec![Err(error); changes.len()],
-        }
-    }
-
-    async fn change_names_once(&self, changes: &[StampedChange]) -> Vec<Result<(), ClientError>> {
-        let masked: Vec<_> = changes.iter().map(|stamped| (stamped.clone(), AttributeMask::ALL)).collect();
-        self.change_names_masked(&masked).await
-    }
-
-    async fn change_names_masked(&self, changes: &[(StampedChange, AttributeMask)]) -> Vec<Result<(), ClientError>> {
-        let full = |(stamped, mask): &(StampedChange, AttributeMask)| {
-            Ok((
-                StampedChange { change: stamped.change.with_keys(|name| self.prefix.prepend(name))?, ..*stamped },
-                *mask,
-            ))
-        };
-        match changes.iter().map(full).collect::<Result<Vec<_>, ClientError>>() {
-            Ok(changes) => self.change_names_following(&changes).await,
-            Err(error) => vec![Err(error); changes.len()],
-        }
-    }
-}
-
-impl StoreWatch for ClientWatch {
-    async fn next(&mut self) -> Result<WatchEvent, ClientError> {
-        let event = match &mut self.source {
-            WatchSource::Masters(watch) => watch.next().await?,
-            WatchSource::Past(unreported) => match unreported.take() {
-                Some(applied_index) => WatchEvent::Begun { applied_index },
-                None => std::future::pending().await,
-            },
-        };
-        let WatchEvent::Changes { changes, applied_index } = event else { return Ok(event) };
-        let named = |change: KeyChange| Some(KeyChange { key: self.store.prefix.strip(&change.key)?, ..change });
-        Ok(WatchEvent::Changes { changes: changes.into_iter().filter_map(named).collect(), applied_index })
-    }
-}
-
-impl OpenSegment for ClientSegment {
-    fn layout(&self) -> Layout {
-        *self.writer.first().layout()
-    }
-
-    fn id(&self) -> SegmentId {
-        self.writer.first().segment()
-    }
-
-    fn new_file(&self) -> u64 {
-        self.writer.first().new_file()
-    }
-
-    async fn make_room(&mut self, length: usize) -> Result<(), ClientError> {
-        let _transfer = Transfer::begin();
-        self.writer.make_room(length).await
-    }
-
-    fn first_writable_row(&self) -> u64 {
-        self.writer.first_writable_row()
-    }
-
-    fn locate(&self, extents: Vec<Extent>) -> Vec<Extent> {
-        self.writer.locate(extents)
-    }
-
-    async fn write_row(&mut self, row: u64, data: Bytes) -> Result<(), ClientError> {
-        let _transfer = Transfer::begin();
-        self.writer.write_row(row, data).await
-    }
-
-    async fn read_row(&mut self, row: u64, length: usize) -> Result<Bytes, ClientError> {
-        self.read_range(row, 0..length).await
-    }
-
-    async fn read_range(&mut self, row: u64, range: Range<usize>) -> Result<Bytes, ClientError> {
-        let _transfer = Transfer::begin();
-        self.writer.read_range(row, range).await
-    }
-
-    async fn may_lack_space(&mut self, row_length: usize) -> bool {
-        self.writer.last().may_lack_space(row_length).await
-    }
-
-    async fn confirm_rows(&mut self) -> Result<(), ClientError> {
-        let _transfer = Transfer::begin();
-        self.writer.last().flush().await
-    }
-
-    async fn seal(self, commit: &BlobCommit) -> Result<Segment, ClientError> {
-        let commit = self.store.prefix.prepend_to_commit(commit)?;
-        let _transfer = Transfer::begin();
-        self.writer.seal_for(&commit).await
-    }
-
-    async fn seal_readable(&mut self, commit: &BlobCommit) -> Result<Option<Segment>, ClientError> {
-        let commit = self.store.prefix.prepend_to_commit(commit)?;
-        let _transfer = Transfer::begin();
-        self.writer.seal_readable(&commit).await.map(Some)
-    }
-
-    async fn abort(self) {
-        self.writer.abort().await;
-    }
-}
-
-impl OpenBlob for ClientBlob {
-    fn entry(&self) -> KeyEntry {
-        self.stamped.entry
-    }
-
-    fn stamped_entry(&self) -> StampedEntry {
-        self.stamped
-    }
-
-    fn extents(&self) -> Vec<Extent> {
-        self.found.blob().extents.clone()
-    }
-
-    fn next_data(&self, offset: u64) -> Option<Range<u64>> {
-        self.found.next_data(offset)
-    }
-
-    fn layout(&self) -> Option<Layout> {
-        self.found.layout().copied()
-    }
-
-    fn placement(&self) -> Placement {
-        let on_nodes = self.found.segments().iter().filter(|segment| segment.contents.is_none());
-        let chunks: Vec<&Chunk> = on_nodes.flat_map(|segment| &segment.chunks).collect();
-        let places = chunks.iter().filter_map(|chunk| self.found.node(chunk.place?.node));
-        let nodes: BTreeSet<String> = places.map(|node| node.name.clone()).collect();
-        let unreadable = chunks.iter().filter(|chunk| !self.found.chunk_state(chunk).can_be_read()).count();
-        Placement { nodes: nodes.into_iter().collect(), chunks: chunks.len(), unreadable }
-    }
-
-    fn digest(&self) -> Digest {
-        Digest::from_bytes(self.found.blob().digest)
-    }
-
-    async fn read(&self, offset: u64, length: usize) -> Result<Bytes, ClientError> {
-        let _transfer = Transfer::begin();
-        self.reader.read(offset, length).await
-    }
-
-    async fn read_pieces(&self, offset: u64, length: usize) -> Result<Vec<Bytes>, ClientError> {
-        let _transfer = Transfer::begin();
-        self.reader.read_pieces(offset, length).await
-    }
-
-    async fn peek(&self, offset: u64, length: usize) -> Result<Bytes, ClientError> {
-        let _transfer = Transfer::begin();
-        self.reader.peek(offset, length).await
-    }
-
-    fn prefetch(&self, length: u64) {
-        self.reader.prefetch(length);
-    }
-
-    fn reopen(&self) -> Option<Self> {
-        Some(Self { stamped: self.stamped, found: Arc::clone(&self.found), reader: self.reader.reopen() })
     }
 }

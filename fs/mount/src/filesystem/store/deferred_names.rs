@@ -12,35 +12,54 @@ mod sender;
 mod tests;
 mod watch;
 
+use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cairn_client::{
-    Anchor, Anchoring, BlobCommit, ClientError, CommitAttributes, DirectoryChange, DirectoryPage, DirectoryTouch,
-    FileChange, FoundName, NamePage, PageDetail, RequestContext, StampedPage, UserAttributeError,
+    Anchor, Anchoring, BlobCommit, ClientError, CommitAttributes, DirectoryChange, DirectoryTouch, FileChange,
+    FoundName, NamePage, PageDetail, RequestContext, UserAttributeError,
 };
 use cairn_proto::records::{AttributeMask, Attributes, Key, KeyEntry, StampedEntry, UserAttributeChange};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{timeout, timeout_at};
+use tokio_util::task::AbortOnDropHandle;
 
-use super::Store;
-use super::interface::Blob;
+use super::blob_store::{Blob, BlobStore};
 use crate::filesystem::posix::next_change_time;
 use change::{DeferredChange, describe_failure};
-use queue::MAX_QUEUE_AGE;
+use queue::{MAX_QUEUE_AGE, SharedQueue};
+use watch::FilteredWatch;
 
-pub(super) use queue::SharedQueue;
-pub(super) use sender::Batcher;
-pub(super) use watch::FilteredWatch;
+/// The file system's store: a backend, and the attribute changes that are acknowledged but not applied there yet.
+///
+/// Its methods take precedence over those of the backend, which all other calls reach directly. So a new operation
+/// needs a method here only if it must see the queued changes, or apply after them.
+pub(crate) struct Store {
+    backend: Arc<dyn BlobStore>,
+    pending: Arc<SharedQueue>,
+    _sender: AbortOnDropHandle<()>,
+}
 
-/// Timeout for earlier deferred changes in a store without a cluster.
-const ORDERING_TIMEOUT: Duration = Duration::from_secs(30);
+impl Deref for Store {
+    type Target = dyn BlobStore;
+
+    fn deref(&self) -> &Self::Target {
+        &*self.backend
+    }
+}
 
 impl Store {
+    /// Starts the task that sends the deferred changes. Must be called within a Tokio runtime.
+    pub(crate) fn new(backend: Arc<dyn BlobStore>) -> Self {
+        let pending = Arc::default();
+        let sender = cairn_proto::spawn(sender::send(Arc::clone(&backend), Arc::clone(&pending)));
+        Self { backend, pending, _sender: AbortOnDropHandle::new(sender) }
+    }
+
     /// Returns true if the masters are expected to accept a change of `key`.
     async fn may_defer(&self, key: &Key) -> bool {
-        let Some(batcher) = &self.batcher else { return false };
-        self.pending.is_watching.load(Ordering::Relaxed) && batcher.backend.owns(&[key]).await
+        self.pending.is_watching.load(Ordering::Relaxed) && self.backend.may_batch(key).await
     }
 
     /// Waits until the queued changes of `key` are settled.
@@ -55,8 +74,7 @@ impl Store {
 
     /// Awaits `settled` for as long as the operation would wait for a master. It then fails without having been sent.
     async fn before_deadline(&self, settled: impl Future<Output = ()>) -> Result<(), ClientError> {
-        let deadline = self.backend.cluster().request_deadline().unwrap_or_else(|| Instant::now() + ORDERING_TIMEOUT);
-        timeout_at(deadline, settled).await.map_err(|_| ClientError::Unavailable {
+        timeout_at(self.backend.request_deadline(), settled).await.map_err(|_| ClientError::Unavailable {
             what: "send the request",
             why: "no master has confirmed earlier attribute changes".to_owned(),
         })
@@ -84,9 +102,9 @@ impl Store {
 
     pub(crate) async fn open(&self, key: &Key) -> Result<Option<Arc<dyn Blob>>, ClientError> {
         // Readers do not wait for new attributes: rsync opens each file between setting its times and its mode.
-        if let Some((batcher, shown)) = self.batcher.as_ref().zip(self.pending.shown_entry(key)) {
+        if let Some(shown) = self.pending.shown_entry(key) {
             self.pending.queue.lock().expect_more();
-            let blob = batcher.backend.open_showing(key, shown).await?;
+            let blob = self.backend.open_showing(key, shown).await?;
             if blob.as_ref().is_some_and(|blob| blob.entry() == shown.entry) {
                 return Ok(blob);
             }
@@ -103,11 +121,6 @@ impl Store {
         }
     }
 
-    pub(crate) async fn list_stamped(&self, start_after: Option<&Key>, limit: u32) -> Result<StampedPage, ClientError> {
-        self.wait_before_listing().await;
-        self.backend.list_stamped(start_after, limit).await
-    }
-
     pub(crate) async fn delete(&self, key: &Key) -> Result<(), ClientError> {
         self.wait_for_all_changes().await?;
         self.backend.delete(key).await
@@ -121,7 +134,7 @@ impl Store {
         parent_file: Option<u64>,
     ) -> Result<(), ClientError> {
         if let Some(awaited) = self.pending.flush_for_rename(from)
-            && self.backend.cluster().rename_after((from, to), no_replace, parent_file, &awaited).await?
+            && self.backend.rename_after((from, to), no_replace, parent_file, &awaited).await?
         {
             // Until their response arrives, the changes would show the file under its former key.
             self.pending.wait_for_key(from).await;
@@ -159,7 +172,7 @@ impl Store {
                 || self.known_stamped_entry(key).is_none_or(|known| known.has_user_attributes),
             ..*current
         };
-        let fence = self.backend.cluster().session_fence();
+        let fence = self.backend.session_fence();
         self.pending
             .push(DeferredChange { key: key.clone(), result: new, mask, fence, origin: RequestContext::origin() })
             .await;
@@ -176,30 +189,26 @@ impl Store {
         self.backend.change_user_attributes(key, file, change).await
     }
 
+    /// Waits until all acknowledged attribute changes are durable. Fails if one of them was lost and that failure has
+    /// not been reported yet.
     pub(crate) async fn sync_names(&self) -> Result<(), ClientError> {
-        if self.batcher.is_none() {
-            return self.backend.sync_names().await;
-        }
         self.pending.wait_for_all().await;
         self.pending.queue.lock().failures.take_for_directory().map_or(Ok(()), Err)
     }
 
+    /// Waits until all acknowledged attribute changes are applied or have failed.
     pub(crate) async fn settle_names(&self) {
-        if self.batcher.is_none() { self.backend.settle_names().await } else { self.pending.wait_for_all().await }
+        self.pending.wait_for_all().await;
     }
 
+    /// Waits until the acknowledged attribute changes of `key` are durable. Fails once if one of them was lost.
     pub(crate) async fn sync_key(&self, key: &Key) -> Result<(), ClientError> {
-        if self.batcher.is_none() {
-            return self.backend.sync_key(key).await;
-        }
         self.pending.wait_for_key(key).await;
         self.pending.queue.lock().failures.take_for_key(key).map_or(Ok(()), Err)
     }
 
+    /// Lists the acknowledged attribute changes that failed, or that are not durable after `wait`.
     pub(crate) async fn lost_changes(&self, wait: Duration) -> Vec<(Key, ClientError)> {
-        if self.batcher.is_none() {
-            return self.backend.lost_changes(wait).await;
-        }
         let is_settled = timeout(wait, self.pending.wait_for_all()).await.is_ok();
         let queue = self.pending.queue.lock();
         let mut lost: Vec<_> = queue.failures.list().collect();
@@ -221,7 +230,7 @@ impl Store {
         self.backend.open_anchored(key, anchor).await
     }
 
-    pub(crate) async fn commit_anchored(
+    pub(crate) async fn commit_blob(
         &self,
         commit: BlobCommit,
         file: FileChange,
@@ -230,7 +239,7 @@ impl Store {
     ) -> Result<KeyEntry, ClientError> {
         self.wait_for_all_changes().await?;
         let key = commit.key.clone();
-        let committed = self.backend.commit_anchored(commit, file, attributes, anchoring).await?;
+        let committed = self.backend.commit_blob(commit, file, attributes, anchoring).await?;
         // A commit that stores all attributes supersedes an earlier failed attribute change.
         if attributes.is_none_or(|attributes| attributes.merge.is_none()) {
             self.pending.queue.lock().failures.take_for_key(&key);
@@ -260,16 +269,6 @@ impl Store {
             return Ok((self.find_name(marker).await?, None));
         }
         self.backend.find_name_with_blob(marker).await
-    }
-
-    pub(crate) async fn list_directory(
-        &self,
-        prefix: &str,
-        start_after: Option<&Key>,
-        limit: u32,
-    ) -> Result<DirectoryPage, ClientError> {
-        self.wait_before_listing().await;
-        self.backend.list_directory(prefix, start_after, limit).await
     }
 
     pub(crate) async fn list_names(

@@ -1,16 +1,11 @@
 //! The interface through which a file system holds locks that other mounts see.
 
-use std::fmt;
 use std::sync::Arc;
 
 use cairn_client::{Acquired, ClientError, ReleaseError};
 use cairn_proto::records::{Key, LockSet};
 use cairn_proto::wire::RangeLock;
 use futures_util::future::BoxFuture;
-
-/// A store's access to the locks of its cluster. A store that wraps another passes it on unchanged.
-#[derive(Clone)]
-pub struct SharedLocks(pub(crate) Arc<dyn LockService>);
 
 /// The file that a request concerns.
 #[derive(Debug, Clone)]
@@ -24,9 +19,6 @@ pub(crate) struct LockTarget {
 
 /// The locks of all mounts. Those of one mount never conflict with each other.
 pub(crate) trait LockService: Send + Sync {
-    /// Returns whether all masters support locks.
-    fn is_supported(&self) -> BoxFuture<'_, Result<bool, ClientError>>;
-
     /// Adds `lock` to the locks `held` on a file. `watched` is the position of the mount's watch. After an error, the
     /// mount holds no more than `held`. The call must not be cancelled.
     fn acquire<'a>(
@@ -53,10 +45,4 @@ pub(crate) trait Lease: Send + Sync {
 
     /// Reduces the locks on `file` to `keep`. Retries without a deadline.
     fn release<'a>(&'a self, file: u64, keep: &'a LockSet) -> BoxFuture<'a, Result<(), ReleaseError>>;
-}
-
-impl fmt::Debug for SharedLocks {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("SharedLocks")
-    }
 }

@@ -20,7 +20,6 @@ pub(crate) struct FakeLockState {
     pub(crate) expired: BTreeSet<usize>,
     /// Whether responses to acquisitions and releases are delayed. An acquisition is applied before its delay.
     pub(crate) is_paused: bool,
-    pub(crate) has_old_master: bool,
 }
 
 /// One mount's access to the locks.
@@ -42,10 +41,6 @@ impl FakeLocks {
 }
 
 impl LockService for FakeLocks {
-    fn is_supported(&self) -> BoxFuture<'_, Result<bool, ClientError>> {
-        Box::pin(async { Ok(!self.state.borrow().has_old_master) })
-    }
-
     fn acquire<'a>(
         &'a self,
         target: &'a LockTarget,

@@ -1,24 +1,25 @@
 //! An in-memory store for tests. It enforces the same rules as a cluster and supports fault injection.
 
+mod blob;
 mod directories;
+mod requests;
+mod segment;
 
 use std::collections::{BTreeMap, HashMap};
+use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use cairn_client::{
-    BlobCommit, ClientError, DirectoryChange, DirectoryPage, DirectoryTouch, FileChange, FoundName, ListPage,
-    NameChange, NameChangeKind, Precondition, WatchEvent,
-};
+use cairn_client::{Anchor, BlobCommit, ClientError, FileChange, NameChange, NameChangeKind, Precondition, WatchEvent};
 use cairn_codec::{Digest, Layout, row_digest};
-use cairn_proto::ids::{BlobId, SegmentId, SessionId, TransactionId};
-use cairn_proto::records::{Attributes, Chunk, Extent, ExtentPage, Key, KeyEntry, PAGED_EXTENTS_LIMIT, Segment};
-use cairn_proto::wire;
+use cairn_proto::ids::{BlobId, SegmentId};
+use cairn_proto::records::{AttributeMask, Attributes, Extent, Key, KeyEntry, PAGED_EXTENTS_LIMIT};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::fake_watch::{FakeWatch, FakeWatches};
-use crate::filesystem::store::{BlobStore, Capacity, DirectoryAttributes, NameStore, OpenBlob, OpenSegment, Placement};
+use super::fake_watch::FakeWatches;
+use crate::filesystem::store::DirectoryAttributes;
 
 /// A store call that tests can count, pause or fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -42,8 +43,6 @@ pub(crate) enum Call {
 #[derive(Clone)]
 pub(crate) struct FakeStore(Arc<Mutex<FakeStoreState>>);
 
-/// The boolean fields are independent switches, so they are not an enum.
-#[allow(clippy::struct_excessive_bools)]
 struct FakeStoreState {
     layout: Layout,
     keys: BTreeMap<Key, (KeyEntry, Arc<StoredBlob>)>,
@@ -56,7 +55,6 @@ struct FakeStoreState {
     calls: BTreeMap<Call, usize>,
     open_segments: usize,
     write_once: bool,
-    allows_extent_pages: bool,
     allows_deferred_changes: bool,
     watches: FakeWatches,
     known: BTreeMap<Key, KeyEntry>,
@@ -76,22 +74,16 @@ struct StoredBlob {
     killed_by: u32,
 }
 
-pub(crate) struct FakeSegment {
-    store: FakeStore,
-    id: SegmentId,
-    layout: Layout,
-    transaction: TransactionId,
-    rows: BTreeMap<u64, Bytes>,
-    new_file: u64,
-}
-
-pub(crate) struct FakeBlob {
-    store: FakeStore,
-    entry: KeyEntry,
-    stored: Arc<StoredBlob>,
+impl fmt::Debug for FakeStore {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("FakeStore")
+    }
 }
 
 impl FakeStore {
+    /// The time until the deadline of a request.
+    pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+
     pub(crate) fn new(layout: Layout) -> Self {
         Self(Arc::new(Mutex::new(FakeStoreState {
             layout,
@@ -104,7 +96,6 @@ impl FakeStore {
             calls: BTreeMap::new(),
             open_segments: 0,
             write_once: false,
-            allows_extent_pages: true,
             allows_deferred_changes: false,
             watches: FakeWatches::default(),
             known: BTreeMap::new(),
@@ -118,11 +109,6 @@ impl FakeStore {
     /// Forbids overwriting existing keys from now on.
     pub(crate) fn write_once(&self) {
         self.0.lock().write_once = true;
-    }
-
-    /// Refuses holes and more than 64 extents from now on, as a cluster with an older master does.
-    pub(crate) fn forbid_extent_pages(&self) {
-        self.0.lock().allows_extent_pages = false;
     }
 
     /// Allows attribute changes to be deferred from now on.
@@ -268,6 +254,23 @@ fn key_of(key: &str) -> Key {
 }
 
 impl FakeStoreState {
+    /// Returns the current form of `key`, or `None` if the anchor is deleted.
+    fn follow(&self, key: &Key, anchor: Anchor) -> Option<Key> {
+        let key_of_file = |file| self.keys.iter().find(|(_, (entry, _))| entry.file == file).map(|(key, _)| key);
+        match anchor {
+            Anchor::File(file) => key_of_file(file).cloned(),
+            Anchor::Directory(marker) => {
+                let name_start = key.as_str().trim_end_matches('/').rfind('/').map_or(0, |slash| slash + 1);
+                Some(key_of(&format!("{}{}", key_of_file(marker)?, &key.as_str()[name_start..])))
+            }
+            other => panic!("unexpected anchor: {other:?}"),
+        }
+    }
+
+    fn current_key(&self, key: &Key, anchor: Option<Anchor>) -> Key {
+        anchor.and_then(|anchor| self.follow(key, anchor)).unwrap_or_else(|| key.clone())
+    }
+
     fn check(&self, key: &Key, precondition: Precondition) -> Result<(), ClientError> {
         let now = self.keys.get(key).map(|(entry, _)| entry.blob);
         let name = key.to_string();
@@ -295,7 +298,6 @@ impl FakeStoreState {
         assert!(commit.extents.len() <= PAGED_EXTENTS_LIMIT, "too many extents");
         assert!(commit.extents.windows(2).all(|pair| !pair.iter().all(Extent::is_hole)), "neighbouring holes");
         let is_one_hole = commit.extents.is_empty() && commit.size_bytes > 0;
-        assert!(self.allows_extent_pages || !(is_one_hole || ExtentPage::are_needed_for(&commit.extents)));
         let mut bytes = BytesMut::zeroed(if is_one_hole { usize::try_from(commit.size_bytes).unwrap() } else { 0 });
         let mut digest = Digest::ZERO;
         for (index, extent) in commit.extents.iter().enumerate() {
@@ -322,7 +324,7 @@ impl FakeStoreState {
         bytes.freeze()
     }
 
-    fn change_name(&mut self, change: &NameChange) -> Result<(), ClientError> {
+    fn change_name(&mut self, change: &NameChange, mask: AttributeMask) -> Result<(), ClientError> {
         let missing = |key: &Key| ClientError::KeyNotFound { key: key.to_string() };
         let Some(key) = change.keys().next() else { return Ok(()) };
         let (entry, _) = self.keys.get_mut(key).ok_or_else(|| missing(key))?;
@@ -331,7 +333,7 @@ impl FakeStoreState {
             return Err(ClientError::KeyChanged { key: key.to_string() });
         }
         match &change.kind {
-            NameChangeKind::Attributes(_, attributes) => entry.attributes = *attributes,
+            NameChangeKind::Attributes(_, attributes) => entry.attributes = mask.apply(entry.attributes, *attributes),
             NameChangeKind::Delete(_) => drop(self.keys.remove(key)),
             NameChangeKind::Rename(_, to) => {
                 let moved = self.keys.remove(key).expect("the key was found above");
@@ -366,319 +368,5 @@ impl FakeStoreState {
         let entry = KeyEntry { blob, serial, size_bytes, attributes, file, grown_since };
         self.keys.insert(key, (entry, Arc::new(stored)));
         entry
-    }
-}
-
-impl BlobStore for FakeStore {
-    type Segment = FakeSegment;
-    type Blob = FakeBlob;
-    type Watch = FakeWatch;
-
-    fn known_entry(&self, key: &Key) -> Option<KeyEntry> {
-        self.0.lock().known.get(key).copied()
-    }
-
-    async fn entry(&self, key: &Key) -> Result<Option<KeyEntry>, ClientError> {
-        self.call(Call::Entry).await?;
-        Ok(self.0.lock().keys.get(key).map(|(entry, _)| *entry))
-    }
-
-    async fn open(&self, key: &Key) -> Result<Option<FakeBlob>, ClientError> {
-        self.call(Call::Open).await?;
-        let mut state = self.0.lock();
-        let found = state.keys.get(key).cloned();
-        if let Some((entry, _)) = found.as_ref().filter(|_| state.caches_opened_entries) {
-            state.known.insert(key.clone(), *entry);
-        }
-        Ok(found.map(|(entry, stored)| FakeBlob { store: self.clone(), entry, stored }))
-    }
-
-    fn allows_extent_pages(&self) -> bool {
-        self.0.lock().allows_extent_pages
-    }
-
-    async fn is_write_once(&self) -> Result<bool, ClientError> {
-        Ok(self.0.lock().write_once)
-    }
-
-    async fn list(&self, start_after: Option<&Key>, limit: u32) -> Result<ListPage, ClientError> {
-        self.call(Call::List).await?;
-        let state = self.0.lock();
-        let behind = |key: &Key| start_after.is_none_or(|after| key > after);
-        let mut keys: Vec<_> = state.keys.iter().filter(|(key, _)| behind(key)).collect();
-        let more = keys.len() > limit as usize;
-        keys.truncate(limit as usize);
-        let continue_after = if more { keys.last().map(|(key, _)| (*key).clone()) } else { None };
-        Ok(ListPage { keys: keys.into_iter().map(|(key, (entry, _))| (key.clone(), *entry)).collect(), continue_after })
-    }
-
-    async fn begin(
-        &self,
-        key: &Key,
-        precondition: Precondition,
-        layout: Option<Layout>,
-    ) -> Result<FakeSegment, ClientError> {
-        self.call(Call::Begin).await?;
-        // Yield to other tasks, as a real request to a master would.
-        tokio::task::yield_now().await;
-        let mut state = self.0.lock();
-        state.check(key, precondition)?;
-        state.next_sequence += 1;
-        state.open_segments += 1;
-        let new_file = state.next_serial();
-        Ok(FakeSegment {
-            new_file,
-            store: self.clone(),
-            id: SegmentId::generate(),
-            layout: layout.unwrap_or(state.layout),
-            transaction: TransactionId { session: SessionId(1), sequence: state.next_sequence },
-            rows: BTreeMap::new(),
-        })
-    }
-
-    async fn commit(&self, commit: BlobCommit, file: FileChange) -> Result<KeyEntry, ClientError> {
-        Ok(self.commit_after(&[], commit, file).await?.0)
-    }
-
-    async fn discard(&self, sealed: &Segment) {
-        self.0.lock().segments.remove(&sealed.id);
-    }
-
-    async fn delete(&self, key: &Key) -> Result<(), ClientError> {
-        self.call(Call::Delete).await?;
-        let removed = self.0.lock().keys.remove(key);
-        removed.map(drop).ok_or_else(|| ClientError::KeyNotFound { key: key.to_string() })
-    }
-
-    async fn rename(&self, from: &Key, to: &Key, no_replace: bool) -> Result<(), ClientError> {
-        self.call(Call::Rename).await?;
-        let mut state = self.0.lock();
-        if !state.keys.contains_key(from) {
-            return Err(ClientError::KeyNotFound { key: from.to_string() });
-        }
-        if no_replace || state.write_once {
-            state.check(to, Precondition::Absent)?;
-        }
-        let moved = state.keys.remove(from).unwrap();
-        state.keys.insert(to.clone(), moved);
-        Ok(())
-    }
-
-    async fn set_attributes(
-        &self,
-        key: &Key,
-        entry: &KeyEntry,
-        attributes: Attributes,
-    ) -> Result<KeyEntry, ClientError> {
-        self.call(Call::SetAttributes).await?;
-        let mut state = self.0.lock();
-        state.check(key, Precondition::Blob(entry.blob))?;
-        let (entry, _) = state.keys.get_mut(key).unwrap();
-        entry.attributes = attributes;
-        Ok(*entry)
-    }
-
-    async fn capacity(&self) -> Result<Capacity, ClientError> {
-        let state = self.0.lock();
-        let used: u64 = state.keys.values().map(|(entry, _)| entry.size_bytes).sum();
-        Ok(Capacity { total_bytes: 1 << 30, free_bytes: (1 << 30) - used, keys: state.keys.len() as u64 })
-    }
-
-    async fn directory(&self) -> Result<DirectoryAttributes, ClientError> {
-        Ok(self.0.lock().directory)
-    }
-
-    async fn set_directory(&self, attributes: DirectoryAttributes) -> Result<(), ClientError> {
-        self.0.lock().directory = attributes;
-        Ok(())
-    }
-
-    fn watch(&self) -> FakeWatch {
-        self.0.lock().watches.watch()
-    }
-
-    fn made_change(&self, index: u64) -> bool {
-        self.0.lock().watches.own_changes.contains(&index)
-    }
-
-    async fn find_name(&self, marker: &Key) -> Result<FoundName, ClientError> {
-        self.call(Call::Entry).await.map(|()| self.0.lock().find_name(marker))
-    }
-
-    async fn list_directory(
-        &self,
-        prefix: &str,
-        after: Option<&Key>,
-        limit: u32,
-    ) -> Result<DirectoryPage, ClientError> {
-        self.call(Call::List).await.map(|()| self.0.lock().list_directory(prefix, after, limit))
-    }
-
-    async fn remove_directory(&self, marker: &Key) -> Result<DirectoryChange, ClientError> {
-        self.call(Call::Delete).await.and_then(|()| self.0.lock().remove_directory(marker))
-    }
-
-    async fn rename_directory(
-        &self,
-        from: &Key,
-        to: &Key,
-        no_replace: bool,
-        _parent_file: Option<u64>,
-    ) -> Result<DirectoryChange, ClientError> {
-        self.call(Call::Rename).await.and_then(|()| self.0.lock().rename_directory(from, to, no_replace))
-    }
-
-    async fn touch_directories(&self, touches: &[DirectoryTouch]) -> Result<(), ClientError> {
-        self.call(Call::SetAttributes).await.map(|()| self.0.lock().touch_directories(touches))
-    }
-}
-
-impl NameStore for FakeStore {
-    fn with_attributes(mut blob: FakeBlob, attributes: Attributes) -> FakeBlob {
-        blob.entry.attributes = attributes;
-        blob
-    }
-
-    async fn commit_after(
-        &self,
-        changes: &[NameChange],
-        commit: BlobCommit,
-        file: FileChange,
-    ) -> Result<(KeyEntry, Vec<Result<(), ClientError>>), ClientError> {
-        self.call(Call::Commit).await?;
-        tokio::task::yield_now().await;
-        let mut state = self.0.lock();
-        let before = state.keys.clone();
-        let answers = changes.iter().map(|change| state.change_name(change)).collect();
-        if let Err(refused) = state.check(&commit.key, commit.precondition) {
-            state.keys = before;
-            return Err(refused);
-        }
-        let bytes = state.gather(&commit);
-        let stored = StoredBlob {
-            layout: state.layout_of(&commit),
-            extents: commit.extents,
-            digest: commit.digest,
-            bytes,
-            killed_by: commit.writer_killed_by_signal,
-        };
-        let entry = state.publish(commit.key, commit.blob, stored, commit.attributes, file);
-        state.lost_responses.pop().map_or(Ok((entry, answers)), Err)
-    }
-
-    async fn owns(&self, _keys: &[&Key]) -> bool {
-        self.0.lock().allows_deferred_changes
-    }
-
-    async fn change_names(&self, changes: &[NameChange]) -> Vec<Result<(), ClientError>> {
-        if let Err(error) = self.call(Call::ChangeNames).await {
-            return vec![Err(error); changes.len()];
-        }
-        let mut state = self.0.lock();
-        changes.iter().map(|change| state.change_name(change)).collect()
-    }
-}
-
-impl OpenSegment for FakeSegment {
-    fn layout(&self) -> Layout {
-        self.layout
-    }
-
-    fn id(&self) -> SegmentId {
-        self.id
-    }
-
-    fn new_file(&self) -> u64 {
-        self.new_file
-    }
-
-    async fn write_row(&mut self, row: u64, data: Bytes) -> Result<(), ClientError> {
-        self.store.call(Call::WriteRow).await?;
-        tokio::task::yield_now().await;
-        assert!(!data.is_empty() && data.len() <= self.layout.row_size_bytes());
-        let mut kept = BytesMut::from(&data[..]);
-        if let Some(old) = self.rows.get(&row).filter(|old| old.len() > data.len()) {
-            kept.resize(old.len(), 0);
-        }
-        self.rows.insert(row, kept.freeze());
-        Ok(())
-    }
-
-    async fn read_row(&mut self, row: u64, length: usize) -> Result<Bytes, ClientError> {
-        self.store.call(Call::ReadRow).await?;
-        tokio::task::yield_now().await;
-        Ok(self.rows.get(&row).expect("the row was sent").slice(..length))
-    }
-
-    async fn seal(mut self, commit: &BlobCommit) -> Result<Segment, ClientError> {
-        Ok(self.seal_readable(commit).await?.expect("this store keeps sealed rows readable"))
-    }
-
-    async fn seal_readable(&mut self, _commit: &BlobCommit) -> Result<Option<Segment>, ClientError> {
-        self.store.call(Call::Seal).await?;
-        let rows = self.rows.clone();
-        let count = rows.len() as u64;
-        assert_eq!(rows.keys().copied().collect::<Vec<_>>(), (0..count).collect::<Vec<_>>(), "rows must have no gaps");
-        let full = self.layout.row_size_bytes();
-        assert!(
-            rows.iter().all(|(row, bytes)| *row + 1 == count || bytes.len() == full),
-            "only the last row may be partial"
-        );
-        let length_bytes = rows.values().map(|bytes| bytes.len() as u64).sum();
-        self.store.0.lock().segments.insert(self.id, (self.layout, rows.into_values().collect()));
-        Ok(Some(Segment {
-            id: self.id,
-            layout: wire::Layout {
-                data: u32::try_from(self.layout.data()).unwrap(),
-                code: u32::try_from(self.layout.code()).unwrap(),
-                cell_size_bytes: u32::try_from(self.layout.cell_size_bytes()).unwrap(),
-                stripe_size_bytes: self.layout.stripe_size_bytes(),
-            },
-            length_bytes,
-            chunks: vec![Chunk::default(); self.layout.chunks()],
-            contents: None,
-            uses: 0,
-            version: 0,
-            transaction: self.transaction,
-        }))
-    }
-
-    async fn abort(self) {}
-}
-
-impl Drop for FakeSegment {
-    fn drop(&mut self) {
-        self.store.0.lock().open_segments -= 1;
-    }
-}
-
-impl OpenBlob for FakeBlob {
-    fn entry(&self) -> KeyEntry {
-        self.entry
-    }
-
-    fn extents(&self) -> Vec<Extent> {
-        self.stored.extents.clone()
-    }
-
-    fn layout(&self) -> Option<Layout> {
-        (!self.stored.extents.is_empty()).then_some(self.stored.layout)
-    }
-
-    fn placement(&self) -> Placement {
-        let chunks = self.layout().map_or(0, |layout| layout.chunks());
-        Placement { nodes: (1..=chunks).map(|node| format!("node-{node}")).collect(), chunks, unreadable: 0 }
-    }
-
-    fn digest(&self) -> Digest {
-        self.stored.digest
-    }
-
-    async fn read(&self, offset: u64, length: usize) -> Result<Bytes, ClientError> {
-        self.store.call(Call::Read).await?;
-        tokio::task::yield_now().await;
-        let size = self.stored.bytes.len();
-        let start = usize::try_from(offset).unwrap().min(size);
-        Ok(self.stored.bytes.slice(start..(start + length).min(size)))
     }
 }

@@ -1,7 +1,8 @@
+use async_trait::async_trait;
 use cairn_client::{ClientError, WatchEvent};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
-use crate::filesystem::store::StoreWatch;
+use crate::filesystem::store::Watch;
 
 /// The maximum number of events that a fake watch buffers.
 const EVENTS_LIMIT: usize = 64;
@@ -35,7 +36,8 @@ impl FakeWatches {
     }
 }
 
-impl StoreWatch for FakeWatch {
+#[async_trait]
+impl Watch for FakeWatch {
     async fn next(&mut self) -> Result<WatchEvent, ClientError> {
         match self.0.recv().await {
             Some(event) => event,

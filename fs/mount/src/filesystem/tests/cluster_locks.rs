@@ -15,7 +15,7 @@ use super::kernel::{Kernel, READ, TRUNCATE, WRITE};
 use crate::filesystem::testing::{FakeLockState, FakeLocks};
 use crate::filesystem::{
     FileSystem, FileSystemOptions, FsError, Lock, LockError, LockFailure, LockFamily, LockKind, LockOwner, LockRange,
-    MountFeatures, Store, Unlock, run_for_caller,
+    Unlock, run_for_caller,
 };
 
 const CONFLICT: Result<(), LockFailure> = Err(LockFailure::Refused(LockError::Conflict));
@@ -24,8 +24,7 @@ fn two_mounts() -> ([Kernel; 2], watch::Sender<FakeLockState>) {
     let (first, state) = (Kernel::new(), watch::Sender::<FakeLockState>::default());
     let mounts = [0, 1].map(|mount| {
         let mut kernel = first.other_mount();
-        let store = Store::deferring(Arc::new(kernel.store.clone()));
-        let files = FileSystem::of_store(store, FileSystemOptions::default(), MountFeatures::default());
+        let files = FileSystem::new(Arc::new(kernel.store.clone()), FileSystemOptions::default());
         kernel.files = Arc::new(files.with_lock_service(Arc::new(FakeLocks { state: state.clone(), mount })));
         kernel
     });
@@ -210,21 +209,6 @@ async fn s80_changes_made_under_a_lost_lock_are_discarded_at_the_unlock() {
     }
     assert_eq!(here.close(data).await.unwrap_err().errno(), Errno::EIO);
     assert_eq!(here.committed_data("data"), None);
-}
-
-#[tokio::test(start_paused = true)]
-async fn s81_locks_are_local_until_all_masters_support_them() {
-    let ([here, there], state) = two_mounts();
-    state.send_modify(|state| state.has_old_master = true);
-    here.store.put("f", b"data");
-    let (first, second) = (here.open("f", WRITE).await.unwrap(), here.open("f", WRITE).await.unwrap());
-    let other = there.open("f", WRITE).await.unwrap();
-    assert_eq!((try_lock(&here, first).await, try_lock(&there, other).await), (Ok(()), Ok(())));
-    state.send_modify(|state| state.has_old_master = false);
-    assert_eq!(try_lock(&here, second).await, CONFLICT);
-    unlock(&here, first).await.unwrap();
-    unlock(&there, other).await.unwrap();
-    assert_eq!((try_lock(&here, first).await, try_lock(&there, other).await), (Ok(()), CONFLICT));
 }
 
 #[tokio::test(start_paused = true)]

@@ -93,7 +93,7 @@ async fn s33_file_that_is_committed_during_a_listing_is_listed() {
     }
     let writer = kernel.open("new", WRITE).await.unwrap();
     let handle = kernel.files.open_directory().handle;
-    let mut listing = Box::pin(kernel.files.read_directory(handle, 0, false));
+    let mut listing = Box::pin(kernel.files.read_entries(handle, 0, false));
     assert!(poll!(listing.as_mut()).is_pending());
     assert_eq!(kernel.store.calls(Call::List), 1);
     kernel.close(writer).await.unwrap();
@@ -109,7 +109,7 @@ async fn s33_prefetched_page_is_discarded_after_name_change() {
     }
     let handle = kernel.files.open_directory().handle;
     let read = async |position| {
-        let entries = kernel.files.read_directory(handle, position, false).await.unwrap();
+        let entries = kernel.files.read_entries(handle, position, false).await.unwrap();
         let next = entries.last().map_or(0, |entry| entry.next_position);
         (entries.iter().map(|entry| entry.name.clone()).collect::<Vec<_>>(), next)
     };
@@ -132,8 +132,8 @@ async fn s34_a_listing_can_be_read_from_any_position_again() {
     let first_from = |position| {
         let files = kernel.files.clone();
         async move {
-            let entries = files.read_directory(handle, position, false).await.unwrap();
-            entries.iter().find(|entry| entry.is_file()).map(|entry| (entry.name.clone(), entry.next_position))
+            let entries = files.read_entries(handle, position, false).await.unwrap();
+            entries.iter().find(|entry| !entry.is_dot()).map(|entry| (entry.name.clone(), entry.next_position))
         }
     };
     for number in [0, 999, 1000, 2050, 1001, 5, 2099] {

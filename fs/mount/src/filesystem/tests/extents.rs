@@ -49,13 +49,11 @@ async fn s24_synced_appends_merge_only_the_small_extents_at_the_end() {
 }
 
 #[tokio::test]
-async fn s24_random_changes_stay_within_64_extents_while_a_master_is_older() {
+async fn s24_random_synced_changes_commit_the_written_bytes() {
     let (kernel, mut random) = (Kernel::new(), StdRng::seed_from_u64(1));
-    kernel.store.forbid_extent_pages();
     let mut bytes = pattern(200 * ROW + 5, 3);
     kernel.store.put("f", &bytes);
     let handle = kernel.open("f", WRITE).await.unwrap();
-    assert_eq!(kernel.files.punch(handle, 0..ROW_BYTES, true).await, Ok(false));
     for round in 0..60 {
         for _ in 0..random.random_range(1..40) {
             let (offset, piece) = (random.random_range(0..bytes.len() + 3 * ROW), pattern(100, round));

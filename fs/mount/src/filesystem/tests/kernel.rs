@@ -10,9 +10,7 @@ use cairn_codec::Layout;
 use parking_lot::Mutex;
 
 use crate::filesystem::testing::FakeStore;
-use crate::filesystem::{
-    AttributeChange, CopyRange, FileAttributes, FileSystem, FileSystemOptions, FsError, MountFeatures, OpenMode, Store,
-};
+use crate::filesystem::{AttributeChange, CopyRange, FileAttributes, FileSystem, FileSystemOptions, FsError, OpenMode};
 
 /// The row size in tests: two cells.
 pub(super) const ROW: usize = 2 * CELL;
@@ -50,8 +48,7 @@ impl Kernel {
     }
 
     pub(super) fn on(store: FakeStore, options: FileSystemOptions) -> Self {
-        let deferring = Store::deferring(Arc::new(store.clone()));
-        let files = Arc::new(FileSystem::of_store(deferring, options, MountFeatures::default()));
+        let files = Arc::new(FileSystem::new(Arc::new(store.clone()), options));
         Self { files, store, appending: Arc::default() }
     }
 
@@ -104,7 +101,7 @@ impl Kernel {
 
     pub(super) async fn write(&self, handle: u64, offset: u64, data: &[u8]) -> Result<(), FsError> {
         let offset = (!self.appending.lock().contains(&handle)).then_some(offset);
-        self.files.write(handle, offset, Bytes::copy_from_slice(data), false).await
+        self.files.write(handle, offset, Bytes::copy_from_slice(data).into(), false).await
     }
 
     pub(super) async fn flush(&self, handle: u64) -> Result<(), FsError> {
@@ -206,7 +203,7 @@ impl Kernel {
         let mut names = Vec::new();
         let mut position = 0;
         loop {
-            let entries = self.files.read_directory(handle, position, false).await?;
+            let entries = self.files.read_entries(handle, position, false).await?;
             let Some(last) = entries.last() else { break };
             position = last.next_position;
             names.extend(entries.iter().map(|entry| entry.name.clone()));

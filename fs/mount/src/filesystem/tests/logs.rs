@@ -80,7 +80,7 @@ async fn s112_larger_file_is_copied_only_after_its_appends_have_cost_as_much() {
 }
 
 #[tokio::test]
-async fn s112_large_appends_overwrites_and_older_masters_keep_the_layout() {
+async fn s112_large_appends_and_overwrites_keep_the_layout() {
     let mut log = Log::open(0).await;
     log.append(10, 50_000).await;
     let handle = log.kernel.open("log", WRITE).await.unwrap();
@@ -88,8 +88,6 @@ async fn s112_large_appends_overwrites_and_older_masters_keep_the_layout() {
         log.kernel.write(handle, 0, &log.bytes[..1]).await.unwrap();
         log.append(1, RECORD).await;
     }
-    log.kernel.store.forbid_extent_pages();
-    log.append(20, RECORD).await;
     assert!(!log.has_short_rows());
 }
 

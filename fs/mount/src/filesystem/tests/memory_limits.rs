@@ -10,8 +10,8 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 
 use super::kernel::{CALLER, CELL_BYTES, Kernel, ROW, WRITE, pattern};
-use crate::filesystem::testing::{Call, FakeStore};
-use crate::filesystem::{FileSystemOptions, Inode, Invalidation, NameCache};
+use crate::filesystem::testing::{Call, FakeNameCache, FakeStore};
+use crate::filesystem::{FileSystemOptions, Inode, Invalidation};
 
 fn small(row_memory_bytes: usize) -> Kernel {
     let layout = Layout::new(2, 1, CELL_BYTES, 1 << 20).unwrap();
@@ -86,7 +86,7 @@ async fn s14_flush_needs_no_memory() {
 #[derive(Default)]
 struct ForgottenNames(Mutex<Vec<String>>);
 
-impl NameCache for ForgottenNames {
+impl FakeNameCache for ForgottenNames {
     fn forget_name(&self, name: &str) {
         self.0.lock().push(name.to_owned());
     }

@@ -8,6 +8,7 @@ use nix::errno::Errno;
 use super::kernel::{APPEND, CALLER, EXCLUSIVE, Kernel, READ, ROW, TRUNCATE, WRITE, pattern};
 use crate::filesystem::{AttributeChange, FsError, Inode};
 
+/// The fake store holds no reservations, as if they were lost.
 #[tokio::test]
 async fn s02_only_one_exclusive_create_commits() {
     let here = Kernel::new();
@@ -62,15 +63,37 @@ async fn s18_second_commit_does_not_replace_other_mounts_file() {
 }
 
 #[tokio::test]
-async fn s04_append_does_not_recreate_deleted_file() {
+async fn s04_overwrite_does_not_recreate_deleted_file() {
     let here = Kernel::new();
     here.store.put("f", b"old");
-    let handle = here.open("f", APPEND).await.unwrap();
+    let handle = here.open("f", WRITE).await.unwrap();
     here.write(handle, 0, b"more").await.unwrap();
     here.store.remove("f");
     assert_eq!(here.flush(handle).await.unwrap_err().errno(), Errno::ESTALE);
     here.files.release(handle).await.unwrap();
     assert_eq!(here.committed_data("f"), None);
+}
+
+#[tokio::test]
+async fn s67_appends_to_a_deleted_file_continue_under_its_key() {
+    let here = Kernel::new();
+    here.store.put("f", b"old");
+    let handle = here.open("f", APPEND).await.unwrap();
+    here.write(handle, 0, b"more").await.unwrap();
+    here.store.remove("f");
+    here.close(handle).await.unwrap();
+    assert_eq!(here.committed_data("f").unwrap(), b"more");
+}
+
+#[tokio::test]
+async fn s88_commit_follows_a_rename_by_another_mount() {
+    let here = Kernel::new();
+    here.store.put("f", b"old");
+    let handle = here.open("f", WRITE).await.unwrap();
+    here.write(handle, 0, b"new").await.unwrap();
+    here.other_mount().rename("f", "g").await.unwrap();
+    here.close(handle).await.unwrap();
+    assert_eq!((here.store.keys(), here.committed_data("g").unwrap()), (vec!["g".to_owned()], b"new".to_vec()));
 }
 
 #[tokio::test]

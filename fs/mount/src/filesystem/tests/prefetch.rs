@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use super::kernel::Kernel;
 use crate::filesystem::testing::Call;
-use crate::filesystem::{FileSystem, FileSystemOptions, FsError, MountFeatures, Store};
+use crate::filesystem::{FileSystem, FileSystemOptions, FsError};
 
 /// With a paused clock, a sleep returns once all other tasks wait.
 const MOMENT: Duration = Duration::from_millis(1);
@@ -16,9 +16,8 @@ const MOMENT: Duration = Duration::from_millis(1);
 /// Returns a mount that has read the files `0` to `3` after a listing, and has prefetched `4` to `7`.
 async fn prefetching(trusts_watch: bool) -> Kernel {
     let mut kernel = Kernel::new();
-    let (store, features) = (kernel.store.clone(), MountFeatures { trusts_watch, ..MountFeatures::default() });
-    let deferring = Store::deferring(Arc::new(store.clone()));
-    kernel.files = Arc::new(FileSystem::of_store(deferring, FileSystemOptions::default(), features));
+    let (store, options) = (kernel.store.clone(), FileSystemOptions { trusts_watch, ..FileSystemOptions::default() });
+    kernel.files = Arc::new(FileSystem::new(Arc::new(store.clone()), options));
     kernel.defer_names().await;
     for name in (0..8).map(|number| number.to_string()) {
         store.put(&name, b"old");

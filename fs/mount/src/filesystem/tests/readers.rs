@@ -12,10 +12,9 @@ use nix::errno::Errno;
 use tokio::sync::Semaphore;
 
 use super::kernel::{APPEND, CALLER, Kernel, READ, ROW, TRUNCATE, WRITE, pattern};
-use crate::filesystem::testing::Call;
+use crate::filesystem::testing::{Call, FakeNameCache};
 use crate::filesystem::{
-    AttributeChange, FsError, Inode, Invalidation, Lock, LockFamily, LockKind, LockOwner, LockRange, NameCache,
-    OpenMode, Pages,
+    AttributeChange, FsError, Inode, Invalidation, Lock, LockFamily, LockKind, LockOwner, LockRange, OpenMode, Pages,
 };
 
 #[tokio::test]
@@ -123,7 +122,7 @@ async fn s09_s68_reader_keeps_its_version_when_an_appender_truncates_the_file() 
 /// A fake kernel that needs a permit for each page invalidation.
 struct SlowKernel(Semaphore);
 
-impl NameCache for SlowKernel {
+impl FakeNameCache for SlowKernel {
     fn forget_name(&self, _name: &str) {}
 
     fn forget(&self, _what: Invalidation) -> BoxFuture<'_, ()> {

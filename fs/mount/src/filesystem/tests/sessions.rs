@@ -120,21 +120,16 @@ async fn s11_bytes_never_written_are_zeros() {
 
 #[tokio::test]
 async fn s13_oversized_hole_fails_with_efbig() {
-    for (allows_holes, offset) in [(true, 9 << 40), (false, 2 << 30)] {
-        let kernel = Kernel::new();
-        if !allows_holes {
-            kernel.store.forbid_extent_pages();
-        }
-        let handle = kernel.open("f", WRITE).await.unwrap();
-        kernel.write(handle, 0, b"ab").await.unwrap();
-        let error = kernel.write(handle, offset, b"c").await.unwrap_err();
-        assert_eq!(error.errno(), Errno::EFBIG);
-        assert_eq!(kernel.write(handle, u64::MAX - 1, b"c").await.unwrap_err().errno(), Errno::EFBIG);
-        kernel.close(handle).await.unwrap();
-        assert_eq!(kernel.truncate("f", offset).await.unwrap_err().errno(), Errno::EFBIG);
-        assert_eq!(kernel.committed_data("f").unwrap(), b"ab");
-        assert_eq!(kernel.cat("f").await.unwrap(), b"ab");
-    }
+    let (kernel, offset) = (Kernel::new(), 9 << 40);
+    let handle = kernel.open("f", WRITE).await.unwrap();
+    kernel.write(handle, 0, b"ab").await.unwrap();
+    let error = kernel.write(handle, offset, b"c").await.unwrap_err();
+    assert_eq!(error.errno(), Errno::EFBIG);
+    assert_eq!(kernel.write(handle, u64::MAX - 1, b"c").await.unwrap_err().errno(), Errno::EFBIG);
+    kernel.close(handle).await.unwrap();
+    assert_eq!(kernel.truncate("f", offset).await.unwrap_err().errno(), Errno::EFBIG);
+    assert_eq!(kernel.committed_data("f").unwrap(), b"ab");
+    assert_eq!(kernel.cat("f").await.unwrap(), b"ab");
 }
 
 /// Windows copies files to a network share this way.
@@ -410,7 +405,7 @@ async fn s38_a_write_without_privilege_clears_set_user_id() {
     let handle = kernel.open("f", WRITE).await.unwrap();
     kernel.write(handle, 0, b"c").await.unwrap();
     assert_eq!(kernel.stat("f").await.unwrap().attributes.mode, 0o6755);
-    kernel.files.write(handle, Some(0), bytes::Bytes::from_static(b"d"), true).await.unwrap();
+    kernel.files.write(handle, Some(0), bytes::Bytes::from_static(b"d").into(), true).await.unwrap();
     kernel.close(handle).await.unwrap();
     assert_eq!(kernel.store.attributes("f").unwrap().mode, 0o755);
     kernel.change("f", mode(0o6755)).await.unwrap();

@@ -193,7 +193,7 @@ async fn s85_listing_continues_after_its_directory_is_renamed() {
     (0..8).for_each(|number| kernel.store.put(&format!("z/{number}"), b"1"));
     let handle = kernel.files.open_directory_at(kernel.stat("z").await.unwrap().inode).handle;
     let (mut names, mut position) = (String::new(), 2);
-    while let Some(entry) = kernel.files.read_directory(handle, position, true).await.unwrap().first() {
+    while let Some(entry) = kernel.files.read_entries(handle, position, true).await.unwrap().first() {
         if position == 3 {
             assert_eq!(kernel.rename("z", "a").await, DONE);
         }

@@ -14,8 +14,7 @@ use super::cluster_locks::request;
 use super::kernel::{CALLER, CELL_BYTES, READ, TRUNCATE};
 use crate::filesystem::testing::{FakeLocks, FakeStore};
 use crate::filesystem::{
-    FileAttributes, FileSystem, FileSystemOptions, FsError, Inode, LockError, LockFailure, LockKind, MountFeatures,
-    OpenMode, Store, Unlock,
+    FileAttributes, FileSystem, FileSystemOptions, FsError, Inode, LockError, LockFailure, LockKind, OpenMode, Unlock,
 };
 
 /// A simulated mount with directories. Like the kernel, it keeps every inode that it has looked up.
@@ -42,9 +41,8 @@ impl TreeKernel {
     }
 
     fn with_locks(store: FakeStore, locks: FakeLocks) -> Self {
-        let features = MountFeatures { directories: true, ..MountFeatures::default() };
-        let files =
-            FileSystem::of_store(Store::deferring(Arc::new(store.clone())), FileSystemOptions::default(), features);
+        let options = FileSystemOptions { directories: true, ..FileSystemOptions::default() };
+        let files = FileSystem::new(Arc::new(store.clone()), options);
         let files = Arc::new(files.with_lock_service(Arc::new(locks.clone())));
         Self { files, store, locks, lookups: Arc::default() }
     }
@@ -133,7 +131,7 @@ impl TreeKernel {
     }
 
     pub(super) async fn append(&self, handle: u64, data: &[u8]) -> Result<(), FsError> {
-        self.files.write(handle, None, Bytes::copy_from_slice(data), false).await
+        self.files.write(handle, None, Bytes::copy_from_slice(data).into(), false).await
     }
 
     pub(super) async fn close(&self, handle: u64) -> Result<(), FsError> {
@@ -170,7 +168,7 @@ impl TreeKernel {
     pub(super) async fn list(&self, path: &str) -> Result<Vec<String>, FsError> {
         let handle = self.files.open_directory_at(self.stat(path).await?.inode).handle;
         let (mut names, mut position) = (Vec::new(), 2);
-        while let Some(entry) = self.files.read_directory(handle, position, true).await?.first() {
+        while let Some(entry) = self.files.read_entries(handle, position, true).await?.first() {
             let file = self.counted(self.files.count_listed_entry(entry)?);
             names.push(format!("{}{}", entry.name, if file.inode.is_directory() { "/" } else { "" }));
             position = entry.next_position;

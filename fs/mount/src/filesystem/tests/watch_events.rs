@@ -15,8 +15,8 @@ use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::kernel::{APPEND, CALLER, Kernel, READ, WRITE};
-use crate::filesystem::testing::Call;
-use crate::filesystem::{BlobStore, Inode, Invalidation, NameCache, OpenedDirectory};
+use crate::filesystem::testing::{Call, FakeNameCache};
+use crate::filesystem::{BlobStore, Inode, Invalidation, OpenedDirectory};
 
 /// A serial number that no test file uses.
 const MARKER_SERIAL: u64 = 1 << 40;
@@ -28,7 +28,7 @@ struct RecordingCache(Sender<Invalidation>, DroppedPages);
 /// The inode and start offset of each page invalidation.
 type DroppedPages = Arc<Mutex<Vec<(Inode, u64)>>>;
 
-impl NameCache for RecordingCache {
+impl FakeNameCache for RecordingCache {
     fn forget_name(&self, _name: &str) {}
 
     fn forget(&self, what: Invalidation) -> BoxFuture<'_, ()> {
@@ -104,7 +104,7 @@ impl WatchingMount {
 
     async fn entry(&self, name: &str) -> KeyEntry {
         self.kernel.store.put(name, b"x");
-        self.kernel.store.entry(&Key::try_from(name).unwrap()).await.unwrap().unwrap()
+        self.kernel.store.stamped_entry(&Key::try_from(name).unwrap()).await.unwrap().unwrap().entry
     }
 
     /// Lists the directory like `ls -l`, and returns the caching flags of the handle.
@@ -113,7 +113,7 @@ impl WatchingMount {
         let opened = files.open_directory();
         let mut position = 0;
         loop {
-            let entries = files.read_directory(opened.handle, position, true).await.unwrap();
+            let entries = files.read_entries(opened.handle, position, true).await.unwrap();
             let Some(last) = entries.last() else { break };
             position = last.next_position;
         }
@@ -127,7 +127,7 @@ impl WatchingMount {
 }
 
 fn name(name: &str) -> Invalidation {
-    Invalidation::Name(name.to_owned())
+    Invalidation::Name(Inode::ROOT, name.to_owned())
 }
 
 #[tokio::test]
@@ -198,7 +198,7 @@ async fn s50_response_older_than_watch_event_gets_short_ttl() {
     let mut here = WatchingMount::new().await;
     let entry = here.entry("f").await;
     let opened = here.kernel.files.open_directory();
-    let entries = here.kernel.files.read_directory(opened.handle, 0, true).await.unwrap();
+    let entries = here.kernel.files.read_entries(opened.handle, 0, true).await.unwrap();
     let listed = entries.iter().find(|entry| entry.name == "f").unwrap();
     assert!(here.kernel.files.count_listed_entry(listed).unwrap().is_watched);
     here.change("f", KeyEvent::Replaced(entry));
@@ -249,7 +249,7 @@ async fn s49_watch_event_invalidates_listing_only_while_directory_is_open() {
     let opened = here.kernel.files.open_directory();
     assert!(opened.caches);
     here.change("g", KeyEvent::Created(entry));
-    assert_eq!(here.settle().await[0], Invalidation::Listing);
+    assert_eq!(here.settle().await[0], Invalidation::Listing(Inode::ROOT));
     here.kernel.files.release_directory(opened.handle).unwrap();
     here.change("g", KeyEvent::Removed);
     assert_eq!(here.settle().await, [name("g")]);
@@ -361,7 +361,7 @@ async fn s09_last_page_is_dropped_before_new_size_is_reported() {
     let appender = there.open("f", APPEND).await.unwrap();
     there.write(appender, 0, b"more").await.unwrap();
     there.close(appender).await.unwrap();
-    let entry = here.kernel.store.entry(&Key::try_from("f").unwrap()).await.unwrap().unwrap();
+    let entry = here.kernel.store.stamped_entry(&Key::try_from("f").unwrap()).await.unwrap().unwrap().entry;
     here.change("f", KeyEvent::Replaced(entry));
     assert_eq!(here.settle().await, [Invalidation::Attributes(inode)]);
     assert_eq!(here.kernel.files.attributes(inode, CALLER).await.unwrap().size_bytes, 5);

@@ -20,7 +20,7 @@ use bytes::{Bytes, BytesMut};
 use cairn_client::{Anchor, BlobCommit, BlobHold, ClientError, Precondition, SegmentChain};
 use cairn_codec::{Digest, Layout};
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{EXTENTS_LIMIT, Extent, ExtentPage, Key, KeyEntry, PAGED_EXTENTS_LIMIT};
+use cairn_proto::records::{Extent, ExtentPage, Key, KeyEntry, PAGED_EXTENTS_LIMIT};
 use tokio::time::Instant;
 
 use super::payload::Payload;
@@ -36,9 +36,6 @@ use row_map::RowMap;
 use sharing::SharedPrefix;
 
 pub(super) use open_segment::Checkpoint;
-
-/// The most zeros that one operation stores in place of holes, unless `fallocate` has reserved the range.
-const ZERO_FILL_LIMIT_BYTES: u64 = 1 << 30;
 
 /// The key and the precondition of the next commit.
 #[derive(Debug, Clone)]
@@ -79,7 +76,7 @@ impl CommitTarget {
     ) -> Result<Box<dyn NewSegment>, ClientError> {
         if defers_conflict
             && matches!(self.precondition, Precondition::Blob(_))
-            && let Some(prepared) = store.begin_prepared(&self.key, layout).await?
+            && let Some(prepared) = store.take_prepared(&self.key, layout).await?
         {
             return Ok(prepared);
         }
@@ -91,14 +88,14 @@ impl CommitTarget {
         }
     }
 
-    /// Opens another transaction. If `accepts_any_version` is set, it succeeds even if the key has changed.
+    /// Opens another `CreateBlob` transaction. If `accepts_any_version` is set, it succeeds even if the key has changed.
     pub(crate) async fn begin(
         &self,
         store: &Store,
         layout: Option<Layout>,
         accepts_any_version: bool,
     ) -> Result<Box<dyn NewSegment>, ClientError> {
-        let begin = |precondition| store.begin_anchored(&self.key, self.anchor, precondition, layout);
+        let begin = |precondition| store.create_blob(&self.key, self.anchor, precondition, layout);
         // The precondition comes first: without it, a write-once cluster refuses a file's own later commits.
         match begin(self.reopen_precondition()).await {
             Err(ClientError::KeyChanged { .. }) if accepts_any_version => begin(Precondition::None).await,
@@ -129,8 +126,6 @@ pub(crate) struct Contents {
     layout: Layout,
     size_bytes: u64,
     filled_bytes: u64,
-    /// The file size reserved by `fallocate`.
-    reserved_bytes: u64,
     rows: RowMap,
     buffers: RowBuffers,
     digest: Digest,
@@ -171,7 +166,6 @@ impl Contents {
             layout,
             size_bytes: 0,
             filled_bytes: 0,
-            reserved_bytes: 0,
             rows: RowMap::default(),
             digest: Digest::ZERO,
             shared: None,
@@ -323,10 +317,8 @@ impl Contents {
         }
         // Each further segment may split an extent, and the merges themselves may begin one.
         let has_several = self.segment.as_ref().is_some_and(|segment| segment.first_writable_row() > 0);
-        let splits =
-            if has_several || self.store.cluster().is_low_on_space() { SegmentChain::SEGMENTS_LIMIT } else { 0 };
-        let limit = if self.store.allows_extent_pages() { PAGED_EXTENTS_LIMIT - splits } else { EXTENTS_LIMIT };
-        self.merge(target, plan_merges(self.rows.runs(), &self.layout, limit)).await?;
+        let splits = if has_several || self.store.is_low_on_space() { SegmentChain::SEGMENTS_LIMIT } else { 0 };
+        self.merge(target, plan_merges(self.rows.runs(), &self.layout, PAGED_EXTENTS_LIMIT - splits)).await?;
         if self.rows.uses_open_segment() {
             self.pad_partial_row(self.next_open_row).await?;
         } else {
@@ -351,7 +343,7 @@ impl Contents {
         }
         self.buffers.keep_latest(KEPT_ROWS);
         self.pattern.record_commit();
-        (self.committed, self.hold) = (Some(entry), self.store.cluster().hold(commit));
+        (self.committed, self.hold) = (Some(entry), self.store.hold(commit));
         if let Some(source) = self.source.take() {
             self.earlier_source = ExtentPage::are_needed_for(&source.extents()).then_some(source);
         }

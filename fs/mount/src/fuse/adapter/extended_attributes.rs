@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::Adapter;
 use super::replies::{errno, reply_empty};
-use crate::filesystem::{EXTENDED_ATTRIBUTES, FsError};
+use crate::filesystem::{EXTENDED_ATTRIBUTES, FileSystemOptions, FsError};
 use crate::fuse::metrics::record_request;
 
 const UNSUPPORTED: FsError = FsError::Unsupported { what: "this extended attribute" };
@@ -30,7 +30,7 @@ enum AttributeName {
 /// requests to read them.
 impl Adapter {
     pub(super) fn extended_attribute(&self, inode: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
-        let stores = self.files.features().user_attributes;
+        let stores = self.files.options.user_attributes;
         if !self.shows_extended_attributes && !stores {
             return reply.error(Errno::ENOSYS);
         }
@@ -51,15 +51,15 @@ impl Adapter {
     }
 
     pub(super) fn extended_attribute_names(&self, inode: INodeNo, size: u32, reply: ReplyXattr) {
-        let features = self.files.features();
-        if !self.shows_extended_attributes && !features.user_attributes {
+        let FileSystemOptions { user_attributes, directories, .. } = self.files.options;
+        if !self.shows_extended_attributes && !user_attributes {
             return reply.error(Errno::ENOSYS);
         }
         let (files, file) = (self.files.clone(), self.nodes.inode(inode));
         // Programs that copy trees would try to set every listed attribute on the copy.
-        let lists_computed = self.shows_extended_attributes && !features.directories;
+        let lists_computed = self.shows_extended_attributes && !directories;
         let operation = async move {
-            let stored = if features.user_attributes { Some(files.user_attributes(file).await?) } else { None };
+            let stored = if user_attributes { Some(files.user_attributes(file).await?) } else { None };
             let stored = stored.iter().flat_map(UserAttributes::iter).map(|(name, _)| name.as_bytes());
             let computed = if lists_computed { files.computed_attribute_names(file) } else { Vec::new() };
             let names =
@@ -127,7 +127,7 @@ impl Adapter {
         let name = name.as_bytes();
         match computed_name(name) {
             Some(computed) => AttributeName::Computed(computed),
-            None if self.files.features().user_attributes && name.starts_with(USER_ATTRIBUTE_PREFIX.as_bytes()) => {
+            None if self.files.options.user_attributes && name.starts_with(USER_ATTRIBUTE_PREFIX.as_bytes()) => {
                 name.try_into().map_or(AttributeName::Invalid, AttributeName::Stored)
             }
             None => AttributeName::Unsupported,

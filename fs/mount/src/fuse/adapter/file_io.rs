@@ -61,7 +61,7 @@ impl Adapter {
                 self.last_requests.clone().write_back(files, (inode_of(inode), handle.0), offset, data).boxed()
             }
             None => Box::pin(async move {
-                files.write_payload(handle.0, request.offset, data, request.drops_privileges).await?;
+                files.write(handle.0, request.offset, data, request.drops_privileges).await?;
                 if request.is_synchronous { files.sync(handle.0).await } else { Ok(()) }
             }),
         };

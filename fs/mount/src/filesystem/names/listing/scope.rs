@@ -1,5 +1,4 @@
 use std::collections::HashSet;
-use std::marker::PhantomData;
 use std::sync::Arc;
 
 use cairn_client::{ClientError, DirectoryPage, FoundDirectory, NamePage, PageDetail};
@@ -110,7 +109,6 @@ impl ListingScope<'_> {
                 parent,
                 stamp,
                 directory_stamp,
-                store_type: PhantomData,
             }));
             keys.push(key);
         }

@@ -9,13 +9,12 @@ use super::table::Member;
 use crate::filesystem::names::Turn;
 use crate::filesystem::open_files::InitialContents;
 use crate::filesystem::posix::{FsError, Inode, NO_CALLER, run_for_caller, while_caller_waits};
-use crate::filesystem::store::BlobStore;
 use crate::filesystem::writing::{LinkedData, WriteSession};
 
 /// The maximum number of attempts to write one member. An attempt fails if it is renamed or closed meanwhile.
 const WRITE_ATTEMPTS: usize = 16;
 
-impl<S: BlobStore> FileSystem<S> {
+impl FileSystem {
     /// Gives the last commit of `session` to the links of its file, or the data written so far if it is unlinked.
     pub(in crate::filesystem::operations) async fn copy_to_links(&self, session: &WriteSession) -> Result<(), FsError> {
         let Some(stored) = session.stored().filter(|_| !session.has_failed()) else { return Ok(()) };
@@ -34,7 +33,7 @@ impl<S: BlobStore> FileSystem<S> {
     /// Works like [`Self::copy_to_links`], and reports a failure as a lost write.
     pub(in crate::filesystem::operations) async fn commit_links(&self, session: &WriteSession) -> Result<(), FsError> {
         self.copy_to_links(session).await.inspect_err(|error| {
-            self.store.cluster().report_lost_write(&session.key(), format!("cannot write a link of the file: {error}"));
+            self.store.report_lost_write(&session.key(), format!("cannot write a link of the file: {error}"));
             self.files.record_lost_file(session.key(), error.clone());
         })
     }

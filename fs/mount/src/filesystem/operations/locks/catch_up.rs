@@ -12,7 +12,6 @@ use crate::filesystem::locks::{Lock, LockError};
 use crate::filesystem::names::Turn;
 use crate::filesystem::open_files::{Handle, RefreshOutcome};
 use crate::filesystem::posix::{FsError, Inode, check_caller, while_caller_waits};
-use crate::filesystem::store::BlobStore;
 use crate::filesystem::writing::WriteSession;
 
 /// Maximum time that a non-blocking request waits for a holder that has closed a descriptor. The kernel reports the
@@ -22,7 +21,7 @@ pub(super) const RELEASE_WAIT: Duration = Duration::from_millis(250);
 /// need far less.
 const PINNED_READERS_WAIT: Duration = Duration::from_secs(2);
 
-impl<S: BlobStore> FileSystem<S> {
+impl FileSystem {
     /// Records a result of the watch whose invalidations have been queued.
     pub(crate) fn record_watch_progress(&self, event: Option<&WatchEvent>) {
         let progress = &self.locks.progress;

@@ -167,7 +167,7 @@ impl UserNames {
     }
 }
 
-/// Sets the upper 16 bits, by which an undo recognizes that an older master has dropped the ancestry.
+/// Sets the upper 16 bits, by which an undo distinguishes the stored origins that have lost their ancestry.
 const fn command_number(hash: u64) -> u64 {
     hash | (u64::MAX << 48)
 }

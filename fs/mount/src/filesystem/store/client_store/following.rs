@@ -1,20 +1,27 @@
 //! Repeats requests at the key to which a file was renamed. All keys here are cluster keys, because the file may have
 //! left the store's prefix.
 
-use cairn_client::{Anchor, ClientError, NameChangeKind, Precondition, StampedChange};
+use std::sync::Arc;
+
+use cairn_client::{Anchor, ClientError, FollowedKey, NameChangeKind, Precondition, StampedChange};
 use cairn_codec::Layout;
 use cairn_proto::records::{AttributeMask, Key};
 
-use super::{ClientBlob, ClientSegment, ClientStore};
+use super::ClientStore;
+use crate::filesystem::store::blob_store::{Blob, NewSegment};
 
 /// The maximum number of attempts of one request. Each further attempt means that the file was renamed again.
 const FOLLOW_ATTEMPTS: usize = 1000;
 
 impl ClientStore {
-    pub(super) async fn open_following(&self, mut key: Key, anchor: Anchor) -> Result<Option<ClientBlob>, ClientError> {
+    pub(super) async fn open_following(
+        &self,
+        mut key: Key,
+        anchor: Anchor,
+    ) -> Result<Option<Arc<dyn Blob>>, ClientError> {
         for _ in 0..FOLLOW_ATTEMPTS {
             let blob = self.view.look_up(&key).await?.map(|found| self.blob_of(found));
-            if blob.as_ref().is_some_and(|blob| anchor == Anchor::File(blob.stamped.entry.file)) {
+            if blob.as_ref().is_some_and(|blob| anchor == Anchor::File(blob.entry().file)) {
                 return Ok(blob);
             }
             let (current, is_there) = self.current_key(&key, anchor).await?;
@@ -32,7 +39,7 @@ impl ClientStore {
         anchor: Anchor,
         precondition: Precondition,
         layout: Option<Layout>,
-    ) -> Result<ClientSegment, ClientError> {
+    ) -> Result<Box<dyn NewSegment>, ClientError> {
         for _ in 0..FOLLOW_ATTEMPTS {
             let error = match self.begin_at(&key, precondition, layout).await {
                 Err(error) if depends_on_key(&error) => error,
@@ -85,9 +92,14 @@ impl ClientStore {
         Ok(None)
     }
 
+    pub(super) async fn follow_cluster_key(&self, key: &Key, anchor: Anchor) -> Result<FollowedKey, ClientError> {
+        let followed = self.client.follow_key(key, anchor).await?;
+        followed.ok_or_else(|| ClientError::Refused { what: "find the file", why: "upgrade the masters".to_owned() })
+    }
+
     /// Returns the current form of `key`, and whether the anchor is a file that has that key.
     async fn current_key(&self, key: &Key, anchor: Anchor) -> Result<(Key, bool), ClientError> {
-        let Some(followed) = self.client.follow_key(key, anchor).await? else { return Ok((key.clone(), false)) };
+        let followed = self.follow_cluster_key(key, anchor).await?;
         let current = followed.key.ok_or_else(|| ClientError::AccessDenied {
             what: "use the file",
             why: format!("{:?} was renamed to a key that the access key may not list", key.as_str()),

@@ -24,10 +24,6 @@ impl ClientStore {
 }
 
 impl LockService for ClientStore {
-    fn is_supported(&self) -> BoxFuture<'_, Result<bool, ClientError>> {
-        self.client.allows_locks().boxed()
-    }
-
     fn acquire<'a>(
         &'a self,
         target: &'a LockTarget,

@@ -138,7 +138,7 @@ impl Queue {
 
 /// The queue and its signals, shared with the sender and the watch.
 #[derive(Default)]
-pub(in crate::filesystem::store) struct SharedQueue {
+pub(super) struct SharedQueue {
     pub(super) queue: Mutex<Queue>,
     /// Notified when a change is queued or becomes urgent.
     pub(super) queued: Notify,

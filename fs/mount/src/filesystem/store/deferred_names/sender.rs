@@ -8,11 +8,10 @@ use cairn_client::{ClientError, NAME_CHANGES_LIMIT, RequestContext};
 use cairn_proto::records::AttributeMask;
 use cairn_proto::{Origin, wire};
 use tokio::time::{Instant, sleep, sleep_until};
-use tokio_util::task::AbortOnDropHandle;
 
 use super::change::{ChangeEvidence, DeferredChange, describe_failure};
 use super::queue::SharedQueue;
-use crate::filesystem::store::interface::BatchBackend;
+use crate::filesystem::store::blob_store::BlobStore;
 
 /// The delay before retrying a request that got no response.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -20,21 +19,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// The final result of a change, or `None` if it must be sent again.
 type Outcome = Option<Result<(), ClientError>>;
 
-/// A backend that accepts batches, and the task that sends them.
-pub(in crate::filesystem::store) struct Batcher {
-    pub(super) backend: Arc<dyn BatchBackend>,
-    _sender: AbortOnDropHandle<()>,
-}
-
-impl Batcher {
-    pub(in crate::filesystem::store) fn start(backend: Arc<dyn BatchBackend>, pending: &Arc<SharedQueue>) -> Self {
-        let sender = cairn_proto::spawn(send(Arc::clone(&backend), Arc::clone(pending)));
-        Self { backend, _sender: AbortOnDropHandle::new(sender) }
-    }
-}
-
 /// Sends queued changes in batches until the task is aborted.
-async fn send(store: Arc<dyn BatchBackend>, pending: Arc<SharedQueue>) {
+pub(super) async fn send(store: Arc<dyn BlobStore>, pending: Arc<SharedQueue>) {
     loop {
         let due = pending.queue.lock().due();
         let Some(due) = due else {
@@ -84,18 +70,18 @@ async fn with_origins<T>(changes: &[DeferredChange], work: impl Future<Output = 
 
 /// Applies a batch and returns the result of each change. Retries until the client session ends, because the changes
 /// have already been acknowledged to their callers.
-async fn apply(store: &dyn BatchBackend, batch: &[DeferredChange]) -> Vec<Result<(), ClientError>> {
+async fn apply(store: &dyn BlobStore, batch: &[DeferredChange]) -> Vec<Result<(), ClientError>> {
     let mut outcomes: Vec<Outcome> = vec![None; batch.len()];
     loop {
         let open: Vec<usize> = (0..batch.len()).filter(|index| outcomes[*index].is_none()).collect();
         let request: Vec<_> = open.iter().map(|index| batch[*index].to_request()).collect();
-        for (index, response) in open.into_iter().zip(store.change_names_masked(&request).await) {
+        for (index, response) in open.into_iter().zip(store.change_names(&request).await) {
             let change = &batch[index];
             outcomes[index] = outcome(store, change, &batch[index + 1..], response).await;
             if let Some(Err(error)) = &outcomes[index] {
                 let error = describe_failure(error.to_string());
                 tracing::error!(key = %change.key, %error, "an acknowledged attribute change was lost");
-                store.cluster().report_lost_write(&change.key, error.to_string());
+                store.report_lost_write(&change.key, error.to_string());
             }
         }
         if outcomes.iter().all(Option::is_some) {
@@ -107,7 +93,7 @@ async fn apply(store: &dyn BatchBackend, batch: &[DeferredChange]) -> Vec<Result
 
 /// Interprets the response to a change. `later` are the changes that follow it in its batch.
 async fn outcome(
-    store: &dyn BatchBackend,
+    store: &dyn BlobStore,
     change: &DeferredChange,
     later: &[DeferredChange],
     response: Result<(), ClientError>,

@@ -1,27 +1,30 @@
+use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_client::{BlobCommit, ClientError, FileChange, Precondition, RequestContext, WatchEvent};
+use cairn_client::{
+    Anchoring, BlobCommit, ClientError, FileChange, PageDetail, Precondition, RequestContext, WatchEvent,
+};
 use cairn_codec::{Digest, Layout};
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{AttributeMask, Attributes, Key, KeyChange, KeyEntry, KeyEvent};
+use cairn_proto::records::{AttributeMask, Attributes, Key, KeyChange, KeyEntry, KeyEvent, StampedEntry};
 use cairn_proto::{Origin, wire};
 use futures_util::FutureExt;
 use tokio::time::{sleep, timeout};
 
-use super::ORDERING_TIMEOUT;
-use crate::filesystem::store::blob_store::{BlobStore, OpenBlob, StoreWatch};
-use crate::filesystem::store::{DeferredNames, Store};
+use super::Store;
+use super::watch::FilteredWatch;
+use crate::filesystem::store::blob_store::BlobStore;
 use crate::filesystem::testing::{Call, FakeStore};
 
 /// Returns a fake store with three files, a deferring store on top of it, and a connected watch.
-async fn deferred() -> (FakeStore, DeferredNames<FakeStore>, <DeferredNames<FakeStore> as BlobStore>::Watch) {
+async fn deferred() -> (FakeStore, Store, FilteredWatch) {
     let store = FakeStore::new(Layout::new(2, 1, 4096, 1 << 20).unwrap());
     for name in ["a", "b", "c"] {
         store.put(name, name.as_bytes());
         store.set_cached(name, true);
     }
     store.allow_deferred_changes();
-    let names = DeferredNames::new(store.clone());
+    let names = Store::new(Arc::new(store.clone()));
     let mut watch = names.watch();
     store.send_event(&Ok(WatchEvent::Begun { applied_index: 1 }));
     assert_eq!(watch.next().await, Ok(WatchEvent::Begun { applied_index: 1 }));
@@ -46,7 +49,7 @@ async fn deferred_changes_are_visible_immediately_and_sent_in_one_batch() {
     chmod(&names, "a", 0o600).await;
     let changed = chmod(&names, "b", 0o640).await;
     assert_eq!(changed.attributes.mode, 0o640);
-    assert_eq!(names.entry(&key("b")).await, Ok(Some(changed)));
+    assert_eq!(entry(&names, "b").await, changed);
     assert_eq!(store.calls(Call::ChangeNames), 0);
     sleep(Duration::from_millis(6)).await;
     assert_eq!((stored_modes(&store), store.calls(Call::ChangeNames)), ([0o600, 0o640, 0o644], 1));
@@ -69,7 +72,7 @@ async fn commands_share_a_batch_unless_they_change_the_same_file() {
 async fn list_and_sync_wait_for_deferred_changes() {
     let (store, names, _watch) = deferred().await;
     chmod(&names, "a", 0o600).await;
-    assert_eq!(names.list(None, 10).await.unwrap().keys[0].1.attributes.mode, 0o600);
+    assert_eq!(first_listed_mode(&names).await, 0o600);
     chmod(&names, "c", 0o600).await;
     names.sync_names().await.unwrap();
     assert_eq!((stored_modes(&store), store.calls(Call::ChangeNames)), ([0o600, 0o644, 0o600], 2));
@@ -78,13 +81,11 @@ async fn list_and_sync_wait_for_deferred_changes() {
 #[tokio::test(start_paused = true)]
 async fn open_shows_new_attributes_without_waiting_for_them() {
     let (store, names, _watch) = deferred().await;
-    let entry = names.entry(&key("a")).await.unwrap().unwrap();
-    let attributes = Attributes { mode: 0o601, ..entry.attributes };
-    let changed = names.set_attributes(&key("a"), &entry, attributes).await.unwrap();
+    let changed = chmod(&names, "a", 0o601).await;
     assert_eq!(names.open(&key("a")).await.unwrap().unwrap().entry(), changed);
     assert_eq!(store.calls(Call::ChangeNames), 0);
     names.sync_key(&key("a")).await.unwrap();
-    assert_eq!(store.attributes("a"), Some(attributes));
+    assert_eq!(store.attributes("a"), Some(changed.attributes));
 }
 
 #[tokio::test(start_paused = true)]
@@ -92,13 +93,25 @@ async fn rename_is_applied_after_earlier_changes_and_before_it_returns() {
     let (store, names, _watch) = deferred().await;
     names.delete(&key("a")).await.unwrap();
     chmod(&names, "b", 0o600).await;
-    names.rename(&key("b"), &key("a"), true).await.unwrap();
+    names.rename_into(&key("b"), &key("a"), true, None).await.unwrap();
     assert_eq!((store.bytes("a").unwrap(), store.attributes("a").unwrap().mode), ("b".into(), 0o600));
 }
 
-async fn chmod(names: &DeferredNames<FakeStore>, name: &str, mode: u32) -> KeyEntry {
-    let entry = names.entry(&key(name)).await.unwrap().unwrap();
-    names.set_attributes(&key(name), &entry, Attributes { mode, ..entry.attributes }).await.unwrap()
+async fn entry(names: &Store, name: &str) -> KeyEntry {
+    names.stamped_entry(&key(name)).await.unwrap().unwrap().entry
+}
+
+async fn first_listed_mode(names: &Store) -> u32 {
+    names.list_names(None, None, 10, PageDetail::Entries).await.unwrap().entries.keys[0].1.entry.attributes.mode
+}
+
+async fn chmod(names: &Store, name: &str, mode: u32) -> KeyEntry {
+    set_mode(names, name, names.stamped_entry(&key(name)).await.unwrap().unwrap(), mode).await
+}
+
+async fn set_mode(names: &Store, name: &str, current: StampedEntry, mode: u32) -> KeyEntry {
+    let attributes = Attributes { mode, ..current.entry.attributes };
+    names.set_masked_attributes(&key(name), &current, attributes, AttributeMask::MODE).await.unwrap().entry
 }
 
 /// Returns the commit of an empty file.
@@ -120,12 +133,16 @@ fn commit(name: &str) -> BlobCommit {
 async fn commit_is_not_sent_before_earlier_changes_are_settled() {
     let (store, names, _watch) = deferred().await;
     chmod(&names, "b", 0o600).await;
-    names.commit(commit("d"), FileChange::default()).await.unwrap();
+    names.commit_blob(commit("d"), FileChange::default(), None, Anchoring::default()).await.unwrap();
     assert_eq!(stored_modes(&store), [0o644, 0o600, 0o644]);
 
     store.pause_after(1);
     chmod(&names, "a", 0o600).await;
-    let refused = timeout(2 * ORDERING_TIMEOUT, names.commit(commit("e"), FileChange::default())).await;
+    let refused = timeout(
+        2 * FakeStore::REQUEST_TIMEOUT,
+        names.commit_blob(commit("e"), FileChange::default(), None, Anchoring::default()),
+    )
+    .await;
     assert!(matches!(refused, Ok(Err(ClientError::Unavailable { .. }))), "{refused:?}");
     store.resume();
     names.sync_names().await.unwrap();
@@ -156,7 +173,7 @@ async fn lost_attributes_are_reported_once_to_the_file_and_listed_at_the_end() {
     let refused = ClientError::AccessDenied { what: "change names", why: "the key was disabled".to_owned() };
     store.fail_next(Call::ChangeNames, refused.clone());
     chmod(&names, "a", 0o600).await;
-    names.rename(&key("a"), &key("d"), false).await.unwrap();
+    names.rename_into(&key("a"), &key("d"), false, None).await.unwrap();
     assert_eq!(names.sync_key(&key("b")).await, Ok(()));
     assert_eq!(names.sync_key(&key("d")).await, Err(refused));
     assert_eq!(names.sync_key(&key("d")).await, Ok(()));
@@ -203,7 +220,7 @@ async fn refused_change_restores_entry_and_fails_next_sync() {
     let refused = ClientError::AccessDenied { what: "change names", why: "the key was disabled".to_owned() };
     store.fail_next(Call::ChangeNames, refused.clone());
     assert_eq!(watch.next().await, Ok(WatchEvent::HistoryLost { applied_index: 1 }));
-    assert_eq!(names.entry(&key("a")).await.unwrap().unwrap().attributes.mode, 0o644);
+    assert_eq!(entry(&names, "a").await.attributes.mode, 0o644);
     assert_eq!(names.sync_names().await, Err(refused));
     assert_eq!(names.sync_names().await, Ok(()));
 }
@@ -211,10 +228,7 @@ async fn refused_change_restores_entry_and_fails_next_sync() {
 #[tokio::test(start_paused = true)]
 async fn callers_block_when_oldest_change_is_overdue() {
     let (store, names, _watch) = deferred().await;
-    let chmod_cached = async |name| {
-        let entry = names.known_entry(&key(name)).unwrap();
-        names.set_attributes(&key(name), &entry, Attributes { mode: 0o600, ..entry.attributes }).await.unwrap();
-    };
+    let chmod_cached = async |name| set_mode(&names, name, names.known_stamped_entry(&key(name)).unwrap(), 0o600).await;
     store.pause_after(0);
     chmod_cached("a").await;
     sleep(Duration::from_millis(1100)).await;
@@ -249,7 +263,7 @@ async fn listing_during_outage_is_invalidated_afterwards() {
     let (store, names, mut watch) = deferred().await;
     (0..8).for_each(|_| store.fail_next(Call::ChangeNames, outcome_unknown()));
     chmod(&names, "a", 0o600).await;
-    assert_eq!(names.list(None, 10).await.unwrap().keys[0].1.attributes.mode, 0o644);
+    assert_eq!(first_listed_mode(&names).await, 0o644);
     names.sync_names().await.unwrap();
     assert_eq!(watch.next().await, Ok(WatchEvent::HistoryLost { applied_index: 1 }));
 }
@@ -264,26 +278,4 @@ async fn watch_omits_own_queued_changes() {
     store.send_event(&Ok(WatchEvent::Changes { changes, applied_index: 2 }));
     let reported = WatchEvent::Changes { changes: vec![replaced("b")], applied_index: 2 };
     assert_eq!(watch.next().await, Ok(reported));
-}
-
-#[tokio::test(start_paused = true)]
-async fn direct_store_waits_for_the_changes_that_its_backend_defers() {
-    let (store, names, _watch) = deferred().await;
-    let direct = Store::direct(names);
-    let defer_chmod = async |name| {
-        let current = direct.stamped_entry(&key(name)).await.unwrap().unwrap();
-        let attributes = Attributes { mode: 0o600, ..current.entry.attributes };
-        direct.set_masked_attributes(&key(name), &current, attributes, AttributeMask::MODE).await.unwrap();
-        assert_eq!(store.attributes(name).unwrap().mode, 0o644);
-    };
-    defer_chmod("a").await;
-    direct.settle_names().await;
-    assert_eq!(stored_modes(&store), [0o600, 0o644, 0o644]);
-    store.fail_next(Call::ChangeNames, ClientError::KeyNotFound { key: "b".to_owned() });
-    defer_chmod("b").await;
-    assert!(direct.sync_key(&key("b")).await.is_err());
-    assert_eq!(direct.lost_changes(Duration::ZERO).await.len(), 1);
-    defer_chmod("c").await;
-    direct.sync_names().await.ok();
-    assert_eq!(stored_modes(&store), [0o600, 0o644, 0o600]);
 }

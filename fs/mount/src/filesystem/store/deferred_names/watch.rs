@@ -5,13 +5,12 @@ use cairn_client::{ClientError, WatchEvent};
 use cairn_proto::records::KeyChange;
 
 use super::queue::SharedQueue;
-use crate::filesystem::store::blob_store::StoreWatch;
-use crate::filesystem::store::interface::{Backend, Watch};
+use crate::filesystem::store::blob_store::{BlobStore, Watch};
 
 /// A watch that filters out the events caused by queued changes. If the kernel may have cached a wrong result, the
 /// watch reports lost history, which invalidates every name.
 pub(crate) struct FilteredWatch {
-    store: Arc<dyn Backend>,
+    store: Arc<dyn BlobStore>,
     watch: Box<dyn Watch>,
     pending: Arc<SharedQueue>,
     /// The number of invalidations reported so far.
@@ -21,7 +20,7 @@ pub(crate) struct FilteredWatch {
 }
 
 impl FilteredWatch {
-    pub(super) fn new(store: Arc<dyn Backend>, pending: Arc<SharedQueue>) -> Self {
+    pub(super) fn new(store: Arc<dyn BlobStore>, pending: Arc<SharedQueue>) -> Self {
         let invalidations = pending.queue.lock().invalidations();
         Self { watch: store.watch(), store, pending, invalidations, reported_index: 0 }
     }
@@ -37,10 +36,9 @@ impl FilteredWatch {
         }
         WatchEvent::Changes { changes, applied_index }
     }
-}
 
-impl StoreWatch for FilteredWatch {
-    async fn next(&mut self) -> Result<WatchEvent, ClientError> {
+    /// Waits for the next event, without a timeout.
+    pub(crate) async fn next(&mut self) -> Result<WatchEvent, ClientError> {
         let event = tokio::select! {
             event = self.watch.next() => event,
             invalidations = self.pending.wait_for_invalidation(self.invalidations) => {

@@ -27,6 +27,14 @@ impl FakeStoreState {
         FoundName { file: self.stamped(&marker[..marker.len() - 1]), directory }
     }
 
+    pub(super) fn list_keys(&self, after: Option<&Key>, limit: u32) -> DirectoryPage {
+        let mut rest = self.keys.iter().filter(|(key, _)| after.is_none_or(|after| *key > after));
+        let keys: Vec<_> =
+            rest.by_ref().take(limit as usize).map(|(key, (entry, _))| (key.clone(), (*entry).into())).collect();
+        let continue_after = rest.next().and(keys.last()).map(|(key, _)| key.clone());
+        DirectoryPage { keys, directories: Vec::new(), continue_after }
+    }
+
     pub(super) fn list_directory(&self, prefix: &str, after: Option<&Key>, limit: u32) -> DirectoryPage {
         let shown = |key: &Key| match key.as_str()[prefix.len()..].find('/') {
             Some(slash) => (key_of(&key.as_str()[..=prefix.len() + slash]), true),

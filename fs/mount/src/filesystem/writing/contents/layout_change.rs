@@ -62,7 +62,6 @@ impl Contents {
         let Some(last) = self.committed.filter(|last| last.grown_since != last.serial) else { return };
         let length = self.size_bytes.saturating_sub(last.size_bytes);
         if self.pattern.record_append(length, last.size_bytes, self.layout.row_size_bytes() as u64)
-            && self.store.allows_extent_pages()
             && let Some(layout) = log_layout(&self.layout)
         {
             Box::pin(self.change_layout(target, layout)).await;
@@ -81,7 +80,7 @@ impl Contents {
     /// Rewrites the file in `layout` if that is cheap. The old contents stay in use unless the copy succeeds.
     async fn change_layout(&mut self, target: &CommitTarget, layout: Layout) {
         let is_cheap = self.size_bytes <= COPY_LIMIT_BYTES && self.hole_bytes() == 0;
-        if !is_cheap || self.pattern.has_failed || self.store.cluster().is_low_on_space() {
+        if !is_cheap || self.pattern.has_failed || self.store.is_low_on_space() {
             return;
         }
         match self.copy_in(target, layout).await {
@@ -89,7 +88,6 @@ impl Contents {
                 // Dropping the old segment aborts it in the background.
                 let old = std::mem::replace(self, copy);
                 (self.source, self.committed, self.hold) = (old.source, old.committed, old.hold);
-                self.reserved_bytes = old.reserved_bytes;
             }
             Err(error) => {
                 tracing::debug!(key = %target.key, %error, "cannot change the size of the file's rows; keeping it");

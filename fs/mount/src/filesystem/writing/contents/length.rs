@@ -4,7 +4,7 @@ use cairn_proto::records::HOLES_LIMIT_BYTES;
 
 use super::row_buffers::{Base, RowState};
 use super::row_map::{RowLocation, RowMap};
-use super::{CommitTarget, Contents, ZERO_FILL_LIMIT_BYTES};
+use super::{CommitTarget, Contents};
 use crate::filesystem::posix::FsError;
 use crate::filesystem::store::NewSegment;
 
@@ -21,19 +21,12 @@ impl Contents {
 
     /// Fails with [`FsError::TooLarge`] if extending the data to `offset` would leave too large a hole.
     pub(crate) fn check_hole(&self, offset: u64) -> Result<(), FsError> {
-        let (what, length_bytes, limit_bytes) = if self.store.allows_extent_pages() {
-            let earlier = self.hole_bytes() - (self.size_bytes - self.filled_bytes);
-            ("a total hole size", earlier.saturating_add(offset.saturating_sub(self.filled_bytes)), HOLES_LIMIT_BYTES)
-        } else {
-            let what = "not all masters are known to support holes, and a gap";
-            (what, offset.saturating_sub(self.filled_bytes.max(self.reserved_bytes)), ZERO_FILL_LIMIT_BYTES)
-        };
-        if length_bytes > limit_bytes { Err(FsError::TooLarge { what, length_bytes, limit_bytes }) } else { Ok(()) }
-    }
-
-    /// Exempts the first `size_bytes` of the file from the limit on zero-filling.
-    pub(crate) fn reserve(&mut self, size_bytes: u64) {
-        self.reserved_bytes = self.reserved_bytes.max(size_bytes);
+        let earlier = self.hole_bytes() - (self.size_bytes - self.filled_bytes);
+        let length_bytes = earlier.saturating_add(offset.saturating_sub(self.filled_bytes));
+        if length_bytes > HOLES_LIMIT_BYTES {
+            return Err(FsError::TooLarge { what: "a total hole size", length_bytes, limit_bytes: HOLES_LIMIT_BYTES });
+        }
+        Ok(())
     }
 
     /// Computes the digest of the rows that remain after truncating to `size_bytes`, without modifying the file.
@@ -63,7 +56,6 @@ impl Contents {
             self.shrink(target, size_bytes, digest).await?;
         }
         self.size_bytes = size_bytes;
-        self.reserved_bytes = self.reserved_bytes.min(size_bytes);
         Ok(())
     }
 
@@ -78,7 +70,7 @@ impl Contents {
         self.buffers.clear();
         self.rows = RowMap::default();
         (self.digest, self.shared) = (Digest::ZERO, None);
-        (self.size_bytes, self.filled_bytes, self.reserved_bytes) = (0, 0, 0);
+        (self.size_bytes, self.filled_bytes) = (0, 0);
         if self.next_open_row > 0 { self.take_segment() } else { None }
     }
 
@@ -86,9 +78,7 @@ impl Contents {
     /// [`Contents::fill`] would add.
     pub(crate) fn bytes_to_store(&self, size_bytes: u64) -> u64 {
         let (row_size, gap) = (self.row_size() as u64, size_bytes.saturating_sub(self.filled_bytes));
-        let hole = if !self.store.allows_extent_pages() {
-            0
-        } else if self.layout.row_count(self.filled_bytes).checked_sub(1).is_some_and(|last| self.is_hole(last)) {
+        let hole = if self.layout.row_count(self.filled_bytes).checked_sub(1).is_some_and(|last| self.is_hole(last)) {
             gap
         } else {
             let after_last_row = size_bytes.saturating_sub(self.filled_bytes.next_multiple_of(row_size));
@@ -112,16 +102,16 @@ impl Contents {
         self.fill(target, self.size_bytes).await
     }
 
-    /// Extends the rows up to `end`: completes a stored last row with zeros, and adds a hole if the store allows that.
+    /// Extends the rows up to `end`: completes a stored last row with zeros, and adds a hole.
     /// Commits call this, so it must not wait for the row budget.
     pub(super) async fn fill(&mut self, target: &CommitTarget, end: u64) -> Result<(), FsError> {
         while self.filled_bytes < end {
             let (row, within) = self.split(self.filled_bytes);
-            // A hole below one row would save little, and would keep older clients from reading the file.
+            // A hole below one row would save little.
             let starts_hole = within == 0 && end - self.filled_bytes >= self.row_size() as u64;
             let extends_hole =
                 self.layout.row_count(self.filled_bytes).checked_sub(1).is_some_and(|last| self.is_hole(last));
-            if (starts_hole || extends_hole) && self.store.allows_extent_pages() {
+            if starts_hole || extends_hole {
                 self.rows.replace(row..self.layout.row_count(end), RowLocation::Hole);
                 self.filled_bytes = end;
                 break;

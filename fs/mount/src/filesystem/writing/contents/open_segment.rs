@@ -12,13 +12,15 @@ use tokio::time::Instant;
 use super::row_buffers::{Base, RowState};
 use super::row_map::{RowLocation, RowMap};
 use super::sharing::SharedPrefix;
-use super::{CommitTarget, Contents, ZERO_FILL_LIMIT_BYTES};
+use super::{CommitTarget, Contents};
 use crate::filesystem::posix::FsError;
 use crate::filesystem::store::NewSegment;
 
 /// Maximum time that an open segment stays empty before it is replaced. A restarted node refuses segments that were
 /// placed on it before the restart.
 const EMPTY_SEGMENT_LIFETIME: Duration = Duration::from_secs(5);
+/// The most zeros that one commit stores in place of holes.
+const ZERO_FILL_LIMIT_BYTES: u64 = 1 << 30;
 
 /// The parts of [`Contents`] that a commit changes.
 pub(crate) struct Checkpoint {
@@ -133,7 +135,7 @@ impl Contents {
 
     /// Fails if the nodes have no space for the data written so far. Waits for them only if they are nearly full.
     pub(crate) async fn confirm_space(&mut self, target: &CommitTarget) -> Result<(), FsError> {
-        if !self.store.cluster().is_low_on_space() || !self.may_lack_space(0).await? {
+        if !self.store.is_low_on_space() || !self.may_lack_space(0).await? {
             return Ok(());
         }
         Box::pin(self.send_dirty_rows(target)).await?;
@@ -154,18 +156,8 @@ impl Contents {
         if !self.rows.uses_open_segment() {
             return Ok(None);
         }
-        if let Some(segment) = &mut self.segment
-            && let Some(sealed) = segment.seal_readable(commit).await?
-        {
-            return Ok(Some(sealed));
-        }
-        let segment = self.segment.take().ok_or(FsError::Unfinished)?;
+        let segment = self.segment.as_mut().ok_or(FsError::Unfinished)?;
         Ok(Some(segment.seal(commit).await?))
-    }
-
-    /// Returns true if the bytes written since the last commit are still readable.
-    pub(crate) fn can_read_uncommitted(&self) -> bool {
-        self.segment.is_some() || !self.rows.uses_open_segment()
     }
 
     /// Pads the open segment's partial row with zeros unless it is the last of `open_rows`. The extent still ends
@@ -207,7 +199,7 @@ impl Contents {
 
     /// Returns false during an outage of the masters.
     pub(crate) fn has_masters(&self) -> bool {
-        self.store.activity().is_none_or(|activity| activity.outage_since().is_none())
+        self.store.outage_since().is_none()
     }
 
     /// Returns true if the open segment has rows of the file.

@@ -16,7 +16,6 @@ impl Contents {
         // A writer that waits for row memory must hold none.
         self.evict_rows(target, usize::MAX).await?;
         let mut new = self.with_blob(recoded);
-        new.reserved_bytes = self.size_bytes.max(self.reserved_bytes);
         if self.filled_bytes < new.size_bytes {
             let kept_bytes = self.filled_bytes;
             let digest =
@@ -42,7 +41,6 @@ impl Contents {
             }
         }
         new.resize(target, self.size_bytes, new.digest).await?;
-        new.reserved_bytes = self.reserved_bytes;
         Ok(new)
     }
 }

@@ -98,7 +98,7 @@ impl SessionState {
         // A write that queues behind this attempt must not make its refusal look like an ordinary one.
         let written_at = self.last_write.lock().at;
         let fence = self.bind_to_client_session().clone();
-        let _in_flight = if self.store.cluster().limits_generation(&self.target.key).is_some() {
+        let _in_flight = if self.store.limits_generation(&self.target.key).is_some() {
             Some(self.claim.begin_commit().await)
         } else {
             None
@@ -140,10 +140,8 @@ impl SessionState {
         let entry = match sent {
             Ok(entry) => entry,
             Err(error) => {
-                // A segment that stayed readable is aborted with the contents.
-                if let Some(sealed) = commit.sealed.as_ref().filter(|_| !self.contents.has_segment()) {
-                    self.store.discard(sealed).await;
-                } else if matches!(
+                // The sealed segment is aborted with the contents.
+                if matches!(
                     error,
                     ClientError::KeyChanged { .. } | ClientError::KeyNotFound { .. } | ClientError::KeyExists { .. }
                 ) {
@@ -216,15 +214,15 @@ impl SessionState {
         let send = |precondition, anchor: Option<Anchor>| {
             let mut anchoring = Anchoring::from(anchor);
             (anchoring.is_displaced, anchoring.keeps_recoding) = (is_displaced, keeps_recoding);
-            store.commit_anchored(BlobCommit { precondition, ..commit.clone() }, change, Some(attributes), anchoring)
+            store.commit_blob(BlobCommit { precondition, ..commit.clone() }, change, Some(attributes), anchoring)
         };
         let anchor = self.target.anchor;
-        if commit.precondition != Precondition::None || !store.cluster().exists() {
+        if commit.precondition != Precondition::None {
             return send(commit.precondition, anchor).await;
         }
         let last = self.last_write.lock().clone();
         let check_on_time = || {
-            let is_late = store.cluster().had_outage_since(last.at);
+            let is_late = store.had_outage_since(last.at);
             if is_late { Err(ClientError::KeyChanged { key: commit.key.to_string() }) } else { Ok(()) }
         };
         if self.stored.is_some() && last.key != commit.key {
@@ -395,13 +393,11 @@ const fn contradicts(error: &ClientError, precondition: Precondition) -> bool {
 /// Returns the condition that the file keeps the version that it has now, or none if the mount may not see that.
 async fn current_precondition(store: &Store, key: &Key, anchor: Option<Anchor>) -> Result<Precondition, ClientError> {
     let look_up = async {
-        let followed = match anchor {
-            Some(anchor) => store.cluster().follow_key(key, anchor).await?,
-            None => None,
+        let current = match anchor {
+            Some(anchor) => store.follow_key(key, anchor).await?.key,
+            None => Some(key.clone()),
         };
-        let Some(key) = followed.map_or_else(|| Some(key.clone()), |followed| followed.key) else {
-            return Ok(Precondition::None);
-        };
+        let Some(key) = current else { return Ok(Precondition::None) };
         Ok(store.stamped_entry(&key).await?.map_or(Precondition::Absent, |found| Precondition::Blob(found.entry.blob)))
     };
     match look_up.await {

@@ -55,7 +55,7 @@ impl SessionState {
             _ => false,
         };
         let fits_any_version = self.target.only_appends || self.pending.kind == ChangeKind::Truncation;
-        is_conflict && fits_any_version && self.contents.can_read_uncommitted()
+        is_conflict && fits_any_version
     }
 
     /// Returns the precondition of the next commit. Appends to a new file must not replace one that another mount has
@@ -196,14 +196,10 @@ impl SessionState {
     }
 
     /// Continues with the current version of the file, unless there are uncommitted changes. Returns false if the file
-    /// is deleted, or was renamed in a store that cannot follow it. The session can then never commit.
+    /// is deleted. The session can then never commit.
     pub(crate) async fn follow_key(&mut self) -> Result<bool, FsError> {
         let Some(stored) = self.stored.filter(|_| self.check().is_ok() && !self.is_unlinked) else { return Ok(true) };
-        let exists = match self.store.cluster().follow_key(&self.target.key, Anchor::File(stored.file)).await? {
-            Some(followed) => followed.exists,
-            None => self.store.stamped_entry(&self.target.key).await?.is_some_and(|now| now.entry.file == stored.file),
-        };
-        if exists {
+        if self.store.follow_key(&self.target.key, Anchor::File(stored.file)).await?.exists {
             return self.reload().await.map(|()| true);
         }
         if self.is_dirty && self.contents.size_bytes() == 0 {
@@ -219,11 +215,9 @@ impl SessionState {
     pub(super) async fn open_successor(&mut self) -> Result<Option<Arc<dyn Blob>>, FsError> {
         let last_key = match self.target.anchor {
             None => None,
-            Some(anchor) => match self.store.cluster().follow_key(&self.target.key, anchor).await? {
-                Some(followed) => followed.key.filter(|key| *key != self.opened_key),
-                // These masters cannot distinguish a deletion from a rename.
-                None => return Ok(None),
-            },
+            Some(anchor) => {
+                self.store.follow_key(&self.target.key, anchor).await?.key.filter(|key| *key != self.opened_key)
+            }
         };
         let attributes = without_privileges(self.attributes);
         for key in [Some(self.opened_key.clone()), last_key].into_iter().flatten() {
@@ -262,7 +256,7 @@ async fn open_or_create(
         let mut anchoring = Anchoring::default();
         (anchoring.excludes_namesake, anchoring.is_displaced) = (true, true);
         let commit = BlobCommit::of_new_empty_key(key.clone(), attributes);
-        match store.commit_anchored(commit, FileChange::default(), None, anchoring).await {
+        match store.commit_blob(commit, FileChange::default(), None, anchoring).await {
             Ok(_) | Err(ClientError::KeyExists { .. }) => {}
             Err(error) => return Err(error),
         }

@@ -147,12 +147,11 @@ impl SessionState {
         self.contents.check_hole(size_bytes)
     }
 
-    /// Extends the file to at least `size_bytes`, and exempts that range from the limit on zero-filling.
-    pub(crate) async fn reserve(&mut self, size_bytes: u64) -> Result<(), FsError> {
+    /// Extends the file to at least `size_bytes`.
+    pub(crate) async fn extend_to(&mut self, size_bytes: u64) -> Result<(), FsError> {
         if size_bytes > self.contents.size_bytes() {
             self.resize(size_bytes).await?;
         }
-        self.contents.reserve(size_bytes);
         Ok(())
     }
 

@@ -48,7 +48,7 @@ impl SessionState {
         let (placeholder, record) = (empty(), empty());
         if self.stored.is_none() {
             let change = FileChange { number: self.new_file, ..FileChange::default() };
-            let commit = self.store.commit_anchored(placeholder, change, None, Anchoring::from(self.target.anchor));
+            let commit = self.store.commit_blob(placeholder, change, None, Anchoring::from(self.target.anchor));
             let entry = OnOutage::Wait.apply_to(RequestContext::with_origin(self.origin.clone(), commit)).await?;
             self.set_stored(StampedEntry::committed(entry, Some(self.stored_changed)));
             self.target.precondition = Precondition::None;
@@ -58,7 +58,7 @@ impl SessionState {
         }
         // The masters refuse a version whose source was purged, so the record cannot bring back a purged name.
         let source = self.stored.map(|stored| stored.blob);
-        self.store.cluster().keep_refused(record, source, self.target.anchor).await.map(drop)
+        self.store.keep_refused(record, source, self.target.anchor).await.map(drop)
     }
 
     /// Writes a loss record after another client has deleted or replaced the file, if its next commit will be refused.

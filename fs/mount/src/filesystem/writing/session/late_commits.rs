@@ -2,7 +2,7 @@
 //!
 //! The first commit of a new or truncated file replaces any version (S3). But a request cannot be changed once it is
 //! sent, and the outage may begin after that. So each attempt names the version that it expects, and only a commit that
-//! is not late continues after a conflict. Masters of all releases check such preconditions.
+//! is not late continues after a conflict.
 
 use cairn_client::{Anchoring, BlobCommit, ClientError, FileChange, Precondition, RequestContext};
 use cairn_proto::ids::BlobId;
@@ -31,7 +31,7 @@ impl LastWrite {
     }
 
     fn renew(&mut self, key: Key, store: &Store) {
-        *self = Self { at: Instant::now(), seen: store.cluster().seen_version(&key).or(self.seen), key };
+        *self = Self { at: Instant::now(), seen: store.seen_version(&key).or(self.seen), key };
     }
 
     /// Returns the condition that no client has changed the key since. `stored` is the session's own entry.
@@ -65,7 +65,7 @@ impl SessionState {
     /// Returns true if the mount has had an outage since the last write.
     pub(super) fn is_late(&self) -> bool {
         let written_at = self.last_write.lock().at;
-        self.store.cluster().had_outage_since(written_at)
+        self.store.had_outage_since(written_at)
     }
 
     /// Commits the contents of a refused commit as a new file beside the session's. Returns the name of that file.
@@ -87,7 +87,7 @@ impl SessionState {
         fence
             .enclose(RequestContext::with_origin(
                 self.origin.clone(),
-                self.store.commit_anchored(commit, change, None, anchoring),
+                self.store.commit_blob(commit, change, None, anchoring),
             ))
             .await?;
         Ok(name)

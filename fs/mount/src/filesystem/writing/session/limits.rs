@@ -64,7 +64,7 @@ impl SessionState {
 
     /// Commits the earlier appends if a node might refuse `length` more bytes, because that would fail their segment.
     pub(super) async fn commit_before_nodes_fill(&mut self, length: usize) -> Result<(), FsError> {
-        if !(self.has_appends_to_keep() && self.store.cluster().is_low_on_space() && self.contents.has_masters()) {
+        if !(self.has_appends_to_keep() && self.store.is_low_on_space() && self.contents.has_masters()) {
             return Ok(());
         }
         let may_lack = self.contents.may_lack_space(length).await;
@@ -96,7 +96,7 @@ impl SessionState {
 
     /// Claims the growth to `size`. A refusal leaves the earlier claim in place.
     async fn claim_size(&mut self, size: PlannedSize) -> Result<(), FsError> {
-        let Some(generation) = self.store.cluster().limits_generation(&self.target.key) else {
+        let Some(generation) = self.store.limits_generation(&self.target.key) else {
             self.claim.release();
             return Ok(());
         };
@@ -120,8 +120,8 @@ impl SessionState {
     async fn fetch_figures(&mut self, generation: u64, is_exact: bool) -> LimitFigures {
         let (store, key, committed_before) = (&self.store, self.target.key.clone(), self.claim.committed_by_mount());
         let anchor = self.target.anchor.filter(|_| is_exact || self.is_displaced);
-        let fetch = store.cluster().limits_of(&key, anchor);
-        let waits_since = store.activity().and_then(|activity| activity.outage_since()).unwrap_or_else(Instant::now);
+        let fetch = store.limits_of(&key, anchor);
+        let waits_since = store.outage_since().unwrap_or_else(Instant::now);
         let (limits, lifetime) = match timeout_at(waits_since + FETCH_TIMEOUT, Box::pin(fetch)).await {
             Ok(Ok(limits)) => (limits, FIGURES_LIFETIME),
             failure => {

@@ -48,7 +48,7 @@ pub(super) struct PendingChanges {
 impl SessionState {
     /// Returns the fence of the uncommitted changes. The first call binds them to the current client session.
     pub(super) fn bind_to_client_session(&mut self) -> &SessionFence {
-        self.pending.fence.get_or_insert_with(|| self.store.cluster().session_fence())
+        self.pending.fence.get_or_insert_with(|| self.store.session_fence())
     }
 
     /// Fails the session if its uncommitted changes belong to a client session that has ended.
@@ -64,7 +64,7 @@ impl SessionState {
     /// them lost a conflict. A late commit becomes a file of its own if the history cannot keep it.
     pub(super) async fn keep_refused(&mut self, error: &FsError) {
         let (refused, written_at) = self.pending.refused.take().unzip();
-        self.pending.was_late = written_at.is_some_and(|at| self.store.cluster().had_outage_since(at));
+        self.pending.was_late = written_at.is_some_and(|at| self.store.had_outage_since(at));
         let kept = if matches!(error, FsError::Store(ClientError::AccessDenied { .. })) {
             let Some(from) = self.start_of_own_bytes() else { return };
             self.keep_own_bytes(from).await
@@ -83,7 +83,7 @@ impl SessionState {
             self.commit_precondition() == Precondition::None || self.pending.kind == ChangeKind::Truncation;
         // A late replacement follows no rename, so its version belongs to the key that the report names.
         let anchor = self.target.anchor.filter(|_| !(self.pending.was_late && replaces_any_version));
-        match self.store.cluster().keep_refused(commit.clone(), self.contents.source(), anchor).await {
+        match self.store.keep_refused(commit.clone(), self.contents.source(), anchor).await {
             Ok(version) => Ok(KeptContents::Version(self.target.key.clone(), version)),
             Err(error) if self.pending.was_late && !matches!(error, ClientError::OutcomeUnknown { .. }) => {
                 tracing::info!(key = %self.target.key, %error, "cannot keep a refused version; storing a conflict copy");
@@ -115,7 +115,7 @@ impl SessionState {
         let empty = BlobCommit::of_new_empty_key(target.key.clone(), self.attributes);
         let mut commit = BlobCommit { extents, size_bytes, digest, ..empty };
         commit.sealed = own.seal(&commit).await?;
-        Ok(KeptContents::Version(target.key, self.store.cluster().keep_refused(commit, None, None).await?))
+        Ok(KeptContents::Version(target.key, self.store.keep_refused(commit, None, None).await?))
     }
 
     /// Releases the quota claim if no commit will follow, and reports a loss once. Runs after every operation, so that
@@ -148,7 +148,7 @@ impl SessionState {
                 None => (&self.target.key, error.to_string()),
             };
             tracing::warn!(%key, cause, "acknowledged writes were not committed");
-            self.store.cluster().report_lost_write(key, cause);
+            self.store.report_lost_write(key, cause);
         }
     }
 }

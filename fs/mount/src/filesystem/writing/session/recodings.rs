@@ -24,9 +24,7 @@ pub(super) enum Rebase {
 impl SessionState {
     /// Returns true if the sealed `commit` could be repeated on a recoding of the blob that it replaces.
     pub(super) fn can_rebase(&self, commit: &BlobCommit) -> bool {
-        self.store.cluster().exists()
-            && self.contents.can_read_uncommitted()
-            && self.contents.source().is_some_and(|source| commit.precondition == Precondition::Blob(source))
+        self.contents.source().is_some_and(|source| commit.precondition == Precondition::Blob(source))
     }
 
     /// Continues on the current version of the file, if that is a recoding of the last commit.

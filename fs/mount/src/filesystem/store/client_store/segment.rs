@@ -1,0 +1,75 @@
+//! The [`NewSegment`] that is written through a cluster client.
+
+use std::ops::Range;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use cairn_client::{BlobCommit, ClientError, SegmentChain, Transfer};
+use cairn_codec::Layout;
+use cairn_proto::ids::SegmentId;
+use cairn_proto::records::{Extent, Segment};
+
+use super::key_prefix::KeyPrefix;
+use crate::filesystem::store::blob_store::NewSegment;
+
+pub(super) struct ClientSegment {
+    pub(super) writer: SegmentChain,
+    pub(super) prefix: KeyPrefix,
+}
+
+#[async_trait]
+impl NewSegment for ClientSegment {
+    fn layout(&self) -> Layout {
+        *self.writer.first().layout()
+    }
+
+    fn id(&self) -> SegmentId {
+        self.writer.first().segment()
+    }
+
+    fn new_file(&self) -> u64 {
+        self.writer.first().new_file()
+    }
+
+    async fn make_room(&mut self, length: usize) -> Result<(), ClientError> {
+        let _transfer = Transfer::begin();
+        self.writer.make_room(length).await
+    }
+
+    fn first_writable_row(&self) -> u64 {
+        self.writer.first_writable_row()
+    }
+
+    fn locate(&self, extents: Vec<Extent>) -> Vec<Extent> {
+        self.writer.locate(extents)
+    }
+
+    async fn write_row(&mut self, row: u64, data: Bytes) -> Result<(), ClientError> {
+        let _transfer = Transfer::begin();
+        self.writer.write_row(row, data).await
+    }
+
+    async fn read_range(&mut self, row: u64, range: Range<usize>) -> Result<Bytes, ClientError> {
+        let _transfer = Transfer::begin();
+        self.writer.read_range(row, range).await
+    }
+
+    async fn may_lack_space(&mut self, row_length: usize) -> bool {
+        self.writer.last().may_lack_space(row_length).await
+    }
+
+    async fn confirm_rows(&mut self) -> Result<(), ClientError> {
+        let _transfer = Transfer::begin();
+        self.writer.last().flush().await
+    }
+
+    async fn seal(&mut self, commit: &BlobCommit) -> Result<Segment, ClientError> {
+        let commit = self.prefix.prepend_to_commit(commit.clone())?;
+        let _transfer = Transfer::begin();
+        self.writer.seal_readable(&commit).await
+    }
+
+    async fn abort(self: Box<Self>) {
+        self.writer.abort().await;
+    }
+}
