@@ -226,7 +226,7 @@ fn s49_unchanged_listing_is_served_from_kernel_cache() {
         return;
     }
     let cluster = DevCluster::start(ClusterOptions::small());
-    let mount = cluster.mount_with("kept", &["--log", "info,cairn_fs=trace"]);
+    let mount = cluster.mount_with("kept", &["--log", "info,cairn_mount=trace"]);
     wait_for_watch(&mount);
     for number in 0..50 {
         fs::write(mount.path().join(format!("file-{number:02}")), "contents").unwrap();
