@@ -48,17 +48,8 @@ pub struct RebuildLine {
     pub reason: &'static str,
 }
 
-/// Estimates the remaining repair time for an older master. Returns `None` while no repair is running, because segments
-/// may be waiting for nodes to return.
-fn eta_s(response: &GetHealStatusResponse) -> Option<u64> {
-    let left_bytes = response.pending_bytes + response.moving_bytes;
-    let seconds = left_bytes.checked_div(response.rate_bytes_per_s)?.max(1);
-    (!response.items.is_empty() && !response.counting).then_some(seconds)
-}
-
 impl From<(GetHealStatusResponse, Option<String>)> for HealStatus {
     fn from((mut figures, blocked): (GetHealStatusResponse, Option<String>)) -> Self {
-        figures.eta_s = figures.eta_s.or_else(|| eta_s(&figures));
         figures.collection = figures.collection.filter(|left| left.deletions > 0 || left.segments > 0);
         let items = figures.items.drain(..).map(RebuildLine::from).collect();
         Self { figures, blocked, items }

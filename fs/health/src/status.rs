@@ -67,14 +67,11 @@ pub struct ClusterStatus {
     /// The command that completes the drains, if there are any.
     #[serde(skip)]
     pub drain_advice: Option<String>,
-    /// Omitted if the elected master is too old to keep a history.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub history: Option<HistoryLine>,
-    /// Null if the elected master is too old for versioning.
     pub versioning: Option<VersioningLine>,
     pub lost_writes: Vec<LostWritesLine>,
     pub encryption: EncryptionLine,
-    /// Null if the elected master is too old to report it.
     pub space: Option<SpaceLine>,
     /// The age of the oldest count; null unless a count may be out of date.
     pub counts_age_s: Option<u64>,
@@ -87,7 +84,7 @@ pub struct ClusterStatus {
     pub queues: Vec<QueueLine>,
     /// The `warnings` about queues. Unlike the others, they are no problems of the health.
     pub queue_warnings: Vec<String>,
-    /// Omitted on the status page, and if the elected master is too old for public access.
+    /// Omitted on the status page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub public: Option<PublicAccess>,
 }
@@ -116,7 +113,6 @@ pub struct NodeLine {
     pub summary: NodeSummary,
     pub locality: String,
     pub version: String,
-    /// Empty if the elected master is too old to report it.
     pub host: String,
     pub slow: bool,
     pub offline_devices: Vec<String>,

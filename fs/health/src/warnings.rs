@@ -89,8 +89,7 @@ pub(crate) fn recovery_warnings(status: &GetStatusResponse) -> impl Iterator<Ite
 /// Returns a sentence if all nodes share a host, or if the masters have no majority without one host.
 pub(crate) fn host_limitation(status: &GetStatusResponse) -> Option<String> {
     let hosts: BTreeSet<&str> = status.nodes.iter().map(|node| node.host.as_str()).collect();
-    // Earlier releases report no hosts.
-    if hosts.first().is_none_or(|host| host.is_empty()) {
+    if hosts.is_empty() {
         return None;
     }
     if hosts.len() == 1 {

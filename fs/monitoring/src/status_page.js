@@ -290,7 +290,7 @@ function versioning_lines({noncurrent_versions, noncurrent_bytes, delete_markers
 function history_lines({history, counting}) {
   const {oldest, period_ms, versions, lost_versions, cut_short, former_period_ms, grace_left_ms} = history;
   const reach = oldest ? `History of ${time(period_ms / 1000)}, back to ${oldest.slice(0, 16).replace("T", " ")} UTC`
-    : period_ms > 0 ? "History starts once all masters are running and upgraded" : "History is off";
+    : period_ms > 0 ? "History starts once all masters are running" : "History is off";
   const held = counting.includes("totals") ? "" : `; ${plural(versions, "former version")}`;
   const lost = `${plural(lost_versions, "former version")} cannot be read; run cairn fsck.`;
   const cut = "The history is shorter than configured, because space was short.";

@@ -211,7 +211,7 @@ impl HistoryLine {
     pub fn text(&self) -> String {
         let reach = match &self.oldest {
             Some(oldest) => format!("History of {}, back to {oldest}", duration(self.period_ms.div_ceil(1000))),
-            None if self.period_ms > 0 => "History starts once all masters are running and upgraded".to_owned(),
+            None if self.period_ms > 0 => "History starts once all masters are running".to_owned(),
             None => "History off".to_owned(),
         };
         let cut = self.cut_short.then(|| "shorter than configured, because space was short".to_owned());

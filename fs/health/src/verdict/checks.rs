@@ -107,9 +107,7 @@ pub(crate) fn space_limit(status: &GetStatusResponse) -> Option<String> {
 
 fn exposed_files(status: &GetStatusResponse) -> Option<Problem> {
     let tolerance = status.tolerance.as_ref()?;
-    // During an upgrade, nothing could end this state, and the upgrade waits for it to end.
-    let versions = if tolerance.recodes_versions { tolerance.exposed_versions } else { 0 };
-    let files = match (tolerance.exposed_files, versions, tolerance.exposes_new_files) {
+    let files = match (tolerance.exposed_files, tolerance.exposed_versions, tolerance.exposes_new_files) {
         (0, 0, false) => return None,
         (0, 0, true) => "new files".to_owned(),
         (0, versions, _) => plural(versions, "former version"),
@@ -446,7 +444,7 @@ fn redundancy_problems(status: &GetStatusResponse) -> impl Iterator<Item = Probl
         problem_with_count(kind, unprotected, "files that one more failed node would make unreadable", advice),
         problem_with_count(
             ProblemKind::RepairsPending,
-            // While the masters are counting, 1 may be a placeholder for older commands.
+            // While the masters are counting, 1 may be a placeholder.
             match status.pending_repairs {
                 1 if status.counting.is_some_and(|counting| counting.redundancy) => 0,
                 pending => pending,
@@ -471,7 +469,7 @@ fn redundancy_problems(status: &GetStatusResponse) -> impl Iterator<Item = Probl
             ProblemKind::OpenFilesDegraded,
             status.degraded_writes,
             "open files that stay poorly spread or cannot rebuild a lost chunk",
-            "start or add nodes, and resume or upgrade the writers that cairn client list shows; if the layout has \
+            "start or add nodes, and resume the writers that cairn client list shows; if the layout has \
              changed, close the files and run cairn recode --exposed",
         ),
     ]
@@ -535,10 +533,7 @@ impl WriteCapacity {
         let (active, chunks) = active_and_needed_nodes(status);
         let layout = status.default_layout.unwrap_or_default();
         let has_space = |node: &&NodeInfo| node.state() == NodeState::Active && !is_full(node, status);
-        // Masters of b327958 send neither `writable_nodes` nor `unwritable_nodes`. Both are also empty in a full
-        // cluster, which has `free_bytes == 0`.
-        let is_reported = status.writable_nodes > 0 || !status.unwritable_nodes.is_empty() || status.free_bytes == 0;
-        let reported = if is_reported { usize::try_from(status.writable_nodes).unwrap_or(usize::MAX) } else { active };
+        let reported = usize::try_from(status.writable_nodes).unwrap_or(usize::MAX);
         Self {
             writable: reported.min(status.nodes.iter().filter(has_space).count()),
             // Full nodes are not listed as unwritable.

@@ -1,6 +1,6 @@
 //! Health checks of the hosts that `cairn server` runs.
 
-use cairn_proto::wire::{GetStatusResponse, HostFault, NodeInfo};
+use cairn_proto::wire::{GetStatusResponse, HostFault};
 use cairn_report::escape;
 
 use super::checks::problem_with_names;
@@ -26,7 +26,6 @@ pub(super) fn problems(status: &GetStatusResponse) -> Vec<Problem> {
         found.extend(problem_with_names(wanted, rest.iter().map(String::as_str), "further faults", advice));
     }
     found.extend(shared_drives(status));
-    found.extend(missing_plan(status));
     found
 }
 
@@ -44,22 +43,4 @@ fn shared_drives(status: &GetStatusResponse) -> Option<Problem> {
         &format!("the loss of one disk {effect}, because these nodes share disks"),
         "add disks, and retire all but one directory of each with cairn server retire NODE --yes",
     )
-}
-
-/// An older master judges neither the drives of the servers nor the places of their masters.
-fn missing_plan(status: &GetStatusResponse) -> Option<Problem> {
-    let may_be_of_a_server = |node: &&NodeInfo| node.locality.iter().any(|label| label.key == "host");
-    let disks = status.nodes.iter().filter(may_be_of_a_server).count();
-    if status.plan.is_some() || disks == 0 {
-        return None;
-    }
-    // An older server may have removed a failed master whose successor belongs on an upgraded host.
-    if disks >= 3 && status.masters.iter().filter(|master| master.voter).count() == 2 {
-        let message = "a third master is missing, and upgraded servers add none while the elected master is older; do \
-                       not stop a host; elect an upgraded master with cairn master transfer-leader, or run the \
-                       earlier release on the upgraded hosts until the master has joined";
-        return Some(Problem::new(ProblemKind::MastersJoining, message.to_owned()));
-    }
-    let message = "the elected master is too old to check the hosts and disks; finish the upgrade";
-    Some(Problem::new(ProblemKind::UpgradeUnfinished, message.to_owned()))
 }

@@ -32,7 +32,6 @@ pub(super) fn shared_machine(tolerance: &DiskTolerance) -> Option<Problem> {
 pub(super) fn notes(status: &GetStatusResponse, tolerance: &DiskTolerance) -> Vec<String> {
     let mut notes: Vec<String> =
         sharing(tolerance).map(|sharing| format!("{sharing}, so they fail together")).collect();
-    // A master of 0.6.0 drops the machines, so only the nodes show that they are unknown.
     let hosts_with = |is_wanted: fn(&NodeInfo) -> bool| -> BTreeSet<&str> {
         status.nodes.iter().filter(|node| is_wanted(node)).map(|node| host_in(&node.address)).collect()
     };

@@ -32,7 +32,7 @@ impl MayFail {
         let nothing = |summary: &str| Self { summary: summary.to_owned(), ..Self::default() };
         let planned = status.plan.as_ref().and_then(|plan| plan.tolerance.as_ref());
         let Some((files, tolerance)) = status.tolerance.as_ref().zip(planned) else {
-            return nothing("unknown until the masters are upgraded");
+            return nothing("unknown");
         };
         if problems.iter().any(|problem| problem.kind.blocks().is_some() && !ACCOUNTED_FOR.contains(&problem.kind)) {
             return nothing("unknown until the cluster is fully redundant");
@@ -80,13 +80,8 @@ fn notes(status: &GetStatusResponse, tolerance: &Tolerance, disks: &DiskToleranc
     if disks.has_shared_drives {
         notes.push("limited by directories that are on the same disk".to_owned());
     }
-    if tolerance.exposed_files > 0
-        || tolerance.exposes_new_files
-        || (tolerance.exposed_versions > 0 && tolerance.recodes_versions)
-    {
+    if tolerance.exposed_files > 0 || tolerance.exposes_new_files || tolerance.exposed_versions > 0 {
         notes.push("limited by a layout that no longer fits the disks; run cairn recode --exposed".to_owned());
-    } else if tolerance.exposed_versions > 0 {
-        notes.push("former versions and snapshots in an earlier layout survive less until the upgrade ends".to_owned());
     }
     for layout in &tolerance.chosen_layouts {
         notes.push(format!("limited by the layout {layout}, which was chosen explicitly"));

@@ -83,7 +83,6 @@ pub enum ProblemKind {
     /// The checks of the kept backups keep failing or are late.
     BackupProofOverdue,
     BackupPruneFailing,
-    UpgradeUnfinished,
     /// A fact that the health depends on is missing or out of date.
     FactsUnknown,
     LinksDown,
@@ -93,7 +92,7 @@ pub enum ProblemKind {
 }
 
 impl ProblemKind {
-    pub const ALL: [Self; 51] = [
+    pub const ALL: [Self; 50] = [
         Self::NoMaster,
         Self::OlderState,
         Self::MastersFull,
@@ -140,7 +139,6 @@ impl ProblemKind {
         Self::BackupDamaged,
         Self::BackupProofOverdue,
         Self::BackupPruneFailing,
-        Self::UpgradeUnfinished,
         Self::FactsUnknown,
         Self::LinksDown,
         Self::LinksSlow,
@@ -200,8 +198,6 @@ impl ProblemKind {
             Self::BackupProofOverdue => ("backup_proof_overdue", Degraded, None),
             Self::BackupPruneFailing => ("backup_prune_failing", Degraded, None),
             Self::RemovalsDropped => ("removals_dropped", Degraded, None),
-            // An upgrade waits for full redundancy after each host.
-            Self::UpgradeUnfinished => ("upgrade_unfinished", Degraded, None),
             Self::FactsUnknown => ("facts_unknown", Degraded, Some(FullRedundancy)),
             Self::LinksDown => ("links_down", Degraded, Some(FullRedundancy)),
             Self::LinksSlow => ("links_slow", Degraded, Some(FullRedundancy)),

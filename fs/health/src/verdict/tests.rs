@@ -1,7 +1,7 @@
 use cairn_proto::wire::{
     ClusterPlan, Device, DiskInfo, DiskRoom, DiskTolerance, FileBackupStatus, GetStatusResponse, HostBackups,
-    HostFault, Label, Layout, MasterState, MasterStatus, MasterStep, MasterStepKind, NodeInfo, NodeState,
-    OfflineDevice, OlderState, RedundancyCount, Tolerance, ToleratedDomain,
+    HostFault, Layout, MasterState, MasterStatus, MasterStep, MasterStepKind, NodeInfo, NodeState, OfflineDevice,
+    OlderState, RedundancyCount, Tolerance, ToleratedDomain,
 };
 use cairn_proto::wire::{Fact, LinkFault, LinkResult, UnknownFact};
 
@@ -75,8 +75,6 @@ fn healthy_states_report_no_problem() {
         &[
             (|_| {}, &[], None),
             (|status| status.expected_masters = 3, &[], None),
-            // A master of b327958 does not report the number of writable nodes.
-            (|status| status.writable_nodes = 0, &[], None),
             // Files that were written as 4+1.
             (|status| status.redundancy[0].spare_chunks = 1, &[], None),
             (|status| status.unreported_sessions = 1, &[], Some(OpenFilesRestored)),
@@ -155,11 +153,6 @@ fn degraded_states_accept_writes() {
                 &["shared_drive"],
                 None,
             ),
-            (
-                |status| status.nodes[0].locality.push(Label { key: "host".to_owned(), value: "a".to_owned() }),
-                &["upgrade_unfinished"],
-                None,
-            ),
             (|status| status.restoring_writes = 1, &["open_files_restoring"], Some(OpenFilesRestored)),
             (|status| status.degraded_writes = 1, &["open_files_degraded"], REDUNDANCY),
             (|status| status.unreviewed_nodes = vec!["n1".to_owned()], &["recovery_unfinished"], None),
@@ -182,9 +175,9 @@ fn degraded_states_accept_writes() {
 }
 
 #[test]
-fn unknown_facts_and_faulty_links_block_unless_an_earlier_release_is_the_cause() {
-    fn add_unknown(status: &mut GetStatusResponse, is_earlier_release: bool) {
-        let unknown = UnknownFact { fact: Fact::Links.into(), of: "a".to_owned(), is_earlier_release };
+fn unknown_facts_and_faulty_links_block() {
+    fn add_unknown(status: &mut GetStatusResponse) {
+        let unknown = UnknownFact { fact: Fact::Links.into(), of: "a".to_owned(), is_earlier_release: false };
         status.evidence.get_or_insert_default().unknown.push(unknown);
     }
     fn add_fault(status: &mut GetStatusResponse, error: &str) {
@@ -194,16 +187,9 @@ fn unknown_facts_and_faulty_links_block_unless_an_earlier_release_is_the_cause()
     check(
         Level::Degraded,
         &[
-            (|status| add_unknown(status, false), &["facts_unknown"], Some(FullRedundancy)),
-            (|status| add_unknown(status, true), &["upgrade_unfinished"], None),
+            (add_unknown, &["facts_unknown"], Some(FullRedundancy)),
             (|status| add_fault(status, "refused"), &["links_down"], Some(FullRedundancy)),
             (|status| add_fault(status, ""), &["links_slow"], Some(FullRedundancy)),
-            // An elected master without evidence has not probed the link between these hosts.
-            (
-                |status| (status.nodes[0].address, status.nodes[1].address) = ("a:1".to_owned(), "b:1".to_owned()),
-                &["upgrade_unfinished"],
-                None,
-            ),
         ],
     );
 }
@@ -290,7 +276,7 @@ fn may_fail_states_the_tolerance_of_the_plan() {
 fn may_fail_is_unknown_without_a_plan_or_full_redundancy() {
     let mut status = GetStatusResponse { tolerance: Some(Tolerance { nodes: 2, ..Tolerance::default() }), ..healthy() };
     let text = |status: &GetStatusResponse| Health::of(status).may_fail(status).text("; ");
-    assert_eq!(text(&status), "unknown until the masters are upgraded");
+    assert_eq!(text(&status), "unknown");
     status.plan.get_or_insert_default().tolerance.get_or_insert_default().disks = 2;
     status.lost_blobs = 1;
     assert_eq!(text(&status), "unknown until the cluster is fully redundant");
@@ -312,17 +298,6 @@ fn cluster_is_not_redundant_until_its_masters_have_spread() {
     let plan = Some(ClusterPlan { step: Some(step), ..ClusterPlan::default() });
     let blocker = Health::of(&GetStatusResponse { plan, ..healthy() }).blocker(FullRedundancy);
     assert!(blocker.unwrap().contains("start a master on c-disk1"));
-}
-
-#[test]
-fn upgrade_waits_while_an_older_master_leads_a_group_of_two() {
-    let mut status = healthy();
-    for node in &mut status.nodes {
-        node.locality.push(Label { key: "host".to_owned(), value: node.name.clone() });
-    }
-    assert_eq!(Health::of(&status).blocker(FullRedundancy), None);
-    status.masters.truncate(2);
-    assert!(Health::of(&status).blocker(FullRedundancy).unwrap().contains("a third master is missing"));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Turns the facts that are missing or out of date into problems, so that none counts as good.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use cairn_proto::wire::{Fact, GetStatusResponse, UnknownFact};
 use cairn_report::escape;
@@ -21,12 +21,12 @@ pub struct UnknownFactLine {
 
 impl UnknownFactLine {
     pub(crate) fn all(status: &GetStatusResponse) -> Vec<Self> {
-        let line = |unknown: UnknownFact| Self {
+        let line = |unknown: &UnknownFact| Self {
             fact: describe(unknown.fact()).0,
-            of: unknown.of,
+            of: unknown.of.clone(),
             earlier_release: unknown.is_earlier_release,
         };
-        unknown_facts(status).into_iter().map(line).collect()
+        unknown_facts(status).map(line).collect()
     }
 }
 
@@ -49,33 +49,26 @@ fn describe(fact: Fact) -> (&'static str, &'static str, &'static str) {
     }
 }
 
-/// Returns the facts that the elected master lists as unknown. One that lists none has probed no link.
-fn unknown_facts(status: &GetStatusResponse) -> Vec<UnknownFact> {
-    if let Some(evidence) = &status.evidence {
-        return evidence.unknown.clone();
-    }
-    let addresses = status.masters.iter().map(|it| &it.address).chain(status.nodes.iter().map(|it| &it.address));
-    let hosts: BTreeSet<&str> = addresses.filter_map(|address| Some(address.rsplit_once(':')?.0)).collect();
-    let unknown =
-        |host: &&str| UnknownFact { fact: Fact::Links.into(), of: (*host).to_owned(), is_earlier_release: true };
-    hosts.iter().filter(|_| hosts.len() > 1).map(unknown).collect()
+fn unknown_facts(status: &GetStatusResponse) -> impl Iterator<Item = &UnknownFact> {
+    status.evidence.iter().flat_map(|evidence| &evidence.unknown)
 }
 
-/// Returns one problem for each fact and cause. An earlier release must not block the upgrade that replaces it.
+/// Returns one problem for each fact.
 pub(super) fn problems(status: &GetStatusResponse) -> Vec<Problem> {
     let mut groups = BTreeMap::<_, Vec<String>>::new();
     for unknown in unknown_facts(status) {
         let name = escape(&unknown.of, &[]).into_owned();
-        groups.entry((unknown.is_earlier_release, unknown.fact())).or_default().push(name);
+        groups.entry(unknown.fact()).or_default().push(name);
     }
-    let problem = |((is_earlier_release, fact), names): ((bool, Fact), Vec<String>)| {
+    let problem = |(fact, names): (Fact, Vec<String>)| {
         let (_, subject, next_step) = describe(fact);
-        let (kind, advice) = if is_earlier_release {
-            (ProblemKind::UpgradeUnfinished, "an earlier release cannot report this; finish the upgrade".to_owned())
-        } else {
-            (ProblemKind::FactsUnknown, format!("wait before you stop a host; if this lasts, {next_step}"))
-        };
-        problem_with_names(kind, names.iter().map(String::as_str), &format!("unknown {subject}"), &advice)
+        let advice = format!("wait before you stop a host; if this lasts, {next_step}");
+        problem_with_names(
+            ProblemKind::FactsUnknown,
+            names.iter().map(String::as_str),
+            &format!("unknown {subject}"),
+            &advice,
+        )
     };
     groups.into_iter().filter_map(problem).collect()
 }

@@ -1,12 +1,5 @@
 //! The advice of health problems leads a cluster of `cairn server` to `healthy`.
 
-use std::path::Path;
-use std::process::Command;
-use std::time::Duration;
-
-use cairn_tests::CommandOutput;
-use cairn_tests::binary::workspace_root;
-
 use super::Hosts;
 use crate::advice::{Operator, back_up, restore_lost_files};
 
@@ -101,31 +94,6 @@ fn backup_that_no_server_runs_is_forgotten() {
         operator.wait_for("backup_overdue");
         operator.run("stop; start /mnt/disk{1..3}");
         operator.follow(&operator.wait_for_text("backup_overdue", "cairn backup forget"), "cairn backup forget", &[]);
-        operator.assert_healthy();
-    });
-}
-
-/// `CAIRN_0_5` is the path of a binary of 0.5.0, the last release whose masters do not check the hosts. By default, the
-/// test builds it.
-#[test]
-#[ignore = "needs another release"]
-fn upgrade_and_downgrade_with_0_5_0_are_degraded_until_finished() {
-    let earlier = std::env::var("CAIRN_0_5").unwrap_or_else(|_| {
-        let mut build = Command::new(workspace_root().join("tests/compat/run"));
-        let output = CommandOutput::run(build.args(["binary", "097b5e7"]), Duration::from_hours(1));
-        output.expect_success().text().trim_end().to_owned()
-    });
-    Hosts::with(1, |hosts| {
-        hosts.set_masters(1, "127.0.0.1:7001");
-        hosts.0.share(earlier.as_ref());
-        let name = Path::new(&earlier).file_name().unwrap().display();
-        hosts.run(1, "for disk in /mnt/disk?; do mount -t tmpfs -o size=2G disk $disk; done");
-        hosts
-            .run(1, &format!("mkdir /tmp/old; ln -s /srv/{name} /tmp/old/cairn; PATH=/tmp/old:$PATH start /mnt/disk?"));
-        let operator = hosts.operator(1);
-        operator.store_files();
-        operator.wait_for("upgrade_unfinished").says("finish the upgrade");
-        operator.run("stop; start /mnt/disk?");
         operator.assert_healthy();
     });
 }

@@ -1,7 +1,5 @@
 //! The status reports cut and slow links, and facts that it lacks. A distant host is monitored like a near one.
 
-use std::path::PathBuf;
-
 use cairn_proto::transport::SUPPORTED_ROUND_TRIP;
 
 use super::{COMPARE, Hosts, PUT, REDUNDANT};
@@ -16,10 +14,10 @@ fn blocked_by(kind: &str) -> String {
     format!("{{ cairn ready --redundant --json >/tmp/ready; [ $? = 5 ]; }} && grep {kind} /tmp/ready")
 }
 
-/// Starts three servers with one small disk each, after the shell commands in `before`, and stores a file.
-fn start(hosts: &Hosts, before: &str) {
+/// Starts three servers with one small disk each, and stores a file.
+fn start(hosts: &Hosts) {
     for host in SERVERS {
-        hosts.run(host, &format!("mount -t tmpfs -o size=1G disk /mnt/disk1; {before}{START}"));
+        hosts.run(host, &format!("mount -t tmpfs -o size=1G disk /mnt/disk1; {START}"));
     }
     hosts.set_masters(CLIENT, "h1:7001,h2:7001,h3:7001");
     hosts.wait_until(CLIENT, "active 3 && [ \"$(voters)\" = 'h1 h2 h3' ]");
@@ -36,7 +34,7 @@ fn wait_for_status(hosts: &Hosts, pattern: &str) {
 #[test]
 fn hosts_that_cannot_reach_each_other_are_named_until_the_link_works() {
     Hosts::with(CLIENT, |hosts| {
-        start(hosts, "");
+        start(hosts);
         wait_for_status(hosts, " healthy");
         hosts.cut(2, 3);
         wait_for_status(hosts, "May fail   unknown.*each other: h2 to h3 (port 7001 7011: .*, h3 to h2 ");
@@ -61,7 +59,7 @@ fn hosts_that_cannot_reach_each_other_are_named_until_the_link_works() {
 fn master_at_the_supported_distance_is_monitored_and_forms_a_quorum() {
     Hosts::with(CLIENT, |hosts| {
         let _link = hosts.0.delay("h3", SUPPORTED_ROUND_TRIP);
-        start(hosts, "");
+        start(hosts);
         wait_for_status(hosts, "May fail   any one host");
         hosts.run(3, "cat /dev/zero >/mnt/disk1/other || true");
         wait_for_status(hosts, " degraded.*h3  *active  *h3:7001  *[0-9].*Attention: h3 has [^;]* free on ");
@@ -76,7 +74,7 @@ fn master_at_the_supported_distance_is_monitored_and_forms_a_quorum() {
 #[ignore = "extends master_at_the_supported_distance_is_monitored_and_forms_a_quorum"]
 fn master_beyond_the_supported_distance_is_named_until_it_is_near() {
     Hosts::with(CLIENT, |hosts| {
-        start(hosts, "");
+        start(hosts);
         wait_for_status(hosts, " healthy");
         let link = hosts.0.delay("h3", 2 * SUPPORTED_ROUND_TRIP);
         wait_for_status(hosts, "too far apart: [^;]*to h3 ([0-9]* ms).*a round trip of 150 ms");
@@ -104,29 +102,5 @@ fn server_that_stops_reporting_is_unknown_until_it_is_restarted() {
         hosts.run(1, "start /mnt/disk[1-3]");
         hosts.wait_until(1, "cairn status | grep -z ' healthy'");
         hosts.run(1, COMPARE);
-    });
-}
-
-#[test]
-#[ignore = "needs another release"]
-fn unknown_links_stall_no_upgrade_and_downgrade() {
-    let other = PathBuf::from(std::env::var_os("CAIRN_OTHER").expect("CAIRN_OTHER must name an earlier release"));
-    let earlier = "PATH=/srv/earlier:$PATH; ";
-    // A release that probes links leaves none unknown.
-    let unknown = "grep -q ProbeLinks /srv/earlier/cairn || cairn status | grep 'unknown links.*finish the upgrade'";
-    Hosts::with(CLIENT, |hosts| {
-        hosts.0.share(&other);
-        let name = other.file_name().unwrap().display();
-        hosts.run(CLIENT, &format!("mkdir /srv/earlier; mv '/srv/{name}' /srv/earlier/cairn"));
-        start(hosts, earlier);
-        for host in SERVERS {
-            hosts.wait_until(CLIENT, unknown);
-            hosts.run(host, &format!("stop; {START}"));
-            hosts.run(CLIENT, REDUNDANT);
-        }
-        wait_for_status(hosts, " healthy");
-        hosts.run(1, &format!("stop; {earlier}{START}"));
-        hosts.wait_until(CLIENT, unknown);
-        hosts.run(CLIENT, &format!("{REDUNDANT}; {COMPARE}"));
     });
 }
