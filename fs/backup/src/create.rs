@@ -1,7 +1,6 @@
 //! Saves the keys of a scope as a new backup.
 
 mod copier;
-mod key_snapshot;
 mod ownership;
 mod version_join;
 mod version_saver;
@@ -125,10 +124,7 @@ impl NewBackup<'_> {
         }
         let mut after = String::new();
         loop {
-            let Some(page) = client.list_values(scope.start(), &after).await? else {
-                let why = "key-value entries were not saved: the elected master cannot list them; upgrade the masters";
-                return self.add_unsaved(Unsaved { key: None, why: why.to_owned() });
-            };
+            let page = client.list_values(scope.start(), &after).await?;
             for entry in page.values {
                 self.add_value(entry.key, &entry.value)?;
             }
@@ -144,10 +140,9 @@ impl NewBackup<'_> {
     }
 
     async fn add_files(&mut self, copier: &Copier<'_>, on_progress: &mut impl FnMut(u64)) -> Result<(), BackupError> {
-        let (snapshot, mut versions) = (copier.hold().await?, VersionSaver::new(copier));
-        if snapshot.is_some() {
-            versions.list().await?;
-        }
+        let snapshot = copier.hold().await?;
+        let mut versions = VersionSaver::new(copier);
+        versions.list().await?;
         let add_file = |outcome: CopyOutcome| -> Result<(), BackupError> {
             let record = self.count_copy(outcome, &mut *on_progress).map_or_else(Record::Unsaved, Record::File);
             versions.intercept(record)?.map_or(Ok(()), |record| self.add(record))
@@ -209,14 +204,8 @@ impl NewBackup<'_> {
 }
 
 impl FinishedBackup {
-    /// Applies `--keep`. If pruning is unsafe now, reports the reason and leaves it to the next run.
-    pub fn prune(&mut self, directory: &BackupDirectory, keep: u32) -> Result<(), BackupError> {
-        self.prune_by(directory, Retention::by_count(keep))
-    }
-
-    /// Works like [`Self::prune`].
-    #[doc(hidden)]
-    pub fn prune_by(&mut self, directory: &BackupDirectory, retention: Retention) -> Result<(), BackupError> {
+    /// Applies `retention`. If pruning is unsafe now, reports the reason and leaves it to the next run.
+    pub fn prune(&mut self, directory: &BackupDirectory, retention: Retention) -> Result<(), BackupError> {
         let report = &mut self.report;
         let pruner =
             Pruner { directory, scratch: directory.root(), retention, only_newest_series: true, deletes: true };

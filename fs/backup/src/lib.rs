@@ -33,13 +33,7 @@ pub use list::saved_file::{SpecialFile, to_hex};
 pub use list::saved_setting::disable_past_rules;
 #[doc(hidden)]
 pub use list::saved_version::VersionCounts;
-/// The name of [`off_site`] in 0.6.0.
-#[cfg(feature = "s3")]
-#[doc(hidden)]
-pub use off_site as target;
-pub use prune::{PruneReport, prune};
-#[doc(hidden)]
-pub use prune::{Retention, prune_by};
+pub use prune::{PruneReport, Retention, prune};
 #[doc(hidden)]
 pub use restore::SettingCounts;
 #[doc(hidden)]

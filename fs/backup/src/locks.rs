@@ -10,7 +10,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use crate::directory::BackupDirectory;
 use crate::error::BackupError;
 
-/// Lock file that the writer holds exclusively. Release 7cf1506 uses the same file.
+/// Lock file that the writer holds exclusively.
 const WRITER_LOCK_FILE: &str = "lock";
 /// Lock file that readers hold shared, and that the writer holds exclusively while it deletes.
 const READERS_LOCK_FILE: &str = "readers";

@@ -89,14 +89,9 @@ enum MergeSide {
     Second,
 }
 
-/// Finds all but the newest `keep` complete backups of each series, and the blobs that only they use. Removes them if
+/// Finds the backups of each series that `retention` does not keep, and the blobs that only they use. Removes them if
 /// `deletes` is set. Needs neither a cluster nor free space in the directory.
-pub fn prune(directory: &BackupDirectory, keep: u32, deletes: bool) -> Result<PruneReport, BackupError> {
-    prune_by(directory, Retention::by_count(keep), deletes)
-}
-
-/// Works like [`prune`].
-pub fn prune_by(directory: &BackupDirectory, retention: Retention, deletes: bool) -> Result<PruneReport, BackupError> {
+pub fn prune(directory: &BackupDirectory, retention: Retention, deletes: bool) -> Result<PruneReport, BackupError> {
     // Check first, to avoid creating lock files in a directory that holds no backups.
     directory.required_lists()?;
     let _lock = locks::lock_for_writing(directory)?;

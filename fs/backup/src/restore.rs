@@ -143,19 +143,8 @@ impl Restore {
     }
 
     /// Stores the wanted keys, and calls `on_progress` with the bytes stored for each. Continues after a failed key,
-    /// unless the error affects every key.
+    /// unless the error affects every key. Also restores the cluster settings if `with_settings` is set.
     pub async fn run(
-        &self,
-        client: &Client,
-        on_problem: impl FnMut(RestoreProblem),
-        on_progress: impl FnMut(u64),
-    ) -> Result<RestoreReport, BackupError> {
-        Ok(self.run_counting_versions(client, on_problem, on_progress).await?.0)
-    }
-
-    /// Works like [`Self::run`], and also restores the cluster settings if `with_settings` is set.
-    #[doc(hidden)]
-    pub async fn run_with_settings(
         &self,
         client: &Client,
         with_settings: bool,
@@ -170,16 +159,14 @@ impl Restore {
         } else if let names @ [_, ..] = &cluster_settings::restorable(client, saved).await?[..] {
             notify(format_args!("backup restore: only --settings restores these settings: {}", names.join(", ")));
         }
-        let (report, versions) = Box::pin(self.run_counting_versions(client, &mut on_problem, on_progress)).await?;
+        let (report, versions) = Box::pin(self.restore_keys(client, &mut on_problem, on_progress)).await?;
         if let Some(counts) = &mut counts {
             cluster_settings::restore(client, saved, Moment::AfterFiles, notify, counts, &mut on_problem).await?;
         }
         Ok((report, versions, counts))
     }
 
-    /// Works like [`Self::run`].
-    #[doc(hidden)]
-    pub async fn run_counting_versions(
+    async fn restore_keys(
         &self,
         client: &Client,
         on_problem: impl FnMut(RestoreProblem),

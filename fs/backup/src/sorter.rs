@@ -48,10 +48,6 @@ impl<T: Ord + Serialize + DeserializeOwned> Sorter<T> {
         Self { scratch: scratch.to_owned(), pending: Vec::new(), extra_bytes: 0, levels: Vec::new() }
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.pending.is_empty() && self.levels.is_empty()
-    }
-
     pub(crate) fn push(&mut self, record: T) -> Result<(), BackupError> {
         self.push_large(record, 0)
     }
@@ -158,7 +154,6 @@ mod tests {
                 prop_assert!(sorter.pending.len() < MAX_RECORDS_IN_MEMORY);
                 prop_assert!(sorter.levels.iter().all(|level| level.len() < MERGE_FAN_IN));
             }
-            prop_assert_eq!(sorter.is_empty(), records.is_empty());
             records.sort();
             prop_assert_eq!(sorter.finish().unwrap().map(Result::unwrap).collect::<Vec<_>>(), records);
         }

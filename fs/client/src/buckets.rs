@@ -5,10 +5,8 @@ use cairn_proto::records::{Key, LockSetting, VersioningMode};
 use cairn_proto::wire::buckets_client::BucketsClient;
 use cairn_proto::wire::{self, BucketSetting, BucketSettingKind, S3Signer};
 
-use crate::capabilities::Feature;
 use crate::client::Client;
 use crate::error::ClientError;
-use crate::master_calls::CallKind;
 
 /// The versioning and the object lock of a bucket. Each is `None` until it is first set.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -20,22 +18,21 @@ pub struct BucketVersioning {
 
 #[doc(hidden)]
 impl Client {
-    /// Returns settings of the bucket with `marker`, or `None` if the elected master is too old to have any.
+    /// Returns settings of the bucket with `marker`.
     pub async fn bucket_settings(
         &self,
         marker: &Key,
         kinds: &[BucketSettingKind],
-    ) -> Result<Option<wire::GetBucketSettingsResponse>, ClientError> {
+    ) -> Result<wire::GetBucketSettingsResponse, ClientError> {
         let kinds = kinds.iter().map(|kind| (*kind).into()).collect();
         let request = wire::GetBucketSettingsRequest { marker: marker.to_string(), kinds };
-        let call = self.connection.call(CallKind::Idempotent, "read the bucket's settings");
-        self.connection.masters.call_if_implemented(call, BucketsClient::GET_BUCKET_SETTINGS, request).await
+        self.connection.send_idempotent("read the bucket's settings", BucketsClient::GET_BUCKET_SETTINGS, request).await
     }
 
     /// Returns the versioning and the object lock of the bucket with `marker`.
     pub async fn bucket_versioning(&self, marker: &Key) -> Result<BucketVersioning, ClientError> {
         let kinds = [BucketSettingKind::Versioning, BucketSettingKind::ObjectLock];
-        let settings = self.bucket_settings(marker, &kinds).await?.unwrap_or_default().settings;
+        let settings = self.bucket_settings(marker, &kinds).await?.settings;
         let [mode, lock] = kinds.map(|kind| Some(settings.iter().find(|it| it.kind() == kind)?.document.as_str()));
         Ok(BucketVersioning {
             mode: mode.map(VersioningMode::parse).transpose().map_err(ClientError::invalid_response)?,
@@ -67,9 +64,6 @@ impl Client {
         reports_existing: bool,
     ) -> Result<(), ClientError> {
         const OPERATION: &str = "change the bucket's settings";
-        if setting.needs_format_9() {
-            self.connection.require(Feature::Versions, OPERATION).await?;
-        }
         let request = |id| wire::SetBucketSettingRequest {
             request: Some(id),
             marker: marker.to_string(),
@@ -101,10 +95,9 @@ impl Client {
         Ok(())
     }
 
-    /// Lists what is public. Returns `None` if the elected master is too old for public access.
-    pub async fn list_public(&self) -> Result<Option<wire::ListPublicResponse>, ClientError> {
-        let call = self.connection.call(CallKind::Overview, "list what is public");
-        self.connection.masters.call_if_implemented(call, BucketsClient::LIST_PUBLIC, wire::ListPublicRequest {}).await
+    /// Lists what is public.
+    pub async fn list_public(&self) -> Result<wire::ListPublicResponse, ClientError> {
+        self.connection.overview("list what is public", BucketsClient::LIST_PUBLIC, wire::ListPublicRequest {}).await
     }
 
     /// Returns a page of the lifecycle passes that are due.
@@ -113,18 +106,14 @@ impl Client {
         start_after: String,
     ) -> Result<wire::ListLifecyclePassesResponse, ClientError> {
         let request = wire::ListLifecyclePassesRequest { start_after };
-        let call = self.connection.call(CallKind::Idempotent, "list the lifecycle passes");
-        let page = self.connection.masters.call_if_implemented(call, BucketsClient::LIST_LIFECYCLE_PASSES, request);
-        Ok(page.await?.unwrap_or_default())
+        self.connection
+            .send_idempotent("list the lifecycle passes", BucketsClient::LIST_LIFECYCLE_PASSES, request)
+            .await
     }
 
-    /// Returns the ages of keys, or `None` if the elected master is too old to know them.
-    pub async fn key_ages(
-        &self,
-        request: wire::GetKeyAgesRequest,
-    ) -> Result<Option<wire::GetKeyAgesResponse>, ClientError> {
-        let call = self.connection.call(CallKind::Idempotent, "read the ages of keys");
-        self.connection.masters.call_if_implemented(call, BucketsClient::GET_KEY_AGES, request).await
+    /// Returns the ages of keys.
+    pub async fn key_ages(&self, request: wire::GetKeyAgesRequest) -> Result<wire::GetKeyAgesResponse, ClientError> {
+        self.connection.send_idempotent("read the ages of keys", BucketsClient::GET_KEY_AGES, request).await
     }
 
     /// Deletes the unchanged `expired` keys and the unlocked versions, and records `pass`. Returns its new version.

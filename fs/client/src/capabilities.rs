@@ -1,83 +1,36 @@
-//! The operations that the masters' versions, the cluster's settings and the client's rights allow.
+//! The operations that the cluster's settings and the client's rights allow.
 
 use cairn_codec::Layout;
 use cairn_proto::records::Key;
 use cairn_proto::security::Right;
 
 use crate::client::Client;
-use crate::connection::Connection;
-use crate::error::{ClientError, MASTER_TOO_OLD};
-
-/// A feature whose requests an older master would ignore or not answer.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Feature {
-    /// History, quotas and recoding.
-    History,
-    Directories,
-    Locks,
-    SymbolicLinks,
-    UserAttributes,
-    /// FIFOs and sockets.
-    SpecialFiles,
-    /// Finding a file by its number.
-    FileIdentity,
-    /// The right and the bucket settings for object versions.
-    Versions,
-}
-
-impl Connection {
-    /// Returns whether the masters support `feature`, as of the last heartbeat.
-    pub(crate) async fn supports(&self, feature: Feature) -> Result<bool, ClientError> {
-        let cluster = self.session().await?.cluster();
-        Ok(match feature {
-            Feature::History => cluster.serves_history,
-            Feature::Versions => cluster.serves_versions,
-            Feature::Directories | Feature::Locks | Feature::SymbolicLinks | Feature::UserAttributes => {
-                cluster.allows_file_tree
-            }
-            Feature::SpecialFiles | Feature::FileIdentity => cluster.allows_file_identity,
-        })
-    }
-
-    /// Refuses the operation `what` unless the masters support `feature`.
-    pub(crate) async fn require(&self, feature: Feature, what: &'static str) -> Result<(), ClientError> {
-        let why = match feature {
-            Feature::History | Feature::Locks | Feature::FileIdentity | Feature::Versions => MASTER_TOO_OLD,
-            Feature::Directories => "they need support from all masters; start and upgrade the masters",
-            Feature::SymbolicLinks => "symbolic links need support from all masters; start and upgrade them",
-            Feature::UserAttributes => "extended attributes need support from all masters; start and upgrade them",
-            Feature::SpecialFiles => "FIFOs and sockets need support from all masters; start and upgrade them",
-        };
-        if self.supports(feature).await? { Ok(()) } else { Err(ClientError::Refused { what, why: why.to_owned() }) }
-    }
-}
+use crate::error::ClientError;
 
 impl Client {
-    /// Fails with [`ClientError::Refused`] unless all masters support directories.
+    #[doc(hidden)]
     pub async fn check_directories(&self) -> Result<(), ClientError> {
-        self.connection.require(Feature::Directories, "use directories").await
+        self.connection.session().await.map(drop)
     }
 
-    /// Returns whether all masters support symbolic links and extended attributes.
+    #[doc(hidden)]
     pub async fn allows_links_and_user_attributes(&self) -> Result<bool, ClientError> {
-        self.connection.supports(Feature::UserAttributes).await
+        self.connection.session().await.map(|_| true)
     }
 
-    /// Returns whether all masters support FIFOs and sockets.
+    #[doc(hidden)]
     pub async fn allows_special_files(&self) -> Result<bool, ClientError> {
-        self.connection.supports(Feature::SpecialFiles).await
+        self.connection.session().await.map(|_| true)
     }
 
-    /// Returns whether all masters support locks.
     #[doc(hidden)]
     pub async fn allows_locks(&self) -> Result<bool, ClientError> {
-        self.connection.supports(Feature::Locks).await
+        self.connection.session().await.map(|_| true)
     }
 
-    /// Returns whether a commit may have holes or more than 64 extents, which all masters must support. The answer is
-    /// that of the last heartbeat, and false until this client has opened a session.
+    #[doc(hidden)]
     pub fn allows_extent_pages(&self) -> bool {
-        self.connection.sessions.allows_pages()
+        true
     }
 
     /// Returns the layout for blobs written without one:

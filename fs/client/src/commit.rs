@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_proto::ids::{BlobId, TransactionId};
-use cairn_proto::records::{Attributes, Key, KeyEntry, Precondition, Segment, UserAttributes, VersionId};
+use cairn_proto::records::{Key, KeyEntry, Precondition, Segment, UserAttributes, VersionId};
 use cairn_proto::transport::Method;
 use cairn_proto::wire::metadata_client::MetadataClient;
 use cairn_proto::wire::node_admin_client::NodeAdminClient;
@@ -23,7 +23,6 @@ use prost::Message;
 use tokio::time::Instant;
 
 use self::pages::{FEW_PAGES, pages_for_masters, pages_for_nodes};
-use crate::capabilities::Feature;
 use crate::client::Client;
 use crate::connection::Connection;
 use crate::directories::Anchor;
@@ -90,6 +89,39 @@ impl<'a> CommitCopy<'a> {
 }
 
 impl Client {
+    /// Makes a blob visible under its key. The transaction of `commit.sealed` ends, whether or not the commit succeeds.
+    pub async fn commit(&self, commit: BlobCommit) -> Result<KeyEntry, ClientError> {
+        self.commit_file(commit, FileChange::default()).await
+    }
+
+    /// Like [`Client::commit`], but also states how the blob relates to the file's previous contents.
+    pub async fn commit_file(&self, commit: BlobCommit, file: FileChange) -> Result<KeyEntry, ClientError> {
+        Ok(self.commit_after(&[], commit, file).await?.0)
+    }
+
+    /// Like [`Client::commit_file`], but first applies `changes` in the same command, and returns the result of each.
+    /// If the commit fails, no change is applied.
+    pub async fn commit_after(
+        &self,
+        changes: &[NameChange],
+        commit: BlobCommit,
+        file: FileChange,
+    ) -> Result<(KeyEntry, Vec<Result<(), ClientError>>), ClientError> {
+        let options = CommitOptions { before: changes.to_vec(), ..CommitOptions::default() };
+        self.commit_with(commit, file, &options).await
+    }
+
+    /// Like [`Client::commit_file`], and replaces the file's extended attributes in the same command.
+    pub async fn commit_with_user_attributes(
+        &self,
+        commit: BlobCommit,
+        file: FileChange,
+        user_attributes: &UserAttributes,
+    ) -> Result<KeyEntry, ClientError> {
+        let options = CommitOptions { user_attributes: Some(user_attributes.clone()), ..CommitOptions::default() };
+        Ok(self.commit_with(commit, file, &options).await?.0)
+    }
+
     /// Makes a blob visible under its key. Returns its entry, and the result of each change in `options.before`.
     #[doc(hidden)]
     pub async fn commit_with(
@@ -123,7 +155,7 @@ impl Client {
         source: Option<BlobId>,
         anchor: Option<Anchor>,
     ) -> Result<u64, ClientError> {
-        // This precondition never holds, so a master that ignores `keeps_refused` changes nothing.
+        // This precondition never holds, so the request cannot change the key.
         let commit = BlobCommit { precondition: Precondition::Blob(commit.blob), ..commit };
         let file = FileChange { source, ..FileChange::default() };
         let request = wire::CommitBlobRequest {
@@ -168,9 +200,6 @@ impl Connection {
         options: &CommitOptions,
     ) -> Result<(Committed, Vec<Result<(), ClientError>>), ClientError> {
         let (changes, user_attributes) = (&options.before, options.user_attributes.as_ref());
-        if let Some(feature) = required_feature(commit.attributes, user_attributes) {
-            self.discard_on_error(&commit, self.require(feature, OPERATION).await).await?;
-        }
         let before = changes.iter().map(NameChange::to_wire).collect();
         let pages = self.pages_to_send(&commit, file).await?;
         let parts = if let Origin::Composed(parts) = origin { parts } else { &[] };
@@ -353,22 +382,11 @@ fn commit_request(commit: &BlobCommit, file: FileChange) -> wire::CommitBlobRequ
     }
 }
 
-/// Returns the call for `request`. A master that would ignore its lock or its import lacks that call.
+/// Returns the call for `request`.
 fn method_for(request: &wire::CommitBlobRequest) -> Method<wire::CommitBlobRequest, wire::CommitBlobResponse> {
     if request.lock.is_some_and(|lock| lock != wire::ObjectLock::default()) || request.imports.is_some() {
         ObjectVersionsClient::COMMIT_VERSION
     } else {
         MetadataClient::COMMIT_BLOB
-    }
-}
-
-/// Returns the feature without which a master would drop the file type or the extended attributes.
-fn required_feature(attributes: Attributes, user_attributes: Option<&UserAttributes>) -> Option<Feature> {
-    if attributes.kind().is_special() {
-        Some(Feature::SpecialFiles)
-    } else if attributes.is_symlink() {
-        Some(Feature::SymbolicLinks)
-    } else {
-        user_attributes.is_some_and(|set| !set.is_empty()).then_some(Feature::UserAttributes)
     }
 }

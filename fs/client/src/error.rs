@@ -3,10 +3,10 @@ use std::io;
 use cairn_proto::ids::{BlobId, SegmentId, SessionId};
 use cairn_proto::{Refusal, RefusalCause};
 
-/// The reason why an operation fails if the elected master lacks it.
-pub(crate) const MASTER_TOO_OLD: &str = "the elected master does not support it; upgrade all masters";
-/// The reason why a master of an earlier release refuses a call that it lacks.
-pub(crate) const UNKNOWN_CALL: &str = "a master does not support it; upgrade all masters";
+/// The reason why a call fails that its receiver does not implement.
+pub(crate) const UNKNOWN_CALL: &str =
+    "the server does not support this call; check that its address is that of a master, and upgrade all masters";
+const HISTORY_LOST: &str = "the history no longer includes that point; choose a later time or a snapshot";
 
 /// Error of a client call. Its message names the operation, the cause and, where there is one, the next step.
 ///
@@ -211,10 +211,10 @@ impl ClientError {
         matches!(self, Self::NoSpace { why } if RefusalCause::QuotaExceeded.labels(why))
     }
 
-    /// Returns whether this is [`Self::Refused`] only because a master is of an earlier release.
+    /// Returns whether this is [`Self::Refused`] because the history does not reach back to the state that was read.
     #[doc(hidden)]
-    pub fn needs_newer_masters(&self) -> bool {
-        matches!(self, Self::Refused { why, .. } if why == MASTER_TOO_OLD || why == UNKNOWN_CALL)
+    pub fn is_history_lost(&self) -> bool {
+        matches!(self, Self::Refused { why, .. } if why == HISTORY_LOST)
     }
 
     /// Returns whether the masters refused the request with `cause`.
@@ -317,10 +317,7 @@ impl ClientError {
             Refusal::NotAuthenticated { why } => Self::NotAuthenticated { what, why },
             Refusal::NodeRefused { why } => Self::NodeRefused { why },
             Refusal::NoSpace { what } => Self::NoSpace { why: what },
-            Refusal::HistoryLost { .. } => {
-                let why = "the history no longer includes that point; choose a later time or a snapshot".to_owned();
-                Self::Refused { what, why }
-            }
+            Refusal::HistoryLost { .. } => Self::Refused { what, why: HISTORY_LOST.to_owned() },
             Refusal::NotReady { why } if RefusalCause::KeyReserved.labels(&why) => Self::Refused { what, why },
             Refusal::OutcomeUnknown { why } => Self::OutcomeUnknown { what, why },
             Refusal::SessionExpired { session } => match session.parse() {

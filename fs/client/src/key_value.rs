@@ -8,7 +8,6 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use crate::client::Client;
 use crate::error::ClientError;
-use crate::master_calls::CallKind;
 
 impl Client {
     /// Reads the value of `key` from the key-value service, or `None` if it has none. The read is linearizable.
@@ -39,17 +38,11 @@ impl Client {
         response.await.map(drop)
     }
 
-    /// Lists one page of the entries under `prefix` after `start_after`. Returns `None` if the elected master is of
-    /// release 7cf1506 or earlier, which cannot list entries.
+    /// Lists one page of the entries under `prefix` after `start_after`.
     #[doc(hidden)]
-    pub async fn list_values(
-        &self,
-        prefix: &str,
-        start_after: &str,
-    ) -> Result<Option<wire::ListValuesResponse>, ClientError> {
+    pub async fn list_values(&self, prefix: &str, start_after: &str) -> Result<wire::ListValuesResponse, ClientError> {
         let request = wire::ListValuesRequest { prefix: prefix.to_owned(), start_after: start_after.to_owned() };
-        let call = self.connection.call(CallKind::Idempotent, "list key-value entries");
-        self.connection.masters.call_if_implemented(call, KeyValueClient::LIST, request).await
+        self.connection.send_idempotent("list key-value entries", KeyValueClient::LIST, request).await
     }
 
     /// Acquires memory budget for sending `value`. An oversized value is refused here, because a request over the

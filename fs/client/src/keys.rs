@@ -7,6 +7,6 @@ mod key_watch;
 mod name_changes;
 
 pub use changes::UserAttributeError;
-pub use key_view::{KeyView, StampedPage};
+pub use key_view::{KeyView, ListPage, StampedPage};
 pub use key_watch::{KeyWatch, WatchEvent};
 pub use name_changes::{NAME_CHANGES_LIMIT, NameChange, NameChangeKind, StampedChange};

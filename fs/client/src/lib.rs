@@ -10,7 +10,6 @@ pub mod cache;
 mod capabilities;
 mod client;
 mod commit;
-mod compat;
 mod connection;
 mod directories;
 mod error;
@@ -31,8 +30,6 @@ mod reading;
 mod request_context;
 mod responses;
 mod retry;
-#[cfg(feature = "s3")]
-mod s3_error;
 #[doc(hidden)]
 pub mod search;
 mod session;
@@ -62,13 +59,12 @@ pub use cairn_proto::records::{UserAttributeChange, UserAttributeFault, UserAttr
 pub use cairn_proto::security::{Credentials, Protection};
 pub use client::Client;
 pub use commit::{Anchoring, BlobCommit, CommitAttributes, FileChange, KeyReservation};
-pub use compat::ListPage;
 pub use directories::{Anchor, DirectoryChange, DirectoryTouch, FollowedKey, FoundName};
 pub use error::ClientError;
 pub use history::{FormerKeys, HistoryError, KeyVersion, Point, VersionPage};
 pub use keys::{
-    KeyView, KeyWatch, NAME_CHANGES_LIMIT, NameChange, NameChangeKind, StampedChange, StampedPage, UserAttributeError,
-    WatchEvent,
+    KeyView, KeyWatch, ListPage, NAME_CHANGES_LIMIT, NameChange, NameChangeKind, StampedChange, StampedPage,
+    UserAttributeError, WatchEvent,
 };
 pub use name_page::{DirectoryPage, FoundDirectory};
 pub use options::ClientOptions;

@@ -15,7 +15,6 @@ use cairn_proto::wire::locks_client::LocksClient;
 use cairn_proto::wire::{self, LockTarget, RangeLock, WatchPosition};
 use tokio::time::sleep;
 
-use crate::capabilities::Feature;
 use crate::client::Client;
 use crate::connection::Connection;
 use crate::error::ClientError;
@@ -58,12 +57,9 @@ enum Unanswered {
 }
 
 impl Client {
-    /// Lists the mounts that hold locks on the file under `key`. The list is empty if the masters do not support locks.
+    /// Lists the mounts that hold locks on the file under `key`.
     pub async fn lock_holders(&self, key: &Key) -> Result<Vec<wire::LockHolder>, ClientError> {
         let connection = &self.connection;
-        if !connection.supports(Feature::Locks).await? {
-            return Ok(Vec::new());
-        }
         let request = wire::ListLocksRequest { key: key.to_string(), min_applied_index: self.observed_index() };
         Ok(connection.overview("list the locks", LocksClient::LIST_LOCKS, request).await?.holders)
     }

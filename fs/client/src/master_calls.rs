@@ -7,4 +7,4 @@ mod outage;
 mod rename_progress;
 
 pub(crate) use call::{Call, CallError, CallKind, UnansweredLimits};
-pub(crate) use master_client::{MasterClient, UNSUPPORTED, decode};
+pub(crate) use master_client::{MasterClient, decode};

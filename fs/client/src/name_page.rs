@@ -27,7 +27,7 @@ pub struct DirectoryPage {
 /// The part of a page that must have attributes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PageDetail {
-    /// Only this many of the first items. An older master sends them for all.
+    /// Only this many of the first items.
     NamesAfter(u32),
     /// All items. The key cache keeps them while it has free space.
     Entries,

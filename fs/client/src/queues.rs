@@ -4,14 +4,12 @@ mod worker;
 
 use bytes::Bytes;
 use cairn_proto::records::QUEUE_BATCH_LIMIT;
-use cairn_proto::transport::{Method, WireMessage};
 use cairn_proto::wire;
 use cairn_proto::wire::queues_client::QueuesClient;
 
 pub use self::worker::{FileOutcome, QueueWorker};
 use crate::client::Client;
-use crate::error::{ClientError, MASTER_TOO_OLD};
-use crate::master_calls::CallKind;
+use crate::error::ClientError;
 
 const READ: &str = "read the queues";
 
@@ -20,8 +18,6 @@ impl Client {
     /// Creates a queue. With `adds_existing`, the masters also add the present files. Needs an administrator.
     pub async fn create_queue(&self, queue: &wire::Queue, adds_existing: bool) -> Result<(), ClientError> {
         const OPERATION: &str = "create the queue";
-        // A mutation would be retried until its deadline if the master lacks the call.
-        self.call_queues(OPERATION, QueuesClient::LIST_QUEUES, after_all_names()).await?;
         let request = |id| wire::CreateQueueRequest { request: Some(id), queue: Some(queue.clone()), adds_existing };
         self.connection.mutate(OPERATION, QueuesClient::CREATE_QUEUE, request).await.map(drop)
     }
@@ -29,21 +25,18 @@ impl Client {
     /// Deletes a queue with its waiting and failed files. Needs an administrator.
     pub async fn delete_queue(&self, name: &str) -> Result<(), ClientError> {
         const OPERATION: &str = "delete the queue";
-        self.call_queues(OPERATION, QueuesClient::LIST_QUEUES, after_all_names()).await?;
         let request = |id| wire::DeleteQueueRequest { request: Some(id), name: name.to_owned() };
         self.connection.mutate(OPERATION, QueuesClient::DELETE_QUEUE, request).await.map(drop)
     }
 
-    /// Lists the queues that this client may work on. A master that is too old for queues has none.
+    /// Lists the queues that this client may work on.
     pub async fn queues(&self) -> Result<Vec<wire::QueueStatus>, ClientError> {
         let mut queues: Vec<wire::QueueStatus> = Vec::new();
         loop {
             let last = queues.last().and_then(|status| status.queue.as_ref());
             let start_after = last.map(|queue| queue.name.clone()).unwrap_or_default();
             let request = wire::ListQueuesRequest { name: String::new(), start_after };
-            let call = self.connection.call(CallKind::Idempotent, READ);
-            let page = self.connection.masters.call_if_implemented(call, QueuesClient::LIST_QUEUES, request).await?;
-            let page = page.unwrap_or_default();
+            let page = self.connection.send_idempotent(READ, QueuesClient::LIST_QUEUES, request).await?;
             queues.extend(page.queues);
             if !page.has_more {
                 return Ok(queues);
@@ -54,7 +47,7 @@ impl Client {
     /// Returns the status of one queue.
     pub async fn queue(&self, name: &str) -> Result<wire::QueueStatus, ClientError> {
         let request = wire::ListQueuesRequest { name: name.to_owned(), start_after: String::new() };
-        let listed = self.call_queues(READ, QueuesClient::LIST_QUEUES, request).await?.queues;
+        let listed = self.connection.send_idempotent(READ, QueuesClient::LIST_QUEUES, request).await?.queues;
         let is_named = |status: &wire::QueueStatus| status.queue.as_ref().is_some_and(|queue| queue.name == name);
         listed.into_iter().find(is_named).ok_or_else(|| ClientError::KeyNotFound { key: name.to_owned() })
     }
@@ -70,7 +63,7 @@ impl Client {
         while files.len() < limit {
             let limit = u32::try_from((limit - files.len()).min(QUEUE_BATCH_LIMIT)).expect("a batch is small");
             let request = wire::ListQueuedFilesRequest { name: name.to_owned(), is_failed, start, limit };
-            let page = self.call_queues(READ, QueuesClient::LIST_QUEUED_FILES, request).await?;
+            let page = self.connection.send_idempotent(READ, QueuesClient::LIST_QUEUED_FILES, request).await?;
             files.extend(page.files);
             start = page.next;
             if start.is_empty() {
@@ -86,27 +79,14 @@ impl Client {
         let (name, key) = (name.to_owned(), key.unwrap_or_default().to_owned());
         let (mut request, mut count) = (wire::RetryFilesRequest { name, key, skips, start: Bytes::new() }, 0);
         loop {
-            let page = self.call_queues("change the failed files", QueuesClient::RETRY_FILES, request.clone()).await?;
+            let page = self
+                .connection
+                .send_idempotent("change the failed files", QueuesClient::RETRY_FILES, request.clone())
+                .await?;
             (count, request.start) = (count + page.files, page.next);
             if request.start.is_empty() {
                 return Ok(count);
             }
         }
     }
-
-    async fn call_queues<Q: WireMessage, A: WireMessage>(
-        &self,
-        what: &'static str,
-        method: Method<Q, A>,
-        request: Q,
-    ) -> Result<A, ClientError> {
-        let call = self.connection.call(CallKind::Idempotent, what);
-        let response = self.connection.masters.call_if_implemented(call, method, request).await?;
-        response.ok_or_else(|| ClientError::Refused { what, why: MASTER_TOO_OLD.to_owned() })
-    }
-}
-
-/// Returns a request that lists no queue.
-fn after_all_names() -> wire::ListQueuesRequest {
-    wire::ListQueuesRequest { name: String::new(), start_after: char::MAX.to_string() }
 }

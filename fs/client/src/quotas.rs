@@ -8,7 +8,6 @@ use cairn_proto::wire::get_quotas_request::Target;
 use cairn_proto::wire::quotas_client::QuotasClient;
 use tokio::time::Instant;
 
-use crate::capabilities::Feature;
 use crate::client::Client;
 use crate::connection::Connection;
 use crate::error::ClientError;
@@ -25,7 +24,6 @@ impl Client {
     /// quota existed. A new quota applies once it is [`wire::Quota::counted`]. Needs an administrator.
     pub async fn set_quota(&self, prefix: &str, limits: Option<wire::QuotaLimits>) -> Result<bool, ClientError> {
         const OPERATION: &str = "change the quota";
-        self.connection.require(Feature::History, OPERATION).await?;
         let request = |id| wire::SetQuotaRequest { request: Some(id), prefix: prefix.to_owned(), limits };
         let response = self.connection.mutate(OPERATION, QuotasClient::SET_QUOTA, request).await?;
         self.connection.open_segments.observe_index(response.applied_index);
@@ -34,7 +32,6 @@ impl Client {
 
     /// Lists the quotas whose prefixes this client may list.
     pub async fn quotas(&self) -> Result<Vec<wire::Quota>, ClientError> {
-        self.connection.require(Feature::History, READ).await?;
         let request = wire::ListQuotasRequest { min_applied_index: self.observed_index() };
         Ok(self.connection.overview(READ, QuotasClient::LIST_QUOTAS, request).await?.quotas)
     }
@@ -69,9 +66,6 @@ impl Client {
     /// Returns the quotas that apply to all keys under `prefix`, shortest prefix first.
     pub async fn quotas_over(&self, prefix: &str) -> Result<Vec<wire::Quota>, ClientError> {
         let connection = &self.connection;
-        if !connection.supports(Feature::History).await? {
-            return Ok(Vec::new());
-        }
         let request = connection.quotas_request(Target::Prefix(prefix.to_owned()));
         Ok(connection.overview(READ, QuotasClient::GET_QUOTAS, request).await?.quotas)
     }

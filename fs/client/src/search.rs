@@ -8,7 +8,7 @@ use cairn_proto::records::{DELIMITER, Key, StampedEntry, UploadKey, UserAttribut
 use cairn_proto::wire;
 use cairn_proto::wire::metadata_client::MetadataClient;
 
-use crate::error::{ClientError, MASTER_TOO_OLD};
+use crate::error::ClientError;
 use crate::keys::KeyView;
 use crate::responses::{checked_entry, optional_key};
 
@@ -134,9 +134,6 @@ impl Walk {
             ..connection.list_request(&prefix_pattern(&self.prefix), after, PAGE_KEYS)
         };
         let response = connection.overview("list keys", MetadataClient::LIST, request).await?;
-        if self.only_with_user_attributes && !response.only_with_user_attributes {
-            return Err(ClientError::Refused { what: "search by tags or attributes", why: MASTER_TOO_OLD.to_owned() });
-        }
         connection.open_segments.observe_index(response.applied_index);
         Ok(response)
     }

@@ -3,7 +3,6 @@
 mod blobs;
 mod lost_targets;
 mod metadata;
-mod object_versions;
 mod prefetching;
 mod reading;
 mod relayed_rows;

@@ -77,7 +77,7 @@ pub enum Failure {
     /// A directory has too many keys for an atomic rename.
     #[error(
         "the directory is too large for one atomic rename (at most {} keys, fewer if they are very long); nothing was \
-         changed; start and upgrade all masters, or rename its subdirectories one at a time",
+         changed; rename its subdirectories one at a time",
         cairn_client::DIRECTORY_RENAME_LIMIT
     )]
     DirectoryTooLarge,

@@ -10,7 +10,7 @@ pub(super) mod public_block;
 pub(super) mod tags;
 pub(super) mod versioning;
 
-use cairn_client::{ClientError, DirectoryChange, Key, Precondition, UserAttributes};
+use cairn_client::{ClientError, DirectoryChange, Precondition, UserAttributes};
 use cairn_proto::records::{ChangeTime, DELIMITER, KEY_LIMIT_BYTES, LockSetting, VersioningMode};
 use cairn_proto::security::Right;
 use cairn_proto::wire::{BucketSetting, PublicAction};
@@ -26,6 +26,7 @@ use super::model::names::bucket_marker;
 use super::model::object::{owner, timestamp};
 use super::store::{Caller, Contents, Store, WritePlan};
 use super::uploads::expiry::abort_uploads_of;
+use crate::error::to_s3;
 
 /// S3's first region has no location constraint, and creating an existing bucket succeeds there.
 const FIRST_REGION: &str = "us-east-1";
@@ -51,7 +52,7 @@ pub(super) async fn create(
     };
     // Some clients create the bucket before every upload, even with rights on only a part of it.
     caller.require_to_see(marker.as_str())?;
-    let mut is_new = store.client.entry(&marker).await?.is_none();
+    let mut is_new = store.client.entry(&marker).await.map_err(to_s3)?.is_none();
     if is_new {
         caller.require(Right::Write, marker.as_str())?;
         lock_settings.iter().try_for_each(|setting| caller.require_to_set(setting, marker.as_str()))?;
@@ -67,7 +68,9 @@ pub(super) async fn create(
         }
     }
     if is_new {
-        enable_lock(store, caller, &marker, &lock_settings).await?;
+        for setting in &lock_settings {
+            store.change_setting(caller, &marker, setting).await?;
+        }
     } else if !lock_settings.is_empty() && store.versioning(&marker).await?.lock.is_none() {
         // This may be the retry of an interrupted creation, and clients treat `BucketAlreadyOwnedByYou` as success.
         return Err(s3_error!(
@@ -76,28 +79,12 @@ pub(super) async fn create(
         ));
     }
     if let Some(setting) = setting.as_ref().filter(|_| is_new) {
-        match store.change_setting(caller, &marker, setting).await {
-            // Masters that cannot store the ownership accept no ACLs either.
-            Err(error) if public_acl.is_none() && *error.code() == S3ErrorCode::NotImplemented => {}
-            stored => stored?,
-        }
+        store.change_setting(caller, &marker, setting).await?;
     }
     if !is_new && (region != FIRST_REGION || public_acl.is_some()) {
         return Err(s3_error!(BucketAlreadyOwnedByYou, "the bucket already exists"));
     }
     Ok(S3Response::new(CreateBucketOutput { location: Some(format!("/{bucket}")) }))
-}
-
-/// Stores the `settings` of object lock in a new bucket. Removes the bucket again if the masters are too old for them.
-async fn enable_lock(store: &Store, caller: &Caller, marker: &Key, settings: &[BucketSetting]) -> S3Result {
-    for setting in settings {
-        let Err(error) = store.change_setting(caller, marker, setting).await else { continue };
-        if *error.code() == S3ErrorCode::NotImplemented {
-            let _: DirectoryChange = store.client.remove_directory(marker).await?;
-        }
-        return Err(error);
-    }
-    Ok(())
 }
 
 /// Deletes a bucket if it has no objects or versions, and aborts its uploads.
@@ -118,7 +105,7 @@ pub(super) async fn delete(
             Err(s3_error!(BucketNotEmpty, "the bucket has objects, versions or delete markers; delete them first"))
         }
         Err(ClientError::KeyNotFound { .. }) => Err(no_such_bucket()),
-        Err(error) => Err(error.into()),
+        Err(error) => Err(to_s3(error)),
     }
 }
 
@@ -157,7 +144,7 @@ pub(super) async fn list(
     let mut has_more = can_match && bucket_region.is_none_or(|wanted| wanted == *region);
     let mut buckets = Vec::new();
     while has_more && buckets.len() <= limit {
-        let page = store.client.view().list_directory(start, after.as_ref(), 0).await?;
+        let page = store.client.view().list_directory(start, after.as_ref(), 0).await.map_err(to_s3)?;
         for (key, directory) in page.directories.iter().filter(|(key, _)| caller.sees(key.as_str())) {
             let name = key.as_str().strip_suffix(DELIMITER).filter(|name| check_bucket_name(name));
             let Some((name, marker)) = name.zip(directory.marker) else { continue };

@@ -1,7 +1,11 @@
 //! S3 errors. Clients retry every 5xx status, so a failure that would repeat gets a 4xx status.
 
+mod from_client;
+
 use http::StatusCode;
 use s3s::{S3Error, S3ErrorCode, s3_error};
+
+pub(super) use self::from_client::to_s3;
 
 /// Returns an error with a code that `s3s` does not know.
 pub(super) fn custom(code: &'static str, status: StatusCode, message: impl Into<String>) -> S3Error {

@@ -61,7 +61,7 @@ async fn serve(client: &Client, webhook: Arc<Webhook>, region: &str, stop: &Canc
 
 async fn wait_for_queue(client: &Client, queue: &str) {
     while let Err(error) = client.queue(queue).await {
-        // Older masters have no queues, and `/readyz` reports an outage or a refused access key.
+        // The first rule creates the queue, and `/readyz` reports an outage or a refused access key.
         if !matches!(error, ClientError::KeyNotFound { .. }) {
             tracing::debug!(queue, %error, "cannot read the queue of a webhook; retrying");
         }

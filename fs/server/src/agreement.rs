@@ -84,7 +84,7 @@ mod tests {
 
     fn host(name: &str, hosts: &str, cluster: Option<&str>) -> Greeting {
         let (hosts, cluster) = (hosts.parse().unwrap(), cluster.map(str::to_owned));
-        Greeting { id: None, host: name.to_owned(), hosts, cluster, disks: 4, layout: None }
+        Greeting { id: name.to_owned(), host: name.to_owned(), hosts, cluster, disks: 4, layout: None }
     }
 
     #[test]

@@ -67,7 +67,6 @@ pub struct ServerConfig {
     #[serde(default)]
     pub(crate) s3: bool,
     /// Serves the web console on port 9001, under the same rules. It needs `s3`.
-    // A file without it stays readable for earlier releases.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) console: bool,
     /// Serves the status page and the metrics, which need no authentication, only on loopback.

@@ -196,9 +196,9 @@ mod tests {
             let host = host(name, hosts, &paths);
             let planned = plan(&host, &contents, &[]).unwrap();
             assert_eq!((planned.record.id(), planned.moved.len()), ("a-disk", 0));
-            for peer in [original.clone(), Greeting { id: None, ..original.clone() }] {
-                assert!(plan(&host, &contents, &[peer]).unwrap_err().to_string().contains("a copy"));
-            }
+            assert!(
+                plan(&host, &contents, std::slice::from_ref(&original)).unwrap_err().to_string().contains("a copy")
+            );
         }
     }
 

@@ -180,11 +180,10 @@ fn whole_ms(time: Duration) -> u64 {
 async fn send(state: &ServerState, report: ReportFileBackupRequest) -> Option<ReportFileBackupResponse> {
     let fault = state.faults.of("backup");
     match state.client.report_file_backup(report).await {
-        Ok(Some(response)) => {
+        Ok(response) => {
             fault.clear();
             return Some(response);
         }
-        Ok(None) => tracing::warn!("no backup is scheduled while the elected master is older; finish the upgrade"),
         Err(error @ cairn_client::ClientError::InvalidRequest { .. }) => fault.set(error),
         // The server reports an unreachable cluster elsewhere.
         Err(error) => tracing::debug!(%error, "cannot report the backup of the files"),

@@ -78,7 +78,7 @@ fn hosts_of_other_clusters_and_copies_are_refused() {
                last_number = 0\ndisks = []";
     let own: HostRecord = toml::from_str(own).unwrap();
     let copy = Greeting { host: "b".to_owned(), ..Greeting::new(&own, None) };
-    let member = Greeting { id: Some("b".to_owned()), ..copy.clone() };
+    let member = Greeting { id: "b".to_owned(), ..copy.clone() };
     let foreign = Greeting { cluster: Some("y".to_owned()), ..member.clone() };
     assert_eq!(refusal("b", &member, &own), None);
     assert!(refusal("b", &copy, &own).unwrap().contains("a copy"));

@@ -28,8 +28,8 @@ const GREETING_LIMIT_BYTES: u64 = 128 << 10;
 /// A server's description of itself. It is not authenticated; see `fs/docs/reference/security.md`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Greeting {
-    /// The host's id, which version 0.4.0 does not send.
-    pub(crate) id: Option<String>,
+    /// The host's permanent id.
+    pub(crate) id: String,
     pub(crate) host: String,
     pub(crate) hosts: HostList,
     pub(crate) cluster: Option<String>,
@@ -42,7 +42,7 @@ impl Greeting {
     pub(crate) fn new(record: &HostRecord, layout: Option<ChunkCounts>) -> Self {
         let disks = record.disks.len().try_into().expect("the configuration limits the number of disks");
         Self {
-            id: Some(record.id().to_owned()),
+            id: record.id().to_owned(),
             host: record.name.clone(),
             hosts: record.hosts.clone(),
             cluster: record.cluster.clone(),
@@ -51,9 +51,9 @@ impl Greeting {
         }
     }
 
-    /// Returns true if the sender is the host of `record`, or a copy of it. A host without an id was never renamed.
+    /// Returns true if the sender is the host of `record`, or a copy of it.
     pub(crate) fn is_from(&self, record: &HostRecord) -> bool {
-        self.cluster == record.cluster && self.id.as_ref().map_or(self.host == record.name, |id| id == record.id())
+        self.cluster == record.cluster && self.id == record.id()
     }
 }
 

@@ -1,6 +1,4 @@
 //! The server's loop: reports this host to the elected master, and carries out the master's plan.
-//!
-//! A master up to 0.5.0 publishes no plan. The masters and the layout then stay as they are.
 
 use std::sync::Arc;
 use std::time::Duration;

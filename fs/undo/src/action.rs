@@ -214,7 +214,7 @@ impl Action {
             },
             Operation::Move(source) if is_marker(key) => of_directory(
                 client.rename_directory_into(source, key, true, None).await?,
-                "it is too large; start and upgrade all masters",
+                "it is too large for one rename",
             ),
             Operation::Move(source) => client.rename_into(source, key, true, None).await.map(|()| done),
             &Operation::Attributes(file, attributes, mask) => {

@@ -19,15 +19,12 @@ impl LeftBehind {
         let (prefix, mut left) = (directory.as_str(), Self::default());
         if bucket_of(prefix) == Some(prefix) {
             match client.bucket_settings(directory, BucketSettingKind::ALL).await {
-                Ok(found) => left.settings.extend(found.unwrap_or_default().settings.iter().map(|it| name(it.kind()))),
+                Ok(found) => left.settings.extend(found.settings.iter().map(|it| name(it.kind()))),
                 Err(ClientError::KeyNotFound { .. }) => {}
                 Err(error) => return Err(error),
             }
         }
-        let quotas = match client.quotas().await {
-            Err(error) if error.needs_newer_masters() => Vec::new(),
-            quotas => quotas?,
-        };
+        let quotas = client.quotas().await?;
         let is_own = |quota: &String| quota.starts_with(prefix) || Some(&**quota) == prefix.strip_suffix(DELIMITER);
         left.quotas.extend(quotas.into_iter().map(|quota| quota.prefix).filter(is_own));
         Ok(left)

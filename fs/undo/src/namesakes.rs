@@ -6,7 +6,7 @@
 use std::collections::{HashMap, HashSet};
 
 use cairn_client::{Client, ClientError, FoundName};
-use cairn_proto::records::{DELIMITER, Key, parent_markers};
+use cairn_proto::records::{DELIMITER, Key, VersionedPoint, parent_markers};
 use futures_util::TryStreamExt;
 
 use crate::key_streams::{by_depth, concurrently, is_marker};
@@ -23,10 +23,6 @@ pub(crate) async fn find_taken_names<'a>(
     client: &Client,
     arrivals: impl IntoIterator<Item = (&'a Key, impl Into<Option<Span>>)>,
 ) -> Result<HashSet<String>, ClientError> {
-    // Masters without links have no directories either, and cannot look a name up.
-    if !client.allows_links_and_user_attributes().await? {
-        return Ok(HashSet::new());
-    }
     let mut names: HashMap<&str, Option<Span>> = HashMap::new();
     for (key, span) in arrivals {
         let span = span.into();
@@ -70,16 +66,39 @@ async fn examine(client: &Client, key: Key, span: Option<Span>) -> Result<(Key, 
         Ok((false, true)) => {
             let mut were_together = false;
             for index in span.map_or_else(Vec::new, |span| vec![span.start, span.end - 1]) {
-                were_together |= match client.view_at_index(index).find_name(&marker).await {
-                    Ok(found) => found.file.is_some() && found.directory.is_some(),
-                    Err(error) if error.is_no_answer() => return Err(error),
-                    // The history may not reach back that far.
-                    Err(_) => false,
-                };
+                were_together |= had_both(index, client.view_at_index(index).find_name(&marker).await)?;
             }
             if were_together { Name::Free } else { Name::Taken }
         }
         Err(error) => return Err(error),
     };
     Ok((key, name))
+}
+
+/// Returns whether a lookup of the state at `index` shows both a file and a directory with one name.
+fn had_both(index: u64, lookup: Result<FoundName, ClientError>) -> Result<bool, ClientError> {
+    match lookup {
+        Ok(found) => Ok(found.file.is_some() && found.directory.is_some()),
+        Err(error) if error.is_history_lost() => Ok(false),
+        // A past state needs the read right, which the caller may lack for a directory above its keys.
+        Err(ClientError::AccessDenied { .. }) => Ok(false),
+        // A state of object versions has no names outside the buckets with versioning.
+        Err(ClientError::InvalidRequest { .. }) if VersionedPoint::of_index(index).is_some() => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+#[test]
+fn failed_lookup_of_the_past_is_an_error_unless_the_history_has_ended() {
+    use cairn_proto::Refusal;
+    let refused = |refusal| had_both(7, Err(ClientError::from_refusal("look up the name", refusal)));
+    assert_eq!(refused(Refusal::HistoryLost { lost: "7".to_owned() }), Ok(false));
+    let why = || "the record is damaged".to_owned();
+    for refusal in [
+        Refusal::GroupRefused { why: why() },
+        Refusal::InvalidRequest { why: why() },
+        Refusal::NotAuthenticated { why: why() },
+    ] {
+        assert!(refused(refusal).unwrap_err().to_string().contains(&why()));
+    }
 }

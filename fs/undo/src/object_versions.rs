@@ -26,7 +26,7 @@ impl VersionsOf<'_> {
     }
 
     /// Lists only the recorded versions, so files without versioning cost nothing. Commands add these to their other
-    /// results, so the listing is empty if the master is too old or the access key may not list the keys.
+    /// results, so the listing is empty if the access key may not list the keys.
     pub fn recorded(self, client: &Client) -> Versions<'_> {
         list(client, ListObjectVersionsRequest { only_recorded: true, ..self.request() })
     }
@@ -49,18 +49,13 @@ fn list(client: &Client, first: ListObjectVersionsRequest) -> Versions<'_> {
         let Some(request) = request else { return Ok::<_, ClientError>(None) };
         let is_optional = request.only_recorded && request.start_after.is_none();
         let page = match client.list_object_versions(request.clone()).await {
-            Ok(None) | Err(ClientError::AccessDenied { .. }) if is_optional => return Ok(None),
-            page => page?.ok_or_else(old_master)?,
+            Err(ClientError::AccessDenied { .. }) if is_optional => return Ok(None),
+            page => page?,
         };
         let next = page.continue_after.map(|last| ListObjectVersionsRequest { start_after: Some(last), ..request });
         Ok(Some((stream::iter(page.versions).map(Ok), next)))
     });
     pages.try_flatten().boxed()
-}
-
-pub fn old_master() -> ClientError {
-    let why = "the elected master is too old for versioning; upgrade all masters first".to_owned();
-    ClientError::Unavailable { what: "list the versions", why }
 }
 
 /// Returns the version or delete marker `id` of `key`, or the latest. Needs the right to list, but not to read.

@@ -133,8 +133,8 @@ impl<'a> ParentRestorer<'a> {
         };
         match gaps {
             // Before the history begins, only snapshots hold versions, and they hold the directories too.
-            Err(ClientError::Refused { .. }) => Ok(false),
-            gaps => Ok(gaps?.is_some_and(|page| !page.gaps.is_empty())),
+            Err(error) if error.is_history_lost() => Ok(false),
+            gaps => Ok(!gaps?.gaps.is_empty()),
         }
     }
 

@@ -25,17 +25,13 @@ pub fn exact_point(index: u64) -> String {
     }
 }
 
-/// Describes the keys in `scope` whose state in `view` is no longer known. Returns `None` if there are none, or after
-/// a warning that the master cannot report them.
+/// Describes the keys in `scope` whose state in `view` is no longer known. Returns `None` if there are none.
 ///
 /// Versions may be thinned out at any time, so call this after reading or holding the view.
 pub async fn inexactness(view: &KeyView, scope: Scope<'_>, reporter: &dyn Reporter) -> Result<Option<String>, Failure> {
     let (mut count, mut named, mut after) = (0, Vec::new(), String::new());
     loop {
-        let Some(page) = view.gaps(scope, &after).await? else {
-            reporter.warning(&"the elected master is too old to confirm an exact state");
-            break;
-        };
+        let page = view.gaps(scope, &after).await?;
         count += page.gaps.len();
         for gap in page.gaps.iter().take(NAMED_KEYS_LIMIT - named.len()) {
             let cause = match gap.cause() {

@@ -16,7 +16,7 @@ use futures_util::{StreamExt, TryStreamExt, future};
 use serde::Serialize;
 
 use self::border::BorderMoves;
-use crate::action::{Action, Operation, Outcome, Phase};
+use crate::action::{Action, Outcome, Phase};
 use crate::decision::{Extent, KeyCase, Obstacles, Pass, decide, refusal};
 use crate::executor::{Applied, Executor};
 use crate::key_streams::{Batches, Keys, children_first, entries, is_marker, pages, parents_first};
@@ -178,7 +178,6 @@ impl<'a> TreeRevert<'a> {
 
     /// Releases both states. Fails if the wanted state expired early.
     pub async fn release(&self) -> Result<(), Failure> {
-        // On older masters, a temporary snapshot outlasts its session, and keeps versions from the next purge.
         self.target.release().await?;
         self.start.view.clone().release().await?;
         Ok(())
@@ -336,12 +335,6 @@ impl<'a> TreeRevert<'a> {
                 let is_wanted_unknown = is_new_directory && self.is_unknown(&key).await?;
                 let pass = Pass { is_last: phase == Phase::Finish, is_wanted_unknown };
                 let Some(action) = self.action(&key, &difference, pass)? else { continue };
-                // Older masters cannot remove only an empty directory, so the last pass deletes its marker.
-                if matches!(action.operation, Operation::RemoveDirectory)
-                    && !self.client.allows_links_and_user_attributes().await?
-                {
-                    continue;
-                }
                 actions.push(action);
                 differences.push(difference);
             }
@@ -357,8 +350,7 @@ impl<'a> TreeRevert<'a> {
 
     /// Returns whether the state of `key` at the target is no longer known.
     async fn is_unknown(&self, key: &Key) -> Result<bool, ClientError> {
-        Ok(!self.is_exact
-            && self.target.view.gaps(Scope::Key(key), "").await?.is_some_and(|page| !page.gaps.is_empty()))
+        Ok(!self.is_exact && !self.target.view.gaps(Scope::Key(key), "").await?.gaps.is_empty())
     }
 
     fn action(&self, key: &Key, difference: &Difference, pass: Pass) -> Result<Option<Action>, Failure> {

@@ -1,7 +1,7 @@
 //! Restores the public ACLs and bucket settings of keys that have returned. The ordinary calls set them, so the
 //! ordinary rights apply.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::SystemTime;
 
 use cairn_backup::{disable_past_rules, lifecycle_date};
@@ -49,13 +49,12 @@ pub(crate) struct SettingsRestorer<'a> {
     reporter: &'a dyn Reporter,
     restored: AtomicU64,
     unrestored: AtomicU64,
-    has_old_master: AtomicBool,
 }
 
 impl<'a> SettingsRestorer<'a> {
     pub(crate) fn new(client: &'a Client, reporter: &'a dyn Reporter) -> Self {
-        let (restored, unrestored, has_old_master) = Default::default();
-        Self { client, reporter, restored, unrestored, has_old_master }
+        let (restored, unrestored) = Default::default();
+        Self { client, reporter, restored, unrestored }
     }
 
     pub(crate) fn counts(&self) -> SettingCounts {
@@ -68,7 +67,7 @@ impl<'a> SettingsRestorer<'a> {
     /// Lists each setting that `keys` had at their log indexes and would get back.
     pub(crate) async fn preview(&self, keys: &[(Key, u64)]) -> Result<Vec<ReturningSetting>, ClientError> {
         let mut settings = Vec::new();
-        for lost in self.lost(keys).await? {
+        for lost in self.client.lost_settings(keys).await? {
             let setting = |name| ReturningSetting { key: lost.key.clone(), name };
             settings.extend(lost.bucket_settings.iter().map(|one| setting(Some(one.kind().name()))));
             settings.extend(lost.bucket_settings.is_empty().then(|| setting(None)));
@@ -78,16 +77,8 @@ impl<'a> SettingsRestorer<'a> {
 
     /// Restores the settings of those `keys` that have the contents of their log indexes.
     pub(crate) async fn restore(&self, keys: &[(Key, u64)]) -> Result<(), ClientError> {
-        let lost = self.lost(keys).await?;
-        concurrently(lost.into_iter().map(|lost| self.restore_one(lost))).try_collect().await
-    }
-
-    async fn lost(&self, keys: &[(Key, u64)]) -> Result<Vec<LostSettings>, ClientError> {
         let lost = self.client.lost_settings(keys).await?;
-        if lost.is_none() && !self.has_old_master.swap(true, Ordering::Relaxed) {
-            self.reporter.warning(&"the elected master is too old to restore public ACLs and bucket settings");
-        }
-        Ok(lost.unwrap_or_default())
+        concurrently(lost.into_iter().map(|lost| self.restore_one(lost))).try_collect().await
     }
 
     async fn restore_one(&self, lost: LostSettings) -> Result<(), ClientError> {

@@ -7,7 +7,7 @@ use cairn_client::Client;
 use cairn_disk::{AtomicFile, if_exists, sync_dir};
 use cairn_proto::ids::ClusterId;
 
-use super::key_snapshot::LIST_PAGE_SIZE;
+use super::copier::LIST_PAGE_SIZE;
 use crate::directory::BackupDirectory;
 use crate::error::BackupError;
 use crate::list::reader::ListInfo;

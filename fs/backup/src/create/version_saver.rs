@@ -9,8 +9,7 @@ use cairn_proto::records::{Key, LockSetting, VersioningMode, bucket_of};
 use cairn_proto::wire::{BucketSetting, ListObjectVersionsRequest};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
-use super::copier::{CONCURRENT_FILES, Copier, CopyOutcome, unsaved};
-use super::key_snapshot::LIST_PAGE_SIZE;
+use super::copier::{CONCURRENT_FILES, Copier, CopyOutcome, LIST_PAGE_SIZE, unsaved};
 use super::version_join::{JoinInput, Joined, VersionJoin};
 use crate::error::BackupError;
 use crate::list::format::{Record, Unsaved};
@@ -24,7 +23,6 @@ pub(super) struct VersionSaver<'a> {
     inputs: Sorter<(String, JoinInput)>,
     /// The buckets that may have versioning, by marker.
     buckets: BTreeMap<String, BucketContents>,
-    is_listed: bool,
     has_all_files: bool,
 }
 
@@ -46,7 +44,7 @@ impl<'a> VersionSaver<'a> {
     pub(super) fn new(copier: &'a Copier<'a>) -> Self {
         let buckets = bucket_of(copier.scope.start()).map(|marker| (marker.to_owned(), BucketContents::Files));
         let (inputs, buckets) = (Sorter::new(copier.scratch), buckets.into_iter().collect());
-        Self { copier, inputs, buckets, is_listed: false, has_all_files: true }
+        Self { copier, inputs, buckets, has_all_files: true }
     }
 
     /// Lists the versions. The state of the files must be fixed by now; otherwise an object without a version record
@@ -59,8 +57,8 @@ impl<'a> VersionSaver<'a> {
             limit: LIST_PAGE_SIZE,
             ..ListObjectVersionsRequest::default()
         };
-        // A master that lacks the call cannot serve a state with versions.
-        while let Some(page) = self.copier.client.list_object_versions(request.clone()).await? {
+        loop {
+            let page = self.copier.client.list_object_versions(request.clone()).await?;
             for listed in page.versions {
                 let version = SavedVersion::of(&listed.version);
                 let contents = if version.lock().is_some() { BucketContents::Locks } else { BucketContents::Versions };
@@ -73,7 +71,6 @@ impl<'a> VersionSaver<'a> {
                 break;
             }
         }
-        self.is_listed = true;
         Ok(())
     }
 
@@ -86,7 +83,7 @@ impl<'a> VersionSaver<'a> {
 
     fn may_have_versions(&self, key: &str) -> bool {
         let has_versions = |marker: &str| self.buckets.get(marker) > Some(&BucketContents::Files);
-        bucket_of(key).is_some_and(|marker| marker != key && (!self.is_listed || has_versions(marker)))
+        bucket_of(key).is_some_and(|marker| marker != key && has_versions(marker))
     }
 
     /// Keeps the record of a file until [`Self::finish`] if its key may have versions. Returns any other record.
@@ -112,12 +109,9 @@ impl<'a> VersionSaver<'a> {
 
     /// Passes the buckets, the intercepted files and all other versions to `record`, newest first for each key.
     pub(super) async fn finish(
-        mut self,
+        self,
         mut record: impl FnMut(VersionOutcome) -> Result<(), BackupError>,
     ) -> Result<(), BackupError> {
-        if !self.is_listed {
-            self.list().await?;
-        }
         let copier = self.copier;
         for (marker, contents) in self.buckets {
             if let Some(bucket) = read_bucket(copier.client, marker, contents).await? {

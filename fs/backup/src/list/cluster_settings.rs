@@ -16,10 +16,7 @@ pub(crate) struct SettingTexts(pub(crate) BTreeMap<String, String>);
 
 impl SettingTexts {
     pub(crate) async fn of_cluster(client: &Client) -> Result<Self, ClientError> {
-        match client.cluster_settings().await {
-            Err(error) if error.needs_newer_masters() => Ok(Self::default()),
-            settings => Ok(Self::of(settings?)),
-        }
+        client.cluster_settings().await.map(Self::of)
     }
 
     pub(crate) fn of(settings: ClusterSettings) -> Self {

@@ -44,7 +44,7 @@ pub fn disable_past_rules(document: &str, now: SystemTime) -> String {
 /// Returns whether the bucket with `marker` is known to keep the objects with a public ACL private.
 pub(crate) async fn suspends_acls(client: &Client, marker: &str) -> Result<bool, ClientError> {
     match client.bucket_settings(&Key::try_from(marker)?, &PublicBlock::KINDS).await {
-        Ok(found) => Ok(found.is_some_and(|found| PublicBlock::Acls.applies(&found.settings))),
+        Ok(found) => Ok(PublicBlock::Acls.applies(&found.settings)),
         Err(ClientError::KeyNotFound { .. } | ClientError::AccessDenied { .. }) => Ok(false),
         Err(error) => Err(error),
     }
@@ -57,7 +57,7 @@ impl SavedSetting {
             return Ok(Vec::new());
         }
         match client.bucket_settings(&Key::try_from(key)?, BucketSettingKind::ALL).await {
-            Ok(Some(found)) if found.file == file => Ok(found.settings.into_iter().map(Self::of).collect()),
+            Ok(found) if found.file == file => Ok(found.settings.into_iter().map(Self::of).collect()),
             Ok(_) | Err(ClientError::KeyNotFound { .. }) => Ok(Vec::new()),
             Err(error) => Err(error),
         }

@@ -81,10 +81,10 @@ impl SavedSettings {
                 ImportS3KeyRequest { key, imported_id, secret }.encode_to_vec(),
             );
         }
-        for quota in unless_unsupported(client.quotas().await)? {
+        for quota in client.quotas().await? {
             settings.insert((Kind::Quota, quota.prefix), quota.limits.unwrap_or_default().encode_to_vec());
         }
-        for listed in unless_unsupported(client.snapshot_schedules().await)? {
+        for listed in client.snapshot_schedules().await? {
             settings.insert((Kind::Schedule, listed.name), listed.schedule.unwrap_or_default().encode_to_vec());
         }
         // The queue of a webhook returns with the rules of its buckets.
@@ -168,14 +168,6 @@ impl SavedSettings {
     }
 }
 
-/// Masters whose release lacks a kind of setting have none of it.
-fn unless_unsupported<T>(listing: Result<Vec<T>, ClientError>) -> Result<Vec<T>, ClientError> {
-    match listing {
-        Err(error) if error.needs_newer_masters() => Ok(Vec::new()),
-        listing => listing,
-    }
-}
-
 /// Returns `None` for a setting of another kind, and for an invalid message, which [`store`] refuses.
 fn access_key(kind: Kind, message: &[u8]) -> Option<AccessKey> {
     (kind == Kind::AccessKey).then(|| ImportS3KeyRequest::decode(message).ok()?.key)?
@@ -225,14 +217,6 @@ async fn store(client: &Client, kind: Kind, name: &str, message: &[u8], exists: 
             if exists || secret.is_some() { client.set_s3_secret(id, secret).await } else { Ok(()) }
         }
     }
-}
-
-#[test]
-fn only_an_old_master_may_leave_settings_out_of_a_backup() {
-    let listed = |why: &str| unless_unsupported::<()>(Err(ClientError::Refused { what: "list", why: why.to_owned() }));
-    assert_eq!(listed("a master does not support it; upgrade all masters"), Ok(Vec::new()));
-    assert_eq!(listed("the elected master does not support it; upgrade all masters"), Ok(Vec::new()));
-    listed("the group is changing").unwrap_err();
 }
 
 #[test]

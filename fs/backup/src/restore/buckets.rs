@@ -28,7 +28,7 @@ pub(super) async fn restore_bucket(
     }
     let (client, marker) = (restorer.client, Key::try_from(saved.key.as_str())?);
     let current = match client.bucket_settings(&marker, &SavedBucket::KINDS).await {
-        Ok(found) => found.map(|found| found.settings).unwrap_or_default(),
+        Ok(found) => found.settings,
         Err(ClientError::KeyNotFound { .. }) => {
             let (uid, gid) = (DEFAULT_OWNER, DEFAULT_OWNER);
             let closed = Attributes { mode: CLOSED_MODE, uid, gid, mtime_seconds: 0, mtime_nanoseconds: 0 };

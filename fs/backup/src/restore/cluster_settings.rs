@@ -144,12 +144,12 @@ pub(super) async fn restore(
     Ok(())
 }
 
-/// Fails also if the master ignores the setting, as an older one does.
+/// Fails also if the master does not store this value.
 async fn store(client: &Client, change: ClusterSettings, name: &str, text: &str) -> Result<(), BackupError> {
     if SettingTexts::of(client.change_cluster_settings(change).await?).get(name) == Some(text) {
         return Ok(());
     }
-    Err(BackupError::NotReady("the elected master is too old for this setting; upgrade all masters".to_owned()))
+    Err(BackupError::NotReady("the masters have stored another value; see cairn settings".to_owned()))
 }
 
 #[test]

@@ -8,13 +8,11 @@ use cairn_client::{Client, ClientError, ClusterDate};
 /// Difference up to which this host's clock agrees with the cluster's date.
 const CLOCK_TOLERANCE: Duration = Duration::from_mins(5);
 
-/// Returns the cluster's date, or the start of 1970 if the masters are too old to report it or the access key may not
-/// list `key`.
+/// Returns the cluster's date, or the start of 1970 if the access key may not list `key`.
 async fn known_date(client: &Client, key: &str) -> Result<ClusterDate, ClientError> {
     match client.cluster_date(key).await {
-        Ok(Some(date)) => Ok(date),
-        Ok(None) | Err(ClientError::AccessDenied { .. }) => Ok(ClusterDate::default()),
-        Err(error) => Err(error),
+        Err(ClientError::AccessDenied { .. }) => Ok(ClusterDate::default()),
+        date => date,
     }
 }
 

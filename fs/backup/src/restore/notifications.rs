@@ -18,7 +18,7 @@ pub(super) async fn restore_rules(
     saved: &BucketSetting,
 ) -> Result<Option<RestoreOutcome>, BackupError> {
     let (client, key) = (restorer.client, Key::try_from(marker)?);
-    let current = client.bucket_settings(&key, &[BucketSettingKind::Notification]).await?.unwrap_or_default();
+    let current = client.bucket_settings(&key, &[BucketSettingKind::Notification]).await?;
     match current.settings.first() {
         Some(current) if current == saved => return Ok(None),
         Some(_) if !restorer.overwrite => return Ok(Some(RestoreOutcome::Conflict(CONFLICT_MESSAGE))),
@@ -40,7 +40,7 @@ pub(super) async fn restore_rules(
     Ok(None)
 }
 
-/// Creates the queue of the webhook `target` if it is missing. Fails if the masters are too old for notification rules.
+/// Creates the queue of the webhook `target` if it is missing.
 async fn ensure_queue(client: &Client, target: &str) -> Result<(), ClientError> {
     let queue = Queue::for_webhook(target);
     match client.queue(&queue.name).await {

@@ -47,7 +47,7 @@ fn publish(grants: &[PublicGrant], key: &str) -> bool {
 pub(super) async fn list_public(client: &Client) -> Result<ListPublicResponse, ClientError> {
     match client.list_public().await {
         Err(ClientError::AccessDenied { .. }) => Ok(ListPublicResponse::default()),
-        public => Ok(public?.unwrap_or_default()),
+        public => public,
     }
 }
 
@@ -139,9 +139,7 @@ impl Privacy {
         }
         // The restore may have replaced the policy since it listed the grants.
         match client.bucket_settings(&Key::try_from(marker)?, BucketSettingKind::ALL).await {
-            Ok(found) => {
-                Ok(found.is_some_and(|it| it.allows_public_access && publish(&effective_grants(&it.settings), key)))
-            }
+            Ok(found) => Ok(found.allows_public_access && publish(&effective_grants(&found.settings), key)),
             Err(ClientError::KeyNotFound { .. }) => Ok(false),
             Err(ClientError::AccessDenied { .. }) => Ok(publish(&public.grants, key)),
             Err(error) => Err(error),

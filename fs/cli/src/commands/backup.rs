@@ -10,7 +10,7 @@ mod target;
 
 use std::path::Path;
 
-use cairn_client::{Client, ClientError};
+use cairn_client::Client;
 use cairn_proto::wire::{BackupNumbers, FileBackupEvent, ReportFileBackupRequest, ReportFileBackupResponse};
 use cairn_report::{ExitStatus, Failure};
 use clap::{Args, Subcommand};
@@ -114,14 +114,7 @@ async fn send_event(
     let target = url.trim_end_matches('/').to_owned();
     let request = ReportFileBackupRequest { target, event: event.into(), ..Default::default() };
     let send = async |client: &Client| client.report_file_backup(request).await;
-    let response = cluster.with_client(purpose, send).await.map_err(|failure| match failure {
-        // A master of 0.6.0 refuses the events that it does not know.
-        Failure::Client(ClientError::InvalidRequest { .. }) if event == FileBackupEvent::Acknowledge => Failure::usage(
-            "check the target, and finish the upgrade if the elected master runs 0.6.0; see cairn status",
-        ),
-        other => other,
-    })?;
-    response
+    Some(cluster.with_client(purpose, send).await?)
         .filter(|response| response.existed)
         .ok_or_else(|| Failure::new(ExitStatus::NotFound, "no backup is scheduled to that target; see cairn status"))
 }

@@ -67,7 +67,7 @@ struct ClientLine {
     session: u64,
     host: String,
     purpose: String,
-    /// Null if the client, or the master that opened its session, is too old to report it.
+    /// Null if the session's record has none.
     version: Option<String>,
     /// The name in the client's certificate; null without authentication.
     identity: Option<String>,
@@ -119,13 +119,6 @@ impl EvictArguments {
         }
         if clients.is_empty() {
             return Err(Failure::NotFound("no client has this session or host (see cairn client list)".to_owned()));
-        }
-        for line in clients.iter().filter(|line| line.version.is_none()) {
-            console::warning(format_args!(
-                "session {} may be of an earlier release, which can commit buffered writes after an eviction; stop \
-                 that client before it reconnects",
-                line.session
-            ));
         }
         if self.yes {
             for (index, line) in clients.iter().enumerate() {

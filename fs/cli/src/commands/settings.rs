@@ -146,17 +146,6 @@ impl SettingsArguments {
                 let change = ClusterSettings::from(&change);
                 let changed =
                     shown.cluster.with_client(purpose, async |client| apply(client, change, yes).await).await?;
-                let ignored = [
-                    (change.log_deletions() && !changed.log_deletions(), "log deletions"),
-                    (change.history_ms() > 0 && changed.history_ms() == 0, "keep a history"),
-                    (change.public_access == Some(false) && changed.public_access.is_none(), "forbid public access"),
-                    (change.requires_encryption() && !changed.requires_encryption(), "require encryption"),
-                ];
-                if let Some((_, what)) = ignored.into_iter().find(|(is_ignored, _)| *is_ignored) {
-                    let why = "the elected master is too old to support it, and applied only the other settings; \
-                               upgrade all masters first";
-                    return Err(ClientError::Unavailable { what, why: why.to_owned() }.into());
-                }
                 if change.overwrite() == wire::OverwritePolicy::Worm {
                     console::warning(
                         "worm allows deletion, so cp -f still replaces a file; to protect data, turn on object lock \

@@ -33,7 +33,7 @@ pub(crate) struct DevSettings {
     /// The mount point, if the cluster has a mount.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) mount: Option<PathBuf>,
-    /// Whether the mount shows keys as paths. It is omitted if false, so that earlier releases can read the file.
+    /// Whether the mount shows keys as paths. It is omitted if false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) directories: bool,
     /// Whether the cluster has an S3 gateway. It is omitted if false, like `directories`.

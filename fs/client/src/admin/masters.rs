@@ -82,26 +82,23 @@ impl Client {
         response.introduction.ok_or_else(|| ClientError::invalid_response("the master's introduction is missing"))
     }
 
-    /// Reports a host's disks and faults. Does nothing if the elected master is too old for that.
+    /// Reports a host's disks and faults.
     pub async fn report_host(&self, report: wire::ReportHostRequest) -> Result<(), ClientError> {
-        let call = self.connection.call(CallKind::Overview, "report the host");
-        self.connection.masters.call_if_implemented(call, ServersClient::REPORT_HOST, report).await.map(drop)
+        self.connection.overview("report the host", ServersClient::REPORT_HOST, report).await.map(drop)
     }
 
-    /// Reports an event of a scheduled file backup. Returns `None` if the elected master is too old for that.
+    /// Reports an event of a scheduled file backup.
     #[doc(hidden)]
     pub async fn report_file_backup(
         &self,
         report: wire::ReportFileBackupRequest,
-    ) -> Result<Option<wire::ReportFileBackupResponse>, ClientError> {
-        let call = self.connection.call(CallKind::Overview, "report the file backup");
-        self.connection.masters.call_if_implemented(call, BackupsClient::REPORT_FILE_BACKUP, report).await
+    ) -> Result<wire::ReportFileBackupResponse, ClientError> {
+        self.connection.overview("report the file backup", BackupsClient::REPORT_FILE_BACKUP, report).await
     }
 
-    /// Reports a host's backups of the metadata for the status. Does nothing if the elected master is too old for that.
+    /// Reports a host's backups of the metadata for the status.
     pub async fn report_backups(&self, backups: wire::HostBackups) -> Result<(), ClientError> {
-        let call = self.connection.call(CallKind::Overview, "report the backups");
         let request = wire::ReportBackupsRequest { backups: Some(backups) };
-        self.connection.masters.call_if_implemented(call, BackupsClient::REPORT_BACKUPS, request).await.map(drop)
+        self.connection.overview("report the backups", BackupsClient::REPORT_BACKUPS, request).await.map(drop)
     }
 }

@@ -48,7 +48,6 @@ impl Client {
 
     /// Starts a backup of all metadata, streamed from the elected master.
     pub async fn back_up_masters(&self) -> Result<MasterBackup, ClientError> {
-        // Masters up to 7cf1506 read their whole state before they respond.
         let call = self.connection.call(CallKind::Scan, BACK_UP);
         let open = |channel| async move { AdminClient::new(channel).backup(wire::BackupRequest::default()).await };
         let begun = self.connection.masters.call_by(call, open);

@@ -54,18 +54,10 @@ impl Client {
         Ok(())
     }
 
-    /// Plans the retirement of nodes, and starts it if the request says so. Returns `None` if the elected master is too
-    /// old for that.
+    /// Plans the retirement of nodes, and starts it if the request says so.
     #[doc(hidden)]
-    pub async fn retire(&self, request: wire::RetireRequest) -> Result<Option<wire::RetireResponse>, ClientError> {
-        loop {
-            let call = self.connection.call(CallKind::Scan, "plan the retirement");
-            match self.connection.masters.try_if_implemented(call, NodeAdminClient::RETIRE, request.clone()).await {
-                Err(CallError::Refused { refusal, .. }) if refusal.specific_cause() == Some(RefusalCause::Planning) => {
-                }
-                response => return response.map_err(|error| error.into_client_error(call.what)),
-            }
-        }
+    pub async fn retire(&self, request: wire::RetireRequest) -> Result<wire::RetireResponse, ClientError> {
+        self.await_plan("plan the retirement", NodeAdminClient::RETIRE, request).await
     }
 
     /// Returns the data that removing a node would lose, without changing anything.

@@ -15,6 +15,16 @@ impl Client {
         self.connection.send_idempotent("list orphans", NodeAdminClient::LIST_ORPHANS, request).await
     }
 
+    /// Lists one page of orphans after `start_after`, and returns the next cursor. A page may be empty before the end.
+    pub async fn orphans(
+        &self,
+        start_after: Option<SegmentId>,
+    ) -> Result<(Vec<wire::Orphan>, Option<SegmentId>), ClientError> {
+        let page = self.orphans_page(start_after).await?;
+        let next = SegmentId::from_wire_opt(&page.continue_after);
+        Ok((page.orphans, next.map_err(ClientError::invalid_response)?))
+    }
+
     /// Commits an orphan under the key that it was written to, and returns that key. Fails with
     /// [`ClientError::KeyExists`] if the key has a newer file. An older file that is still readable gets a recovery
     /// key.

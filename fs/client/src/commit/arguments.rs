@@ -21,8 +21,7 @@ pub struct BlobCommit {
     /// Id of the new blob. Use a fresh [`BlobId::generate`] for every commit with new contents.
     pub blob: BlobId,
     /// The blob's extents in order; empty if the blob is empty or is one hole. All extents share one layout, every row
-    /// except the blob's last is full, and no two holes are neighbours. Holes and more than 64 extents need
-    /// [`crate::Client::allows_extent_pages`].
+    /// except the blob's last is full, and no two holes are neighbours.
     pub extents: Vec<Extent>,
     /// The newly sealed segment; `None` if all extents belong to committed segments.
     pub sealed: Option<Segment>,
@@ -54,7 +53,7 @@ impl BlobCommit {
     }
 
     /// Returns true if the blob stores its extents in pages. A log does so early, because the masters would otherwise
-    /// rewrite the record of each of its segments in every commit. Only a cluster that allows pages has logs.
+    /// rewrite the record of each of its segments in every commit.
     pub(crate) fn is_paged(&self) -> bool {
         let is_log = |sealed: &Segment| checked_layout(&sealed.layout).is_ok_and(|layout| is_log_layout(&layout));
         ExtentPage::are_needed_for(&self.extents)
@@ -94,7 +93,7 @@ pub struct CommitTarget {
 #[non_exhaustive]
 #[allow(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct Anchoring {
-    /// The file whose renames the commit's key follows. Masters before state format 6 ignore it.
+    /// The file whose renames the commit's key follows.
     pub anchor: Option<Anchor>,
     /// Whether the commit fails with `KeyNotFound` unless a key begins with the commit's key.
     pub marks_existing_directory: bool,
@@ -120,7 +119,7 @@ impl From<Option<Anchor>> for Anchoring {
 pub struct CommitAttributes {
     /// The new extended attributes. With `None`, the file keeps its own.
     pub user_attributes: Option<UserAttributes>,
-    /// Limits the attributes that the commit changes. Masters before state format 6 ignore it.
+    /// Limits the attributes that the commit changes.
     pub merge: Option<AttributeMerge>,
 }
 
@@ -144,7 +143,7 @@ pub struct CommitOptions {
     pub required_keys: Vec<Key>,
     /// An access key that must be valid and keep its S3 secret. Otherwise the command fails with `NotAuthenticated`.
     pub on_behalf_of: Option<S3Signer>,
-    /// Whether the new contents are public. Masters before state format 8 ignore it.
+    /// Whether the new contents are public.
     pub publishes: bool,
     pub anchoring: Anchoring,
     /// The lock of the new version. Without a retention, the bucket's default applies.

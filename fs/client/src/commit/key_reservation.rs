@@ -26,16 +26,13 @@ pub struct KeyReservation {
 
 impl Client {
     /// Reserves `key`. Fails with [`ClientError::KeyExists`] if it exists or another client reserves it, and with
-    /// `excludes_namesake` also if the marker `key/` exists. The reservation follows an [`Anchor::Directory`]. Returns
-    /// `None` until all masters support reservations.
+    /// `excludes_namesake` also if the marker `key/` exists. The reservation follows an [`Anchor::Directory`]. The
+    /// result is never `None`.
     pub async fn reserve_key(&self, key: &Key, anchoring: Anchoring) -> Result<Option<KeyReservation>, ClientError> {
         let call = self.connection.call(CallKind::Idempotent, OPERATION);
         let directory = if let Some(Anchor::Directory(number)) = anchoring.anchor { number } else { 0 };
         loop {
             let session = self.connection.sessions.current_for_change(OPERATION, call.deadline).await?;
-            if !session.cluster().allows_file_identity {
-                return Ok(None);
-            }
             let sequence = session.reserved_keys.add(key.to_string(), directory);
             let request = wire::ReserveKeyRequest {
                 session: session.id.0,

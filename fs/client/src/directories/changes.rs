@@ -16,8 +16,7 @@ pub enum DirectoryChange {
     /// Nothing changed: the directory to remove or replace has other keys, or its marker has data.
     NotEmpty,
     /// Nothing changed: the directory has more than [`DIRECTORY_RENAME_LIMIT`](crate::DIRECTORY_RENAME_LIMIT)
-    /// keys, or their records do not fit in one command, and a master is too old to rename it in batches. Directories
-    /// under `.s3/` never move in batches.
+    /// keys, or their records do not fit in one command, and it is under `.s3/`, where nothing moves in batches.
     TooLarge,
 }
 
@@ -38,10 +37,20 @@ impl Client {
     pub async fn remove_directory(&self, marker: &Key) -> Result<DirectoryChange, ClientError> {
         let connection = &self.connection;
         let request = |id| wire::RemoveDirectoryRequest { request: Some(id), marker: marker.to_string() };
-        let remove = || connection.mutate("remove the directory", DirectoriesClient::REMOVE_DIRECTORY, request);
-        let response = connection.invalidate_on_error(&[marker], connection.call_directories(remove).await)?;
+        let remove = connection.mutate("remove the directory", DirectoriesClient::REMOVE_DIRECTORY, request);
+        let response = connection.invalidate_on_error(&[marker], remove.await)?;
         connection.key_cache.mark_changed(marker, response.applied_index);
         connection.record_outcome(response)
+    }
+
+    /// Calls [`Client::rename_directory_into`] without a condition on the parent directory.
+    pub async fn rename_directory(
+        &self,
+        from: &Key,
+        to: &Key,
+        no_replace: bool,
+    ) -> Result<DirectoryChange, ClientError> {
+        self.rename_directory_into(from, to, no_replace, None).await
     }
 
     /// Renames all keys that begin with `from` atomically. Both names must end in `/`, and `to` must not be inside
@@ -72,8 +81,8 @@ impl Client {
             parent_file: parent_file.unwrap_or_default(),
             allows_batches: true,
         };
-        let rename = || connection.mutate("rename the directory", DirectoriesClient::RENAME_DIRECTORY, request);
-        let response = connection.call_directories(rename).await;
+        let rename = connection.mutate("rename the directory", DirectoriesClient::RENAME_DIRECTORY, request);
+        let response = rename.await;
         // After an error, the command may still have been applied.
         let index = response.as_ref().ok().map(|response| response.applied_index);
         connection.own_trees.lock().forget(to);
@@ -100,9 +109,9 @@ impl Client {
         };
         let request =
             |id| wire::TouchDirectoriesRequest { request: Some(id), touches: touches.iter().map(to_wire).collect() };
-        let touch = || connection.mutate("set the times of directories", DirectoriesClient::TOUCH_DIRECTORIES, request);
+        let touch = connection.mutate("set the times of directories", DirectoriesClient::TOUCH_DIRECTORIES, request);
         let markers: Vec<&Key> = touches.iter().map(|touch| &touch.marker).collect();
-        let response = connection.invalidate_on_error(&markers, connection.call_directories(touch).await)?;
+        let response = connection.invalidate_on_error(&markers, touch.await)?;
         connection.changed(response.applied_index);
         for marker in markers {
             connection.key_cache.mark_changed(marker, response.applied_index);

@@ -4,7 +4,6 @@ use cairn_proto::records::Key;
 use cairn_proto::wire::directories_client::DirectoriesClient;
 use cairn_proto::wire::{self, key_anchor};
 
-use crate::capabilities::Feature;
 use crate::client::Client;
 use crate::error::ClientError;
 use crate::responses::optional_key;
@@ -47,12 +46,9 @@ impl From<Anchor> for wire::KeyAnchor {
 }
 
 impl Client {
-    /// Returns what renames of `anchor` have made of `key`, or `None` until all masters can find files by number.
+    /// Returns what renames of `anchor` have made of `key`. The result is never `None`.
     pub async fn follow_key(&self, key: &Key, anchor: Anchor) -> Result<Option<FollowedKey>, ClientError> {
         let connection = &self.connection;
-        if !connection.supports(Feature::FileIdentity).await? {
-            return Ok(None);
-        }
         let min_applied_index = connection.open_segments.applied_index();
         let request = wire::FollowKeyRequest { key: key.to_string(), anchor: Some(anchor.into()), min_applied_index };
         let response = connection.send_idempotent("find the file", DirectoriesClient::FOLLOW_KEY, request).await?;

@@ -70,15 +70,13 @@ impl Connection {
         deadline: Instant,
     ) -> Result<Option<wire::LeaseTreeResponse>, ClientError> {
         let session = self.sessions.current(deadline).await?;
-        if !(session.cluster().allows_tree_leases
-            && session.may(Right::List, marker)
-            && session.may(Right::Write, marker))
-        {
+        if !(session.may(Right::List, marker) && session.may(Right::Write, marker)) {
             return Ok(None);
         }
         let request = wire::LeaseTreeRequest { session: session.id.0, marker: marker.to_string(), ticket: *ticket };
         let call = Call { what: "lease the directory", deadline, kind: CallKind::Idempotent };
-        self.masters.call_if_implemented(call, ReservationsClient::LEASE_TREE, request).await
+        let response = self.masters.call(call, ReservationsClient::LEASE_TREE, request).await;
+        response.map(Some).map_err(|error| error.into_client_error(call.what))
     }
 }
 

@@ -189,7 +189,7 @@ impl KeyView {
 
     /// Sends a read. For a past state it gets the timeout of a scan, because the master may have to pass many keys that
     /// did not exist then.
-    async fn send<Q: WireMessage + Clone, A: WireMessage>(
+    async fn send<Q: WireMessage, A: WireMessage>(
         &self,
         kind: CallKind,
         what: &'static str,
@@ -197,7 +197,7 @@ impl KeyView {
         request: Q,
     ) -> Result<A, ClientError> {
         let (connection, kind) = (&self.client().connection, self.index().map_or(kind, |_| CallKind::Scan));
-        connection.call_directories(|| connection.send_as(kind, what, method, request.clone())).await
+        connection.send_as(kind, what, method, request).await
     }
 }
 

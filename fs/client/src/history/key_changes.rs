@@ -85,21 +85,21 @@ impl Client {
         KeyView { client: self.clone(), index: Some(index), prefix: None }
     }
 
-    /// Lists one page of changes, and advances `request` to the next. Returns `None` if the elected master is too old.
+    /// Lists one page of changes, and advances `request` to the next.
     pub async fn key_changes(
         &self,
         request: &mut wire::ListKeyChangesRequest,
-    ) -> Result<Option<wire::ListKeyChangesResponse>, ClientError> {
-        let call = self.connection.call(CallKind::Scan, "list the changes");
-        let page = self.connection.masters.call_if_implemented(call, HistoryClient::LIST_KEY_CHANGES, request.clone());
-        Ok(page.await?.inspect(|page| {
-            (request.through_index, request.start_key) = (page.continue_through, page.continue_key.clone());
-        }))
+    ) -> Result<wire::ListKeyChangesResponse, ClientError> {
+        let page = self
+            .connection
+            .send_as(CallKind::Scan, "list the changes", HistoryClient::LIST_KEY_CHANGES, request.clone())
+            .await?;
+        (request.through_index, request.start_key) = (page.continue_through, page.continue_key.clone());
+        Ok(page)
     }
 
-    /// Lists the settings that `keys` had at their log indexes and lack now. Returns `None` if the elected master is too
-    /// old.
-    pub async fn lost_settings(&self, mut keys: &[(Key, u64)]) -> Result<Option<Vec<wire::LostSettings>>, ClientError> {
+    /// Lists the settings that `keys` had at their log indexes and lack now.
+    pub async fn lost_settings(&self, mut keys: &[(Key, u64)]) -> Result<Vec<wire::LostSettings>, ClientError> {
         const KEYS_PER_REQUEST: usize = 1000;
         let mut lost = Vec::new();
         while !keys.is_empty() {
@@ -108,13 +108,19 @@ impl Client {
                 keys: keys.iter().take(KEYS_PER_REQUEST).map(past).collect(),
                 min_applied_index: self.observed_index(),
             };
-            let call = self.connection.call(CallKind::Scan, "read the former ACLs and bucket settings");
-            let page = self.connection.masters.call_if_implemented(call, HistoryClient::LIST_LOST_SETTINGS, request);
-            let Some(page) = page.await? else { return Ok(None) };
+            let page = self
+                .connection
+                .send_as(
+                    CallKind::Scan,
+                    "read the former ACLs and bucket settings",
+                    HistoryClient::LIST_LOST_SETTINGS,
+                    request,
+                )
+                .await?;
             let rest = keys.get(page.examined as usize..).filter(|_| page.examined > 0);
             keys = rest.ok_or_else(|| ClientError::invalid_response("the number of examined keys is invalid"))?;
             lost.extend(page.lost);
         }
-        Ok(Some(lost))
+        Ok(lost)
     }
 }

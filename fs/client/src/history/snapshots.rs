@@ -4,7 +4,6 @@ use cairn_proto::records::{VersionedPoint, check_snapshot_name};
 use cairn_proto::wire;
 use cairn_proto::wire::history_client::HistoryClient;
 
-use crate::capabilities::Feature;
 use crate::client::Client;
 use crate::error::ClientError;
 use crate::keys::KeyView;
@@ -31,7 +30,6 @@ impl Client {
     /// Lists the snapshots, oldest first, including the temporary ones of backups and mounts.
     pub async fn snapshots(&self) -> Result<Vec<wire::Snapshot>, ClientError> {
         const OPERATION: &str = "list the snapshots";
-        self.connection.require(Feature::History, OPERATION).await?;
         let request = wire::ListSnapshotsRequest { min_applied_index: self.observed_index() };
         Ok(self.connection.overview(OPERATION, HistoryClient::LIST_SNAPSHOTS, request).await?.snapshots)
     }
@@ -51,7 +49,6 @@ impl Client {
 
     /// Returns the log index of the command, or `None` if it created nothing.
     async fn send_create(&self, request: wire::CreateSnapshotRequest) -> Result<Option<u64>, ClientError> {
-        self.connection.require(Feature::History, CREATE).await?;
         let with_id = |id| wire::CreateSnapshotRequest { request: Some(id), ..request.clone() };
         let response = self.connection.mutate(CREATE, HistoryClient::CREATE_SNAPSHOT, with_id).await?;
         self.connection.open_segments.observe_index(response.applied_index);
@@ -59,7 +56,6 @@ impl Client {
     }
 
     async fn send_delete(&self, name: &str) -> Result<bool, ClientError> {
-        self.connection.require(Feature::History, DELETE).await?;
         let request = |id| wire::DeleteSnapshotRequest { request: Some(id), name: name.to_owned() };
         let response = self.connection.mutate(DELETE, HistoryClient::DELETE_SNAPSHOT, request).await?;
         self.connection.open_segments.observe_index(response.applied_index);
@@ -79,16 +75,11 @@ impl KeyView {
     /// Keeps this state of the keys under `prefix` in a temporary snapshot, and returns a view of that snapshot. The
     /// snapshot ends with [`Self::release`] or with the client's session.
     ///
-    /// Returns `None` if the session already has one, or if an upgraded cluster has never used history: its first use
-    /// would prevent a downgrade of the masters.
+    /// Returns `None` if the session already has one.
     pub async fn hold(&self, prefix: &str) -> Result<Option<Self>, ClientError> {
         self.check_covers(prefix)?;
         if self.versioned_point().is_some() {
             return Ok(Some(self.clone()));
-        }
-        let connection = &self.client.connection;
-        if !connection.supports(Feature::History).await? {
-            return Ok(None);
         }
         let (prefix, index) = (prefix.to_owned(), self.index.unwrap_or(0));
         let request = wire::CreateSnapshotRequest { prefix, index, ..wire::CreateSnapshotRequest::default() };

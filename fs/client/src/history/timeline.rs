@@ -7,9 +7,8 @@ use cairn_proto::wire;
 use cairn_proto::wire::history_client::HistoryClient;
 use cairn_proto::wire::resolve_point_request::Point as WirePoint;
 
-use crate::capabilities::Feature;
 use crate::client::Client;
-use crate::error::{ClientError, MASTER_TOO_OLD};
+use crate::error::ClientError;
 use crate::keys::KeyView;
 use crate::master_calls::CallKind;
 
@@ -70,25 +69,18 @@ pub enum Scope<'a> {
 }
 
 impl KeyView {
-    /// Lists one page of the keys whose state in this view is no longer known. Returns `None` if the elected master is
-    /// too old to report them.
+    /// Lists one page of the keys whose state in this view is no longer known.
     #[doc(hidden)]
-    pub async fn gaps(
-        &self,
-        scope: Scope<'_>,
-        start_after: &str,
-    ) -> Result<Option<wire::ListGapsResponse>, ClientError> {
-        let Some(at_index) = self.index else { return Ok(Some(wire::ListGapsResponse::default())) };
+    pub async fn gaps(&self, scope: Scope<'_>, start_after: &str) -> Result<wire::ListGapsResponse, ClientError> {
+        let Some(at_index) = self.index else { return Ok(wire::ListGapsResponse::default()) };
         let (key, pattern) = match scope {
             Scope::Key(key) => (key.to_string(), ""),
             Scope::Pattern(pattern) => (String::new(), pattern),
         };
         let (connection, start_after) = (&self.client.connection, start_after.to_owned());
         let list = Some(wire::ListRequest { start_after, at_index, ..connection.list_request(pattern, None, 0) });
-        let call = connection.call(CallKind::Scan, OPERATION);
         connection
-            .masters
-            .call_if_implemented(call, HistoryClient::LIST_GAPS, wire::ListGapsRequest { list, key })
+            .send_as(CallKind::Scan, OPERATION, HistoryClient::LIST_GAPS, wire::ListGapsRequest { list, key })
             .await
     }
 }
@@ -99,9 +91,7 @@ impl Client {
     pub async fn changes(&self, prefix: &str, through_index: u64) -> Result<wire::ListChangesResponse, ClientError> {
         let (connection, what, min_applied_index) = (&self.connection, "list the changes", self.observed_index());
         let request = wire::ListChangesRequest { prefix: prefix.to_owned(), through_index, min_applied_index };
-        let call = connection.call(CallKind::Scan, what);
-        let response = connection.masters.call_if_implemented(call, HistoryClient::LIST_CHANGES, request).await?;
-        response.ok_or_else(|| ClientError::Refused { what, why: MASTER_TOO_OLD.to_owned() })
+        connection.send_as(CallKind::Scan, what, HistoryClient::LIST_CHANGES, request).await
     }
 
     /// Returns a view of the keys as they were at `point`.
@@ -113,13 +103,12 @@ impl Client {
     /// lacks selects the object versions.
     #[doc(hidden)]
     pub async fn view_under(&self, start: &str, point: &Point) -> Result<KeyView, HistoryError> {
-        self.connection.require(Feature::History, OPERATION).await?;
         let wire_point = self.wire_point(point).await?;
         let may_have_versions =
             bucket_of(start).is_some() && matches!(wire_point, WirePoint::AtMs(_) | WirePoint::AgoMs(_));
         let missing = if matches!(point, Point::Versioned(_)) {
             let why = if bucket_of(start).is_some() {
-                "versioned:TIME needs a bucket with versioning (see cairn versioning), and masters of release 0.6.0"
+                "versioned:TIME needs a bucket with versioning (see cairn versioning)"
             } else {
                 "versioned:TIME needs a bucket with versioning; name a key or a pattern that begins with BUCKET/"
             };

@@ -2,7 +2,6 @@ use cairn_proto::records::{Key, KeyEntry, Precondition, StampedEntry};
 use cairn_proto::wire;
 use cairn_proto::wire::history_client::HistoryClient;
 
-use crate::capabilities::Feature;
 use crate::client::Client;
 use crate::error::ClientError;
 use crate::reading::FoundBlob;
@@ -110,7 +109,6 @@ impl Client {
         selection: wire::ListVersionsRequest,
     ) -> Result<wire::ListVersionsResponse, ClientError> {
         const OPERATION: &str = "list the versions";
-        self.connection.require(Feature::History, OPERATION).await?;
         let (key, min_applied_index) = (key.to_string(), self.observed_index());
         let request = wire::ListVersionsRequest { key, min_applied_index, ..selection };
         self.connection.overview(OPERATION, HistoryClient::LIST_VERSIONS, request).await
@@ -119,10 +117,7 @@ impl Client {
     /// Lists the contents of `key` that lost a conflict on a mount, newest first. They belong to no past state, so read
     /// them with [`Client::look_up_version`].
     pub async fn refused_versions(&self, key: &Key) -> Result<Vec<KeyVersion>, ClientError> {
-        let mut page =
-            self.version_page(key, wire::ListVersionsRequest { refused: true, ..Default::default() }).await?;
-        // An older master lists the other versions.
-        page.versions.retain(|version| version.end() == wire::VersionEnd::Refused);
+        let page = self.version_page(key, wire::ListVersionsRequest { refused: true, ..Default::default() }).await?;
         KeyVersion::all_from_wire(page.versions)
     }
 
@@ -150,12 +145,10 @@ impl Client {
         let (after_index, all_keys, refused) = match selection {
             FormerKeys::DeletedAfter(index) => (index, false, false),
             FormerKeys::WithVersions => (0, true, false),
-            // With the highest index, an older master that ignores `refused` lists nothing.
-            FormerKeys::WithRefusedVersions => (u64::MAX, true, true),
+            FormerKeys::WithRefusedVersions => (0, true, true),
         };
         let list = Some(self.connection.list_request(pattern, start_after, KEYS_PER_PAGE));
         let request = wire::ListDeletedRequest { list, after_index, all_keys, refused };
-        self.connection.require(Feature::History, OPERATION).await?;
         let page = self.connection.overview(OPERATION, HistoryClient::LIST_DELETED, request).await?;
         Ok(VersionPage {
             versions: KeyVersion::all_from_wire(page.versions)?,
@@ -163,12 +156,26 @@ impl Client {
         })
     }
 
+    /// Lists one page of all keys that have former versions.
+    pub async fn keys_with_history(&self, start_after: Option<&Key>) -> Result<VersionPage, ClientError> {
+        self.former_keys(FormerKeys::WithVersions, "", start_after).await
+    }
+
+    /// Lists one page of [`FormerKeys::DeletedAfter`].
+    pub async fn deleted(
+        &self,
+        pattern: &str,
+        start_after: Option<&Key>,
+        after_index: u64,
+    ) -> Result<VersionPage, ClientError> {
+        self.former_keys(FormerKeys::DeletedAfter(after_index), pattern, start_after).await
+    }
+
     /// Makes the contents and attributes that `key` had at log index `at_index` current again, if `precondition` holds.
     /// No data is copied. Fails with [`ClientError::KeyNotFound`] if the key did not exist then.
     pub async fn restore(&self, key: &Key, at_index: u64, precondition: Precondition) -> Result<KeyEntry, ClientError> {
         const OPERATION: &str = "restore the version";
         let connection = &self.connection;
-        connection.require(Feature::History, OPERATION).await?;
         let request = |id| wire::RestoreVersionRequest {
             request: Some(id),
             key: key.to_string(),
@@ -184,7 +191,6 @@ impl Client {
     pub async fn purge(&self, key: &Key) -> Result<wire::PurgeResponse, ClientError> {
         const OPERATION: &str = "purge the key";
         let connection = &self.connection;
-        connection.require(Feature::History, OPERATION).await?;
         let request = |id| wire::PurgeRequest { request: Some(id), key: key.to_string() };
         let response = connection
             .invalidate_on_error(&[key], connection.mutate(OPERATION, HistoryClient::PURGE, request).await)?;

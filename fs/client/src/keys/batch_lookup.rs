@@ -26,7 +26,7 @@ impl KeyView {
 
 impl Connection {
     /// Sends one request for `keys`, and returns the results of the first few. There is only one if the first key is
-    /// missing, or if the master does not know further keys.
+    /// missing.
     async fn look_up_leading(
         &self,
         keys: &[Key],

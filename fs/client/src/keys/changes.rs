@@ -2,16 +2,15 @@
 
 use cairn_proto::ids::BlobId;
 use cairn_proto::records::{
-    AttributeMask, Attributes, Key, Precondition, StampedEntry, USER_ATTRIBUTES_LIMIT_BYTES, UserAttributeChange,
-    UserAttributeFault, VersionId,
+    AttributeMask, Attributes, Key, KeyEntry, Precondition, StampedEntry, USER_ATTRIBUTES_LIMIT_BYTES,
+    UserAttributeChange, UserAttributeFault, VersionId,
 };
 use cairn_proto::wire::metadata_client::MetadataClient;
 use cairn_proto::wire::object_versions_client::ObjectVersionsClient;
 use cairn_proto::wire::{self, UserAttributeOutcome};
 
-use crate::capabilities::Feature;
 use crate::client::Client;
-use crate::error::{ClientError, UNKNOWN_CALL};
+use crate::error::ClientError;
 
 /// Error of [`Client::change_user_attributes`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -36,11 +35,16 @@ impl Client {
         Ok(())
     }
 
+    /// Calls [`Client::rename_into`] without a condition on the parent directory.
+    pub async fn rename(&self, from: &Key, to: &Key, no_replace: bool) -> Result<(), ClientError> {
+        self.rename_into(from, to, no_replace, None).await
+    }
+
     /// Renames a key atomically. An existing `to` is replaced; with `no_replace`, the call fails with
     /// [`ClientError::KeyExists`] instead.
     ///
     /// With `parent_file`, fails with [`ClientError::KeyChanged`] unless the marker of the directory that contains `to`
-    /// has that file number. Masters before state format 6 do not check that.
+    /// has that file number.
     pub async fn rename_into(
         &self,
         from: &Key,
@@ -61,9 +65,6 @@ impl Client {
         parent_file: Option<u64>,
         awaited: &StampedEntry,
     ) -> Result<bool, ClientError> {
-        if !self.connection.session().await?.cluster().allows_tree_leases {
-            return Ok(false);
-        }
         let awaited = wire::AwaitedAttributes {
             file: awaited.entry.file,
             attributes: Some(awaited.entry.attributes.into()),
@@ -104,8 +105,27 @@ impl Client {
         Ok(())
     }
 
-    /// Sets the attributes in `mask`; masters before state format 6 set all. Fails with [`ClientError::KeyChanged`]
-    /// unless the key still points to `blob`.
+    /// Sets the attributes of a key. Fails with [`ClientError::KeyChanged`] unless the key still points to `blob`.
+    pub async fn set_attributes(
+        &self,
+        key: &Key,
+        blob: BlobId,
+        attributes: Attributes,
+    ) -> Result<KeyEntry, ClientError> {
+        Ok(self.set_attributes_stamped(key, blob, attributes).await?.entry)
+    }
+
+    /// Like [`Client::set_attributes`], but also returns the file's new change time.
+    pub async fn set_attributes_stamped(
+        &self,
+        key: &Key,
+        blob: BlobId,
+        attributes: Attributes,
+    ) -> Result<StampedEntry, ClientError> {
+        self.set_masked_attributes(key, blob, attributes, AttributeMask::ALL).await
+    }
+
+    /// Sets the attributes in `mask`. Fails with [`ClientError::KeyChanged`] unless the key still points to `blob`.
     pub async fn set_masked_attributes(
         &self,
         key: &Key,
@@ -147,15 +167,7 @@ impl Client {
         file: u64,
         change: &UserAttributeChange,
     ) -> Result<Option<VersionId>, UserAttributeError> {
-        let response = match self.send_attribute_change(key, version, file, change).await {
-            // Every object of an older master is a null version.
-            Err(UserAttributeError::Client(ClientError::Refused { why, .. }))
-                if why == UNKNOWN_CALL && version == Some(VersionId::Null) =>
-            {
-                self.send_attribute_change(key, None, file, change).await?
-            }
-            response => response?,
-        };
+        let response = self.send_attribute_change(key, version, file, change).await?;
         self.connection.changed_keys(&[key], response.applied_index);
         Ok(VersionId::from_wire(response.version_id))
     }
@@ -175,7 +187,6 @@ impl Client {
             return Err(UserAttributeFault::TooLarge.into());
         }
         let connection = &self.connection;
-        connection.require(Feature::UserAttributes, OPERATION).await?;
         let request = |id| wire::ChangeUserAttributesRequest {
             request: Some(id),
             key: key.to_string(),

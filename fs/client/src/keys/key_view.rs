@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use cairn_proto::records::{Key, StampedEntry, UserAttributes, literal_start};
+use cairn_proto::records::{Key, KeyEntry, StampedEntry, UserAttributes, literal_start};
 use cairn_proto::wire;
 use cairn_proto::wire::metadata_client::MetadataClient;
 
 use crate::client::Client;
 use crate::connection::Connection;
-use crate::error::{ClientError, MASTER_TOO_OLD};
+use crate::error::ClientError;
 use crate::name_page::{NamePage, PageDetail};
 use crate::reading::FoundBlob;
 use crate::responses::{checked_entry, entry_with_attributes, none_if_not_found};
@@ -20,6 +20,29 @@ pub struct StampedPage {
     pub keys: Vec<(Key, StampedEntry)>,
     /// Cursor to pass as `start_after` for the next page; `None` on the last page.
     pub continue_after: Option<Key>,
+}
+
+/// One page of a listing, in key order.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ListPage {
+    /// The listed keys and their entries.
+    pub keys: Vec<(Key, KeyEntry)>,
+    /// Cursor to pass as `start_after` for the next page; `None` on the last page.
+    pub continue_after: Option<Key>,
+}
+
+impl From<StampedPage> for ListPage {
+    fn from(page: StampedPage) -> Self {
+        let keys = page.keys.into_iter().map(|(key, stamped)| (key, stamped.entry)).collect();
+        Self { keys, continue_after: page.continue_after }
+    }
+}
+
+impl From<ListPage> for StampedPage {
+    fn from(page: ListPage) -> Self {
+        let keys = page.keys.into_iter().map(|(key, entry)| (key, entry.into())).collect();
+        Self { keys, continue_after: page.continue_after }
+    }
 }
 
 impl NamePage {
@@ -45,6 +68,46 @@ impl Client {
     /// Returns a view that follows the current keys.
     pub fn view(&self) -> KeyView {
         KeyView { client: self.clone(), index: None, prefix: None }
+    }
+
+    /// Returns the current entry of `key` (blob id, size and attributes), or `None` if the key does not exist.
+    pub async fn entry(&self, key: &Key) -> Result<Option<KeyEntry>, ClientError> {
+        Ok(self.stamped_entry(key).await?.map(|stamped| stamped.entry))
+    }
+
+    /// Calls [`KeyView::entry`] for the present.
+    pub async fn stamped_entry(&self, key: &Key) -> Result<Option<StampedEntry>, ClientError> {
+        self.view().entry(key).await
+    }
+
+    /// Like [`Client::known_stamped_entry`], without the change time.
+    pub fn known_entry(&self, key: &Key) -> Option<KeyEntry> {
+        self.known_stamped_entry(key).map(|stamped| stamped.entry)
+    }
+
+    /// Calls [`KeyView::known_entry`] for the present.
+    pub fn known_stamped_entry(&self, key: &Key) -> Option<StampedEntry> {
+        self.view().known_entry(key)
+    }
+
+    /// Like [`Client::list_stamped`], without the change times.
+    pub async fn list(&self, pattern: &str, start_after: Option<&Key>, limit: u32) -> Result<ListPage, ClientError> {
+        Ok(self.list_stamped(pattern, start_after, limit).await?.into())
+    }
+
+    /// Calls [`KeyView::list`] for the present.
+    pub async fn list_stamped(
+        &self,
+        pattern: &str,
+        start_after: Option<&Key>,
+        limit: u32,
+    ) -> Result<StampedPage, ClientError> {
+        self.view().list(pattern, start_after, limit).await
+    }
+
+    /// Calls [`KeyView::user_attributes`] for the present.
+    pub async fn user_attributes(&self, key: &Key) -> Result<Option<(StampedEntry, UserAttributes)>, ClientError> {
+        self.view().user_attributes(key).await
     }
 }
 
@@ -197,11 +260,7 @@ impl Connection {
     }
 
     async fn list_name_page(&self, request: wire::ListRequest) -> Result<(NamePage, u64), ClientError> {
-        let only_exposed = request.only_exposed;
         let response = self.overview("list keys", MetadataClient::LIST, request).await?;
-        if only_exposed && !response.only_exposed {
-            return Err(ClientError::Refused { what: "list the exposed files", why: MASTER_TOO_OLD.to_owned() });
-        }
         self.open_segments.observe_index(response.applied_index);
         Ok((NamePage::checked(response.keys, response.names, response.continue_after)?, response.applied_index))
     }

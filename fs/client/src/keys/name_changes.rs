@@ -172,6 +172,17 @@ impl Client {
         let changes: Vec<NameChange> = changes.iter().map(|(stamped, _)| stamped.change.clone()).collect();
         self.connection.batch_results(&changes, response)
     }
+
+    /// Applies up to [`NAME_CHANGES_LIMIT`] changes by one command, and returns the result of each. The
+    /// client must [own](Client::owns) their keys.
+    ///
+    /// The request is repeated under one request id, without a deadline, until the masters respond. If the client
+    /// session expires after an attempt without a response, every result is [`ClientError::OutcomeUnknown`]: the
+    /// command may have been applied, but cannot be applied later.
+    pub async fn change_names_once(&self, changes: &[StampedChange]) -> Vec<Result<(), ClientError>> {
+        let masked: Vec<_> = changes.iter().map(|stamped| (stamped.clone(), AttributeMask::ALL)).collect();
+        self.change_names_masked(&masked).await
+    }
 }
 
 impl Connection {
@@ -204,8 +215,7 @@ impl Connection {
         applied_index: u64,
     ) -> Vec<Result<(), ClientError>> {
         let Some(response) = response else {
-            let why = || "the elected master runs an older version; upgrade all masters".to_owned();
-            return changes.iter().map(|_| Err(ClientError::Unavailable { what: OPERATION, why: why() })).collect();
+            return vec![Err(ClientError::invalid_response("the results of the changes are missing")); changes.len()];
         };
         self.changed(applied_index);
         self.own_trees.lock().note(changes.iter().flat_map(NameChange::keys));

@@ -15,7 +15,6 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use super::{ACQUIRE, RELEASE, ReleaseError};
 use crate::client::Client;
 use crate::error::ClientError;
-use crate::master_calls::CallKind;
 use crate::session::{ClientSession, WideLock};
 
 /// Time without a change after which a wide lock is reduced to its used ranges. Only the master that granted it knows
@@ -95,7 +94,7 @@ impl Client {
         released
     }
 
-    /// Sends a change, and records it in `wide`. Returns `None` if the masters decline it or do not know the call.
+    /// Sends a change, and records it in `wide`. Returns `None` if the masters decline it.
     async fn change_wide_lock(
         &self,
         session: &ClientSession,
@@ -113,10 +112,7 @@ impl Client {
             min_applied_index: self.observed_index(),
             ..change
         };
-        let call = self.connection.call(CallKind::Idempotent, what);
-        let response =
-            self.connection.masters.call_if_implemented(call, LocksClient::CHANGE_WIDE_LOCK, request).await?;
-        let applied = response.and_then(|response| response.applied);
+        let applied = self.connection.send_idempotent(what, LocksClient::CHANGE_WIDE_LOCK, request).await?.applied;
         if applied.is_some() {
             (wide.used, wide.changed_at) = (used, Instant::now());
         }

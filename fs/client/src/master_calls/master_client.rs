@@ -37,26 +37,8 @@ const OVERVIEW_TIMEOUT: Duration = Duration::from_secs(9);
 const OUTAGE_TIMEOUT_DIVISOR: u32 = 6;
 /// Timeout for resolving a host name.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The start of the gRPC paths of the directory calls, which older masters do not serve.
-const DIRECTORY_CALLS: &str = "/cairn.v1.Directories/";
-/// The reason with which such a call then fails.
-pub(crate) const UNSUPPORTED: &str = "the elected master does not support directories; upgrade all masters";
-/// The end of the gRPC paths of the calls for S3, which need support from every master.
-const S3_CALLS: &str = "S3Secret";
-/// The starts of the paths of the calls that masters of earlier releases lack.
-const RECENT_CALLS: &[&str] = &[
-    "/cairn.v1.Buckets/Set",
-    "/cairn.v1.Buckets/Import",
-    "/cairn.v1.History/LockSnapshot",
-    "/cairn.v1.History/SetSnapshotSchedule",
-    "/cairn.v1.History/ListSnapshotSchedules",
-    "/cairn.v1.NodeAdmin/SupplyBlob",
-    "/cairn.v1.ObjectVersions/Change",
-    "/cairn.v1.ObjectVersions/Commit",
-    "/cairn.v1.ObjectVersions/Delete",
-    "/cairn.v1.ObjectVersions/Import",
-    "/cairn.v1.ObjectVersions/Set",
-];
+/// The start of the gRPC paths that every master serves. A peer without them is no master, so the next one is tried.
+const BASIC_CALLS: &str = "/cairn.v1.Metadata/";
 
 /// Outcome of one attempt of a call.
 enum Attempt<T> {
@@ -155,45 +137,6 @@ impl MasterClient {
         request: Q,
     ) -> Result<A, CallError> {
         decode(self.send(call, true, method.path(), Arc::new(request)).await?).map_err(CallError::GaveUp)
-    }
-
-    /// Like [`Self::call`], but returns `None` instead of retrying if a master is too old to have the method.
-    pub(crate) async fn call_if_implemented<Q: WireMessage, A: WireMessage>(
-        &self,
-        call: Call,
-        method: Method<Q, A>,
-        request: Q,
-    ) -> Result<Option<A>, ClientError> {
-        self.try_if_implemented(call, method, request).await.map_err(|error| error.into_client_error(call.what))
-    }
-
-    /// Like [`Self::call_if_implemented`], and returns a refusal as it is.
-    pub(crate) async fn try_if_implemented<Q: WireMessage, A: WireMessage>(
-        &self,
-        call: Call,
-        method: Method<Q, A>,
-        request: Q,
-    ) -> Result<Option<A>, CallError> {
-        let response = self.send_if_implemented(call, method.path(), Arc::new(request)).await?;
-        response.map(decode).transpose().map_err(CallError::GaveUp)
-    }
-
-    fn send_if_implemented(
-        &self,
-        call: Call,
-        path: &'static str,
-        request: AnyMessage,
-    ) -> BoxFuture<'_, Result<Option<Bytes>, CallError>> {
-        Box::pin(async move {
-            let request = &request;
-            let response = self.call_by(call, |channel| async move {
-                match send(RpcClient::new(channel), path, Arc::clone(request)).await {
-                    Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
-                    response => response.map(|response| response.map(Some)),
-                }
-            });
-            response.await
-        })
     }
 
     /// Like [`Self::call`], with type-erased messages. Without `waits_for_rename`, the rename of a large directory
@@ -432,18 +375,8 @@ impl MasterClient {
 async fn send(mut client: RpcClient, path: &'static str, request: AnyMessage) -> Result<Response<Bytes>, Status> {
     client.send(path, request).await.map_err(|status| match status.code() {
         // Without a refusal, the call would be retried until its deadline.
-        Code::Unimplemented if status.message().ends_with(&[Delegation::PATH_PREFIX, path].concat()) => {
-            Refusal::GroupRefused { why: "a master does not support the console; upgrade all masters".to_owned() }
-                .into()
-        }
-        Code::Unimplemented if path.starts_with(DIRECTORY_CALLS) => {
-            Refusal::GroupRefused { why: UNSUPPORTED.to_owned() }.into()
-        }
-        Code::Unimplemented if RECENT_CALLS.iter().any(|start| path.starts_with(start)) => {
+        Code::Unimplemented if !path.starts_with(BASIC_CALLS) => {
             Refusal::GroupRefused { why: UNKNOWN_CALL.to_owned() }.into()
-        }
-        Code::Unimplemented if path.ends_with(S3_CALLS) => {
-            Refusal::GroupRefused { why: "a master does not support S3; upgrade all masters".to_owned() }.into()
         }
         _ => status,
     })

@@ -3,7 +3,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_codec::{CellId, FRAME_HEADER_BYTES, Frame, Layout, decode_slice};
+use cairn_codec::{CellId, Frame, Layout, decode_slice};
 use cairn_proto::ids::SegmentId;
 use cairn_proto::transport::{MessageStream, PeerFailure};
 use cairn_proto::wire::get_chunk_request::Version;
@@ -107,14 +107,8 @@ impl ExpectedCell {
         (request.ranges, request.slice) = (ranges(&[self]), Some(wire::PayloadRange { start, end }));
         let message = connections.small().get_chunk(request).await?.into_inner().message().await?;
         let received = message.and_then(|mut message| message.cells.pop()).ok_or(ChunkFailure::EndedEarly)?;
-        Ok(match decode_slice(&received, &self.id, self.length, range.clone()) {
-            Some(data) => Ok(data),
-            // Nodes before 0.4.0 send the whole frame.
-            None if received.len() == FRAME_HEADER_BYTES + self.length => {
-                self.check(received).map(|frame| frame.payload().slice(range))
-            }
-            None => Err("wrong checksum, cell id or length".to_owned()),
-        })
+        Ok(decode_slice(&received, &self.id, self.length, range)
+            .ok_or_else(|| "wrong checksum, cell id or length".to_owned()))
     }
 
     fn check(&self, frame: Bytes) -> Result<Frame, String> {

@@ -4,9 +4,8 @@ use cairn_proto::wire::object_versions_client::ObjectVersionsClient;
 pub use cairn_proto::wire::set_object_lock_request::Change as LockChange;
 
 use crate::client::Client;
-use crate::error::{ClientError, UNKNOWN_CALL};
-use crate::keys::{NameChange, NameChangeKind};
-use crate::responses::{none_if_not_found, refusal_in_batch};
+use crate::error::ClientError;
+use crate::responses::refusal_in_batch;
 
 const DELETE: &str = "delete the object";
 
@@ -47,12 +46,6 @@ impl ObjectDeletion {
             precondition: self.precondition.to_wire(),
         }
     }
-
-    /// Returns the equivalent change in a bucket without versioning, if there is one.
-    fn to_name_change(&self) -> Option<NameChange> {
-        let is_plain = self.precondition == Precondition::None && !matches!(self.version, Some(VersionId::Numbered(_)));
-        is_plain.then(|| NameChange { kind: NameChangeKind::Delete(self.key.clone()), file: 0, serial: 0 })
-    }
 }
 
 impl DeletedObject {
@@ -63,10 +56,6 @@ impl DeletedObject {
         } else {
             Err(refusal_in_batch(DELETE, refusal))
         }
-    }
-
-    fn of_plain_deletion(result: Result<(), ClientError>) -> Result<Self, ClientError> {
-        Ok(Self { existed: none_if_not_found(result)?.is_some(), ..Self::default() })
     }
 }
 
@@ -82,9 +71,6 @@ impl Client {
         for batch in deletions.chunks(OBJECT_DELETIONS_LIMIT) {
             results.extend(match self.send_deletions(batch, authority).await {
                 Ok(deleted) => deleted.into_iter().map(DeletedObject::from_wire).collect(),
-                Err(ClientError::Refused { why, .. }) if why == UNKNOWN_CALL => {
-                    self.delete_at_older_master(batch).await
-                }
                 Err(error) => vec![Err(error); batch.len()],
             });
         }
@@ -110,22 +96,6 @@ impl Client {
             return Err(ClientError::invalid_response("the response lacks the result of a deletion"));
         }
         Ok(response.deleted)
-    }
-
-    /// Deletes keys at a master without versioning, where every object is its key's null version.
-    async fn delete_at_older_master(&self, batch: &[ObjectDeletion]) -> Vec<Result<DeletedObject, ClientError>> {
-        let changes: Option<Vec<NameChange>> = batch.iter().map(ObjectDeletion::to_name_change).collect();
-        if let Some(changes) = changes {
-            return self.change_names(&changes).await.into_iter().map(DeletedObject::of_plain_deletion).collect();
-        }
-        let mut results = Vec::with_capacity(batch.len());
-        for ObjectDeletion { key, version, precondition } in batch {
-            results.push(match version {
-                Some(VersionId::Numbered(_)) => Ok(DeletedObject::default()),
-                Some(VersionId::Null) | None => DeletedObject::of_plain_deletion(self.delete(key, *precondition).await),
-            });
-        }
-        results
     }
 
     /// Changes the lock of `version`, or of the latest one. Fails with [`ClientError::KeyNotFound`] if it is missing.

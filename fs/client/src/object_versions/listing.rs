@@ -4,7 +4,6 @@ use cairn_proto::wire::object_versions_client::ObjectVersionsClient;
 
 use crate::client::Client;
 use crate::error::ClientError;
-use crate::master_calls::CallKind;
 
 /// One page of versions, by key and then newest first.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -52,29 +51,29 @@ impl TryFrom<wire::ListedVersion> for ListedVersion {
 
 #[doc(hidden)]
 impl Client {
-    /// Lists one page of versions. Returns `None` if the elected master is too old to have any.
+    /// Lists one page of versions.
     pub async fn list_object_versions(
         &self,
         request: wire::ListObjectVersionsRequest,
-    ) -> Result<Option<VersionListing>, ClientError> {
+    ) -> Result<VersionListing, ClientError> {
         let request = wire::ListObjectVersionsRequest { min_applied_index: self.observed_index(), ..request };
-        let call = self.connection.call(CallKind::Overview, "list object versions");
-        let page =
-            self.connection.masters.call_if_implemented(call, ObjectVersionsClient::LIST_OBJECT_VERSIONS, request);
-        let Some(page) = page.await? else { return Ok(None) };
+        let page = self
+            .connection
+            .overview("list object versions", ObjectVersionsClient::LIST_OBJECT_VERSIONS, request)
+            .await?;
         self.connection.open_segments.observe_index(page.applied_index);
-        Ok(Some(VersionListing {
+        Ok(VersionListing {
             versions: page.versions.into_iter().map(ListedVersion::try_from).collect::<Result<_, _>>()?,
             directories: page.directories,
             continue_after: page.continue_after,
             date: ClusterDate { now_ms: page.now_ms, confirmed_ms: page.confirmed_now_ms },
-        }))
+        })
     }
 
-    /// Returns the cluster's date, or `None` if the elected master is too old. Needs the right to list `key`.
-    pub async fn cluster_date(&self, key: &str) -> Result<Option<ClusterDate>, ClientError> {
+    /// Returns the cluster's date. Needs the right to list `key`.
+    pub async fn cluster_date(&self, key: &str) -> Result<ClusterDate, ClientError> {
         let request =
             wire::ListObjectVersionsRequest { prefix: key.to_owned(), is_exact: true, limit: 1, ..Default::default() };
-        Ok(self.list_object_versions(request).await?.map(|page| page.date))
+        Ok(self.list_object_versions(request).await?.date)
     }
 }

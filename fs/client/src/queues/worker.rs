@@ -95,7 +95,7 @@ impl QueueWorker {
         let (client, name) = (&self.client, || self.queue.clone());
         if !held.unreported.is_empty() {
             let request = wire::FinishFilesRequest { name: name(), results: held.unreported.clone() };
-            client.call_queues("report the results", QueuesClient::FINISH_FILES, request).await?;
+            client.connection.send_idempotent("report the results", QueuesClient::FINISH_FILES, request).await?;
             held.unreported.clear();
         }
         let free = self.jobs.min(QUEUE_BATCH_LIMIT).saturating_sub(held.running.len());
@@ -107,7 +107,7 @@ impl QueueWorker {
             limit: if self.stop.is_cancelled() { 0 } else { u32::try_from(free).expect("a batch is small") },
             problem,
         };
-        let response = client.call_queues("claim files", QueuesClient::CLAIM_FILES, request).await?;
+        let response = client.connection.send_idempotent("claim files", QueuesClient::CLAIM_FILES, request).await?;
         // A lookup of a claimed key must not return an earlier state.
         client.connection.open_segments.observe_index(response.applied_index);
         Ok(response)

@@ -1,7 +1,7 @@
 use std::collections::HashSet;
 
 use cairn_proto::ids::{BlobId, PageId, SegmentId};
-use cairn_proto::records::{BlobState, Key, KeyEntry, PAGES_LIMIT, StampedEntry, Trim, UserAttributes, VersionId};
+use cairn_proto::records::{Key, KeyEntry, PAGES_LIMIT, StampedEntry, Trim, UserAttributes, VersionId};
 use cairn_proto::wire;
 use cairn_proto::wire::metadata_client::MetadataClient;
 
@@ -30,12 +30,6 @@ impl Client {
         none_if_not_found(self.connection.look_up_key(key, earlier.found().reusable_metadata()).await)
     }
 
-    /// Looks up the blob of `entry` under its current key. Returns `None` if no key points to it any more.
-    #[doc(hidden)]
-    pub async fn look_up_live_blob(&self, entry: KeyEntry) -> Result<Option<FoundBlob>, ClientError> {
-        Ok(self.look_up_blob(entry).await?.filter(|found| found.blob().state == BlobState::Live))
-    }
-
     /// Looks up the blob of `entry`, whether or not a key points to it. Returns `None` once it has been collected.
     #[doc(hidden)]
     pub async fn look_up_blob(&self, entry: KeyEntry) -> Result<Option<FoundBlob>, ClientError> {
@@ -55,7 +49,7 @@ impl Client {
     ) -> Result<VersionLookup<FoundBlob>, ClientError> {
         let request = self.connection.version_request(key, version);
         let found = self.connection.look_up_blob_or_marker(request, None, FetchedMetadata::default()).await;
-        Ok(none_if_not_found(found)?.map_or(VersionLookup::Missing, |(found, _)| found.matching(version)))
+        Ok(none_if_not_found(found)?.map_or(VersionLookup::Missing, |(found, _)| found))
     }
 
     /// Returns the entry and the extended attributes of `version`, or else of the latest one.
@@ -70,11 +64,10 @@ impl Client {
         let response = self.connection.send_idempotent("look up the version", MetadataClient::LOOK_UP, request).await;
         let Some(response) = none_if_not_found(response)? else { return Ok(VersionLookup::Missing) };
         self.connection.open_segments.observe_index(response.applied_index);
-        let found = match response.version {
+        Ok(match response.version {
             Some(marker) if marker.is_delete_marker => VersionLookup::DeleteMarker(marker),
             found => VersionLookup::Found(entry_with_attributes(key, response.entry)?, found),
-        };
-        Ok(found.matching(version))
+        })
     }
 }
 

@@ -1,4 +1,3 @@
-use cairn_proto::records::VersionId;
 use cairn_proto::wire::ObjectVersion;
 
 use crate::error::ClientError;
@@ -15,15 +14,6 @@ pub enum VersionLookup<T> {
 }
 
 impl<T> VersionLookup<T> {
-    /// Returns `Missing` unless this is the `wanted` version. An older master returns the current one for every id.
-    pub(super) fn matching(self, wanted: Option<VersionId>) -> Self {
-        let found = match &self {
-            Self::Found(_, Some(version)) | Self::DeleteMarker(version) => version.id(),
-            Self::Found(_, None) | Self::Missing => VersionId::Null,
-        };
-        if wanted.is_none_or(|wanted| wanted == found) { self } else { Self::Missing }
-    }
-
     /// Returns the contents from a lookup that did not ask for delete markers.
     pub(super) fn into_contents(self) -> Result<T, ClientError> {
         match self {

@@ -20,23 +20,13 @@ use super::wide_locks::WideLocks;
 use crate::error::ClientError;
 use crate::responses::checked_layout;
 
-/// The cluster's settings and abilities, as of the last response to a session.
+/// The cluster's settings, as of the last response to a session.
 #[derive(Debug, Clone, Copy)]
-#[allow(clippy::struct_excessive_bools, reason = "the masters report them independently")]
 pub(crate) struct ClusterProperties {
     pub(crate) default_layout: Layout,
     /// Whether the cluster forbids overwriting keys.
     pub(crate) is_write_once: bool,
     pub(crate) has_quotas: bool,
-    /// Whether the elected master implements history, quotas and recoding.
-    pub(crate) serves_history: bool,
-    /// Whether all masters support directory commands, symbolic links, extended attributes and locks.
-    pub(crate) allows_file_tree: bool,
-    /// Whether all masters support state format 6, in which they find a file by its number.
-    pub(crate) allows_file_identity: bool,
-    /// Whether the masters lease trees, and let a rename wait for attribute changes.
-    pub(crate) allows_tree_leases: bool,
-    pub(crate) serves_versions: bool,
 }
 
 /// A client's registration with the masters.
@@ -78,12 +68,7 @@ impl ClientSession {
             cluster: Mutex::new(ClusterProperties {
                 default_layout: checked_layout(response.default_layout.as_ref())?,
                 is_write_once: response.write_once,
-                serves_history: response.serves_history,
                 has_quotas: response.has_quotas,
-                allows_file_tree: response.allows_file_tree,
-                allows_file_identity: response.allows_file_identity,
-                allows_tree_leases: response.allows_tree_leases,
-                serves_versions: response.serves_versions,
             }),
             own_prefixes: response.own_prefixes.clone(),
             rights: Mutex::new(response.rights.clone()),
@@ -113,19 +98,12 @@ impl ClientSession {
         self.rights.lock().as_ref().is_none_or(|rights| is_granted(&rights.grants, right, key.as_str()))
     }
 
-    /// Updates the cluster's settings from a heartbeat response. Settings that an older master omits keep their values.
+    /// Updates the cluster's settings from a heartbeat response.
     pub(crate) fn follow(&self, response: &wire::HeartbeatResponse) -> Result<(), ClientError> {
         let mut cluster = self.cluster.lock();
-        if response.default_layout.is_some() {
-            cluster.default_layout = checked_layout(response.default_layout.as_ref())?;
-        }
-        cluster.is_write_once = response.write_once.unwrap_or(cluster.is_write_once);
-        cluster.serves_history = response.serves_history;
+        cluster.default_layout = checked_layout(response.default_layout.as_ref())?;
+        cluster.is_write_once = response.write_once();
         cluster.has_quotas = response.has_quotas;
-        cluster.allows_file_tree = response.allows_file_tree;
-        cluster.allows_file_identity = response.allows_file_identity;
-        cluster.allows_tree_leases = response.allows_tree_leases;
-        cluster.serves_versions = response.serves_versions;
         self.rights.lock().clone_from(&response.rights);
         Ok(())
     }

@@ -22,7 +22,6 @@ struct LimitState {
     rights: Option<wire::Rights>,
     quota_prefixes: Vec<String>,
     masters_are_full: bool,
-    allows_continuations: bool,
     generation: u64,
 }
 
@@ -36,26 +35,16 @@ impl KnownLimits {
         self.state.lock().index
     }
 
-    /// Applies a response. An older master reports only `has_quotas`, so a quota may then cover any key.
-    pub(super) fn update(&self, limits: Option<wire::WriteLimits>, has_quotas: bool, rights: Option<&wire::Rights>) {
-        let limits = limits.unwrap_or_else(|| wire::WriteLimits {
-            quota_prefixes: has_quotas.then(String::new).into_iter().collect(),
-            ..wire::WriteLimits::default()
-        });
+    /// Applies a response.
+    pub(super) fn update(&self, limits: wire::WriteLimits, rights: Option<&wire::Rights>) {
         self.nodes.set_low_nodes(limits.low_nodes.iter().filter_map(|id| NodeId::from_wire(id).ok()));
         let mut state = self.state.lock();
         state.generation += u64::from(!limits.has_same_quotas || limits.masters_are_full != state.masters_are_full);
         state.masters_are_full = limits.masters_are_full;
-        state.allows_continuations = limits.allows_continuations;
         if !limits.has_same_quotas {
             (state.quota_prefixes, state.rights) = (limits.quota_prefixes, rights.cloned());
         }
         state.index = if state.rights.as_ref() == rights { limits.index } else { 0 };
-    }
-
-    /// Returns whether all masters let a write continue in further segments.
-    pub(crate) fn allows_continuations(&self) -> bool {
-        self.state.lock().allows_continuations
     }
 
     /// Records that the masters refused a commit for lack of disk space.
@@ -86,10 +75,8 @@ mod tests {
                 .map(|(prefix, name)| known.generation(prefix, name).is_some())
         };
         assert_eq!(limited(), [false; 5]);
-        known.update(Some(wire::WriteLimits { quota_prefixes: vec!["a/b/".into()], ..Default::default() }), true, None);
-        known.update(Some(wire::WriteLimits { has_same_quotas: true, ..Default::default() }), true, None);
+        known.update(wire::WriteLimits { quota_prefixes: vec!["a/b/".into()], ..Default::default() }, None);
+        known.update(wire::WriteLimits { has_same_quotas: true, ..Default::default() }, None);
         assert_eq!(limited(), [true, true, true, false, false]);
-        known.update(None, true, None);
-        assert_eq!(limited(), [true; 5]);
     }
 }

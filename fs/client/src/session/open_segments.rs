@@ -13,7 +13,7 @@ pub(crate) struct OpenSegments {
 #[derive(Debug, Default)]
 struct SegmentUses {
     applied_index: u64,
-    /// The number of handles of each open blob, and the ids that protect it on older masters.
+    /// The number of handles of each open blob, and the ids of its segments.
     uses: HashMap<BlobId, (usize, Vec<SegmentId>)>,
     /// Number of lookups in flight, by the lowest log index that their responses can have.
     lookups_in_flight: BTreeMap<u64, usize>,

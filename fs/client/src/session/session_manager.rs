@@ -37,8 +37,6 @@ pub(crate) struct SessionManager {
     contact: Arc<MasterContact>,
     purpose: String,
     keeps_open_files: AtomicBool,
-    /// Whether the masters accept paged blobs, as of their last response.
-    allows_pages: AtomicBool,
     pub(crate) lock_fence: LockFence,
     pub(crate) limits: KnownLimits,
     pub(crate) lost_writes: LostWrites,
@@ -70,7 +68,6 @@ impl SessionManager {
             expiry: Mutex::default(),
             purpose,
             keeps_open_files: AtomicBool::new(false),
-            allows_pages: AtomicBool::new(false),
             lock_fence: LockFence::default(),
             latest_id: watch::Sender::default(),
             current: tokio::sync::Mutex::default(),
@@ -82,11 +79,6 @@ impl SessionManager {
     /// Requests that the masters protect the open files of future sessions during a long gap in heartbeats.
     pub(crate) fn keep_open_files(&self) {
         self.keeps_open_files.store(true, Ordering::Relaxed);
-    }
-
-    /// Returns whether the masters accept paged blobs. False until the first session is open.
-    pub(crate) fn allows_pages(&self) -> bool {
-        self.allows_pages.load(Ordering::Relaxed)
     }
 
     /// Returns a receiver for the id of the current session and of each later one.
@@ -194,8 +186,7 @@ impl SessionManager {
         let response = response.await.map_err(|error| error.into_client_error(OPERATION))?;
         self.open_segments.observe_index(response.applied_index);
         let session = ClientSession::from_wire(&response, CancellationToken::clone(&self.pending_expiry()))?;
-        self.limits.update(response.limits, response.has_quotas, response.rights.as_ref());
-        self.allows_pages.store(response.allows_pages, Ordering::Relaxed);
+        self.limits.update(response.limits.unwrap_or_default(), response.rights.as_ref());
         let open_file_timeout = Duration::from_millis(response.open_file_timeout_ms);
         self.contact.start_session(session.heartbeat_interval, open_file_timeout, Instant::now());
         self.latest_id.send_replace(Some(session.id));
@@ -292,8 +283,7 @@ impl SessionManager {
                     self.contact.record_delay();
                 }
                 self.open_segments.observe_index(response.applied_index);
-                self.allows_pages.store(response.allows_pages, Ordering::Relaxed);
-                self.limits.update(response.limits.take(), response.has_quotas, response.rights.as_ref());
+                self.limits.update(response.limits.take().unwrap_or_default(), response.rights.as_ref());
                 self.masters.learn(std::mem::take(&mut response.masters));
                 session.notify_writers(std::mem::take(&mut response.degraded));
                 if let Err(error) = session.follow(&response) {

@@ -50,7 +50,7 @@ pub(crate) struct FakeMasterState {
     pub(crate) aborted: Vec<wire::TransactionId>,
     pub(crate) unused_aborts: usize,
     pub(crate) heartbeats: Vec<wire::HeartbeatRequest>,
-    /// Whether heartbeats report degraded segments and failed nodes are reused. Masters up to 7cf1506 do neither.
+    /// Whether heartbeats report degraded segments and failed nodes are reused.
     pub(crate) reports_degraded: bool,
     pub(crate) dead_boots: Vec<Bytes>,
     /// The node whose chunk heartbeats ask the client to move.
@@ -254,13 +254,13 @@ impl Metadata for Service {
         state.sessions.push(session);
         Ok(Response::new(wire::OpenSessionResponse {
             limits: None,
-            allows_pages: false,
-            serves_history: false,
+            allows_pages: true,
+            serves_history: true,
             has_quotas: false,
-            allows_file_tree: false,
-            allows_file_identity: false,
-            allows_tree_leases: false,
-            serves_versions: false,
+            allows_file_tree: true,
+            allows_file_identity: true,
+            allows_tree_leases: true,
+            serves_versions: true,
             session,
             cluster: ClusterId::generate().to_wire(),
             timeout_ms: 1000,
@@ -285,13 +285,13 @@ impl Metadata for Service {
         state.heartbeats.push(request.into_inner());
         Ok(Response::new(wire::HeartbeatResponse {
             limits: None,
-            allows_pages: false,
-            serves_history: false,
+            allows_pages: true,
+            serves_history: true,
             has_quotas: false,
-            allows_file_tree: false,
-            allows_file_identity: false,
-            allows_tree_leases: false,
-            serves_versions: false,
+            allows_file_tree: true,
+            allows_file_identity: true,
+            allows_tree_leases: true,
+            serves_versions: true,
             applied_index: state.index,
             default_layout: Some(wire_layout(&state.layout)),
             write_once: Some(state.write_once),

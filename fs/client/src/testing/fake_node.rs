@@ -38,10 +38,6 @@ pub(crate) enum NodeFault {
     DropsRelayedCells,
     /// A stream of rows hangs after its first message; all other requests are served.
     StallsRows,
-    /// The node cannot relay rows, as up to 0.5.0.
-    PredatesRows,
-    /// Whole frames are sent instead of slices, as before 0.4.0.
-    IgnoresSlices,
 }
 
 /// State of every node in the cluster, by node id.
@@ -154,8 +150,6 @@ impl Service {
                 NodeFault::RefusesWrites(_)
                 | NodeFault::DropsRelayedCells
                 | NodeFault::StallsRows
-                | NodeFault::PredatesRows
-                | NodeFault::IgnoresSlices
                 | NodeFault::LosesSealResponse
                 | NodeFault::SealsAfter(_),
             )
@@ -263,7 +257,7 @@ impl Service {
         }
         let rows =
             request.ranges.iter().flat_map(|range| (0..range.rows).map(|row| (range.stripe, range.first_row + row)));
-        let slice = request.slice.filter(|_| stored.fault != Some(NodeFault::IgnoresSlices));
+        let slice = request.slice;
         let sliced = |cell| slice.and_then(|range| encode_slice(cell, range.start as usize..range.end as usize));
         let message = |row| match cells.get(&row) {
             Some(cell) => Ok(wire::GetChunkResponse { cells: vec![sliced(cell).unwrap_or_else(|| cell.clone())] }),
@@ -305,9 +299,8 @@ impl Chunks for Service {
                 std::future::pending::<()>().await;
             }
         }
-        let relays_rows = self.stored.lock().fault != Some(NodeFault::PredatesRows);
         Ok(Response::new(wire::PutChunkResponse {
-            relays_rows,
+            relays_rows: true,
             relayed_chunks: relays.iter().filter_map(|relay| Some(relay.target.as_ref()?.chunk_index)).collect(),
             boot: Bytes::new(),
             granted_bytes: None,

@@ -269,21 +269,15 @@ async fn explicit_layout_overrides_the_default() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn master_without_directory_calls_causes_a_clear_error() {
+async fn call_that_the_master_lacks_causes_a_clear_error() {
     let cluster = FakeCluster::start(small_layout());
     let client = cluster.client().await;
     let listed = client.view().list_directory("", None, 1).await.map(drop);
-    for result in [listed, client.remove_directory(&key("a/")).await.map(drop)] {
-        let error = result.unwrap_err();
-        assert!(matches!(&error, ClientError::Refused { why, .. } if why.contains("upgrade all masters")), "{error}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn master_without_s3_calls_causes_a_clear_error() {
-    let cluster = FakeCluster::start(small_layout());
-    let (client, id) = (cluster.client().await, AccessKeyId::generate());
-    for result in [client.set_s3_secret(id, None).await, client.s3_secret(id).await.map(drop)] {
+    for result in [
+        listed,
+        client.remove_directory(&key("a/")).await.map(drop),
+        client.set_s3_secret(AccessKeyId::generate(), None).await,
+    ] {
         let error = result.unwrap_err();
         assert!(matches!(&error, ClientError::Refused { why, .. } if why.contains("upgrade all masters")), "{error}");
     }

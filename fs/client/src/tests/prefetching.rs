@@ -4,7 +4,7 @@ use super::{small_layout, wait_until};
 use crate::testing::{FakeCluster, FakeNode, bytes, find, put, read_all};
 use crate::{Client, ClientOptions, FoundBlob};
 
-/// The fake master ignores further keys, as those of earlier releases do.
+/// The fake master ignores further keys, as a real one does once its response is full.
 #[tokio::test(start_paused = true)]
 async fn many_keys_are_found_on_a_master_that_looks_up_only_one() {
     let cluster = FakeCluster::start(small_layout());

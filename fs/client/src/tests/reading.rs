@@ -37,11 +37,9 @@ async fn short_random_read_fetches_cells_only_if_its_slice_fails() {
         assert_eq!(client.reader(find(&client, "key").await).read(100, 50).await.unwrap(), bytes(2 << 20)[100..150]);
         client.connection.cache.used_bytes() > 0
     };
-    for fault in [None, Some(NodeFault::IgnoresSlices)] {
-        cluster.nodes[0].set_fault(fault);
-        // On an overloaded machine, a slice may be late.
-        tokio::time::timeout(TEST_TIMEOUT, async { while read_caches_cell().await {} }).await.unwrap();
-    }
+
+    // On an overloaded machine, a slice may be late.
+    tokio::time::timeout(TEST_TIMEOUT, async { while read_caches_cell().await {} }).await.unwrap();
     for fault in [NodeFault::Dead, NodeFault::Stopped] {
         cluster.nodes[0].fail(fault);
         assert!(read_caches_cell().await);

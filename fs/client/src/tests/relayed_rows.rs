@@ -108,16 +108,3 @@ async fn stopped_relay_is_replaced_if_no_hole_is_allowed() {
     writer.commit(crate::Attributes::default()).await.unwrap();
     assert_eq!(verified_holes(&client, &content).await, [0; 0]);
 }
-
-#[tokio::test(start_paused = true)]
-async fn segment_with_an_older_node_is_sent_directly() {
-    for older in [0, 4] {
-        let cluster = FakeCluster::start(small_layout());
-        cluster.nodes[older].fail(NodeFault::PredatesRows);
-        let (client, content) = (relaying(cluster.options()).await, bytes(LENGTH));
-        put(&client, "key", &content).await.unwrap();
-        assert_eq!(verified_holes(&client, &content).await, [0; 0]);
-        assert_eq!(attempts(&cluster), [0; 6]);
-        assert!(streamed_bytes(&cluster).iter().all(|bytes| *bytes < LENGTH / 3));
-    }
-}

@@ -88,16 +88,15 @@ impl BlobWriter {
         Ok(())
     }
 
-    /// Appends `length` zeros. Whole rows of them become a hole, which takes no space, unless the masters do not allow
-    /// that ([`Client::allows_extent_pages`]) or the blob has too many extents. After an error, the caller must abort
-    /// the write.
+    /// Appends `length` zeros. Whole rows of them become a hole, which takes no space, unless the blob has too many
+    /// extents. After an error, the caller must abort the write.
     pub async fn write_zeros(&mut self, mut length: u64) -> Result<(), ClientError> {
         while length > 0 {
             let row_size = self.open_segment().await?.first().layout().row_size_bytes();
             let rows = length / row_size as u64;
             // A hole needs an extent of its own, and another for the data after it. So does each further segment.
             let has_room = self.extents.len() + 2 + SegmentChain::SEGMENTS_LIMIT <= PAGED_EXTENTS_LIMIT;
-            if rows > 0 && self.row.is_empty() && has_room && self.client.allows_extent_pages() {
+            if rows > 0 && self.row.is_empty() && has_room {
                 self.add_hole(rows, row_size as u64)?;
                 length %= row_size as u64;
             } else {
@@ -154,16 +153,10 @@ impl BlobWriter {
 
     /// Makes the data durable and the blob visible under its key.
     pub async fn commit(self, attributes: Attributes) -> Result<KeyEntry, ClientError> {
-        Ok(self.commit_as(Origin::Written, attributes, 0).await?.entry)
+        Ok(self.seal_and_commit(attributes).await?.entry)
     }
 
-    /// Like [`Self::commit`], with the fields that only a copy of another blob needs.
-    pub(super) async fn commit_as(
-        mut self,
-        origin: Origin<'_>,
-        attributes: Attributes,
-        writer_killed_by_signal: u32,
-    ) -> Result<Committed, ClientError> {
+    async fn seal_and_commit(mut self, attributes: Attributes) -> Result<Committed, ClientError> {
         self.send_last_row().await?;
         let mut segment = self.segment.take();
         if let Some(unused) = segment.take_if(|_| self.sent_rows == 0) {
@@ -178,18 +171,14 @@ impl BlobWriter {
             size_bytes: self.size_bytes,
             digest: self.digest,
             attributes,
-            writer_killed_by_signal,
+            writer_killed_by_signal: 0,
         };
         if let Some(segment) = &mut segment {
             commit.extents = segment.locate(commit.extents);
             let copy = CommitCopy { options: Some(&self.options), ..CommitCopy::of(&commit) };
             commit.sealed = Some(segment.seal(copy).await?);
         }
-        if origin == Origin::Recoded {
-            // The file keeps its current attributes. Those in the options are only for the nodes' copy.
-            self.options.user_attributes = None;
-        }
-        Ok(self.client.connection.commit(commit, FileChange::default(), origin, &self.options).await?.0)
+        Ok(self.client.connection.commit(commit, FileChange::default(), Origin::Written, &self.options).await?.0)
     }
 
     /// Like [`Self::commit`], and describes the blob for [`Client::compose`].
@@ -209,7 +198,7 @@ impl BlobWriter {
     #[doc(hidden)]
     pub async fn commit_to(self, target: CommitTarget) -> Result<Committed, ClientError> {
         let CommitTarget { key, precondition, attributes, options } = target;
-        Self { key, precondition, options, ..self }.commit_as(Origin::Written, attributes, 0).await
+        Self { key, precondition, options, ..self }.seal_and_commit(attributes).await
     }
 
     /// Like [`Self::commit`], with `precondition` instead of the writer's own.

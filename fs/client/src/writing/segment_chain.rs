@@ -69,7 +69,6 @@ impl SegmentChain {
     pub async fn make_room(&mut self, length: usize) -> Result<(), ClientError> {
         let connection = &self.first().connection;
         if connection.nodes.space.has_low_nodes()
-            && connection.sessions.limits.allows_continuations()
             && self.links.len() < Self::SEGMENTS_LIMIT
             && self.paused_until < Some(Instant::now())
         {

@@ -29,7 +29,7 @@ pub struct SupplyWriter {
 
 impl Client {
     /// Opens a write that replaces the rows of `found` in the `lost` segments. Fails before it writes anything if this
-    /// client is no administrator, or if the masters are too old.
+    /// client is no administrator.
     #[doc(hidden)]
     pub async fn begin_supply(
         &self,

@@ -67,7 +67,7 @@ pub(crate) async fn list(Call { user, input, .. }: Call) -> Reply {
     let [after] = input.parameters(["after"])?;
     let after = after.map(Key::try_from).transpose()?;
     let (page, _) = directory_page::read(&user.client.view(), &user.account, "", after.as_ref(), PAGE_LIMIT).await?;
-    let (quotas, public) = (user.client.quotas().await?, user.client.list_public().await?.unwrap_or_default());
+    let (quotas, public) = (user.client.quotas().await?, user.client.list_public().await?);
     let lines = stream::iter(page.directories).map(|(marker, found)| describe(&user, marker, found, &quotas, &public));
     let lines: Vec<Option<Value>> = lines.buffered(CONCURRENT_BUCKETS).try_collect().await?;
     Ok(reply::json(&json!({
@@ -89,8 +89,7 @@ async fn describe(
     let mut access = None;
     if versioning.is_some() {
         let found = user.client.bucket_settings(&marker, &[BucketSettingKind::Acl, BucketSettingKind::Policy]).await?;
-        let grants: Vec<_> =
-            found.unwrap_or_default().settings.into_iter().flat_map(|setting| setting.grants).collect();
+        let grants: Vec<_> = found.settings.into_iter().flat_map(|setting| setting.grants).collect();
         let has_public_objects = public.objects.iter().any(|objects| objects.marker == marker.as_str());
         access = Some(match grants {
             _ if grants == public_read_policy(&marker).grants => "read",
@@ -175,7 +174,7 @@ pub(crate) async fn set_public(Call { user, mut input, .. }: Call) -> Reply {
     for kind in [BucketSettingKind::Policy, BucketSettingKind::Acl] {
         user.client.set_bucket_setting(&marker, &BucketSetting::new(kind, String::new()), None).await?;
     }
-    if user.client.list_public().await?.unwrap_or_default().objects.iter().any(|it| it.marker == marker.as_str()) {
+    if user.client.list_public().await?.objects.iter().any(|it| it.marker == marker.as_str()) {
         return Err(Code::Refused.because(
             "the bucket's policy and ACL are removed, but some objects are still public by their own ACL; cairn status \
              lists them, and aws s3api put-object-acl --acl private closes one",

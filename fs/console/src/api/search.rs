@@ -108,7 +108,7 @@ async fn delete_markers(user: &User, prefix: &str, parts: &[String], after: Opti
     let start_after = after.map(|key| VersionCursor { key: key.to_string(), version_id: 0 });
     let request =
         ListObjectVersionsRequest { prefix: prefix.to_owned(), only_recorded: true, start_after, ..Default::default() };
-    let page = user.client.list_object_versions(request).await?.unwrap_or_default();
+    let page = user.client.list_object_versions(request).await?;
     let markers = page.versions.iter().filter(|it| it.version.is_latest && it.version.is_delete_marker);
     let found = markers.filter(|marker| !is_marker(&marker.key) && has_in_name(&marker.key, parts));
     let found = found.map(|marker| json!({"key": marker.key.as_str(), "deleted_ms": marker.version.created_at_ms}));

@@ -1,6 +1,6 @@
 //! The snapshots, and the versions and locks of a file.
 
-use cairn_client::{KeyVersion, KeyView, ListedVersion, Scope};
+use cairn_client::{KeyVersion, KeyView, ListedVersion, Scope, VersionListing};
 use cairn_proto::security::Right;
 use cairn_proto::wire::{ListObjectVersionsRequest, Origin, VersionEnd};
 use cairn_undo::{VERSION_PREFIX, end_name};
@@ -19,7 +19,7 @@ const VERSIONS_LIMIT: u16 = 1000;
 pub(super) async fn has_gaps(view: &KeyView, scope: Scope<'_>) -> Result<bool> {
     let mut after = String::new();
     loop {
-        let page = view.gaps(scope, &after).await?.unwrap_or_default();
+        let page = view.gaps(scope, &after).await?;
         if !page.gaps.is_empty() || page.continue_after.is_empty() {
             return Ok(!page.gaps.is_empty());
         }
@@ -46,7 +46,7 @@ pub(crate) async fn versions(Call { user, input, .. }: Call) -> Reply {
     let request =
         ListObjectVersionsRequest { prefix, is_exact: true, only_recorded: true, limit, ..Default::default() };
     let may_list = user.account.expects(Right::List, key.as_str());
-    let objects = if may_list { user.client.list_object_versions(request).await? } else { None }.unwrap_or_default();
+    let objects = if may_list { user.client.list_object_versions(request).await? } else { VersionListing::default() };
     let locks = user.client.lock_holders(&key).await?.into_iter().map(|holder| {
         json!({"host": holder.host, "purpose": holder.purpose, "exclusive": holder.locks.iter().any(|it| it.exclusive)})
     });

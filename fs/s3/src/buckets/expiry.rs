@@ -53,7 +53,7 @@ async fn run_due_passes(store: &Store) -> Result<(), ClientError> {
 async fn run_pass(store: &Store, pass: &mut LifecyclePass, today: u64) -> Result<(), ClientError> {
     let marker = Key::try_from(pass.marker.as_str())?;
     let kinds = [BucketSettingKind::Lifecycle, BucketSettingKind::Versioning];
-    let settings = store.client.bucket_settings(&marker, &kinds).await?.unwrap_or_default().settings;
+    let settings = store.client.bucket_settings(&marker, &kinds).await?.settings;
     let [setting, versioning] = kinds.map(|kind| settings.iter().find(|setting| setting.kind() == kind));
     let (Some(setting), is_versioned) = (setting, versioning.is_some()) else { return Ok(()) };
     let configuration = xml::decode::<BucketLifecycleConfiguration>(setting.document.as_bytes());

@@ -12,7 +12,7 @@ use crate::model::xml;
 use crate::store::{Caller, Store};
 
 /// Ends a stored document whose request chose that minimum size. The choice has no effect without transitions, but
-/// Terraform waits until it reads the same one. Earlier gateways ignore a comment.
+/// Terraform waits until it reads the same one.
 const VARYING_SIZE_COMMENT: &str = "<!--varies_by_storage_class-->";
 
 fn minimum_size_of(document: &str) -> MinimumSize {
@@ -67,11 +67,11 @@ pub(crate) async fn put(
     Ok(S3Response::new(dto::PutBucketLifecycleConfigurationOutput { transition_default_minimum_object_size }))
 }
 
-/// Applications send actions on versions to buckets without versioning too. There, a missing right or an older master
-/// only leaves those actions without effect.
+/// Applications send actions on versions to buckets without versioning too. There, a missing right only leaves
+/// those actions without effect.
 async fn store_rules(store: &Store, caller: &Caller, marker: &Key, setting: BucketSetting) -> S3Result {
     let Err(refusal) = store.change_setting(caller, marker, &setting).await else { return Ok(()) };
-    if !setting.expires_versions || !matches!(refusal.code(), S3ErrorCode::AccessDenied | S3ErrorCode::NotImplemented) {
+    if !setting.expires_versions || *refusal.code() != S3ErrorCode::AccessDenied {
         return Err(refusal);
     }
     let setting = BucketSetting { expires_versions: false, ..setting };

@@ -7,6 +7,7 @@ use cairn_proto::records::NotificationRule;
 use cairn_proto::wire::{BucketSettingKind, Queue};
 use s3s::{S3Error, S3Request, S3Response, S3Result, dto, s3_error};
 
+use crate::error::to_s3;
 use crate::model::names::bucket_marker;
 use crate::model::notification::{configuration_of, rules_of};
 use crate::store::{Caller, Store};
@@ -33,13 +34,13 @@ pub(crate) async fn put(
     store.require_bucket(&marker).await?;
     let rules = rules_of(request.input.notification_configuration, &store.options.webhooks)?;
     let setting = NotificationRule::setting(&rules);
-    // The first queue raises the state format, so a request that is refused must create none.
+    // A request that is refused must create no queue.
     setting.check(marker.as_str()).map_err(|refusal| s3_error!(InvalidArgument, "{refusal}"))?;
     for target in rules.iter().map(|rule| &rule.target).collect::<BTreeSet<_>>() {
         match store.client.create_queue(&Queue::for_webhook(target), false).await {
             Ok(()) | Err(ClientError::KeyExists { .. }) => {}
             Err(error @ ClientError::Refused { .. }) => return Err(s3_error!(NotImplemented, "{error}")),
-            Err(error) => return Err(error.into()),
+            Err(error) => return Err(to_s3(error)),
         }
     }
     store.change_setting(caller, &marker, &setting).await?;

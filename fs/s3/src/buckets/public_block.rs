@@ -16,7 +16,7 @@ pub(crate) async fn get(
     request: S3Request<dto::GetPublicAccessBlockInput>,
 ) -> S3Result<S3Response<dto::GetPublicAccessBlockOutput>> {
     let marker = store.require_visible(caller, &request.input.bucket).await?;
-    let found = store.settings(&marker, &[BucketSettingKind::PublicAccessBlock]).await?.unwrap_or_default();
+    let found = store.settings(&marker, &[BucketSettingKind::PublicAccessBlock]).await?;
     if found.settings.is_empty() && found.allows_public_access {
         let code = "NoSuchPublicAccessBlockConfiguration";
         return Err(custom(code, StatusCode::NOT_FOUND, "public access is not blocked"));

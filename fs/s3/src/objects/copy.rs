@@ -9,7 +9,7 @@ use http::{HeaderMap, HeaderValue};
 use s3s::dto::{CopyObjectInput, CopyObjectOutput, CopyObjectResult, CopySource};
 use s3s::{S3ErrorCode, S3Request, S3Response, S3Result, s3_error};
 
-use crate::error::precondition_failed;
+use crate::error::{precondition_failed, to_s3};
 use crate::model::checksum::{Algorithm, Checksum, Hasher, checksum_fields};
 use crate::model::conditions::{Verdict, WriteCondition, check_read};
 use crate::model::names::ObjectName;
@@ -112,7 +112,7 @@ async fn compute_checksum(store: &Store, source: &Arc<FoundBlob>, algorithm: Alg
     }
     let (reader, mut hasher) = (store.client.reader(Arc::clone(source)), Hasher::new(algorithm));
     let mut rows = reader.verified_rows();
-    while let Some(row) = rows.next().await? {
+    while let Some(row) = rows.next().await.map_err(to_s3)? {
         hasher.update(&row);
         // Cached rows and holes are read without waiting, which would keep other requests off this thread.
         tokio::task::yield_now().await;

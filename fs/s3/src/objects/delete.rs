@@ -8,7 +8,7 @@ use s3s::dto::{
 };
 use s3s::{S3Error, S3Request, S3Response, S3Result, s3_error};
 
-use crate::error::precondition_failed;
+use crate::error::{precondition_failed, to_s3};
 use crate::model::conditions::WriteCondition;
 use crate::model::names::{ObjectName, bucket_marker};
 use crate::store::{Caller, Store, explain_version_change};
@@ -29,7 +29,7 @@ pub(crate) async fn delete_one(
         WriteCondition::None => Precondition::None,
         condition => {
             caller.require_for(&condition, &name.key)?;
-            let current = match store.client.version_attributes(&name.key, name.version).await? {
+            let current = match store.client.version_attributes(&name.key, name.version).await.map_err(to_s3)? {
                 VersionLookup::Found((current, _), _) => current,
                 VersionLookup::DeleteMarker(_) => return Err(precondition_failed()),
                 VersionLookup::Missing => return Ok(S3Response::new(DeleteObjectOutput::default())),

@@ -8,6 +8,7 @@ use s3s::dto::{
 };
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
+use crate::error::to_s3;
 use crate::model::names::bucket_marker;
 use crate::model::object::{etag_of, last_modified, owner, signed, to_s3_etag};
 use crate::model::page_format::PageFormat;
@@ -77,7 +78,7 @@ async fn list(store: &Store, caller: &Caller, bucket: &str, query: Query<'_>) ->
     let start = [marker.as_str(), query.prefix].concat();
     store.unless_public(caller.require(Right::List, &start), &marker, PublicAction::List, &start).await?;
     let query = Query { root: marker.as_str(), dates_versions: true, ..query };
-    store.in_bucket(&marker, async { store.list(query).await.map_err(Into::into) }).await
+    store.in_bucket(&marker, async { store.list(query).await.map_err(to_s3) }).await
 }
 
 fn objects(page: &Page, format: PageFormat, with_owner: bool) -> Vec<Object> {

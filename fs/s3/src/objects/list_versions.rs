@@ -9,6 +9,7 @@ use s3s::xml::Serializer;
 use s3s::{S3Error, S3Request, S3Response, S3Result, s3_error};
 
 use super::list::query;
+use crate::error::to_s3;
 use crate::model::names::{bucket_marker, version_id};
 use crate::model::object::{etag_of, owner, signed, to_s3_etag};
 use crate::model::page_format::PageFormat;
@@ -31,7 +32,7 @@ pub(crate) async fn list(
     }
     // Public access does not include this listing.
     caller.require(Right::List, &[query.root, query.prefix].concat())?;
-    let list = async { store.list_versions(query, after_version).await.map_err(Into::into) };
+    let list = async { store.list_versions(query, after_version).await.map_err(to_s3) };
     let page = store.in_bucket(&marker, list).await?;
     let mut response = S3Response::new(ListObjectVersionsOutput {
         prefix: Some(format.encode(query.prefix)),

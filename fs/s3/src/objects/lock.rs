@@ -6,6 +6,7 @@ use cairn_proto::wire::ObjectLock;
 use s3s::dto::{self, ObjectLockLegalHoldStatus};
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
+use crate::error::to_s3;
 use crate::model::lock;
 use crate::model::names::ObjectName;
 use crate::model::version::require_found;
@@ -69,13 +70,14 @@ async fn read(store: &Store, caller: &Caller, name: &ObjectName) -> S3Result<Obj
     caller.require_to_see(name.marker.as_str())?;
     store.require_object_lock(&name.marker).await?;
     caller.require(Right::Read, name.key.as_str())?;
-    let (_, version) = require_found(store.client.version_attributes(&name.key, name.version).await?, name.version)?;
+    let (_, version) =
+        require_found(store.client.version_attributes(&name.key, name.version).await.map_err(to_s3)?, name.version)?;
     Ok(version.and_then(|version| version.lock).unwrap_or_default())
 }
 
 async fn write(store: &Store, caller: &Caller, name: &ObjectName, change: LockChange, bypasses: bool) -> S3Result {
     caller.require(Right::Write, name.key.as_str())?;
-    // The masters' own check does not distinguish a missing bucket, and older masters lack the call.
+    // The masters' own check does not distinguish a missing bucket.
     store.require_object_lock(&name.marker).await?;
     let changed = store.client.set_object_lock(&name.key, name.version, change, &caller.authority(bypasses)).await;
     changed.map_err(|error| explain_version_change(error, name.version))

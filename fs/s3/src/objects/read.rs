@@ -13,7 +13,7 @@ use http::{HeaderMap, HeaderValue, Uri};
 use s3s::dto::{self, GetObjectInput, GetObjectOutput, HeadObjectInput, HeadObjectOutput, TimestampFormat};
 use s3s::{S3Error, S3Request, S3Response, S3Result, s3_error};
 
-use crate::error::precondition_failed;
+use crate::error::{precondition_failed, to_s3};
 use crate::model::conditions::{Verdict, allows_range, check_read};
 use crate::model::lock;
 use crate::model::names::{ObjectName, part_number};
@@ -104,7 +104,9 @@ pub(super) async fn find(
     name: &ObjectName,
 ) -> S3Result<Versioned<(StampedEntry, UserAttributes)>> {
     caller.require(Right::Read, name.key.as_str())?;
-    let find = async { require_found(store.client.version_attributes(&name.key, name.version).await?, name.version) };
+    let find = async {
+        require_found(store.client.version_attributes(&name.key, name.version).await.map_err(to_s3)?, name.version)
+    };
     store.in_bucket(&name.marker, find).await
 }
 

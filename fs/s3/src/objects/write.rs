@@ -6,6 +6,7 @@ use http::HeaderMap;
 use s3s::dto::{PutObjectInput, PutObjectOutput};
 use s3s::{S3Request, S3Response, S3Result};
 
+use crate::error::to_s3;
 use crate::model::body_check::Hashes;
 use crate::model::conditions::WriteCondition;
 use crate::model::names::ObjectName;
@@ -42,7 +43,7 @@ pub(crate) async fn write(
     let mut properties = Properties::of_request(headers, CHECKSUM_BYTES)?;
     let (condition, is_public) = (WriteCondition::of_request(headers)?, acl::is_public(headers)?);
     let lock = lock::of_request(headers)?;
-    let repetition = RepetitionCheck::new(store, caller, &name.key, &condition, &mut body).await?;
+    let repetition = RepetitionCheck::new(store, caller, &name.key, &condition, &mut body);
     let (hashes, committed) = match WritePlan::object(store, caller, name, &condition, lock).await {
         Ok(plan) => {
             let plan = plan.publishing(store, caller, name, is_public).await?;
@@ -70,7 +71,7 @@ async fn upload(
     mut properties: Properties,
     body: RequestBody,
 ) -> S3Result<(Hashes, S3Result<Committed>)> {
-    store.client.check_quotas(&name.key, body.min_bytes()).await?;
+    store.client.check_quotas(&name.key, body.min_bytes()).await.map_err(to_s3)?;
     // A writer with a precondition would reserve the key, even after the gateway has died. The commit has it instead.
     let mut writer = Box::new(store.client.writer(name.key.clone(), Precondition::None, None));
     let (hashes, written) = body.receive(store, Some((&mut *writer, plan))).await?;

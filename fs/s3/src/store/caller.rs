@@ -10,7 +10,7 @@ use cairn_proto::wire::{AccessKey, BucketSetting, S3Signer};
 use s3s::auth::SecretKey;
 use s3s::{S3Error, S3Result, s3_error};
 
-use crate::error::no_elected_master;
+use crate::error::{no_elected_master, to_s3};
 use crate::model::conditions::WriteCondition;
 
 /// An access key as the elected master had it when a request arrived.
@@ -80,10 +80,9 @@ impl Caller {
         ))
     }
 
-    /// Returns whether `overwrite = worm` was set when the request arrived, or at the last heartbeat. An older master
-    /// reports it only there.
-    pub(super) async fn was_write_once(&self, client: &Client) -> S3Result<bool> {
-        Ok(self.is_write_once || client.is_write_once().await?)
+    /// Returns whether `overwrite = worm` was set when the request arrived.
+    pub(super) const fn was_write_once(&self) -> bool {
+        self.is_write_once
     }
 
     /// Fails if the access key is disabled or has expired.
@@ -104,7 +103,7 @@ impl Caller {
             }
             Ok(found) => Self { is_valid: found.is_valid, ..self.clone() }.require_valid(),
             Err(error) if error.is_retryable() => Ok(()),
-            Err(error) => Err(error.into()),
+            Err(error) => Err(to_s3(error)),
         }
     }
 

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use super::caller::Caller;
 use super::memory::with_permit;
 use super::shared::Store;
+use crate::error::to_s3;
 use crate::model::names::ObjectName;
 
 /// The size of a read while the gateway has large buffers, and otherwise.
@@ -87,14 +88,14 @@ impl Download {
         let limit = LARGE_READ_BYTES * if self.store.buffers.free_bytes() >= PLENTY_BYTES { 2 } else { 1 };
         let wanted = usize::try_from(self.rest.end - self.rest.start).unwrap_or(usize::MAX).min(limit);
         let pieces = if let Some(permit) = self.store.buffers.try_take(wanted) {
-            let mut pieces = self.reader.read_pieces(self.rest.start, wanted).await?;
+            let mut pieces = self.reader.read_pieces(self.rest.start, wanted).await.map_err(to_s3)?;
             let last = pieces.pop().map(|last| with_permit(last, permit));
             pieces.extend(last);
             self.rest.start += wanted as u64;
             pieces
         } else {
             let length = wanted.min(SMALL_READ_BYTES);
-            let bytes = self.reader.read(self.rest.start, length).await?;
+            let bytes = self.reader.read(self.rest.start, length).await.map_err(to_s3)?;
             self.rest.start += length as u64;
             vec![bytes]
         };

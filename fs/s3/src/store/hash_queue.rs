@@ -175,7 +175,11 @@ mod tests {
     #[tokio::test]
     async fn interrupted_body_returns_its_memory() {
         let (body, buffers) = (random_bytes(LONG_QUEUE_BYTES), Budget::new(PLENTY_BYTES));
-        drop(queue_for(&body, &buffers).push(body.clone()).await.unwrap());
-        drop(buffers.take(PLENTY_BYTES).await.unwrap());
+        let queue = queue_for(&body, &buffers).push(body.clone()).await.unwrap();
+        assert_eq!(buffers.free_bytes(), PLENTY_BYTES - LONG_QUEUE_BYTES);
+        drop(queue);
+        // The hashing thread holds the memory until it ends.
+        assert!(buffers.take(PLENTY_BYTES).await.is_ok(), "the queue's memory is still in use");
+        assert_eq!(buffers.free_bytes(), PLENTY_BYTES);
     }
 }

@@ -10,9 +10,9 @@ use cairn_proto::wire::{BucketSetting, BucketSettingKind, PublicAction, PublicGr
 use s3s::{S3ErrorCode, S3Result, s3_error};
 
 use super::caller::Caller;
-use super::settings::{explain, needs_newer_masters};
+use super::settings::explain;
 use super::shared::Store;
-use crate::error::no_such_key;
+use crate::error::{no_such_key, to_s3};
 use crate::model::names::ObjectName;
 use crate::model::version::Versioned;
 
@@ -40,7 +40,7 @@ impl Store {
         let kinds = [BucketSettingKind::PUBLIC, PublicBlock::KINDS.as_slice()].concat();
         let found = match self.settings(marker, &kinds).await {
             Err(error) if *error.code() == S3ErrorCode::NoSuchBucket => None,
-            found => found?.filter(|found| found.allows_public_access),
+            found => Some(found?).filter(|found| found.allows_public_access),
         };
         Ok(found.map(|found| PublicAccess::of(&found.settings)))
     }
@@ -57,7 +57,7 @@ impl Store {
     pub(crate) async fn open_for(&self, caller: &Caller, name: &ObjectName) -> S3Result<Versioned<Arc<FoundBlob>>> {
         let Err(refusal) = caller.require(Right::Read, name.key.as_str()) else { return self.open(name).await };
         // The grants are read last, so that a withdrawn one never applies to a later write.
-        let (found, version) = match self.client.look_up_object_version(&name.key, None).await? {
+        let (found, version) = match self.client.look_up_object_version(&name.key, None).await.map_err(to_s3)? {
             VersionLookup::Found(blob, version) => (Some(blob), version),
             VersionLookup::DeleteMarker(_) | VersionLookup::Missing => (None, None),
         };
@@ -87,7 +87,7 @@ impl Store {
 
     /// Fails unless the cluster and the bucket with `marker` accept public ACLs.
     pub(crate) async fn require_public_acls(&self, marker: &Key) -> S3Result {
-        let found = self.settings(marker, &PublicBlock::KINDS).await?.ok_or_else(needs_newer_masters)?;
+        let found = self.settings(marker, &PublicBlock::KINDS).await?;
         if found.settings.iter().any(disables_acls) {
             return Err(s3_error!(AccessControlListNotSupported, "the bucket has BucketOwnerEnforced; use a policy"));
         }
@@ -99,7 +99,7 @@ impl Store {
 
     /// Fails if the bucket with `marker` refuses a new public policy.
     pub(crate) async fn require_public_policy(&self, marker: &Key) -> S3Result {
-        let found = self.settings(marker, &PublicBlock::KINDS).await?.unwrap_or_default();
+        let found = self.settings(marker, &PublicBlock::KINDS).await?;
         if PublicBlock::NewPolicy.applies(&found.settings) {
             return Err(s3_error!(AccessDenied, "the bucket has BlockPublicPolicy; change its public access block"));
         }
@@ -108,7 +108,7 @@ impl Store {
 
     /// Fails unless the cluster allows public access.
     pub(crate) async fn require_public_access(&self) -> S3Result {
-        require_allowed(self.client.list_public().await?.ok_or_else(needs_newer_masters)?.allows_public_access)
+        require_allowed(self.client.list_public().await.map_err(to_s3)?.allows_public_access)
     }
 
     /// Changes the ACL of an object. A writer may confirm that an object is private.

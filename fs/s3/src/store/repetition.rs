@@ -14,6 +14,7 @@ use super::caller::Caller;
 use super::shared::Store;
 use super::upload::RequestBody;
 use super::write_plan::is_refused_replacement;
+use crate::error::to_s3;
 use crate::model::body_check::Hashes;
 use crate::model::conditions::WriteCondition;
 use crate::model::lock::covers;
@@ -31,22 +32,22 @@ pub(crate) struct RepetitionCheck<'a> {
 
 impl<'a> RepetitionCheck<'a> {
     /// Prepares `body` for the comparison, if the put could need it.
-    pub(crate) async fn new(
+    pub(crate) fn new(
         store: &'a Store,
         caller: &'a Caller,
         key: &'a Key,
         condition: &WriteCondition,
         body: &mut RequestBody,
-    ) -> S3Result<Self> {
+    ) -> Self {
         let may = |right| caller.may(right, key.as_str());
         // Success confirms a guess of the contents, so the caller must be allowed to see the ETag.
         let may_repeat = *condition == WriteCondition::None
             && (may(Right::Read) || may(Right::List))
-            && (!may(Right::Delete) || caller.was_write_once(&store.client).await?);
+            && (!may(Right::Delete) || caller.was_write_once());
         if may_repeat {
             body.allow_repetition();
         }
-        Ok(Self { store, caller, key, sizes: body.sizes(), may_repeat })
+        Self { store, caller, key, sizes: body.sizes(), may_repeat }
     }
 
     /// Returns whether the body of a put that failed with `refusal` is worth receiving.
@@ -79,7 +80,7 @@ impl<'a> RepetitionCheck<'a> {
         if !self.may_repeat || !is_refused_replacement(refusal) {
             return Ok(None);
         }
-        Ok(match self.store.client.look_up_object_version(self.key, None).await? {
+        Ok(match self.store.client.look_up_object_version(self.key, None).await.map_err(to_s3)? {
             VersionLookup::Found(stored, version) => Some((Arc::new(stored), version)),
             VersionLookup::DeleteMarker(_) | VersionLookup::Missing => None,
         })
@@ -89,7 +90,7 @@ impl<'a> RepetitionCheck<'a> {
     async fn fingerprint(&self, stored: &Arc<FoundBlob>) -> S3Result<blake3::Hash> {
         let (reader, mut hasher) = (self.store.client.reader(Arc::clone(stored)), blake3::Hasher::new());
         let mut rows = reader.verified_rows();
-        while let Some(row) = rows.next().await? {
+        while let Some(row) = rows.next().await.map_err(to_s3)? {
             hasher.update(&row);
             // Cached rows are read without waiting, which would keep other requests off this thread.
             tokio::task::yield_now().await;

@@ -1,13 +1,12 @@
 //! Reads and changes the settings of buckets. Nothing is cached, so a change applies to every gateway's next request.
 
 use cairn_client::{ClientError, Key};
-use cairn_proto::RefusalCause;
 use cairn_proto::wire::{BucketSetting, BucketSettingKind, GetBucketSettingsResponse};
 use s3s::{S3Error, S3Result, s3_error};
 
 use super::caller::Caller;
 use super::shared::Store;
-use crate::error::no_such_bucket;
+use crate::error::{no_such_bucket, to_s3};
 use crate::model::names::bucket_marker;
 
 impl Store {
@@ -18,22 +17,21 @@ impl Store {
         self.require_bucket(&marker).await.map(|()| marker)
     }
 
-    /// Returns settings of the bucket with `marker`, or `None` if the elected master is too old to have any.
+    /// Returns settings of the bucket with `marker`.
     pub(crate) async fn settings(
         &self,
         marker: &Key,
         kinds: &[BucketSettingKind],
-    ) -> S3Result<Option<GetBucketSettingsResponse>> {
+    ) -> S3Result<GetBucketSettingsResponse> {
         match self.client.bucket_settings(marker, kinds).await {
-            Ok(None) => self.require_bucket(marker).await.map(|()| None),
             Err(ClientError::KeyNotFound { .. }) => Err(no_such_bucket()),
-            found => Ok(found?),
+            found => Ok(found.map_err(to_s3)?),
         }
     }
 
     /// Returns the document of one setting, without checking any rights.
     pub(crate) async fn setting(&self, marker: &Key, kind: BucketSettingKind) -> S3Result<Option<String>> {
-        Ok(self.settings(marker, &[kind]).await?.and_then(|mut found| Some(found.settings.pop()?.document)))
+        Ok(self.settings(marker, &[kind]).await?.settings.pop().map(|setting| setting.document))
     }
 
     /// Returns the document of one setting to a caller with any right in the bucket.
@@ -66,7 +64,6 @@ impl Store {
         setting.check(marker.as_str()).map_err(|refusal| s3_error!(InvalidRequest, "{refusal}"))?;
         self.client.set_bucket_setting(marker, setting, caller.signer()).await.map_err(|error| match error {
             ClientError::KeyNotFound { .. } => no_such_bucket(),
-            error if error.has_cause(RefusalCause::LockNeedsVersioning) => error.into(),
             error => explain(error),
         })
     }
@@ -78,11 +75,6 @@ pub(super) fn explain(error: ClientError) -> S3Error {
         ClientError::AccessDenied { why, .. } | ClientError::NotAuthenticated { why, .. } => {
             s3_error!(AccessDenied, "{why}")
         }
-        ClientError::Refused { .. } if !error.is_key_reserved() => needs_newer_masters(),
-        error => error.into(),
+        error => to_s3(error),
     }
-}
-
-pub(super) fn needs_newer_masters() -> S3Error {
-    s3_error!(NotImplemented, "bucket settings and public ACLs need support from all masters; start and upgrade them")
 }

@@ -6,7 +6,7 @@ use futures_util::future::join;
 use s3s::S3Result;
 
 use super::memory::Budget;
-use crate::error::no_such_bucket;
+use crate::error::{no_such_bucket, to_s3};
 use crate::model::names::ObjectName;
 use crate::model::version::{Versioned, require_found};
 
@@ -69,7 +69,7 @@ impl Store {
 
     /// Fails unless the bucket with `marker` exists.
     pub(crate) async fn require_bucket(&self, marker: &Key) -> S3Result {
-        self.client.entry(marker).await?.map(drop).ok_or_else(no_such_bucket)
+        self.client.entry(marker).await.map_err(to_s3)?.map(drop).ok_or_else(no_such_bucket)
     }
 
     /// Runs a read while it checks that the bucket with `marker` exists.
@@ -80,8 +80,12 @@ impl Store {
 
     /// Looks up an object for reading.
     pub(crate) async fn open(&self, name: &ObjectName) -> S3Result<Versioned<Arc<FoundBlob>>> {
-        let find =
-            async { require_found(self.client.look_up_object_version(&name.key, name.version).await?, name.version) };
+        let find = async {
+            require_found(
+                self.client.look_up_object_version(&name.key, name.version).await.map_err(to_s3)?,
+                name.version,
+            )
+        };
         let (blob, version) = self.in_bucket(&name.marker, find).await?;
         Ok((Arc::new(blob), version))
     }

@@ -6,7 +6,7 @@ use cairn_proto::wire::ObjectLock;
 use s3s::{S3Error, S3Result, s3_error};
 
 use super::shared::Store;
-use crate::error::no_such_bucket;
+use crate::error::{no_such_bucket, to_s3};
 use crate::model::lock;
 use crate::model::version::missing;
 
@@ -15,7 +15,7 @@ impl Store {
     pub(crate) async fn versioning(&self, marker: &Key) -> S3Result<BucketVersioning> {
         match self.client.bucket_versioning(marker).await {
             Err(ClientError::KeyNotFound { .. }) => Err(no_such_bucket()),
-            found => Ok(found?),
+            found => Ok(found.map_err(to_s3)?),
         }
     }
 
@@ -43,7 +43,7 @@ pub(crate) fn explain_version_change(error: ClientError, requested: Option<Versi
         ClientError::KeyNotFound { .. } => missing(requested),
         ClientError::NotAuthenticated { why, .. } => s3_error!(AccessDenied, "{why}"),
         ClientError::InvalidRequest { why } => s3_error!(InvalidArgument, "{why}"),
-        error => error.into(),
+        error => to_s3(error),
     }
 }
 

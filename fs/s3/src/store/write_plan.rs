@@ -14,7 +14,7 @@ use s3s::{S3Error, S3Result, s3_error};
 use super::caller::Caller;
 use super::settings;
 use super::shared::Store;
-use crate::error::{no_such_bucket, no_such_upload, precondition_failed};
+use crate::error::{no_such_bucket, no_such_upload, precondition_failed, to_s3};
 use crate::model::conditions::WriteCondition;
 use crate::model::names::{ObjectName, UPLOADS};
 use crate::model::object::new_attributes;
@@ -74,18 +74,20 @@ impl WritePlan {
         }
         let may_replace = caller.may(Right::Delete, name.key.as_str());
         // This setting may be outdated, so only the masters' answer refuses a write.
-        let was_write_once = caller.was_write_once(&store.client).await?;
+        let was_write_once = caller.was_write_once();
         let conflict_fails_condition = matches!(condition, WriteCondition::Absent | WriteCondition::Matches(_));
         let needs_entry = *condition != WriteCondition::None || !may_replace || was_write_once;
         let find = async { if needs_entry { store.client.view().entry(&name.key).await } else { Ok(None) } };
         let (lock, current) = join(store.check_lock(&name.marker, lock), find).await;
-        let (lock, current) = (lock?, current?);
+        let (lock, current) = (lock?, current.map_err(to_s3)?);
         condition.check(current.as_ref())?;
         if current.is_some() {
             if !may_replace {
                 return Err(needs_delete_right());
             }
-            if was_write_once && store.client.cluster_settings().await?.overwrite() == OverwritePolicy::Worm {
+            if was_write_once
+                && store.client.cluster_settings().await.map_err(to_s3)?.overwrite() == OverwritePolicy::Worm
+            {
                 return Err(write_once());
             }
         }
@@ -181,7 +183,7 @@ impl WritePlan {
             ClientError::AccessDenied { .. } | ClientError::Refused { .. } if self.options.publishes => {
                 settings::explain(error)
             }
-            _ => error.into(),
+            _ => to_s3(error),
         }
     }
 }

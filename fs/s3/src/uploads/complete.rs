@@ -15,6 +15,7 @@ use s3s::{S3Error, S3Request, S3Response, S3Result, s3_error};
 use super::lifecycle::clean_up;
 use super::part_record::PartRecord;
 use super::upload::{Upload, UploadRecord};
+use crate::error::to_s3;
 use crate::model::checksum::{Algorithm, Checksum, checksum_fields, take_claims};
 use crate::model::conditions::WriteCondition;
 use crate::model::lock;
@@ -154,10 +155,10 @@ impl Completion {
     /// Returns the object if this upload created it from the same parts. The caller can edit its properties, so
     /// they may decide the response, but never a change.
     async fn earlier_result(&self) -> S3Result<Option<Completed>> {
-        if self.store.client.entry(&self.upload.key).await?.is_some() {
+        if self.store.client.entry(&self.upload.key).await.map_err(to_s3)?.is_some() {
             return Ok(None);
         }
-        let found = self.store.client.version_attributes(&self.upload.name.key, None).await?;
+        let found = self.store.client.version_attributes(&self.upload.name.key, None).await.map_err(to_s3)?;
         let VersionLookup::Found((file, attributes), version) = found else { return Ok(None) };
         let Properties { checksum, upload, .. } = properties_of(&file, &attributes);
         let is_own = file.etag == Some(self.etag) && upload == Some(self.upload.id);
@@ -174,7 +175,8 @@ impl Completion {
             ));
         }
         let plan = WritePlan::object(store, &self.caller, &upload.name, &self.condition, record.lock).await?;
-        let is_public = store.client.look_up(&upload.key).await?.is_some_and(|record| record.is_public());
+        let is_public =
+            store.client.look_up(&upload.key).await.map_err(to_s3)?.is_some_and(|record| record.is_public());
         let plan = plan.publishing(store, &self.caller, &upload.name, is_public).await?;
         let plan = plan.requiring(upload.key.clone()).deleting(upload.key.clone());
         let _memory = store.part_records.take(self.parts.len() * PART_RECORD_BYTES).await?;
@@ -201,7 +203,7 @@ impl Completion {
 
     async fn find_part(&self, index: usize) -> S3Result<(Arc<FoundBlob>, PartRecord)> {
         let ListedPart { number, etag, checksums } = &self.parts[index];
-        let blob = self.store.client.look_up(&self.upload.id.part(*number)).await?;
+        let blob = self.store.client.look_up(&self.upload.id.part(*number)).await.map_err(to_s3)?;
         let blob = blob.filter(|blob| blob.stamped_entry().etag == Some(*etag)).ok_or_else(|| invalid_part(*number))?;
         let record = PartRecord::decode(blob.user_attributes());
         if !all_match(checksums, record.checksum.as_ref()) {

@@ -82,7 +82,7 @@ async fn have_age(store: &Store, keys: &[String], age: Duration) -> Result<bool,
     }
     for keys in keys.chunks(EXPIRED_KEYS_LIMIT) {
         let found = store.client.key_ages(GetKeyAgesRequest { keys: keys.to_vec(), ..Default::default() }).await?;
-        if found.is_none_or(|found| found.ages_ms.into_iter().any(|ms| Duration::from_millis(ms) < age)) {
+        if found.ages_ms.into_iter().any(|ms| Duration::from_millis(ms) < age) {
             return Ok(false);
         }
     }

@@ -10,7 +10,7 @@ use s3s::dto::{
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
 use super::upload::{Upload, UploadRecord, delete_parts, layout_for_parts};
-use crate::error::{no_such_upload, past_date};
+use crate::error::{no_such_upload, past_date, to_s3};
 use crate::model::checksum::ChecksumScheme;
 use crate::model::conditions::WriteCondition;
 use crate::model::names::{ObjectName, UploadId};
@@ -38,7 +38,7 @@ pub(crate) async fn create(
     if end.is_some_and(|end| end <= Timestamp::from(SystemTime::now())) {
         return Err(past_date());
     }
-    let layout = layout_for_parts(store.client.default_layout().await?);
+    let layout = layout_for_parts(store.client.default_layout().await.map_err(to_s3)?);
     let properties = Properties::of_request(&headers, COMPLETION_BYTES)?;
     let record = UploadRecord { headers: properties.headers, tags: properties.tags, checksum, layout, lock };
     let empty = Contents::Written(store.client.writer(key.clone(), Precondition::None, None).into());
@@ -66,7 +66,7 @@ pub(crate) async fn abort(
     store.require_bucket(&upload.name.marker).await?;
     match store.client.delete(&upload.key, Precondition::None).await {
         Err(ClientError::KeyNotFound { .. }) => return Err(no_such_upload()),
-        deleted => deleted?,
+        deleted => deleted.map_err(to_s3)?,
     }
     clean_up(store, upload.id).await;
     Ok(S3Response::new(AbortMultipartUploadOutput::default()))

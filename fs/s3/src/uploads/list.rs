@@ -12,6 +12,7 @@ use s3s::{S3Request, S3Response, S3Result, s3_error};
 
 use super::part_record::PartRecord;
 use super::upload::{Upload, list_parts};
+use crate::error::to_s3;
 use crate::model::checksum::checksum_fields;
 use crate::model::names::{ID_SEPARATOR, ID_SUFFIX_BYTES, PARTS_LIMIT, UploadId, bucket_marker, uploads_of};
 use crate::model::object::{etag_of, last_modified, owner, signed, to_s3_etag};
@@ -34,7 +35,7 @@ pub(crate) async fn parts(
     let (limit, record) = (PageFormat::new(input.max_parts, None)?.limit, upload.record(store).await?);
     let after = u16::try_from(input.part_number_marker.unwrap_or(0).min(PARTS_LIMIT.into()));
     let after = after.map_err(|_| s3_error!(InvalidArgument, "part-number-marker must not be negative"))?;
-    let (stored, is_truncated) = list_parts(store, upload.id, after, limit).await?;
+    let (stored, is_truncated) = list_parts(store, upload.id, after, limit).await.map_err(to_s3)?;
     let next_marker = stored.last().map_or(after, |(number, _)| *number);
     let (id, has_checksums) = (upload.id, record.checksum.is_some());
     let parts = stream::iter(stored).map(|(number, part)| describe_part(store, id, number, part, has_checksums));
@@ -63,7 +64,7 @@ async fn describe_part(
     listed: StampedEntry,
     has_checksum: bool,
 ) -> S3Result<Part> {
-    let found = if has_checksum { store.client.user_attributes(&id.part(number)).await? } else { None };
+    let found = if has_checksum { store.client.user_attributes(&id.part(number)).await.map_err(to_s3)? } else { None };
     let (file, attributes) = found.unwrap_or((listed, UserAttributes::default()));
     let mut part = Part {
         part_number: Some(number.into()),
@@ -92,7 +93,7 @@ pub(crate) async fn uploads(
     let after = format!("{}{ID_SEPARATOR}{id_marker}", query.after);
     let after = if query.after.is_empty() { "" } else { &after };
     let stored = Query { root: &root, after, suffix_bytes: ID_SUFFIX_BYTES, ..query };
-    let page = store.in_bucket(&marker, async { store.list(stored).await.map_err(Into::into) }).await?;
+    let page = store.in_bucket(&marker, async { store.list(stored).await.map_err(to_s3) }).await?;
     let uploads = page.files.iter().filter_map(|(stored_name, record)| {
         let (name, id) = UploadId::split_from(stored_name).filter(|(name, _)| name.starts_with(query.prefix))?;
         Some(MultipartUpload {

@@ -10,6 +10,7 @@ use s3s::{S3Request, S3Response, S3Result, s3_error};
 
 use super::part_record::{PartRecord, likely_offsets};
 use super::upload::{Upload, UploadRecord, stored_parts};
+use crate::error::to_s3;
 use crate::model::body_check::{BodyCheck, Hashes};
 use crate::model::checksum::checksum_fields;
 use crate::model::names::part_number;
@@ -30,7 +31,7 @@ pub(crate) async fn upload(
     let part = NewPart::plan(store, caller, &upload, number, body.min_bytes()).await?;
     let mut writer = part.writer(record.layout);
     let hashes = body.write_to(&mut writer, store, &part.plan).await?;
-    let digests = writer.finish_part().await?;
+    let digests = writer.finish_part().await.map_err(to_s3)?;
     part.commit(Contents::Written(writer), &hashes, digests).await?;
     let mut output = UploadPartOutput { e_tag: Some(to_s3_etag(hashes.etag)), ..Default::default() };
     if let Some(checksum) = hashes.checksum {
@@ -102,7 +103,7 @@ impl<'a> NewPart<'a> {
         size_bytes: u64,
     ) -> S3Result<Self> {
         check_quotas(store, upload, number, size_bytes).await?;
-        let first = if number > 1 { store.client.entry(&upload.id.part(1)).await? } else { None };
+        let first = if number > 1 { store.client.entry(&upload.id.part(1)).await.map_err(to_s3)? } else { None };
         let offsets = likely_offsets(number, size_bytes, first.map(|first| first.size_bytes));
         // Deleting an earlier part with this number in the same command also works under `worm`.
         let key = upload.id.part(number);
@@ -133,10 +134,10 @@ impl<'a> NewPart<'a> {
         let reader = self.store.client.reader_until(Arc::clone(&source), range.end);
         for (index, offset) in (0..).zip(range.clone().step_by(layout.row_size_bytes())) {
             let length = usize::try_from(range.end - offset).unwrap_or(usize::MAX).min(layout.row_size_bytes());
-            let row = reader.read(offset, length).await?;
+            let row = reader.read(offset, length).await.map_err(to_s3)?;
             check.update(&row);
             if let Some(writer) = &mut writer {
-                writer.write(&row).await?;
+                writer.write(&row).await.map_err(to_s3)?;
             } else if !source.is_hole(offset / row_size) {
                 let hashed = HashedRow::new(&row);
                 digest.add(&hashed.digest_at(index));
@@ -149,7 +150,7 @@ impl<'a> NewPart<'a> {
         let Some(mut writer) = writer else {
             return Ok((Contents::Shared(Composition::of_rows(source, &layout, range, digest)), hashes, digests));
         };
-        let digests = writer.finish_part().await?;
+        let digests = writer.finish_part().await.map_err(to_s3)?;
         Ok((Contents::Written(writer), hashes, digests))
     }
 
@@ -165,7 +166,7 @@ async fn check_quotas(store: &Store, upload: &Upload, number: u16, size_bytes: u
     if store.client.check_quotas(&upload.name.key, size_bytes * u64::from(number)).await.is_ok() {
         return Ok(());
     }
-    let others = stored_parts(store, upload.id).await?.into_iter().filter(|(other, _)| *other != number);
+    let others = stored_parts(store, upload.id).await.map_err(to_s3)?.into_iter().filter(|(other, _)| *other != number);
     let total_bytes = size_bytes + others.map(|(_, part)| part.entry.size_bytes).sum::<u64>();
-    store.client.check_quotas(&upload.name.key, total_bytes).await.map_err(Into::into)
+    store.client.check_quotas(&upload.name.key, total_bytes).await.map_err(to_s3)
 }

@@ -6,7 +6,7 @@ use cairn_proto::security::Right;
 use cairn_proto::wire::ObjectLock;
 use s3s::{S3Result, s3_error};
 
-use crate::error::no_such_upload;
+use crate::error::{no_such_upload, to_s3};
 use crate::model::checksum::{Algorithm, ChecksumScheme};
 use crate::model::lock;
 use crate::model::names::{ObjectName, PARTS_LIMIT, UploadId};
@@ -50,7 +50,7 @@ impl Upload {
 
     /// Reads the record. Fails if the upload or its bucket does not exist.
     pub(super) async fn record(&self, store: &Store) -> S3Result<UploadRecord> {
-        let find = async { store.client.user_attributes(&self.key).await?.ok_or_else(no_such_upload) };
+        let find = async { store.client.user_attributes(&self.key).await.map_err(to_s3)?.ok_or_else(no_such_upload) };
         let (_, attributes) = store.in_bucket(&self.name.marker, find).await?;
         UploadRecord::decode(&attributes).ok_or_else(|| s3_error!(NoSuchUpload, "the upload's record was damaged"))
     }
@@ -61,7 +61,6 @@ impl UploadRecord {
         let Self { headers, tags, checksum, layout, lock } = self;
         let checksum = checksum.map(|scheme| format!("{} {}", scheme.algorithm.name(), scheme.kind()));
         let layout = format!("{layout} {} {}", layout.cell_size_bytes(), layout.stripe_size_bytes());
-        // The lock follows the layout, so that an older gateway refuses the upload instead of completing it unlocked.
         let layout = layout + lock::encode(*lock)?.as_str();
         let values = [
             (HEADERS, headers.encode()),

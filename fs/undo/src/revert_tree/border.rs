@@ -76,10 +76,12 @@ impl Crossings {
         };
         let (mut moves, mut is_complete) = (Vec::new(), true);
         while request.through_index != 0 {
+            if moves.len() >= MOVES_LIMIT {
+                is_complete = false;
+                break;
+            }
             let page = states.current.client().key_changes(&mut request).await?;
-            let page = page.filter(|_| moves.len() < MOVES_LIMIT);
-            is_complete &= page.as_ref().is_some_and(|page| page.oldest_index <= after_index);
-            let Some(page) = page else { break };
+            is_complete &= page.oldest_index <= after_index;
             for change in
                 page.changes.into_iter().filter(|change| change.moved_from.is_some() && change.index > after_index)
             {

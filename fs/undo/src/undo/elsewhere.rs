@@ -62,9 +62,8 @@ impl Elsewhere {
         for _ in 0..pages {
             let page = match client.key_changes(&mut request).await {
                 // The caller can neither have changed nor undo what its access key does not cover.
-                Err(ClientError::AccessDenied { .. }) | Ok(None) => return Ok(Self::default()),
-                Ok(Some(page)) => page,
-                Err(error) => return Err(error),
+                Err(ClientError::AccessDenied { .. }) => return Ok(Self::default()),
+                page => page?,
             };
             for event in page.changes {
                 let event = ChangedKey::try_from(event)?;

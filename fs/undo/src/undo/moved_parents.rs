@@ -74,10 +74,9 @@ async fn last_crossings(
     let mut crossings: HashMap<String, ChangedKey> = HashMap::new();
     while request.through_index != 0 {
         let page = match client.key_changes(&mut request).await {
-            Err(ClientError::AccessDenied { .. }) => None,
+            Err(ClientError::AccessDenied { .. }) => break,
             page => page?,
         };
-        let Some(page) = page else { break };
         for change in page.changes.into_iter().filter(|change| change.index > after_index) {
             let change = ChangedKey::try_from(change)?;
             let Some(source) = &change.moved_from else { continue };

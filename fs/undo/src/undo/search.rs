@@ -191,11 +191,6 @@ impl Search {
         start: &str,
         through_index: u64,
     ) -> Result<Events, Failure> {
-        let too_old = || {
-            Failure::Incomplete(
-                "the elected master is too old; upgrade it, or use cairn changes and cairn revert -r".to_owned(),
-            )
-        };
         let mut request =
             ListKeyChangesRequest { prefix: start.to_owned(), through_index, with_appends: true, ..Default::default() };
         let is_selected = |key: &Key| key.as_str() == name || key.as_str().starts_with(prefix);
@@ -203,7 +198,7 @@ impl Search {
         let (mut examined, mut pages) = (HashSet::<Key>::new(), 0_usize);
         let mut progress = reporter.counter("changes read");
         loop {
-            let page = client.key_changes(&mut request).await?.ok_or_else(too_old)?;
+            let page = client.key_changes(&mut request).await?;
             progress.advance(page.changes.len());
             for event in page.changes {
                 let event = ChangedKey::try_from(event)?;

@@ -55,8 +55,7 @@ async fn put(
 /// Sends each request that needs the right, after some that do not.
 async fn manage(client: &Client, signer: Option<S3Signer>) -> Vec<Result<(), ClientError>> {
     let until_ms =
-        client.list_object_versions(ListObjectVersionsRequest::default()).await.unwrap().unwrap().date.now_ms
-            + 3_600_000;
+        client.list_object_versions(ListObjectVersionsRequest::default()).await.unwrap().date.now_ms + 3_600_000;
     let retention = Retention { mode: RetentionMode::Governance.into(), until_ms };
     let version =
         put(client, ObjectLock { retention: Some(retention), legal_hold: None }, signer.clone()).await.unwrap();

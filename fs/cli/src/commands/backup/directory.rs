@@ -2,7 +2,7 @@
 
 use std::io::ErrorKind;
 
-use cairn_backup::{BackupDirectory, Restore, prune_by};
+use cairn_backup::{BackupDirectory, Restore};
 use cairn_client::Client;
 use cairn_report::{ExitStatus, Failure};
 
@@ -34,7 +34,7 @@ pub(super) async fn create(arguments: CreateArguments) -> Result<ExitStatus, Fai
         return Ok(nothing_matches(&arguments.directory, &scope));
     };
     match retention {
-        Some(Ok(retention)) => backup.prune_by(&directory, retention).map_err(failure_of)?,
+        Some(Ok(retention)) => backup.prune(&directory, retention).map_err(failure_of)?,
         Some(Err(why)) => skip_pruning(&mut backup.report, why),
         None => {}
     }
@@ -62,7 +62,7 @@ pub(super) async fn restore(arguments: RestoreArguments) -> Result<ExitStatus, F
     }
     restore.skipped_lists().for_each(&mut on_problem);
     let run = async |client: &Client| {
-        let run = restore.run_with_settings(client, arguments.settings, on_problem, progress("restore"));
+        let run = restore.run(client, arguments.settings, on_problem, progress("restore"));
         Box::pin(run).await.map_err(failure_of)
     };
     let (report, versions, settings) = arguments.copying.cluster().with_client("backup restore", run).await?;
@@ -76,7 +76,7 @@ pub(super) async fn restore(arguments: RestoreArguments) -> Result<ExitStatus, F
 pub(super) fn prune(arguments: &PruneArguments) -> Result<ExitStatus, Failure> {
     let retention = arguments.retention()?;
     let directory = BackupDirectory::new(&arguments.directory, notify);
-    let report = prune_by(&directory, retention, arguments.yes).map_err(failure_of)?;
+    let report = cairn_backup::prune(&directory, retention, arguments.yes).map_err(failure_of)?;
     finish(
         arguments.json,
         &report,

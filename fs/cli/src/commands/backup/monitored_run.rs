@@ -101,14 +101,10 @@ async fn offer(client: &Client, report: ReportFileBackupRequest) {
 }
 
 async fn send(client: &Client, report: ReportFileBackupRequest) -> Option<ReportFileBackupResponse> {
-    let why = match client.report_file_backup(report).await {
-        Ok(Some(response)) => return Some(response),
-        Ok(None) => "the elected master is too old".to_owned(),
-        Err(error) => error.to_string(),
+    let warn = |error: &_| {
+        console::warning(format_args!(
+            "this run does not count for the health: {error}; --every needs an administrator's access key"
+        ));
     };
-    console::warning(format_args!(
-        "this run does not count for the health: {why}; --every needs an administrator's access key and upgraded \
-         masters"
-    ));
-    None
+    client.report_file_backup(report).await.inspect_err(warn).ok()
 }

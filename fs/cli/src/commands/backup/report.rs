@@ -32,7 +32,7 @@ pub(super) fn notify(message: fmt::Arguments<'_>) {
 pub(super) async fn warn_of_locked_snapshots(client: &Client, scope: &Scope) {
     match client.snapshots().await {
         Ok(snapshots) => locked_snapshots_warning(&snapshots, scope).into_iter().for_each(console::warning),
-        // Older masters have no snapshots, and the backup itself reports a cluster that is unavailable.
+        // The backup itself reports a cluster that is unavailable.
         Err(error) => tracing::debug!(%error, "cannot list the snapshots"),
     }
 }

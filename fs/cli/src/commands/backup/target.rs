@@ -163,7 +163,7 @@ pub(super) async fn restore(arguments: RestoreArguments, config: &Path) -> Resul
     std::mem::take(&mut chosen.skipped).into_iter().for_each(&mut on_problem);
     let run = async |client: &Client| {
         let count = |bytes| restored.add(bytes);
-        let files = Box::pin(chosen.restore.run_with_settings(client, arguments.settings, &mut on_problem, count));
+        let files = Box::pin(chosen.restore.run(client, arguments.settings, &mut on_problem, count));
         let files = with_progress(files, text).await;
         let (report, versions, mut settings) = files.map_err(|error| failure_of(target.restore_error(error)))?;
         // These come last, so that no quota refuses a file, no queue gets one, and a first snapshot has them all.

@@ -27,6 +27,7 @@ const EXPOSED_PASSES: usize = 4;
 /// Time for which open writes in an exposed layout may end by themselves, as those that clients open in advance do.
 const OPEN_WRITES_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const VERSIONS_OMITTED: &str = "former versions keep their layout; an administrator can recode them";
 
 /// Arguments of `cairn recode`.
 #[derive(Debug, Args)]
@@ -77,22 +78,6 @@ struct RecodeReport {
     unfinished: Option<String>,
 }
 
-/// The reason why the former versions cannot be listed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Omission {
-    OlderRelease,
-    NoAdministrator,
-}
-
-impl Omission {
-    fn message(self) -> &'static str {
-        match self {
-            Self::OlderRelease => "former versions keep their layout; upgrade the masters and nodes to recode them",
-            Self::NoAdministrator => "former versions keep their layout; an administrator can recode them",
-        }
-    }
-}
-
 impl RecodeArguments {
     pub(crate) fn subject(&self) -> String {
         format!("recode {}", console::name_in_message(self.pattern()))
@@ -124,11 +109,11 @@ impl RecodeArguments {
         let mut key_loop = KeyLoop::new(&ConsoleReporter, "recode", concurrent_files).also_stopping_at(|error| {
             stops_uploads(error) || (matches!(error, ClientError::Refused { .. }) && !is_locked(error))
         });
-        let (mut report, mut omission) = (RecodeReport::default(), None);
+        let (mut report, mut omits_versions) = (RecodeReport::default(), false);
         for pass in 1..=EXPOSED_PASSES {
             let listed_before = report.listed();
             Box::pin(self.recode_current(client, layout, total_bytes, &mut key_loop, &mut report)).await?;
-            omission = Box::pin(self.recode_former(client, layout, &mut key_loop, &mut report)).await?;
+            omits_versions = !Box::pin(self.recode_former(client, layout, &mut key_loop, &mut report)).await?;
             if !self.exposed || report.listed() == listed_before || key_loop.failed_keys() > 0 {
                 break;
             }
@@ -140,19 +125,19 @@ impl RecodeArguments {
         if !self.exposed && report.listed() == 0 {
             return Err(ClientError::KeyNotFound { key: self.pattern().to_owned() }.into());
         }
-        if report.unfinished.is_none() && (self.exposed || omission.is_some()) {
+        if report.unfinished.is_none() && self.exposed {
             let deadline = Instant::now() + OPEN_WRITES_TIMEOUT;
             loop {
                 let status = client.status_for(wire::StatusScope::Health).await?;
-                report.unfinished = self.remaining_work(&status, omission);
+                report.unfinished = self.remaining_work(&status, omits_versions);
                 if report.unfinished.is_none() || status.degraded_writes == 0 || Instant::now() >= deadline {
                     break;
                 }
                 sleep(POLL_INTERVAL).await;
             }
         }
-        if let Some(omission) = omission.filter(|_| report.unfinished.is_none() || key_loop.failed_keys() > 0) {
-            console::warning(omission.message());
+        if omits_versions && (report.unfinished.is_none() || key_loop.failed_keys() > 0) {
+            console::warning(VERSIONS_OMITTED);
         }
         console::print_result(self.json, &report, || report.text(layout))?;
         match report.unfinished {
@@ -161,23 +146,18 @@ impl RecodeArguments {
         }
     }
 
-    /// Returns the work that no listing has shown, with the next step.
-    fn remaining_work(&self, status: &wire::GetStatusResponse, omission: Option<Omission>) -> Option<String> {
-        let former = if self.exposed {
-            // The status does not count by key, so only the listings can show what a narrower pattern leaves.
-            status.tolerance.as_ref().filter(|_| self.pattern() == "*").map_or(0, |found| found.exposed_versions)
-        } else if omission == Some(Omission::OlderRelease) {
-            status.history.map_or(0, |history| history.versions)
-                + status.versioning.as_ref().map_or(0, |versioning| versioning.noncurrent_versions)
-        } else {
-            0
-        };
-        if let Some(omission) = omission.filter(|_| former > 0) {
-            return Some(omission.message().to_owned());
+    /// Returns the exposed data that no listing has shown, with the next step.
+    fn remaining_work(&self, status: &wire::GetStatusResponse, omits_versions: bool) -> Option<String> {
+        // The status does not count by key, so only the listings can show what a narrower pattern leaves.
+        if self.pattern() != "*" {
+            return None;
+        }
+        if omits_versions && status.tolerance.as_ref().is_some_and(|found| found.exposed_versions > 0) {
+            return Some(VERSIONS_OMITTED.to_owned());
         }
         // While all nodes work, only its layout keeps an open file degraded.
         let is_whole = status.nodes.iter().all(|node| node.state() == wire::NodeState::Active);
-        (self.exposed && self.pattern() == "*" && is_whole && status.degraded_writes > 0).then(|| {
+        (is_whole && status.degraded_writes > 0).then(|| {
             let files = plural(status.degraded_writes, "open file");
             format!("cannot recode {files}; close them (see cairn client list), and run the command again")
         })
@@ -212,22 +192,21 @@ impl RecodeArguments {
     }
 
     /// Recodes the contents that no key has now. They come last, because a file may be overwritten meanwhile.
-    /// Returns the reason if they cannot be listed.
+    /// Returns false if the access key may not list them.
     async fn recode_former(
         &self,
         client: &Client,
         layout: Layout,
         key_loop: &mut KeyLoop<'_>,
         report: &mut RecodeReport,
-    ) -> Result<Option<Omission>, Failure> {
+    ) -> Result<bool, Failure> {
         let (pattern, only_exposed) = (self.pattern().to_owned(), self.exposed);
         let mut request = wire::ListFormerBlobsRequest { pattern, only_exposed, ..Default::default() };
         let progress = Progress::new("recode versions", None);
         loop {
             let page = match client.list_former_blobs(request.clone()).await {
-                Ok(Some(page)) => page,
-                Ok(None) => return Ok(Some(Omission::OlderRelease)),
-                Err(ClientError::AccessDenied { .. }) => return Ok(Some(Omission::NoAdministrator)),
+                Ok(page) => page,
+                Err(ClientError::AccessDenied { .. }) => return Ok(false),
                 Err(error) => return Err(error.into()),
             };
             let blobs = page.blobs.into_iter().map(|blob| (format!("{} (former version)", blob.key), blob));
@@ -239,7 +218,7 @@ impl RecodeArguments {
                 .await?;
             report.failed_versions = key_loop.failed_keys() - report.failed_files;
             if page.continue_after.is_empty() {
-                return Ok(None);
+                return Ok(true);
             }
             request.start_after = page.continue_after;
         }

@@ -166,7 +166,7 @@ impl Grouping {
     }
 }
 
-/// Returns the origin of a change, or else its client, which is all that an older master reports.
+/// Returns the origin of a change, or else its client.
 fn origin_of(change: &ChangeSummary) -> Origin {
     change.origin.clone().unwrap_or_default().or_client(&change.host, &change.program)
 }

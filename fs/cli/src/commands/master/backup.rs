@@ -58,7 +58,7 @@ async fn write(client: &Client, path: &Path) -> Result<BackupOutput, Failure> {
         bytes += written as u64;
         progress.advance(written);
     }
-    // Masters of 7cf1506 send their state unverified, and only this check covers the written file.
+    // Only this check covers the written file.
     let if_damaged = "try again; if the damage recurs, elect another master with cairn master transfer-leader";
     let contents =
         verify(path, || file.read_back()).await.map_err(|error| match error.into_failure(path, if_damaged) {

@@ -51,9 +51,6 @@ pub(crate) struct UmountOutcome {
     /// Whether the process keeps serving open files, working directories or bind mounts.
     #[serde(default)]
     pub(crate) is_in_use: bool,
-    /// Sent instead of `is_in_use` by earlier releases: the seconds after which they stop serving open files.
-    #[serde(default)]
-    pub(crate) users_limit_s: Option<u64>,
 }
 
 impl ControlSocket {

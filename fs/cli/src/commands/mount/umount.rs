@@ -3,7 +3,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use cairn_mount::fuse::clear_stale;
-use cairn_report::{ExitStatus, Failure, duration, plural, quote};
+use cairn_report::{ExitStatus, Failure, plural, quote};
 use clap::Args;
 use tokio::time::timeout;
 
@@ -53,15 +53,6 @@ impl UmountArguments {
             console::message(format_args!(
                 "detached {}, but open files, working directories or bind mounts still use it; they keep working, and \
                  each file is stored when it is closed",
-                path.display()
-            ));
-            return Ok(ExitStatus::Done);
-        }
-        if let Some(limit) = outcome.users_limit_s {
-            let limit = duration(limit);
-            console::message(format_args!(
-                "unmounted {}, but applications still have files open; each file is stored when it is closed, \
-                 or with its current contents after {limit}",
                 path.display()
             ));
             return Ok(ExitStatus::Done);

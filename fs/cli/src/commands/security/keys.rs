@@ -161,7 +161,7 @@ impl ChangeArguments {
 async fn running_users(client: &Client, key: &AccessKey) -> Option<String> {
     let id = AccessKeyId::from_wire(&key.id).ok()?;
     let identity = if id == Peer::ADMINISTRATOR_KEY { Peer::Administrator } else { Peer::Key(id) }.name()?;
-    // A revocation must not depend on this listing, which older masters lack.
+    // A revocation must not depend on this listing.
     let clients =
         client.clients().await.inspect_err(|error| tracing::debug!(%error, "cannot list the clients")).ok()?;
     let own = client.session_ids().borrow().map(|session| session.0);

@@ -3,8 +3,6 @@
 //!
 //! The elected master plans the whole change, and starts it in one command. A repeated command resumes.
 
-mod older_master;
-
 use std::time::Duration;
 
 use cairn_client::{Client, ClientError};
@@ -77,17 +75,7 @@ impl RetireArguments {
             start: self.yes,
             accept_lower_tolerance: self.accept_lower_tolerance,
         };
-        let planned = client.retire(request).await?;
-        if planned.is_none() && !self.yes && nodes.len() > 1 {
-            console::warning(
-                "the elected master runs an earlier release, which checks files in other layouts for one disk at a \
-                 time; --yes may still refuse because of them, and then cancels its drains",
-            );
-        }
-        let plan = match planned {
-            Some(plan) => plan,
-            None => older_master::retire(client, &status, &nodes, self.yes).await?,
-        };
+        let plan = client.retire(request).await?;
         if self.yes {
             finish(client, &nodes).await?;
         }
@@ -247,7 +235,7 @@ async fn remove_empty(
         return Ok(Some(if is_planned || status.masters.iter().any(|master| !master.voter) {
             "the masters to move; see cairn master list"
         } else {
-            "the other masters and disks, which must be running and upgraded; see cairn status"
+            "the other masters and disks, which must be running; see cairn status"
         }));
     }
     match client.remove_node(id_of(node)?, false).await {

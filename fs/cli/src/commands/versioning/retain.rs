@@ -9,7 +9,7 @@ use cairn_proto::records::{Key, VersionId, bucket_of};
 use cairn_proto::wire::{ObjectVersion, Retention, RetentionMode};
 use cairn_report::{ExitStatus, Failure, KeyLoop, duration_in_words, plural, precise_time};
 use cairn_undo::key_streams::{CONCURRENT_KEYS, Keys, directory_prefix, is_marker, pages};
-use cairn_undo::object_versions::{VersionsOf, delete_marker, listed_version, old_master};
+use cairn_undo::object_versions::{VersionsOf, delete_marker, listed_version};
 use clap::{ArgGroup, Args};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
@@ -110,7 +110,7 @@ impl RetainArguments {
     }
 
     async fn retain(&self, client: &Client, key: &Key) -> Result<ExitStatus, Failure> {
-        let retention = self.retention(client.cluster_date(key.as_str()).await?.ok_or_else(old_master)?.now_ms)?;
+        let retention = self.retention(client.cluster_date(key.as_str()).await?.now_ms)?;
         if let Some(End::After(span)) = self.governance.or(self.compliance) {
             console::message(format_args!("The retention ends in {}", duration_in_words(span)));
         }

@@ -43,7 +43,7 @@ pub(super) struct BatchResults {
     pub(super) first_began: Option<Instant>,
     /// The user bytes of the successful batches, and their duration.
     pub(super) relayed: Transfer,
-    /// True once a batch has failed or found an older node. The rest of the segment is then sent directly.
+    /// True once a batch has failed. The rest of the segment is then sent directly.
     pub(super) has_ended: bool,
 }
 
@@ -84,7 +84,6 @@ impl Batch {
         let is_sent = {
             let mut results = self.results.lock();
             results.first_began.get_or_insert_with(Instant::now);
-            results.has_ended |= loans.iter().flatten().any(|loan| !loan.relays_rows);
             !results.has_ended && loans.iter().all(Option::is_some)
         };
         let mut stored = vec![false; loans.len()];
@@ -172,9 +171,8 @@ impl Batch {
             None => watched(&node, response).await?,
         };
         let response = response?.map_err(|status| RelayFailure::Refused(status.into()))?.into_inner();
-        let is_confirmed = is_complete
-            && response.relays_rows
-            && (response.stored_cells, response.attempt) == (self.retained.len() as u64, chunk.attempt);
+        let is_confirmed =
+            is_complete && (response.stored_cells, response.attempt) == (self.retained.len() as u64, chunk.attempt);
         if is_confirmed { Ok(response) } else { Err(RelayFailure::Unconfirmed) }
     }
 

@@ -10,8 +10,6 @@ use super::queued_cells::QueuedCell;
 pub(crate) struct Loan {
     /// The chunk, with the sender's current attempt.
     pub(crate) chunk: wire::ChunkTarget,
-    /// Whether the node is of a release that relays rows.
-    pub(crate) relays_rows: bool,
     pub(crate) end: oneshot::Sender<Unconfirmed>,
 }
 

@@ -82,8 +82,7 @@ pub(crate) struct TargetSender {
     resending: Option<ResendPolicy>,
     /// Whether the last stream was ended only to get its cells acknowledged, so that more cells are likely to follow.
     is_between_streams: bool,
-    /// The value in the node's last response.
-    relays_rows: bool,
+
     commands: mpsc::UnboundedReceiver<SenderCommand>,
     pending: VecDeque<QueuedCell>,
     pending_bytes: usize,
@@ -115,7 +114,6 @@ impl TargetSender {
             connection,
             holders,
             is_between_streams: false,
-            relays_rows: false,
             commands,
             pending: VecDeque::new(),
             pending_bytes: 0,
@@ -175,7 +173,7 @@ impl TargetSender {
         self.drain().await?;
         let lost = || TargetFailure::InvalidResponse("relayed cells were neither stored nor sent again".to_owned());
         let (end, ended) = oneshot::channel();
-        lent.send(Loan { chunk: self.target.chunk.clone(), relays_rows: self.relays_rows, end }).map_err(|_| lost())?;
+        lent.send(Loan { chunk: self.target.chunk.clone(), end }).map_err(|_| lost())?;
         let Unconfirmed { cells, may_arrive } = ended.await.map_err(|_| lost())?;
         if may_arrive {
             self.target.chunk.attempt = self.next_attempt().ok_or_else(lost)?;
@@ -355,11 +353,9 @@ impl TargetSender {
         let OpenStream { messages, response, sent_cells, _slot, .. } = stream;
         drop(messages);
         match self.target.connections.unless_write_fails(response).await? {
-            Ok(Ok(response)) if response.get_ref().attempt != self.target.chunk.attempt => {
-                Err(TargetFailure::InvalidResponse(
-                    "the attempt number is missing; the node's version cannot receive a chunk twice".to_owned(),
-                ))
-            }
+            Ok(Ok(response)) if response.get_ref().attempt != self.target.chunk.attempt => Err(
+                TargetFailure::InvalidResponse("the response has another attempt number than the request".to_owned()),
+            ),
             Ok(Ok(response)) if response.get_ref().stored_cells == sent_cells => {
                 // The figure does not include cells that are still queued.
                 if self.pending.is_empty() && self.commands.is_empty() {
@@ -368,7 +364,6 @@ impl TargetSender {
                         .space
                         .record_free(self.target.node, response.get_ref().free_bytes.unwrap_or(u64::MAX));
                 }
-                self.relays_rows = response.get_ref().relays_rows;
                 self.unacknowledged = UnacknowledgedCells::default();
                 self.reset_resending();
                 Ok(())

@@ -104,15 +104,12 @@ impl UnsealedSegment {
     }
 }
 
-/// Returns the bytes that may be sent to `target` before it is asked again. An older node only reports its free space.
+/// Returns the bytes that may be sent to `target` before it is asked again.
 async fn request_grant(target: &WriteTarget, space: SpaceRequest) -> u64 {
     let request = PutChunkRequest { target: Some(target.chunk.clone()), space: Some(space), ..Default::default() };
     let (mut node, most) = (target.connections.small(), space.wanted_bytes.max(space.needed_bytes));
     match target.connections.unless_write_fails(node.put_chunk(stream::iter([request]))).await {
-        Ok(Ok(response)) => {
-            let response = response.into_inner();
-            response.granted_bytes.or(response.free_bytes).unwrap_or(most).min(most)
-        }
+        Ok(Ok(response)) => response.get_ref().granted_bytes.unwrap_or(most).min(most),
         // The chunk's stream meets the same failure, and handles it.
         failure => {
             tracing::debug!(node = target.name, ?failure, "cannot ask a node for space");

@@ -195,7 +195,7 @@ impl UnsealedSegment {
         let needs_node =
             |chunk: &usize| moved.map_or_else(|| self.targets[*chunk].failure().is_some(), |moved| moved == *chunk);
         let has_cells = |chunk: usize| self.tallies[chunk].cells > 0;
-        // A node gets its own chunk back if possible, because nodes up to 48d3273 accept no other without a restart.
+        // A node gets its own chunk back if possible, so that it discards no other.
         let priority = |chunk: &usize| (!has_cells(*chunk), used.is_none_or(|used| used.chunk != *chunk));
         let chunk = (0..self.targets.len()).filter(needs_node).min_by_key(priority)?;
         let Some(used) = used.filter(|used| used.boot == boot) else { return Some((chunk, 0)) };

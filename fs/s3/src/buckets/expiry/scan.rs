@@ -68,7 +68,7 @@ impl Scan<'_> {
             client_ms: client_ms(),
             ..Default::default()
         };
-        let listing = self.store.client.list_object_versions(request).await?.unwrap_or_default();
+        let listing = self.store.client.list_object_versions(request).await?;
         let mut page = Page { next: listing.continue_after, ..Page::default() };
         for ListedVersion { key, version, entry } in listing.versions {
             let noncurrent =
@@ -100,8 +100,7 @@ impl Scan<'_> {
     ) -> Result<Vec<ListedKey>, ClientError> {
         let keys = files.iter().map(|(key, _)| key.clone()).collect();
         let request = GetKeyAgesRequest { keys, marker: marker.to_owned(), client_ms: client_ms() };
-        // An older master knows no ages, so only the rules with a date apply.
-        let (found, mut expired) = (self.store.client.key_ages(request).await?.unwrap_or_default(), Vec::new());
+        let (found, mut expired) = (self.store.client.key_ages(request).await?, Vec::new());
         for (position, (key, file)) in files.iter().enumerate() {
             let age = Age { now_ms: found.now_ms, age_ms: found.ages_ms.get(position).copied().unwrap_or(0) };
             let actions = self.rules.due(key, file, age, self.today);

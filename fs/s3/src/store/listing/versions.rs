@@ -2,7 +2,7 @@
 
 use cairn_client::{ClientError, Key, ListedVersion};
 use cairn_proto::records::{DELIMITER, VersionId};
-use cairn_proto::wire::{ListObjectVersionsRequest, ObjectVersion, VersionCursor};
+use cairn_proto::wire::{ListObjectVersionsRequest, VersionCursor};
 
 use super::{FETCHES_LIMIT, Query};
 use crate::store::shared::Store;
@@ -63,25 +63,14 @@ impl Store {
         start_after: Option<VersionCursor>,
         limit: u32,
     ) -> Result<(Vec<Listed>, Option<VersionCursor>), ClientError> {
-        let after = start_after.as_ref().and_then(|cursor| Key::try_from(cursor.key.as_str()).ok());
         let (prefix, groups_directories) = (start.to_owned(), delimiter.chars().eq([DELIMITER]));
         let request =
             ListObjectVersionsRequest { prefix, groups_directories, start_after, limit, ..Default::default() };
-        if let Some(page) = self.client.list_object_versions(request).await? {
-            let versions = page.versions.into_iter().map(|version| (version.key.to_string(), Some(version)));
-            let mut listed: Vec<Listed> = versions.chain(page.directories.into_iter().map(|key| (key, None))).collect();
-            listed.sort_by(|(first, _), (second, _)| first.cmp(second));
-            return Ok((listed, page.continue_after));
-        }
-        // An older master has no versions, so each object is its own null version.
-        let (keys, continue_after) =
-            self.fetch(start, Query { delimiter, ..Query::default() }, after.as_ref(), limit).await?;
-        let listed = keys.into_iter().map(|(key, entry)| {
-            let created_at_ms = entry.map_or(0, |file| file.changed.0 / 1_000_000);
-            let version = ObjectVersion { is_null: true, is_latest: true, created_at_ms, ..ObjectVersion::default() };
-            (key.to_string(), entry.is_some().then_some(ListedVersion { key, version, entry }))
-        });
-        Ok((listed.collect(), continue_after.map(|key| VersionCursor { key: key.to_string(), version_id: 0 })))
+        let page = self.client.list_object_versions(request).await?;
+        let versions = page.versions.into_iter().map(|version| (version.key.to_string(), Some(version)));
+        let mut listed: Vec<Listed> = versions.chain(page.directories.into_iter().map(|key| (key, None))).collect();
+        listed.sort_by(|(first, _), (second, _)| first.cmp(second));
+        Ok((listed, page.continue_after))
     }
 }
 

@@ -33,7 +33,7 @@ impl Fixture {
 
     fn rules(&self) -> Option<BucketSetting> {
         let (marker, kinds) = (key("photos/"), [BucketSettingKind::Notification]);
-        self.runtime.block_on(self.client.bucket_settings(&marker, &kinds)).unwrap().unwrap().settings.pop()
+        self.runtime.block_on(self.client.bucket_settings(&marker, &kinds)).unwrap().settings.pop()
     }
 
     fn waiting_keys(&self) -> Vec<String> {

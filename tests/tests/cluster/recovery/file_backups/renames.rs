@@ -2,13 +2,10 @@
 
 use std::thread;
 
-use cairn_tests::private_network::in_private_network;
-use cairn_tests::status::ListedKey;
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions};
+use cairn_tests::COMMAND_DEADLINE;
 use nix::sys::signal::Signal;
 
 use super::fixture::{Contents, Fixture, large};
-use crate::compatibility::earlier_formats::start_sample;
 
 /// More keys than one page of a listing has.
 const FILLER_FILES: u64 = 1010;
@@ -65,22 +62,4 @@ fn backup_saves_the_files_as_they_were_at_its_start() {
         assert_eq!(saved[name], name.as_bytes());
     }
     assert_eq!(saved.len() as u64, SLOW_FILES + FILLER_FILES + 4);
-}
-
-#[test]
-#[ignore = "extends backup_saves_the_files_as_they_were_at_its_start"]
-fn backup_of_an_upgraded_cluster_saves_a_file_that_is_renamed_to_an_earlier_key() {
-    in_private_network(|| {
-        // Such a cluster grants no temporary snapshot.
-        let fixture = Fixture::of(start_sample("formats/1/stopped", ClusterOptions::default()));
-        let old_files = fixture.cluster.run(&["ls", "--json"]).expect_success().json_lines::<ListedKey>();
-        for file in old_files {
-            fixture.remove(&file.key);
-        }
-        let saved = back_up_during_renames(&fixture);
-        for bytes in ["z-renamed", "rewritten", "replacement"] {
-            assert_saved_once(&saved, bytes);
-        }
-        assert_eq!(saved.len() as u64, SLOW_FILES + FILLER_FILES + 3);
-    });
 }

@@ -27,7 +27,7 @@ impl Fixture {
 
     fn settings(&self, bucket: &str) -> Vec<String> {
         let found = self.runtime.block_on(self.client.bucket_settings(&key(bucket), BucketSettingKind::ALL));
-        found.unwrap().unwrap().settings.into_iter().map(|setting| setting.document).collect()
+        found.unwrap().settings.into_iter().map(|setting| setting.document).collect()
     }
 
     fn create_versioned(&self, bucket: &str) {
@@ -37,7 +37,7 @@ impl Fixture {
 
     fn versions(&self, prefix: &str) -> Vec<(String, ObjectVersion)> {
         let request = ListObjectVersionsRequest { prefix: prefix.to_owned(), ..ListObjectVersionsRequest::default() };
-        let page = self.runtime.block_on(self.client.list_object_versions(request)).unwrap().unwrap();
+        let page = self.runtime.block_on(self.client.list_object_versions(request)).unwrap();
         assert_eq!(page.continue_after, None);
         let versions = page.versions.into_iter().map(|listed| (listed.key.to_string(), listed.version));
         versions.filter(|(name, _)| bucket_of(name) != Some(name.as_str())).collect()
@@ -258,7 +258,7 @@ fn restore_omits_no_retention_while_the_masters_clock_is_ahead() {
     fixture.cluster.restart_daemons(&["master-1"]);
     wait::until_true("the date is past the retention", COMMAND_DEADLINE, || {
         let date = fixture.runtime.block_on(fixture.client.cluster_date(name));
-        date.is_ok_and(|date| date.unwrap().now_ms > version.retention().unwrap().until_ms)
+        date.is_ok_and(|date| date.now_ms > version.retention().unwrap().until_ms)
     });
 
     assert_stderr_contains(&fixture.backup("restore", &[]).expect_code(4), "lock is weaker");

@@ -47,8 +47,8 @@ impl TreeUpload {
 
     /// Uploads every entry. Each file is atomic, but the tree is not.
     pub(super) async fn run(&self, client: &Client) -> Result<(TreeReport, ExitStatus), Failure> {
-        let (mut copy, stores_attributes) = (TreeCopy::new("put"), client.allows_links_and_user_attributes().await?);
-        let uploader = Uploader { client, layout: self.layout, stores_attributes };
+        let mut copy = TreeCopy::new("put");
+        let uploader = Uploader { client, layout: self.layout };
         let walk = LocalWalk { upload: self, pending: vec![self.root.clone()] };
         let entries = stream::iter(walk.map(|(path, found)| (path.to_string_lossy().into_owned(), (path, found))));
         copy.run(entries, async |_, (path, found), progress| uploader.upload(&path, found?, progress).await).await?;
@@ -101,8 +101,6 @@ impl Iterator for LocalWalk<'_> {
 struct Uploader<'a> {
     client: &'a Client,
     layout: Option<Layout>,
-    /// Whether all masters support extended attributes.
-    stores_attributes: bool,
 }
 
 impl Uploader<'_> {
@@ -144,9 +142,6 @@ impl Uploader<'_> {
     async fn add_user_attributes(&self, path: &Path, key: &Key, entry: &KeyEntry) -> Result<(), Failure> {
         let failed = |error: io::Error| Failure::file("copy the extended attributes of", path)(error);
         let attributes = read_user_attributes(path).map_err(failed)?;
-        if !attributes.is_empty() && !self.stores_attributes {
-            return Err(failed(io::Error::other("they need support from all masters; start and upgrade them")));
-        }
         for (name, value) in attributes.iter() {
             let change = UserAttributeChange::Set(name.clone(), value.clone());
             match self.client.change_user_attributes(key, entry.file, &change).await {

@@ -112,7 +112,7 @@ impl TreeRemoval<'_> {
             return purge_in_tree(client, key, prefix).await;
         }
         let is_directory = is_marker(key) && entry.is_some_and(|marker| marker.entry.size_bytes == 0);
-        let removed = if is_directory && client.allows_links_and_user_attributes().await? {
+        let removed = if is_directory {
             client.remove_directory(key).await
         } else {
             client.delete(key, Precondition::None).await.map(|()| DirectoryChange::Done)
