@@ -8,31 +8,6 @@ use crate::client::Client;
 use crate::error::ClientError;
 
 impl Client {
-    #[doc(hidden)]
-    pub async fn check_directories(&self) -> Result<(), ClientError> {
-        self.connection.session().await.map(drop)
-    }
-
-    #[doc(hidden)]
-    pub async fn allows_links_and_user_attributes(&self) -> Result<bool, ClientError> {
-        self.connection.session().await.map(|_| true)
-    }
-
-    #[doc(hidden)]
-    pub async fn allows_special_files(&self) -> Result<bool, ClientError> {
-        self.connection.session().await.map(|_| true)
-    }
-
-    #[doc(hidden)]
-    pub async fn allows_locks(&self) -> Result<bool, ClientError> {
-        self.connection.session().await.map(|_| true)
-    }
-
-    #[doc(hidden)]
-    pub fn allows_extent_pages(&self) -> bool {
-        true
-    }
-
     /// Returns the layout for blobs written without one:
     /// [`ClientOptions::layout`](crate::ClientOptions::layout) if set, otherwise the cluster's default. Opens a
     /// session if necessary.
