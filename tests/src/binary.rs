@@ -64,7 +64,13 @@ pub fn cairn_binary() -> PathBuf {
     std::env::var_os("CAIRN_PROGRAM").map_or_else(|| built_binary("cairn"), PathBuf::from)
 }
 
-/// Returns true if the `cairn` binary has the S3 gateway. Earlier releases and builds without the feature `s3` do not.
+/// Returns the value of `CAIRN_OTHER`, which `make compat` sets to the previous release, or else [`cairn_binary`].
+#[must_use]
+pub fn other_binary() -> PathBuf {
+    std::env::var_os("CAIRN_OTHER").map_or_else(cairn_binary, PathBuf::from)
+}
+
+/// Returns true if the `cairn` binary has the S3 gateway. A build without the feature `s3` does not.
 #[must_use]
 pub fn has_gateway() -> bool {
     CommandOutput::run(Command::new(cairn_binary()).args(["config", "reference", "s3"]), COMMAND_DEADLINE).succeeded()

@@ -65,8 +65,7 @@ pub struct FsckReport {
     pub ok: bool,
     /// The inconsistencies that were found.
     pub problems: Vec<FsckProblem>,
-    /// The keys of the files that cannot be read, in order. Earlier releases omit them.
-    #[serde(default)]
+    /// The keys of the files that cannot be read, in order.
     pub lost_keys: Vec<String>,
     /// The number of chunks that were checked.
     pub chunks: u64,

@@ -2,13 +2,10 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
-use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::binary::cairn_binary;
-use crate::{COMMAND_DEADLINE, CommandOutput, cache_damage, wait};
+use crate::{cache_damage, wait};
 
 const CACHES: &str = "caches";
 const ROUND_PAUSE: Duration = Duration::from_millis(500);
@@ -17,18 +14,12 @@ const DAMAGE_PROBABILITY: f64 = 0.1;
 /// Number of rounds between deletions of all cache directories.
 const DELETION_ROUNDS: u64 = 80;
 
-/// Earlier releases have no disk cache.
-static IS_SUPPORTED: LazyLock<bool> = LazyLock::new(|| {
-    let help = CommandOutput::run(Command::new(cairn_binary()).args(["mount", "--help"]), COMMAND_DEADLINE);
-    help.text().contains("--cache-dir")
-});
-
 /// Returns the settings of the mount or gateway `name`, with values in `quote`. They make it evict often, and disable
 /// the cache in memory, which would hide the damage.
 pub(super) fn settings(directory: &Path, name: &str, quote: &str) -> Vec<String> {
     let cache = directory.join(CACHES).join(name).display().to_string();
     let settings = [("cache_dir", cache.as_str()), ("cache_dir_size", "32MiB"), ("cache_size", "0")];
-    settings.iter().filter(|_| *IS_SUPPORTED).map(|(key, value)| format!("{key}={quote}{value}{quote}")).collect()
+    settings.iter().map(|(key, value)| format!("{key}={quote}{value}{quote}")).collect()
 }
 
 /// Damages the caches until `stop` is set. Returns a line for the report.

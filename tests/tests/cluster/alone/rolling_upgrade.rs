@@ -1,11 +1,10 @@
 //! Goal: during a rolling upgrade of the masters, both versions serve together and clients see at most a pause.
-//! `CAIRN_OTHER` is the path of the other version's binary; it defaults to the current binary.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use cairn_tests::binary::cairn_binary;
+use cairn_tests::binary::{cairn_binary, other_binary};
 use cairn_tests::churn::Churn;
 use cairn_tests::sample::sample_cases;
 use cairn_tests::value_load::ValueLoad;
@@ -23,7 +22,7 @@ const BETWEEN_CHANGES: usize = 100;
 #[test]
 #[ignore = "needs another release"]
 fn rolling_upgrade_and_downgrade_keep_history_consistent() {
-    let other = std::env::var_os("CAIRN_OTHER").map_or_else(cairn_binary, PathBuf::from);
+    let other = other_binary();
     let cluster = DevCluster::start(ClusterOptions::default().nodes(3).layout("2+1"));
     let load = ValueLoad::start(cluster.addresses(), CLIENTS);
     let churn = Churn::start(cluster.addresses(), WRITERS, BLOB_BYTES);

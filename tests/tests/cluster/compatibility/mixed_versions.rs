@@ -1,44 +1,39 @@
-//! Goal: a cluster under load survives a rolling upgrade from an earlier release, and a rolling downgrade.
+//! Goal: no request fails during a rolling upgrade from the previous release, or during the return to it. An older
+//! release is refused, and its cluster can be upgraded as a whole.
 
+use std::fs::{self, File};
+use std::io::Write;
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use cairn_tests::binary::{cairn_binary, profile_directory, workspace_root};
+use cairn_proto::transport::ReservedAddress;
+use cairn_tests::binary::{cairn_binary, other_binary, profile_directory, workspace_root};
+use cairn_tests::status::ListedKey;
 use cairn_tests::workload::{self, SourceFile};
-use cairn_tests::{CommandOutput, StopOnDrop, fuse, wait};
+use cairn_tests::{CommandOutput, ForegroundDaemon, Mount, StopOnDrop, fuse, wait};
 
-/// The release that wrote `formats/1`.
-const EARLIER_RELEASE: &str = "b327958";
-/// Environment variable with the path of the binary to use instead. `make compat` names the previous release.
-const EARLIER_BINARY_VARIABLE: &str = "CAIRN_OTHER";
+/// The commit of 0.6.0, the last release that is refused.
+const REFUSED_RELEASE: &str = "ac021729";
+/// The words that every refusal of an older peer contains.
+const REFUSAL: &str = "needs release 0.7.0 or later";
+const REFUSED_NODE: &str = "old-node";
 const BUILD_DEADLINE: Duration = Duration::from_hours(1);
 const DEADLINE: Duration = Duration::from_mins(3);
 /// Three full rows, of which a relay gets two.
 const FILE_BYTES: u64 = 800_000;
-/// Exit code of `cairn dev start` if the daemon is not ready in time.
-const NOT_READY: i32 = 5;
 
-/// Returns the binary of the earlier release, and builds it from the Git history if necessary.
-fn earlier_binary() -> PathBuf {
-    if let Some(named) = std::env::var_os(EARLIER_BINARY_VARIABLE) {
-        return named.into();
-    }
-    let target = profile_directory().with_file_name(format!("earlier-{EARLIER_RELEASE}"));
-    let program = target.join("release/cairn");
-    if !program.exists() {
-        let script = "set -e; mkdir -p \"$0/source\"; git archive \"$1\" | tar -x -C \"$0/source\"; cd \"$0/source\"
-            exec cargo build --release --locked -p cairn-fs --bin cairn";
-        let mut build = Command::new("bash");
-        // `git archive` includes only the current directory.
-        build.args(["-c", script]).arg(&target).arg(EARLIER_RELEASE).current_dir(workspace_root());
-        build.env("CARGO_TARGET_DIR", &target).env("CARGO_PROFILE_RELEASE_LTO", "off");
-        build.env("CARGO_PROFILE_RELEASE_OPT_LEVEL", "0").env("CARGO_PROFILE_RELEASE_DEBUG", "0");
-        CommandOutput::run(&mut build, BUILD_DEADLINE).expect_success();
-    }
-    program
+/// Returns `CAIRN_0_6`, or else builds 0.6.0 from the Git history.
+fn refused_binary() -> PathBuf {
+    let build = || {
+        let mut script = Command::new(workspace_root().join("tests/compat/run"));
+        let output = CommandOutput::run(script.args(["binary", REFUSED_RELEASE]), BUILD_DEADLINE);
+        PathBuf::from(output.expect_success().text().trim_end())
+    };
+    std::env::var_os("CAIRN_0_6").map_or_else(build, PathBuf::from)
 }
 
 struct Cluster<'a> {
@@ -70,7 +65,7 @@ impl Cluster<'_> {
     /// Stops a daemon gracefully and starts it with `program`.
     #[track_caller]
     fn restart(&self, daemon: &str, program: &Path) -> CommandOutput {
-        let pid = std::fs::read_to_string(self.dir.join("run").join(format!("{daemon}.pid"))).unwrap();
+        let pid = fs::read_to_string(self.dir.join("run").join(format!("{daemon}.pid"))).unwrap();
         let pid = pid.split_whitespace().next().unwrap();
         let stop = format!("kill -TERM {pid}; while kill -0 {pid} 2>/dev/null; do sleep 0.05; done");
         CommandOutput::run(Command::new("bash").args(["-c", &stop]), DEADLINE).expect_success();
@@ -80,14 +75,7 @@ impl Cluster<'_> {
     /// Restarts a daemon with `program` and waits until the cluster is ready.
     #[track_caller]
     fn switch_binary(&self, daemon: &str, program: &Path) {
-        let mut started = self.restart(daemon, program);
-        // Masters of b327958 keep a node suspect if it responds to a heartbeat before it joins. The guide's workaround
-        // is another restart.
-        let has_earlier_masters = daemon.starts_with("node") && program == cairn_binary();
-        if has_earlier_masters && started.code() == Some(NOT_READY) {
-            started = self.restart(daemon, program);
-        }
-        started.expect_success();
+        self.restart(daemon, program).expect_success();
         self.run(&cairn_binary(), &["ready", "--wait", "--timeout", "60s"]).expect_success();
     }
 
@@ -102,30 +90,60 @@ impl Cluster<'_> {
         });
     }
 
+    fn masters(&self) -> Vec<String> {
+        let config: toml::Table = fs::read_to_string(self.dir.join("cairn.toml")).unwrap().parse().unwrap();
+        config["masters"].clone().try_into().unwrap()
+    }
+
     fn get(&self, program: &Path, file: &SourceFile) {
         let copy = self.dir.join(format!("got-{}", file.name));
         self.run(program, &["get", &file.name, copy.to_str().unwrap()]).expect_success();
-        assert_eq!(std::fs::read(&copy).unwrap(), std::fs::read(&file.path).unwrap(), "{}", file.name);
-        std::fs::remove_file(copy).unwrap();
+        assert_eq!(fs::read(&copy).unwrap(), fs::read(&file.path).unwrap(), "{}", file.name);
+        fs::remove_file(copy).unwrap();
     }
+}
+
+/// Copies `file` into a new directory, links to it and renames the directory. Returns the key of the copy.
+fn copy_through_mount(mount: &Path, file: &SourceFile) -> String {
+    let name = format!("{}.copy", file.name);
+    let (temporary, renamed) = (mount.join(format!("{name}.part")), mount.join(&name));
+    fs::create_dir(&temporary).unwrap();
+    let contents = fs::read(&file.path).unwrap();
+    let mut copy = File::create(temporary.join("data")).unwrap();
+    copy.write_all(&contents).unwrap();
+    copy.sync_all().unwrap();
+    drop(copy);
+    symlink("data", temporary.join("link")).unwrap();
+    fs::rename(temporary, &renamed).unwrap();
+    assert!(fs::read(renamed.join("link")).unwrap() == contents, "{name} has other contents");
+    format!("{name}/data")
 }
 
 #[test]
 #[ignore = "needs another release"]
 fn rolling_upgrade_and_downgrade_succeed_under_load() {
-    let earlier = earlier_binary();
+    if !fuse::is_usable() {
+        return;
+    }
+    let earlier = other_binary();
     let root = tempfile::Builder::new().prefix("upgrade-").tempdir_in(profile_directory()).unwrap();
     let (dir, source) = (root.path().join("dev"), root.path().join("source"));
-    std::fs::create_dir_all(&source).unwrap();
+    fs::create_dir_all(&source).unwrap();
     let cluster = Cluster { dir: &dir };
-    cluster.dev(&earlier, &["--daemon", "--masters", "3", "--nodes", "6"]).expect_success();
+    let earlier_mount = root.path().join("earlier-mount");
+    fs::create_dir(&earlier_mount).unwrap();
+    let mounting = ["--directories", "--mount", earlier_mount.to_str().unwrap()];
+    cluster.dev(&earlier, &[&["--daemon", "--masters", "3", "--nodes", "6"], &mounting[..]].concat()).expect_success();
+    let (masters, log) = (cluster.masters().join(","), root.path().join("mount.log"));
+    let mount = Mount::start(&root.path().join("mount"), &masters, &["-o", "directories"], &log);
     let now = cairn_binary();
     let names: Vec<String> =
         (1..=6).map(|n| format!("node-{n}")).chain((1..=3).map(|n| format!("master-{n}"))).collect();
     let (stop, written) = (AtomicBool::new(false), AtomicU64::new(0));
     thread::scope(|scope| {
-        // A client of each release writes files, and a client of the other release reads them.
-        let clients = [(&earlier, &now), (&now, &earlier)].map(|(writer, reader)| {
+        // A command and a mount of each release write files, and a command of the other release reads them.
+        let sides = [(&earlier, earlier_mount.as_path(), &now), (&now, mount.path(), &earlier)];
+        let clients = sides.map(|(writer, mount, reader)| {
             let (cluster, source, stop, written) = (&cluster, &source, &stop, &written);
             scope.spawn(move || {
                 let mut files = Vec::new();
@@ -133,11 +151,14 @@ fn rolling_upgrade_and_downgrade_succeed_under_load() {
                     let number = written.fetch_add(1, Ordering::Relaxed);
                     let file = workload::random_file(source, &format!("file-{number}"), FILE_BYTES, number);
                     let mut put = vec!["put", file.path.to_str().unwrap()];
-                    if *writer == cairn_binary() && number.is_multiple_of(2) {
+                    if number.is_multiple_of(2) {
                         put.extend(["--write-path", "relay"]);
                     }
                     cluster.run(writer, &put).expect_success();
                     cluster.get(reader, &file);
+                    let key = copy_through_mount(mount, &file);
+                    let copied = cluster.run(reader, &["cat", &key]).expect_success().stdout;
+                    assert!(copied == fs::read(&file.path).unwrap(), "{key} has other contents");
                     files.push(file);
                 }
                 files
@@ -156,6 +177,7 @@ fn rolling_upgrade_and_downgrade_succeed_under_load() {
             }
         }
     });
+    drop(mount);
     // A write during a node's restart leaves a hole, which fsck reports until it is repaired.
     wait::until_true("all repairs have finished", DEADLINE, || {
         cluster.run(&earlier, &["status", "--json"]).json::<serde_json::Value>()["pending_repairs"] == 0
@@ -166,30 +188,69 @@ fn rolling_upgrade_and_downgrade_succeed_under_load() {
 
 #[test]
 #[ignore = "needs another release"]
-fn first_queue_serves_earlier_clients_and_ends_upgrade_and_downgrade() {
-    let (earlier, now) = (earlier_binary(), cairn_binary());
+fn partial_upgrade_and_downgrade_with_0_6_0_are_refused() {
+    if !fuse::is_usable() {
+        return;
+    }
+    let (old, now) = (refused_binary(), cairn_binary());
     let root = tempfile::Builder::new().prefix("upgrade-").tempdir_in(profile_directory()).unwrap();
     let dir = root.path().join("dev");
     let cluster = Cluster { dir: &dir };
-    cluster.dev(&earlier, &["--daemon", "--masters", "1", "--nodes", "6"]).expect_success();
-    cluster.switch_binary("master-1", &now);
-    cluster.run(&now, &["queue", "create", "q", "in-*"]).expect_success();
-    for (name, bytes) in [("in-large", FILE_BYTES), ("in-small", 10), ("in-removed", 10), ("other", 10)] {
-        let file = workload::random_file(root.path(), name, bytes, bytes);
-        cluster.run(&earlier, &["put", file.path.to_str().unwrap()]).expect_success();
-    }
-    cluster.run(&earlier, &["rm", "in-removed"]).expect_success();
+    let start = ["--daemon", "--masters", "1", "--nodes", "6"];
+    let [kept, refused] = ["kept", "refused"].map(|name| workload::random_file(root.path(), name, FILE_BYTES, 1));
+    let assert_put_is_refused = |program: &Path| {
+        let output = cluster.run(program, &["put", refused.path.to_str().unwrap()]).expect_failure();
+        assert!(output.stderr.contains(REFUSAL), "{output}");
+    };
+    cluster.dev(&old, &start).expect_success();
+    cluster.run(&old, &["put", kept.path.to_str().unwrap()]).expect_success();
+    assert_put_is_refused(&now);
 
-    let refused = cluster.restart("master-1", &earlier);
-    assert!(!refused.succeeded() && refused.to_string().contains("format"), "{refused}");
+    cluster.dev(&old, &["stop"]).expect_success();
+    cluster.dev(&now, &start).expect_success();
+    assert_put_is_refused(&old);
+    assert_mount_is_refused(&cluster, &old, root.path());
+    assert_node_is_refused(&cluster, &old, root.path());
+    let log = fs::read_to_string(dir.join("log/master-1.log")).unwrap();
+    assert!(log.lines().any(|line| line.contains(REFUSAL) && line.contains(REFUSED_NODE)), "{log}");
+
+    // No feature of 0.7.0 was used, so only the raised state stops the old master.
+    let output = cluster.restart("master-1", &old).expect_failure();
+    assert!(output.to_string().contains("format"), "{output}");
     cluster.dev(&now, &["start", "master-1"]).expect_success();
+
     cluster.run(&now, &["ready", "--wait", "--timeout", "60s"]).expect_success();
-    let (runs, script) = (root.path().join("runs"), r#"echo "$CAIRN_KEY $(wc -c)" >>"$0""#);
-    let worker = ["queue", "run", "q", "--until-empty", "--", "sh", "-c", script, runs.to_str().unwrap()];
-    cluster.run(&now, &worker).expect_success();
-    let runs = std::fs::read_to_string(runs).unwrap();
-    let mut runs: Vec<&str> = runs.lines().collect();
-    runs.sort_unstable();
-    assert_eq!(runs, [&format!("in-large {FILE_BYTES}"), "in-small 10"]);
+    let status: serde_json::Value = cluster.run(&now, &["status", "--json"]).json();
+    assert_eq!(status["nodes"].as_array().unwrap().len(), 6, "{status}");
+    let listed = cluster.run(&now, &["ls", "--json"]).expect_success().json_lines::<ListedKey>();
+    assert_eq!(listed.into_iter().map(|file| file.key).collect::<Vec<_>>(), ["kept"]);
+    cluster.get(&now, &kept);
+    cluster.run(&now, &["fsck", "--deep"]).expect_success();
     cluster.dev(&now, &["stop"]).expect_success();
+}
+
+fn assert_mount_is_refused(cluster: &Cluster<'_>, program: &Path, scratch: &Path) {
+    let path = scratch.join("mount");
+    fs::create_dir(&path).unwrap();
+    let arguments = ["mount", path.to_str().unwrap(), "--masters", &cluster.masters().join(",")];
+    let mut mount = ForegroundDaemon::spawn(program, &arguments, &scratch.join("mount.log"));
+    assert!(!mount.wait_for_exit(DEADLINE).success() && mount.read_log().contains(REFUSAL), "{}", mount.read_log());
+    assert!(!fuse::is_mounted(&path));
+}
+
+fn assert_node_is_refused(cluster: &Cluster<'_>, program: &Path, scratch: &Path) {
+    let [listen, http] = [(); 2].map(|()| ReservedAddress::on_loopback().unwrap());
+    let settings = [
+        format!("name = '{REFUSED_NODE}'"),
+        format!("dir = '{}'", scratch.join("node").display()),
+        format!("listen = '{}'", listen.address()),
+        format!("http = '{}'", http.address()),
+        format!("masters = {:?}", cluster.masters()),
+    ];
+    let config = scratch.join("node.toml");
+    fs::write(&config, settings.join("\n")).unwrap();
+    let arguments = ["node", "--config", config.to_str().unwrap()];
+    let node = ForegroundDaemon::spawn(program, &arguments, &scratch.join("node.log"));
+    let refused = wait::within(DEADLINE, || node.read_log().contains(REFUSAL).then_some(()));
+    assert!(refused.is_some(), "{}", node.read_log());
 }

@@ -21,6 +21,7 @@ mod scheduled_backups;
 mod small_host;
 mod status;
 mod tolerance;
+mod upgrade;
 
 use std::time::Duration;
 
