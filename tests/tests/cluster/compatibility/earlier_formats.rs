@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::ErrorKind;
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -15,7 +16,6 @@ use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, f
 use serde_json::Value;
 
 #[test]
-#[ignore = "extends killed_format_1_cluster_is_readable"]
 fn stopped_format_1_cluster_is_readable() {
     check_sample(1, "stopped");
 }
@@ -26,7 +26,6 @@ fn killed_format_1_cluster_is_readable() {
 }
 
 #[test]
-#[ignore = "extends killed_format_2_cluster_is_readable"]
 fn stopped_format_2_cluster_is_readable() {
     check_sample(2, "stopped");
 }
@@ -38,13 +37,12 @@ fn killed_format_2_cluster_is_readable() {
 
 /// The backup predates the sample cluster `stopped`, whose nodes this test uses.
 #[test]
-#[ignore = "extends master_backup_verifies_and_restores"]
 fn format_2_master_backup_verifies_and_restores() {
     if !fuse::is_usable() {
         return;
     }
     in_private_network(|| {
-        let cluster = start_sample("formats/2/stopped", ClusterOptions::default().devices(2));
+        let cluster = start_sample("formats/2/stopped", ClusterOptions::default().nodes(7).devices(2));
         let sums = file("formats/2/masters", "sha256");
         let files = fs::read_to_string(&sums).unwrap().lines().count();
         assert_eq!(restore_masters(&cluster, "formats/2/masters")["files"], files);
@@ -72,13 +70,13 @@ pub(super) fn restore_masters(cluster: &DevCluster, sample: &str) -> Value {
 }
 
 /// Starts an archived cluster. Its masters have fixed ports, so the caller must be in a private network.
-pub(crate) fn start_sample(sample: &str, options: ClusterOptions) -> DevCluster {
+pub(super) fn start_sample(sample: &str, options: ClusterOptions) -> DevCluster {
     let dir = tempfile::tempdir_in(clusters_directory()).unwrap().keep();
     run(Command::new("tar").arg("-xJf").arg(file(sample, "tar.xz")).arg("-C").arg(&dir));
     // A gateway with the default expiry would delete the sample's open upload.
     let config = dir.join("cairn.toml");
     fs::write(&config, fs::read_to_string(&config).unwrap().replace("s3 = true", "s3 = false")).unwrap();
-    let cluster = DevCluster::start(options.nodes(7).existing(dir));
+    let cluster = DevCluster::start(options.existing(dir));
     for master in cluster.master_names() {
         cluster.process(&master).prioritize();
     }
@@ -94,9 +92,11 @@ fn check_sample(format: u32, name: &str) {
         return;
     }
     in_private_network(|| {
-        let cluster = start_sample(sample, ClusterOptions::default().devices(devices).mounted());
+        let cluster = start_sample(sample, ClusterOptions::default().nodes(7).devices(devices).mounted());
         let mount = cluster.mount_path();
         assert_matches_sample(&mount, sample, format);
+        assert_history_is_off(&cluster);
+        assert_state_is_raised(&cluster);
 
         if format >= 2 {
             // The samples were made write-once with a command, which overrides their configuration.
@@ -115,24 +115,28 @@ fn check_sample(format: u32, name: &str) {
         assert_eq!(fs::read(mount.join("new")).unwrap().len(), 9_000_001);
         cluster.run(&["fsck"]).expect_success();
 
-        assert_history_is_unused(&cluster);
+        let backup = cluster.scratch_dir("backup").join("files");
+        cluster.run(&["backup", "create", backup.to_str().unwrap()]).expect_success();
+        assert_eq!(history_status(&cluster)["period_ms"], 0, "the backup has started the history");
         assert_old_file_can_be_undeleted(&cluster);
     });
 }
 
-/// Checks that neither the upgrade nor a backup starts the history, whose first use would prevent a downgrade.
-fn assert_history_is_unused(cluster: &DevCluster) {
-    let backup = cluster.scratch_dir("backup").join("files");
-    cluster.run(&["backup", "create", backup.to_str().unwrap()]).expect_success();
+fn assert_history_is_off(cluster: &DevCluster) {
     let history = history_status(cluster);
     assert!(history["period_ms"] == 0 && history["versions"] == 0 && history["oldest"].is_null(), "{history}");
-    assert!(!grants_temporary_snapshot(cluster), "the cluster has used the history");
+}
+
+/// Checks that features of later state formats work at the first attempt.
+fn assert_state_is_raised(cluster: &DevCluster) {
+    assert!(grants_temporary_snapshot(cluster), "the state still has its old format");
+    symlink("tiny.txt", cluster.mount_path().join("link")).unwrap();
+    cluster.run(&["queue", "create", "later", "new"]).expect_success();
 }
 
 fn assert_old_file_can_be_undeleted(cluster: &DevCluster) {
     cluster.run(&["settings", "set", "--history", "1h"]).expect_success();
     wait::until_true("the history starts", COMMAND_DEADLINE, || history_status(cluster)["oldest"].is_string());
-    assert!(grants_temporary_snapshot(cluster));
 
     let listed = cluster.run(&["ls", "--json"]).expect_success().json_lines::<ListedKey>();
     let key = listed.into_iter().filter(|file| file.key != "new").max_by_key(|file| file.size).unwrap().key;
@@ -151,14 +155,15 @@ fn history_status(cluster: &DevCluster) -> Value {
     cluster.run(&["status", "--json"]).expect_success().json::<Value>()["history"].take()
 }
 
-/// Requests a temporary snapshot. The masters grant one only if the cluster has used the history or a snapshot before.
+/// Requests a temporary snapshot and releases it. Unlike other features, such a snapshot never raises the format.
 fn grants_temporary_snapshot(cluster: &DevCluster) -> bool {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let client = Client::connect(ClientOptions::new(cluster.addresses(), "test")).await.unwrap();
-        let is_granted = client.view().hold("").await.unwrap().is_some();
+        let Some(snapshot) = client.view().hold("").await.unwrap() else { return false };
+        assert!(snapshot.release().await.unwrap());
         client.close().await;
-        is_granted
+        true
     })
 }
 

@@ -7,7 +7,6 @@ use super::samples::{Samples, as_root_with_mounts, start_gateway};
 const SAMPLES: Samples = Samples(3);
 
 #[test]
-#[ignore = "extends killed_cluster_is_readable"]
 fn stopped_cluster_is_readable() {
     check_cluster("stopped");
 }
@@ -18,13 +17,11 @@ fn killed_cluster_is_readable() {
 }
 
 #[test]
-#[ignore = "extends master_backup_verifies_and_restores"]
 fn master_backup_verifies_and_restores() {
     SAMPLES.with_cluster("stopped", |cluster| SAMPLES.check_master_backup(cluster));
 }
 
 #[test]
-#[ignore = "extends file_backup_verifies_and_restores"]
 fn file_backup_verifies_and_restores() {
     as_root_with_mounts(|| drop(SAMPLES.check_file_backup(ClusterOptions::one_master())));
 }

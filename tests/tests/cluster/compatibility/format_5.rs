@@ -1,11 +1,10 @@
-//! Goal: the dev clusters and backups in `formats/5` are fully readable, and their buckets keep their settings.
+//! Goal: all samples in `formats/5` are fully readable, and their buckets keep their settings.
 
 use super::samples::Samples;
 
 const SAMPLES: Samples = Samples(5);
 
 #[test]
-#[ignore = "extends killed_cluster_is_readable"]
 fn stopped_cluster_is_readable() {
     SAMPLES.check_cluster_and_buckets("stopped", true);
 }
@@ -23,4 +22,19 @@ fn master_backup_verifies_and_restores() {
 #[test]
 fn file_backup_verifies_and_restores() {
     SAMPLES.check_file_backup_and_buckets();
+}
+
+#[test]
+fn server_disks_backup_and_cache_are_readable() {
+    SAMPLES.check_server();
+}
+
+#[test]
+fn encrypted_disks_keep_versions_locks_and_snapshots() {
+    SAMPLES.check_encrypted_disks();
+}
+
+#[test]
+fn file_backup_restores_versions_and_locks() {
+    SAMPLES.check_locked_file_backup();
 }

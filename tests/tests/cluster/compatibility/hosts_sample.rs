@@ -1,4 +1,4 @@
-//! Goal: the three killed hosts in `formats/6` keep their files, their locked versions and the undo of a command.
+//! The checks of the three killed hosts in format 6 and later. `formats/6/README.md` describes them.
 
 use cairn_tests::CommandOutput;
 use cairn_tests::binary::clusters_directory;
@@ -7,9 +7,8 @@ use cairn_tests::tools::BULK_DEADLINE;
 use serde_json::{Value, json};
 
 use super::locked_sample::{LOCKED, recorded_hash};
-use super::samples::Samples;
+use super::samples::{Samples, lines};
 
-const SAMPLES: Samples = Samples(6);
 const HOSTS: [(&str, &str); 3] = [("a", "10.77.0.1"), ("b", "10.77.0.2"), ("c", "10.77.0.3")];
 /// Gives each disk a file system of its own, and starts the server on them.
 const START: &str = "set -e
@@ -21,26 +20,29 @@ const START: &str = "set -e
 const MASTERS: &str = "10.77.0.1:7001,10.77.0.2:7001,10.77.0.3:7001";
 const LOCKED_KEY: &str = "vault/locked";
 
-#[test]
-fn killed_hosts_keep_their_files_locks_and_undo() {
-    let root = tempfile::tempdir_in(clusters_directory()).unwrap();
-    SimulatedMachines::with(root.path(), |mut machines| {
-        SAMPLES.unpack("hosts", &root.path().join("srv"));
-        for (name, address) in HOSTS {
-            machines.add(name, address);
-            machines.run(name, START, BULK_DEADLINE).expect_success();
-        }
-        let cairn =
-            |arguments: &str| machines.run("a", &format!("CAIRN_MASTERS={MASTERS} cairn {arguments}"), BULK_DEADLINE);
-        let ready = cairn("ready --wait --redundant --timeout 150s");
-        assert!(ready.succeeded(), "{ready}\n{}", machines.logs());
+impl Samples {
+    /// Starts the sample `hosts`, and checks its files, its locked versions and the undo of a command.
+    pub(super) fn check_hosts(self) {
+        let root = tempfile::tempdir_in(clusters_directory()).unwrap();
+        SimulatedMachines::with(root.path(), |mut machines| {
+            self.unpack("hosts", &root.path().join("srv"));
+            for (name, address) in HOSTS {
+                machines.add(name, address);
+                machines.run(name, START, BULK_DEADLINE).expect_success();
+            }
+            let cairn = |arguments: &str| {
+                machines.run("a", &format!("CAIRN_MASTERS={MASTERS} cairn {arguments}"), BULK_DEADLINE)
+            };
+            let ready = cairn("ready --wait --redundant --timeout 150s");
+            assert!(ready.succeeded(), "{ready}\n{}", machines.logs());
 
-        assert!(cairn("cat last").expect_success().text() == lines("last", 4_000_000), "`last` has other contents");
-        let recorded: Value = serde_json::from_str(&SAMPLES.recorded("hosts.json")).unwrap();
-        assert_eq!(locked_versions(cairn), recorded["versions"]);
-        assert_deletion_is_undone(cairn, &recorded["changes"]);
-        cairn("fsck --deep").expect_success();
-    });
+            assert!(cairn("cat last").expect_success().text() == lines("last", 4_000_000), "`last` has other contents");
+            let recorded: Value = serde_json::from_str(&self.recorded("hosts.json")).unwrap();
+            assert_eq!(locked_versions(cairn), recorded["versions"]);
+            assert_deletion_is_undone(cairn, &recorded["changes"]);
+            cairn("fsck --deep").expect_success();
+        });
+    }
 }
 
 /// Tries to delete each version of the locked key, and then describes it.
@@ -72,9 +74,4 @@ fn assert_deletion_is_undone(cairn: impl Fn(&str) -> CommandOutput, recorded: &V
         let contents = cairn(&format!("cat project/src/{number}.c")).expect_success().text();
         assert!(contents == lines(&format!("source {number}"), 3000 * number), "{number}.c has other contents");
     }
-}
-
-/// Returns the first `bytes` of the repeated line `text`.
-fn lines(text: &str, bytes: usize) -> String {
-    text.chars().chain(['\n']).cycle().take(bytes).collect()
 }

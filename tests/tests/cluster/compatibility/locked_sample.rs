@@ -1,4 +1,4 @@
-//! Goal: the encrypted disks in `formats/5` and the file backups `locked-files` keep their versions and locks.
+//! The checks of the encrypted disks and their file backup in format 5 and later. `formats/5/README.md` describes them.
 
 use std::fmt::Write;
 use std::fs;
@@ -16,44 +16,41 @@ use super::earlier_formats::run;
 use super::samples::Samples;
 use super::server_sample::{cairn, with_server};
 
-const WITH_ENCRYPTED_DISKS: Samples = Samples(5);
 const DISKS: [&str; 4] = ["disk1", "disk2", "disk3", "disk4"];
 /// Exit code of a command that a version's lock refuses.
 pub(super) const LOCKED: i32 = 5;
 const YEAR_MS: u64 = 365 * 24 * 3_600_000;
 
-#[test]
-fn encrypted_disks_keep_versions_locks_and_snapshots() {
-    if !has_fscrypt() {
-        return;
-    }
-    in_private_network(|| {
-        let host = tempfile::tempdir_in(clusters_directory()).unwrap();
-        WITH_ENCRYPTED_DISKS.unpack("locked", host.path());
-        let _disks = DISKS.map(|name| LoopMount::new(&host.path().join(name)));
-        let arguments = [&["--encryption-key", "sample.key"], &DISKS[..]].concat();
-        with_server(host.path(), &cairn_binary(), &arguments, || {
-            let status: Value = cairn(&["status", "--json"]).expect_success().json();
-            assert_eq!(status["encryption"]["required"], true, "{status}");
-            assert_versions_and_locks(WITH_ENCRYPTED_DISKS, cairn);
-            assert_snapshots();
+impl Samples {
+    /// Starts the sample `locked`, and checks its versions, locks and snapshots.
+    pub(super) fn check_encrypted_disks(self) {
+        if !has_fscrypt() {
+            return;
+        }
+        in_private_network(|| {
+            let host = tempfile::tempdir_in(clusters_directory()).unwrap();
+            self.unpack("locked", host.path());
+            let _disks = DISKS.map(|name| LoopMount::new(&host.path().join(name)));
+            let arguments = [&["--encryption-key", "sample.key"], &DISKS[..]].concat();
+            with_server(host.path(), &cairn_binary(), &arguments, || {
+                let status: Value = cairn(&["status", "--json"]).expect_success().json();
+                assert_eq!(status["encryption"]["required"], true, "{status}");
+                assert_versions_and_locks(self, cairn);
+                assert_snapshots(self);
+            });
         });
-    });
-}
-
-#[test]
-fn file_backup_restores_versions_and_locks() {
-    [Samples(5), Samples(6)].into_iter().for_each(check_file_backup);
-}
-
-fn check_file_backup(samples: Samples) {
-    let cluster = DevCluster::start(ClusterOptions::one_master().nodes(4).layout("2+2"));
-    let directory = cluster.scratch_dir("backup");
-    samples.unpack("locked-files", &directory);
-    for action in ["verify", "restore"] {
-        run(cluster.cairn(&["backup", action]).arg(&directory));
     }
-    assert_versions_and_locks(samples, |arguments| cluster.run(arguments));
+
+    /// Restores the sample `locked-files`, and checks its versions and locks.
+    pub(super) fn check_locked_file_backup(self) {
+        let cluster = DevCluster::start(ClusterOptions::one_master().nodes(4).layout("2+2"));
+        let directory = cluster.scratch_dir("backup");
+        self.unpack("locked-files", &directory);
+        for action in ["verify", "restore"] {
+            run(cluster.cairn(&["backup", action]).arg(&directory));
+        }
+        assert_versions_and_locks(self, |arguments| cluster.run(arguments));
+    }
 }
 
 /// Compares the buckets with `locked.versions`, and tries to delete each locked version.
@@ -92,7 +89,7 @@ fn recorded_fields(version: &Value) -> Value {
     fields.into_iter().chain(lock).cloned().collect()
 }
 
-fn assert_snapshots() {
+fn assert_snapshots(samples: Samples) {
     let refused = cairn(&["snapshot", "delete", "sealed", "--yes"]).expect_code(1);
     assert!(refused.stderr.contains("the snapshot is locked"), "{refused}");
     let list: Value = cairn(&["snapshot", "list", "--json"]).expect_success().json();
@@ -104,7 +101,12 @@ fn assert_snapshots() {
         assert!(contents == "kept\n".repeat(16_000), "the file in {name} has other contents");
     }
     // The schedule adds a snapshot if a run has become due since the sample was written.
-    assert!(snapshots.iter().any(|snapshot| snapshot["name"] == "yearly-2027-01-03T14-47-25Z"), "{list}");
+    let first_run = match samples.0 {
+        5 => "yearly-2027-01-03T14-47-25Z",
+        6 => "yearly-2027-01-04T16-41-",
+        _ => "yearly-2027-01-05T19-0",
+    };
+    assert!(snapshots.iter().any(|snapshot| snapshot["name"].as_str().unwrap().starts_with(first_run)), "{list}");
     let schedules: Value = cairn(&["snapshot", "schedules", "--json"]).expect_success().json();
     let schedule = &schedules["schedules"][0];
     assert_eq!(json!([schedule["name"], schedule["keep"], schedule["every_ms"]]), json!(["yearly", 100, YEAR_MS]));

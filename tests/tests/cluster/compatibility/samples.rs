@@ -27,7 +27,7 @@ pub(super) struct Samples(pub(super) u32);
 
 impl Samples {
     pub(super) fn with_cluster(self, name: &str, test: impl FnOnce(&DevCluster) + Send) {
-        as_root_with_mounts(|| test(&start_sample(&self.path(name), ClusterOptions::default().devices(2))));
+        as_root_with_mounts(|| test(&start_sample(&self.path(name), ClusterOptions::default().nodes(7).devices(2))));
     }
 
     /// Compares the cluster with the sample `name`, and then changes it.
@@ -109,7 +109,7 @@ impl Samples {
         fs::read_to_string(self.path(name)).unwrap()
     }
 
-    fn path(self, name: &str) -> String {
+    pub(super) fn path(self, name: &str) -> String {
         format!("formats/{}/{name}", self.0)
     }
 }
@@ -165,4 +165,9 @@ fn assert_commit_follows_old_file(cluster: &DevCluster, mount: &Mount) {
 pub(super) fn table(objects: &[Value], fields: &[&str]) -> String {
     let line = |object: &Value| fields.iter().map(|field| object[field].clone()).collect::<Value>().to_string() + "\n";
     objects.iter().map(line).collect()
+}
+
+/// Returns the first `bytes` of the repeated line `text`.
+pub(super) fn lines(text: &str, bytes: usize) -> String {
+    text.chars().chain(['\n']).cycle().take(bytes).collect()
 }

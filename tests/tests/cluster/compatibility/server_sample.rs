@@ -1,10 +1,10 @@
 //! Goal: `cairn server` starts on the disks in `formats/4` and later, and a mount uses their disk caches.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
-use cairn_tests::binary::{cairn_binary, clusters_directory};
+use cairn_tests::binary::{cairn_binary, clusters_directory, other_binary};
 use cairn_tests::tools::BULK_DEADLINE;
 use cairn_tests::{COMMAND_DEADLINE, CommandOutput, ForegroundDaemon, Mount, http, wait};
 use nix::sys::signal::Signal;
@@ -12,53 +12,40 @@ use nix::sys::signal::Signal;
 use super::bucket_samples::imported_access_key;
 use super::samples::{ALL_COLUMNS, Samples, as_root_with_mounts};
 
-const PREVIOUS_RELEASE: Samples = Samples(6);
+const PREVIOUS_RELEASE: Samples = Samples(7);
 const MASTER: &str = "127.0.0.1:7001";
 const GATEWAY: &str = "127.0.0.1:9000";
 const GATEWAY_HTTP: &str = "127.0.0.1:7092";
 const MOUNT_HTTP: &str = "127.0.0.1:8000";
 const CACHED_FILE: &str = "tree/9000001";
 
-#[test]
-fn disks_backup_and_cache_are_readable() {
-    check_host(PREVIOUS_RELEASE);
-}
-
-#[test]
-#[ignore = "extends disks_backup_and_cache_are_readable"]
-fn disks_of_format_5_are_readable() {
-    check_host(Samples(5));
-}
-
-#[test]
-fn server_with_one_master_grows_to_three() {
-    check_host(Samples(4));
-}
-
-fn check_host(samples: Samples) {
-    with_host(samples, |host| {
-        let backup = fs::read_dir(host.join("disk2/backups")).unwrap().next().unwrap().unwrap().path();
-        cairn(&["master", "verify", backup.to_str().unwrap()]).expect_success();
-        with_site(samples, host, &cairn_binary(), || {
-            assert_eq!(cairn(&["master", "list"]).text().matches(" voter").count(), 3);
-            samples.assert_totals("server", cairn);
-            let mount = mount(host);
-            fs::read(mount.path().join(CACHED_FILE)).unwrap();
-            let metrics = wait::until("the metrics are served", COMMAND_DEADLINE, || http::get(MOUNT_HTTP, "/metrics"));
-            let value = |name| metrics.body.lines().find_map(|line| line.strip_prefix(name)).unwrap();
-            assert_ne!(value("cairn_disk_cache_hit_bytes_total "), "0");
-            assert_eq!(value("cairn_disk_cache_damaged_cells_total "), "0");
-            samples.assert_tree(&mount, "server", ALL_COLUMNS);
-            cairn(&["undelete", "tree/deleted"]).expect_success();
+impl Samples {
+    /// Starts the sample `server`, and checks its automatic backup, its files and its disk cache.
+    pub(super) fn check_server(self) {
+        with_host(self, |host| {
+            let backup = fs::read_dir(host.join("disk2/backups")).unwrap().next().unwrap().unwrap().path();
+            cairn(&["master", "verify", backup.to_str().unwrap()]).expect_success();
+            with_site(self, host, &cairn_binary(), || {
+                assert_eq!(cairn(&["master", "list"]).text().matches(" voter").count(), 3);
+                self.assert_totals("server", cairn);
+                let mount = mount(host);
+                fs::read(mount.path().join(CACHED_FILE)).unwrap();
+                let metrics =
+                    wait::until("the metrics are served", COMMAND_DEADLINE, || http::get(MOUNT_HTTP, "/metrics"));
+                let value = |name| metrics.body.lines().find_map(|line| line.strip_prefix(name)).unwrap();
+                assert_ne!(value("cairn_disk_cache_hit_bytes_total "), "0");
+                assert_eq!(value("cairn_disk_cache_damaged_cells_total "), "0");
+                self.assert_tree(&mount, "server", ALL_COLUMNS);
+                cairn(&["undelete", "tree/deleted"]).expect_success();
+            });
         });
-    });
+    }
 }
 
-/// `CAIRN_OTHER` is the path of a binary of 0.6.0 or later; it defaults to the current binary.
 #[test]
 #[ignore = "needs another release"]
 fn upgrade_and_downgrade_keep_files_and_history() {
-    let other = std::env::var_os("CAIRN_OTHER").map_or_else(cairn_binary, PathBuf::from);
+    let other = other_binary();
     let contents = |round: usize| format!("round {round}\n").repeat(50_000);
     with_host(PREVIOUS_RELEASE, |host| {
         for (round, program) in [cairn_binary(), other, cairn_binary()].iter().enumerate() {
