@@ -78,7 +78,7 @@ bench-build: setup-load ## build `cairn-bench`; its --help lists the benchmarks
 
 # The demo saves minutes of compilation: it omits the S3 gateway, and does not optimize the daemons. Its dependencies
 # are those of `quick-build`, which reuses them.
-DEMO_PACKAGES := $(WORKSPACE) --exclude cairn-s3 --exclude cairn-console --exclude cairn-fuzz $(QUICK_FEATURES)
+DEMO_PACKAGES := $(WORKSPACE) --exclude cairn-s3 --exclude cairn-http --exclude cairn-console --exclude cairn-fuzz $(QUICK_FEATURES)
 DEMO_UNOPTIMIZED := cairn-client cairn-master cairn-mount cairn-node cairn-proto
 DEMO_PROFILE := --profile quick $(DEMO_UNOPTIMIZED:%=--config profile.quick.package.%.opt-level=0)
 demo: setup-build ## start a local cluster, copy a file in and out, kill two nodes and read it again

@@ -14,6 +14,7 @@ mod refusal;
 pub mod security;
 mod stats_versions;
 pub mod storage;
+pub mod text;
 pub mod transport;
 pub mod values;
 mod version;

@@ -5,7 +5,7 @@ use crate::source_tree::SourceFile;
 
 /// Each workspace member with the workspace crates that it may depend on. [`COMMAND_LINE`] is not listed: it
 /// starts the daemons, and so may use all product crates.
-const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 18] = [
+const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 19] = [
     ("proto", &["cairn-codec", "cairn-disk"]),
     ("proto/disk", &[]),
     ("codec", &[]),
@@ -13,8 +13,9 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 18] = [
     ("node", &["cairn-proto", "cairn-disk", "cairn-codec"]),
     ("fs/client", &["cairn-proto", "cairn-codec"]),
     ("fs/mount", &["cairn-proto", "cairn-codec", "cairn-client"]),
-    ("fs/s3", &["cairn-proto", "cairn-disk", "cairn-codec", "cairn-client"]),
-    ("fs/backup", &["cairn-proto", "cairn-disk", "cairn-codec", "cairn-client", "cairn-report"]),
+    ("fs/http", &["cairn-proto"]),
+    ("fs/s3", &["cairn-proto", "cairn-disk", "cairn-codec", "cairn-client", "cairn-http"]),
+    ("fs/backup", &["cairn-proto", "cairn-disk", "cairn-codec", "cairn-client", "cairn-report", "cairn-http"]),
     ("fs/report", &["cairn-proto", "cairn-codec", "cairn-client"]),
     ("fs/health", &["cairn-proto", "cairn-client", "cairn-report"]),
     ("fs/undo", &["cairn-proto", "cairn-client", "cairn-backup", "cairn-report", "cairn-health"]),

@@ -8,16 +8,16 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use cairn_disk::parent_of;
+use cairn_http::CaFile;
 use cairn_proto::security::key_file;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
+use cairn_proto::text;
 use serde::Deserialize;
 
 use super::format::cipher::Keys;
 use super::format::names::{LISTS, RunId};
 use crate::error::BackupError;
 
-/// Maximum size of a configuration file, and of a file with certificates.
+/// Maximum size of a configuration file.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 /// Maximum length of a bucket and a prefix together. It leaves room for the names of the objects in an S3 key.
 const MAX_PATH_BYTES: usize = 512;
@@ -114,7 +114,7 @@ pub struct TargetConfig {
     pub(super) access_key_id: String,
     pub(super) secret_access_key: String,
     pub(super) keys: Keys,
-    pub(super) authorities: Vec<CertificateDer<'static>>,
+    pub(super) ca_file: Option<CaFile>,
     /// The idle timeout of a request, and the time limit for its retries.
     pub(super) timeout: Duration,
 }
@@ -143,7 +143,7 @@ impl TargetConfig {
             );
             unusable(&key_path, why)
         })?;
-        let authorities = file.ca_file.map(|name| read_authorities(path, &parent_of(path).join(name))).transpose()?;
+        let ca_file = file.ca_file.map(|name| read_ca_file(path, &parent_of(path).join(name))).transpose()?;
         Ok(Self {
             path: path.to_owned(),
             endpoint,
@@ -152,7 +152,7 @@ impl TargetConfig {
             access_key_id: file.access_key_id,
             secret_access_key: file.secret_access_key,
             keys: Keys::new(keys),
-            authorities: authorities.unwrap_or_default(),
+            ca_file,
             timeout: file.timeout.unwrap_or(DEFAULT_TIMEOUT),
         })
     }
@@ -198,10 +198,12 @@ fn read_named(config: &Path, setting: &str, path: &Path, limit: u64) -> Result<V
 
 /// The parser's messages quote the file, which has a secret, so an error gives only the line.
 fn parse(contents: &[u8]) -> Result<ConfigFile, String> {
-    let text = str::from_utf8(contents).map_err(|_| "the file is not UTF-8 text; save it in that encoding")?;
-    let text = text.trim_start_matches('\u{feff}');
-    toml::from_str(text).map_err(|error| {
+    let text = text::decode(contents).map_err(|error| error.to_string())?;
+    toml::from_str(&text).map_err(|error| {
         let line = error.span().and_then(|span| text.get(..span.start)).map_or(0, |text| text.matches('\n').count());
+        if let Some(cause) = error.span().and_then(|span| text::unusual_space(&text, span.start)) {
+            return format!("line {}: {cause}", line + 1);
+        }
         match error.message() {
             missing if missing.starts_with("missing field") => format!("{missing}; {SETTINGS}"),
             variant if variant.ends_with("expected `path` or `virtual`") => {
@@ -217,10 +219,8 @@ fn parse_endpoint(text: &str) -> Option<reqwest::Url> {
     (url.as_str() == format!("{}/", url.origin().ascii_serialization())).then_some(url)
 }
 
-fn read_authorities(config: &Path, path: &Path) -> Result<Vec<CertificateDer<'static>>, BackupError> {
-    let contents = read_named(config, "ca_file", path, MAX_FILE_BYTES)?;
-    let found = CertificateDer::pem_slice_iter(&contents).collect::<Result<Vec<_>, _>>().ok();
-    found.filter(|found| !found.is_empty()).ok_or_else(|| unusable(path, "ca_file must hold certificates in PEM"))
+fn read_ca_file(config: &Path, path: &Path) -> Result<CaFile, BackupError> {
+    CaFile::parse(&read_named(config, "ca_file", path, CaFile::LIMIT_BYTES)?).map_err(|why| unusable(path, why))
 }
 
 #[cfg(test)]
@@ -261,5 +261,8 @@ mod tests {
             assert!(error.starts_with("line ") && !error.contains("4711"), "{error}");
         }
         assert!(parse(b"\xef\xbb\xbfendpoint = \"a\"\r\n").err().unwrap().contains("missing field `access_key_id`"));
+        assert!(parse(b"\xff\xfe#\0").err().unwrap().contains("missing field `endpoint`"));
+        let error = parse("\nendpoint =\u{a0}'a'".as_bytes()).err().unwrap();
+        assert!(error.starts_with("line 2: column 11 has a no-break space"), "{error}");
     }
 }

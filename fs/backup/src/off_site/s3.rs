@@ -2,7 +2,6 @@
 
 mod fault;
 mod transport;
-mod trust;
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};

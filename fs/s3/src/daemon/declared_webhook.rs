@@ -1,21 +1,20 @@
 //! One entry of the setting `webhooks`. Its secrets are in files of their own, because debug bundles include the
 //! configuration. No error quotes a URL or a token.
 
-use std::fs::File;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use cairn_http::CaFile;
 use cairn_proto::records::check_queue_name;
+use cairn_proto::text::{self, TextError};
 use http::HeaderValue;
-use reqwest::{Certificate, Url};
+use reqwest::Url;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::webhooks::Webhook;
 
 /// Maximum size of a file with a URL or a token.
-const SECRET_FILE_LIMIT_BYTES: usize = 8 << 10;
-const CA_FILE_LIMIT_BYTES: usize = 1 << 20;
+const SECRET_FILE_LIMIT_BYTES: u64 = 8 << 10;
 
 /// A receiver of S3 event notifications.
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -58,8 +57,8 @@ impl DeclaredWebhook {
             let url = self.url_file.as_deref().map(|file| read_word("url_file", file)).transpose()?;
             let url = self.parse_url(url.as_ref().or(self.url.as_ref()).map_or("", String::as_str))?;
             let authorization = self.token_file.as_deref().map(read_authorization).transpose()?;
-            let authorities = self.ca_file.as_deref().map(read_authorities).transpose()?;
-            Ok(Webhook::new(self.name.clone(), url, authorization, authorities.unwrap_or_default())?)
+            let ca_file = self.ca_file.as_deref().map(read_ca_file).transpose()?;
+            Webhook::new(self.name.clone(), url, authorization, ca_file.as_ref())
         };
         read().map_err(|why: String| self.invalid(&why))
     }
@@ -94,38 +93,39 @@ fn read_authorization(file: &Path) -> Result<HeaderValue, String> {
     Ok(value)
 }
 
-fn read_authorities(file: &Path) -> Result<Vec<Certificate>, String> {
-    let found = Certificate::from_pem_bundle(read_text("ca_file", file, CA_FILE_LIMIT_BYTES)?.as_bytes());
-    let why = "ca_file has no valid certificate; it must be a PEM file with BEGIN CERTIFICATE";
-    found.ok().filter(|found| !found.is_empty()).ok_or_else(|| why.to_owned())
+fn read_ca_file(file: &Path) -> Result<CaFile, String> {
+    Ok(CaFile::parse(&text::read_bytes(file, CaFile::LIMIT_BYTES).map_err(|error| unreadable("ca_file", &error))?)?)
 }
 
 fn read_word(setting: &str, file: &Path) -> Result<String, String> {
-    let word = read_text(setting, file, SECRET_FILE_LIMIT_BYTES)?;
-    if word.is_empty() || !word.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err(format!("{setting} must hold one word of ASCII characters, and nothing else"));
+    let text = text::read(file, SECRET_FILE_LIMIT_BYTES).map_err(|error| unreadable(setting, &error))?;
+    match text.split_whitespace().collect::<Vec<_>>()[..] {
+        [word] if word.bytes().all(|byte| byte.is_ascii_graphic()) => Ok(word.to_owned()),
+        [scheme, _] if scheme.eq_ignore_ascii_case("Bearer") => {
+            Err(format!("{setting} begins with Bearer, which the gateway adds to a token itself; remove that word"))
+        }
+        _ => Err(format!("{setting} must hold one word of ASCII characters, and nothing else")),
     }
-    Ok(word)
 }
 
-/// Returns the contents of `file` without surrounding white space. Errors omit the path, which may be the secret itself.
-fn read_text(setting: &str, file: &Path, limit_bytes: usize) -> Result<String, String> {
-    let mut bytes = Vec::new();
-    File::open(file).and_then(|file| file.take(limit_bytes as u64 + 1).read_to_end(&mut bytes)).map_err(|error| {
-        format!("cannot read {setting}: {error}; check the path, and that the gateway's user may read it")
-    })?;
-    if bytes.len() > limit_bytes {
-        return Err(format!("{setting} has more than {limit_bytes} bytes; check the path"));
-    }
-    Ok(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').trim().to_owned())
+/// Omits the path, which may be the secret itself.
+fn unreadable(setting: &str, error: &TextError) -> String {
+    format!("cannot read {setting}: {error}")
 }
 
 #[test]
 fn errors_name_the_cause_and_no_secret() {
     let directory = tempfile::tempdir().unwrap();
-    for (name, text) in [("token", "hush\n"), ("words", "Bearer hush"), ("url", "http://user:hush@127.0.0.1/?hush")] {
+    for (name, text) in [
+        ("token", "hush\n"),
+        ("words", "hush hush"),
+        ("header", "Bearer hush"),
+        ("url", "http://user:hush@127.0.0.1/?hush"),
+    ] {
         std::fs::write(directory.path().join(name), text).unwrap();
     }
+    std::fs::write(directory.path().join("wide"), b"\xff\xfeh\0u\0s\0h\0\r\0\n\0").unwrap();
+    assert_eq!(read_authorization(&directory.path().join("wide")).unwrap(), "Bearer hush");
     let read = |fields: &str| {
         let mut declared: DeclaredWebhook = toml::from_str(&format!("name = 'a'\n{fields}")).unwrap();
         declared.files().for_each(|file| *file = directory.path().join(&*file));
@@ -143,6 +143,7 @@ fn errors_name_the_cause_and_no_secret() {
         ("url_file = 'url'\ntoken_file = 'token'", "remove one of them"),
         ("url = 'http://127.0.0.1/'\ntoken_file = 'hush'", "cannot read token_file"),
         ("url = 'http://127.0.0.1/'\ntoken_file = 'words'", "one word"),
+        ("url = 'http://127.0.0.1/'\ntoken_file = 'header'", "begins with Bearer"),
         ("url = 'http://127.0.0.1/'\nca_file = 'token'", "without TLS"),
         ("url = 'https://127.0.0.1/'\nca_file = 'token'", "no valid certificate"),
     ] {

@@ -5,10 +5,10 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_http::CaFile;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, StatusCode};
-use reqwest::redirect::Policy;
-use reqwest::{Certificate, Url};
+use reqwest::Url;
 
 /// Time limit of a request, from the connection to the end of the response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -35,26 +35,17 @@ pub(crate) struct Webhook {
 }
 
 impl Webhook {
-    /// Prepares the client without connecting. If there are `authorities`, they replace those of the system.
+    /// Prepares the client without connecting.
     pub(crate) fn new(
         name: String,
         url: Url,
         authorization: Option<HeaderValue>,
-        authorities: Vec<Certificate>,
-    ) -> Result<Self, &'static str> {
-        // This fails only if the process has its provider already.
-        drop(cairn_proto::security::ciphers::provider().install_default());
+        ca_file: Option<&CaFile>,
+    ) -> Result<Self, String> {
         let mut headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
         headers.extend(authorization.map(|value| (AUTHORIZATION, value)));
-        // A proxy from the environment or a redirect would send the token to an address that is not configured.
-        let mut client = reqwest::Client::builder().no_proxy().redirect(Policy::none());
-        if !authorities.is_empty() || url.scheme() == "http" {
-            client = client.tls_certs_only(authorities);
-        }
-        let client = client.connect_timeout(CONNECT_TIMEOUT).timeout(REQUEST_TIMEOUT);
-        let client = client.user_agent("cairn-s3").default_headers(headers).build().map_err(
-            |_| "no certificate of an authority can be loaded; install the package ca-certificates, or correct ca_file",
-        )?;
+        let client = reqwest::Client::builder().connect_timeout(CONNECT_TIMEOUT).timeout(REQUEST_TIMEOUT);
+        let client = cairn_http::client(client.user_agent("cairn-s3").default_headers(headers), &url, ca_file)?;
         Ok(Self { name, url, client })
     }
 
@@ -99,7 +90,7 @@ fn describe(error: &reqwest::Error) -> String {
     let causes = std::iter::successors(Some(first), |error| (*error).source());
     let cause = if error.is_timeout() { "timed out".to_owned() } else { causes.last().unwrap_or(first).to_string() };
     let advice = if cause.contains("CaUsedAsEndEntity") {
-        "give the receiver a certificate with basicConstraints=CA:FALSE, and name it or its issuer in ca_file"
+        "name the receiver's own certificate in ca_file"
     } else if cause.contains("certificate") {
         "check the receiver's certificate, and the webhook's ca_file"
     } else {

@@ -11,7 +11,6 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use cairn_proto::RateLimit;
-use cairn_proto::security::ciphers::provider;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, ETAG, RANGE};
 use http::{HeaderValue, Method, StatusCode};
@@ -25,7 +24,6 @@ use serde::Serialize;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::fault::Fault;
-use super::trust::trusting;
 use crate::directory::Notify;
 use crate::off_site::config::TargetConfig;
 
@@ -62,25 +60,13 @@ impl Transport {
         limit: Option<Arc<RateLimit>>,
         notify: Notify,
     ) -> Result<Self, String> {
-        // This fails only if the process has its provider already.
-        drop(provider().install_default());
-        // A proxy from the environment or a redirect would send requests to an address that the user has not named.
-        let mut client = reqwest::Client::builder().no_proxy().redirect(reqwest::redirect::Policy::none());
+        let mut client = reqwest::Client::builder().user_agent("cairn-backup");
         // RFC 6761 reserves these names for loopback, but not every resolver knows that.
         if let Some(host) = bucket.domain().filter(|host| host.ends_with(".localhost")) {
             client = client.resolve(host, SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
         }
-        if !config.authorities.is_empty() {
-            let tls = trusting(&config.authorities).map_err(|error| format!("ca_file is unusable: {error}"))?;
-            client = client.tls_backend_preconfigured(tls);
-        } else if config.endpoint.scheme() == "http" {
-            client = client.tls_certs_only([]);
-        }
-        let client = client.user_agent("cairn-backup").build().map_err(
-            |_| "no certificate of an authority can be loaded; install the package ca-certificates, or set ca_file",
-        )?;
         Ok(Self {
-            client,
+            client: cairn_http::client(client, bucket, config.ca_file.as_ref())?,
             limit,
             idle_timeout: config.timeout,
             traffic: Arc::default(),

@@ -311,8 +311,7 @@ class Delivery(WebhookTest):
             key = ["-nodes", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256"]
             files = ["-keyout", self.scratch / f"{name}.key", "-out", self.scratch / f"{name}.pem"]
             subject = ["-subj", f"/CN={name}", "-addext", "subjectAltName=IP:127.0.0.1"]
-            end_entity = ["-addext", "basicConstraints=CA:FALSE"]
-            run("openssl", "req", "-x509", *key, *subject, *end_entity, *files)
+            run("openssl", "req", "-x509", *key, *subject, *files)
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         tls.load_cert_chain(self.scratch / "receiver.pem", self.scratch / "receiver.key")
         receiver = self.receiver().start(tls)

@@ -1,4 +1,4 @@
-//! Verifies the target's certificate against those of `ca_file`.
+//! Verifies the server's certificate against those of `ca_file`.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -13,10 +13,10 @@ use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStor
 /// Returns settings that trust only `certificates`, and those that they have issued.
 pub(super) fn trusting(certificates: &[CertificateDer<'static>]) -> Result<ClientConfig, Box<dyn Error>> {
     let builder = ClientConfig::builder_with_provider(provider().into()).with_safe_default_protocol_versions()?;
-    Ok(builder
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Verifier::new(certificates)?))
-        .with_no_client_auth())
+    let verifier = Arc::new(Verifier::new(certificates)?);
+    let mut config = builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth();
+    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    Ok(config)
 }
 
 /// Also accepts a listed certificate that is marked as an authority, as `openssl req -x509` creates them.
