@@ -1,11 +1,12 @@
 //! The validity period of an X.509 certificate, which rustls does not expose.
 
-use chrono::{DateTime, NaiveDateTime, TimeDelta, Utc};
+use chrono::{DateTime, TimeDelta, Utc};
+use x509_cert::certificate::{CertificateInner, Raw};
+use x509_cert::der::Decode;
+use x509_cert::time::Time;
 
 /// Remaining validity below which the gateway warns. The alert `CairnS3CertificateExpires` uses the same threshold.
 const WARNING_PERIOD: TimeDelta = TimeDelta::days(7);
-/// The fields before the validity in a version 3 certificate: version, serial number, algorithm and issuer.
-const PRECEDING_FIELDS: usize = 4;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Validity {
@@ -15,13 +16,12 @@ pub(super) struct Validity {
 
 impl Validity {
     /// Reads the period of a DER certificate. Returns `None` if it is malformed.
-    pub(super) fn of(mut certificate: &[u8]) -> Option<Self> {
-        let mut fields = next_value(&mut next_value(&mut certificate)?)?;
-        for _ in 0..PRECEDING_FIELDS {
-            next_value(&mut fields)?;
-        }
-        let mut times = next_value(&mut fields)?;
-        Some(Self { start: parse_time(next_value(&mut times)?)?, end: parse_time(next_value(&mut times)?)? })
+    pub(super) fn of(certificate: &[u8]) -> Option<Self> {
+        // Clients accept certificates that break rules of RFC 5280, such as the length of the serial number.
+        let certificate = CertificateInner::<Raw>::from_der(certificate).ok()?;
+        let validity = certificate.tbs_certificate().validity();
+        let time = |time: Time| DateTime::UNIX_EPOCH + time.to_unix_duration();
+        Some(Self { start: time(validity.not_before), end: time(validity.not_after) })
     }
 
     /// Returns the cause and the next step if clients refuse the certificate at `now`, or soon will.
@@ -37,29 +37,6 @@ impl Validity {
     }
 }
 
-/// Removes the first DER value from `input`, and returns its contents.
-fn next_value<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let length = match input.split_off(..2)?[1] {
-        short @ ..0x80 => usize::from(short),
-        long => {
-            let mut digits = input.split_off(..usize::from(long - 0x80))?.iter();
-            digits.try_fold(0_usize, |length, digit| Some(length.checked_mul(256)? + usize::from(*digit)))?
-        }
-    };
-    input.split_off(..length)
-}
-
-/// Parses a time. A year of two digits is between 1950 and 2049.
-fn parse_time(text: &[u8]) -> Option<DateTime<Utc>> {
-    let text = str::from_utf8(text).ok()?;
-    let century = match (text.len() == "YYMMDDhhmmssZ".len(), text < "50") {
-        (true, true) => "20",
-        (true, false) => "19",
-        (false, _) => "",
-    };
-    Some(NaiveDateTime::parse_from_str(&format!("{century}{text}"), "%Y%m%d%H%M%SZ").ok()?.and_utc())
-}
-
 #[cfg(test)]
 mod tests {
     use cairn_proto::security::{Authority, Peer};
@@ -67,7 +44,7 @@ mod tests {
     use rustls::pki_types::CertificateDer;
     use rustls::pki_types::pem::PemObject;
 
-    use super::{Validity, parse_time};
+    use super::Validity;
 
     #[test]
     fn certificate_warns_outside_its_period_and_near_its_end() {
@@ -83,8 +60,12 @@ mod tests {
 
     #[test]
     fn both_time_formats_are_parsed() {
-        for (text, year) in [("490102030405Z", 2049), ("500102030405Z", 1950), ("21260102030405Z", 2126)] {
-            assert_eq!(parse_time(text.as_bytes()).unwrap().to_string(), format!("{year}-01-02 03:04:05 UTC"));
+        for year in [2049, 2126] {
+            let mut parameters = rcgen::CertificateParams::default();
+            parameters.not_after = rcgen::date_time_ymd(year, 1, 2);
+            parameters.serial_number = Some(vec![1; 24].into());
+            let certificate = parameters.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap();
+            assert_eq!(Validity::of(certificate.der()).unwrap().end.to_string(), format!("{year}-01-02 00:00:00 UTC"));
         }
     }
 }
