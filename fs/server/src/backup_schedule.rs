@@ -8,6 +8,7 @@ use std::time::Duration;
 use cairn_proto::values;
 use cairn_proto::wire::{BackupOptions, ReportFileBackupResponse};
 use cairn_report::{KeepFor, duration_in_words};
+use chrono::{NaiveTime, Timelike};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -51,13 +52,8 @@ fn one_day() -> Duration {
 
 /// Parses `HH:MM` or `HH:MM:SS`, optionally followed by `UTC`, into seconds since midnight.
 fn time_of_day(text: &str) -> Option<u32> {
-    let fields = text.trim_end_matches("UTC").trim().split(':').map(|field| field.parse().ok());
-    let (hour, minute, second) = match fields.collect::<Option<Vec<u32>>>()?[..] {
-        [hour, minute] => (hour, minute, 0),
-        [hour, minute, second] => (hour, minute, second),
-        _ => return None,
-    };
-    (hour < 24 && minute < 60 && second < 60).then(|| (hour * 60 + minute) * 60 + second)
+    let time: NaiveTime = text.trim_end_matches("UTC").trim().parse().ok()?;
+    (time.nanosecond() == 0).then(|| time.num_seconds_from_midnight())
 }
 
 impl BackupSchedule {

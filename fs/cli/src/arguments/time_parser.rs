@@ -1,14 +1,22 @@
 //! The parser of the dates and times in all options.
 
-mod fields;
 mod zone_name;
 
 use std::time::{Duration, SystemTime};
 
 use cairn_proto::values;
-use chrono::{DateTime, Datelike, NaiveDate, TimeDelta, TimeZone};
+use chrono::format::{Parsed, StrftimeItems, parse_and_remainder};
+use chrono::{DateTime, Datelike, FixedOffset, NaiveDate, NaiveTime, TimeDelta, TimeZone};
 
-use fields::{Fields, GivenZone};
+// The forms of each part, for a text in upper case with full stops in place of commas. The first that matches applies.
+const WEEKDAYS: &[&str] = &["%A.", "%A"];
+/// The names of backups and snapshots have no colons.
+const NUMERIC_DATES: &[&str] = &["%FT%H-%M-%S%.f", "%Y%m%dT%H%M%S", "%Y%m%dT", "%FT", "%F", "%Y/%m/%d"];
+const NAMED_DATES: &[&str] = &["%d/%b/%Y:", "%d %B %Y", "%d %B", "%B %d. %Y", "%B %d %Y", "%B %d"];
+const TIMES: &[&str] = &["%I:%M:%S%.f %p", "%I:%M %p", "%I %p", "%T%.f", "%R"];
+const RELATIVE_DAYS: [(&str, i64); 3] = [("YESTERDAY", -1), ("TODAY", 0), ("TOMORROW", 1)];
+/// A smaller number that does not begin a date is probably a time of day.
+const FIRST_YEAR: i32 = 1970;
 
 /// Parses a day, a time of day or both, with an optional zone, or `@` and seconds since 1970. The defaults are today,
 /// midnight, the zone of `now`, and the last year in which the day occurred. Returns `None` if `text` has another form,
@@ -50,38 +58,81 @@ fn parse<Zone: TimeZone>(text: &str, now: &DateTime<Zone>, year: DefaultYear) ->
     if ["%d-%m-%Y", "%y-%m-%d", "%m-%d-%Y", "%d/%m/%Y", "%m/%d/%Y", "%d.%m.%Y"].into_iter().any(is_date) {
         return Err(format!("{text:?} is ambiguous; begin with a year of four digits, as in 2026-01-31"));
     }
-    let Some(fields) = Fields::parse(text) else { return Ok(None) };
-    let today = match &fields.zone {
-        Some(GivenZone::Offset(offset)) => now.with_timezone(offset).date_naive(),
-        _ => now.date_naive(),
+    let words = text.trim().trim_matches(['[', ']']).to_ascii_uppercase().replace(',', ".");
+    let relative = RELATIVE_DAYS
+        .into_iter()
+        .find_map(|(word, days)| Some((words.strip_prefix(word).or(words.strip_suffix(word))?, Some(days))));
+    let (words, days_ahead) = relative.unwrap_or((&words, None));
+    let Some((fields, time, zone)) = read_fields(words.trim_start()) else { return Ok(None) };
+    let offset = offset_of(zone).filter(|_| time.is_some() || !zone.starts_with(['+', '-']));
+    let today = offset.map_or_else(|| now.date_naive(), |offset| now.with_timezone(&offset).date_naive());
+    let date = match (fields.month().zip(fields.day()), days_ahead) {
+        (Some((month, day)), None) => {
+            NaiveDate::from_ymd_opt(fields.year().unwrap_or_else(|| year((month, day), today)), month, day)
+        }
+        (None, _) if time.is_some() && fields.year().is_none() && fields.weekday().is_none() => {
+            Some(today + TimeDelta::days(days_ahead.unwrap_or(0)))
+        }
+        _ => None,
     };
-    let Some(date) = date_of(&fields, today, year) else { return Ok(None) };
-    if fields.weekday.is_some_and(|weekday| weekday != date.weekday()) {
+    let Some(date) = date else { return Ok(None) };
+    if fields.weekday().is_some_and(|weekday| weekday != date.weekday()) {
         return Err(format!("{text:?} has the wrong day of the week; {date} is a {}", date.format("%A")));
     }
-    let local = date.and_time(fields.time.unwrap_or_default());
-    let instant: Option<SystemTime> = match &fields.zone {
-        Some(GivenZone::Offset(offset)) => offset.from_local_datetime(&local).single().map(Into::into),
-        Some(GivenZone::Name(name)) => Some(zone_name::resolve(local, name).ok_or_else(|| {
-            format!("{name} does not identify the local time zone at that time; write UTC or an offset, such as +01:00")
+    let local = date.and_time(time.unwrap_or_default());
+    let instant: Option<SystemTime> = match offset {
+        Some(offset) => offset.from_local_datetime(&local).single().map(Into::into),
+        None if zone.is_empty() => now.timezone().from_local_datetime(&local).single().map(Into::into),
+        None if time.is_none() || zone.len() < 3 || !zone.chars().all(char::is_alphabetic) => return Ok(None),
+        None => Some(zone_name::resolve(local, zone).ok_or_else(|| {
+            format!("{zone} does not identify the local time zone at that time; write UTC or an offset, such as +01:00")
         })?),
-        None => now.timezone().from_local_datetime(&local).single().map(Into::into),
     };
     let unclear = || format!("{text:?} occurs twice or not at all in the local time zone; add a zone, such as +01:00");
     instant.map(Some).ok_or_else(unclear)
 }
 
-/// Returns `None` unless the fields name exactly one day.
-fn date_of(fields: &Fields, today: NaiveDate, default_year: DefaultYear) -> Option<NaiveDate> {
-    match *fields {
-        Fields { year, month: Some(month), day: Some(day), days_ahead: None, .. } => {
-            NaiveDate::from_ymd_opt(year.unwrap_or_else(|| default_year((month, day), today)), month, day)
-        }
-        Fields { year: None, month: None, day: None, weekday: None, time: Some(_), days_ahead, .. } => {
-            Some(today + TimeDelta::days(days_ahead.unwrap_or(0)))
-        }
-        _ => None,
+/// Returns the fields of the date, the time of day and the zone's word, each of which may be missing. Returns `None` if
+/// `text` has anything else.
+fn read_fields(text: &str) -> Option<(Parsed, Option<NaiveTime>, &str)> {
+    let mut fields = Parsed::new();
+    let text = read(&mut fields, text, WEEKDAYS, 0);
+    let text = if text.bytes().take(4).all(|byte| byte.is_ascii_digit()) {
+        read(&mut fields, text, NUMERIC_DATES, 0)
+    } else {
+        read(&mut fields, text, NAMED_DATES, FIRST_YEAR)
+    };
+    let text = read(&mut fields, text, TIMES, 0);
+    // `date` prints the year after the zone, and Git before it.
+    let (zone, year) = match text.split_once(' ').unwrap_or((text, "")) {
+        (year, zone) if year.starts_with(|first: char| first.is_ascii_digit()) => (zone, year),
+        words => words,
+    };
+    if fields.hour_mod_12().is_some() && fields.minute().is_none() {
+        fields.set_minute(0).ok()?;
     }
+    let is_complete = read(&mut fields, year, &["%Y"], FIRST_YEAR).is_empty();
+    let time = fields.to_naive_time().ok();
+    is_complete.then_some((fields, time, zone.trim()))
+}
+
+/// Adds the first of `forms` that begins `text` to `fields`, if there is one. Returns the rest of `text`.
+fn read<'a>(fields: &mut Parsed, text: &'a str, forms: &[&str], first_year: i32) -> &'a str {
+    for form in forms {
+        let mut more = fields.clone();
+        if let Ok(rest) = parse_and_remainder(&mut more, text, StrftimeItems::new(form))
+            && more.year().is_none_or(|year| year >= first_year)
+        {
+            *fields = more;
+            return rest.trim_start();
+        }
+    }
+    text
+}
+
+fn offset_of(zone: &str) -> Option<FixedOffset> {
+    let zone = if matches!(zone, "UTC" | "GMT") { "Z" } else { zone };
+    DateTime::parse_from_str(&format!("0 {zone}"), "%s %#z").ok().map(|time| *time.offset())
 }
 
 #[cfg(test)]
@@ -109,8 +160,16 @@ mod tests {
             "[02/Jan/2026:12:05:00 +0000]",
             "20260102T120500Z",
             "2026/01/02 14:05:00",
-            "Friday, January 2nd, 2026 at 2:05\u{202f}p.m.",
-            "14:05:00, 2 Jan",
+            "Friday, January 2, 2026 2:05\u{202f}pm",
+            "Fri Jan  2 09:05:00 -03 2026",
+            "fri jan 2 12:05:00 utc 2026\n",
+            "2026-01-02 13:05+01:00",
+            "2026-01-02T12:05:00,000Z",
+            "2026-01-02T12-05-00Z",
+            "2026-01-02T12-05-00.000Z",
+            "2 Jan 14:05",
+            "12:05 UTC",
+            "@1767355500",
             "2:05 PM",
             "2:05pm today",
         ] {
@@ -129,6 +188,9 @@ mod tests {
             ("Dec 31 23:59", "2025-12-31T23:59", "2026-12-31T23:59"),
             ("1 Jan", "2026-01-01T00:00", "2027-01-01T00:00"),
             ("Jan 3 12 AM", "2026-01-03T00:00", "2026-01-03T00:00"),
+            ("yesterday 14:05", "2026-01-01T14:05", "2026-01-01T14:05"),
+            ("2pm", "2026-01-02T14:00", "2026-01-02T14:00"),
+            ("1900-01-31", "1900-01-31T00:00", "1900-01-31T00:00"),
             ("tomorrow 12pm", "2026-01-03T12:00", "2026-01-03T12:00"),
         ] {
             let expected = [past, future].map(|text| Ok(Some(time(text).into())));
@@ -144,6 +206,9 @@ mod tests {
         }
         let incomplete = ["Jan 2026", "2 14:05", "Mon 14:05", "14.05", "2 months", "2 Jan 26", "Jan 2 1405", "é"];
         for text in incomplete.into_iter().chain(["14:05 AM", "2:05 AM PM", "14:05 15:05", "today Jan 2", "Feb 30"]) {
+            assert_eq!(parse(text), Ok(None), "{text}");
+        }
+        for text in ["", "today", "UTC", "2026", "90d", "10 min", "202-01-02", "2026-01-31-05", "12:00 UTC+2"] {
             assert_eq!(parse(text), Ok(None), "{text}");
         }
     }
