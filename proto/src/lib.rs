@@ -6,6 +6,7 @@ mod compat;
 mod dial;
 mod encryption;
 mod erased;
+mod host_name;
 pub mod ids;
 mod origin;
 mod rate_limit;
@@ -23,6 +24,7 @@ mod version;
 pub use backoff::Backoff;
 #[doc(hidden)]
 pub use erased::{Erased, spawn, spawn_blocking};
+pub use host_name::host_name;
 #[doc(hidden)]
 pub use origin::Origin;
 pub use rate_limit::RateLimit;

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use procfs_core::{FromRead, Meminfo, ProcessCGroups};
 use toml::Table;
 
 /// Below this, three masters, four nodes, a gateway and a mount with the usual budgets would leave no page cache.
@@ -18,24 +19,24 @@ const SMALL_DEFAULTS: [(&str, &str, &str); 5] = [
 /// Returns whether the machine or a cgroup of this process has so little memory that the default budgets are halved.
 pub fn is_small() -> bool {
     // A missing file means that the kernel lacks that kind of limit.
-    available_bytes(|path| std::fs::read_to_string(path).ok()).is_some_and(|bytes| bytes < SMALL_BELOW_BYTES)
+    let total = Meminfo::from_file("/proc/meminfo").ok().map(|memory| memory.mem_total);
+    available_bytes(total, |path| std::fs::read_to_string(path).ok()).is_some_and(|bytes| bytes < SMALL_BELOW_BYTES)
 }
 
-/// Returns the lowest of the machine's memory and the limits of this process's cgroups.
-fn available_bytes(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
-    let total = read(Path::new("/proc/meminfo")).and_then(|text| {
-        let kib: u64 = text.strip_prefix("MemTotal:")?.split_whitespace().next()?.parse().ok()?;
-        Some(kib << 10)
-    });
-    let (groups, mut limits) = (read(Path::new("/proc/self/cgroup")).unwrap_or_default(), Vec::from_iter(total));
-    for (controllers, group) in groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(":/")) {
-        let (root, files): (_, &[_]) = match controllers {
+/// Returns the lowest of the machine's `total` memory and the limits of this process's cgroups.
+fn available_bytes(total: Option<u64>, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    let groups = read(Path::new("/proc/self/cgroup")).and_then(|text| ProcessCGroups::from_read(text.as_bytes()).ok());
+    let mut limits = Vec::from_iter(total);
+    for group in groups.into_iter().flatten() {
+        let (root, files): (_, &[_]) = match group.controllers.concat().as_str() {
             "" => ("/sys/fs/cgroup", &["memory.max", "memory.high"]),
             "memory" => ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"]),
             _ => continue,
         };
         // A container may see its own group at the root, whatever its path is.
-        for directory in Path::new(group).ancestors().map(|group| Path::new(root).join(group)) {
+        for directory in
+            Path::new(group.pathname.trim_start_matches('/')).ancestors().map(|group| Path::new(root).join(group))
+        {
             limits.extend(files.iter().filter_map(|file| read(&directory.join(file))?.trim().parse::<u64>().ok()));
         }
     }
@@ -61,8 +62,10 @@ mod tests {
     #[test]
     fn lowest_limit_of_the_machine_and_its_cgroups_applies() {
         let available = |groups, files: &[(&str, &str)]| {
-            let all = [&[("/proc/meminfo", "MemTotal:  8 kB\nMemFree: 1 kB"), ("/proc/self/cgroup", groups)], files];
-            available_bytes(|path| all.concat().iter().find(|it| Path::new(it.0) == path).map(|it| it.1.to_owned()))
+            let all = [&[("/proc/self/cgroup", groups)], files];
+            available_bytes(Some(8192), |path| {
+                all.concat().iter().find(|it| Path::new(it.0) == path).map(|it| it.1.to_owned())
+            })
         };
         let unlimited = ("/sys/fs/cgroup/slice/unit/memory.max", "max\n");
         assert_eq!(available("0::/slice/unit\n", &[unlimited]), Some(8192));

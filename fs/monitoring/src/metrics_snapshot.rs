@@ -5,6 +5,8 @@ use cairn_proto::VERSION;
 use nix::sys::resource::{Resource, UsageWho, getrlimit, getrusage};
 use nix::sys::time::TimeValLike;
 use nix::unistd::{SysconfVar, sysconf};
+use procfs_core::FromRead;
+use procfs_core::process::StatM;
 use prometheus::core::Collector;
 use prometheus::proto::MetricFamily;
 use prometheus::{Counter, IntCounter, IntGauge, IntGaugeVec, Opts, Registry};
@@ -75,7 +77,7 @@ fn saturating_i64(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }
 
-/// Memory statistics of this process. The second field is the number of resident pages.
+/// Memory statistics of this process.
 const MEMORY_FILE: &str = "/proc/self/statm";
 /// Directory with one entry per open file descriptor.
 const FD_DIRECTORY: &str = "/proc/self/fd";
@@ -95,11 +97,9 @@ fn try_add_process_metrics(snapshot: &MetricsSnapshot) -> io::Result<()> {
     let open = fs::read_dir(FD_DIRECTORY)?.count() as u64;
     snapshot.gauge("process_open_fds", "Number of open file descriptors", open);
     snapshot.gauge("process_max_fds", "Maximum number of open file descriptors", getrlimit(Resource::RLIMIT_NOFILE)?.0);
-    let memory = fs::read_to_string(MEMORY_FILE)?;
-    let pages: Option<u64> = memory.split(' ').nth(1).and_then(|pages| pages.parse().ok());
+    let pages = StatM::from_file(MEMORY_FILE).map_err(io::Error::other)?.resident;
     let page_bytes = sysconf(SysconfVar::PAGE_SIZE)?.and_then(|bytes| u64::try_from(bytes).ok());
-    let resident = pages.zip(page_bytes).map(|(pages, bytes)| pages * bytes);
-    let resident = resident.ok_or_else(|| io::Error::other(format!("cannot parse {MEMORY_FILE}: {memory:?}")))?;
+    let resident = pages * page_bytes.ok_or_else(|| io::Error::other("the page size is unknown"))?;
     snapshot.gauge("process_resident_memory_bytes", "Resident memory size in bytes", resident);
     Ok(())
 }

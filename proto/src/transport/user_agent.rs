@@ -1,17 +1,14 @@
-use std::fs;
 use std::sync::LazyLock;
 
 use http::HeaderValue;
 
-/// The file from which the kernel's host name is read.
-const HOST_NAME_FILE: &str = "/proc/sys/kernel/hostname";
 /// Maximum length of the user name and of the host name in the user agent.
 const NAME_LIMIT_BYTES: usize = 64;
 
 /// The `user-agent` header of this process: `cairn/<version> (<user>@<host>)`.
 pub(super) static USER_AGENT_VALUE: LazyLock<HeaderValue> = LazyLock::new(|| {
     let user = std::env::var("USER").unwrap_or_default();
-    let host = fs::read_to_string(HOST_NAME_FILE).unwrap_or_default();
+    let host = crate::host_name();
     let text = format!("cairn/{} ({}@{})", crate::VERSION, sanitize(&user), sanitize(&host));
     HeaderValue::from_str(&text).expect("the user agent contains only sanitized ASCII")
 });

@@ -24,8 +24,6 @@ use crate::session_fence::SessionFence;
 
 /// Timeout of one heartbeat. A lost heartbeat needs no retry, because the next one repeats its contents.
 const HEARTBEAT_DEADLINE: Duration = Duration::from_secs(5);
-/// File that contains the host name on Linux.
-const HOST_NAME_FILE: &str = "/proc/sys/kernel/hostname";
 /// Timeout for closing a session. The masters eventually expire a session that was not closed.
 const CLOSE_DEADLINE: Duration = Duration::from_secs(3);
 
@@ -175,8 +173,7 @@ impl SessionManager {
 
     async fn open(&self, deadline: Instant) -> Result<ClientSession, ClientError> {
         const OPERATION: &str = "open a session";
-        // Shown to administrators only, so a missing host name does no harm.
-        let host = tokio::fs::read_to_string(HOST_NAME_FILE).await.unwrap_or_default().trim().to_owned();
+        let host = cairn_proto::host_name();
         let keeps_open_files = self.keeps_open_files.load(Ordering::Relaxed);
         let version = cairn_proto::build_version().to_owned();
         let request = wire::OpenSessionRequest { host, purpose: self.purpose.clone(), keeps_open_files, version };

@@ -115,7 +115,7 @@ pub fn mount_points(table: &[u8]) -> Vec<PathBuf> {
     points.map(|point| unescape(point).into()).collect()
 }
 
-/// Parses a line as bytes, because paths need not be UTF-8.
+/// Parses a line as bytes, because paths need not be UTF-8. `procfs` refuses such paths, and decodes no escapes.
 fn parse(line: &[u8]) -> Option<MountEntry> {
     let text = |field| String::from_utf8_lossy(field).into_owned();
     let mut fields = line.split(|byte| *byte == b' ');

@@ -3,14 +3,17 @@
 use std::io;
 use std::path::PathBuf;
 
+use procfs_core::process::MountInfo;
+
 use super::block::BlockDevices;
 
 /// Returns the pool of the file system `number` if that is ZFS. `mounts` has the format of `/proc/self/mountinfo`.
 pub(super) fn pool_of(mounts: &str, number: &str) -> Option<String> {
-    let line = mounts.lines().find(|line| line.split(' ').nth(2) == Some(number))?;
-    let dataset = line.split_once(" - ")?.1.strip_prefix("zfs ")?;
+    let mount =
+        mounts.lines().filter_map(|line| MountInfo::from_line(line).ok()).find(|mount| mount.majmin == number)?;
+    let dataset = mount.mount_source.filter(|_| mount.fs_type == "zfs")?;
     // The mount table escapes a space, and udev replaces it.
-    dataset.split([' ', '/', '@']).next().map(|pool| pool.replace(r"\040", "_"))
+    dataset.split(['/', '@']).next().map(|pool| pool.replace(r"\040", "_"))
 }
 
 /// Returns the devices on which udev has found the label of `pool`. A former member counts until it is erased.

@@ -19,9 +19,6 @@ use super::preview::{is_yes, read_reply};
 use crate::connection::ClusterArguments;
 use crate::output::{ConsoleReporter, console};
 
-/// The file from which a mount also reads the name of its host.
-const HOST_NAME_FILE: &str = "/proc/sys/kernel/hostname";
-
 const SEPARATION_HINT: &str = "--pause 0s separates a deletion from an earlier creation";
 
 /// Arguments of `cairn undo`.
@@ -120,7 +117,7 @@ impl UndoArguments {
             includes_all: self.all,
             limit: self.limit,
             only_lists: false,
-            host: std::fs::read_to_string(HOST_NAME_FILE).unwrap_or_default().trim().to_owned(),
+            host: cairn_proto::host_name(),
             users: [caller.user.clone()].into_iter().chain(sudo_user()).collect(),
             caller: caller.clone(),
             is_typed: is_typed(caller),

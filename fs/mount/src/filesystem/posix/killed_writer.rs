@@ -1,16 +1,13 @@
 //! Detects, through `/proc`, whether the process that writes or closes a file is being killed by a signal.
 
 use nix::libc::{SIGCHLD, SIGCONT, SIGSTOP, SIGTSTP, SIGTTIN, SIGTTOU, SIGURG, SIGWINCH};
+use procfs_core::FromRead;
+use procfs_core::process::{Stat, StatFlags};
 
 use super::process::{process_field, read_process_file};
 
 /// The signals whose default action does not end a process.
 const HARMLESS_SIGNALS: [i32; 8] = [SIGCHLD, SIGCONT, SIGSTOP, SIGTSTP, SIGTTIN, SIGTTOU, SIGURG, SIGWINCH];
-/// The `PF_EXITING` process flag.
-const PF_EXITING: u64 = 0x4;
-/// The positions of `flags` and `exit_code` in `/proc/PID/stat`, counted after the parenthesized command name.
-const FLAGS_FIELD: usize = 6;
-const EXIT_CODE_FIELD: usize = 49;
 /// The bits of an exit code that hold the signal number.
 const SIGNAL_BITS: u32 = 0x7f;
 
@@ -54,11 +51,8 @@ fn has_no_memory(status: &str) -> bool {
 }
 
 fn parse_exit_signal(stat: &str) -> Option<u32> {
-    let (_, fields) = stat.rsplit_once(')')?;
-    let mut fields = fields.split_ascii_whitespace();
-    let flags: u64 = fields.nth(FLAGS_FIELD)?.parse().ok()?;
-    let exit_code: u32 = fields.nth(EXIT_CODE_FIELD - FLAGS_FIELD - 1)?.parse().ok()?;
-    (flags & PF_EXITING != 0).then_some(exit_code & SIGNAL_BITS)
+    let stat = Stat::from_read(stat.as_bytes()).ok()?;
+    (stat.flags & StatFlags::PF_EXITING.bits() != 0).then_some(stat.exit_code?.cast_unsigned() & SIGNAL_BITS)
 }
 
 #[cfg(test)]

@@ -12,26 +12,15 @@ use std::sync::LazyLock;
 
 use cairn_proto::{Origin, wire};
 use nix::libc::{SIGCHLD, SIGTSTP, SIGTTOU, SIGWINCH};
+use procfs_core::FromRead;
+use procfs_core::process::{Stat, StatFlags};
 
 use super::process::{process_field, read_process_file};
 
 /// Maximum number of ancestors that are examined.
 const ANCESTORS_LIMIT: usize = 64;
-/// The positions of fields in `/proc/PID/stat`, counted after the parenthesized name.
-const STATE_FIELD: usize = 0;
-const PARENT_FIELD: usize = 1;
-const GROUP_FIELD: usize = 2;
-const SESSION_FIELD: usize = 3;
-const TERMINAL_FIELD: usize = 4;
-const FOREGROUND_FIELD: usize = 5;
-const FLAGS_FIELD: usize = 6;
-const START_FIELD: usize = 19;
-const IGNORED_FIELD: usize = 30;
-const CAUGHT_FIELD: usize = 31;
 /// The clock ticks within which a program starts its helpers.
 const HELPER_START_TICKS: u64 = 100;
-/// The flag `PF_FORKNOEXEC`.
-const FORK_FLAG: u32 = 0x40;
 
 /// Distinguishes processes that had the same ID and start time in another boot.
 static BOOT_ID: LazyLock<Vec<u8>> = LazyLock::new(|| fs::read("/proc/sys/kernel/random/boot_id").unwrap_or_default());
@@ -92,24 +81,20 @@ pub(super) struct Lineage {
 impl Process {
     /// Returns `None` if the process has exited or is not visible.
     pub(super) fn read(id: u32) -> Option<Self> {
-        let stat = read_process_file(id, "stat")?;
-        let (name, fields) = stat.split_once('(')?.1.rsplit_once(')')?;
-        let fields: Vec<&str> = fields.split_ascii_whitespace().collect();
-        let number = |position: usize| -> Option<u32> { fields.get(position)?.parse().ok() };
-        let long = |position: usize| -> Option<u64> { fields.get(position)?.parse().ok() };
+        let stat = Stat::from_read(read_process_file(id, "stat")?.as_bytes()).ok()?;
         Some(Self {
             id,
-            parent: number(PARENT_FIELD)?,
-            group: number(GROUP_FIELD)?,
-            session: number(SESSION_FIELD)?,
-            terminal: long(TERMINAL_FIELD).unwrap_or(0),
-            foreground: number(FOREGROUND_FIELD),
-            is_asleep: *fields.get(STATE_FIELD)? == "S",
-            is_fork: number(FLAGS_FIELD)? & FORK_FLAG != 0,
-            started: long(START_FIELD)?,
-            ignored_signals: long(IGNORED_FIELD)?,
-            caught_signals: long(CAUGHT_FIELD)?,
-            name: name.to_owned(),
+            parent: stat.ppid.try_into().ok()?,
+            group: stat.pgrp.try_into().ok()?,
+            session: stat.session.try_into().ok()?,
+            terminal: stat.tty_nr.try_into().unwrap_or(0),
+            foreground: stat.tpgid.try_into().ok(),
+            is_asleep: stat.state == 'S',
+            is_fork: stat.flags & StatFlags::PF_FORKNOEXEC.bits() != 0,
+            started: stat.starttime,
+            ignored_signals: stat.sigignore,
+            caught_signals: stat.sigcatch,
+            name: stat.comm,
         })
     }
 

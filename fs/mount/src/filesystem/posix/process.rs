@@ -28,7 +28,8 @@ pub(crate) fn last_process() -> Option<u32> {
     fs::read_to_string("/proc/sys/kernel/ns_last_pid").ok()?.trim().parse().ok()
 }
 
-/// Returns the value after `name` in the text of a `status` or `fdinfo` file.
+/// Returns the value after `name` in the text of a `status` or `fdinfo` file. `procfs` would allocate every field of a
+/// `status`, which a flush reads.
 pub(crate) fn process_field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     text.lines().find_map(|line| line.strip_prefix(name)).map(str::trim)
 }

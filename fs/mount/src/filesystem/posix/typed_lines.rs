@@ -8,7 +8,7 @@
 //! has read too little since, and counts that input as unclear.
 
 use std::collections::VecDeque;
-use std::fs::{self, File};
+use std::fs::File;
 use std::num::NonZeroUsize;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::OpenOptionsExt;
@@ -19,6 +19,7 @@ use std::time::{Duration, SystemTime};
 
 use lru::LruCache;
 use nix::libc;
+use nix::time::ClockId;
 use parking_lot::Mutex;
 
 use super::lineage::{Process, descriptor_target, hash_on_host};
@@ -225,7 +226,7 @@ pub(super) fn line_number(shell: &Process, started: u64) -> u64 {
 
 /// Returns the clock ticks since the boot.
 pub(super) fn current_tick() -> Option<u64> {
-    fs::read_to_string("/proc/uptime").ok()?.split_whitespace().next()?.replace('.', "").parse().ok()
+    u64::try_from(Duration::from(ClockId::CLOCK_BOOTTIME.now().ok()?).as_millis()).ok().map(|since| since / TICK_MS)
 }
 
 /// Converts `tick` to milliseconds since 1970, if `now` is the current tick.
