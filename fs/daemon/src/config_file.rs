@@ -9,11 +9,14 @@ pub mod reference;
 pub mod schema;
 
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use cairn_proto::text::{self, TextError};
 use cairn_report::{Failure, hide_secrets};
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
+use toml::value::Datetime;
 
 use crate::memory;
 use environment::apply_environment;
@@ -28,16 +31,12 @@ pub enum ConfigFileError {
     /// The file cannot be read.
     #[error("cannot read {}: {source}", .path.display())]
     Unreadable { path: PathBuf, source: io::Error },
-    /// The file is not UTF-8, which TOML requires.
-    #[error("{} is saved as {encoding}; save it as UTF-8", .path.display())]
-    Encoding {
-        path: PathBuf,
-        /// The detected encoding.
-        encoding: &'static str,
-    },
+    /// The file is not text in a known encoding.
+    #[error("cannot read {}: {source}", .path.display())]
+    Encoding { path: PathBuf, source: TextError },
     /// The file's contents are invalid. The message includes the line and key.
-    #[error("{} is not valid: {}{}", .path.display(), describe(.source), suggestion(.source.message()))]
-    Invalid { path: PathBuf, source: Box<toml::de::Error> },
+    #[error("{} is not valid: {}{hint}", .path.display(), describe(.source))]
+    Invalid { path: PathBuf, source: Box<toml::de::Error>, hint: String },
     /// The configuration is invalid after environment overrides are applied.
     #[error("{} with {variables} is not valid: {}{}", .path.display(), describe(.source),
         suggestion(.source.message()))]
@@ -86,19 +85,29 @@ pub fn apply_variables<T: JsonSchema>(settings: &mut toml::Table, daemon: &str) 
     apply_environment(settings, daemon, &settings_of::<T>(), |name| std::env::var(name).ok())
 }
 
-/// Reads a configuration file. Fails if it is not UTF-8.
+/// Reads a configuration file. Fails if its encoding is unknown.
 pub fn read(path: &Path) -> Result<String, ConfigFileError> {
     let bytes = std::fs::read(path).map_err(|source| ConfigFileError::Unreadable { path: path.to_owned(), source })?;
-    let other = |encoding| ConfigFileError::Encoding { path: path.to_owned(), encoding };
-    if bytes.contains(&0) {
-        return Err(other("UTF-16"));
-    }
-    String::from_utf8(bytes).map_err(|_| other("an unknown encoding"))
+    let text = text::decode(&bytes).map_err(|source| ConfigFileError::Encoding { path: path.to_owned(), source })?;
+    Ok(text.into_owned())
 }
 
 /// Parses the text of the configuration file at `path`.
 pub fn parse<T: DeserializeOwned>(path: &Path, text: &str) -> Result<T, ConfigFileError> {
-    toml::from_str(text).map_err(|source| ConfigFileError::Invalid { path: path.to_owned(), source: Box::new(source) })
+    toml::from_str(text).map_err(|source| {
+        let cause = source.span().and_then(|span| hidden_cause(text, span));
+        let hint = cause.map_or_else(|| suggestion(source.message()), |cause| format!("\n  {cause}"));
+        ConfigFileError::Invalid { path: path.to_owned(), source: Box::new(source), hint }
+    })
+}
+
+/// Returns the cause of an error at `span` if it is one that the parser's message does not name.
+fn hidden_cause(text: &str, span: Range<usize>) -> Option<String> {
+    // The parser calls a time a map.
+    if text.get(span.clone())?.parse::<Datetime>().is_ok() {
+        return Some("a time or date needs quotes, as in \"02:30:00\"".to_owned());
+    }
+    text::unusual_space(text, span.start)
 }
 
 /// Formats a parser's error with its line and its setting. It never quotes the file, in which any line may hold a
@@ -135,4 +144,30 @@ fn suggestion(message: &str) -> String {
         .filter(|(similarity, _)| *similarity > MIN_SIMILARITY);
     let nearest = similarity.max_by(|(one, _), (other, _)| one.total_cmp(other));
     nearest.map_or_else(String::new, |(_, name)| format!("\n  did you mean `{name}`?"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::path::Path;
+
+    use super::parse;
+
+    #[test]
+    fn errors_name_a_no_break_space_and_an_unquoted_time() {
+        for (line, cause) in [
+            ("\u{a0}at = 'a'", "column 1 has a no-break space (U+00A0)"),
+            ("at\u{a0}= 'a'", "column 3 has a no-break space"),
+            ("at =\u{a0}'a'", "column 5 has a no-break space"),
+            ("at = 'a'\u{a0}", "column 9 has a no-break space"),
+            ("\u{a0}", "column 1 has a no-break space"),
+            ("at = 02:30:00", "needs quotes"),
+            ("at = 02:30", "needs quotes"),
+        ] {
+            let text = format!("[backup]\r\n{line}\r\n");
+            let parsed = parse::<BTreeMap<String, BTreeMap<String, Option<String>>>>(Path::new("a.toml"), &text);
+            let message = parsed.unwrap_err().to_string();
+            assert!(message.contains("line 2") && message.contains(cause), "{line}: {message}");
+        }
+    }
 }

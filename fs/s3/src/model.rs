@@ -18,6 +18,5 @@ pub(super) mod policy;
 pub(super) mod properties;
 pub(super) mod stored_headers;
 pub(super) mod tags;
-pub(super) mod text;
 pub(super) mod version;
 pub(super) mod xml;

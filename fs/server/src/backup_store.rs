@@ -2,8 +2,10 @@
 
 use std::path::PathBuf;
 
+use cairn_proto::text;
 use serde::Deserialize;
 
+const MAX_FILE_BYTES: u64 = 1 << 20;
 const MAX_NAME_BYTES: usize = 253;
 
 #[derive(Deserialize)]
@@ -16,13 +18,13 @@ struct TargetConfig {
 /// empty name for an unusable file, whose error the run reports.
 #[doc(hidden)]
 pub async fn backup_store(target_config: PathBuf) -> String {
-    let text = tokio::task::spawn_blocking(|| std::fs::read_to_string(target_config)).await;
+    let text = tokio::task::spawn_blocking(move || text::read(&target_config, MAX_FILE_BYTES)).await;
     text.ok().and_then(|text| name_in(&text.ok()?)).unwrap_or_default()
 }
 
 /// The status page shows the name, and a shell reads it in the advice. So it has no credentials and needs no quotes.
 fn name_in(text: &str) -> Option<String> {
-    let config: TargetConfig = toml::from_str(text.trim_start_matches('\u{feff}')).ok()?;
+    let config: TargetConfig = toml::from_str(text).ok()?;
     let endpoint = config.endpoint.to_ascii_lowercase();
     let address = endpoint.strip_prefix("https://").or(endpoint.strip_prefix("http://"))?.trim_end_matches('/');
     if address.contains(['@', '/', '?', '#']) {

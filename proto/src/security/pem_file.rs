@@ -52,7 +52,7 @@ fn read_with_mode(path: &Path) -> Result<(String, u32), SecretFileError> {
         let (file, mut bytes) = (File::open(path)?, Vec::new());
         let mode = file.metadata()?.permissions().mode();
         file.take(LIMIT_BYTES).read_to_end(&mut bytes)?;
-        // PEM is ASCII, so dropping NUL bytes also decodes UTF-16.
+        // Stored credentials may be UTF-16 without a mark, or only in part. PEM is ASCII, so this decodes them all.
         bytes.retain(|byte| *byte != 0);
         Ok((String::from_utf8_lossy(&bytes).into_owned(), mode))
     };

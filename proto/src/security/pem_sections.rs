@@ -1,7 +1,10 @@
-//! Lenient PEM parser. Its errors are fixed texts, because the input may contain a private key.
+//! Restores the line breaks of credentials for the PEM reader of rustls. Credentials are stored data, so every form
+//! that any release has accepted must yield the same keys. The errors are fixed texts, because the input is secret.
 
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+
+use crate::text::MARK;
 
 const BEGIN: &str = "-----BEGIN ";
 const DASHES: &str = "-----";
@@ -51,7 +54,7 @@ impl PemSections {
 impl<T: PemObject> Section<T> {
     fn decode(label: &str, body: &str) -> Result<Self, &'static str> {
         let body: Vec<char> = body.chars().filter(|character| !character.is_whitespace()).collect();
-        if body.is_empty() || !body.iter().copied().all(is_base64) {
+        if body.is_empty() {
             return Err(DAMAGED);
         }
         let lines: String = body.chunks(LINE_CHARACTERS).flat_map(|line| line.iter().chain(&['\n'])).collect();
@@ -62,18 +65,15 @@ impl<T: PemObject> Section<T> {
     }
 }
 
-pub(super) fn is_base64(character: char) -> bool {
-    character.is_ascii_alphanumeric() || matches!(character, '+' | '/' | '=')
-}
-
 /// Returns whether `character` may precede a BEGIN line. A UTF-16 byte order mark decodes to replacement characters.
 fn is_padding(character: char) -> bool {
-    character.is_whitespace() || matches!(character, '\u{feff}' | char::REPLACEMENT_CHARACTER | '"' | '\'')
+    character.is_whitespace() || matches!(character, MARK | char::REPLACEMENT_CHARACTER | '"' | '\'')
 }
 
 #[cfg(test)]
 mod tests {
     use super::{DAMAGED, PemSections, TRUNCATED};
+    use crate::security::pem_file::read_text;
     use crate::security::{Authority, Peer};
 
     fn standard_form(text: &str) -> Result<String, &'static str> {
@@ -96,10 +96,43 @@ mod tests {
     }
 
     #[test]
+    fn stored_files_yield_the_same_keys_in_every_encoding() {
+        let text = Authority::create().unwrap().issue(Peer::Node).unwrap();
+        let (head, tail) = text.split_at(text.find("-----BEGIN PRIVATE").unwrap());
+        let utf16 = |text: &str, bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<_>>();
+        let mut forms = vec![
+            [b"# Z\xfcrich\n", text.as_bytes(), b"\0\0"].concat(),
+            format!("-----BEGIN EC PARAMETERS-----\n*\n-----END EC PARAMETERS-----\n{text}").into_bytes(),
+            format!("'{}'", text.replace('\n', "\n\u{a0}")).into_bytes(),
+            text.replace("=\n", "\n").replace("=\n", "\n").into_bytes(),
+        ];
+        for mark in ["", "\u{feff}"] {
+            let [head, tail] = [head, tail].map(|part| format!("{mark}{part}").replace('\n', "\r\n"));
+            let joined = format!("{head}{tail}");
+            forms.extend([utf16(&joined, u16::to_le_bytes), utf16(&joined, u16::to_be_bytes)]);
+            forms.push(joined.chars().flat_map(|next| u32::from(next).to_le_bytes()).collect());
+            // PowerShell appends UTF-16 to a file in any encoding.
+            forms.extend([[head.into_bytes(), utf16(&tail, u16::to_le_bytes)].concat(), joined.into_bytes()]);
+        }
+        let decoded = |text: &str| {
+            let PemSections { certificates, keys } = PemSections::parse(text).unwrap();
+            let certificates = certificates.into_iter().map(|found| found.der.to_vec());
+            certificates.chain(keys.into_iter().map(|found| found.der.secret_der().to_vec())).collect::<Vec<_>>()
+        };
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (index, form) in forms.iter().enumerate() {
+            std::fs::write(&file, form).unwrap();
+            assert_eq!(decoded(&read_text(file.path()).unwrap()), decoded(&text), "form {index}");
+        }
+    }
+
+    #[test]
     fn commented_out_section_is_skipped() {
         let text = Authority::create().unwrap().issue(Peer::Node).unwrap();
         let distrusted = Authority::create().unwrap().certificate().to_pem();
-        for comment in [format!("# {distrusted}"), format!("; {}", distrusted.replace('\n', "\n; "))] {
+        for comment in
+            [format!("# {distrusted}"), format!("§ {distrusted}"), format!("; {}", distrusted.replace('\n', "\n; "))]
+        {
             assert_eq!(standard_form(&format!("{text}{comment}")), standard_form(&text));
         }
     }

@@ -1,7 +1,5 @@
 //! Removes private keys from text that may quote user input: parser errors, file names, collected logs.
 
-use super::pem_sections::is_base64;
-
 const HIDDEN: &str = "<hidden>";
 /// Start and end markers of text that is always secret. Release 7cf1506 logged unparsable keys as lists of bytes.
 const SECRET_SPANS: [(&str, &str); 2] = [("PRIVATE KEY-----", "-----END"), ("illegal section start: [", "]")];
@@ -51,6 +49,10 @@ fn hide_spans(text: &str, start: &str, end: &str) -> String {
 fn looks_random(run: &str) -> bool {
     let is_frequent = |kind: fn(&u8) -> bool| run.bytes().filter(kind).count() * CASE_PARTS >= run.len();
     run.len() >= RUN_MINIMUM && is_frequent(u8::is_ascii_uppercase) && is_frequent(u8::is_ascii_lowercase)
+}
+
+fn is_base64(character: char) -> bool {
+    character.is_ascii_alphanumeric() || matches!(character, '+' | '/' | '=')
 }
 
 #[cfg(test)]

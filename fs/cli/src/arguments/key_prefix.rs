@@ -131,7 +131,7 @@ fn ends_within_name(prefix: &str) -> bool {
 
 /// Removes surrounding blanks and quotes, and everything from the first wildcard on. Brackets are common in names.
 fn without_pattern(text: &str) -> &str {
-    let text = text.trim_start_matches('\u{feff}').trim();
+    let text = text.trim_start_matches(cairn_proto::text::MARK).trim();
     let text = ['"', '\''].into_iter().find_map(|mark| text.strip_prefix(mark)?.strip_suffix(mark)).unwrap_or(text);
     text.split_once(['*', '?']).map_or(text, |(start, _)| start)
 }

@@ -55,16 +55,19 @@ mod tests {
     }
 
     #[test]
-    fn bom_and_crlf_are_accepted_but_other_encodings_fail() {
+    fn marks_and_crlf_are_accepted_but_other_encodings_fail() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("cairn.toml");
         let text = "masters = [\"a:1\"]\r\nlocality = \"dc=ä, rack=r1\"";
-        std::fs::write(&path, format!("\u{feff}{text}")).unwrap();
-        let file: ClientConfigFile = load(&path).unwrap();
-        assert_eq!(file.locality, ["dc=ä".parse().unwrap(), "rack=r1".parse().unwrap()]);
+        let marked = format!("\u{feff}{text}");
+        for bytes in [marked.encode_utf16().flat_map(u16::to_le_bytes).collect(), marked.into_bytes()] {
+            std::fs::write(&path, bytes).unwrap();
+            let file: ClientConfigFile = load(&path).unwrap();
+            assert_eq!(file.locality, ["dc=ä".parse().unwrap(), "rack=r1".parse().unwrap()]);
+        }
         std::fs::write(&path, text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>()).unwrap();
         let message = load::<ClientConfigFile>(&path).unwrap_err().to_string();
-        assert!(message.ends_with("is saved as UTF-16; save it as UTF-8"), "{message}");
+        assert!(message.ends_with("UTF-16 without a byte order mark does; save it as UTF-8"), "{message}");
         std::fs::write(&path, b"masters = [\"\xe4:1\"]").unwrap();
         assert!(matches!(load::<ClientConfigFile>(&path).unwrap_err(), ConfigFileError::Encoding { .. }));
     }

@@ -1,13 +1,12 @@
 //! One entry of the setting `keys`.
 
 use std::collections::BTreeSet;
-use std::fs::File;
-use std::io::Read;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use cairn_client::Key;
 use cairn_proto::records::DELIMITER;
+use cairn_proto::text;
 use cairn_proto::wire::Grant;
 use s3s::path::check_bucket_name;
 use schemars::JsonSchema;
@@ -88,12 +87,9 @@ impl DeclaredKey {
         // A path that names no file may be the secret itself.
         let name = if self.secret_file.exists() { self.secret_file.to_string_lossy() } else { "secret_file".into() };
         let unusable = |why: String| format!("cannot use {name}: {why}");
-        let mut bytes = Vec::new();
-        File::open(&self.secret_file)
-            .and_then(|file| file.take(SECRET_FILE_LIMIT_BYTES).read_to_end(&mut bytes))
-            .map_err(|error| unusable(format!("{error}; check the path, and that the gateway's user may read it")))?;
-        let text = String::from_utf8_lossy(&bytes);
-        let secret = text.trim_start_matches('\u{feff}').trim();
+        let text =
+            text::read(&self.secret_file, SECRET_FILE_LIMIT_BYTES).map_err(|error| unusable(error.to_string()))?;
+        let secret = text.trim();
         if !SECRET_BYTES.contains(&secret.len()) || !secret.bytes().all(|byte| byte.is_ascii_graphic()) {
             let (least, most) = SECRET_BYTES.into_inner();
             return Err(unusable(format!(

@@ -1,13 +1,13 @@
 //! The certificate for HTTPS, reloaded when its files change.
 
-use std::fs::{self, File};
-use std::io::Read;
+use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use cairn_proto::security::ciphers;
+use cairn_proto::text;
 use parking_lot::Mutex;
 use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject;
@@ -19,7 +19,7 @@ use super::error::GatewayError;
 use super::metrics::METRICS;
 use super::validity::Validity;
 
-/// Maximum number of bytes read from a PEM file, far more than a certificate chain has.
+/// Maximum size of a PEM file, far more than a certificate chain has.
 const FILE_LIMIT_BYTES: u64 = 1 << 20;
 /// Interval between checks of the certificate's validity period.
 const VALIDITY_INTERVAL: Duration = Duration::from_hours(1);
@@ -104,7 +104,7 @@ impl ServerTls {
 fn validity_warning(validity: Option<Validity>) -> Option<String> {
     match validity {
         Some(validity) => validity.warning(SystemTime::now().into()),
-        None => Some("the certificate has a malformed validity period; replace it".to_owned()),
+        None => Some("the certificate is malformed, so its validity period is unknown; replace it".to_owned()),
     }
 }
 
@@ -147,11 +147,9 @@ fn read_acceptor(certificate: &Path, key: &Path) -> Result<(TlsAcceptor, Option<
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, String> {
-    let mut bytes = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(FILE_LIMIT_BYTES).read_to_end(&mut bytes));
-    // PEM is ASCII, so this drops byte order marks and decodes UTF-16.
-    bytes.retain(|byte| *byte != 0 && byte.is_ascii());
-    read.map(|_| bytes).map_err(|error| error.to_string())
+    text::read_bytes(path, FILE_LIMIT_BYTES)
+        .map(|bytes| text::pem_characters(&bytes))
+        .map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

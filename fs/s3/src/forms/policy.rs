@@ -9,7 +9,6 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::multipart::Fields;
-use crate::model::text::without_byte_order_mark;
 use crate::store::SIZE_LIMIT_BYTES;
 
 /// The fields, and the prefixes of fields, that need no condition.
@@ -41,8 +40,8 @@ impl Policy {
             conditions: Vec<Value>,
         }
         let json = forgiving_decode_to_vec(encoded.as_bytes()).map_err(|_| invalid("it is not base64"))?;
-        let json = without_byte_order_mark(&json).map_err(invalid)?;
-        let Document { expiration, conditions } = serde_json::from_slice(json).map_err(invalid)?;
+        let json = cairn_proto::text::decode(&json).map_err(invalid)?;
+        let Document { expiration, conditions } = serde_json::from_str(&json).map_err(invalid)?;
         let expiration = DateTime::parse_from_rfc3339(&expiration).ok().filter(|_| expiration.contains('T'));
         let expiration = expiration.ok_or_else(|| invalid("write the expiration like 2030-01-31T12:00:00Z"))?.to_utc();
         let mut policy = Self { expiration, conditions: Vec::new(), sizes: 0..=SIZE_LIMIT_BYTES };

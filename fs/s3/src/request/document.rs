@@ -1,14 +1,14 @@
 //! Reads the XML or JSON body of a request within the memory budgets.
 
+use cairn_proto::text;
 use futures_util::TryStreamExt;
 use http::Method;
 use http::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
-use s3s::{S3Result, s3_error};
+use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::head::Head;
 use crate::model::body_check::BodyCheck;
-use crate::model::text::without_byte_order_mark;
 use crate::model::xml;
 use crate::store::{Budget, Frames, REQUEST_DOCUMENTS_LIMIT_BYTES, SMALL_DOCUMENT_BYTES, Store};
 
@@ -60,17 +60,17 @@ pub(crate) async fn read_document(
         check.update(&document);
         check.finish(trailers.as_ref())?;
     }
-    let parsed_bytes = xml::memory_to_parse(&document);
+    let is_policy = head.parameters.get("policy").is_some();
+    let code = if is_policy { S3ErrorCode::MalformedPolicy } else { S3ErrorCode::MalformedXML };
+    let unreadable = |why| S3Error::with_message(code.clone(), format!("cannot read the document: {why}"));
+    // A decoded copy is in no budget, so none is kept while the request waits.
+    let parsed_bytes = xml::memory_to_parse(text::decode(&document).map_err(unreadable)?.as_bytes());
     if parsed_bytes > REQUEST_DOCUMENTS_LIMIT_BYTES {
         return Err(s3_error!(MalformedXML, "the document has more elements than any valid request"));
     }
     let memory = reserve(&store.parsed_documents, parsed_bytes).await?;
-    let text = without_byte_order_mark(&document);
-    let normalized = if head.parameters.get("policy").is_some() {
-        text.map_err(|why| s3_error!(MalformedPolicy, "{why}"))?.to_vec()
-    } else {
-        xml::normalize(text.map_err(|why| s3_error!(MalformedXML, "{why}"))?)?
-    };
+    let text = text::decode(&document).map_err(unreadable)?;
+    let normalized = if is_policy { text.as_bytes().to_vec() } else { xml::normalize(text.as_bytes())? };
     Ok((normalized, memory))
 }
 

@@ -118,8 +118,10 @@ fn invalid_settings_are_refused_before_a_disk_is_changed() {
         hosts.run(1, "echo 'node.memry = 1' >/tmp/typo; echo 'master.id = 7' >/tmp/id; touch /mnt/disk2/photo");
         hosts.run(1, "echo 'LABEL=three /mnt/disk3 ext4 nofail 0 2' >/etc/fstab");
         hosts.run(1, r#"echo 'backup = { target = "s3://a", target_config = "b", at = "2pm" }' >/tmp/at"#);
+        hosts.run(1, r#"sed 's/"2pm"/02:30:00/' /tmp/at >/tmp/unquoted"#);
         for (arguments, code, cause) in [
             ("--config /tmp/at", 2, "must be a time of day in UTC"),
+            ("--config /tmp/unquoted", 2, "needs quotes"),
             ("/mnt/disk1/", 2, "list each disk once"),
             ("'/mnt/d{1..4}'", 2, "no shell has expanded"),
             ("--hosts h1,h2,h3", 2, "--security DIR"),

@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal, Read};
 
 use cairn_client::Client;
 use cairn_proto::ids::AccessKeyId;
+use cairn_proto::text;
 use cairn_proto::wire::{AccessKey, ImportS3KeyRequest};
 use cairn_report::{ExitStatus, Failure};
 use clap::Args;
@@ -73,17 +74,9 @@ fn read_credentials() -> Result<S3Credentials, Failure> {
     Ok(S3Credentials { id: find("AWS_ACCESS_KEY_ID")?, secret: find("AWS_SECRET_ACCESS_KEY")? })
 }
 
-/// Decodes UTF-8, or UTF-16 with a byte order mark, which is common on Windows. Joined files have several marks.
+/// Decodes the input, which may be several joined files. A comment may have any encoding.
 fn decode(bytes: &[u8]) -> String {
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        String::from_utf16_lossy(&bytes.as_chunks::<2>().0.iter().copied().map(unit).collect::<Vec<_>>())
-    };
-    let text = match bytes {
-        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
-        _ => String::from_utf8_lossy(bytes).into_owned(),
-    };
-    text.replace('\u{feff}', "").replace('\r', "\n")
+    text::decode_lossy(bytes).0.replace(text::MARK, "").replace('\r', "\n")
 }
 
 /// Returns the only value of `name` in an environment file or an AWS credentials file.

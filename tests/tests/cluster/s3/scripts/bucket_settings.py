@@ -143,9 +143,10 @@ class BucketSettings(RightsTest):
         self.put("open")
         document = policy(allow("GetObject", f"{self.bucket}/open"))
         request = Request("PUT", f"/{self.bucket}", {"policy": ""}).sign()
-        self.assertIn(b"save it as UTF-8", request.send(document.encode("utf-16")).body)
-        self.assertIsNone(request.send(document.encode("utf-8-sig")).code)
-        self.assertEqual(self.s3.get_bucket_policy(Bucket=self.bucket)["Policy"], document)
+        self.assertIn(b"save it as UTF-8", request.send(document.encode("utf-16-le")).body)
+        for encoding in ["utf-16", "utf-8-sig"]:
+            self.assertIsNone(request.send(document.encode(encoding)).code)
+            self.assertEqual(self.s3.get_bucket_policy(Bucket=self.bucket)["Policy"], document)
         self.assertEqual(self.public_keys(), ["open"])
 
     def test_rule_selects_all_objects_only_explicitly(self) -> None:
