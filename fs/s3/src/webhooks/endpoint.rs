@@ -89,9 +89,7 @@ fn describe(error: &reqwest::Error) -> String {
     let first: &dyn Error = error;
     let causes = std::iter::successors(Some(first), |error| (*error).source());
     let cause = if error.is_timeout() { "timed out".to_owned() } else { causes.last().unwrap_or(first).to_string() };
-    let advice = if cause.contains("CaUsedAsEndEntity") {
-        "name the receiver's own certificate in ca_file"
-    } else if cause.contains("certificate") {
+    let advice = if cause.contains("certificate") || cause.contains("CaUsedAsEndEntity") {
         "check the receiver's certificate, and the webhook's ca_file"
     } else {
         "check that the receiver runs, and the webhook's URL"
