@@ -1,5 +1,5 @@
-//! The options, errors and results of the file system that [`Mount`](crate::fuse::Mount) serves. It shows the blobs of a
-//! store as one flat directory or as a tree. `fs/docs/reference/semantics.md` specifies each operation.
+//! The options, errors and results of the file system that [`Mount`](crate::fuse::Mount) serves. It shows the blobs of
+//! a store as one flat directory or as a tree. `fs/docs/reference/semantics.md` specifies each operation.
 
 mod inodes;
 mod kernel;

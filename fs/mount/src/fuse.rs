@@ -126,8 +126,8 @@ impl Mount {
     /// Mounts `store` at `path`, and returns when the directory is ready for use. A dead Cairn mount at `path` is
     /// cleared first.
     ///
-    /// `store` is a [`Client`](cairn_client::Client), which mounts all keys, or a [`ClientStore`], which mounts the keys
-    /// under a prefix.
+    /// `store` is a [`Client`](cairn_client::Client), which mounts all keys, or a [`ClientStore`], which mounts the
+    /// keys under a prefix.
     pub async fn new(store: impl Into<ClientStore>, options: MountOptions, path: &Path) -> Result<Self, MountError> {
         Self::of_cluster(store.into(), options, path, FirstConnection::default()).await
     }

@@ -222,7 +222,7 @@ async fn unsupported_directory_operations_are_refused() {
     let Some(mounted) = mounted().await else { return };
     mounted.succeeds("echo a > a").await;
     mounted.fails("mkdir d", "Operation not permitted").await;
-    mounted.fails("ln -s a b", "Operation not permitted").await;
+    assert_eq!(mounted.succeeds("ln -s a link && readlink link && rm link").await, "a\n");
     mounted.fails("ln a b", "Operation not permitted").await;
     mounted.fails("mkfifo p", "Operation not permitted").await;
     mounted.fails("cat nothing", "No such file or directory").await;

@@ -233,7 +233,7 @@ async fn s56_subdirectory_inherits_the_group_and_the_set_group_id_bit() {
 }
 
 #[tokio::test]
-async fn s87_directory_that_another_mount_removed_is_stale() {
+async fn s87_create_in_a_directory_that_another_mount_removed_fails_with_enoent() {
     let kernel = TreeKernel::new();
     kernel.watch().await;
     let inode = kernel.mkdir("a").await.unwrap().inode;
@@ -243,9 +243,9 @@ async fn s87_directory_that_another_mount_removed_is_stale() {
     kernel.store.remove("a/");
     let changes = vec![KeyChange { index: 2, key: Key::try_from("a/").unwrap(), event: KeyEvent::Removed }];
     kernel.store.send_event(&Ok(WatchEvent::Changes { changes, applied_index: 2 }));
-    while kernel.files.attributes(inode, 0).await.is_ok() {
+    while kernel.files.attributes(inode, 0).await.unwrap().has_name {
         tokio::task::yield_now().await;
     }
     let created = kernel.files.create_in((inode, OsStr::new("new")), 0o644, (0, 0), WRITE).await;
-    assert_eq!(created.unwrap_err().errno(), Errno::ESTALE);
+    assert_eq!(created.unwrap_err().errno(), Errno::ENOENT);
 }
