@@ -2,7 +2,6 @@
 
 mod cell_id;
 mod coder;
-mod compat;
 mod cpu;
 mod decoder;
 mod digest;
@@ -23,6 +22,3 @@ pub use frame::{DamagedFrame, FRAME_HEADER_BYTES, Frame, FrameHeader, WrongCell,
 pub use geometry::{ChunkSize, Piece, RowPosition};
 pub use layout::{InvalidLayout, Layout, MAX_CELL_BYTES, MAX_CHUNKS, MIN_CELL_BYTES};
 pub use tally::{CellMark, Tally};
-
-#[allow(deprecated)]
-pub use compat::{LARGEST_CELL_BYTES, MOST_CHUNKS, SMALLEST_CELL_BYTES};

@@ -5,7 +5,6 @@
 
 pub mod clock;
 mod cluster;
-mod compat;
 #[cfg(test)]
 mod fakes;
 mod maintenance;
@@ -26,8 +25,6 @@ pub mod plan {
 pub use cluster::cluster_settings::setting_texts;
 pub use cluster::nodes::NodeTiming;
 pub use cluster::scheduler::Score;
-#[allow(deprecated)]
-pub use compat::{jobs, run};
 pub use maintenance::jobs::RepairSettings;
 #[doc(hidden)]
 pub use maintenance::recoding::DRAIN_RECODING_JOB;

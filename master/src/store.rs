@@ -90,8 +90,6 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tonic::async_trait;
 
-#[allow(deprecated)]
-pub use crate::compat::{Turn, restore};
 
 /// Key of the leader lease.
 pub const LEASE_KEY: &[u8] = b"lease";

@@ -6,7 +6,6 @@
 extern crate self as cairn_node;
 
 mod admission;
-mod compat;
 mod config;
 mod connectors;
 mod device_config;
@@ -56,6 +55,3 @@ pub use metrics::{NodeMetrics, NodeMetricsHandle};
 pub use node_directory::NodeDirectory;
 pub use registration::JoinError;
 pub use server::{RunError, RunningNode, run_with};
-
-#[allow(deprecated)]
-pub use compat::{Fatal, Home, NodeVitals, Places, Vitals, run};

@@ -2,7 +2,6 @@
 
 mod backoff;
 mod backup_numbers;
-mod compat;
 mod dial;
 mod encryption;
 mod erased;

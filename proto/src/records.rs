@@ -72,8 +72,6 @@ pub use versioning::{
 
 use crate::Refusal;
 
-#[allow(deprecated)]
-pub use crate::compat::{KEPT_CONTENTS_LIMIT_BYTES, KeptContents};
 
 /// Returns the error for a missing required field.
 pub(crate) fn missing(field: &str) -> Refusal {

@@ -53,6 +53,3 @@ pub use rejection::Rejection;
 pub use requester::{AUDIT_TARGET, Requester};
 pub(crate) use requester::{CALLER_HEADER, RemoteAddress, attributed_caller, truncate_for_log};
 use secured_connector::SecuredConnector;
-
-#[allow(deprecated)]
-pub use crate::compat::Door;

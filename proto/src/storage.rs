@@ -1,19 +1,14 @@
-//! The file format of master backups. The re-exports of `cairn-disk` remain for users of release 7cf1506.
+//! The file format of master backups.
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 
 use cairn_disk::AtomicFile;
-pub use cairn_disk::{
-    DATA_DIR_MODE, ManifestError, check_manifest, create_data_dir, parent_of, replace_file, sync_dir,
-};
 use prost::Message;
 
 use crate::{MESSAGE_LIMIT_BYTES, wire};
 
-#[allow(deprecated)]
-pub use crate::compat::{DraftFile, ManifestWatch, drop_torn_record, forget_manifest};
 
 /// Magic bytes at the start of a master backup. The last byte is the format version.
 const MAGIC: &[u8; 8] = b"cairnmb\x01";

@@ -56,10 +56,6 @@ pub use crate::dial::{ByteStream, Connector, Dialling, TcpConnector, lazy_channe
 #[doc(hidden)]
 pub use crate::dial::{LinkMeter, LinkUsage};
 
-#[allow(deprecated)]
-pub use crate::compat::{Calls, Gone, HeldAddress, Vigil, connect_by};
-#[allow(deprecated)]
-pub use messages::compat::{MessageBuffer, MessageCodec, MessageEncoder, ReceivedMessage, framed, put_message_prefix};
 
 /// The longest round trip between two hosts for which the timeouts are designed.
 #[doc(hidden)]

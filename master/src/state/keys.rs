@@ -4,8 +4,6 @@ use bytes::Bytes;
 use cairn_proto::ids::{AccessKeyId, BlobId, NodeId, PageId, SegmentId, SessionId};
 use cairn_proto::records::{Key, UploadKey};
 
-#[allow(deprecated)]
-pub use crate::compat::{aborted_of, id_in, number_in};
 
 /// `key/<key>`: the entry that maps a key to its blob.
 pub const KEYS: &[u8] = crate::store::WATCHED_PREFIX;

@@ -3,7 +3,6 @@
 
 mod body;
 mod buffer;
-pub(super) mod compat;
 mod framing;
 #[cfg(any(test, fuzzing))]
 pub(super) mod fuzzing;
