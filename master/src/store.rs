@@ -90,7 +90,6 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tonic::async_trait;
 
-
 /// Key of the leader lease.
 pub const LEASE_KEY: &[u8] = b"lease";
 
@@ -120,9 +119,12 @@ pub(crate) const RAFT_MESSAGE_LIMIT_BYTES: usize = 45 << 20;
 /// Format version, stored as the first byte of every record.
 pub const RECORD_FORMAT: u8 = 1;
 
-/// The newest state format that this program supports. `state/format` describes the formats. The first byte of the
-/// value at [`CLUSTER_KEY`] is the format of the state, so a master that does not support it refuses to start.
+/// The newest state format that this program supports. The first byte of the value at [`CLUSTER_KEY`] is the format of
+/// the state, so a master that does not support it refuses to start.
 pub const STATE_FORMAT: u8 = 10;
+
+/// The state format of the oldest supported release. The elected master raises an older state to it before it serves.
+pub(crate) const OLDEST_STATE_FORMAT: u8 = 10;
 
 /// The interface through which a master's managers read and change the replicated state.
 #[async_trait]

@@ -68,7 +68,6 @@ use writing::open_segment::{OpenSegment, SegmentProgress, StoreContext};
 use writing::open_segments::OpenSegments;
 use writing::packer::Packer;
 
-
 /// Interval between checks whether a closing store is still in use.
 const CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 

@@ -10,7 +10,7 @@ use parking_lot::RwLock;
 pub(crate) struct TokenVerifier(RwLock<Option<TokenKeys>>);
 
 impl TokenVerifier {
-    /// Stores the keys from a heartbeat. Masters of b327958 issue no tokens and send `None`, which disables the check.
+    /// Stores the keys from a heartbeat. Masters that require no tokens send `None`, which disables the check.
     pub(crate) fn update(&self, keys: Option<TokenKeys>) {
         let keys = keys.unwrap_or_default();
         if self.0.read().as_ref() != Some(&keys) {
@@ -46,7 +46,7 @@ mod tests {
         let check = |token: &[u8]| verifier.check(segment.as_bytes(), token).is_ok();
         assert!(!check(&[]));
         verifier.update(None);
-        assert!(check(&[]), "masters of b327958 issue no tokens");
+        assert!(check(&[]), "the masters require no tokens");
         let keys = TokenKeys::default().renewed([1; 32]);
         verifier.update(Some(keys.clone()));
         assert!(!check(&[]) && check(&keys.sign(segment).unwrap()) && check(&verifier.sign(segment)));

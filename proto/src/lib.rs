@@ -29,7 +29,7 @@ pub use origin::Origin;
 pub use rate_limit::RateLimit;
 pub use refusal::{QUOTA_EXCEEDED, Refusal, RefusalCause, SPACE_WAIT_LIMIT, WireRefusal, late_node};
 pub use stats_versions::StatsVersions;
-pub use version::{VERSION, build_version, set_commit};
+pub use version::{VERSION, build_version, check_release, older_release, set_commit};
 
 /// Messages and services generated from `proto/cairn/v1`. These types are not validated.
 #[allow(missing_docs, clippy::pedantic, clippy::large_enum_variant, unreachable_pub)]

@@ -72,7 +72,6 @@ pub use versioning::{
 
 use crate::Refusal;
 
-
 /// Returns the error for a missing required field.
 pub(crate) fn missing(field: &str) -> Refusal {
     Refusal::invalid(format!("missing field: {field}"))

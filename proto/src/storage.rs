@@ -4,11 +4,10 @@ use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 
-use cairn_disk::AtomicFile;
+use cairn_disk::{AtomicFile, parent_of, sync_dir};
 use prost::Message;
 
 use crate::{MESSAGE_LIMIT_BYTES, wire};
-
 
 /// Magic bytes at the start of a master backup. The last byte is the format version.
 const MAGIC: &[u8; 8] = b"cairnmb\x01";

@@ -51,11 +51,11 @@ pub use server::{serve, serve_all, serve_tcp, tcp_incoming};
 pub use server_connection::serve_connection;
 pub use services::Services;
 pub use traffic::stalled;
+pub use user_agent::responder_version;
 
 pub use crate::dial::{ByteStream, Connector, Dialling, TcpConnector, lazy_channel};
 #[doc(hidden)]
 pub use crate::dial::{LinkMeter, LinkUsage};
-
 
 /// The longest round trip between two hosts for which the timeouts are designed.
 #[doc(hidden)]

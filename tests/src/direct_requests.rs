@@ -229,7 +229,11 @@ impl Shared {
     async fn append(self: Arc<Self>, stop: watch::Receiver<bool>) {
         let connection = self.connection();
         let (mut metadata, mut values) = (MetadataClient::new(connection.clone()), KeyValueClient::new(connection));
-        let request = wire::OpenSessionRequest { purpose: "test".to_owned(), ..wire::OpenSessionRequest::default() };
+        let request = wire::OpenSessionRequest {
+            purpose: "test".to_owned(),
+            version: cairn_proto::VERSION.to_owned(),
+            ..wire::OpenSessionRequest::default()
+        };
         let session = metadata.open_session(request).await.expect("failed to open a session on the elected master");
         let client = session.into_inner().session;
         let mut pace = interval(REQUEST_INTERVAL);

@@ -57,7 +57,7 @@ fn has_schedule(event: FileBackupEvent) -> bool {
 }
 
 /// Returns the name of the destination that `report` is about. The first store with a URL has only that URL as its
-/// name, under which older masters and servers know it.
+/// name, which earlier releases have recorded.
 fn destination_of(report: &ReportFileBackupRequest, all: &[(Record, Evidence)]) -> String {
     let with_store = format!("{}@{}", report.target, report.store);
     let needs_store = |(record, evidence): &(Record, Evidence)| {

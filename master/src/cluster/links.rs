@@ -42,15 +42,6 @@ pub(crate) struct Probe {
     started: Instant,
 }
 
-/// The response to a [`Probe`].
-#[derive(Debug)]
-pub(crate) enum Outcome {
-    /// One result for each target.
-    Results(Vec<LinkResult>),
-    EarlierRelease,
-    NoResponse,
-}
-
 #[derive(Debug)]
 struct Fault {
     result: LinkResult,
@@ -64,7 +55,6 @@ struct LastProbe {
     started: Instant,
     ended: Instant,
     has_response: bool,
-    is_earlier_release: bool,
 }
 
 #[derive(Debug, Default)]
@@ -126,16 +116,16 @@ impl LinkTable {
         (probes, pause)
     }
 
-    /// Records the end of `probe`. Returns true if the host's next probe is due before the usual interval.
-    pub(crate) fn record(&mut self, probe: Probe, outcome: Outcome, now: Instant) -> bool {
+    /// Records the end of `probe`, with one result for each target if its source has responded. Returns true if the
+    /// host's next probe is due before the usual interval.
+    pub(crate) fn record(&mut self, probe: Probe, results: Option<Vec<LinkResult>>, now: Instant) -> bool {
         let Probe { source, targets, generation, started } = probe;
         let Some(links) = self.hosts.get_mut(&source.host) else { return false };
-        let (has_response, is_earlier_release) =
-            (!matches!(outcome, Outcome::NoResponse), matches!(outcome, Outcome::EarlierRelease));
+        let has_response = results.is_some();
         links.is_probing = false;
-        links.last = Some(LastProbe { generation, started, ended: now, has_response, is_earlier_release });
+        links.last = Some(LastProbe { generation, started, ended: now, has_response });
         let mut former = std::mem::take(&mut links.faults);
-        if let Outcome::Results(results) = outcome {
+        if let Some(results) = results {
             for (target, result) in targets.into_iter().zip(results) {
                 let is_slow = Duration::from_millis(result.round_trip_ms) > ROUND_TRIP_LIMIT;
                 let is_faulty = !result.error.is_empty() || (is_slow && source.is_master && target.is_master);
@@ -167,13 +157,11 @@ impl LinkTable {
                 last.has_response && last.generation == self.generation && now - last.ended < MAX_AGE
             };
             let last = links.last.as_ref().filter(is_valid);
-            let is_earlier_release = last.is_some_and(|last| last.is_earlier_release);
             if last.is_none()
-                || is_earlier_release
                 || links.has_unconfirmed_fault()
                 || wanted_at.is_some_and(|wanted_at| links.is_awaited(wanted_at))
             {
-                evidence.unknown.push(UnknownFact { fact: Fact::Links.into(), of: host.clone(), is_earlier_release });
+                evidence.unknown.push(UnknownFact { fact: Fact::Links.into(), of: host.clone() });
             }
         }
         evidence.link_faults.truncate(MAX_LISTED_FAULTS);
@@ -190,7 +178,7 @@ impl HostLinks {
         self.last.as_ref().is_none_or(|last| {
             // The last result of a host with a fault already fails the caller.
             let is_good = last.has_response && self.faults.is_empty();
-            !last.is_earlier_release && is_good && last.ended + MIN_INTERVAL < wanted_at
+            is_good && last.ended + MIN_INTERVAL < wanted_at
         })
     }
 

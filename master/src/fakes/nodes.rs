@@ -15,6 +15,7 @@ pub(crate) struct FakeNode {
     pub(crate) id: NodeId,
     pub(crate) incarnation: IncarnationId,
     pub(crate) boot: BootId,
+    pub(crate) program: &'static str,
     pub(crate) up: bool,
     /// Number of calls made while the node was down.
     pub(crate) missed_calls: usize,
@@ -65,6 +66,7 @@ impl FakeNodes {
             id: NodeId::from_bytes([number; 16]),
             incarnation: IncarnationId::generate(),
             boot: BootId::generate(),
+            program: cairn_proto::VERSION,
             up: true,
             missed_calls: 0,
             stuck: false,
@@ -206,6 +208,7 @@ fn info(address: &str, node: &FakeNode) -> wire::NodeInfo {
         boot: node.boot.to_wire(),
         name: format!("node-{}", node.id.as_bytes()[0]),
         address: address.to_owned(),
+        program: node.program.to_owned(),
         locality: node.locality.clone(),
         devices: vec![wire::Device {
             name: "disk".to_owned(),
@@ -318,23 +321,22 @@ impl NodeClient for FakeNodes {
         Err(Status::unimplemented("a fake node stores no cells").into())
     }
 
-    /// Responds like an older node.
     async fn recode(
         &self,
         _: &str,
         _: wire::RecodePartRequest,
         _: &(dyn Fn(u64) + Send + Sync),
     ) -> Result<wire::PartMeasurement, WireRefusal> {
-        Err(Status::unimplemented("unknown method").into())
+        Err(Status::unimplemented("a fake node stores no cells").into())
     }
 
-    /// Responds like an older node.
+    /// Confirms no chunk, so that each is requested again alone.
     async fn rebuild_batch(
         &self,
         _: &str,
         _: wire::RebuildChunksRequest,
     ) -> Result<Vec<wire::RebuildChunkResponse>, WireRefusal> {
-        Err(Status::unimplemented("unknown method").into())
+        Ok(Vec::new())
     }
 
     async fn rebuild(

@@ -18,7 +18,6 @@ use crate::metadata::blobs::plan_public_access;
 use crate::metadata::queues::plan_notification_setting;
 use crate::state::buckets::{restart_pass, setting_key, write_setting};
 use crate::state::failure::{Failure, StateError};
-use crate::state::format::Format;
 use crate::state::ledger::RequestId;
 use crate::state::objects::{VersionExpiry, plan_versioning_setting};
 use crate::state::settings_record::whole_ms;
@@ -83,10 +82,6 @@ impl BucketManager {
             file_of_marker(&State(session), marker)?;
             if !setting.document.is_empty() {
                 self.context.ledger.check_free_space()?;
-                Format::Buckets.plan_use(session, "bucket settings")?;
-                if setting.needs_format_9() {
-                    Format::VERSIONING.plan_use(session, "versions, object lock and public access blocks")?;
-                }
             }
             plan_versioning_setting(session, marker, setting)?;
             plan_notification_setting(session, marker, setting, request.reports_existing)?;
@@ -170,7 +165,7 @@ fn file_of_marker(state: &State<'_>, marker: &str) -> Result<u64, Failure> {
     Ok(found.ok_or_else(|| Refusal::KeyNotFound { key: marker.to_owned() })?.record.file)
 }
 
-/// Returns whether `request` omits a public access block that has an effect. An older gateway would not enforce it.
+/// Returns whether `request` omits a public access block that has an effect. The sender could not enforce it.
 fn overlooks_block(state: &State<'_>, request: &wire::GetBucketSettingsRequest) -> Result<bool, StateError> {
     let kind = BucketSettingKind::PublicAccessBlock;
     if request.kinds().any(|wanted| wanted == kind) {

@@ -19,7 +19,6 @@ use tonic::async_trait;
 use crate::metadata::access::manages_versions;
 use crate::state::cluster_clock::ClusterClock;
 use crate::state::failure::{Failure, StateError};
-use crate::state::format::plan_use_of_history;
 use crate::state::job::{Job, JobSpec};
 use crate::state::key_rules::KeyRules;
 use crate::state::ledger::{Ledger, RequestId};
@@ -59,7 +58,7 @@ impl QuotaManager {
             Key::check(&request.prefix).map_err(Refusal::from)?;
         }
         let plan = |session: &mut StoreSession| {
-            let existed = plan_set(session, &request.prefix, request.limits, &self.ledger.member_formats())?;
+            let existed = plan_set(session, &request.prefix, request.limits)?;
             Ok(wire::SetQuotaResponse { existed, applied_index: 0 })
         };
         self.ledger.transact_once(id, plan).await
@@ -144,12 +143,7 @@ impl Job for CountJob {
 
 /// Plans a change of a quota, and returns whether the quota existed. Setting a quota again counts its keys again, which
 /// repairs wrong counters; the old count applies meanwhile.
-fn plan_set(
-    session: &mut StoreSession,
-    prefix: &str,
-    limits: Option<wire::QuotaLimits>,
-    member_formats: &[Option<u32>],
-) -> Result<bool, Failure> {
+fn plan_set(session: &mut StoreSession, prefix: &str, limits: Option<wire::QuotaLimits>) -> Result<bool, Failure> {
     let rules = KeyRules::read(&State(session))?;
     let (own, others): (Vec<_>, Vec<_>) =
         State(session.view()).quotas()?.into_iter().partition(|quota| quota.prefix == prefix);
@@ -158,7 +152,6 @@ fn plan_set(
             let why = format!("the limit of {QUOTAS_LIMIT} quotas is reached; remove one first");
             return Err(Refusal::GroupRefused { why }.into());
         }
-        plan_use_of_history(session, member_formats)?;
         put_quota(session, prefix, limits, own.iter().any(|quota| quota.counted));
         session.put(keys::uncounted_quota(prefix), Bytes::new());
     } else if own.is_empty() {

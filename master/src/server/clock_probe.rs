@@ -8,7 +8,6 @@ use cairn_proto::wire::connectivity_client::ConnectivityClient;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, timeout};
-use tonic::Code;
 use tonic::async_trait;
 
 use crate::clock::Clock;
@@ -26,12 +25,6 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Clone, Default)]
 pub(super) struct ClockProbe(pub(super) Option<Arc<ReplicatedStore>>);
 
-enum Response {
-    Time(ClockSample),
-    OlderMaster,
-    Missing,
-}
-
 impl ClockProbe {
     /// Creates the job that keeps `clock`.
     pub(super) fn job(self, clock: Arc<ClusterClock>) -> impl Job {
@@ -45,15 +38,11 @@ impl ClockProbe {
         let mut others = store.members_status();
         others.retain(|status| status.role == MemberRole::Voter && status.disk != store.master_id());
         let mut responses: FuturesUnordered<_> = others.iter().map(|other| read_clock(store, other)).collect();
-        let (mut samples, mut older_masters) = (Vec::new(), 0);
+        let mut samples = Vec::new();
         while let Some(response) = responses.next().await {
-            match response {
-                Response::Time(sample) => samples.push(sample),
-                Response::OlderMaster => older_masters += 1,
-                Response::Missing => {}
-            }
+            samples.extend(response);
             let agreement = own.and_then(|own| Agreement::find(own.unix_ms(), &samples, own.now()));
-            if agreement.is_some_and(|found| (found.clocks + older_masters) * 2 > others.len() + 1) {
+            if agreement.is_some_and(|found| found.clocks * 2 > others.len() + 1) {
                 break;
             }
         }
@@ -77,17 +66,12 @@ impl Job for ClockUpkeep {
     }
 }
 
-async fn read_clock(store: &ReplicatedStore, other: &MemberStatus) -> Response {
-    let Ok(channel) = store.channel_to(&other.member) else { return Response::Missing };
+async fn read_clock(store: &ReplicatedStore, other: &MemberStatus) -> Option<ClockSample> {
+    let channel = store.channel_to(&other.member).ok()?;
     let (mut client, sent) = (ConnectivityClient::new(channel), Instant::now());
     let request = wire::ProbeNodesRequest { target_disk: other.disk.to_wire(), nodes: Vec::new() };
-    match timeout(RESPONSE_TIMEOUT, client.probe_nodes(request)).await {
-        // After a pause of this process, the response is ready although it is late.
-        Ok(Ok(response)) if sent.elapsed() <= RESPONSE_TIMEOUT => {
-            let sample = |wall_ms| ClockSample { master: other.member.id, at: sent + sent.elapsed() / 2, wall_ms };
-            response.into_inner().wall_ms.map(sample).map_or(Response::OlderMaster, Response::Time)
-        }
-        Ok(Err(status)) if status.code() == Code::Unimplemented => Response::OlderMaster,
-        _ => Response::Missing,
-    }
+    let wall_ms = timeout(RESPONSE_TIMEOUT, client.probe_nodes(request)).await.ok()?.ok()?.into_inner().wall_ms?;
+    // After a pause of this process, the response is ready although it is late.
+    let elapsed = Some(sent.elapsed()).filter(|elapsed| *elapsed <= RESPONSE_TIMEOUT)?;
+    Some(ClockSample { master: other.member.id, at: sent + elapsed / 2, wall_ms })
 }

@@ -6,7 +6,7 @@ use cairn_proto::wire;
 use cairn_proto::wire::connectivity_client::ConnectivityClient;
 use futures_util::future::join_all;
 use tokio::time::timeout;
-use tonic::{Code, async_trait};
+use tonic::async_trait;
 
 use crate::cluster::nodes::Nodes;
 use crate::store::{MemberRole, MemberState, MemberStatus, ReplicatedStore};
@@ -78,9 +78,7 @@ impl Group for ReplicatedStore {
         let Ok(channel) = self.channel_to(&master.member) else { return false };
         let mut client = ConnectivityClient::new(channel);
         let request = wire::ProbeNodesRequest { target_disk: master.disk.to_wire(), nodes: Vec::new() };
-        let response = timeout(CONTACT_TIMEOUT, client.probe_nodes(request)).await;
-        // The refusal of an older master also shows that it is running.
-        response.is_ok_and(|result| result.err().is_none_or(|status| status.code() == Code::Unimplemented))
+        timeout(CONTACT_TIMEOUT, client.probe_nodes(request)).await.is_ok_and(|result| result.is_ok())
     }
 }
 

@@ -12,7 +12,6 @@ use cairn_proto::wire::{self, NodeState};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
-use tonic::Code;
 
 use crate::cluster::nodes::Nodes;
 use crate::server::leader_state::LeaderState;
@@ -108,7 +107,7 @@ impl Handover {
         let (reached, others) = tokio::join!(own_probe, other_probes);
         let reached = reached.inspect_err(|error| tracing::warn!(%error, "cannot probe the nodes")).ok()?;
         let others: Vec<Candidate> = others.into_iter().flatten().collect();
-        let successor = decide_successor(&situation.candidate(own, Some(reached.max(*responding))), &others, *voters);
+        let successor = decide_successor(&situation.candidate(own, reached.max(*responding)), &others, *voters);
         if successor.is_none() {
             situation.confirm_failures(others.len());
         }
@@ -121,8 +120,7 @@ impl Handover {
         let nodes = situation.nodes.iter().copied().map(NodeId::to_wire).collect();
         let request = wire::ProbeNodesRequest { target_disk: other.disk.to_wire(), nodes };
         match timeout(2 * PROBE_TIMEOUT, client.probe_nodes(request)).await {
-            Ok(Ok(response)) => Some(situation.candidate(other, Some(response.into_inner().reached as usize))),
-            Ok(Err(status)) if status.code() == Code::Unimplemented => Some(situation.candidate(other, None)),
+            Ok(Ok(response)) => Some(situation.candidate(other, response.into_inner().reached as usize)),
             failure => {
                 tracing::debug!(master = other.member.id, ?failure, "another master did not probe the nodes");
                 None
@@ -160,11 +158,11 @@ impl Situation {
 
     /// Returns true if this master would hand over, provided that the others reach every node.
     fn may_have_successor(&self) -> bool {
-        let others: Vec<_> = self.others.iter().map(|other| self.candidate(other, Some(self.nodes.len()))).collect();
-        decide_successor(&self.candidate(&self.own, Some(self.responding)), &others, self.voters).is_some()
+        let others: Vec<_> = self.others.iter().map(|other| self.candidate(other, self.nodes.len())).collect();
+        decide_successor(&self.candidate(&self.own, self.responding), &others, self.voters).is_some()
     }
 
-    fn candidate(&self, status: &MemberStatus, reached: Option<usize>) -> Candidate {
+    fn candidate(&self, status: &MemberStatus, reached: usize) -> Candidate {
         let id = status.member.id;
         let has_wrong_clock =
             self.leader.context.clock.error_ms((id != self.own.member.id).then_some(id)).map(|error| error != 0);

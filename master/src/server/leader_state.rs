@@ -53,7 +53,6 @@ use crate::state::State;
 use crate::state::cluster_clock::ClusterClock;
 use crate::state::failure::Failure;
 use crate::state::file_numbers::FileNumbers;
-use crate::state::format::{Format, update_allowed_format};
 use crate::state::history::update_recording;
 use crate::state::key_rules::KeyRules;
 use crate::state::keys;
@@ -160,7 +159,7 @@ impl LeaderState {
         let cluster = state.cluster()?.ok_or_else(missing)?;
         let guard = Arc::new(RollbackGuard::load(ledger.clone(), clock.clone())?);
         let tokens = Arc::new(SegmentTokens::load(ledger.clone(), settings.nodes_require_tokens)?);
-        let orders = NodeCommands::new(Arc::clone(&dependencies.node_client), cluster, ledger.clone(), guard, tokens);
+        let orders = NodeCommands::new(Arc::clone(&dependencies.node_client), cluster, &ledger, guard, tokens);
         let found_nodes = state.nodes()?.into_iter().map(|found| found.record).collect();
         let found_sessions = state.sessions()?;
         drop(view);
@@ -289,7 +288,6 @@ impl LeaderState {
             Duration::ZERO
         };
         // The first client of a new cluster must not have to wait for the periodic check.
-        update_allowed_format(&self.context.ledger).await?;
         update_recording(&self.context.ledger, self.context.clock.as_ref()).await?;
         let numbers = self.file_numbers.first_range().await?;
         let session = self.sessions.open(request, holder, open_file_timeout, numbers).await?;
@@ -309,10 +307,10 @@ impl LeaderState {
             own_prefixes: own_prefixes(&state, opener)?,
             rights: rights(&state, opener)?,
             limits: Some(self.write_limits(0, rights(&state, opener)?.as_ref())?),
-            allows_pages: Format::Pages.is_allowed(&state)?,
-            allows_file_tree: Format::FileTree.is_allowed(&state)?,
-            allows_file_identity: Format::FileIdentity.is_allowed(&state)?,
-            allows_tree_leases: Format::FileIdentity.is_allowed(&state)?,
+            allows_pages: true,
+            allows_file_tree: true,
+            allows_file_identity: true,
+            allows_tree_leases: true,
             serves_versions: true,
             serves_history: true,
             has_quotas: !KeyRules::read(&state)?.quota_lengths.is_empty(),
@@ -352,10 +350,10 @@ impl LeaderState {
             masters: Vec::new(),
             rights: None,
             limits: None,
-            allows_pages: Format::Pages.is_allowed(&State(view.as_ref()))?,
-            allows_file_tree: Format::FileTree.is_allowed(&State(view.as_ref()))?,
-            allows_file_identity: Format::FileIdentity.is_allowed(&State(view.as_ref()))?,
-            allows_tree_leases: Format::FileIdentity.is_allowed(&State(view.as_ref()))?,
+            allows_pages: true,
+            allows_file_tree: true,
+            allows_file_identity: true,
+            allows_tree_leases: true,
             serves_versions: true,
             serves_history: true,
             has_quotas: !KeyRules::read(&State(view.as_ref()))?.quota_lengths.is_empty(),

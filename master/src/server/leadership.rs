@@ -20,6 +20,7 @@ use crate::server::leader_state::{Dependencies, LeaderState, Settings};
 use crate::server::link_monitor::LinkProbing;
 use crate::state::cluster_clock::ClusterClock;
 use crate::state::failure::Failure;
+use crate::state::format::raise_to_oldest_format;
 use crate::state::job::JobRunner;
 use crate::state::ledger::Ledger;
 use crate::store::{Epoch, LeaderStatus};
@@ -136,7 +137,9 @@ impl Leadership {
     }
 
     async fn load(&self, epoch: Epoch) -> Result<LeaderState, Failure> {
-        initialize_settings(&Ledger::new(Arc::clone(&self.dependencies.store), epoch), &self.settings.cluster).await?;
+        let ledger = Ledger::new(Arc::clone(&self.dependencies.store), epoch);
+        raise_to_oldest_format(&ledger).await?;
+        initialize_settings(&ledger, &self.settings.cluster).await?;
         let Dependencies { store, clock, .. } = self.dependencies.clone();
         let samples = self.clock_probe.sample(Some(clock.as_ref())).await;
         let clock = Arc::new(ClusterClock::start(store, epoch, clock, samples).await?);

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use cairn_proto::transport::LinkProber;
 use cairn_proto::wire::links_client::LinksClient;
-use cairn_proto::wire::{Evidence, GetStatusResponse, LinkTarget, ProbeLinksRequest};
+use cairn_proto::wire::{Evidence, GetStatusResponse, LinkResult, LinkTarget, ProbeLinksRequest};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
-use tonic::{Code, Status, async_trait};
+use tonic::{Status, async_trait};
 
-use crate::cluster::links::{Daemon, LinkTable, Outcome, PROBE_INTERVAL, Probe, Roster};
+use crate::cluster::links::{Daemon, LinkTable, PROBE_INTERVAL, Probe, Roster};
 use crate::cluster::nodes::Nodes;
 use crate::server::group_status::Group;
 use crate::state::failure::Failure;
@@ -43,7 +43,7 @@ impl LinkMonitor {
         let mut table = self.table.lock();
         table.set_roster(roster);
         let evidence = table.evidence(wanted_at, Instant::now());
-        if evidence.unknown.iter().any(|unknown| !unknown.is_earlier_release) {
+        if !evidence.unknown.is_empty() {
             self.wanted.notify_one();
         }
         evidence
@@ -114,30 +114,24 @@ impl Job for LinkJob {
 async fn run(probe: Probe, prober: LinkProber, monitor: Arc<LinkMonitor>, permits: Arc<Semaphore>) {
     let _permit = permits.acquire().await;
     let targets: Vec<LinkTarget> = probe.targets.iter().map(Daemon::target).collect();
-    let outcome = if probe.source.is_elected {
-        Outcome::Results(prober.probe(&targets, LinkProber::TIMEOUT).await)
+    let results = if probe.source.is_elected {
+        Some(prober.probe(&targets, LinkProber::TIMEOUT).await)
     } else {
-        request(&prober, &probe.source, targets).await.unwrap_or_else(|error| {
-            tracing::debug!(source = ?probe.source, %error, "a host did not probe its links");
-            Outcome::NoResponse
-        })
+        let results = request(&prober, &probe.source, targets).await;
+        results
+            .inspect_err(|error| tracing::debug!(source = ?probe.source, %error, "a host did not probe its links"))
+            .ok()
     };
-    if monitor.table.lock().record(probe, outcome, Instant::now()) {
+    if monitor.table.lock().record(probe, results, Instant::now()) {
         monitor.wanted.notify_one();
     }
     monitor.recorded.send_replace(());
 }
 
-async fn request(prober: &LinkProber, source: &Daemon, targets: Vec<LinkTarget>) -> Result<Outcome, Status> {
+async fn request(prober: &LinkProber, source: &Daemon, targets: Vec<LinkTarget>) -> Result<Vec<LinkResult>, Status> {
     let mut client = LinksClient::new(prober.channel(&source.target()).map_err(Status::invalid_argument)?);
     let count = targets.len();
     let response = timeout(LinkProber::TIMEOUT + REQUEST_MARGIN, client.probe_links(ProbeLinksRequest { targets }));
-    match response.await.map_err(|_| Status::deadline_exceeded("no response"))? {
-        Ok(response) if response.get_ref().results.len() == count => {
-            Ok(Outcome::Results(response.into_inner().results))
-        }
-        Ok(_) => Err(Status::internal("the response lacks results")),
-        Err(status) if status.code() == Code::Unimplemented => Ok(Outcome::EarlierRelease),
-        Err(status) => Err(status),
-    }
+    let results = response.await.map_err(|_| Status::deadline_exceeded("no response"))??.into_inner().results;
+    if results.len() == count { Ok(results) } else { Err(Status::internal("the response lacks results")) }
 }

@@ -4,7 +4,6 @@ use bytes::Bytes;
 use cairn_proto::ids::{AccessKeyId, BlobId, NodeId, PageId, SegmentId, SessionId};
 use cairn_proto::records::{Key, UploadKey};
 
-
 /// `key/<key>`: the entry that maps a key to its blob.
 pub const KEYS: &[u8] = crate::store::WATCHED_PREFIX;
 /// `blob/<blob>`: a blob, live or awaiting collection.
@@ -25,22 +24,6 @@ pub(crate) const USE_INDEX: &[u8] = b"use-index";
 pub(crate) const TRIM_REQUESTS: &[u8] = b"job/trim/";
 /// `found-trim/<segment>`: a marker that the segment's trim is from a node, so that blobs may lack rows.
 pub(crate) const FOUND_TRIMS: &[u8] = b"found-trim/";
-/// `allows-pages`: a marker that all masters support paged blobs.
-pub const ALLOWS_PAGES: &[u8] = b"allows-pages";
-/// `allows-file-tree`: a marker that all masters support state format 4.
-pub const ALLOWS_FILE_TREE: &[u8] = b"allows-file-tree";
-/// `allows-objects`: a marker that all masters support state format 5.
-pub const ALLOWS_OBJECTS: &[u8] = b"allows-objects";
-/// `allows-file-identity`: a marker that all masters support state format 6.
-pub(crate) const ALLOWS_FILE_IDENTITY: &[u8] = b"allows-file-identity";
-/// `allows-upkeep`: a marker that all masters support state format 7.
-pub(crate) const ALLOWS_UPKEEP: &[u8] = b"allows-upkeep";
-/// `allows-buckets`: a marker that all masters support state format 8.
-pub(crate) const ALLOWS_BUCKETS: &[u8] = b"allows-buckets";
-/// `allows-batched-renames`: a marker that all masters support state format 9.
-pub(crate) const ALLOWS_BATCHED_RENAMES: &[u8] = b"allows-batched-renames";
-/// `allows-queues`: a marker that all masters support state format 10.
-pub(crate) const ALLOWS_QUEUES: &[u8] = b"allows-queues";
 /// `job/rename`: the directory that is being renamed in batches.
 pub(crate) const PENDING_RENAME: &[u8] = crate::store::PENDING_RENAME_KEY;
 /// `file/<number>`: the current key of a file, or its last key until its last blob is collected.

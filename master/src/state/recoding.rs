@@ -1,5 +1,4 @@
-//! The records of recodings. Older masters ignore them: they delete the staged chunks as orphans, no commit of an
-//! earlier election applies, and their drains lower no tolerance by a recoding.
+//! The records of recodings.
 
 use bytes::Bytes;
 use cairn_codec::Layout;

@@ -44,7 +44,7 @@ pub struct SessionRecord {
     /// The client's Cairn version. Informational only.
     #[prost(string, tag = "8")]
     pub version: String,
-    /// Present while a mount is overdue. Older masters ignore it.
+    /// Present while a mount is overdue.
     #[prost(message, optional, tag = "9")]
     pub silence: Option<SilenceRecord>,
 }

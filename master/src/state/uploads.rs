@@ -8,7 +8,6 @@ use bytes::Bytes;
 use cairn_proto::records::{Key, UploadKey, Usage};
 
 use crate::state::failure::{Failure, StateError};
-use crate::state::format::Format;
 use crate::state::{State, decode, decode_key, encode, keys};
 use crate::store::StoreSession;
 
@@ -26,15 +25,11 @@ pub(crate) struct UploadAccount {
 }
 
 impl UploadAccount {
-    /// Opens an account if `key` is the record of a new upload, and all masters support accounts.
+    /// Opens an account if `key` is the record of a new upload.
     pub(crate) fn plan_open(session: &mut StoreSession, key: &Key) -> Result<(), Failure> {
         let Some(UploadKey::Record { object, id }) = UploadKey::parse(key.as_str()) else { return Ok(()) };
         let (state, parts) = (State(session), keys::upload_parts(id));
-        if Format::Upkeep.is_allowed(&state)?
-            && state.upload_account(id)?.is_none()
-            && state.page(&parts, &[], 1)?.is_empty()
-        {
-            Format::Upkeep.plan_use(session, "accounts of uploads")?;
+        if state.upload_account(id)?.is_none() && state.page(&parts, &[], 1)?.is_empty() {
             Self { object: object.to_owned(), ..Self::default() }.write(session, id);
         }
         Ok(())

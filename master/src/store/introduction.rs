@@ -29,7 +29,7 @@ pub(crate) struct PeerResponse {
     pub(crate) introduction: Introduction,
     /// The caller's membership status in the responder's group.
     pub(crate) standing: MemberStanding,
-    /// The origin of the responder's state. Masters up to 0.5.0 do not report it.
+    /// The origin of the responder's state. `None` if that cannot be read.
     pub(crate) history: Option<History>,
 }
 

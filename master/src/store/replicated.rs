@@ -13,7 +13,6 @@ use tonic::async_trait;
 use tonic::transport::Channel;
 
 use super::disk::directory::StoreDirectory;
-use super::disk::identity::Identity;
 use super::raft::Peers;
 use super::state::state_store::StateStore;
 use super::{
@@ -201,12 +200,6 @@ impl ReplicatedStore {
         let dir = running.directory.root();
         if timeout(CLOSE_TIMEOUT, closing).await.is_err() {
             tracing::warn!(dir = %dir.display(), "stopping although the Raft log is still in use");
-        } else if let Err(error) = Identity::lower_format(dir) {
-            tracing::warn!(
-                %error,
-                dir = %dir.display(),
-                "cannot lower the directory format; versions that support only format 1 will refuse this directory"
-            );
         }
     }
 

@@ -16,7 +16,6 @@ use super::request::{invalid, segments};
 use super::run_detached;
 use crate::node::Node;
 use crate::rebuild::{Rebuild, RebuildError, RebuildProgress};
-use crate::store::Store;
 use crate::store::{KeptCells, ListedChunk, StoreError, Tally};
 
 /// Interval between the progress messages of a rebuild.
@@ -56,11 +55,6 @@ impl NodeControl for ControlService {
         node.space_wait.record_heartbeat(request.reclaims_space, request.delays_writes);
         if request.delays_writes == Some(true) {
             node.relays.record_delay();
-        }
-        if request.allows_packs {
-            for device in node.devices.online() {
-                device.in_memory(Store::allow_packs);
-            }
         }
         let damaged_after = SegmentId::from_wire_opt(&request.damaged_after).map_err(Refusal::from)?;
         let full = node.stats(damaged_after).map_err(Refusal::from)?;

@@ -56,7 +56,6 @@ pub(crate) fn open_with_packs(dir: &Path, tables: u64) -> Store {
     let mut options = node_options(dir);
     options.shares.tables = tables;
     let store = Store::open(&options, FatalSignal::new()).unwrap();
-    store.allow_packs();
     repack(&store).unwrap();
     store
 }

@@ -249,7 +249,7 @@ async fn deletion_during_an_ingestion_leaves_no_table() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clean_stop_allows_a_downgrade() {
+async fn clean_stop_ingests_the_pending_tables() {
     let dir = tempfile::tempdir().unwrap();
     let _scenario = FailScenario::setup();
     let chunk = pending(&open_with_packs(dir.path(), 100), 1).await;

@@ -104,13 +104,6 @@ impl BucketSetting {
         }
     }
 
-    /// Returns whether a master before state format 9 would refuse the setting, or ignore a part of it.
-    #[must_use]
-    #[doc(hidden)]
-    pub fn needs_format_9(&self) -> bool {
-        self.expires_versions || self.kind() > BucketSettingKind::Ownership
-    }
-
     /// Returns whether storing the setting needs the right to manage versions.
     #[must_use]
     #[doc(hidden)]

@@ -1,6 +1,6 @@
 //! The past state that consists of object versions.
 
-/// No log reaches this index, so an older master refuses such a state.
+/// No log reaches this index.
 const FIRST_INDEX: u64 = 1 << 62;
 
 /// The state in which each object has the version that was current at one time. It needs no history, and takes the place

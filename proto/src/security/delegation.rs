@@ -1,7 +1,7 @@
 //! Requests that an administrator's process sends for the holder of an access key. The masters authorize them as that
 //! access key.
 //!
-//! The mark is a prefix of the path, because an older master would ignore a header and use the sender's own rights.
+//! The mark is a prefix of the path, because a daemon without delegation would ignore a header and use the sender's own rights.
 
 use std::net::SocketAddr;
 

@@ -12,7 +12,8 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt, TryFutureExt};
 use h2::RecvStream;
 use h2::server::{Builder, Connection, SendResponse};
-use http::{Request, Response};
+use http::header::SERVER;
+use http::{HeaderValue, Request, Response};
 use http_body::Body as _;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::runtime::{Handle, RuntimeFlavor};
@@ -28,6 +29,7 @@ use super::cork::{Cork, CorkedStream};
 use super::keepalive::ping_until_timeout;
 use super::messages::Pieces;
 use super::traffic::{MeteredStream, Traffic};
+use super::user_agent::SERVER_VALUE;
 use super::{
     CONNECTION_WINDOW_BYTES, FRAME_BYTES, Liveness, MAX_RESET_STREAMS, RESET_STREAM_DURATION, ReceivedBody,
     STREAM_WINDOW_BYTES,
@@ -192,7 +194,8 @@ async fn send_response(
     mut respond: SendResponse<Pieces>,
 ) -> Result<(), SendError> {
     let Ok(response) = unless_reset(answering, |context| respond.poll_reset(context)).await?;
-    let (head, mut body) = response.into_parts();
+    let (mut head, mut body) = response.into_parts();
+    head.headers.insert(SERVER, HeaderValue::from_static(SERVER_VALUE));
     let ends = body.is_end_stream();
     let mut stream = respond.send_response(Response::from_parts(head, ()), ends)?;
     if ends {

@@ -2,6 +2,7 @@ use std::convert::Infallible;
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
 use http::{Request, Response};
@@ -10,9 +11,9 @@ use tonic::body::Body;
 use tonic::codegen::Service;
 use tonic::server::NamedService;
 
-use super::Liveness;
 use super::dispatch::{self, ResponseFuture};
 use super::seen_state::{self, STATE_HEADER, StateCheck};
+use super::{Liveness, user_agent};
 use crate::Refusal;
 use crate::security::{Acceptor, Caller, Delegation, Guard, Peer, RefusalLog, RemoteAddress};
 
@@ -31,6 +32,7 @@ pub struct Services {
     caller: Option<Caller>,
     /// The peer's address. Set in the copy that serves one TCP connection.
     address: Option<SocketAddr>,
+    has_refused_release: Arc<AtomicBool>,
 }
 
 /// A type-erased gRPC service.
@@ -105,11 +107,20 @@ impl Services {
     }
 
     pub(super) fn for_address(self, address: Option<SocketAddr>) -> Self {
-        Self { address, ..self }
+        Self { address, has_refused_release: Arc::default(), ..self }
     }
 
     pub(super) fn address(&self) -> Option<SocketAddr> {
         self.address
+    }
+
+    /// Refuses a sender of an unsupported release, and logs that once for each connection.
+    fn check_release(&self, request: &Request<Body>) -> Result<(), Refusal> {
+        user_agent::check_sender(request.headers()).inspect_err(|refusal| {
+            if !self.has_refused_release.swap(true, Ordering::Relaxed) {
+                tracing::warn!(address = ?self.address, %refusal, "refused a peer of an earlier release");
+            }
+        })
     }
 
     /// Attaches the identity and the address under which `request` is authorized and audited.
@@ -154,7 +165,7 @@ impl Service<Request<Body>> for Services {
     }
 
     fn call(&mut self, mut request: Request<Body>) -> ResponseFuture {
-        if let Err(refusal) = self.identify(&mut request) {
+        if let Err(refusal) = self.check_release(&request).and_then(|()| self.identify(&mut request)) {
             return Box::pin(std::future::ready(Ok(Status::from(refusal).into_http())));
         }
         // The check precedes the authorization, and a mark that it refuses changes the health.
@@ -247,6 +258,18 @@ mod tests {
                 (&response.headers()["asked"], &response.headers()["long"]),
                 (&path.parse().unwrap(), &long.parse().unwrap())
             );
+        }
+    }
+
+    #[tokio::test]
+    async fn request_of_an_earlier_release_is_refused_by_name() {
+        let mut services = Services::default().with(Named::<false>);
+        for (agent, is_served) in [("cairn/0.6.0 (ann@b)", false), ("cairn/0.7.0 (ann@b)", true), ("grpc/1.0", true)] {
+            let request = Request::builder().uri("http://master/cairn.Values/Get").header("user-agent", agent);
+            let response = services.call(request.body(Body::empty()).unwrap()).await.unwrap();
+            assert_eq!(response.headers().contains_key("asked"), is_served, "{agent}");
+            let message = Status::from_header_map(response.headers()).map(|status| status.message().to_owned());
+            assert_eq!(message.is_some_and(|it| it.starts_with("the process of ann@b runs Cairn 0.6.0")), !is_served);
         }
     }
 

@@ -66,7 +66,6 @@ fn crowded_cost(dir: &Path, file_mib: u32) -> Result<f64, TablesError> {
     options.shares.tables = CROWDED_TABLES;
     let (store, runtime) = (Store::open(&options, FatalSignal::new())?, tokio::runtime::Runtime::new()?);
     let _entered = runtime.enter();
-    store.allow_packs();
     let (payload, before) = (workload::random_bytes(1, 64 << 10), written_mib(me)?);
     for number in 0..4 * TOTAL_MIB / file_mib {
         let transaction = TransactionId { session: SessionId(1), sequence: number.into() };

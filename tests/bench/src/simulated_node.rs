@@ -105,6 +105,7 @@ fn info(number: u32) -> wire::NodeInfo {
         incarnation: IncarnationId::generate().to_wire(),
         boot: BootId::generate().to_wire(),
         name: format!("node-{number}"),
+        program: cairn_proto::VERSION.to_owned(),
         locality: vec![
             label("datacenter", format!("dc-{}", number % 4)),
             label("rack", format!("rack-{}", number % 40)),

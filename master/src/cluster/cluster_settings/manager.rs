@@ -9,7 +9,6 @@ use crate::cluster::encryption::check_all_encrypted;
 use crate::cluster::scheduler::PlacementError;
 use crate::state::default_layouts::DefaultLayouts;
 use crate::state::failure::{Failure, StateError};
-use crate::state::format::Format;
 use crate::state::history::{FormerPeriod, plan_recording};
 use crate::state::keys;
 use crate::state::ledger::{Ledger, RequestId};
@@ -111,13 +110,8 @@ impl SettingsManager {
         if after.layout.chunks() > before.layout.chunks() {
             self.check_nodes(after.layout.chunks())?;
         }
-        if change.public_access == Some(false) {
-            // An older master would erase the setting.
-            Format::Buckets.plan_use(session, "limits on public access")?;
-        }
         if change.requires_encryption() {
             check_all_encrypted(&self.context)?;
-            Format::REQUIRED_ENCRYPTION.plan_use(session, "checks of encryption")?;
         }
         let mut grace = Duration::ZERO;
         if let Some(period) = change.history_ms.map(Duration::from_millis) {
@@ -126,7 +120,7 @@ impl SettingsManager {
         }
         session.put(keys::SETTINGS, encode(&settings));
         if change.history_ms.is_some() {
-            plan_recording(session, &self.context.ledger.member_formats(), self.context.clock.unix_ms())?;
+            plan_recording(session, self.context.clock.unix_ms())?;
         }
         Ok(wire::ChangeSettingsResponse {
             settings: Some(settings),

@@ -1,6 +1,6 @@
 //! The evidence that a destination's backups restore, and the decisions about it.
 //!
-//! It is stored beside the record of the schedule, because an older master would drop further fields of that record.
+//! It is stored beside the record of the schedule.
 
 use std::time::Duration;
 

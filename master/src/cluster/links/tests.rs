@@ -5,7 +5,7 @@ use cairn_proto::transport::LinkProber;
 use cairn_proto::wire::{LinkResult, MasterState, MasterStatus, NodeInfo, NodeState};
 use tokio::time::Instant;
 
-use super::{CONFIRM_AFTER, FAULT_INTERVAL, LinkTable, MAX_AGE, Outcome, PROBE_INTERVAL, Probe, Roster};
+use super::{CONFIRM_AFTER, FAULT_INTERVAL, LinkTable, MAX_AGE, PROBE_INTERVAL, Probe, Roster};
 
 /// Returns a roster with a master on each of the first three hosts, and two nodes on each host.
 fn roster(hosts: usize) -> Roster {
@@ -36,7 +36,7 @@ fn probe(table: &mut LinkTable, now: Instant, mut link: impl FnMut(&str, &str) -
     for probe in probes {
         assert!(probe.targets.len() <= LinkProber::MAX_TARGETS);
         let results = probe.targets.iter().map(|target| link(&probe.source.host, &target.address)).collect();
-        table.record(probe, Outcome::Results(results), now);
+        table.record(probe, Some(results), now);
     }
     count
 }
@@ -90,17 +90,17 @@ fn fault_is_unknown_until_it_is_confirmed_and_ends_with_its_target() {
 }
 
 #[test]
-fn caller_waits_for_a_current_result_unless_the_host_cannot_probe() {
+fn caller_waits_for_a_current_result() {
     let (mut table, start) = (table(2), Instant::now());
     let [first, second]: [Probe; 2] = table.start_due(start).0.try_into().unwrap();
-    table.record(first, Outcome::Results(Vec::new()), start);
-    table.record(second, Outcome::EarlierRelease, start);
+    table.record(first, Some(Vec::new()), start);
+    table.record(second, None, start);
     let now = start + CONFIRM_AFTER;
     table.request_current(now);
-    let unknown = table.evidence(Some(now), now).unknown;
-    assert_eq!(unknown.iter().map(|unknown| unknown.is_earlier_release).collect::<Vec<_>>(), [false, true]);
+    assert!(table.awaits_results(now));
+    assert_eq!(table.evidence(Some(now), now).unknown.len(), 2);
     let first = table.start_due(now).0.remove(0);
-    table.record(first, Outcome::Results(Vec::new()), now + Duration::from_millis(1));
+    table.record(first, Some(Vec::new()), now + Duration::from_millis(1));
     assert!(!table.awaits_results(now));
 }
 
@@ -108,7 +108,7 @@ fn caller_waits_for_a_current_result_unless_the_host_cannot_probe() {
 fn caller_waits_for_a_current_result_after_a_slow_probe() {
     let (mut table, start) = (table(2), Instant::now());
     for probe in table.start_due(start).0 {
-        table.record(probe, Outcome::Results(Vec::new()), start + CONFIRM_AFTER);
+        table.record(probe, Some(Vec::new()), start + CONFIRM_AFTER);
     }
     let now = start + 2 * CONFIRM_AFTER;
     table.request_current(now);

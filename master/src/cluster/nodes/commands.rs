@@ -1,5 +1,4 @@
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,17 +10,12 @@ use tokio::time::timeout;
 use super::object_lock_use::ObjectLockUse;
 use super::space_reclaim::SpaceReclaim;
 use super::{NodeClient, SegmentTokens};
-use crate::state::State;
-use crate::state::failure::Failure;
-use crate::state::format::allows_packs;
 use crate::state::ledger::Ledger;
 use crate::state::lineage::RollbackGuard;
 use crate::store::Epoch;
 
 /// Timeout for admitting a session. It is short because a client is waiting to open a file.
 const ADMIT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The stored bytes from which a node's tables can exceed their share of the default memory.
-const MERGES_FROM_BYTES: u64 = 4 << 30;
 /// A reserved session id that selects the chunks of all sessions in a listing.
 pub(crate) const ALL_SESSIONS: SessionId = SessionId(0);
 /// Timeout for the commands of background jobs.
@@ -49,9 +43,6 @@ pub(crate) struct NodeCommands {
     tokens: Arc<SegmentTokens>,
     reclaim: Arc<SpaceReclaim>,
     object_lock_use: Arc<ObjectLockUse>,
-    ledger: Ledger,
-    needs_merges: Arc<AtomicBool>,
-    allows_packs: Arc<AtomicBool>,
 }
 
 async fn with_timeout<T>(
@@ -66,7 +57,7 @@ impl NodeCommands {
     pub(crate) fn new(
         client: Arc<dyn NodeClient>,
         cluster: ClusterId,
-        ledger: Ledger,
+        ledger: &Ledger,
         guard: Arc<RollbackGuard>,
         tokens: Arc<SegmentTokens>,
     ) -> Self {
@@ -77,10 +68,7 @@ impl NodeCommands {
             guard,
             tokens,
             reclaim: Arc::new(SpaceReclaim::new(ledger.clone())),
-            object_lock_use: Arc::new(ObjectLockUse::new(&ledger)),
-            ledger,
-            needs_merges: Arc::default(),
-            allows_packs: Arc::default(),
+            object_lock_use: Arc::new(ObjectLockUse::new(ledger)),
         }
     }
 
@@ -173,7 +161,7 @@ impl NodeCommands {
     }
 
     /// Sends `payload` to a node, which syncs its devices and returns the payload. Returns the duration of the sync,
-    /// or `None` if the node's disk may be asleep, or if the node is too old for probes.
+    /// or `None` if the node's disk may be asleep.
     pub(crate) async fn probe(
         &self,
         node: &Node,
@@ -183,18 +171,6 @@ impl NodeCommands {
         let request = wire::GetStatsRequest { probe: payload, ..wire::GetStatsRequest::default() };
         let response = self.request_stats(node, self.order(node), request, deadline).await?;
         Ok(response.probe.filter(|probe| !probe.is_sync_skipped).map(|probe| Duration::from_micros(probe.sync_micros)))
-    }
-
-    /// Returns true once nodes may write packs, after which they cannot be downgraded.
-    fn allows_packs(&self) -> bool {
-        let decide = || -> Result<bool, Failure> {
-            let view = self.ledger.view()?;
-            Ok(allows_packs(&State(view.as_ref()), self.needs_merges.load(Ordering::Relaxed))?)
-        };
-        // After a failed read, the next heartbeat decides.
-        let is_allowed = self.allows_packs.load(Ordering::Relaxed) || matches!(decide(), Ok(true));
-        self.allows_packs.fetch_or(is_allowed, Ordering::Relaxed);
-        is_allowed
     }
 
     async fn request_stats(
@@ -210,19 +186,12 @@ impl NodeCommands {
             token_keys,
             reclaims_space,
             delays_writes: Some(self.reclaim.delays_writes()),
-            allows_packs: self.allows_packs(),
+            allows_packs: true,
             // After a failed read, the next heartbeat decides.
             uses_object_lock: matches!(self.object_lock_use.is_known(), Ok(true)),
             ..request
         };
         let response = with_timeout(deadline, self.client.get_stats(&node.address, request)).await?;
-        let used_bytes: u64 = response
-            .node
-            .iter()
-            .flat_map(|node| &node.devices)
-            .map(|device| device.used_bytes)
-            .fold(0, u64::saturating_add);
-        self.needs_merges.fetch_or(used_bytes >= MERGES_FROM_BYTES, Ordering::Relaxed);
         self.object_lock_use.record(response.uses_object_lock);
         if response.wants_space {
             self.reclaim.request_space().await;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use cairn_proto::ids::{BootId, ClusterId, NodeId};
 use cairn_proto::records::Node;
 use cairn_proto::wire::{NodeEventKind, NodeState};
-use cairn_proto::{Refusal, WireRefusal, wire};
+use cairn_proto::{Refusal, check_release, wire};
 use fail::fail_point;
 use tokio::time::Instant;
 
@@ -14,7 +14,7 @@ use super::events::{Conditions, EventContext, EventLog, PendingEvent, events_for
 use super::health::{Stats, VolatileStats};
 use super::manager::Nodes;
 use super::reported_damage::DamagePage;
-use super::{Intent, JoinDecision, Member, NodeCommandError, decide_intent, decide_join};
+use super::{Intent, JoinDecision, Member, decide_intent, decide_join};
 use crate::state::failure::Failure;
 use crate::state::keys;
 use crate::state::{State, Stored, encode};
@@ -49,7 +49,7 @@ impl Nodes {
         if let Err(Failure::Refused(refusal)) = &joined
             && !matches!(refusal, Refusal::NotReady { .. })
         {
-            self.log_refused_join(id, &address, refusal).await;
+            self.log_refusal(id, format!("refused a join request from {address}: {refusal}")).await;
         }
         joined
     }
@@ -241,26 +241,25 @@ impl Nodes {
         let Some(Member { node, health, .. }) = self.table.get(id) else { return };
         let response =
             self.orders.heartbeat(&node, health.known_version(), health.damage.cursor(), self.timing.suspect).await;
-        match &response {
-            Ok(response) => {
-                // The node reports its mark again until a reply is applied.
-                if let Err(error) = self.check_mark(id, &node.name, response.told.as_ref()).await {
-                    tracing::warn!(node = %node.name, %error, "cannot record that a node has followed an older master");
-                    return;
-                }
-                // A node that has joined an older copy of the masters sends no further join while heartbeats arrive.
-                if let Some(info) = response.node.as_ref().filter(|info| is_back_from_planned_stop(&node, info)) {
-                    if let Err(error) = self.join(None, info.clone()).await {
-                        tracing::warn!(node = %node.name, %error, "cannot record the end of a planned stop");
-                    }
-                    return;
-                }
+        if let Ok(response) = &response {
+            let release = response.node.as_ref().map(|info| check_release(&node.name, &info.program));
+            if let Some(Err(refusal)) = release {
+                self.log_refusal(id, format!("refused its heartbeat: {refusal}")).await;
+                self.table.update(id, |member| member.health.record_failure());
+                return;
             }
-            // A node of b327958 refuses a stale epoch instead of reporting its state mark.
-            Err(NodeCommandError::Refused(WireRefusal::Refused(Refusal::StaleOrder { .. }))) => {
-                self.orders.guard().notice(&node.name, 0);
+            // The node reports its mark again until a reply is applied.
+            if let Err(error) = self.check_mark(id, &node.name, response.told.as_ref()).await {
+                tracing::warn!(node = %node.name, %error, "cannot record that a node has followed an older master");
+                return;
             }
-            Err(_) => {}
+            // A node that has joined an older copy of the masters sends no further join while heartbeats arrive.
+            if let Some(info) = response.node.as_ref().filter(|info| is_back_from_planned_stop(&node, info)) {
+                if let Err(error) = self.join(None, info.clone()).await {
+                    tracing::warn!(node = %node.name, %error, "cannot record the end of a planned stop");
+                }
+                return;
+            }
         }
         let mut reply =
             response.map_err(|error| error.to_string()).and_then(|response| validate_reply(&node, response));
@@ -380,8 +379,7 @@ impl Nodes {
     }
 
     /// Logs a refused join request that used the id of a registered node. Repeated identical refusals are logged once.
-    async fn log_refused_join(&self, id: NodeId, address: &str, refusal: &Refusal) {
-        let detail = format!("refused a join request from {address}: {refusal}");
+    async fn log_refusal(&self, id: NodeId, detail: String) {
         let event = PendingEvent::new(NodeEventKind::Refused, detail);
         let plan = |session: &mut StoreSession| {
             let state = State(session);
@@ -391,7 +389,7 @@ impl Nodes {
             Ok(())
         };
         if let Err(error) = self.ledger.transact(plan).await {
-            tracing::warn!(node = %id, %error, "cannot record a refused join in the node's event log");
+            tracing::warn!(node = %id, %error, "cannot record a refusal in the node's event log");
         }
     }
 

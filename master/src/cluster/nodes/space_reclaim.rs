@@ -65,11 +65,6 @@ impl SpaceReclaim {
         self.state.lock().kept_index = index;
     }
 
-    /// Returns whether a writer has found the nodes full since the election.
-    pub(crate) fn was_requested(&self) -> bool {
-        self.state.lock().requested_at.is_some()
-    }
-
     /// Records whether the cluster as a whole is nearly full.
     pub(crate) fn set_short(&self, is_short: bool) {
         self.state.lock().is_short = is_short;

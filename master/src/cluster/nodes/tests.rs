@@ -9,8 +9,8 @@ use cairn_proto::wire::NodeState;
 
 use super::Heartbeats;
 use crate::fakes::{TestCluster, refusal};
-use crate::state::State;
 use crate::state::job::Job;
+use crate::state::{State, keys};
 use crate::store::Store;
 
 fn id(number: u8) -> NodeId {
@@ -150,6 +150,20 @@ async fn heartbeats_of_wiped_node_are_ignored_until_it_rejoins() {
     world.poll_nodes().await;
     assert_eq!(recorded(&world, 1).0, NodeState::Dead);
     world.leader.nodes.join(None, world.nodes.info(1)).await.unwrap();
+    world.poll_nodes().await;
+    assert_eq!(recorded(&world, 1).0, NodeState::Active);
+}
+
+#[tokio::test(start_paused = true)]
+async fn running_node_of_an_earlier_release_is_not_used_until_it_is_upgraded() {
+    let world = TestCluster::new(2).await;
+    world.nodes.with(1, |node| node.program = "0.6.0");
+    tokio::time::advance(Duration::from_secs(6)).await;
+    world.poll_nodes().await;
+    assert_eq!([recorded(&world, 1).0, recorded(&world, 2).0], [NodeState::Dead, NodeState::Active]);
+    let log = world.store.view().unwrap().get(&keys::node_events(id(1))).unwrap().unwrap().value;
+    assert!(String::from_utf8_lossy(&log).contains("node-1 runs Cairn 0.6.0"));
+    world.nodes.with(1, |node| node.program = cairn_proto::VERSION);
     world.poll_nodes().await;
     assert_eq!(recorded(&world, 1).0, NodeState::Active);
 }

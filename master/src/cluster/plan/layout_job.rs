@@ -49,7 +49,7 @@ impl LayoutJob {
             (self.domains, self.changed, self.has_fitted) = (domains, now, false);
         }
         let (reports, disks, hosts) = (self.planner.reports(), ServerDisk::all(status), disks_by_host(status));
-        // A server up to 0.5.0 reports no disks, and may change the layout itself.
+        // A server reports a disk only after its node has registered.
         if hosts.is_empty() || disks.iter().any(|disk| disk.is_working() && disk.node.disk.is_none()) {
             return None;
         }

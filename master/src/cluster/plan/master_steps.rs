@@ -1,7 +1,6 @@
 //! Decides which disks of `cairn server` run the masters, one membership change at a time.
 //!
-//! A step depends only on the cluster's status, so an interrupted change resumes. Servers up to 0.5.0 derive the steps
-//! themselves by the same rules. A rule that chooses another step would make them undo it during an upgrade.
+//! A step depends only on the cluster's status, so an interrupted change resumes.
 
 #[cfg(test)]
 mod tests;
@@ -14,8 +13,6 @@ use super::server_disks::{ServerDisk, host_in, is_server_master};
 
 /// Number of masters in a cluster with at least as many disks.
 pub const MASTERS: usize = 3;
-/// The release whose servers run a master only on the first disk of the first three hosts.
-const FIXED_MASTERS_RELEASE: &str = "0.4.";
 
 /// A change of the masters' group.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,19 +67,14 @@ struct Group<'a> {
 /// Returns the next change, or `None` if the masters are placed as well as is possible now.
 pub(super) fn next_step(status: &GetStatusResponse) -> Option<Step> {
     let disks = ServerDisk::all(status);
-    let is_fixed = |disk: &ServerDisk<'_>| disk.node.program.starts_with(FIXED_MASTERS_RELEASE);
-    // During an upgrade, only a group that has lost a member changes.
-    let awaits_upgrade = disks.iter().any(is_fixed) && status.masters.len() % 2 == 1;
     // Only the Raft leader knows which masters respond.
     let is_partial = status.masters.iter().any(|master| master.state() == MasterState::Unknown);
-    if disks.is_empty() || !status.masters.iter().any(is_server_master) || awaits_upgrade || is_partial {
+    if disks.is_empty() || !status.masters.iter().any(is_server_master) || is_partial {
         return None;
     }
     let member = |status| Member { status, disk: disks.iter().find(|disk| disk.holds(status)).copied() };
     let (leaving, staying) = status.masters.iter().map(member).partition(Member::is_leaving);
-    let is_free = |disk: &ServerDisk<'_>| {
-        disk.is_working() && !is_fixed(disk) && !status.masters.iter().any(|master| disk.holds(master))
-    };
+    let is_free = |disk: &ServerDisk<'_>| disk.is_working() && !status.masters.iter().any(|master| disk.holds(master));
     let free = disks.iter().copied().filter(is_free).collect();
     let group = Group { staying, leaving, free, disk_count: disks.iter().filter(|disk| !disk.is_leaving()).count() };
     group.drop_useless().or_else(|| group.reshape())

@@ -55,7 +55,7 @@ impl<'a> ServerDisk<'a> {
             let (number, drive) = (disk.number.try_into().ok()?, disk.drive.try_into().ok()?);
             return Some(Self { node, host: host_of(node), number, drive });
         }
-        // Servers up to 0.5.0 report no disks, and later ones only after the node has registered.
+        // A server reports a disk only after its node has registered.
         let label = |key| node.locality.iter().find(|label| label.key == key);
         let number = label("host").and(number_in(&node.name))?;
         let drive = label(DRIVE_LABEL).and_then(|label| number_in(&label.value)).unwrap_or(number);

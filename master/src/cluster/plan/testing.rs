@@ -5,7 +5,7 @@ use cairn_proto::wire::{GetStatusResponse, Label, MasterState, MasterStatus, Nod
 use super::server_disks::{DRIVE_LABEL, ServerDisk, master_name};
 
 /// Builds a status with one disk for each word, such as `a1`. Marks follow: `*` has a master, `!` is dead, `-` drains,
-/// `~` is in maintenance, `=` is on the drive of disk 1, and `<` runs 0.4.0.
+/// `~` is in maintenance, and `=` is on the drive of disk 1.
 pub(super) fn cluster(words: &str) -> GetStatusResponse {
     let mut status = GetStatusResponse::default();
     for word in words.split_whitespace() {
@@ -20,7 +20,6 @@ pub(super) fn cluster(words: &str) -> GetStatusResponse {
             locality: [label("host", host)].into_iter().chain(drive).collect(),
             state: if word.contains('!') { NodeState::Dead } else { intended }.into(),
             intended_state: intended.into(),
-            program: if word.contains('<') { "0.4.0" } else { "0.5.0" }.to_owned(),
             ..NodeInfo::default()
         });
         if word.contains('*') {

@@ -17,7 +17,7 @@ const SILENCE_STEPS: u32 = 6;
 pub(crate) struct ReadReport {
     /// The log index up to which the report is complete.
     pub as_of_index: u64,
-    /// The ids of the blobs that open handles may still read. Older clients list the segments of unpaged blobs.
+    /// The ids of the blobs that open handles may still read. A client may list the segments of an unpaged blob.
     pub open_segments: HashSet<SegmentId>,
 }
 

@@ -57,7 +57,7 @@ impl Figures {
         (counting != wire::Counting::default()).then_some(counting)
     }
 
-    /// Returns an age unless all figures are current. Older clients know no other mark.
+    /// Returns an age unless all figures are current.
     pub(crate) fn age_s(&self) -> Option<u64> {
         self.age.map(|age| age.as_secs().max(1)).or(self.counting().map(|_| 1))
     }

@@ -13,8 +13,6 @@ use crate::state::host::{HOST_LABEL, host_of, host_of_address};
 pub(crate) struct Hardware {
     /// The space of a node that has not reported to this master is unlimited.
     pub nodes: Vec<Candidate>,
-    /// Whether all responding nodes support recodings.
-    pub(super) nodes_recode: bool,
     /// The host in the address of each node.
     address_hosts: Vec<String>,
     /// The position and the label key of each level with several domains, widest first.
@@ -40,12 +38,7 @@ impl Hardware {
         let nodes: Vec<Candidate> = nodes.collect();
         let hosts: BTreeSet<String> = members.iter().map(|(member, _)| host_of(&member.node)).collect();
         let address_hosts = members.iter().map(|(member, _)| host_of_address(&member.node.address)).collect();
-        Self {
-            levels: divided_levels(&nodes, hosts.len()),
-            nodes,
-            nodes_recode: table.support_recoding(),
-            address_hosts,
-        }
+        Self { levels: divided_levels(&nodes, hosts.len()), nodes, address_hosts }
     }
 
     /// Returns the largest number of `masters` that one domain of a level may hold.

@@ -20,7 +20,6 @@ use crate::cluster::scheduler::BestPlacement;
 use crate::state::blob_record::BlobRecord;
 use crate::state::default_layouts::DefaultLayouts;
 use crate::state::failure::{Failure, StateError};
-use crate::state::format::Format;
 use crate::state::host::HOST_LABEL;
 use crate::state::totals::{SegmentSet, Spread, Totals};
 use crate::state::{State, keys};
@@ -32,7 +31,6 @@ pub(crate) struct Goal<'a> {
     new_files: BestPlacement,
     is_automatic: Option<bool>,
     defaults: DefaultLayouts,
-    can_recode: bool,
 }
 
 impl<'a> Goal<'a> {
@@ -45,7 +43,6 @@ impl<'a> Goal<'a> {
             new_files: BestPlacement::of(&hardware.nodes, layout.chunks(), layout.code()),
             is_automatic: settings.and_then(|found| found.record.automatic_layout),
             defaults: DefaultLayouts::read(state)?,
-            can_recode: hardware.nodes_recode && Format::BatchedRenames.is_allowed(&state)?,
         })
     }
 
@@ -60,7 +57,7 @@ impl<'a> Goal<'a> {
         wire::Tolerance {
             counting: true,
             automatic_layout: self.is_automatic,
-            recodes_versions: self.can_recode,
+            recodes_versions: true,
             exposes_new_files: self.is_automatic == Some(true) && self.new_files_need_a_host(),
             ..wire::Tolerance::default()
         }

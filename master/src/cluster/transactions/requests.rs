@@ -77,7 +77,7 @@ pub(crate) struct ReplaceRequest {
     pub avoid: AvoidedNodes,
     /// Whether the replaced node is intact, so that only a node that improves the spread is wanted.
     pub moves_chunk: bool,
-    /// The boot ids of the nodes when they received cells. Empty for clients of b327958.
+    /// The boot ids of the nodes when they received cells.
     pub boots: Vec<BootId>,
 }
 
@@ -111,7 +111,7 @@ impl ReplaceRequest {
     /// Returns whether a node that received cells may still have them in its current `boot`. A restart drops unsealed
     /// cells.
     pub(super) fn may_have_cells(&self, node: NodeId, boot: Option<BootId>) -> bool {
-        self.kept.contains(&node) || self.boots.is_empty() || boot.is_none_or(|boot| self.boots.contains(&boot))
+        self.kept.contains(&node) || boot.is_none_or(|boot| self.boots.contains(&boot))
     }
 
     /// Returns whether the client can send a lost chunk to this node again, although the node has not restarted.

@@ -10,7 +10,7 @@ const CHUNKS_LIMIT: usize = 255;
 pub(crate) struct SegmentNodes {
     chunks: usize,
     used: Vec<UsedNode>,
-    /// False for clients up to 48d3273.
+    /// False while the client cannot move a chunk.
     moves_chunks: bool,
 }
 

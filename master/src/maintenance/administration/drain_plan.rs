@@ -165,7 +165,7 @@ pub(crate) struct DrainPlanner<R> {
     blocked_files: u64,
     blocked_keys: Vec<String>,
     locked: BlockedVersions,
-    /// `None` if the cluster cannot recode.
+    /// Without it, the plan only moves chunks.
     remaining: Option<Remaining>,
     recoded_chunks: u64,
     /// The space of the old chunks that recodings free on the writable nodes.
@@ -208,8 +208,8 @@ impl<R: Rng> DrainPlanner<R> {
     }
 
     /// Lets the drain recode the segments that do not fit the `remaining` nodes.
-    pub(crate) fn recoding_for(self, remaining: Option<Remaining>) -> Self {
-        Self { remaining, ..self }
+    pub(crate) fn recoding_for(self, remaining: Remaining) -> Self {
+        Self { remaining: Some(remaining), ..self }
     }
 
     /// Sets whether the plan names the locks on the data that would survive fewer failures.
@@ -510,7 +510,7 @@ mod tests {
             let nodes = vec![node(1, 0, None), node(2, 50, None), node(3, free_bytes, None)];
             let remaining = Remaining::new(nodes[1..].to_vec(), layout);
             let planner = DrainPlanner::new(vec![place(1)], nodes.clone(), nodes, StdRng::seed_from_u64(1));
-            let (mut planner, wide) = (planner.recoding_for(Some(remaining)), segment([1, 2, 3]));
+            let (mut planner, wide) = (planner.recoding_for(remaining), segment([1, 2, 3]));
             planner.add(&wide);
             add_blob(&mut planner, &wide, BlobState::Live);
             let plan = planner.finish(&layout);

@@ -202,7 +202,6 @@ impl NodeAdministration {
                 old_layout,
                 layout: if is_automatic { fitted_layout(old_layout, fitting)? } else { old_layout },
                 suggestion: (!is_automatic).then_some(fitting),
-                can_recode: nodes.can_recode(state)?,
                 has_locks: self.has_locked_snapshot()? || self.has_object_lock()?,
                 now: self.context.clock.read(&state)?,
             }
@@ -225,8 +224,7 @@ impl NodeAdministration {
         let layout = State(self.context.ledger.view()?.as_ref()).cluster_settings()?.layout;
         let inputs = drain_inputs(layout, &writable);
         let (held, free_bytes) = (self.held(leaving)?, writable.iter().map(|node| node.free_bytes).sum());
-        let can_recode = self.context.nodes.can_recode(State(self.context.ledger.view()?.as_ref()))?;
-        let remaining = can_recode.then(|| Remaining::new(self.context.nodes.staying(&[id]), layout));
+        let remaining = Remaining::new(self.context.nodes.staying(&[id]), layout);
         let planner =
             DrainPlanner::new(vec![leaving], writable, known, StdRng::seed_from_u64(0)).recoding_for(remaining);
         let now = self.context.clock.read(&State(self.context.ledger.view()?.as_ref()))?;

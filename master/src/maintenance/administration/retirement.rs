@@ -39,7 +39,6 @@ pub(super) struct Retirement {
     pub layout: Layout,
     /// The layout that fits the other nodes, if a user has chosen the default.
     pub suggestion: Option<ChunkCounts>,
-    pub can_recode: bool,
     /// Whether any version or snapshot may be locked.
     pub has_locks: bool,
     pub now: ClusterTime,
@@ -100,7 +99,7 @@ impl Retirement {
             losses.push(format!("files would no longer survive the loss of one {label}"));
         }
         let planner = DrainPlanner::new(leaving, writable, known, StdRng::seed_from_u64(0));
-        let planner = planner.recoding_for(self.can_recode.then_some(after)).naming_locks(self.has_locks);
+        let planner = planner.recoding_for(after).naming_locks(self.has_locks);
         let drains = planner.run(state, walk, &layout, &self.now)?;
         if losses.is_empty() && drains.lowered_segments > 0 {
             losses.push(format!("stored data would survive fewer failures (segments: {})", drains.lowered_segments));

@@ -32,7 +32,7 @@ pub(crate) async fn probe_all(
     while let Some(wanted) = segments[found.len()..].chunks(SEGMENTS_PER_REQUEST).next() {
         let (after, limit) = (cursor_before(wanted[0]), u32::try_from(wanted.len()).expect("a request is short"));
         let page = check_page(orders.list_selected(node, after, limit, wanted).await?, after)?;
-        // An older node lists other segments too, so its page may end early.
+        // A page may end before the last of the segments.
         let covered = wanted.iter().take_while(|id| page.continue_after.is_none_or(|last| **id <= last));
         let position = |id: &SegmentId| page.chunks.binary_search_by_key(id, |chunk| chunk.segment).ok();
         found.extend(covered.map(|id| position(id).map(|index| page.chunks[index])));

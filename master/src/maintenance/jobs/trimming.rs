@@ -7,11 +7,10 @@ mod plan;
 #[cfg(test)]
 mod tests;
 
-use std::collections::HashSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_proto::ids::{BootId, SegmentId};
+use cairn_proto::ids::SegmentId;
 use cairn_proto::records::{Chunk, Segment, Trim};
 use cairn_proto::wire::TrimStep;
 use cairn_proto::{Refusal, wire};
@@ -25,7 +24,6 @@ use crate::clock::Clock;
 use crate::cluster::context::Context;
 use crate::state::backlog::Backlog;
 use crate::state::failure::{Failure, StateError};
-use crate::state::format::{Format, awaits_first_use};
 use crate::state::job::{Job, JobSpec};
 use crate::state::trim::put_trim;
 use crate::state::{State, keys};
@@ -41,8 +39,6 @@ const RETRY_DELAY: Duration = Duration::from_secs(5);
 const SEGMENTS_PER_ROUND: usize = 256;
 /// Maximum number of trims in flight. Each occupies one of a node's rebuild slots.
 const CONCURRENT_TRIMS: usize = 2;
-/// Timeout for querying whether a node supports trims.
-const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The trim job.
 pub(crate) struct Trimming {
@@ -50,8 +46,6 @@ pub(crate) struct Trimming {
     requests: Backlog,
     /// Whether requests were skipped because no segment could be trimmed.
     has_skipped: bool,
-    /// The running node processes that are known to support trims.
-    supporting: HashSet<BootId>,
 }
 
 /// The result of examining one page of requests.
@@ -66,11 +60,11 @@ impl Trimming {
     /// Creates the job for one election.
     pub(crate) fn new(context: Context) -> Self {
         let requests = Backlog::new(&context.ledger, keys::TRIM_REQUESTS);
-        Self { context, requests, has_skipped: false, supporting: HashSet::new() }
+        Self { context, requests, has_skipped: false }
     }
 
     /// Handles the requests with these keys and versions, and returns the pause before the next round.
-    async fn handle(&mut self, requests: Vec<(Bytes, u64)>) -> Result<Duration, Failure> {
+    async fn handle(&self, requests: Vec<(Bytes, u64)>) -> Result<Duration, Failure> {
         let start = self.context.clock.now();
         let Examined { due, settled } = self.context.ledger.scan(0, move |state| Ok(examine(state, requests)?)).await?;
         let pause = ROUND_INTERVAL + self.context.clock.now().duration_since(start) * PAUSE_FACTOR;
@@ -83,28 +77,12 @@ impl Trimming {
             Ok(())
         };
         self.context.ledger.transact(settle).await?;
-        if due.is_empty() || !self.nodes_support_trims().await? {
+        if due.is_empty() {
             return Ok(pause);
         }
         let trims = stream::iter(due).map(|(segment, work)| self.trim(segment, work));
         let outcomes: Vec<_> = trims.buffer_unordered(CONCURRENT_TRIMS).collect().await;
         outcomes.into_iter().collect::<Result<(), _>>().map(|()| pause)
-    }
-
-    /// Returns whether every responding node could rebuild a chunk of a trimmed segment.
-    async fn nodes_support_trims(&mut self) -> Result<bool, Failure> {
-        let nodes = self.context.nodes.responsive_nodes();
-        self.supporting = nodes.iter().map(|node| node.boot).filter(|boot| self.supporting.contains(boot)).collect();
-        for node in nodes {
-            if !self.supporting.contains(&node.boot) {
-                let stats = self.context.nodes.commands().get_stats(&node, 0, QUERY_TIMEOUT).await;
-                if !stats.map_err(|error| failed(format!("cannot query {}: {error}", node.name)))?.supports_trims {
-                    return Ok(false);
-                }
-                self.supporting.insert(node.boot);
-            }
-        }
-        Ok(true)
     }
 
     /// Trims a segment, or leaves its request for a later round.
@@ -146,10 +124,7 @@ impl Trimming {
     fn is_suspended(&self) -> Result<bool, StateError> {
         let view = self.context.ledger.view()?;
         let state = State(view.as_ref());
-        Ok(self.context.nodes.jobs_are_paused()
-            || self.context.nodes.retains_orphans(&state)?
-            || !Format::Upkeep.is_allowed(&state)?
-            || (awaits_first_use(&state)? && !self.context.nodes.commands().reclaim().was_requested()))
+        Ok(self.context.nodes.jobs_are_paused() || self.context.nodes.retains_orphans(&state)?)
     }
 
     /// Returns whether nothing of the segment may be deleted now.
@@ -184,7 +159,6 @@ impl Trimming {
             let kept =
                 kept.map_err(|error| failed(format!("cannot trim segment {} on {}: {error}", segment.id, node.name)))?;
             let kept = Chunk { place: None, ..kept.try_into()? };
-            // A node that was downgraded since the query returns the totals of its whole chunk.
             let cells = segment.chunks[chunk_index as usize].cells;
             if kept.cells != trim.rows.ranges().map(|rows| rows.end.min(cells) - rows.start.min(cells)).sum::<u64>() {
                 return Err(failed(format!("{} counts other cells in the kept rows of {}", node.name, segment.id)));

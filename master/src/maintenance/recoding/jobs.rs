@@ -80,7 +80,7 @@ impl DrainRecoding {
         }
         let view = context.ledger.view()?;
         let state = State(view.as_ref());
-        let Some(remaining) = context.nodes.remaining(state)? else { return Ok(Vec::new()) };
+        let remaining = context.nodes.remaining(state)?;
         let mut spreads = state.totals()?.and_then(|totals| totals.spreads()).unwrap_or_default();
         spreads.retain(|spread| remaining.must_recode_spread(spread));
         Ok(spreads)
@@ -109,10 +109,12 @@ fn read_page(
     spread: &Spread,
     after: Option<SegmentId>,
 ) -> Result<Option<Page>, Failure> {
-    let remaining = context.nodes.remaining(state)?.filter(|it| it.must_recode_spread(spread));
+    let remaining = context.nodes.remaining(state)?;
     // Without the index, the pages would have all segments.
     let is_indexed = state.totals()?.and_then(|totals| totals.spreads()).is_some();
-    let Some(remaining) = remaining.filter(|_| is_indexed) else { return Ok(None) };
+    if !is_indexed || !remaining.must_recode_spread(spread) {
+        return Ok(None);
+    }
     let (page, draining) =
         (state.segments_in(&SegmentSet::Spread(spread.clone()), after, SEGMENTS_PER_PAGE)?, draining_nodes(context));
     let is_leaving = |segment: &&Segment| {

@@ -16,7 +16,6 @@ use tokio::time::{Instant, timeout};
 
 use super::old_blob::Origin;
 use super::recoder::{Order, Outcome, Recoder};
-use crate::state::State;
 use crate::state::failure::Failure;
 use crate::state::ledger::stopping;
 
@@ -123,9 +122,6 @@ async fn recode(
 ) -> Result<RecodeOutcome, Failure> {
     let context = &recoder.context;
     context.nodes.wait_for_first_round().await;
-    if !context.nodes.can_recode(State(context.ledger.view()?.as_ref()))? {
-        return Ok(RecodeOutcome::Unsupported);
-    }
     let blob_of = |key: &Key| -> Result<BlobId, Failure> {
         let entry = context.ledger.read_keys(context.ledger.view()?, |state| Ok(state.entry(key)?))?;
         Ok(entry.ok_or_else(|| Refusal::KeyNotFound { key: key.to_string() })?.record.blob)

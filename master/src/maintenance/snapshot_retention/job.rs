@@ -52,7 +52,7 @@ impl SnapshotRetention {
         if now.date_ms < schedule.due_ms || self.blocker(&state, &schedule, &Snapshots::read(&state)?)?.is_some() {
             return Ok(None);
         }
-        plan_run(session, schedule, &now, &self.context.ledger.member_formats())
+        plan_run(session, schedule, &now)
     }
 }
 

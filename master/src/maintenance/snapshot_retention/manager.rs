@@ -47,7 +47,7 @@ impl SnapshotRetention {
                 return Err(Refusal::GroupRefused { why: SPACE_IS_SHORT.to_owned() }.into());
             } else {
                 let new = Snapshot { created_at_ms: now.date_ms, locked_until: Some(until), ..new.clone() };
-                plan_create(session, &new, &self.context.ledger.member_formats())?.then_some(new)
+                plan_create(session, &new)?.then_some(new)
             };
             Ok(wire::LockSnapshotResponse {
                 locked_until_ms: locked.and_then(|it| it.lock_end(&now)),

@@ -5,7 +5,6 @@ use cairn_proto::{Refusal, wire};
 use crate::metadata::history::{SNAPSHOTS_LIMIT, claimed_snapshots, plan_create};
 use crate::state::cluster_clock::{ClusterTime, Deadline};
 use crate::state::failure::Failure;
-use crate::state::format::Format;
 use crate::state::history::{Schedule, Snapshot, Snapshots};
 use crate::state::key_rules::KeyRules;
 use crate::state::{State, keys};
@@ -35,7 +34,6 @@ pub(super) fn plan_schedule(
         _ if rule == old.as_ref().map(|old| &old.rule) => {}
         None => session.delete(Schedule::store_key(name)),
         Some(rule) => {
-            Format::SNAPSHOT_RETENTION.plan_use(session, "schedules of snapshots")?;
             let before = claimed_snapshots(&State(session))?;
             let skipped_runs = old.as_ref().map_or(0, |old| old.skipped_by(now_ms));
             Schedule { name: name.to_owned(), rule: rule.clone(), due_ms: now_ms, skipped_runs }.write(session);
@@ -59,10 +57,9 @@ pub(super) fn plan_run(
     session: &mut StoreSession,
     schedule: Schedule,
     now: &ClusterTime,
-    member_formats: &[Option<u32>],
 ) -> Result<Option<String>, Failure> {
     let snapshot = schedule.next_snapshot(&Snapshots::read(&State(session))?, now);
-    let is_created = plan_create(session, &snapshot, member_formats)?;
+    let is_created = plan_create(session, &snapshot)?;
     let (due_ms, skipped_runs) = (schedule.tick_after(now.date_ms), schedule.skipped_by(now.date_ms));
     Schedule { due_ms, skipped_runs, ..schedule }.write(session);
     Ok(is_created.then_some(snapshot.name))

@@ -5,10 +5,9 @@ use cairn_proto::wire::{self, SnapshotSchedule};
 
 use crate::fakes::{FILE_BYTES, KeyClient, refusal};
 use crate::state::failure::Failure;
-use crate::state::format::Format;
 use crate::state::settings_record::whole_ms;
 use crate::state::{State, keys};
-use crate::store::{Command, Store};
+use crate::store::Store;
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_mins(1);
@@ -81,19 +80,10 @@ async fn lock_outlasts_purge_shortage_election_and_a_wrong_clock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn locks_are_bounded_and_exclude_older_masters() {
+async fn locks_are_bounded() {
     let client = KeyClient::new(HOUR).await;
     lock(&client, "s", 401 * 24 * HOUR, true).await.unwrap_err();
-    let mut downgrade = Command::new();
-    downgrade.delete(keys::ALLOWS_BATCHED_RENAMES);
-    client.world.tamper(downgrade).await;
-    for refused in [refusal(lock(&client, "s", HOUR, true).await), refusal(schedule(&client, hourly(1, HOUR)).await)] {
-        assert!(refused.to_string().contains("all masters"), "{refused}");
-    }
-    // A new session allows the format again.
-    client.world.session().await;
     lock(&client, "s", HOUR, true).await.unwrap().unwrap();
-    assert!(Format::SNAPSHOT_RETENTION.is_reached(&State(client.world.store.view().unwrap().as_ref())).unwrap());
 }
 
 #[tokio::test(start_paused = true)]

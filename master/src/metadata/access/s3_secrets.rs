@@ -8,7 +8,6 @@ use cairn_proto::{Refusal, wire};
 
 use super::validity::{access_key_record, check_valid};
 use crate::state::failure::{Failure, StateError};
-use crate::state::format::Format;
 use crate::state::overwrite::Overwrite;
 use crate::state::records::S3SecretRecord;
 use crate::state::{State, decode, encode, keys};
@@ -34,7 +33,6 @@ pub(super) fn plan_set_secret(session: &mut StoreSession, id: AccessKeyId, secre
         let why = format!("an S3 secret must have {least} to {most} printable ASCII characters");
         return Err(Refusal::InvalidRequest { why }.into());
     }
-    Format::Objects.plan_use(session, "S3 secrets")?;
     session.put(keys::s3_secret(id), encode(&S3SecretRecord { secret: secret.to_owned() }));
     Ok(())
 }
@@ -65,7 +63,6 @@ pub(super) fn plan_import(
         let why = format!("another access key has this id; first run: cairn access-key disable {holder}");
         return Err(Refusal::InvalidRequest { why }.into());
     }
-    Format::Buckets.plan_use(session, "imported access keys")?;
     let record = wire::ImportedId { imported_id: imported_id.to_owned(), id: id.to_wire() };
     session.put(keys::named(keys::IMPORTED_IDS, imported_id), encode(&record));
     session.put(keys::s3_secret(id), encode(&S3SecretRecord { secret: secret.to_owned() }));

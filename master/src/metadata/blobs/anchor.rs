@@ -13,7 +13,6 @@ use super::commit::find_existing_commit;
 use super::{CommitContext, CommitRequest};
 use crate::metadata::access::permits;
 use crate::state::failure::Failure;
-use crate::state::format::Format;
 use crate::state::{State, keys};
 use crate::store::StoreSession;
 
@@ -79,7 +78,7 @@ impl<'a> Anchor<'a> {
         if has_number(state, known, number)? {
             return Ok((None, true));
         }
-        let latest = if Format::FileIdentity.is_allowed(state)? { state.latest_key_of_file(number)? } else { None };
+        let latest = state.latest_key_of_file(number)?;
         let Some(latest) = latest.filter(|latest| rest.is_empty() || latest.as_str().ends_with(DELIMITER)) else {
             return Ok((None, false));
         };

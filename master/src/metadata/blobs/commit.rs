@@ -17,7 +17,6 @@ use crate::metadata::access::{RemovalCause, check_s3_signer};
 use crate::state::blob_record::BlobRecord;
 use crate::state::failure::Failure;
 use crate::state::file_numbers::claim_file_number;
-use crate::state::format::Format;
 use crate::state::garbage::garbage_record;
 use crate::state::keys;
 use crate::state::overwrite::Overwrite;
@@ -50,7 +49,7 @@ pub(crate) struct CommitContext {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct CommitPermissions {
     /// Whether reused segments must belong to the key's current blob or to the request's sources. Set for senders with
-    /// restricted read access. Other senders may omit the sources, as clients of b327958 do.
+    /// restricted read access.
     pub requires_source: bool,
     /// Whether the sender may overwrite an existing key.
     pub may_replace: bool,
@@ -151,11 +150,6 @@ pub(super) fn plan_blob(
     if starts_file && request.appends {
         return Err(Refusal::invalid("cannot append: the old or the new blob is not a regular file").into());
     }
-    if attributes.is_symlink() {
-        Format::FileTree.plan_use(session, "symbolic links")?;
-    } else if attributes.kind().is_special() {
-        Format::FileIdentity.plan_use(session, "FIFOs and sockets")?;
-    }
     let (file, grown_since) = if starts_file {
         (context.serial, context.serial)
     } else {
@@ -190,9 +184,6 @@ fn plan_user_attributes(
     request: &CommitRequest,
     kept: Option<StampedEntry>,
 ) -> Result<UserAttributes, Failure> {
-    if request.user_attributes.as_ref().is_some_and(|new| !new.is_empty()) {
-        Format::FileTree.plan_use(session, "extended attributes")?;
-    }
     let current = || match kept {
         Some(kept) if kept.has_user_attributes => State(session).user_attributes(&request.key),
         _ => Ok(UserAttributes::default()),
@@ -290,7 +281,7 @@ fn file_identity(
         None if request.file != 0 && claim_file_number(session, context.client, request.file)? => {
             Ok((request.file, serial))
         }
-        // A refusal would lose the data of a writer whose number has lapsed or came from an older master.
+        // A refusal would lose the data of a writer whose number has lapsed.
         None => Ok((serial, serial)),
     }
 }

@@ -170,7 +170,7 @@ pub(crate) fn look_up(
     let record = state.blob(id)?.ok_or_else(|| Refusal::BlobNotFound { blob: id.to_string() })?.record;
     match scope {
         LookupScope::Unpaged if record.is_paged() => {
-            let why = "the file has holes or more than 64 extents, which this client cannot read; upgrade the client";
+            let why = "the file has holes or more than 64 extents, so its lookup needs `reads_pages`";
             return Err(Refusal::invalid(why.to_owned()).into());
         }
         LookupScope::PagesExcept(known) if record.is_paged() => add_pages(state, &record, known, &mut result)?,

@@ -12,7 +12,6 @@ use cairn_proto::{Refusal, wire};
 use super::CommitRequest;
 use super::extents::{SegmentGeometry, check_extents};
 use crate::state::failure::Failure;
-use crate::state::format::Format;
 use crate::state::records::{NumberRecord, PageRecord};
 use crate::state::{State, encode, keys};
 use crate::store::StoreSession;
@@ -20,7 +19,6 @@ use crate::store::StoreSession;
 /// Validates the pages of a paged blob, stores the new ones and adds a use to each. The segment that the commit seals
 /// must already be recorded in `session`. Returns the total size of the blob's holes.
 pub(super) fn add_page_uses(session: &mut StoreSession, request: &CommitRequest) -> Result<u64, Failure> {
-    Format::Pages.plan_use(session, "a blob with holes or more than 64 extents")?;
     let mut records: BTreeMap<PageId, PageRecord> = BTreeMap::new();
     for id in &request.pages {
         if records.contains_key(id) {

@@ -10,7 +10,6 @@ use crate::metadata::access::{RemovalCause, check_s3_signer, permits};
 use crate::state::State;
 use crate::state::buckets::write_public;
 use crate::state::failure::Failure;
-use crate::state::format::Format;
 use crate::store::StoreSession;
 
 /// Fails unless the cluster allows making something public.
@@ -19,7 +18,7 @@ pub(crate) fn plan_public_access(session: &mut StoreSession) -> Result<(), Failu
         let why = "the setting public_access = off forbids public access".to_owned();
         return Err(Refusal::AccessDenied { why }.into());
     }
-    Format::Buckets.plan_use(session, "public objects")
+    Ok(())
 }
 
 fn check_publisher(rights: Option<&wire::Rights>, key: &Key) -> Result<(), Refusal> {

@@ -11,7 +11,6 @@ use super::sources::check_sources;
 use super::{CommitContext, CommitRequest};
 use crate::state::blob_record::BlobRecord;
 use crate::state::failure::Failure;
-use crate::state::format::Format;
 use crate::state::history::{TimelineRecord, Version, history_period};
 use crate::state::key_rules::KeyRules;
 use crate::state::overwrite::Overwrite;
@@ -38,7 +37,6 @@ pub(super) fn plan_refused_version(
     let current = State(session.view()).stamped_entry(key)?;
     let file = file_of_version(&State(session.view()), request, current)?.unwrap_or(context.serial);
     check_sources(&state, request, None, true)?;
-    Format::FileIdentity.plan_use(session, "refused versions")?;
     let hole_bytes = record_data(session, request, context)?;
     let (&CommitRequest { blob, size_bytes, attributes, .. }, serial) = (request, context.serial);
     let user_attributes = request.user_attributes.clone().unwrap_or_default();

@@ -31,7 +31,7 @@ impl TryFrom<wire::RestoreVersionRequest> for RestoreRequest {
 }
 
 /// Fails with `KeyNotFound` for a missing marker that may have protected the version, if a sender with `rights` cannot
-/// restore that marker. The sender restores the other markers itself; earlier releases do that in any order.
+/// restore that marker. The sender restores the other markers itself.
 pub(super) fn check_parents(
     state: &State<'_>,
     request: &RestoreRequest,

@@ -193,7 +193,7 @@ async fn reused_segments_must_belong_to_the_source_blob() {
     let adding = CommitPermissions { may_replace: false, ..keyed };
     let again = wire::CommitBlobRequest { precondition: None, key: "copy-7".into(), ..copy(8, &secret.blob) };
     assert_eq!(refusal(blobs.commit_from(adding, again).await), Refusal::KeyExists { key: "copy-7".into() });
-    // Clients of b327958 send no source.
+    // A sender that may read every key needs no source.
     blobs.commit(copy(9, &Bytes::new())).await.unwrap();
 }
 

@@ -11,7 +11,6 @@ use cairn_proto::{Refusal, wire};
 use super::{KeyChanges, KeyUpdate};
 use crate::metadata::access::RemovalCause;
 use crate::state::failure::{Failure, StateError};
-use crate::state::format::Format;
 use crate::state::{State, damaged, keys};
 use crate::store::StoreSession;
 
@@ -69,7 +68,6 @@ pub(super) fn plan_change_user_attributes(
     };
     if after.size_bytes() > before.size_bytes() {
         free_space?;
-        Format::FileTree.plan_use(session, "extended attributes")?;
     }
     let new = StampedEntry { changed: now.after(old.changed), has_user_attributes: !after.is_empty(), ..old };
     if let Some(version) = &version {

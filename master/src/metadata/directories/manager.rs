@@ -17,16 +17,13 @@ use crate::cluster::context::Context;
 use crate::metadata::access::log_removals;
 use crate::metadata::blobs::KeyChanges;
 use crate::state::failure::Failure;
-use crate::state::format::Format;
+use crate::state::keys;
 use crate::state::ledger::RequestId;
-use crate::state::{State, keys};
 use crate::store::StoreSession;
 
 /// Maximum size of the records that one rename writes, without the file index. The rest of the command is left for the
 /// index, its conditions, the counters of quotas and the stored response.
 const WRITES_LIMIT_BYTES: usize = 20 << 20;
-/// Maximum size of those records with the file index, for masters before state format 6.
-const OLDER_WRITES_LIMIT_BYTES: usize = 23 << 20;
 
 /// Handles requests that read or change directories.
 pub(crate) struct Directories {
@@ -133,10 +130,7 @@ impl Directories {
                 key_changes.set_client(id.client, origin.clone());
                 Ok((plan(session, key_changes)?, key_changes.removals().to_vec(), key_changes.index_bytes()))
             })?;
-            let written_bytes = session.written_bytes();
-            let fits_older = written_bytes <= OLDER_WRITES_LIMIT_BYTES;
-            let fits = written_bytes <= WRITES_LIMIT_BYTES + index_bytes
-                && (fits_older || Format::FileIdentity.is_allowed(&State(session))?);
+            let fits = session.written_bytes() <= WRITES_LIMIT_BYTES + index_bytes;
             let outcome = if fits { outcome } else { DirectoryOutcome::TooLarge };
             if outcome != DirectoryOutcome::Done {
                 session.discard();
@@ -148,10 +142,6 @@ impl Directories {
                     return Err(Refusal::NotReady { why: "the rename has begun".to_owned() }.into());
                 }
                 return Ok(response(outcome));
-            }
-            Format::FileTree.plan_use(session, "removals and renames of directories")?;
-            if !fits_older {
-                Format::FileIdentity.plan_use(session, "renames of this size")?;
             }
             *planned_removals.lock() = removed;
             Ok(response(outcome))

@@ -18,7 +18,6 @@ use crate::clock::WallClock;
 use crate::cluster::context::Context;
 use crate::metadata::blobs::KeyChanges;
 use crate::state::failure::{Failure, StateError};
-use crate::state::format::Format;
 use crate::state::job::{Job, JobSpec};
 use crate::state::key_rules::KeyRules;
 use crate::state::ledger::{Ledger, RequestId};
@@ -41,16 +40,12 @@ pub(super) fn plan_pending(
     let origin = origin.map(|origin| origin.fields().clone());
     let pending = PendingRename { request: request.clone(), origin, ..PendingRename::default() };
     // The keys of uploads count against quotas through their accounts, which the check does not follow.
-    if !request.allows_batches
-        || pending.overlaps(UploadKey::ROOT)
-        || !Format::BatchedRenames.is_allowed(&State(session))?
-    {
+    if pending.overlaps(UploadKey::ROOT) {
         return Ok(false);
     }
     ledger.check_no_rename(&State(session))?;
     ledger.check_free_space()?;
     check_not_reserved(ledger, &State(session.view()), request)?;
-    Format::BatchedRenames.plan_use(session, "renames of this size")?;
     // Changes of keys that were planned without the fence are planned again.
     KeyRules::read(&State(session))?.write(session);
     pending.write(session);

@@ -13,7 +13,6 @@ use cairn_proto::wire::{self, DirectoryOutcome};
 
 use crate::fakes::KeyClient;
 use crate::state::failure::Failure;
-use crate::state::format::update_allowed_format;
 use crate::state::ledger::Ledger;
 use crate::store::{LeaderStatus, Store};
 
@@ -22,7 +21,6 @@ const DAY: Duration = Duration::from_hours(24);
 /// Starts a cluster with the given history period and empty files.
 async fn with_keys(period: Duration, keys: &[&str]) -> KeyClient {
     let client = KeyClient::new(period).await;
-    update_allowed_format(&ledger(&client)).await.unwrap();
     for key in keys {
         create(&client, key).await;
     }

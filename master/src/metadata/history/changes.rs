@@ -95,8 +95,8 @@ fn summarize(
     Ok(Some(wire::ChangeSummary { directory, ..summary }))
 }
 
-/// Returns whether `version` ended with a change of only a directory's times. Those have no origin, and a mount of
-/// 0.6.0 or earlier sends them a second late, so they would fill the pauses that separate one activity from the next.
+/// Returns whether `version` ended with a change of only a directory's times. Those have no origin, and may be
+/// recorded a second late, so they would fill the pauses that separate one activity from the next.
 pub(super) fn is_directory_touch(state: &State<'_>, version: &Version) -> Result<bool, Failure> {
     let access = |StampedEntry { entry, .. }| (entry.attributes.mode, entry.attributes.uid, entry.attributes.gid);
     Ok(version.key.as_str().ends_with(DELIMITER)

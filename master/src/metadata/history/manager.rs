@@ -109,7 +109,7 @@ impl HistoryManager {
         let snapshot = requested_snapshot(request, id.client)?;
         let plan = |session: &mut StoreSession| {
             let snapshot = Snapshot { created_at_ms: self.context.clock.unix_ms(), ..snapshot.clone() };
-            let created = plan_create(session, &snapshot, &self.context.ledger.member_formats())?;
+            let created = plan_create(session, &snapshot)?;
             Ok(wire::CreateSnapshotResponse { created, applied_index: 0 })
         };
         self.context.ledger.transact_once(id, plan).await

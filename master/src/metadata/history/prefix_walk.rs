@@ -6,7 +6,6 @@
 use std::collections::BTreeSet;
 
 use crate::state::failure::StateError;
-use crate::state::format::Format;
 use crate::state::history::{Gap, TimelineRecord, Version, since_of};
 use crate::state::{State, decode, keys};
 
@@ -63,8 +62,6 @@ impl<'a> PrefixWalk<'a> {
             budget = rest;
         }
         let ([entries, versions, gaps], mut indexes) = (tables, BTreeSet::new());
-        // The batch of a rename that wrote an entry is its record's version, which a former version no longer has.
-        let has_batches = Format::BatchedRenames.is_reached(&self.state)?;
         for (at, stored) in &entries {
             // A recoding rewrites the record, and is not in the timeline.
             indexes.extend([stored.version, since_of(at, stored)?]);
@@ -72,7 +69,8 @@ impl<'a> PrefixWalk<'a> {
         for (at, stored) in &versions {
             let version = Version::decode(at, stored)?;
             indexes.extend([version.since, version.listed_at]);
-            if has_batches && version.since <= self.through {
+            // The batch of a rename that wrote an entry is its record's version, which a former version no longer has.
+            if version.since <= self.through {
                 indexes.extend(self.batch_of_arrival(&version)?);
             }
         }

@@ -6,8 +6,7 @@ use cairn_proto::{Refusal, wire};
 
 use crate::state::cluster_clock::ClusterTime;
 use crate::state::failure::{Failure, StateError};
-use crate::state::format::Format;
-use crate::state::history::{Schedule, Snapshot, Snapshots, history_period, plan_recording};
+use crate::state::history::{Schedule, Snapshot, Snapshots, plan_recording};
 use crate::state::{State, keys};
 use crate::store::StoreSession;
 
@@ -41,18 +40,9 @@ pub(crate) fn claimed_snapshots(state: &State<'_>) -> Result<u64, StateError> {
 }
 
 /// Plans a new snapshot. Returns false, and writes nothing, if it exists.
-///
-/// Also returns false if a temporary snapshot would be the first use of history in an upgraded cluster: a backup
-/// must not prevent a downgrade.
-pub(crate) fn plan_create(
-    session: &mut StoreSession,
-    snapshot: &Snapshot,
-    member_formats: &[Option<u32>],
-) -> Result<bool, Failure> {
+pub(crate) fn plan_create(session: &mut StoreSession, snapshot: &Snapshot) -> Result<bool, Failure> {
     let (state, is_temporary) = (State(session), snapshot.name.is_empty());
-    let exists = state.exists(&Snapshot::store_key(&snapshot.name, SessionId(snapshot.session)))?;
-    let may_raise_format = history_period(&state)?.is_some() && Format::History.is_supported_by(member_formats);
-    if exists || (is_temporary && !may_raise_format && !Format::History.is_reached(&state)?) {
+    if state.exists(&Snapshot::store_key(&snapshot.name, SessionId(snapshot.session)))? {
         return Ok(false);
     }
     let all = Snapshots::read(&state)?;
@@ -73,7 +63,7 @@ pub(crate) fn plan_create(
     // The start of a rename writes the key rules. A condition on its own record would conflict with each batch.
     let is_within_rename = State(session.view()).exists(keys::PENDING_RENAME)?;
     Snapshot { is_within_rename, ..snapshot.clone() }.plan_write(session)?;
-    plan_recording(session, member_formats, snapshot.created_at_ms)?;
+    plan_recording(session, snapshot.created_at_ms)?;
     Ok(true)
 }
 

@@ -9,10 +9,9 @@ use cairn_proto::{Refusal, wire};
 use crate::cluster::cluster_settings::{current, initialize_settings};
 use crate::fakes::{FILE_BYTES, KeyClient, elected_store, refusal};
 use crate::metadata::blobs::CommitPermissions;
-use crate::state::format::{Format, plan_use_of_history};
 use crate::state::ledger::Ledger;
 use crate::state::{State, keys};
-use crate::store::{Command, Epoch, Store, StoreSession};
+use crate::store::{Command, Epoch, Store};
 
 const DAY: Duration = Duration::from_hours(24);
 const SECOND: Duration = Duration::from_secs(1);
@@ -219,17 +218,6 @@ async fn only_a_new_cluster_keeps_a_history_by_default() {
         }
         assert_eq!(current(&State(ledger.view().unwrap().as_ref())).unwrap().history_ms, expected);
     }
-}
-
-#[tokio::test]
-async fn history_is_refused_until_every_master_supports_it() {
-    let mut session = StoreSession::new(elected_store().await.view().unwrap());
-    for formats in [[Some(3), None], [Some(3), Some(2)]] {
-        assert!(matches!(refusal(plan_use_of_history(&mut session, &formats)), Refusal::GroupRefused { .. }));
-    }
-    plan_use_of_history(&mut session, &[Some(3), Some(4)]).unwrap();
-    assert!(Format::History.is_reached(&State(&session)).unwrap());
-    plan_use_of_history(&mut session, &[Some(3), None]).expect("a master that is down cannot be an older one");
 }
 
 #[tokio::test(start_paused = true)]

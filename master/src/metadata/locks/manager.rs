@@ -19,7 +19,6 @@ use super::wide_locks::{Change, WideLocks};
 use crate::metadata::access::permits;
 use crate::state::derived::Derived;
 use crate::state::failure::Failure;
-use crate::state::format::Format;
 use crate::state::ledger::{Ledger, RequestId};
 use crate::state::locks::{WideGrant, put_locks};
 use crate::state::records::SessionRecord;
@@ -70,7 +69,6 @@ impl LockManager {
         let as_writer = request.target.as_ref().is_some_and(|target| target.as_writer);
         let grant = WideGrant { lease_epoch: self.ledger.epoch().0, ticket: id.sequence.saturating_add(1) };
         let plan = |session: &mut StoreSession| {
-            Format::FileTree.plan_use(session, "locks across mounts")?;
             let (stored, cluster_epoch) = (State(session).stored_locks(file)?, State(session).cluster_epoch()?);
             let state = State(session.view());
             let is_unchecked = !self.check_right(&state, rights.as_ref(), right, file, &key)?;

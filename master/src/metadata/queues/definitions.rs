@@ -14,7 +14,6 @@ use crate::metadata::access::{access_key_record, permits, rights};
 use crate::metadata::blobs::Pattern;
 use crate::state::buckets::setting_key;
 use crate::state::failure::Failure;
-use crate::state::format::Format;
 use crate::state::key_rules::KeyRules;
 use crate::state::queues::{QueueNames, QueueRecord};
 use crate::state::{State, decode, encode, keys};
@@ -69,7 +68,6 @@ pub(super) fn plan_create(session: &mut StoreSession, queue: &wire::Queue, adds_
         }
         check_worker(&State(session), queue, Peer::Key(id))?;
     }
-    Format::Queues.plan_use(session, "queues")?;
     // Each creation writes the key rules, so no two apply that were planned on the same view.
     let record = QueueRecord { number: session.view().applied_index(), definition: queue.clone() };
     session.put(keys::named(keys::QUEUES, &queue.name), encode(&record));

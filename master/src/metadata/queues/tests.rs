@@ -11,11 +11,8 @@ use rand::{RngExt, SeedableRng};
 use super::QueueManager;
 use super::manager::RESTORE_PERIOD;
 use crate::fakes::{KeyClient, refusal};
-use crate::state::State;
 use crate::state::failure::Failure;
-use crate::state::format::Format;
 use crate::state::queues::REMOVALS_LIMIT;
-use crate::store::Store;
 
 const NAME: &str = "q";
 const SECOND: Duration = Duration::from_secs(1);
@@ -89,14 +86,10 @@ impl KeyClient {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_the_first_queue_raises_the_format() {
+async fn queue_with_an_invalid_pattern_is_refused() {
     let client = KeyClient::new(Duration::from_hours(1)).await;
-    let is_raised = || Format::Queues.is_reached(&State(client.world.store.view().unwrap().as_ref())).unwrap();
-    client.put("a").await.unwrap();
     client.create_queue(queue(NAME, "["), false).await.unwrap_err();
-    assert!(client.queues().status().await.unwrap().is_empty() && !is_raised());
-    client.create_queue(queue(NAME, "*"), false).await.unwrap();
-    assert!(is_raised());
+    assert!(client.queues().status().await.unwrap().is_empty());
 }
 
 #[tokio::test(start_paused = true)]

@@ -149,7 +149,14 @@ async fn run_blob_lifecycle(master: &TestMaster) {
     let mut client = MetadataClient::new(channel(master).await);
     let session = retry_until_ready(|| {
         let mut client = client.clone();
-        async move { client.open_session(wire::OpenSessionRequest::default()).await }
+        async move {
+            client
+                .open_session(wire::OpenSessionRequest {
+                    version: cairn_proto::VERSION.to_owned(),
+                    ..Default::default()
+                })
+                .await
+        }
     })
     .await
     .into_inner()
@@ -245,7 +252,14 @@ async fn sessions_and_keys_survive_a_restart() {
     let client = MetadataClient::new(channel(&master).await);
     let open = || {
         let mut client = client.clone();
-        async move { client.open_session(wire::OpenSessionRequest::default()).await }
+        async move {
+            client
+                .open_session(wire::OpenSessionRequest {
+                    version: cairn_proto::VERSION.to_owned(),
+                    ..Default::default()
+                })
+                .await
+        }
     };
     let session = retry_until_ready(open).await.into_inner();
     let request = wire::CommitBlobRequest {

@@ -9,8 +9,8 @@ const CUT_OFF_DIVISOR: usize = 5;
 #[derive(Debug, Clone)]
 pub(super) struct Candidate {
     pub(super) id: u64,
-    /// Number of nodes that the master reaches, or `None` if its release cannot probe them.
-    pub(super) reached: Option<usize>,
+    /// Number of nodes that the master reaches.
+    pub(super) reached: usize,
     /// The master's disk space; all zero if it has not been reported.
     pub(super) room: DiskRoom,
     /// Whether the master's clock differs from the cluster's date, or `None` if it has not been read.
@@ -36,11 +36,10 @@ pub(super) enum Reason {
 /// of the `voters` has space. A successor is neither cut off nor full. A wrong clock is the weakest reason, because
 /// the cluster clock works without it.
 pub(super) fn decide_successor(own: &Candidate, others: &[Candidate], voters: usize) -> Option<Successor> {
-    let best = others.iter().chain([own]).filter(|it| !it.is_full()).filter_map(|it| it.reached).max().unwrap_or(0);
+    let best = others.iter().chain([own]).filter(|it| !it.is_full()).map(|it| it.reached).max().unwrap_or(0);
     let eligible = others.iter().filter(|it| !it.is_full() && !it.is_cut_off(best));
     if own.is_cut_off(best) {
-        let proven = eligible.filter(|it| it.reached.is_some());
-        let chosen = proven.max_by_key(|it| (it.has_space(), it.reached, it.room.free_bytes))?;
+        let chosen = eligible.max_by_key(|it| (it.has_space(), it.reached, it.room.free_bytes))?;
         return Some(Successor { id: chosen.id, reason: Reason::UnreachableNodes });
     }
     let majority_has_space = others.iter().filter(|it| it.has_space()).count() * 2 > voters;
@@ -55,7 +54,7 @@ pub(super) fn decide_successor(own: &Candidate, others: &[Candidate], voters: us
 
 impl Candidate {
     fn is_cut_off(&self, best: usize) -> bool {
-        self.reached.is_some_and(|reached| reached < best && (best - reached) * CUT_OFF_DIVISOR >= best)
+        self.reached < best && (best - self.reached) * CUT_OFF_DIVISOR >= best
     }
 
     /// Returns true if the master would refuse new metadata.
@@ -80,7 +79,7 @@ mod tests {
 
     /// Returns the index of the successor of `elected`. Each master is given as its reached nodes and free space. A
     /// last digit of 9 there stands for a wrong clock.
-    fn successor(elected: usize, masters: &[(Option<usize>, u64)]) -> Option<usize> {
+    fn successor(elected: usize, masters: &[(usize, u64)]) -> Option<usize> {
         let room = |free_bytes| DiskRoom { free_bytes, floor_bytes: 64, warning_bytes: 128, ..DiskRoom::default() };
         let mut others: Vec<_> = (0..)
             .zip(masters)
@@ -99,30 +98,30 @@ mod tests {
     fn handover_requires_a_master_that_reaches_clearly_more_nodes() {
         for (reached, expected) in [([4, 12, 8], Some(1)), ([8, 8, 12], Some(2)), ([11, 12, 12], None), ([0; 3], None)]
         {
-            assert_eq!(successor(0, &reached.map(|nodes| (Some(nodes), 500))), expected, "{reached:?}");
+            assert_eq!(successor(0, &reached.map(|nodes| (nodes, 500))), expected, "{reached:?}");
         }
-        assert_eq!(successor(0, &[(Some(0), 500), (None, 500), (Some(12), 63)]), None);
+        assert_eq!(successor(0, &[(0, 500), (12, 63)]), None);
     }
 
     #[test]
     fn handover_requires_low_space_and_majority_with_space() {
         for (free, expected) in [([128, 500, 500], None), ([127, 500, 501], Some(2)), ([127, 500, 191], None)] {
-            assert_eq!(successor(0, &free.map(|bytes| (None, bytes))), expected, "{free:?}");
+            assert_eq!(successor(0, &free.map(|bytes| (6, bytes))), expected, "{free:?}");
         }
-        assert_eq!(successor(0, &[(Some(6), 127), (Some(6), 500)]), None);
-        assert_eq!(successor(0, &[(Some(6), 127), (Some(6), 500), (Some(2), 900)]), Some(1));
+        assert_eq!(successor(0, &[(6, 127), (6, 500)]), None);
+        assert_eq!(successor(0, &[(6, 127), (6, 500), (2, 900)]), Some(1));
     }
 
     #[test]
     fn wrong_clock_needs_a_successor_with_a_right_clock_and_space() {
         for (free, expected) in [([509, 909, 500], Some(2)), ([509, 509, 127], None), ([127, 509, 500], Some(1))] {
-            assert_eq!(successor(0, &free.map(|bytes| (Some(6), bytes))), expected, "{free:?}");
+            assert_eq!(successor(0, &free.map(|bytes| (6, bytes))), expected, "{free:?}");
         }
     }
 
     proptest! {
         #[test]
-        fn handovers_end(masters in vec((proptest::option::weighted(0.9, 0_usize..13), 0_u64..400), 3..6)) {
+        fn handovers_end(masters in vec((0_usize..13, 0_u64..400), 3..6)) {
             let elected = std::iter::successors(Some(0), |elected| successor(*elected, &masters));
             assert!(elected.take(5).count() < 5);
         }

@@ -13,14 +13,10 @@ use crate::maintenance::jobs::{
 };
 use crate::maintenance::recoding::{DrainRecoding, StagingCleanup};
 use crate::state::failure::Failure;
-use crate::state::format::update_allowed_format;
 use crate::state::job::{Job, JobRunner, JobSpec};
-use crate::state::ledger::Ledger;
 
 /// Interval between checks for expired sessions.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(500);
-/// Interval between checks of the state formats that the masters support.
-const FORMAT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl LeaderState {
     /// Starts node polling and the other background jobs.
@@ -52,7 +48,6 @@ impl LeaderState {
         jobs.start(DrainRecoding::new(Arc::clone(&self.recoder), self.settings.repair.bytes_per_second));
         jobs.start(StagingCleanup::new(Arc::clone(&self.recoder)));
         jobs.start(SessionExpiry(Arc::clone(self)));
-        jobs.start(FormatCheck(ledger.clone()));
         jobs.start(self.orphan_sweep());
         jobs
     }
@@ -84,19 +79,5 @@ impl Job for SessionExpiry {
 
     async fn work(&mut self) -> Result<Duration, Failure> {
         self.0.expire_sessions().await.map(|()| EXPIRY_INTERVAL)
-    }
-}
-
-struct FormatCheck(Ledger);
-
-#[async_trait]
-impl Job for FormatCheck {
-    fn spec(&self) -> JobSpec {
-        JobSpec::new("state format check", FORMAT_CHECK_INTERVAL).delayed(FORMAT_CHECK_INTERVAL)
-    }
-
-    async fn work(&mut self) -> Result<Duration, Failure> {
-        update_allowed_format(&self.0).await?;
-        Ok(FORMAT_CHECK_INTERVAL)
     }
 }

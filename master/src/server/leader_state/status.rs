@@ -117,8 +117,6 @@ impl LeaderState {
         // Read this flag before the backlog: if it is false, the backlog is complete.
         let is_provisional = self.repair.is_backlog_provisional();
         let counting_repairs = is_provisional || !figures.is_redundancy_current;
-        // Release 48d3273 would report `healthy` while neither count shows a loss yet.
-        let least_pending = u64::from(is_provisional && counting.is_some_and(|counting| counting.redundancy));
         let backlog = self.repair.report();
         let review = self.nodes.review_status(&State(self.context.ledger.view()?.as_ref()))?;
         Ok(wire::GetStatusResponse {
@@ -143,7 +141,7 @@ impl LeaderState {
             limiting_domains: free.domains,
             tolerance: (scope != wire::StatusScope::Capacity).then_some(figures.tolerance),
             total_bytes,
-            pending_repairs: totals.get(Counter::Repairs).max(backlog.pending).max(least_pending),
+            pending_repairs: totals.get(Counter::Repairs).max(backlog.pending),
             sessions: self.sessions.table().len() as u64,
             open_transactions: self.transactions.len() as u64,
             default_layout: Some(wire_layout(layout)),

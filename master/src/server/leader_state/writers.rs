@@ -6,7 +6,6 @@ use cairn_proto::wire;
 use super::LeaderState;
 use crate::clock::Clock;
 use crate::state::failure::Failure;
-use crate::state::format::Format;
 use crate::state::{State, keys};
 
 /// Free space below which writers track a device themselves. It must outlast a node's and a client's heartbeat.
@@ -30,7 +29,7 @@ impl LeaderState {
                 .collect(),
             masters_are_full: self.context.ledger.shortage().is_some(),
             low_nodes: self.nodes.low_on_space(LOW_SPACE_BYTES).into_iter().map(NodeId::to_wire).collect(),
-            allows_continuations: Format::Buckets.is_allowed(&state)?,
+            allows_continuations: true,
         })
     }
 

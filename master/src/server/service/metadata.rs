@@ -54,6 +54,8 @@ impl Metadata for LeaderService {
     }
 
     async fn open_session(&self, request: Request<wire::OpenSessionRequest>) -> RpcResult<wire::OpenSessionResponse> {
+        // The first release has no user agent by which the transport could refuse it.
+        cairn_proto::check_release("the client", &request.get_ref().version)?;
         let opener = peer_of(&request);
         self.gate.change(move |leader| async move { leader.open_session(request.into_inner(), opener).await }).await
     }

@@ -14,7 +14,7 @@ use crate::state::{State, keys};
 /// Upper bound on the bytes that the arrival adds to an entry.
 pub(crate) const ARRIVAL_LIMIT_BYTES: usize = 25;
 
-/// A field that follows a stored `KeyEntry`. Older masters drop it when they change or move the entry.
+/// A field that follows a stored `KeyEntry`. An entry that an earlier release has written may lack it.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 struct ArrivalField {
     #[prost(message, optional, tag = "1001")]

@@ -1,4 +1,4 @@
-//! The stored form of the cluster clock. Older masters ignore these records.
+//! The stored form of the cluster clock.
 
 use crate::state::failure::StateError;
 use crate::state::history::Horizon;

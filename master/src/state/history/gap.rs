@@ -1,6 +1,6 @@
 //! The spans in which the state of a key is no longer known, because its versions were thinned out or lost.
 //!
-//! A gap has its own record, because it may outlast the versions on both sides. Older masters ignore these records.
+//! A gap has its own record, because it may outlast the versions on both sides.
 
 use cairn_proto::wire::GapCause;
 

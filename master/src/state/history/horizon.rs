@@ -22,12 +22,12 @@ pub(crate) struct Horizon {
     /// Whether a shortage of space has moved the horizon to this state.
     #[prost(bool, tag = "9")]
     pub is_early: bool,
-    /// The same is true between these two log indexes, so a sweep that was rewound skips them. Older masters drop both.
+    /// The same is true between these two log indexes, so a sweep that was rewound skips them.
     #[prost(uint64, tag = "10")]
     pub skip_after: u64,
     #[prost(uint64, tag = "11")]
     pub skip_through: u64,
-    /// Whether the history has dropped a command since it was turned on. Older masters drop this.
+    /// Whether the history has dropped a command since it was turned on.
     #[prost(bool, tag = "12")]
     pub has_moved: bool,
 }

@@ -7,7 +7,7 @@ use crate::state::failure::{Failure, StateError};
 use crate::state::{State, decode, keys};
 use crate::store::SKIPPED_INDEXES;
 
-/// The span between the last known state and a restore or recovery. Older masters ignore these records.
+/// The span between the last known state and a restore or recovery.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub(crate) struct LostSpan {
     /// The log index of the last known state.

@@ -7,7 +7,6 @@ use cairn_proto::wire;
 use super::Horizon;
 use crate::clock::WallClock;
 use crate::state::failure::{Failure, StateError};
-use crate::state::format::{Format, plan_use_of_history};
 use crate::state::key_rules::KeyRules;
 use crate::state::ledger::Ledger;
 use crate::state::{State, keys};
@@ -19,20 +18,12 @@ pub(crate) fn history_period(state: &State<'_>) -> Result<Option<Duration>, Stat
     Ok(settings.and_then(|found| found.record.history_ms).map(Duration::from_millis))
 }
 
-/// Starts or stops the recording, according to the setting and the snapshots in `session`. Fails if the history is in
-/// use and some master does not support it.
-pub(crate) fn plan_recording(
-    session: &mut StoreSession,
-    member_formats: &[Option<u32>],
-    now_ms: u64,
-) -> Result<(), Failure> {
+/// Starts or stops the recording, according to the setting and the snapshots in `session`.
+pub(crate) fn plan_recording(session: &mut StoreSession, now_ms: u64) -> Result<(), Failure> {
     let state = State(session);
     let (rules, period) = (KeyRules::read(&state)?, history_period(&state)?);
     let has_snapshots = !state.page(keys::SNAPSHOTS, keys::SNAPSHOTS, 1)?.is_empty();
     let keeps_history = has_snapshots || period.is_some_and(|period| !period.is_zero());
-    if keeps_history {
-        plan_use_of_history(session, member_formats)?;
-    }
     if keeps_history && !rules.keeps_history {
         Horizon { index: 0, at_ms: now_ms, is_early: false, has_moved: false, ..Horizon::read(&State(session))? }
             .write(session);
@@ -43,12 +34,7 @@ pub(crate) fn plan_recording(
     Ok(())
 }
 
-/// Applies [`plan_recording`], unless some master has yet to report support for the history.
+/// Applies [`plan_recording`].
 pub(crate) async fn update_recording(ledger: &Ledger, clock: &dyn WallClock) -> Result<(), Failure> {
-    let formats = ledger.member_formats();
-    let plan = |session: &mut StoreSession| {
-        let is_supported = Format::History.is_supported_by(&formats) || Format::History.is_reached(&State(session))?;
-        if is_supported { plan_recording(session, &formats, clock.unix_ms()) } else { Ok(()) }
-    };
-    ledger.transact(plan).await.map(drop)
+    ledger.transact(|session| plan_recording(session, clock.unix_ms())).await.map(drop)
 }

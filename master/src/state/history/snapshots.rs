@@ -8,7 +8,6 @@ use cairn_proto::records::DELIMITER;
 use super::{Horizon, Version};
 use crate::state::cluster_clock::{ClusterTime, Deadline};
 use crate::state::failure::{Failure, StateError};
-use crate::state::format::Format;
 use crate::state::key_rules::KeyRules;
 use crate::state::settings_record::whole_ms;
 use crate::state::time_format::format_time;
@@ -75,9 +74,6 @@ impl Snapshot {
 
     /// Writes a new snapshot, or a longer lock. The caller must start the history if it is off.
     pub(crate) fn plan_write(&self, session: &mut StoreSession) -> Result<(), Failure> {
-        if self.locked_until.is_some() || !(self.name.is_empty() || self.prefix.is_empty()) {
-            Format::SNAPSHOT_RETENTION.plan_use(session, "snapshots with a lock or a prefix")?;
-        }
         session.put(Self::store_key(&self.name, SessionId(self.session)), encode(self));
         KeyRules::read(&State(session))?.write(session);
         Ok(())

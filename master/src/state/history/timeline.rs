@@ -25,7 +25,7 @@ pub(crate) struct TimelineRecord {
     /// Whether the command also began the entry of a key that is not in `ended`.
     #[prost(bool, tag = "4")]
     pub creates: bool,
-    /// The client's host. This and the following fields are only for display, and older masters omit them.
+    /// The client's host. This and the following fields are only for display, and old records lack them.
     #[prost(string, tag = "5")]
     pub host: String,
     /// The first word of the client's purpose.

@@ -195,8 +195,7 @@ impl RollbackGuard {
         false
     }
 
-    /// Flags this state as older than the state that `node` has seen. `told_index` is 0 for a node of b327958, which
-    /// reports no mark.
+    /// Flags this state as older than the state that `node` has seen.
     pub(crate) fn notice(&self, node: &str, told_index: u64) {
         self.flag(node, told_index, false);
     }

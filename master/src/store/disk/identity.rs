@@ -6,12 +6,8 @@ use cairn_disk::replace_file;
 use cairn_proto::ids::{ClusterId, MasterId};
 use serde::{Deserialize, Serialize};
 
-/// Directory format while a master runs, and the newest supported format. In format 2, the log is incomplete without
-/// its journal.
+/// The newest supported directory format, in which the log is incomplete without its journal.
 const FORMAT: u32 = 2;
-/// Directory format after a clean shutdown. The log database then contains every journal record, so a version without
-/// journal support can open it.
-const CLOSED_FORMAT: u32 = 1;
 const FILE: &str = "identity.toml";
 
 /// The contents of `identity.toml`: which master and cluster own the directory.
@@ -92,19 +88,10 @@ impl Identity {
         if format < FORMAT { self.write(root) } else { Ok(()) }
     }
 
-    /// Lowers the directory format to allow a downgrade. The databases must be flushed and closed.
-    pub(crate) fn lower_format(root: &Path) -> Result<(), IdentityError> {
-        Self::read(root)?.map_or(Ok(()), |identity| identity.write_as(CLOSED_FORMAT, root))
-    }
-
     /// Writes the identity durably.
     pub(crate) fn write(&self, root: &Path) -> Result<(), IdentityError> {
-        self.write_as(FORMAT, root)
-    }
-
-    fn write_as(&self, format: u32, root: &Path) -> Result<(), IdentityError> {
         let stored = IdentityFile {
-            format,
+            format: FORMAT,
             master: self.master,
             id: self.id.to_string(),
             cluster: self.cluster.map(|cluster| cluster.to_string()),
@@ -153,9 +140,6 @@ mod tests {
             identity.raise_format(dir.path()).unwrap();
             assert_eq!(std::fs::read_to_string(&file).unwrap(), current);
         }
-        Identity::lower_format(dir.path()).unwrap();
-        assert!(std::fs::read_to_string(&file).unwrap().contains("format = 1"));
-        assert_eq!(Identity::read(dir.path()).unwrap(), Some(identity));
     }
 
     #[test]

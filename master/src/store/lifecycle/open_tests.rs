@@ -70,7 +70,7 @@ async fn wrong_master_id_or_newer_format_is_refused() {
     let error = open(options(dir.path(), 2)).await.map(drop).unwrap_err();
     assert!(matches!(error, OpenError::OtherMaster { found: 1, expected: 2 }), "{error}");
     let identity = dir.path().join("identity.toml");
-    let newer = fs::read_to_string(&identity).unwrap().replace("format = 1", "format = 3");
+    let newer = fs::read_to_string(&identity).unwrap().replace("format = 2", "format = 3");
     fs::write(&identity, newer).unwrap();
     let error = open(options(dir.path(), 1)).await.map(drop).unwrap_err();
     assert!(error.to_string().contains("use a newer version"), "{error}");

@@ -24,7 +24,7 @@ pub(crate) const SKIPPED_INDEXES: u64 = 1 << 32;
 pub async fn plan_recovery(options: &StoreOptions) -> Result<RecoveryPlan, RecoverError> {
     let mut stored = open_survivor(options).await?;
     let planned = plan_for(options, &mut stored).await;
-    close_unchanged(stored).await?;
+    close_unchanged(stored).await;
     planned
 }
 
@@ -40,7 +40,10 @@ pub async fn recover(
     let mut stored = open_survivor(options).await?;
     let plan = match plan_for(options, &mut stored).await {
         Ok(plan) => plan,
-        Err(refused) => return close_unchanged(stored).await.and(Err(refused)),
+        Err(refused) => {
+            close_unchanged(stored).await;
+            return Err(refused);
+        }
     };
     let marked = Marker::Recovering.set(stored.directory.root(), "cairn master recover has not finished");
     marked.map_err(|source| stored.directory.unusable(source))?;
@@ -72,13 +75,13 @@ fn peers(options: &StoreOptions, stored: &OpenedStore) -> Peers {
     Peers::new(options.master, stored.identity.id, &[], cluster, Arc::clone(&options.connector))
 }
 
-/// Closes the databases like a clean shutdown, which lowers the directory format and keeps a downgrade possible.
-pub(super) async fn close_unchanged(stored: OpenedStore) -> Result<(), RecoverError> {
+/// Closes the databases like a clean shutdown.
+pub(super) async fn close_unchanged(stored: OpenedStore) {
     let OpenedStore { directory, log, state, state_machine, .. } = stored;
     let closed = [log.closed(), state.current().closed()];
     drop((log, state, state_machine));
     wait_closed(closed).await;
-    Ok(Identity::lower_format(directory.root())?)
+    drop(directory);
 }
 
 pub(super) async fn wait_closed(databases: impl IntoIterator<Item = watch::Receiver<()>>) {

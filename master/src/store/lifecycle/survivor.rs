@@ -93,7 +93,7 @@ pub(crate) async fn inspect_survivor(
         SnapshotFiles::from_checkpoint(checkpoint).verify(cancel)
     });
     verifying.await??;
-    close_unchanged(stored).await?;
+    close_unchanged(stored).await;
     Ok(Survivor { id: identity.master, disk: identity.id, last_term, last_index, is_older, history, group })
 }
 

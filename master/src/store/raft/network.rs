@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::transport::{InvalidAddress, MessageStream};
-use cairn_proto::wire;
 use cairn_proto::wire::raft_client::RaftClient;
+use cairn_proto::{Refusal, older_release, wire};
 use futures_util::Stream;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
@@ -32,6 +32,7 @@ use super::settings::HEARTBEAT_TIMEOUT;
 use super::snapshot::SnapshotFiles;
 use super::snapshot_sender::{STALL_TIMEOUT, pieces, verify_and_list_files, wait_for_stall};
 use super::{Peer, QuorumLossGate, Types, Vote};
+use crate::store::OLDEST_STATE_FORMAT;
 
 /// Base timeout for a follower to persist entries. It exceeds the heartbeat interval, so that a slow disk does not
 /// cause repeated retransmission.
@@ -73,6 +74,8 @@ enum CallError {
     Status(#[from] Status),
     #[error(transparent)]
     Response(#[from] InvalidMessage),
+    #[error(transparent)]
+    Release(#[from] Refusal),
     #[error("cannot read the snapshot: {0}")]
     Snapshot(#[from] io::Error),
     #[error("this leader has paused replication, because it has lost its quorum or its disk hangs")]
@@ -138,6 +141,15 @@ impl PeerClient {
         RPCError::Unreachable(Unreachable::new(error))
     }
 
+    /// Refuses the response of a master that could not read the state. No command then commits through its support,
+    /// so the format is not raised while such masters are the majority.
+    fn check_release(&self, response: &wire::AppendEntriesResponse) -> Result<(), Refusal> {
+        if response.state_format >= OLDEST_STATE_FORMAT.into() {
+            return Ok(());
+        }
+        Err(older_release(format_args!("master {}", self.peer.name), &response.program))
+    }
+
     /// Detects a follower that has lost entries which it acknowledged earlier.
     fn detect_log_rollback(&mut self, previous: u64, entries: usize, response: &AppendEntriesResponse<Types>) {
         match response {
@@ -164,6 +176,7 @@ impl PeerClient {
                 AppendStream::open(&mut client).await?
             };
             let (response, stream) = stream.exchange(message).await?;
+            self.check_release(&response)?;
             Ok((append_response_from_wire(&response)?, stream))
         };
         let (response, stream) =
@@ -270,15 +283,13 @@ impl RaftNetworkV2<Types> for PeerClient {
         let asking = self.call((RPCTypes::AppendEntries, TrafficClass::Control), HEARTBEAT_TIMEOUT, async {
             let mut client = self.peers.client(self.target, &self.peer.address, TrafficClass::Control)?;
             let mut response = client.append_entries(message).await?.into_inner();
+            self.check_release(&response)?;
             self.peers.record_state_format(self.target, response.state_format);
             self.peers.record_damage(self.target, response.damaged);
             if let Some(room) = response.room.take() {
                 self.peers.record_disk_space(self.target, room);
                 self.peers.record_encryption(self.target, response.encryption());
                 self.peers.record_version(self.target, std::mem::take(&mut response.program));
-            } else if response.state_format == 0 {
-                // The first release reports nothing.
-                self.peers.record_report(self.target);
             }
             Ok(append_response_from_wire(&response)?)
         });

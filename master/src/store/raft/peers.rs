@@ -184,10 +184,6 @@ impl Peers {
     /// Records a master's reported disk space.
     pub(super) fn record_disk_space(&self, master: u64, room: wire::DiskRoom) {
         self.disk_space.lock().insert(master, room);
-        self.record_report(master);
-    }
-
-    pub(super) fn record_report(&self, master: u64) {
         self.reported_at.lock().insert(master, Instant::now());
     }
 

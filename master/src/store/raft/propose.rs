@@ -1,7 +1,6 @@
 //! Proposal of commands to the Raft log.
 //!
-//! The leader proposes its own commands and accepts two kinds of forwarded ones: the lease release of a former leader,
-//! and numbered commands from a master of release b327958, which could be elected without being the Raft leader.
+//! The leader proposes its own commands and accepts one forwarded command: the lease release of a former leader.
 
 use std::time::Duration;
 
@@ -104,10 +103,10 @@ impl Group {
     }
 }
 
-/// Fails unless a forwarded command is numbered or a lease write, and is within the size limit.
+/// Fails unless a forwarded command is a lease write, and is within the size limit.
 fn check(proposal: &Proposal) -> Result<(), InvalidMessage> {
-    if proposal.number.is_none() && !is_conditional_lease_write(&proposal.operations) {
-        return Err(InvalidMessage::new("a forwarded command must be numbered or write the lease"));
+    if !is_conditional_lease_write(&proposal.operations) {
+        return Err(InvalidMessage::new("a forwarded command must write the lease"));
     }
     let size_bytes: usize = proposal.operations.iter().map(Operation::size_bytes).sum();
     if size_bytes > Operation::limit_bytes(&proposal.operations) {

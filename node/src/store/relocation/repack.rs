@@ -34,9 +34,7 @@ const BATCH_RECORDS: usize = 256;
 /// The requests to the task that calls [`Store::repack`].
 #[derive(Default)]
 pub(crate) struct RepackRequests {
-    allows_packs: AtomicBool,
     lacks_space: AtomicBool,
-    has_warned: AtomicBool,
     pub(super) deferred: Mutex<DeferredChunks>,
     pub(super) changed: Notify,
 }
@@ -52,16 +50,8 @@ struct CopiedChunk {
 }
 
 impl Store {
-    /// Permanently allows tables that hold several chunks, from the next call of [`Self::repack`] on. Release `48d3273`
-    /// then refuses the store. Does not block.
-    pub fn allow_packs(&self) {
-        if !self.repack.allows_packs.swap(true, Ordering::Relaxed) {
-            self.repack.changed.notify_one();
-        }
-    }
-
     /// Runs one merge of small tables or logged chunks, or one rewrite of tables with deleted chunks. Returns false if
-    /// none is due or `pause` interrupted it. Once packs are allowed, one blocking thread of a Tokio runtime must call
+    /// none is due or `pause` interrupted it. One blocking thread of a Tokio runtime must call
     /// this regularly.
     ///
     /// `pause` is called as in [`Self::verify`]. A damaged chunk stays in place, and is passed to `on_damage` with its
@@ -78,7 +68,7 @@ impl Store {
                 on_damage(segment, record.chunk_index, &error.to_string());
             }
         }
-        if !database.has_packs() && !self.enable_packs_if_allowed()? {
+        if !database.has_packs() && !self.enable_packs()? {
             return Ok(false);
         }
         runtime.block_on(self.drop_empty_packs())?;
@@ -125,17 +115,11 @@ impl Store {
         task.await.map_err(|error| task_failure(&error))?
     }
 
-    fn enable_packs_if_allowed(&self) -> Result<bool, StoreError> {
-        let (database, is_allowed) = (&self.context.database, self.repack.allows_packs.load(Ordering::Relaxed));
-        let is_crowded = database.bulk_tables() > self.context.sizes.budget;
-        if is_allowed && self.space.copy_bytes()? > 0 {
+    fn enable_packs(&self) -> Result<bool, StoreError> {
+        let database = &self.context.database;
+        if self.space.copy_bytes()? > 0 {
             database.enable_packs()?;
             tracing::info!(dir = %database.dir().display(), "packs are enabled");
-        } else if !is_allowed && is_crowded && !self.repack.has_warned.swap(true, Ordering::Relaxed) {
-            tracing::warn!(
-                "the tables of a device exceed their share of `memory`, and are not merged while the cluster can be \
-                 downgraded; upgrade all masters, or increase `memory`"
-            );
         }
         Ok(database.has_packs())
     }

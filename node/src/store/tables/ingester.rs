@@ -15,7 +15,7 @@ const BATCH_SEALS: usize = MAX_PENDING_CHUNKS / 4;
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// The thread that ingests the pending tables of sealed chunks, in batches. Dropping it ingests all that are left, so
-/// that an earlier release can open the store.
+/// that the next start has none to recover.
 pub(crate) struct Ingester {
     queue: Option<SyncSender<()>>,
     thread: Option<JoinHandle<()>>,

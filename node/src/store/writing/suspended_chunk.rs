@@ -8,7 +8,7 @@ use crate::store::format::chunk_record::ChunkRecord;
 use crate::store::format::key::Position;
 
 /// The state of an open segment at a clean stop. It is the value of the segment's marker, so it is logged after all its
-/// cells, and an older release discards it together with them.
+/// cells.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct SuspendedChunk {
     pub(super) record: ChunkRecord,

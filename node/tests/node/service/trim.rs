@@ -82,7 +82,6 @@ async fn trim_in_a_shared_table_keeps_the_other_chunks_and_releases_the_table() 
     for sequence in 100..104 {
         others.push(sealed(&store, sequence, 16).await);
     }
-    store.allow_packs();
     assert!(repack(&store).unwrap());
     drop(store);
     let (table, _) = find(&dir, &cluster.chunks[1].cells[&position(7)].payload());

@@ -28,8 +28,11 @@ impl CairnClient {
             KvError::Cluster { operation: "cannot connect to the elected master", message: error.to_string() }
         })?;
         let mut metadata = MetadataClient::new(connection.clone());
-        let request =
-            wire::OpenSessionRequest { purpose: "benchmark".to_owned(), ..wire::OpenSessionRequest::default() };
+        let request = wire::OpenSessionRequest {
+            purpose: "benchmark".to_owned(),
+            version: cairn_proto::VERSION.to_owned(),
+            ..wire::OpenSessionRequest::default()
+        };
         let response =
             metadata.open_session(request).await.map_err(KvError::request_failed("open session"))?.into_inner();
         let interval = Duration::from_millis(response.heartbeat_interval_ms);

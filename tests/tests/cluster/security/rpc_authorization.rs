@@ -337,7 +337,12 @@ fn check_worker_of_a_queue(cluster: &DevCluster, runtime: &Runtime) {
     runtime.block_on(async {
         let channel = Caller { name: "", pem, allowed: &[] }.connect(&cluster.address("master-1"), Peer::Master);
         let (mut master, mut queues) = (MetadataClient::new(channel.clone()), QueuesClient::new(channel));
-        let session = master.open_session(wire::OpenSessionRequest::default()).await.unwrap().into_inner().session;
+        let session = master
+            .open_session(wire::OpenSessionRequest { version: cairn_proto::VERSION.to_owned(), ..Default::default() })
+            .await
+            .unwrap()
+            .into_inner()
+            .session;
         for (queue, is_allowed) in [("own", true), ("other", false)] {
             let name = || queue.to_owned();
             let results = [

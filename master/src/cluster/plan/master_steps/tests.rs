@@ -47,8 +47,6 @@ fn masters_follow_the_disks() {
         ("three retired disks", "a1*- a2*- a3*- a4 a5 a6", "+a4 -a1 +a5 -a2 +a6 -a3"),
         ("retired only master", "a1*- b1", "+b1 -a1"),
         ("retirement during an outage", "a1*- b1*!~ c1* d1", ""),
-        ("unfinished upgrade", "a1* a2 a3 b1<", ""),
-        ("replaced disk during an upgrade", "a1 b1*< c1*<", "+a1"),
     ] {
         assert_eq!(settle(&mut cluster(disks)), steps, "{case}");
     }

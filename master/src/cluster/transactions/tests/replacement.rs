@@ -17,13 +17,13 @@ fn id(number: u8) -> NodeId {
     NodeId::from_bytes([number; 16])
 }
 
-/// Requests a replacement for the first node without boot ids, as clients of b327958 do.
+/// Requests a replacement for the first node.
 async fn replace(
     world: &TestCluster,
     session: SessionId,
     opened: &wire::OpenTransactionResponse,
 ) -> Result<wire::NodeInfo, Failure> {
-    replace_with_boots(world, session, opened, Vec::new()).await
+    replace_with_boots(world, session, opened, opened.targets.iter().map(|target| target.boot.clone()).collect()).await
 }
 
 /// Requests a replacement for the first node, reporting the given boot ids.
@@ -120,11 +120,6 @@ async fn restarted_node_can_replace_itself() {
     let target = replace_with_boots(&world, session, &opened, boots).await.unwrap();
     assert_eq!(target.id, opened.targets[0].id);
     world.nodes.with(target.id[0], |node| assert_eq!(target.boot, node.boot.to_wire()));
-    let refused = refusal(replace(&world, session, &opened).await);
-    assert!(
-        matches!(refused, Refusal::TooFewNodes { .. }),
-        "a client of b327958 must not get the same node twice: {refused}"
-    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -32,7 +32,7 @@ pub(super) struct Places<'a> {
     holders: RefCell<HashMap<ChunkPlace, Option<Rc<Holder>>>>,
     /// The writable nodes, in order of preference.
     targets: OnceCell<RefCell<Vec<Candidate>>>,
-    remaining: OnceCell<Option<Remaining>>,
+    remaining: OnceCell<Remaining>,
 }
 
 impl<'a> Places<'a> {
@@ -70,7 +70,7 @@ impl<'a> Places<'a> {
         let holders: Vec<_> = stored.filter_map(|chunk| self.holder(chunk.place?)).collect();
         let holders: Vec<&Candidate> = holders.iter().map(|holder| &holder.domains).collect();
         let (chunks, code) = (segment.chunks.len(), segment.layout.code as usize);
-        Ok(remaining.as_ref().is_some_and(|remaining| remaining.must_recode(chunks, code, &holders)))
+        Ok(remaining.must_recode(chunks, code, &holders))
     }
 
     /// Chooses a target node for a chunk, spreading the segment over failure domains. A chunk that could stay where

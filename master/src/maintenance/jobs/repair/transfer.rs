@@ -7,7 +7,6 @@ use cairn_proto::records::{Chunk, ChunkPlace, Node, Trim};
 use cairn_proto::{BATCH_LIMIT_BYTES, MESSAGE_LIMIT_BYTES, Refusal, WireRefusal, wire};
 use futures_util::future::join_all;
 use prost::Message;
-use tonic::Code;
 
 use super::places::Places;
 use super::plan::Rebuild;
@@ -80,10 +79,7 @@ impl Repair {
     ) -> Result<(), WireRefusal> {
         let mut next = 0;
         while next < all.len() {
-            match self.send_together(node, &mut all[next..], bytes_per_second).await {
-                Err(WireRefusal::Transport(status)) if status.code() == Code::Unimplemented => break,
-                covered => next += covered?,
-            }
+            next += self.send_together(node, &mut all[next..], bytes_per_second).await?;
         }
         all.retain(|transfer| transfer.outcome == Outcome::Unconfirmed);
         for transfer in all {

@@ -4,7 +4,6 @@ use cairn_proto::ids::SegmentId;
 use cairn_proto::records::{RowSet, Segment, Trim};
 
 use crate::state::failure::{Failure, StateError};
-use crate::state::format::Format;
 use crate::state::trim::{bytes_in, is_worth_trimming, put_trim};
 use crate::state::{State, keys};
 use crate::store::StoreSession;
@@ -48,7 +47,6 @@ pub(super) fn plan_trim(session: &mut StoreSession, measured: &Segment, trim: &T
         && segment.chunks == measured.chunks
         && !state.exists(&keys::repair(id))?;
     if is_valid {
-        Format::Upkeep.plan_use(session, "trimmed segments")?;
         put_trim(session, id, trim, false);
     }
     Ok(is_valid)

@@ -9,7 +9,6 @@ use cairn_proto::{Refusal, wire};
 use super::plan::{Work, decide_work, plan_trim};
 use crate::fakes::{TestCluster, refusal};
 use crate::state::failure::Failure;
-use crate::state::format::update_allowed_format;
 use crate::state::ledger::Ledger;
 use crate::state::{State, keys};
 use crate::store::{Command, CommitError, Epoch, StoreSession};
@@ -30,7 +29,6 @@ impl Fixture {
     async fn new() -> Self {
         let world = TestCluster::new(6).await;
         let (ledger, session) = (Ledger::new(world.store.clone(), Epoch(1)), world.session().await);
-        update_allowed_format(&ledger).await.unwrap();
         let opened = world.open(session, 1, "whole", false).await.unwrap();
         let whole = world.written(session, 1, "whole", &opened, 10 * ROW);
         world.leader.blobs.commit(whole.clone()).await.unwrap();

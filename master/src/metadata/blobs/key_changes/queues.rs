@@ -75,7 +75,7 @@ impl KeyChanges {
             let queues = self.queues_over(&State(session.view()), (&key, version_id), &change, &mut buckets)?;
             let blob = change.entry.filter(|_| !queues.is_empty()).map(|entry| State(session).blob(entry.entry.blob));
             let blob = blob.transpose()?.flatten().map(|found| found.record);
-            // Older clients recode a file by overwriting it.
+            // A client of 0.7.0 may recode a file by overwriting it.
             if blob.as_ref().zip(change.replaced).is_some_and(|(new, old)| new.recoded_from.contains(&old)) {
                 continue;
             }

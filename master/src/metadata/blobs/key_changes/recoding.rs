@@ -10,7 +10,6 @@ use crate::metadata::blobs::holders::Holders;
 use crate::state::blob_record::BlobRecord;
 use crate::state::cluster_clock::with_arrival;
 use crate::state::failure::Failure;
-use crate::state::format::Format;
 use crate::state::history::{Version, backdated};
 use crate::state::objects::{ObjectVersion, with_stored_etag};
 use crate::state::{State, encode, keys};
@@ -45,7 +44,6 @@ impl KeyChanges {
             let value = with_arrival(&value, state.arrival(key)?);
             if self.rules.keeps_history {
                 since = state.current_since(&at)?.unwrap_or(0);
-                Format::BatchedRenames.plan_use(session, "recodings")?;
             }
             session.put(at, backdated(value, since));
             counted.push(KeyUpdate { key, old: Some(*entry), new: Some(current(kept)) });

@@ -8,8 +8,6 @@ use cairn_proto::{Refusal, wire};
 
 use crate::fakes::{KeyClient, inline_commit_request, refusal};
 use crate::state::failure::Failure;
-use crate::state::keys;
-use crate::store::{Command, Epoch, Store};
 
 const DAY: Duration = Duration::from_hours(24);
 
@@ -157,18 +155,7 @@ async fn full_disk_refuses_only_changes_that_grow_the_attributes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn links_and_attributes_need_support_from_all_masters() {
-    let client = KeyClient::new(DAY).await;
-    client.put("a").await.unwrap();
-    let mut forbid = Command::new();
-    forbid.delete(keys::ALLOWS_FILE_TREE);
-    client.world.store.commit(Epoch(1), forbid).await.unwrap();
-    assert!(matches!(refusal(link(&client, "b").await), Refusal::GroupRefused { .. }));
-    assert!(matches!(refusal(send(&client, request(&client, "a", &set("1"))).await), Refusal::GroupRefused { .. }));
-}
-
-#[tokio::test(start_paused = true)]
-async fn recoding_by_an_older_client_must_have_every_chunk() {
+async fn recoding_by_a_client_must_have_every_chunk() {
     let client = KeyClient::new(DAY).await;
     let precondition = Precondition::Blob(checked(client.put("a").await.unwrap()).blob).to_wire();
     let commit = async |recodes| {

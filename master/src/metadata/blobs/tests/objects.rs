@@ -9,8 +9,6 @@ use cairn_proto::{Refusal, wire};
 use super::blob_precondition;
 use crate::fakes::{KeyClient, refusal};
 use crate::state::failure::Failure;
-use crate::state::keys;
-use crate::store::{Command, Epoch, Store};
 
 const DAY: Duration = Duration::from_hours(24);
 const ETAG: ETag = ETag { hash: [7; 16], parts: 2 };
@@ -105,13 +103,4 @@ async fn secret_survives_updates_of_its_key_and_is_never_listed() {
     assert!(listing.ids_with_s3_secret == [key.id.clone()] && !format!("{listing:?}").contains("0123456789abcdef"));
     set_secret(&client, &key, "").await.unwrap();
     assert_eq!(find(), wire::GetS3SecretResponse::default());
-}
-
-#[tokio::test(start_paused = true)]
-async fn secrets_need_support_from_all_masters() {
-    let client = KeyClient::new(DAY).await;
-    let (key, mut forbid) = (new_key(&client).await, Command::new());
-    forbid.delete(keys::ALLOWS_OBJECTS);
-    client.world.store.commit(Epoch(1), forbid).await.unwrap();
-    assert!(matches!(refusal(set_secret(&client, &key, "0123456789abcdef").await), Refusal::GroupRefused { .. }));
 }

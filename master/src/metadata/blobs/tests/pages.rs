@@ -11,7 +11,7 @@ use cairn_proto::{Refusal, wire};
 use crate::fakes::{TestCluster, refusal};
 use crate::metadata::blobs::CommitPermissions;
 use crate::state::{State, keys};
-use crate::store::{CLUSTER_KEY, Command, Epoch, Store};
+use crate::store::Store;
 
 const ROW: u64 = 4 * 4096;
 const PAGE_PREFIXES: [&[u8]; 4] = [keys::PAGES, b"page-extents/", keys::PAGE_USES, keys::UNUSED_PAGES];
@@ -68,10 +68,6 @@ async fn look_up(world: &TestCluster, known_pages: Vec<Bytes>) -> wire::LookUpRe
     let target = Some(wire::look_up_request::Target::Key("f".to_owned()));
     let request = wire::LookUpRequest { target, reads_pages: true, known_pages, ..wire::LookUpRequest::default() };
     world.leader.blobs.look_up(request).await.unwrap()
-}
-
-fn state_format(world: &TestCluster) -> u8 {
-    world.store.view().unwrap().get(CLUSTER_KEY).unwrap().unwrap().value[0]
 }
 
 #[tokio::test(start_paused = true)]
@@ -136,28 +132,14 @@ async fn a_segment_that_a_page_uses_outlives_the_blob_that_sealed_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn older_clients_and_masters_are_shut_out_only_by_a_paged_blob() {
+async fn lookup_without_pages_is_refused_for_a_paged_blob() {
     let world = TestCluster::new(6).await;
     let mut writer = Writer::new(&world).await;
     world.put(writer.session, 1, "plain").await;
-    assert_eq!(state_format(&world), 1);
     writer.sequence = 1;
     writer.commit(0).await;
-    assert_eq!(state_format(&world), 2);
-    assert!(refusal(world.look_up("f").await).to_string().contains("upgrade the client"));
+    assert!(refusal(world.look_up("f").await).to_string().contains("reads_pages"));
     assert!(world.look_up("plain").await.is_ok());
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_paged_blob_is_refused_until_all_masters_support_it() {
-    let world = TestCluster::new(6).await;
-    let mut writer = Writer::new(&world).await;
-    let mut forbid = Command::new();
-    forbid.delete(keys::ALLOWS_PAGES);
-    world.store.commit(Epoch(1), forbid).await.unwrap();
-    let refused = refusal(world.leader.blobs.commit(writer.write("f", 0).await).await);
-    assert!(refused.to_string().contains("all masters"), "{refused}");
-    assert_eq!((state_format(&world), world.count(keys::SEGMENTS)), (1, 0));
 }
 
 #[tokio::test(start_paused = true)]
@@ -200,5 +182,5 @@ async fn inconsistent_pages_are_refused() {
         let refused = refusal(world.leader.blobs.commit(request).await);
         assert!(matches!(refused, Refusal::InvalidRequest { .. }), "change {number}: {refused}");
     }
-    assert_eq!((PAGE_PREFIXES.map(|prefix| world.count(prefix)), state_format(&world)), ([0; 4], 1));
+    assert_eq!(PAGE_PREFIXES.map(|prefix| world.count(prefix)), [0; 4]);
 }

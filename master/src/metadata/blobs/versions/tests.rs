@@ -16,7 +16,6 @@ use cairn_proto::{Refusal, RefusalCause, wire};
 
 use crate::fakes::{KeyClient, refusal};
 use crate::state::failure::Failure;
-use crate::state::format::update_allowed_format;
 use crate::store::LeaderStatus;
 
 const DAY: Duration = Duration::from_hours(24);
@@ -29,7 +28,6 @@ async fn plain(period: Duration) -> KeyClient {
     // Retention outlasts the usual lease.
     let (epoch, serve_until) = (client.world.leader.epoch(), tokio::time::Instant::now() + 1000 * DAY);
     client.world.store.set_leader_status(LeaderStatus::Elected { epoch, serve_until });
-    update_allowed_format(&client.world.leader.context.ledger).await.unwrap();
     commit(&client, empty(&client, "b/")).await.unwrap();
     limit_keys(&client, 1_000_000).await;
     client

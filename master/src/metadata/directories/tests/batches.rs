@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cairn_proto::records::{Key, StampedEntry, VersioningMode};
-use cairn_proto::wire::DirectoryOutcome::{Done, TooLarge};
+use cairn_proto::wire::DirectoryOutcome::Done;
 use cairn_proto::{Refusal, RefusalCause, wire};
 
 use super::large::filled;
@@ -12,7 +12,6 @@ use crate::fakes::{KeyClient, refusal};
 use crate::metadata::directories::rename_job::plan_pending;
 use crate::metadata::watch::WatchRequest;
 use crate::state::failure::Failure;
-use crate::state::format::Format;
 use crate::state::{State, keys};
 use crate::store::Command;
 
@@ -22,7 +21,7 @@ const FILES: usize = 600;
 const LAST: [&str; 2] = ["a/599", "b/599"];
 
 fn request(client: &KeyClient, to: &str) -> wire::RenameDirectoryRequest {
-    wire::RenameDirectoryRequest { allows_batches: true, ..rename_request(client, "a/", to) }
+    rename_request(client, "a/", to)
 }
 
 /// Leaves the rename of `a/` to the job, although it would fit in one command.
@@ -231,23 +230,14 @@ async fn reservation_follows_the_rename_through_an_election() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn batches_need_all_masters_and_unreserved_keys() {
+async fn batches_need_unreserved_keys() {
     let client = filled(DAY, 4000, 1000).await;
-    let is_raised = || Format::BatchedRenames.is_reached(&State(ledger(&client).view().unwrap().as_ref())).unwrap();
-    let mut downgrade = Command::new();
-    downgrade.delete(keys::ALLOWS_BATCHED_RENAMES);
-    client.world.tamper(downgrade).await;
-    assert_eq!(send(&client, request(&client, "b/")).await.unwrap(), TooLarge);
-
-    // The new session allows the format again.
     reserve(&client, &format!("c/{:0998}", 3999), 0).await.unwrap();
     assert_eq!(refusal(send(&client, request(&client, "c/")).await).specific_cause(), Some(RefusalCause::KeyReserved));
-    assert!(!is_raised());
 
     let request = request(&client, "b/");
     assert_eq!(refusal(send(&client, request.clone()).await).specific_cause(), None);
     assert_waits(send(&client, request.clone()).await);
-    assert!(is_raised());
     finish(&client).await;
     assert_eq!((send(&client, request).await.unwrap(), client.world.count(b"key/b/")), (Done, 4000));
 }

@@ -13,7 +13,6 @@ use super::super::rename::DirectoryRename;
 use super::{DAY, create, ledger, names, remove, rename, rename_request, send, with_keys};
 use crate::fakes::{KeyClient, refusal};
 use crate::metadata::blobs::KeyChanges;
-use crate::state::keys;
 use crate::store::{Command, CommitError, StoreSession};
 
 fn stamped(entry: &wire::KeyEntry) -> StampedEntry {
@@ -105,17 +104,6 @@ async fn quotas_and_the_disk_floor_apply_to_a_rename() {
     assert!(matches!(refusal(rename(&client, "big/", "bigger/").await), Refusal::NoSpace { .. }));
     assert_eq!(rename(&client, "q/on/", "on/").await.unwrap(), Done);
     assert_eq!(client.fsck().await, [], "the counters match the keys");
-}
-
-#[tokio::test(start_paused = true)]
-async fn directory_changes_wait_for_support_from_all_masters() {
-    let client = with_keys(DAY, &["a/"]).await;
-    let mut forbid = Command::new();
-    forbid.delete(keys::ALLOWS_FILE_TREE);
-    ledger(&client).commit(forbid).await.unwrap();
-    assert!(matches!(refusal(remove(&client, "a/").await), Refusal::GroupRefused { .. }));
-    assert!(matches!(refusal(rename(&client, "a/", "b/").await), Refusal::GroupRefused { .. }));
-    assert_eq!(names(&client).await, ["a/"]);
 }
 
 /// Plans a rename of `a/` to `b/` and a removal of `empty/`, each as a command of its own.

@@ -70,7 +70,11 @@ impl RawClient {
 
     /// Opens a session that needs no heartbeats for the length of a test.
     fn session(&self) -> u64 {
-        let request = wire::OpenSessionRequest { keeps_open_files: true, ..Default::default() };
+        let request = wire::OpenSessionRequest {
+            keeps_open_files: true,
+            version: cairn_proto::VERSION.to_owned(),
+            ..Default::default()
+        };
         self.call::<wire::OpenSessionResponse>("Metadata/OpenSession", &request).unwrap().session
     }
 }

@@ -21,7 +21,8 @@ fn look_up(connection: &Connection) -> wire::LookUpResponse {
 
 /// Seals `payload` as the first chunk of `segment`, on the node that has none of its chunks.
 fn seal_copy(connection: &Connection, segment: &wire::Segment, payload: &[u8]) {
-    let opened: wire::OpenSessionResponse = connection.call("Metadata/OpenSession", &()).unwrap();
+    let request = wire::OpenSessionRequest { version: cairn_proto::VERSION.to_owned(), ..Default::default() };
+    let opened: wire::OpenSessionResponse = connection.call("Metadata/OpenSession", &request).unwrap();
     let transaction = Some(wire::TransactionId { session: opened.session, sequence: 1 });
     let open = wire::OpenTransactionRequest { transaction, key: "other".to_owned(), ..Default::default() };
     let opened: wire::OpenTransactionResponse = connection.call("Metadata/OpenTransaction", &open).unwrap();

@@ -52,7 +52,8 @@ struct Session<'a> {
 
 impl<'a> Session<'a> {
     fn open(connection: &'a Connection, target: &Target) -> Self {
-        let opened: wire::OpenSessionResponse = connection.call("Metadata/OpenSession", &()).unwrap();
+        let request = wire::OpenSessionRequest { version: cairn_proto::VERSION.to_owned(), ..Default::default() };
+        let opened: wire::OpenSessionResponse = connection.call("Metadata/OpenSession", &request).unwrap();
         let (key, version_id) = (target.key.to_owned(), target.id.parse::<VersionId>().unwrap().to_wire());
         let target = Some(wire::look_up_request::Target::Key(key.clone()));
         let lookup = message!(LookUpRequest { target, version_id, with_version: true });

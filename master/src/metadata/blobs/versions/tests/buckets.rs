@@ -13,8 +13,6 @@ use super::{
 };
 use crate::fakes::{KeyClient, refusal};
 use crate::metadata::blobs::{KeyChanges, plan_delete};
-use crate::state::format::Format;
-use crate::state::{State, keys};
 use crate::store::{Command, CommitError, StoreSession};
 
 /// Returns the command that deletes `key` in the present state.
@@ -30,23 +28,6 @@ fn planned_deletion(client: &KeyClient, key: &str) -> Command {
 async fn assert_outdated(client: &KeyClient, command: Command) {
     let result = client.world.leader.context.ledger.commit(command).await;
     assert!(matches!(result, Err(CommitError::ConditionFailed { .. })), "{result:?}");
-}
-
-#[tokio::test(start_paused = true)]
-async fn versioning_needs_all_masters_and_then_excludes_older_ones() {
-    let client = plain(Duration::ZERO).await;
-    let ledger = &client.world.leader.context.ledger;
-    for is_allowed in [false, true] {
-        let mut command = Command::new();
-        if is_allowed {
-            command.put(keys::ALLOWS_BATCHED_RENAMES, "");
-        } else {
-            command.delete(keys::ALLOWS_BATCHED_RENAMES);
-        }
-        ledger.commit(command).await.unwrap();
-        assert_eq!(set(&client, VersioningMode::Enabled).await.is_ok(), is_allowed);
-        assert_eq!(Format::VERSIONING.is_reached(&State(ledger.view().unwrap().as_ref())).unwrap(), is_allowed);
-    }
 }
 
 #[tokio::test(start_paused = true)]
