@@ -12,13 +12,15 @@ CARGO := .setup/rocksdb cargo
 # Always build the whole workspace: a single package would enable different features and force a rebuild.
 # --locked keeps cargo from changing Cargo.lock.
 WORKSPACE := --workspace --locked
-PROGRAMS := $(CARGO_TARGET_DIR)/release
+# Packages and benchmarks get the optimizations that take longest to compile.
+DIST := --profile dist $(WORKSPACE) --features cairn-fs/jemalloc
+PROGRAMS := $(CARGO_TARGET_DIR)/dist
 PREFIX ?= /usr/local
 PREVIOUS_RELEASE := f0b698c8
 OTHER_PROGRAM := $(if $(CAIRN),CAIRN_PROGRAM=$(abspath $(CAIRN)))
 
-# The processors that `build`, `install`, `deb` and `image` are for: amd64, arm64 or both. Only the command line sets
-# ARCH, because other tools export that variable with other names.
+# The processors that `build`, `install`, `dist`, `deb` and `image` are for: amd64, arm64 or both. Only the command
+# line sets ARCH, because other tools export that variable with other names.
 NATIVE_ARCH := $(shell .setup/architecture)
 ARCH := $(NATIVE_ARCH)
 ifneq ($(if $(strip $(ARCH)),$(filter-out amd64 arm64 $(NATIVE_ARCH),$(ARCH)),empty),)
@@ -31,12 +33,11 @@ ifneq ($(CAIRN_ARCH),$(sort $(ARCH)))
 $(error ARCH is '$(ARCH)', but CAIRN is for '$(CAIRN_ARCH)'; name one binary for each processor, or omit ARCH)
 endif
 endif
-program_for = $(if $(filter $(NATIVE_ARCH),$1),$(PROGRAMS),$(CARGO_TARGET_DIR)/aarch64-unknown-linux-gnu/release)/cairn
-PROGRAMS_TO_PACKAGE := $(foreach program,$(or $(CAIRN),$(foreach arch,$(ARCH),$(call program_for,$(arch)))),"$(program)")
+program_for = $(CARGO_TARGET_DIR)$(if $(filter $(NATIVE_ARCH),$1),,/aarch64-unknown-linux-gnu)/$2/cairn
+PROGRAMS_TO_PACKAGE := $(foreach program,$(or $(CAIRN),$(foreach arch,$(ARCH),$(call program_for,$(arch),dist))),"$(program)")
 
 # The demo, tests and lints use a profile that compiles quickly (see Cargo.toml).
-QUICK_FEATURES := --no-default-features --features cairn-node/failpoints
-QUICK := $(WORKSPACE) --profile quick $(QUICK_FEATURES),cairn-fs/s3
+QUICK := $(WORKSPACE) --profile quick --no-default-features --features cairn-node/failpoints,cairn-fs/s3
 QUICK_CARGO := RUSTC_WRAPPER=$${RUSTC_WRAPPER:-$(CURDIR)/tests/rustc} $(CARGO)
 
 # End-to-end tests also wait for heartbeats and elections, so more run than there are CPUs. Still more would only keep
@@ -47,7 +48,7 @@ NEXTEST_QUICK := $(subst --profile,--cargo-profile,$(QUICK))
 DOC_TESTS := $(QUICK_CARGO) test $(QUICK) --doc --quiet
 
 .DEFAULT_GOAL := help
-.PHONY: help setup setup-build setup-package setup-load setup-release setup-systemd setup-full build install deb image quick-build bench-build demo test-build test test-rest test-extended test-all test-arm compat sim soak differential model recovery fuzz lint-browser verify release-check bench bench-peers bench-files bench-trees bench-amplification bench-kv bench-keys bench-history bench-repair bench-scale bench-s3 figures fmt fix
+.PHONY: help setup setup-build setup-package setup-load setup-release setup-systemd setup-full build install dist deb image quick-build bench-build demo test-build test test-rest test-extended test-all test-arm compat sim soak differential model recovery fuzz lint-browser verify release-check bench bench-peers bench-files bench-trees bench-amplification bench-kv bench-keys bench-history bench-repair bench-scale bench-s3 figures fmt fix
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-19s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -62,27 +63,27 @@ build: setup-build ## build the optimized `cairn` binary; ARCH=arm64 cross-build
 	for arch in $(ARCH); do .setup/cross $$arch $(CARGO) build --release $(WORKSPACE) --bin cairn || exit; done
 
 install: ## install the binary from `make build`, the manual, man pages, completions and systemd units: PREFIX=/usr/local, DESTDIR
-	@PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" .package/install $(call program_for,$(ARCH))
+	@PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" .package/install $(call program_for,$(ARCH),release)
 
-deb: setup-package $(if $(CAIRN),,build) ## build a Debian package in ~/.cache/cairn/target/debian; ARCH=arm64 cross-builds it; CAIRN=FILE packages that binary
+dist: setup-build ## build the fastest `cairn` binary, for packages and benchmarks, in ~/.cache/cairn/target/dist; ARCH=arm64 cross-builds it
+	for arch in $(ARCH); do .setup/cross $$arch $(CARGO) build $(DIST) --bin cairn || exit; done
+
+deb: setup-package $(if $(CAIRN),,dist) ## build a Debian package in ~/.cache/cairn/target/debian; ARCH=arm64 cross-builds it; CAIRN=FILE packages that binary
 	@for program in $(PROGRAMS_TO_PACKAGE); do .package/deb "$$program" "$(CARGO_TARGET_DIR)/debian" || exit; done
 
-image: setup-package $(if $(CAIRN),,build) ## build an OCI image in ~/.cache/cairn/target/image; ARCH=arm64 cross-builds it, and ARCH='amd64 arm64' an index of both; CAIRN=FILE packages that binary
+image: setup-package $(if $(CAIRN),,dist) ## build an OCI image in ~/.cache/cairn/target/image; ARCH=arm64 cross-builds it, and ARCH='amd64 arm64' an index of both; CAIRN=FILE packages that binary
 	@.package/image $(PROGRAMS_TO_PACKAGE) "$(CARGO_TARGET_DIR)/image"
 
-quick-build: setup-build ## build `cairn` with the S3 gateway in the quick profile, in ~/.cache/cairn/target/quick
+quick-build: setup-build ## build `cairn` in the quick profile, in ~/.cache/cairn/target/quick
 	$(QUICK_CARGO) build $(QUICK) --bin cairn
 
 bench-build: setup-load ## build `cairn-bench`; its --help lists the benchmarks
-	$(CARGO) build --release $(WORKSPACE) --bin cairn --bin cairn-bench
+	$(CARGO) build $(DIST) --bin cairn --bin cairn-bench
 
-# The demo saves minutes of compilation: it omits the S3 gateway, and does not optimize the daemons. Its dependencies
-# are those of `quick-build`, which reuses them.
-DEMO_PACKAGES := $(WORKSPACE) --exclude cairn-s3 --exclude cairn-http --exclude cairn-console --exclude cairn-fuzz $(QUICK_FEATURES)
-DEMO_UNOPTIMIZED := cairn-client cairn-master cairn-mount cairn-node cairn-proto
-DEMO_PROFILE := --profile quick $(DEMO_UNOPTIMIZED:%=--config profile.quick.package.%.opt-level=0)
+# The demo's program is complete, but the three crates that take longest to optimize are left unoptimized.
+DEMO_UNOPTIMIZED := cairn-master cairn-mount cairn-s3
 demo: setup-build ## start a local cluster, copy a file in and out, kill two nodes and read it again
-	$(CARGO) build $(DEMO_PACKAGES) $(DEMO_PROFILE) --bin cairn
+	$(QUICK_CARGO) build $(QUICK) $(DEMO_UNOPTIMIZED:%=--config profile.quick.package.%.opt-level=0) --bin cairn
 	@.demo/run $(CARGO_TARGET_DIR)/quick/cairn
 
 test-build: setup
@@ -138,7 +139,6 @@ verify: setup lint-browser ## run the CI checks: formatting, lints, documentatio
 	$(CARGO) clippy $(QUICK) --all-targets -- --deny warnings
 	RUSTDOCFLAGS="--deny warnings" $(CARGO) doc $(QUICK) --no-deps --document-private-items
 	.ci/library
-	.ci/demo "$(DEMO_PACKAGES)" "$(WORKSPACE) $(QUICK_FEATURES),cairn-fs/s3"
 	$(MAKE) test
 	$(MAKE) test-rest
 	tests/promises tests/DESIGN.md target/nextest/default/junit.xml target/nextest/rest/junit.xml
@@ -148,11 +148,11 @@ release-check: ## run the checks that are too slow for CI (hours; needs root): P
 
 # Runs a plan of tests/bench/compare/plans.py, and prints its tables.
 COMPARE = python3 -B tests/bench/figures $(PROGRAMS) $(if $(CAIRN),--cairn $(abspath $(CAIRN))) $(BENCH)
-COMPARE_NEEDS := setup-load $(if $(CAIRN),,build)
+COMPARE_NEEDS := setup-load $(if $(CAIRN),,dist)
 
 bench: bench-build ## benchmark the codec against ISA-L, a mount against the local disk, repair, and the key-value service against etcd (needs root)
 	@.setup/isal
-	$(CARGO) bench --profile release $(WORKSPACE) --bench coding
+	$(CARGO) bench $(DIST) --bench coding
 	$(COMPARE) local-disk
 	$(PROGRAMS)/cairn-bench repair
 	$(PROGRAMS)/cairn-bench kv --peer etcd
