@@ -81,7 +81,7 @@
 //! | `fuse` | yes | the modules `fuse` and `filesystem`, which mount a cluster; depends on fuser |
 //! | `cli` | yes | the `cairn` program with its daemons; depends on RocksDB, openraft and clap, and implies `fuse` |
 //! | `s3` | yes | the S3 gateway of the `cairn` program; depends on s3s, and implies `cli` |
-//! | `jemalloc` | yes | jemalloc as the allocator of the `cairn` program |
+//! | `jemalloc` | no | jemalloc as the allocator of the `cairn` program, as in the packages |
 //!
 //! The library runs on Linux, and its build needs a C compiler. It selects its Reed-Solomon kernel at run time.
 

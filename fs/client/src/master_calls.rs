@@ -3,6 +3,7 @@
 mod call;
 mod call_history;
 mod master_client;
+mod master_release;
 mod outage;
 mod rename_progress;
 

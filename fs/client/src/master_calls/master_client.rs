@@ -17,6 +17,7 @@ use tonic::{Code, Response, Status};
 
 use super::call::{AttemptFailure, Call, CallError, CallKind, RESERVED_KEY_TIMEOUT, UnansweredLimits};
 use super::call_history::CallHistory;
+use super::master_release::MasterRelease;
 use super::outage::Outage;
 use super::rename_progress::RenameProgress;
 use crate::error::{ClientError, UNKNOWN_CALL};
@@ -62,6 +63,7 @@ pub(crate) struct MasterClient {
     learned: Mutex<Vec<String>>,
     /// The latest state of the masters, which an older copy of them refuses.
     seen: Arc<SeenState>,
+    release: Arc<MasterRelease>,
     pub(crate) rename: RenameProgress,
     /// The origin of the changes for which the caller claims none.
     pub(crate) origin: OnceLock<Origin>,
@@ -91,6 +93,7 @@ impl MasterClient {
             channels,
             learned,
             seen,
+            release: Arc::default(),
             rename,
             origin,
             delegation: None,
@@ -110,6 +113,7 @@ impl MasterClient {
             channels,
             learned: Mutex::new(self.learned.lock().clone()),
             seen: Arc::clone(&self.seen),
+            release: Arc::clone(&self.release),
             rename,
             origin,
             delegation: Some(delegation),
@@ -188,7 +192,8 @@ impl MasterClient {
             let channel = self.channel(&address).map_err(CallError::GaveUp)?;
             let others = || self.channels_to(self.ring.lock().addresses().iter().filter(|other| **other != address));
             let started = Instant::now();
-            let outcome = attempt(&channel, others, pin!(request(channel.clone())), call).await;
+            let outcome =
+                attempt(&channel, others, self.checked(&address, &channel, pin!(request(channel.clone()))), call).await;
             self.record(&outcome, started);
             match outcome {
                 Attempt::Done(response) => {
@@ -253,6 +258,20 @@ impl MasterClient {
                 return Err(self.gave_up(call, history));
             }
         }
+    }
+
+    /// Returns the response to `request`, unless it is from a master of an unsupported release.
+    async fn checked<T>(
+        &self,
+        address: &str,
+        channel: &DirectChannel,
+        request: impl Future<Output = Result<Response<T>, Status>>,
+    ) -> Result<Response<T>, Status> {
+        let response = request.await?;
+        if !self.release.is_known() {
+            Box::pin(self.release.check(address, channel.clone(), response.metadata())).await?;
+        }
+        Ok(response)
     }
 
     fn record<T>(&self, attempt: &Attempt<T>, started: Instant) {

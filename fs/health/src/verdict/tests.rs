@@ -177,7 +177,7 @@ fn degraded_states_accept_writes() {
 #[test]
 fn unknown_facts_and_faulty_links_block() {
     fn add_unknown(status: &mut GetStatusResponse) {
-        let unknown = UnknownFact { fact: Fact::Links.into(), of: "a".to_owned(), is_earlier_release: false };
+        let unknown = UnknownFact { fact: Fact::Links.into(), of: "a".to_owned() };
         status.evidence.get_or_insert_default().unknown.push(unknown);
     }
     fn add_fault(status: &mut GetStatusResponse, error: &str) {

@@ -15,7 +15,7 @@ pub struct UnknownFactLine {
     fact: &'static str,
     /// The name of the host or daemon.
     of: String,
-    /// True if a daemon's release cannot report the fact.
+    /// Always false, because every supported release reports every fact.
     earlier_release: bool,
 }
 
@@ -24,7 +24,7 @@ impl UnknownFactLine {
         let line = |unknown: &UnknownFact| Self {
             fact: describe(unknown.fact()).0,
             of: unknown.of.clone(),
-            earlier_release: unknown.is_earlier_release,
+            earlier_release: false,
         };
         unknown_facts(status).map(line).collect()
     }
