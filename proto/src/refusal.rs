@@ -232,6 +232,8 @@ pub enum RefusalCause {
     BucketHasVersions,
     /// `AccessDenied`: the sender, or the caller of a gateway, may not manage versions.
     MayNotManageVersions,
+    /// `InvalidRequest`: a file would replace the marker of a directory.
+    IsDirectory,
 }
 
 impl RefusalCause {
@@ -248,6 +250,7 @@ impl RefusalCause {
             Self::DeleteMarker => "the version is a delete marker",
             Self::BucketHasVersions => "the bucket still has versions",
             Self::MayNotManageVersions => "the access key may not manage the versions",
+            Self::IsDirectory => "a file cannot replace the directory",
         }
     }
 
@@ -271,6 +274,7 @@ impl RefusalCause {
             | Self::DeleteMarker
             | Self::BucketHasVersions => Refusal::GroupRefused { why },
             Self::MayNotManageVersions => Refusal::AccessDenied { why },
+            Self::IsDirectory => Refusal::InvalidRequest { why },
         }
     }
 }
@@ -332,6 +336,7 @@ impl Refusal {
                 why,
             ),
             Self::AccessDenied { why } => (&[RefusalCause::MayNotManageVersions][..], why),
+            Self::InvalidRequest { why } => (&[RefusalCause::IsDirectory][..], why),
             _ => return None,
         };
         causes.iter().copied().find(|cause| cause.labels(reason))

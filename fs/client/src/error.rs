@@ -221,7 +221,10 @@ impl ClientError {
     #[doc(hidden)]
     pub fn has_cause(&self, cause: RefusalCause) -> bool {
         match self {
-            Self::Refused { why, .. } | Self::AccessDenied { why, .. } | Self::NoSpace { why } => cause.labels(why),
+            Self::Refused { why, .. }
+            | Self::AccessDenied { why, .. }
+            | Self::NoSpace { why }
+            | Self::InvalidRequest { why } => cause.labels(why),
             _ => false,
         }
     }

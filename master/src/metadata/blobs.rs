@@ -12,6 +12,7 @@ mod lifecycle;
 mod list;
 mod look_up;
 mod manager;
+mod marker_guard;
 mod namesake;
 mod pages;
 mod pattern;

@@ -8,18 +8,19 @@ use s3s::{S3Error, S3ErrorCode, s3_error};
 use super::custom;
 
 /// The refusals that the caller can correct, whose messages name no daemon.
-const VERSIONING_CODES: [(RefusalCause, S3ErrorCode); 6] = [
+const CODES_OF_CAUSES: [(RefusalCause, S3ErrorCode); 7] = [
     (RefusalCause::VersionLocked, S3ErrorCode::AccessDenied),
     (RefusalCause::NoObjectLock, S3ErrorCode::InvalidRequest),
     (RefusalCause::LockNeedsVersioning, S3ErrorCode::InvalidBucketState),
     (RefusalCause::DeleteMarker, S3ErrorCode::MethodNotAllowed),
     (RefusalCause::BucketHasVersions, S3ErrorCode::BucketNotEmpty),
     (RefusalCause::MayNotManageVersions, S3ErrorCode::AccessDenied),
+    (RefusalCause::IsDirectory, S3ErrorCode::InvalidRequest),
 ];
 
 pub(crate) fn to_s3(error: ClientError) -> S3Error {
     let message = error.to_string();
-    if let Some((_, code)) = VERSIONING_CODES.into_iter().find(|(cause, _)| error.has_cause(*cause)) {
+    if let Some((_, code)) = CODES_OF_CAUSES.into_iter().find(|(cause, _)| error.has_cause(*cause)) {
         return S3Error::with_message(code, message);
     }
     // The cause may name daemons and their addresses, so the caller does not get it.
@@ -75,6 +76,12 @@ pub(crate) fn to_s3(error: ClientError) -> S3Error {
 #[cfg(test)]
 mod tests {
     use super::{ClientError, to_s3};
+
+    #[test]
+    fn file_over_a_marker_is_the_callers_fault() {
+        let error = to_s3(ClientError::from_refusal("commit", super::RefusalCause::IsDirectory.refusal("")));
+        assert_eq!(*error.code(), super::S3ErrorCode::InvalidRequest);
+    }
 
     #[test]
     fn only_the_cause_names_a_daemon() {

@@ -12,7 +12,7 @@ use super::pages::add_page_uses;
 use super::seal::check_sealed;
 use super::sources::check_sources;
 use super::versions::{check_needs_no_versioning, plan_committed_version, version_id_of_blob};
-use super::{CommitRequest, Holders, KeyChanges, KeyUpdate};
+use super::{CommitRequest, Holders, KeyChanges, KeyUpdate, marker_guard};
 use crate::metadata::access::{RemovalCause, check_s3_signer};
 use crate::state::blob_record::BlobRecord;
 use crate::state::failure::Failure;
@@ -101,6 +101,7 @@ pub(crate) fn plan_commit(
         let overwrite = State(session).cluster_settings()?.overwrite;
         overwrite.check_open(&request.key, Some(entry), precondition)?;
         check_overwrite(overwrite, &State(session), request, entry, context.client)?;
+        marker_guard::check_commit(&State(session), request, entry)?;
     }
     check_sources(&State(session), request, entry.map(|entry| entry.blob), context.origin.requires_source)?;
     let (new, user_attributes) = plan_blob(session, request, context, replaced)?;

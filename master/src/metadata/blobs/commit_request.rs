@@ -64,6 +64,8 @@ pub(crate) struct CommitRequest {
     pub keeps_recoding: bool,
     /// The blobs that contain the reused segments. Not needed if the key's current blob contains them.
     pub sources: Vec<BlobId>,
+    /// The number of the file whose former version the commit restores.
+    pub restored_file: Option<u64>,
     /// The ETag of the new contents.
     pub etag: Option<ETag>,
     /// The keys that must exist before the command.
@@ -104,6 +106,7 @@ impl CommitRequest {
             file: 0,
             appends: false,
             may_replace_version: false,
+            restored_file: None,
             recodes: false,
             keeps_recoding: false,
             sources: vec![source.blob.id],
@@ -227,6 +230,7 @@ impl TryFrom<wire::CommitBlobRequest> for CommitRequest {
             file: request.file,
             appends: request.appends,
             may_replace_version: false,
+            restored_file: None,
             recodes: request.recodes,
             keeps_recoding: request.keeps_recoding,
             sources,

@@ -4,7 +4,7 @@ use cairn_proto::records::{ChangeTime, Key, StampedEntry};
 use cairn_proto::{Refusal, wire};
 use tokio::time::{Instant, timeout_at};
 
-use super::{KeyChanges, KeyUpdate};
+use super::{KeyChanges, KeyUpdate, marker_guard};
 use crate::metadata::access::RemovalCause;
 use crate::state::State;
 use crate::state::failure::{Failure, StateError};
@@ -59,6 +59,7 @@ pub(crate) fn plan_rename(
     if request.from == request.to {
         return Ok(wire::RenameResponse { entry: Some(moved.into()), applied_index: 0 });
     }
+    marker_guard::check_rename(&request.from, &request.to, &moved.entry, target.is_some())?;
     let renamed = StampedEntry { changed: now.after(moved.changed), ..moved };
     let updates = [
         KeyUpdate { key: &request.to, old: target, new: Some(renamed) },

@@ -82,7 +82,8 @@ pub(super) fn plan_restore(
         return Err(Refusal::NodeRefused { why: why.to_owned() }.into());
     }
     let copy = CommitRequest::copy_of(key, source, &entry, state.user_attributes_at(key, request.at_index)?);
-    let commit = CommitRequest { precondition: request.precondition, blob: request.blob, ..copy };
+    let commit =
+        CommitRequest { precondition: request.precondition, blob: request.blob, restored_file: Some(old.file), ..copy };
     // Under `worm`, the session that committed a blob may replace it. A restore must not grant that.
     plan_commit(session, &commit, &CommitContext { client: SessionId(0), ..context.clone() }, key_changes)
 }

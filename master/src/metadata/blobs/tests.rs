@@ -4,6 +4,7 @@ mod anchors;
 mod change_names;
 mod full_disks;
 mod links_and_attributes;
+mod markers;
 mod objects;
 mod pages;
 mod write_once;

@@ -1,7 +1,7 @@
 //! The errors of operations, and their errno values. The matches are exhaustive, so each new error must choose one.
 
 use cairn_client::ClientError;
-use cairn_proto::RefusalCause::{BucketHasVersions, VersionLocked};
+use cairn_proto::RefusalCause::{BucketHasVersions, IsDirectory, VersionLocked};
 use nix::errno::Errno;
 
 /// An error from a file system operation. [`FsError::errno`] maps it to the errno that programs receive.
@@ -204,6 +204,7 @@ fn store_errno(error: &ClientError) -> Errno {
         ClientError::KeyNotFound { .. } => Errno::ENOENT,
         // An open handle keeps its blob alive, so a missing blob means a stale handle and not a missing name.
         ClientError::KeyChanged { .. } | ClientError::BlobNotFound { .. } => Errno::ESTALE,
+        ClientError::InvalidRequest { .. } if error.has_cause(IsDirectory) => Errno::EISDIR,
         ClientError::InvalidKey { .. }
         | ClientError::InvalidLayout { .. }
         | ClientError::InvalidRequest { .. }
@@ -230,6 +231,12 @@ fn store_errno(error: &ClientError) -> Errno {
 #[cfg(test)]
 mod tests {
     use super::{ClientError, Errno, FsError};
+
+    #[test]
+    fn file_over_a_marker_is_eisdir() {
+        let error = ClientError::from_refusal("commit", super::IsDirectory.refusal(""));
+        assert_eq!(FsError::Store(error).errno(), Errno::EISDIR);
+    }
 
     #[test]
     fn full_cluster_is_enospc_and_not_eio() {
