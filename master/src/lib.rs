@@ -22,13 +22,13 @@ pub mod plan {
     };
 }
 
+pub use cairn_proto::records::Pattern;
 pub use cluster::cluster_settings::setting_texts;
 pub use cluster::nodes::NodeTiming;
 pub use cluster::scheduler::Score;
 pub use maintenance::jobs::RepairSettings;
 #[doc(hidden)]
 pub use maintenance::recoding::DRAIN_RECODING_JOB;
-pub use metadata::blobs::Pattern;
 pub use server::backups::{BackupContents, BackupStatus, verify_backup};
 #[doc(hidden)]
 pub use server::backups::{Rotation as BackupRotation, file_name as backup_file_name, time_of as backup_time_of};

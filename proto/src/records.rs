@@ -14,6 +14,7 @@ mod key_sample;
 mod listed_name;
 mod lock_set;
 mod node;
+mod pattern;
 mod precondition;
 mod public_block;
 mod queue;
@@ -47,6 +48,8 @@ pub use key_change::{KeyChange, KeyEvent};
 pub use listed_name::{ListedName, NamePacker};
 pub use lock_set::LockSet;
 pub use node::{NODE_LIST_LIMIT, NODE_TEXT_LIMIT_BYTES, Node};
+#[doc(hidden)]
+pub use pattern::{InvalidPattern, Pattern};
 pub use precondition::Precondition;
 #[doc(hidden)]
 pub use public_block::{PublicBlock, disables_acls};

@@ -14,6 +14,7 @@ mod connection;
 mod directories;
 mod error;
 mod history;
+mod key_filter;
 mod key_value;
 mod keys;
 mod locks;

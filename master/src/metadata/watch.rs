@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_proto::records::Pattern;
 use cairn_proto::wire::ChangeKind;
 use cairn_proto::{MESSAGE_LIMIT_BYTES, Refusal, wire};
 use prost::Message;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, sleep_until};
 
-use super::blobs::Pattern;
 use crate::clock::Clock;
 use crate::cluster::context::Context;
 use crate::state::failure::{Failure, StateError};

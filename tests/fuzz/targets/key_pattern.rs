@@ -5,7 +5,7 @@
 #[path = "../memory_limit.rs"]
 mod memory_limit;
 
-use cairn_master::Pattern;
+use cairn_proto::records::Pattern;
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let text = String::from_utf8_lossy(input);
@@ -13,4 +13,5 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     if let Ok(pattern) = Pattern::new(pattern) {
         assert!(!pattern.matches(key) || key.starts_with(pattern.literal_prefix()), "a match lacks the prefix");
     }
+    drop(Pattern::of_find(pattern, true).map(|pattern| pattern.matches(key)));
 });

@@ -9,6 +9,7 @@ use cairn_proto::wire::resolve_point_request::Point as WirePoint;
 
 use crate::client::Client;
 use crate::error::ClientError;
+use crate::key_filter::KeyFilter;
 use crate::keys::KeyView;
 use crate::master_calls::CallKind;
 
@@ -78,10 +79,12 @@ impl KeyView {
             Scope::Pattern(pattern) => (String::new(), pattern),
         };
         let (connection, start_after) = (&self.client.connection, start_after.to_owned());
-        let list = Some(wire::ListRequest { start_after, at_index, ..connection.list_request(pattern, None, 0) });
-        connection
-            .send_as(CallKind::Scan, OPERATION, HistoryClient::LIST_GAPS, wire::ListGapsRequest { list, key })
-            .await
+        let mut list = wire::ListRequest { start_after, at_index, ..connection.list_request(pattern, None, 0) };
+        let filter = KeyFilter::widen(&mut list.pattern)?;
+        let request = wire::ListGapsRequest { list: Some(list), key };
+        let mut page = connection.send_as(CallKind::Scan, OPERATION, HistoryClient::LIST_GAPS, request).await?;
+        page.gaps.retain(|gap| filter.accepts(&gap.key));
+        Ok(page)
     }
 }
 

@@ -4,6 +4,7 @@ use cairn_proto::wire::history_client::HistoryClient;
 
 use crate::client::Client;
 use crate::error::ClientError;
+use crate::key_filter::KeyFilter;
 use crate::reading::FoundBlob;
 use crate::responses::{checked_entry, optional_key};
 
@@ -147,9 +148,11 @@ impl Client {
             FormerKeys::WithVersions => (0, true, false),
             FormerKeys::WithRefusedVersions => (0, true, true),
         };
-        let list = Some(self.connection.list_request(pattern, start_after, KEYS_PER_PAGE));
-        let request = wire::ListDeletedRequest { list, after_index, all_keys, refused };
-        let page = self.connection.overview(OPERATION, HistoryClient::LIST_DELETED, request).await?;
+        let mut list = self.connection.list_request(pattern, start_after, KEYS_PER_PAGE);
+        let filter = KeyFilter::widen(&mut list.pattern)?;
+        let request = wire::ListDeletedRequest { list: Some(list), after_index, all_keys, refused };
+        let mut page = self.connection.overview(OPERATION, HistoryClient::LIST_DELETED, request).await?;
+        page.versions.retain(|version| filter.accepts(&version.key));
         Ok(VersionPage {
             versions: KeyVersion::all_from_wire(page.versions)?,
             continue_after: optional_key(page.continue_after)?,

@@ -9,6 +9,7 @@ use cairn_proto::wire::metadata_client::MetadataClient;
 use crate::client::Client;
 use crate::connection::Connection;
 use crate::error::ClientError;
+use crate::key_filter::KeyFilter;
 use crate::name_page::{NamePage, PageDetail};
 use crate::reading::FoundBlob;
 use crate::responses::{checked_entry, entry_with_attributes, none_if_not_found};
@@ -259,9 +260,13 @@ impl Connection {
         Ok((page.into_stamped(), index))
     }
 
-    async fn list_name_page(&self, request: wire::ListRequest) -> Result<(NamePage, u64), ClientError> {
+    async fn list_name_page(&self, mut request: wire::ListRequest) -> Result<(NamePage, u64), ClientError> {
+        let filter = KeyFilter::widen(&mut request.pattern)?;
         let response = self.overview("list keys", MetadataClient::LIST, request).await?;
         self.open_segments.observe_index(response.applied_index);
-        Ok((NamePage::checked(response.keys, response.names, response.continue_after)?, response.applied_index))
+        let mut page = NamePage::checked(response.keys, response.names, response.continue_after)?;
+        page.entries.keys.retain(|(key, _)| filter.accepts(key.as_str()));
+        page.names.retain(|name| filter.accepts(name.key.as_str()));
+        Ok((page, response.applied_index))
     }
 }

@@ -11,6 +11,7 @@ use tonic::Status;
 use crate::client::Client;
 use crate::connection::Connection;
 use crate::error::ClientError;
+use crate::key_filter::KeyFilter;
 use crate::master_calls::{Call, CallError, CallKind};
 use crate::responses::describe_status;
 
@@ -54,7 +55,8 @@ pub enum WatchEvent {
 pub struct KeyWatch {
     connection: Arc<Connection>,
     pattern: String,
-    messages: Option<MessageStream<wire::WatchResponse>>,
+    /// The open stream, with the filter for its changes.
+    messages: Option<(MessageStream<wire::WatchResponse>, KeyFilter)>,
     /// The changes from the parts of a response whose last part has not arrived on `messages` yet.
     parts: Vec<wire::KeyChange>,
     has_started: bool,
@@ -138,7 +140,7 @@ impl KeyWatch {
 
     async fn receive(&mut self) -> Result<WatchEvent, ClientError> {
         loop {
-            let messages = match &mut self.messages {
+            let (messages, filter) = match &mut self.messages {
                 Some(messages) => messages,
                 none => {
                     self.parts.clear();
@@ -147,6 +149,7 @@ impl KeyWatch {
             };
             let received = timeout(IDLE_TIMEOUT, messages.message()).await;
             if let Ok(Ok(Some(mut message))) = received {
+                message.changes.retain(|change| filter.accepts(&change.key));
                 self.parts.append(&mut message.changes);
                 if !message.continues {
                     let changes = std::mem::take(&mut self.parts);
@@ -239,8 +242,9 @@ async fn open(
     connection: &Connection,
     pattern: &str,
     after_index: Option<u64>,
-) -> Result<MessageStream<wire::WatchResponse>, ClientError> {
-    let request = wire::WatchRequest { pattern: pattern.to_owned(), after_index, joins_parts: true };
+) -> Result<(MessageStream<wire::WatchResponse>, KeyFilter), ClientError> {
+    let mut request = wire::WatchRequest { pattern: pattern.to_owned(), after_index, joins_parts: true };
+    let filter = KeyFilter::widen(&mut request.pattern)?;
     loop {
         let call = Call { what: OPERATION, deadline: Instant::now() + OPEN_TIMEOUT, kind: CallKind::Idempotent };
         let response = connection.masters.call_by(call, |channel| {
@@ -248,7 +252,7 @@ async fn open(
             async move { MetadataClient::new(channel).watch(request).await }
         });
         match response.await {
-            Ok(messages) => return Ok(messages),
+            Ok(messages) => return Ok((messages, filter)),
             Err(CallError::GaveUp(error)) => tracing::debug!(%error, "no master accepted the watch; retrying"),
             Err(refused @ CallError::Refused { .. }) => return Err(refused.into_client_error(OPERATION)),
         }

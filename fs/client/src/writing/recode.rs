@@ -9,6 +9,7 @@ use cairn_proto::wire::{self, RecodeOutcome};
 
 use crate::client::Client;
 use crate::error::{ClientError, UNKNOWN_CALL};
+use crate::key_filter::KeyFilter;
 use crate::master_calls::CallKind;
 
 const OPERATION: &str = "recode the file";
@@ -51,11 +52,12 @@ impl Client {
     #[doc(hidden)]
     pub async fn list_former_blobs(
         &self,
-        request: wire::ListFormerBlobsRequest,
+        mut request: wire::ListFormerBlobsRequest,
     ) -> Result<wire::ListFormerBlobsResponse, ClientError> {
-        self.connection
-            .send_as(CallKind::Scan, "list the former versions", RecodingClient::LIST_FORMER_BLOBS, request)
-            .await
+        let (filter, method) = (KeyFilter::widen(&mut request.pattern)?, RecodingClient::LIST_FORMER_BLOBS);
+        let mut page = self.connection.send_as(CallKind::Scan, "list the former versions", method, request).await?;
+        page.blobs.retain(|blob| filter.accepts(&blob.key));
+        Ok(page)
     }
 
     /// Polls a recoding until it ends.

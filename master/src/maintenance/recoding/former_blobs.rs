@@ -1,12 +1,11 @@
 //! Lists the blobs that no listing of keys leads to.
 
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::BlobState;
+use cairn_proto::records::{BlobState, Pattern};
 use cairn_proto::{Refusal, wire};
 
 use crate::cluster::context::Context;
 use crate::cluster::status::{ExposedBlobs, Hardware};
-use crate::metadata::blobs::Pattern;
 use crate::state::failure::{Failure, StateError};
 use crate::state::{State, decode_blob, keys};
 

@@ -1,9 +1,8 @@
-use cairn_proto::records::{KEY_LIMIT_BYTES, Key, NamePacker, UploadKey, VersionedPoint};
+use cairn_proto::records::{KEY_LIMIT_BYTES, Key, NamePacker, Pattern, UploadKey, VersionedPoint};
 use cairn_proto::wire::VersionEnd;
 use cairn_proto::{Refusal, wire};
 use prost::Message;
 
-use super::Pattern;
 use super::key_scan::{EntryCursor, VersionCursor};
 use crate::metadata::listed_entry::{ListedEntry, add_name, lists_names};
 use crate::metadata::listing::date_versions;

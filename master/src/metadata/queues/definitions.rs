@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use cairn_proto::ids::AccessKeyId;
-use cairn_proto::records::{NotificationRule, QUEUES_PER_KEY_LIMIT};
+use cairn_proto::records::{NotificationRule, Pattern, QUEUES_PER_KEY_LIMIT};
 use cairn_proto::security::{Peer, Right};
 use cairn_proto::wire::BucketSettingKind;
 use cairn_proto::{Refusal, wire};
 
 use super::job::request_fill;
 use crate::metadata::access::{access_key_record, permits, rights};
-use crate::metadata::blobs::Pattern;
+use crate::metadata::blobs::cached_pattern;
 use crate::state::buckets::setting_key;
 use crate::state::failure::Failure;
 use crate::state::key_rules::KeyRules;
@@ -52,7 +52,7 @@ pub(super) fn check_worker(state: &State<'_>, queue: &wire::Queue, peer: Peer) -
 
 pub(super) fn plan_create(session: &mut StoreSession, queue: &wire::Queue, adds_existing: bool) -> Result<(), Failure> {
     queue.check()?;
-    Pattern::cached(&queue.pattern).map_err(|error| Refusal::invalid(format!("invalid pattern: {error}")))?;
+    cached_pattern(&queue.pattern).map_err(|error| Refusal::invalid(format!("invalid pattern: {error}")))?;
     let (rules, others) = (KeyRules::read(&State(session))?, State(session.view()).queues()?);
     if State(session).queue(&queue.name)?.is_some() {
         return Err(Refusal::KeyExists { key: queue.name.clone() }.into());

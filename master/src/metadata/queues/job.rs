@@ -8,7 +8,7 @@ use tonic::async_trait;
 
 use crate::clock::WallClock;
 use crate::cluster::context::Context;
-use crate::metadata::blobs::{Pattern, is_queueable};
+use crate::metadata::blobs::{cached_pattern, is_queueable};
 use crate::state::cluster_clock::arrival_at;
 use crate::state::failure::{Failure, StateError};
 use crate::state::job::{Job, JobSpec};
@@ -125,7 +125,7 @@ fn plan_fill(session: &mut StoreSession, at: &Bytes, date_ms: u64, limit: usize)
         session.delete(at.clone());
         return Ok(());
     };
-    let pattern = Pattern::cached(&queue.definition.pattern).map_err(|error| damaged(at, &error))?;
+    let pattern = cached_pattern(&queue.definition.pattern).map_err(|error| damaged(at, &error))?;
     let target = queue.definition.webhook_target();
     let mut rules = if target.is_some() { State(session).notification_rules(&progress.marker)? } else { Vec::new() };
     rules.retain(|rule| Some(rule.target.as_str()) == target && rule.selects(QueueEvent::Created));

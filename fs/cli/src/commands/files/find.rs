@@ -1,7 +1,6 @@
 //! `cairn find`, which filters the pages of a listing.
 
 mod condition;
-mod wildcard;
 
 use std::borrow::Cow;
 use std::cmp::Ordering;

@@ -8,7 +8,7 @@ use cairn_proto::records::{DELIMITER, Key, NotificationRule, StampedEntry, Uploa
 use cairn_proto::wire::{self, QueueEvent};
 
 use super::{KeyChanges, KeyUpdate};
-use crate::metadata::blobs::Pattern;
+use crate::metadata::blobs::cached_pattern;
 use crate::state::failure::StateError;
 use crate::state::objects::{VersionEdit, VersionEvent};
 use crate::state::queues::{FileRecord, QueueCounter, QueueEdit, QueueRecord};
@@ -122,7 +122,7 @@ impl KeyChanges {
             for name in state.queues_at(prefix)? {
                 let at = keys::named(keys::QUEUES, &name);
                 let queue = state.queue(&name)?.ok_or_else(|| damaged(&at, &"the queue is missing"))?;
-                if Pattern::cached(&queue.definition.pattern).map_err(|error| damaged(&at, &error))?.matches(key) {
+                if cached_pattern(&queue.definition.pattern).map_err(|error| damaged(&at, &error))?.matches(key) {
                     let selects = change.entry.is_some() || queue.definition.counts_removals;
                     found.push((queue, selects.then(String::new)));
                 }

@@ -5,10 +5,8 @@ use std::time::{Duration, SystemTime};
 
 use cairn_client::search::Found;
 use cairn_client::{Attributes, FileKind, UserAttributeName};
-use cairn_proto::records::{DEFAULT_OWNER, DELIMITER, USER_ATTRIBUTE_PREFIX};
+use cairn_proto::records::{DEFAULT_OWNER, DELIMITER, Pattern, USER_ATTRIBUTE_PREFIX};
 use nix::unistd::{Group, User};
-
-use super::wildcard::Wildcard;
 
 /// The extended attributes in which the S3 gateway stores an object's tags and headers, one in each line.
 const TAGS: &str = "user.s3.tags";
@@ -22,8 +20,8 @@ pub(super) type Nanoseconds = i128;
 
 #[derive(Debug, Clone)]
 pub(super) enum Condition {
-    Name(Wildcard),
-    Path(Wildcard),
+    Name(Pattern),
+    Path(Pattern),
     /// The letters of the accepted types.
     Type(String),
     Size {
@@ -125,11 +123,15 @@ impl Condition {
     }
 }
 
+fn parse_pattern(text: &str, ignores_case: bool) -> Result<Pattern, String> {
+    Pattern::of_find(text, ignores_case).map_err(|error| error.to_string())
+}
+
 fn name_pattern(text: &str, ignores_case: bool) -> Result<Condition, String> {
     if text.contains(DELIMITER) && !text.contains('[') {
         return Err("a name has no /; to match the whole key, write: --path '*/2026/*.jpg'".to_owned());
     }
-    Wildcard::new(text, ignores_case).map(Condition::Name)
+    parse_pattern(text, ignores_case).map(Condition::Name)
 }
 
 pub(super) fn name(text: &str) -> Result<Condition, String> {
@@ -141,11 +143,11 @@ pub(super) fn name_in_any_case(text: &str) -> Result<Condition, String> {
 }
 
 pub(super) fn path(text: &str) -> Result<Condition, String> {
-    Wildcard::new(text, false).map(Condition::Path)
+    parse_pattern(text, false).map(Condition::Path)
 }
 
 pub(super) fn path_in_any_case(text: &str) -> Result<Condition, String> {
-    Wildcard::new(text, true).map(Condition::Path)
+    parse_pattern(text, true).map(Condition::Path)
 }
 
 pub(super) fn types(text: &str) -> Result<Condition, &'static str> {
