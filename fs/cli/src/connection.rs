@@ -2,6 +2,7 @@
 
 mod client_config;
 pub(crate) mod dev_section;
+pub(crate) mod owned_file;
 
 use std::ffi::OsString;
 use std::fmt::Display;
@@ -312,7 +313,9 @@ fn default_files(variable: impl Fn(&str) -> Option<PathBuf>) -> Vec<PathBuf> {
 
 /// Reads a configuration file. Returns `None` if the file is missing and not `required`.
 fn read(path: &Path, required: bool) -> Result<Option<String>, ConfigFileError> {
-    match config_file::read(path) {
+    let is_in_working_directory = path.is_relative() && !required;
+    let option = format!("--config {}", path.display());
+    match if is_in_working_directory { owned_file::read(path, &option) } else { config_file::read(path) } {
         Ok(text) => Ok(Some(text)),
         Err(ConfigFileError::Unreadable { source, .. }) if source.kind() == io::ErrorKind::NotFound && !required => {
             Ok(None)

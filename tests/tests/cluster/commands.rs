@@ -8,6 +8,7 @@ mod copies;
 mod dev_directories;
 mod key_values;
 mod library;
+mod name_rules;
 mod option_formats;
 mod trees;
 mod watch;

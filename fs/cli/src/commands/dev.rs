@@ -19,7 +19,7 @@ use std::path::PathBuf;
 use cairn_report::{ExitStatus, Failure};
 use clap::{Args, Subcommand};
 
-use directory::ClusterDirectory;
+use directory::{ClusterDirectory, DEFAULT_DIRECTORY};
 use up::UpArguments;
 
 /// Arguments of `cairn dev`.
@@ -28,7 +28,7 @@ use up::UpArguments;
                         cairn dev --s3\n  cairn dev --daemon --layout 6+3\n  cairn dev stop")]
 pub(crate) struct DevArguments {
     /// Directory for the cluster's configuration, data and logs
-    #[arg(long, global = true, value_name = "DIR", default_value = "./cairn-dev")]
+    #[arg(long, global = true, value_name = "DIR", default_value = DEFAULT_DIRECTORY)]
     dir: PathBuf,
 
     #[command(flatten)]

@@ -7,16 +7,21 @@ use cairn_disk::if_exists;
 use cairn_report::Failure;
 
 use super::failure::DevFailure;
-use crate::connection::ClientConfigFile;
 use crate::connection::dev_section::DevSettings;
+use crate::connection::{ClientConfigFile, owned_file};
 
 /// First line of the generated `cairn.toml`.
 const HEADER: &str = "# Written by `cairn dev`. `cairn` commands read ./cairn-dev/cairn.toml to find the cluster.\n\n";
+
+/// The default of `--dir`.
+pub(super) const DEFAULT_DIRECTORY: &str = "./cairn-dev";
 
 /// The directory of a dev cluster: `cairn.toml`, `config/`, `data/`, `log/`, `run/`.
 #[derive(Debug, Clone)]
 pub(crate) struct ClusterDirectory {
     root: PathBuf,
+    /// Whether the directory was found in the working directory, instead of named by the user.
+    is_default: bool,
 }
 
 /// An exclusive lock, held by the `cairn dev` process that starts, stops or supervises the cluster.
@@ -30,7 +35,7 @@ impl ClusterDirectory {
     pub(crate) fn at(path: &Path) -> Result<Self, DevFailure> {
         let root = std::path::absolute(path).map_err(DevFailure::file("resolve", path))?;
         match root.to_str() {
-            Some(_) => Ok(Self { root }),
+            Some(_) => Ok(Self { root, is_default: path.as_os_str() == DEFAULT_DIRECTORY }),
             // The path is written to configuration files, which must be UTF-8.
             None => Err(DevFailure::file("use", root)(io::ErrorKind::InvalidFilename.into())),
         }
@@ -88,7 +93,12 @@ impl ClusterDirectory {
     /// unrelated contents.
     pub(crate) fn settings(&self) -> Result<Option<DevSettings>, Failure> {
         if self.client_config().exists() {
-            let file: ClientConfigFile = config_file::load(&self.client_config())?;
+            let file: ClientConfigFile = if self.is_default {
+                let path = Path::new("cairn-dev/cairn.toml");
+                config_file::parse(path, &owned_file::read(path, "--dir cairn-dev")?)?
+            } else {
+                config_file::load(&self.client_config())?
+            };
             return match file.dev {
                 Some(settings) => Ok(Some(settings)),
                 None => Err(DevFailure::NotClusterDirectory(self.root.clone()).into()),
