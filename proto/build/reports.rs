@@ -4,7 +4,7 @@
 
 use prost_build::Config;
 
-const MESSAGES: [&str; 18] = [
+const MESSAGES: [&str; 19] = [
     "BackupCheck",
     "BackupNumbers",
     "CollectionProgress",
@@ -21,6 +21,7 @@ const MESSAGES: [&str; 18] = [
     "PublicObjects",
     "ScrubStatus",
     "SettingContradiction",
+    "SiblingRight",
     "StartHealingResponse",
     "StartScrubsResponse",
 ];

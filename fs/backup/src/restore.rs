@@ -136,6 +136,21 @@ impl Restore {
         self.with_versions = false;
     }
 
+    /// Returns a wanted key of the backup that does not begin with `directory`, if there is one.
+    #[doc(hidden)]
+    pub fn key_outside(&self, directory: &str) -> Result<Option<String>, BackupError> {
+        for list in &self.plan.sources {
+            // Only a salvaged list has damaged lines, and the restore reports them.
+            for record in ListReader::open(&list.path)?.flatten() {
+                let key = record.key().filter(|key| self.options.wanted.contains(key) && !key.starts_with(directory));
+                if let Some(key) = key {
+                    return Ok(Some(key.to_owned()));
+                }
+            }
+        }
+        Ok(None)
+    }
+
     /// Returns a problem for each damaged list that may hold newer data.
     pub fn skipped_lists(&self) -> impl Iterator<Item = RestoreProblem> {
         let damages = self.plan.skipped.iter().filter_map(|list| list.damage.as_ref());

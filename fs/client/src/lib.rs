@@ -25,6 +25,8 @@ mod node_connections;
 mod object_versions;
 mod options;
 mod outage_wait;
+#[doc(hidden)]
+pub mod prefix_spelling;
 mod queues;
 mod quotas;
 mod reading;

@@ -42,7 +42,7 @@ function grant_editor() {
   const boxes = RIGHTS.map(([right]) => el("input", {checked: right === "read" || right === "list"}));
   return {
     element: el("div.grant", {}, el("div.copy", {}, field("Prefix", prefix), checkbox("All files", all)),
-      el("small", {}, "For example photos/. A row without a prefix is ignored."),
+      el("small", {}, "A directory, such as photos/, or the start of names, such as team-*. A row without a prefix is ignored."),
       el("div.checks", {}, ...RIGHTS.map(([, label], index) => checkbox(label, boxes[index])))),
     value: () => (all.checked || prefix.value.trim() !== "") && boxes.some(box => box.checked)
       ? {prefix: all.checked ? "" : prefix.value, ...Object.fromEntries(RIGHTS.map(([right], index) => [right, boxes[index].checked]))}
@@ -59,9 +59,9 @@ function summary_of(is_administrator, grants) {
   if (grants.length === 0) return [el("p.notice", {}, "This access key has no rights yet.")];
   return grants.map(grant => {
     const {prefix} = grant, start = `It can ${rights_text(grant)}: `;
-    if (prefix === "") return el("p.notice.bad", {}, start, el("b", {}, "all files"), ".");
-    return prefix.endsWith("/") ? el("p.notice.safe", {}, start, "the files in ", user_text(prefix))
-      : el("p.notice", {}, start, "every path that starts with ", user_text(prefix), ". End it with a slash to mean one directory.");
+    if (prefix === "" || prefix === "*") return el("p.notice.bad", {}, start, el("b", {}, "all files"), ".");
+    return prefix.endsWith("*") ? el("p.notice", {}, start, "every path that starts with ", user_text(prefix.slice(0, -1)))
+      : el("p.notice.safe", {}, start, "the files in ", user_text(prefix.endsWith("/") ? prefix : `${prefix}/`));
   });
 }
 
@@ -147,7 +147,7 @@ async function set_disabled({id, name}, disabled) {
 }
 
 /** @type {(grant: Grant) => HTMLElement} */
-const grant_line = grant => el("div", {}, grant.prefix ? user_text(grant.prefix) : "all files", " ", el("span.soft", {}, rights_text(grant)));
+const grant_line = grant => el("div", {}, grant.prefix ? user_text(grant.prefix.endsWith("/") ? grant.prefix : `${grant.prefix}*`) : "all files", " ", el("span.soft", {}, rights_text(grant)));
 
 /** @type {(key: AccessKey) => (Part | Part[])[]} */
 const row = key => [

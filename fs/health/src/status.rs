@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use cairn_proto::ids::ClusterId;
 use cairn_proto::wire::{
     Counting, DomainLevel, FailingJob, FileBackupStatus, GetStatusResponse, Layout, MasterStatus, NewerMaster,
-    NodeInfo, OlderState, SettingContradiction,
+    NodeInfo, OlderState, SettingContradiction, SiblingRight,
 };
 use cairn_report::{id_text, locality, master_state, sort_by_name};
 use serde::Serialize;
@@ -84,6 +84,8 @@ pub struct ClusterStatus {
     pub queues: Vec<QueueLine>,
     /// The `warnings` about queues. Unlike the others, they are no problems of the health.
     pub queue_warnings: Vec<String>,
+    /// The first rights that reach a sibling of their directory. Only administrators see them.
+    pub sibling_rights: Vec<SiblingRight>,
     /// Omitted on the status page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub public: Option<PublicAccess>,
@@ -165,6 +167,7 @@ impl From<GetStatusResponse> for ClusterStatus {
             nodes: sort_by_name(status.nodes.into_iter().map(NodeLine::from), |node| &node.summary.name),
             lost_keys: status.lost_keys,
             versioning: status.versioning.map(VersioningLine::from),
+            sibling_rights: status.sibling_rights.unwrap_or_default().first,
             public: None,
             space: status.space.map(SpaceLine::from),
             counts_age_s: status.counts_age_s,
@@ -260,6 +263,7 @@ impl ClusterStatus {
     /// Removes all key names, so that the status can be shown to non-administrators.
     pub fn hide_key_names(&mut self) {
         self.lost_keys.clear();
+        self.sibling_rights.clear();
         self.versioning.iter_mut().for_each(VersioningLine::hide_names);
         self.failing_jobs.iter_mut().for_each(|job| job.cause.clear());
         for queue in &mut self.queues {

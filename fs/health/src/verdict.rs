@@ -12,6 +12,7 @@ mod may_fail;
 mod operator_step;
 mod problem;
 mod queues;
+mod rights;
 #[cfg(test)]
 mod tests;
 mod unknown_facts;
@@ -55,6 +56,7 @@ impl Health {
             inodes::problems,
             links::problems,
             queues::problems,
+            rights::problems,
             unknown_facts::problems,
         ];
         Self::new(checks.iter().flat_map(|check| check(status)).collect(), status.unreported_sessions)

@@ -4,6 +4,7 @@ mod deletion_log;
 mod file_rights;
 mod keys;
 mod s3_secrets;
+mod sibling_rights;
 mod validity;
 mod version_rights;
 

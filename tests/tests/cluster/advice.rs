@@ -10,6 +10,7 @@ mod nodes;
 mod operator;
 mod queues;
 mod recovery;
+mod rights;
 mod settings;
 mod space;
 

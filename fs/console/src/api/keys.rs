@@ -86,7 +86,8 @@ pub(crate) async fn create(mut call: Call) -> Reply {
         return Err(Code::Exists.because("an access key has this name; choose another name, or rotate that key"));
     }
     let (id, administrator) = (AccessKeyId::generate(), administrator.unwrap_or(false));
-    let grants: Vec<cairn_proto::wire::Grant> = grants.into_iter().flatten().map(Into::into).collect();
+    let grants: Vec<cairn_proto::wire::Grant> =
+        grants.into_iter().flatten().map(TryInto::try_into).collect::<Result<_>>()?;
     if !administrator && grants.iter().all(|grant| grant.rights_text().is_empty()) {
         return Err(Code::Invalid.because("the access key would have no rights; add some"));
     }

@@ -89,10 +89,12 @@ pub enum ProblemKind {
     LinksSlow,
     /// A queue has not recorded some removals, and no `cairn queue retry` has acknowledged that.
     RemovalsDropped,
+    /// A right on `site` also reaches keys such as `site-private/a`.
+    RightsReachSiblings,
 }
 
 impl ProblemKind {
-    pub const ALL: [Self; 50] = [
+    pub const ALL: [Self; 51] = [
         Self::NoMaster,
         Self::OlderState,
         Self::MastersFull,
@@ -143,6 +145,7 @@ impl ProblemKind {
         Self::LinksDown,
         Self::LinksSlow,
         Self::RemovalsDropped,
+        Self::RightsReachSiblings,
     ];
 
     /// Returns the problem's stable name in JSON and metrics, its severity, and the weakest requirement that it blocks.
@@ -198,6 +201,7 @@ impl ProblemKind {
             Self::BackupProofOverdue => ("backup_proof_overdue", Degraded, None),
             Self::BackupPruneFailing => ("backup_prune_failing", Degraded, None),
             Self::RemovalsDropped => ("removals_dropped", Degraded, None),
+            Self::RightsReachSiblings => ("rights_reach_siblings", Degraded, None),
             Self::FactsUnknown => ("facts_unknown", Degraded, Some(FullRedundancy)),
             Self::LinksDown => ("links_down", Degraded, Some(FullRedundancy)),
             Self::LinksSlow => ("links_slow", Degraded, Some(FullRedundancy)),

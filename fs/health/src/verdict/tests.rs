@@ -127,6 +127,7 @@ fn degraded_states_accept_writes() {
             (|status| status.nodes[0].devices[0].write_error = "full".to_owned(), &["writes_failing"], None),
             (|status| status.nodes[0].scrub_failing = true, &["scrub_failing"], REDUNDANCY),
             (|status| status.nodes[0].slow = "200 ms".to_owned(), &["slow_nodes"], None),
+            (|status| status.sibling_rights.get_or_insert_default().count = 1, &["rights_reach_siblings"], None),
             (|status| status.snapshots.get_or_insert_default().missed.push("full".into()), &["snapshot_missed"], None),
             (|status| status.refuses_clients = true, &["recovery_unfinished"], None),
             (|status| status.host_faults.push(HostFault::default()), &["server_fault"], None),

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use cairn_client::Key;
+use cairn_client::prefix_spelling::{both_spellings, ends_inside_name, explicit_prefix};
 use cairn_proto::records::DELIMITER;
 use cairn_proto::text;
 use cairn_proto::wire::Grant;
@@ -55,11 +56,18 @@ impl DeclaredKey {
             return Err("it has no rights; add some, such as all = [\"photos/\"]".to_owned());
         }
         for prefix in self.prefixes().into_iter().filter(|prefix| !prefix.is_empty()) {
+            let spelled = explicit_prefix(prefix);
             let is_in_bucket = prefix.split_once(DELIMITER).is_some_and(|(bucket, _)| check_bucket_name(bucket));
-            if !is_in_bucket || prefix.ends_with('*') || Key::check(prefix).is_err() {
+            if !is_in_bucket
+                || spelled.unwrap_or(prefix).contains('*')
+                || Key::check(spelled.unwrap_or(prefix)).is_err()
+            {
                 return Err(format!(
                     "{prefix:?} is not a prefix in a bucket; write it like \"photos/\", or \"\" for all buckets"
                 ));
+            }
+            if spelled.is_none() {
+                return Err(format!("{prefix:?} is ambiguous; {}", both_spellings(prefix, |text| format!("{text:?}"))));
             }
         }
         Ok(())
@@ -77,7 +85,17 @@ impl DeclaredKey {
             let [read, write, delete, list] = [&self.read, &self.write, &self.delete, &self.list]
                 .map(|prefixes| prefixes.contains(prefix) || self.all.contains(prefix));
             let (publish, manage_versions) = (self.publish.contains(prefix), self.manage_versions.contains(prefix));
-            Grant { prefix: prefix.clone(), read, write, delete, list, publish, manage_versions }
+            let prefix = explicit_prefix(prefix).expect("the declaration was checked").to_owned();
+            Grant {
+                is_partial_name: ends_inside_name(&prefix),
+                prefix,
+                read,
+                write,
+                delete,
+                list,
+                publish,
+                manage_versions,
+            }
         };
         self.prefixes().into_iter().map(grant).collect()
     }
@@ -97,5 +115,20 @@ impl DeclaredKey {
             )));
         }
         Ok(secret.to_owned())
+    }
+}
+
+#[test]
+fn prefix_inside_a_name_needs_its_explicit_spelling() {
+    let declare = |prefix: &str| {
+        serde_json::from_value::<DeclaredKey>(serde_json::json!({"id": "app", "secret_file": "f", "all": [prefix]}))
+            .unwrap()
+    };
+    let refusal = declare("photos/2026").check().unwrap_err();
+    assert!(refusal.contains(r#""photos/2026/" for"#) && refusal.contains(r#""photos/2026*" for"#), "{refusal}");
+    for (text, prefix, is_partial) in [("photos/2026*", "photos/2026", true), ("photos/a/", "photos/a/", false)] {
+        declare(text).check().unwrap();
+        let grant = declare(text).grants().remove(0);
+        assert_eq!((grant.prefix.as_str(), grant.is_partial_name), (prefix, is_partial));
     }
 }

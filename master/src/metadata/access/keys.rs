@@ -8,10 +8,13 @@ use cairn_proto::ids::AccessKeyId;
 use cairn_proto::records::KEY_LIMIT_BYTES;
 use cairn_proto::security::{AUDIT_TARGET, Peer};
 use cairn_proto::{Refusal, wire};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 use tonic::async_trait;
 
 use super::s3_secrets::{find_imported, find_secret, ids_with_secret, imported_ids, plan_import, plan_set_secret};
+use super::sibling_rights;
 use super::validity::{access_key_record, is_permanent_administrator};
 use crate::clock::Clock;
 use crate::cluster::nodes::SegmentTokens;
@@ -33,6 +36,8 @@ const NAME_LIMIT_BYTES: usize = 256;
 const MAX_EXPIRY_SCAN_INTERVAL: Duration = Duration::from_secs(30);
 /// Retry delay after a failure to disable expired access keys.
 const EXPIRY_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// After a search for rights that reach siblings, the next one waits this many times its duration.
+const SIBLING_SEARCH_PAUSE_FACTOR: u32 = 50;
 
 /// Lists, stores and expires the cluster's access keys.
 #[derive(Clone)]
@@ -41,12 +46,14 @@ pub(crate) struct AccessKeys {
     clock: Arc<dyn Clock>,
     tokens: Arc<SegmentTokens>,
     changed: Arc<Notify>,
+    /// The result of the latest search, and the earliest time of the next one.
+    sibling_rights: Arc<Mutex<Option<(wire::SiblingRights, Instant)>>>,
 }
 
 impl AccessKeys {
     /// Creates the access key manager for one election.
     pub(crate) fn new(ledger: Ledger, clock: Arc<dyn Clock>, tokens: Arc<SegmentTokens>) -> Self {
-        Self { ledger, clock, tokens, changed: Arc::default() }
+        Self { ledger, clock, tokens, changed: Arc::default(), sibling_rights: Arc::default() }
     }
 
     /// Lists all access keys, oldest first.
@@ -115,6 +122,22 @@ impl AccessKeys {
         Ok(wire::PutAccessKeyResponse {})
     }
 
+    /// Returns the rights that reached a sibling at the latest search.
+    pub(crate) fn sibling_rights(&self) -> Option<wire::SiblingRights> {
+        self.sibling_rights.lock().as_ref().map(|(found, _)| found.clone())
+    }
+
+    /// Searches for rights that reach a sibling. If the pause after the last search has not ended, returns its rest.
+    async fn search_sibling_rights(&self) -> Result<Option<Duration>, Failure> {
+        let (started, next_at) = (Instant::now(), self.sibling_rights.lock().as_ref().map(|(_, next_at)| *next_at));
+        if let Some(next_at) = next_at.filter(|next_at| *next_at > started) {
+            return Ok(Some(next_at - started));
+        }
+        let found = self.ledger.scan(0, |state| Ok(sibling_rights::find(state, &all_access_keys(state)?)?)).await?;
+        *self.sibling_rights.lock() = Some((found, Instant::now() + started.elapsed() * SIBLING_SEARCH_PAUSE_FACTOR));
+        Ok(None)
+    }
+
     /// Disables the access keys that have expired. Returns the delay until the next scan.
     async fn disable_expired_now(&self) -> Result<Duration, Failure> {
         let now_ms = self.clock.unix_ms();
@@ -137,7 +160,8 @@ impl AccessKeys {
 }
 
 /// Disables access keys as they expire. The guard refuses expired access keys even without this job. The job revokes
-/// their segment tokens, and keeps them invalid under a later master whose clock is behind.
+/// their segment tokens, and keeps them invalid under a later master whose clock is behind. It also searches
+/// for rights that reach a sibling.
 #[async_trait]
 impl Job for AccessKeys {
     fn spec(&self) -> JobSpec {
@@ -145,7 +169,9 @@ impl Job for AccessKeys {
     }
 
     async fn work(&mut self) -> Result<Duration, Failure> {
-        self.disable_expired_now().await
+        let next_expiry_at = Instant::now() + self.disable_expired_now().await?;
+        let pause = self.search_sibling_rights().await?.unwrap_or(MAX_EXPIRY_SCAN_INTERVAL);
+        Ok(pause.min(next_expiry_at.saturating_duration_since(Instant::now())))
     }
 
     async fn wake(&mut self) {

@@ -172,6 +172,7 @@ impl LeaderState {
             counting,
             counts_age_s,
             queues,
+            sibling_rights: self.access_keys.sibling_rights(),
             requires_encryption: state.requires_encryption()?,
             versioning: Some(versioning_status(&state, &totals, redundancy.lost_noncurrent_blobs)?),
         })

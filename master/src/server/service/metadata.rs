@@ -218,6 +218,7 @@ impl Metadata for LeaderService {
             if leader.rights(peer)?.is_some() {
                 // The access key may not be allowed to list these keys.
                 status.lost_keys.clear();
+                status.sibling_rights.iter_mut().for_each(|rights| rights.first.clear());
                 status.queues.iter_mut().for_each(QueueManager::redact);
                 if let Some(paused) = status.versioning.as_mut().and_then(|it| it.paused_buckets.as_mut()) {
                     paused.keys.clear();

@@ -66,6 +66,7 @@ fn dev_key(id: AccessKeyId) -> AccessKey {
         list: true,
         publish: true,
         manage_versions: true,
+        is_partial_name: false,
     }];
     AccessKey { id: id.to_wire(), name: KEY_NAME.to_owned(), grants, administrator: true, ..AccessKey::default() }
 }

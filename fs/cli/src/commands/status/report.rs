@@ -5,7 +5,7 @@ use cairn_health::{
     BackupLine, ClusterStatus, DiskLine, HistoryLine, LostWritesLine, NodeLine, ProblemKind, PublicAccess, SpaceLine,
     VersioningLine, file_backup_text, older_state_text, settled_status, unreachable_daemons,
 };
-use cairn_proto::wire::{SettingContradiction, StatusScope};
+use cairn_proto::wire::{SettingContradiction, SiblingRight, StatusScope};
 use cairn_report::{duration, escape, plural, setting_value, size};
 
 use super::queues::{queue_table, queue_warnings};
@@ -56,6 +56,7 @@ fn status_text(status: &ClusterStatus) -> String {
     let causes = status.failing_jobs.iter().filter(|line| !line.cause.is_empty());
     let problems =
         problems.chain(causes.map(|line| format!("Latest error of the job \"{}\": {}", line.job, line.cause)));
+    let problems = problems.chain(status.sibling_rights.iter().map(sibling_line));
     let drains = status.drain_advice.iter().filter(|advice| !status.health.messages().any(|it| it.contains(*advice)));
     let problems = problems.chain(drains.map(|advice| format!("Attention: {advice}"))).chain(unreachable_line(status));
     let problems = problems.chain(status.lost_writes.iter().map(LostWritesLine::text)).chain(queue_warnings(status));
@@ -64,6 +65,11 @@ fn status_text(status: &ClusterStatus) -> String {
     let public = status.public.as_ref().and_then(|public| public.text(console::name));
     let after = tolerance.chain(public).chain(setting_mismatch_lines(status)).chain(lost_lines(status)).chain(problems);
     older.chain(summary).chain(lines).chain(after).collect::<Vec<_>>().join("\n")
+}
+
+fn sibling_line(right: &SiblingRight) -> String {
+    let [access_key, prefix, sibling] = [&right.access_key, &right.prefix, &right.sibling].map(|it| console::name(it));
+    format!("The right of the access key {access_key} on {prefix} also reaches {sibling}")
 }
 
 fn unreachable_line(status: &ClusterStatus) -> Option<String> {

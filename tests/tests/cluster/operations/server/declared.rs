@@ -80,7 +80,8 @@ fn invalid_declarations_are_refused_before_a_disk_is_changed() {
             ("id = 'app', secret = 'hunter2', all = ['']", "unknown field `secret`"),
             ("id = 'app', secret_file = 'short'", "no rights"),
             ("id = 'app', secret_file = 'short', all = ['photos']", "not a prefix in a bucket"),
-            ("id = 'app', secret_file = 'short', all = ['photos/*']", "not a prefix in a bucket"),
+            ("id = 'app', secret_file = 'short', all = ['photos/*/a/']", "not a prefix in a bucket"),
+            ("id = 'app', secret_file = 'short', all = ['photos/2026']", "is ambiguous"),
             (&format!("{valid} }}, {{ {valid}"), "listed twice"),
         ] {
             hosts.run(1, &format!("echo \"gateway.keys = [{{ {key} }}]\" >/srv/server.toml"));
