@@ -34,7 +34,7 @@ async fn commit_copy_and_rename_of_a_file_leave_the_marker() {
     let refused = refusal(client.put("vault/").await);
     assert_eq!(refused.specific_cause(), Some(RefusalCause::IsDirectory));
     assert!(refused.to_string().contains(r#"as "vault/NAME""#), "{refused}");
-    let copy = wire::CommitBlobRequest { sources: vec![blank.blob], ..empty(&client, "vault/", 0o644) };
+    let copy = wire::CommitBlobRequest { parts: vec![blank.blob], ..empty(&client, "vault/", 0o644) };
     assert_eq!(refusal(commit(&client, copy).await), refused);
     for from in ["report", "blank", "data/"] {
         let (from, to) = (from.to_owned(), "vault/".to_owned());
@@ -55,7 +55,7 @@ async fn markers_are_updated_copied_and_restored() {
     commit(&client, empty(&client, "vault/", 0o700)).await.unwrap();
     let index = client.snapshot("closed").await;
     commit(&client, empty(&client, "vault/", 0o755)).await.unwrap();
-    let copy = wire::CommitBlobRequest { sources: vec![other.blob], ..empty(&client, "vault/", 0o750) };
+    let copy = wire::CommitBlobRequest { parts: vec![other.blob], ..empty(&client, "vault/", 0o750) };
     commit(&client, copy).await.unwrap();
     assert!(client.change([KeyClient::chmod("vault/", 0o711), KeyClient::rename("other/", "vault/")]).await.is_empty());
     assert_eq!(client.restore("vault/", index, Precondition::None).await.unwrap().attributes.unwrap().mode, 0o700);
