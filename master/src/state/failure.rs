@@ -28,7 +28,7 @@ pub enum StateError {
 
 /// The error of a failed request.
 #[derive(Debug, thiserror::Error)]
-pub enum Failure {
+pub(crate) enum Failure {
     /// The request was refused. The reason is returned to the client.
     #[error(transparent)]
     Refused(#[from] Refusal),
@@ -51,7 +51,7 @@ impl Failure {
     ///
     /// Commit errors become retryable refusals. A retry is safe because the response stored under the request id shows
     /// whether the command ran.
-    pub fn into_status(self, elected: Option<String>) -> Status {
+    pub(crate) fn into_status(self, elected: Option<String>) -> Status {
         match self {
             Self::Refused(refusal) => refusal.into(),
             Self::State(StateError::Read(error @ ReadError::Stopping)) => {

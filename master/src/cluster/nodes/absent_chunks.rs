@@ -16,7 +16,7 @@ const SEGMENTS_LIMIT: usize = 65_536;
 
 /// The certainty with which a chunk is absent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Absence {
+pub(crate) enum Absence {
     /// None of the node's devices has the chunk.
     Confirmed,
     /// The chunk may be on an offline device, and may return with it.

@@ -69,7 +69,7 @@ pub(crate) struct VolatileStats {
 
 /// A chunk that has missing or corrupt cells, or is absent from its node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct DamagedChunk {
+pub(crate) struct DamagedChunk {
     /// The segment that the chunk belongs to.
     pub segment: SegmentId,
     /// Index of the chunk within its segment.

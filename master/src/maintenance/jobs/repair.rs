@@ -61,7 +61,7 @@ pub struct RepairSettings {
 /// The queue is held in memory and filled by a survey of the node index. A survey runs after an election, whenever
 /// a node's current or intended state changes, and repeatedly during a drain. Holes left by commits are found through
 /// their repair records.
-pub struct Repair {
+pub(crate) struct Repair {
     pub(crate) context: Context,
     settings: RepairSettings,
     /// Cached `repair_grace` setting: the time to wait for a dead node before rebuilding its chunks, as long as their
@@ -90,7 +90,7 @@ impl Repair {
     }
 
     /// Returns the time to wait for a dead node before rebuilding its chunks.
-    pub fn grace(&self) -> Duration {
+    pub(crate) fn grace(&self) -> Duration {
         *self.grace.lock()
     }
 
@@ -106,18 +106,18 @@ impl Repair {
     }
 
     /// Returns the number of segments with a missing chunk: being repaired, queued, or waiting for a node to return.
-    pub fn pending(&self) -> u64 {
+    pub(crate) fn pending(&self) -> u64 {
         self.queue.lock().counts().pending
     }
 
     /// Returns true if no chunk is missing, no work is queued or in flight, and background jobs are not paused.
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         let queue = self.queue.lock();
         queue.is_idle() && queue.counts().awaited == 0 && !self.context.nodes.jobs_are_paused()
     }
 
     /// Returns the repair backlog and progress.
-    pub fn report(&self) -> wire::GetHealStatusResponse {
+    pub(crate) fn report(&self) -> wire::GetHealStatusResponse {
         let (items, rate) = (self.status.items(), self.status.rate(self.context.clock.now()));
         let written_bytes = |moved: bool| -> u64 {
             items.iter().filter(|item| item.is_move == moved).map(RebuildProgress::written_bytes).sum()
@@ -159,7 +159,7 @@ impl Repair {
 
     /// Runs one scan and then all repairs that are ready, sequentially. Used only by tests.
     #[cfg(test)]
-    pub async fn round(self: &Arc<Self>) -> Result<(), Failure> {
+    pub(crate) async fn round(self: &Arc<Self>) -> Result<(), Failure> {
         self.scan().await?;
         loop {
             while self.read_pages().await? {}

@@ -20,7 +20,6 @@ use cairn_tests::{CommandOutput, ForegroundDaemon, Mount, StopOnDrop, fuse, wait
 const REFUSED_RELEASE: &str = "ac021729";
 /// The words that every refusal of an older peer contains.
 const REFUSAL: &str = "needs release 0.7.0 or later";
-const REFUSED_NODE: &str = "old-node";
 const BUILD_DEADLINE: Duration = Duration::from_hours(1);
 const DEADLINE: Duration = Duration::from_mins(3);
 /// Three full rows, of which a relay gets two.
@@ -212,7 +211,7 @@ fn partial_upgrade_and_downgrade_with_0_6_0_are_refused() {
     assert_mount_is_refused(&cluster, &old, root.path());
     assert_node_is_refused(&cluster, &old, root.path());
     let log = fs::read_to_string(dir.join("log/master-1.log")).unwrap();
-    assert!(log.lines().any(|line| line.contains(REFUSAL) && line.contains(REFUSED_NODE)), "{log}");
+    assert!(log.lines().any(|line| line.contains(REFUSAL) && line.contains("runs Cairn 0.6.0")), "{log}");
 
     // No feature of 0.7.0 was used, so only the raised state stops the old master.
     let output = cluster.restart("master-1", &old).expect_failure();
@@ -241,7 +240,7 @@ fn assert_mount_is_refused(cluster: &Cluster<'_>, program: &Path, scratch: &Path
 fn assert_node_is_refused(cluster: &Cluster<'_>, program: &Path, scratch: &Path) {
     let [listen, http] = [(); 2].map(|()| ReservedAddress::on_loopback().unwrap());
     let settings = [
-        format!("name = '{REFUSED_NODE}'"),
+        "name = 'old-node'".to_owned(),
         format!("dir = '{}'", scratch.join("node").display()),
         format!("listen = '{}'", listen.address()),
         format!("http = '{}'", http.address()),

@@ -21,7 +21,7 @@ use crate::state::failure::StateError;
 
 impl Repair {
     /// Schedules a repair for a chunk that is recorded on a responsive node but absent there.
-    pub fn report_absent(&self, place: ChunkPlace, damaged: DamagedChunk, absence: Absence) {
+    pub(crate) fn report_absent(&self, place: ChunkPlace, damaged: DamagedChunk, absence: Absence) {
         if self.context.nodes.absent_chunks().add(place, damaged, absence) {
             let (segment, chunk, node) = (damaged.segment, damaged.chunk, place.node);
             if absence == Absence::Confirmed {

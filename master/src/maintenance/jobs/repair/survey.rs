@@ -111,7 +111,7 @@ impl Repair {
     }
 
     /// Starts a survey now, which also makes postponed repairs due again.
-    pub async fn start_now(&self) -> Result<(), Failure> {
+    pub(crate) async fn start_now(&self) -> Result<(), Failure> {
         let scanner = &mut *self.scanner.lock().await;
         self.begin_survey(scanner, self.current_place_states()?).await?;
         self.wanted.notify_one();
@@ -256,7 +256,7 @@ impl Repair {
     }
 
     /// Returns true if the backlog may still rise because of a node change that has already happened.
-    pub fn is_backlog_provisional(&self) -> bool {
+    pub(crate) fn is_backlog_provisional(&self) -> bool {
         let place_states = self.context.nodes.place_states(self.grace());
         if self.context.nodes.may_lack_chunks() || self.has_unqueued_damage() {
             return true;
@@ -270,12 +270,12 @@ impl Repair {
     }
 
     /// Returns true if the last survey found no record that references the draining `place`.
-    pub fn is_unreferenced(&self, place: ChunkPlace) -> bool {
+    pub(crate) fn is_unreferenced(&self, place: ChunkPlace) -> bool {
         self.last_survey.lock().unreferenced.contains(&place)
     }
 
     /// Discards the last survey's finding that `place` is empty, so that the survey is repeated.
-    pub fn invalidate_survey(&self, place: ChunkPlace) {
+    pub(crate) fn invalidate_survey(&self, place: ChunkPlace) {
         self.last_survey.lock().unreferenced.remove(&place);
     }
 }
