@@ -24,7 +24,7 @@ pub(crate) fn read(path: &Path, option: &str) -> Result<String, ConfigFileError>
     // The descriptor names the file that was checked, even if another has replaced it since.
     config_file::read(Path::new(&format!("/proc/self/fd/{}", file.as_raw_fd()))).map_err(|error| match error {
         ConfigFileError::Unreadable { source, .. } => unreadable(source),
-        ConfigFileError::Encoding { encoding, .. } => ConfigFileError::Encoding { path: path.to_owned(), encoding },
+        ConfigFileError::Encoding { source, .. } => ConfigFileError::Encoding { path: path.to_owned(), source },
         other => other,
     })
 }
