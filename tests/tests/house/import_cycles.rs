@@ -23,9 +23,6 @@ const EXCEPTIONS: [(&str, &str, &[&str]); 13] = [
     ("proto/src/lib.rs", "security", &["records"]),
 ];
 
-/// The module with the names of earlier releases, which its siblings re-export at their former paths.
-const COMPAT: &str = "compat";
-
 /// For each file, the path of its module and the paths that it uses.
 type Modules<'a> = BTreeMap<&'a str, (Vec<&'a str>, Vec<Vec<String>>)>;
 
@@ -102,7 +99,7 @@ fn imports_below<'a>(modules: &Modules<'a>, parent: &str) -> Imports<'a> {
         for path in paths.iter().filter(is_inside) {
             let origin =
                 || reexports.iter().copied().filter(|known| known.last() == path.get(depth)).find_map(child_of);
-            if let Some(to) = child_of(path).or_else(origin).filter(|to| ![from, COMPAT].contains(to)) {
+            if let Some(to) = child_of(path).or_else(origin).filter(|to| *to != from) {
                 imports.insert((from, to), *file);
             }
         }
