@@ -31,7 +31,7 @@ def read(path):
 
 def stored(key):
     """The committed bytes of a key; None if it does not exist."""
-    result = subprocess.run([cairn, "cat", key], capture_output=True)
+    result = subprocess.run([cairn, "cat", f"s3://{key}"], capture_output=True)
     assert result.returncode in (0, 3), result
     return None if result.returncode else result.stdout
 
@@ -84,7 +84,7 @@ def mounted(*options):
 
 def put(key, data):
     """Commits a file without a write session on either mount."""
-    subprocess.run([cairn, "put", "-", key], input=data, check=True, capture_output=True)
+    subprocess.run([cairn, "put", "-", f"s3://{key}"], input=data, check=True, capture_output=True)
 "#;
 
 /// A cluster of one master and three nodes, mounted twice. The field order is the drop order.

@@ -3,6 +3,4 @@
 pub(crate) mod backup_target;
 pub(crate) mod cache;
 pub(crate) mod history_point;
-pub(crate) mod key_prefix;
-pub(crate) mod mount_path;
 pub(crate) mod time_parser;

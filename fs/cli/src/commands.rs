@@ -34,6 +34,9 @@ pub(crate) use mount::translate_mount_arguments;
 /// A key is the name of a file, such as photos/a.jpg, and a blob is its contents. Masters store the metadata, and nodes
 /// store the data in chunks. The layout N+M has N data chunks and M code chunks, and survives the loss of any M.
 ///
+/// A path that leads into a mount names the file that `ls` shows there, and so does a relative name while the working
+/// directory is in a mount. Any other name is a key, and `s3://KEY` is always one.
+///
 /// Data goes to standard output, messages to standard error. Exit codes: 0 success, 1 failure, 2 usage error, 3 not
 /// found, 4 already exists, 5 degraded or not ready, 6 cluster unreachable.
 #[derive(Debug, Parser)]
@@ -95,7 +98,7 @@ enum Command {
     /// The copy has the mode, owner, time and extended attributes of its source, and links stay links. It shares the
     /// stored data, but is independent of later changes. If the command is interrupted, run it again.
     Cp(files::CpArguments),
-    /// Rename a key or a directory
+    /// Rename a file or a directory, or move a file into a directory
     Mv(files::MvArguments),
     /// Reverse a recent deletion, overwrite, move or chmod
     ///
@@ -132,9 +135,9 @@ enum Command {
     Retain(versioning::RetainArguments),
     /// Search for files by name, size, time, owner or tag
     Find(Box<files::FindArguments>),
-    /// Show the number and size of the files under a prefix
+    /// Show the number and size of the files in a directory
     Du(files::DuArguments),
-    /// Limit the size and number of the files under a prefix
+    /// Limit the size and number of the files in a directory
     Quota(quota::QuotaArguments),
     /// Rewrite stored files in another layout; run it again to resume
     Recode(files::RecodeArguments),
@@ -224,16 +227,10 @@ impl Command {
             Self::Cp(cp) => Invocation::new(cp.subject(), cp.run()),
             Self::Mv(mv) => Invocation::new(mv.subject(), mv.run()),
             Self::Undo(undo) => Invocation::new("undo", undo.run()),
-            Self::Undelete(undelete) => {
-                let key = undelete.pattern.clone();
-                Invocation::new(undelete.subject(), undelete.run()).with_key(key)
-            }
+            Self::Undelete(undelete) => Invocation::new(undelete.subject(), undelete.run()),
             Self::Changes(changes) => Invocation::new("changes", changes.run()),
             Self::Versions(versions) => Invocation::new(versions.subject(), versions.run()).only_printing(),
-            Self::Revert(revert) => {
-                let key = revert.key.clone();
-                Invocation::new(revert.subject(), revert.run()).with_key(key)
-            }
+            Self::Revert(revert) => Invocation::new(revert.subject(), revert.run()),
             Self::Snapshot(snapshot) => snapshot.invocation(),
             Self::Versioning(versioning) => Invocation::new(versioning.subject(), versioning.run()),
             Self::Retain(retain) => Invocation::new(retain.subject(), retain.run()),

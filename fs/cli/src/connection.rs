@@ -15,10 +15,11 @@ use bytesize::ByteSize;
 use cairn_client::{Client, ClientError, ClientOptions};
 use cairn_daemon::config_file::{self, ConfigFileError};
 use cairn_mount::filesystem::origin_of_this_process;
+use cairn_proto::ids::ClusterId;
 use cairn_proto::security::{Credentials, CredentialsError, Protection};
-use cairn_proto::wire::Label;
+use cairn_proto::wire::{Label, StatusScope};
 use cairn_proto::{RateLimit, values};
-use cairn_report::{ExitStatus, Failure, exact_duration};
+use cairn_report::{ExitStatus, Failure, exact_duration, quote};
 use clap::Args;
 use serde::Serialize;
 use tokio::time::timeout;
@@ -71,6 +72,10 @@ pub(crate) struct ClusterArguments {
     /// Bandwidth limit in bytes per second, set by commands that copy data.
     #[arg(skip)]
     bandwidth: Option<ByteSize>,
+
+    /// Whether a path has selected another cluster than the configured one.
+    #[arg(skip)]
+    is_from_path: bool,
 }
 
 /// Options shared by commands that upload or download files.
@@ -94,6 +99,11 @@ impl CopyArguments {
     #[cfg(feature = "s3")]
     pub(crate) fn split(self) -> (ClusterArguments, u64) {
         (self.cluster, self.bandwidth.map_or(0, |limit| limit.as_u64()))
+    }
+
+    /// Returns the cluster arguments, in which a name selects its cluster.
+    pub(crate) const fn cluster_mut(&mut self) -> &mut ClusterArguments {
+        &mut self.cluster
     }
 
     /// Returns the cluster arguments with the bandwidth limit applied.
@@ -190,23 +200,62 @@ impl ClusterArguments {
         Ok(ClientConfigFile { masters, ..file.unwrap_or_default() })
     }
 
-    /// Selects the cluster of `mount`, unless the command line or the environment names one.
-    pub(crate) fn prefer_mount(&mut self, mount: &MountDescription) {
-        let found = self.resolve_config();
-        if found.is_ok_and(|found| found.masters.iter().any(|address| mount.masters.contains(address))) {
-            return;
+    /// Selects the cluster of `mount`. Fails if an option or a variable names another one, or if the cluster `is_fixed`
+    /// by another argument and differs.
+    pub(crate) async fn select_mount(&mut self, mount: &MountDescription, is_fixed: bool) -> Result<(), Failure> {
+        let configured = match self.resolve_config() {
+            Ok(found) => found.masters,
+            Err(Failure::NoMasters(_)) => Vec::new(),
+            Err(failure) if is_fixed || self.config.is_some() => return Err(failure),
+            // The mount replaces the default files, so their faults do not matter.
+            Err(_) => Vec::new(),
+        };
+        if configured.iter().any(|address| mount.masters.contains(address)) {
+            return Ok(());
         }
-        if self.config.is_some() || !self.named_masters().is_empty() {
-            let masters = mount.masters.join(",");
-            console::warning(format_args!(
-                "the path is in a mount of {masters}, but this command uses other addresses"
-            ));
-            return;
+        let is_named = !self.is_from_path && (self.config.is_some() || !self.named_masters().is_empty());
+        let mut of_mount = Self { masters: vec![mount.masters.clone()], is_from_path: true, ..self.clone() };
+        if configured.is_empty() || !(is_named || is_fixed) {
+            if self.access_key.is_none() && access_key_text().is_none() {
+                of_mount.access_key.clone_from(&mount.access_key);
+            }
+            *self = of_mount;
+            return Ok(());
         }
-        self.masters = vec![mount.masters.clone()];
-        if self.access_key.is_none() && access_key_text().is_none() {
-            self.access_key.clone_from(&mount.access_key);
+        // Different addresses may lead to the same cluster.
+        of_mount.access_key = mount.access_key.clone().or(self.access_key_file()?);
+        let verdict = match Box::pin(async { tokio::try_join!(self.cluster_id(), of_mount.cluster_id()) }).await {
+            Ok((own, other)) if own == other => return Ok(()),
+            Ok(_) => "another cluster".to_owned(),
+            Err(failure) => format!("perhaps another cluster ({failure})"),
+        };
+        let (source, next_step) = if is_named {
+            ("--masters, --config or a variable names", "remove that setting, or write s3://KEY for a key there")
+        } else {
+            ("another argument is in", "use one cluster in each command; cp -a copies between mounts")
+        };
+        Err(Failure::usage(format!(
+            "the path is in a mount of {}, but {source} {}, which is {verdict}; nothing was changed; {next_step}",
+            mount.masters.join(","),
+            configured.join(",")
+        )))
+    }
+
+    /// Returns the options, each followed by a blank, that a printed command without a path needs for this cluster.
+    pub(crate) fn options_of_mount(&self) -> String {
+        if !self.is_from_path {
+            return String::new();
         }
+        let key = self.access_key.as_ref().map(|file| format!("--access-key {} ", quote(&file.to_string_lossy())));
+        format!("--masters {} {}", quote(&self.named_masters().join(",")), key.unwrap_or_default())
+    }
+
+    /// Requests the id of the cluster from its masters.
+    pub(crate) async fn cluster_id(&self) -> Result<ClusterId, Failure> {
+        let client = self.connect_within("identify", NO_RESPONSE_TIMEOUT).await?;
+        let cluster = cluster_of(&client).await;
+        client.close().await;
+        Ok(cluster?)
     }
 
     /// Returns the masters from the command line or the environment.
@@ -302,6 +351,11 @@ impl QueryArguments {
     }
 }
 
+pub(crate) async fn cluster_of(client: &Client) -> Result<ClusterId, ClientError> {
+    let status = client.status_for(StatusScope::Capacity).await?;
+    ClusterId::from_wire(&status.cluster).map_err(|error| ClientError::protocol("master", error))
+}
+
 /// Returns the default configuration file paths, in search order.
 fn default_files(variable: impl Fn(&str) -> Option<PathBuf>) -> Vec<PathBuf> {
     let user = variable("XDG_CONFIG_HOME").or_else(|| variable("HOME").map(|home| home.join(".config")));
@@ -356,7 +410,7 @@ fn find_masters(
 fn config_of_current_mount() -> Option<ClientConfigFile> {
     // After `rm -r`, the working directory may no longer exist.
     let directory = std::env::current_dir().or_else(|_| std::fs::read_link("/proc/self/cwd")).ok()?;
-    let (MountDescription { masters, access_key, .. }, _) = MountDescription::containing(&directory)?;
+    let MountDescription { masters, access_key, .. } = MountDescription::containing(&directory)?;
     Some(ClientConfigFile { masters, access_key, ..ClientConfigFile::default() })
 }
 

@@ -15,8 +15,6 @@ use crate::output::console;
 pub(crate) struct Invocation {
     /// The prefix of the command's error messages, such as `get photo.jpg`.
     pub(crate) subject: String,
-    /// The key that the command acts on, if its errors do not include that key.
-    pub(crate) key: Option<String>,
     /// The number of runtime threads, or `None` for one per CPU.
     pub(crate) threads: Option<NonZeroUsize>,
     /// A daemon sets up its own logging.
@@ -32,7 +30,7 @@ impl Invocation {
         work: impl Future<Output = Result<ExitStatus, Failure>> + 'static,
     ) -> Self {
         let work = Box::pin(work);
-        Self { subject: subject.into(), key: None, threads: None, is_daemon: false, has_database: false, work }
+        Self { subject: subject.into(), threads: None, is_daemon: false, has_database: false, work }
     }
 
     pub(crate) fn daemon(self) -> Self {
@@ -51,11 +49,6 @@ impl Invocation {
             work.await
         });
         Self { work, ..self }
-    }
-
-    /// Sets the key of the command. An absolute path already stands for its key, so it needs no suggestion.
-    pub(crate) fn with_key(self, key: String) -> Self {
-        Self { key: Some(key).filter(|key| !key.starts_with('/')), ..self }
     }
 
     pub(crate) fn single_threaded(self) -> Self {
@@ -80,7 +73,6 @@ impl Invocation {
             Err(failure) if failure.is_closed_pipe() => ExitStatus::Done,
             Err(failure) => {
                 console::fatal(failure.report(&self.subject));
-                console::suggest_key(&failure, self.key.as_deref());
                 failure.exit_status()
             }
         }

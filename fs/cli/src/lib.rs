@@ -6,11 +6,12 @@
 //! | `commands` | one module for each command or family of commands |
 //! | `arguments` | the argument types that several commands accept |
 //! | `keys` | lookups of versions, and hints about directories |
+//! | `names` | resolves each name of a stored file, directory, prefix or pattern |
 //! | `connection` | finds the cluster, and connects to it |
 //! | `invocation` | runs a parsed command, and reports its failure |
 //! | `logging` | the log options and formats |
 //! | `output` | standard output, messages, tables and progress bars |
-//! | `mount_description` | maps a path in a mount to its cluster and key |
+//! | `mount_description` | the cluster and the prefix that a mount shows |
 
 mod arguments;
 mod commands;
@@ -19,6 +20,7 @@ mod invocation;
 mod keys;
 mod logging;
 mod mount_description;
+mod names;
 mod output;
 mod parser;
 

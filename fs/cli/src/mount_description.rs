@@ -1,4 +1,4 @@
-//! Lets a command find the cluster and the key of a path inside a mount.
+//! Lets a command find the cluster and the prefix that a mount shows.
 
 use std::convert::Infallible;
 use std::io::{self, Read};
@@ -8,8 +8,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use cairn_mount::fuse::{MountEntry, mounted_at, read_description};
-use cairn_mount::tree_names;
-use cairn_proto::records::DELIMITER;
 use cairn_proto::transport::AcceptRetry;
 use nix::sys::socket::{getsockopt, sockopt};
 use nix::unistd::geteuid;
@@ -59,22 +57,23 @@ impl DescriptionSocket {
 }
 
 impl MountDescription {
-    /// Returns the mount that contains the canonical `path`, and the path within its file system, also through a bind
-    /// mount. Returns `None` outside a mount, and if the mount does not respond or belongs to neither this user nor
+    /// Like [`Self::of`], for the mount that contains the canonical `path`, if there is one.
+    pub(crate) fn containing(path: &Path) -> Option<Self> {
+        Self::of(&path.ancestors().find_map(|root| mounted_at(root).ok()?).filter(MountEntry::is_cairn)?)
+    }
+
+    /// Describes a mount or a bind mount. Returns `None` if it does not respond, or belongs to neither this user nor
     /// root.
-    pub(crate) fn containing(path: &Path) -> Option<(Self, PathBuf)> {
-        let root = mount_point_of(path)?;
-        let mount = mounted_at(root).ok()??;
+    pub(crate) fn of(mount: &MountEntry) -> Option<Self> {
         // The socket is named after the mount point that the mount was started with.
         let description = mount.whole_mount_points().ok()?.iter().find_map(|original| Self::request(original));
-        let description = description.or_else(|| Self::of_volume(&mount, root))?;
-        Some((description, mount.bound_directory().join(path.strip_prefix(root).ok()?)))
+        description.or_else(|| Self::of_volume(mount))
     }
 
     /// Asks the file system itself. A container sees neither the mount's socket nor its access key.
-    fn of_volume(mount: &MountEntry, root: &Path) -> Option<Self> {
+    fn of_volume(mount: &MountEntry) -> Option<Self> {
         mount.owner().filter(|owner| [0, geteuid().as_raw()].contains(owner))?;
-        let description: Self = serde_json::from_slice(&read_description(root).ok()?).ok()?;
+        let description: Self = serde_json::from_slice(&read_description(mount.path()).ok()?).ok()?;
         Some(Self { access_key: None, ..description })
     }
 
@@ -90,37 +89,6 @@ impl MountDescription {
         description.access_key.take_if(|_| !is_own);
         Some(description)
     }
-}
-
-/// Returns the mount point above the canonical `path`, if that is on a Cairn mount or on a bind mount of one.
-pub(crate) fn mount_point_of(path: &Path) -> Option<&Path> {
-    let (root, mount) = path.ancestors().find_map(|root| Some((root, mounted_at(root).ok()??)))?;
-    mount.is_cairn().then_some(root)
-}
-
-/// Returns the key of the local path `text`, if that is inside a mount. The path need not exist.
-pub(crate) fn key_of_path(text: &str) -> Option<String> {
-    locate(text).map(|(_, key)| key)
-}
-
-/// Like [`key_of_path`], with the mount.
-pub(crate) fn locate(text: &str) -> Option<(MountDescription, String)> {
-    let path = std::path::absolute(text).ok()?;
-    // A symbolic link at the end has a key of its own.
-    let real = path
-        .ancestors()
-        .skip(usize::from(path.is_symlink()))
-        .find_map(|existing| Some(existing.canonicalize().ok()?.join(path.strip_prefix(existing).ok()?)))?;
-    // With a final slash, a mount point would have another socket address.
-    let (mount, rest) = MountDescription::containing(real.components().as_path())?;
-    let parts = rest.iter().map(|name| match name.to_str()? {
-        name if mount.directories => tree_names::parse(name).filter(|name| !name.is_shortened).map(|name| name.text),
-        name => Some(name),
-    });
-    let mut parts: Vec<&str> = parts.collect::<Option<_>>()?;
-    parts.extend(text.ends_with(DELIMITER).then_some(""));
-    let key = format!("{}{}", mount.prefix, parts.join("/"));
-    Some((mount, key))
 }
 
 fn address(mount_point: &Path) -> io::Result<SocketAddr> {

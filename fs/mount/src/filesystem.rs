@@ -20,6 +20,8 @@ pub(crate) use inodes::Pages;
 pub(crate) use kernel::{Invalidation, NameCache};
 pub(crate) use locks::{Lock, LockError, LockFamily, LockKind, LockOwner, LockRange};
 pub(crate) use names::ListingUse;
+#[doc(hidden)]
+pub use names::flat_names;
 pub use open_files::LostFile;
 pub use operations::Drained;
 pub(crate) use operations::{

@@ -84,7 +84,7 @@ pub use mount_point::clear_stale;
 #[doc(hidden)]
 pub use mount_point::is_disconnected;
 #[doc(hidden)]
-pub use mount_table::{MountEntry, mount_points, mounted_at};
+pub use mount_table::{MountEntry, mount_points, mount_table, mounted_at};
 pub use options::{MountOptions, ShownAttributes};
 
 /// Timeout for the watch of a new mount to connect. The mount also works without the watch, but the kernel then

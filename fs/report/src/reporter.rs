@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::fmt::Display;
 
 use crate::failure::Failure;
+use crate::quoting::quote;
 
 /// The start of a printed warning. `cairn server` recognizes the warnings of its daemons by it.
 pub const WARNING_PREFIX: &str = "cairn: warning: ";
@@ -12,6 +13,11 @@ pub const WARNING_PREFIX: &str = "cairn: warning: ";
 pub trait Reporter: Sync {
     /// Formats a key or other user-supplied text for a message.
     fn name<'a>(&self, name: &'a str) -> Cow<'a, str>;
+
+    /// Formats a key as the last argument of a command that the user can paste into a shell.
+    fn operand(&self, key: &str) -> String {
+        format!("{}{}", if key.starts_with('-') { "-- " } else { "" }, quote(key))
+    }
 
     /// Reports a fact that needs no action.
     fn note(&self, text: &dyn Display);

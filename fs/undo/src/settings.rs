@@ -8,7 +8,7 @@ use cairn_backup::{disable_past_rules, lifecycle_date};
 use cairn_client::{Client, ClientError};
 use cairn_proto::records::{Key, StampedEntry};
 use cairn_proto::wire::{BucketSettingKind, LostSettings};
-use cairn_report::{Reporter, plural, quote};
+use cairn_report::{Reporter, plural};
 use futures_util::TryStreamExt;
 use serde::Serialize;
 
@@ -117,9 +117,9 @@ impl<'a> SettingsRestorer<'a> {
             Err(error) if error.is_no_answer() => return Err(error),
             Err(error) => {
                 self.unrestored.fetch_add(1, Ordering::Relaxed);
-                let (point, key) = (exact_point(lost.at_index), quote(&lost.key));
+                let (point, key) = (exact_point(lost.at_index), self.reporter.operand(&lost.key));
                 self.reporter
-                    .warning(&format_args!("{effect}: {error} (to try again: cairn revert --at {point} -- {key})"));
+                    .warning(&format_args!("{effect}: {error} (to try again: cairn revert --at {point} {key})"));
             }
         }
         Ok(())

@@ -9,6 +9,7 @@ mod dev_directories;
 mod key_values;
 mod library;
 mod name_rules;
+mod names;
 mod option_formats;
 mod trees;
 mod watch;

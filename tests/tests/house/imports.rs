@@ -19,6 +19,7 @@ const LAYERS: [(&str, &str, &[&str]); 4] = [
             "logging",
             "invocation",
             "connection",
+            "names",
             "keys",
             "arguments",
             "commands",

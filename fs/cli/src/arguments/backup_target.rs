@@ -1,19 +1,14 @@
 //! Detects a backup that is written into the cluster that it should protect.
 
 use std::path::Path;
-use std::time::Duration;
 
 use cairn_client::{Client, ClientError};
 use cairn_mount::fuse::mounted_at;
 use cairn_proto::ids::ClusterId;
-use cairn_report::Failure;
 
-use crate::connection::ClusterArguments;
+use crate::connection::{ClusterArguments, cluster_of};
 use crate::mount_description::MountDescription;
 use crate::output::console;
-
-/// Timeout for each request to the masters of a mount.
-const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A backup destination inside a Cairn mount.
 pub(crate) struct MountedTarget {
@@ -29,10 +24,10 @@ impl MountedTarget {
         let describe = move || {
             let real = absolute.ancestors().find_map(|existing| existing.canonicalize().ok())?;
             let mount = real.ancestors().find_map(|root| mounted_at(root).ok()?)?;
-            mount.is_cairn().then(|| MountDescription::containing(&real).map(|(description, _)| description))
+            mount.is_cairn().then(|| MountDescription::of(&mount))
         };
         let cluster = match cairn_proto::spawn_blocking(describe).await.ok()?? {
-            Some(mount) => Box::pin(cluster_of_mount(mount)).await.ok(),
+            Some(mount) => Box::pin(ClusterArguments::of_mount(mount).cluster_id()).await.ok(),
             None => None,
         };
         Some(Self { path: path.display().to_string(), cluster })
@@ -57,16 +52,4 @@ pub(crate) async fn warn_if_inside_cluster(client: &Client, path: &Path) -> Resu
         console::warning(warning);
     }
     Ok(())
-}
-
-/// Queries the masters of a mount, because different addresses may lead to the same cluster.
-async fn cluster_of_mount(mount: MountDescription) -> Result<ClusterId, Failure> {
-    let client = ClusterArguments::of_mount(mount).connect_within("backup", TIMEOUT).await?;
-    let cluster = cluster_of(&client).await;
-    client.close().await;
-    Ok(cluster?)
-}
-
-async fn cluster_of(client: &Client) -> Result<ClusterId, ClientError> {
-    ClusterId::from_wire(&client.status().await?.cluster).map_err(|error| ClientError::protocol("master", error))
 }

@@ -13,6 +13,7 @@ use chrono::{DateTime, Local, TimeZone};
 use clap::Args;
 
 use crate::arguments::time_parser::parse_time;
+use crate::names::Name;
 use crate::output::{ConsoleReporter, console};
 
 /// The accepted forms of a point, for help texts and errors.
@@ -68,6 +69,11 @@ pub(crate) struct SourceArguments {
 }
 
 impl SourceArguments {
+    /// Returns the key of the file `name`. A directory may have its path now, if the file is read from the past.
+    pub(crate) fn key_of(&self, name: &Name) -> Result<Key, Failure> {
+        if self.at.at.is_some() || self.version_id.is_some() { Ok(name.key()?) } else { name.file() }
+    }
+
     /// Looks up the selected blob of `key`. `view` is the result of [`AtArguments::view`].
     pub(crate) async fn find(&self, view: &KeyView, key: &Key) -> Result<Arc<FoundBlob>, Failure> {
         match self.version_id {

@@ -26,10 +26,10 @@ use clap::Args;
 
 use crate::arguments::cache::CacheArguments;
 use crate::arguments::history_point::{AtArguments, warn_if_inexact};
-use crate::arguments::key_prefix::KeyPrefix;
 use crate::connection::ClusterArguments;
 use crate::logging::LogArguments;
 use crate::mount_description::MountDescription;
+use crate::names::resolve_scope;
 use crate::output::console;
 use background::{Log, READY_PREFIX};
 use control::ControlSocket;
@@ -63,9 +63,10 @@ pub(crate) struct MountArguments {
     #[arg(short, value_name = "OPTIONS", value_delimiter = ',')]
     options: Vec<MountOption>,
 
-    /// Mount only the keys with this prefix, and strip it: with `photos/`, the key `photos/a.jpg` is the file `a.jpg`
-    #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]
-    prefix: KeyPrefix,
+    /// Mount only this directory, or with TEXT* the keys that begin with TEXT: with `photos`, the key `photos/a.jpg` is
+    /// the file `a.jpg`
+    #[arg(long, value_name = "PREFIX")]
+    prefix: Option<String>,
 
     #[command(flatten)]
     at: AtArguments,
@@ -151,13 +152,14 @@ impl MountArguments {
         Ok(ExitStatus::Done)
     }
 
-    async fn run_in_foreground(self, path: &Path, cache: Option<(PathBuf, u64)>) -> Result<ExitStatus, Failure> {
+    async fn run_in_foreground(mut self, path: &Path, cache: Option<(PathBuf, u64)>) -> Result<ExitStatus, Failure> {
         prepare_process()?;
         let mut control = claim(path).await?;
         self.log.install()?;
         let signals = StopSignals::listen()?;
+        let scope = resolve_scope(&mut self.cluster, self.prefix.as_deref()).await?;
         // Mount options override the other arguments.
-        let (mut cluster, mut prefix, mut point, mut http) = (self.cluster, &self.prefix, self.at.point(), None);
+        let (mut cluster, mut prefix, mut point, mut http) = (self.cluster, scope.prefix(), self.at.point(), None);
         let (mut connects_later, mut write_path) = (false, WritePath::default());
         for option in &self.options {
             match option {
@@ -170,7 +172,6 @@ impl MountArguments {
                 _ => {}
             }
         }
-        prefix.warn();
         // The file is read again after the working directory has changed.
         cluster.access_key = cluster.access_key_file()?;
         let mut client = cluster.client_options(&format!("mount {}", path.display()))?;
@@ -194,9 +195,12 @@ impl MountArguments {
         connects_later &= point.is_none();
         let client = if connects_later { Client::open(client).await? } else { Client::connect(client).await? };
         client.set_write_path(write_path);
+        if !connects_later {
+            scope.check_rule(&client).await?;
+        }
         let cluster = cluster.resolved_arguments()?;
         options.read_only |= point.is_some();
-        let store = store_at(&client, point, prefix.as_str()).await?;
+        let store = store_at(&client, point, prefix).await?;
         let force = ControlSocket::bind_for_force(path).map_err(MountFailure::Start)?;
         let mounted = if connects_later {
             Mount::connecting_later(store, options, path).await
@@ -215,7 +219,7 @@ impl MountArguments {
             // The guard would inherit them.
             detach::release_descriptors(access_key.as_deref(), self.detach_without_log).map_err(MountFailure::Start)?;
         }
-        let (prefix, directories) = (prefix.as_str().to_owned(), MountOption::features(&self.options).directories);
+        let (prefix, directories) = (prefix.to_owned(), MountOption::features(&self.options).directories);
         let description = MountDescription { masters, access_key, prefix, directories };
         if !serde_json::to_vec(&description).is_ok_and(|json| mount.describe(json)) {
             tracing::warn!("the mount's description is too long; commands in a container need keys instead of paths");

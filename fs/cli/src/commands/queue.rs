@@ -7,7 +7,7 @@ mod run;
 use std::time::Duration;
 
 use cairn_client::{Client, ClientError};
-use cairn_proto::records::{Key, check_queue_name, escape_pattern};
+use cairn_proto::records::{check_queue_name, prefix_pattern};
 use cairn_proto::{values, wire};
 use cairn_report::{ExitStatus, Failure, plural};
 use clap::{Args, Subcommand};
@@ -15,9 +15,9 @@ use clap::{Args, Subcommand};
 use self::report::{ChangedFiles, QueueDetails, QueueList};
 use self::run::RunArguments;
 use super::security::find_access_key;
-use crate::arguments::mount_path::resolve_key;
 use crate::connection::{ClusterArguments, QueryArguments};
 use crate::invocation::Invocation;
+use crate::names::{Role, resolve, resolve_all};
 use crate::output::console;
 
 /// Arguments of `cairn queue`.
@@ -70,7 +70,7 @@ enum QueueCommand {
         /// The queue's name
         name: String,
 
-        /// Keys of failed files [default: all]
+        /// Failed files [default: all]
         keys: Vec<String>,
 
         #[command(flatten)]
@@ -82,7 +82,7 @@ enum QueueCommand {
         /// The queue's name
         name: String,
 
-        /// Keys of failed files
+        /// Failed files
         #[arg(required_unless_present = "all")]
         keys: Vec<String>,
 
@@ -114,7 +114,7 @@ struct CreateArguments {
     #[arg(value_parser = parse_name)]
     name: String,
 
-    /// Pattern of the keys, or of absolute paths in a mount; * also matches /, and a final / selects a whole tree
+    /// A directory, or a pattern in which * also matches /
     pattern: String,
 
     /// Also queue the matching files that exist now
@@ -172,17 +172,11 @@ impl QueueArguments {
 
 impl CreateArguments {
     async fn run(mut self) -> Result<ExitStatus, Failure> {
-        if self.pattern.ends_with('/') {
-            self.pattern.push('*');
-        }
-        resolve_key(&mut self.query.cluster, &mut self.pattern).await?;
-        if self.pattern.is_empty() {
-            self.pattern.push('*');
-        }
+        let files = resolve(&mut self.query.cluster, &self.pattern, Role::PatternRule).await?;
         let whole_ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let queue = wire::Queue {
+        let mut queue = wire::Queue {
             name: self.name.clone(),
-            pattern: self.pattern.clone(),
+            pattern: Some(files.tree_pattern()).filter(|it| !it.is_empty()).unwrap_or_else(|| "*".to_owned()),
             counts_removals: self.removals,
             settle_ms: whole_ms(self.settle),
             attempts: self.attempts,
@@ -191,32 +185,26 @@ impl CreateArguments {
         };
         queue.check().map_err(Failure::usage)?;
         let create = async |client: &Client| {
+            let files = files.or_directory(&client.view()).await?;
+            if !files.has_wildcard() && files.may_be_directory() && !files.has_directory_form() {
+                files.check_rule(client).await?;
+                queue.pattern = prefix_pattern(files.prefix());
+            }
+            let pattern = queue.pattern.clone();
             let worker = match &self.worker {
                 Some(name) => find_access_key(client, name).await?.id,
                 None => bytes::Bytes::new(),
             };
             client.create_queue(&wire::Queue { worker, ..queue }, self.existing).await.map_err(failure)?;
-            QueueDetails::fetch(client, &self.name, 0).await.map_err(failure)
+            QueueDetails::fetch(client, &self.name, 0).await.map(|details| (details, pattern)).map_err(failure)
         };
-        let details = self.query.cluster.with_client("queue create", create).await?;
-        if let Some(warning) = pattern_warning(&self.pattern) {
-            console::warning(warning);
-        }
-        let (name, pattern) = (&self.name, console::name(&self.pattern));
+        let (details, pattern) = Box::pin(self.query.cluster.with_client("queue create", create)).await?;
+        let (name, pattern, options) = (&self.name, console::name(&pattern), self.query.cluster.options_of_mount());
         self.query.print(&details, || {
-            format!("Created queue {name} for {pattern}. Start a worker with: cairn queue run {name} -- COMMAND")
+            format!(
+                "Created queue {name} for {pattern}. Start a worker with: cairn queue run {name} {options}-- COMMAND"
+            )
         })
-    }
-}
-
-/// Describes why `pattern` probably matches less than its author expects.
-fn pattern_warning(pattern: &str) -> Option<&'static str> {
-    if pattern.starts_with('/') || pattern.starts_with("./") {
-        Some("the pattern is not a path in a mount, so it matches only keys that begin with / or ./ themselves")
-    } else if escape_pattern(pattern) == pattern {
-        Some("the pattern has no wildcard, so it matches one key; quote it for the shell, or end a directory with /")
-    } else {
-        None
     }
 }
 
@@ -240,25 +228,23 @@ fn failure(error: ClientError) -> Failure {
 /// Retries or skips the failed files with `keys`, or all of them.
 async fn change_failed(
     name: String,
-    mut keys: Vec<String>,
+    keys: Vec<String>,
     skips: bool,
     mut query: QueryArguments,
 ) -> Result<ExitStatus, Failure> {
-    for key in &mut keys {
-        resolve_key(&mut query.cluster, key).await?;
-        Key::check(key)?;
-    }
+    let names = resolve_all(&mut query.cluster, &keys, Role::Entry).await?;
+    names.iter().try_for_each(|name| name.key().map(drop))?;
     let mut status = ExitStatus::Done;
     let change = async |client: &Client| {
         let mut files =
             if keys.is_empty() { client.retry_files(&name, None, skips).await.map_err(failure)? } else { 0 };
-        for key in &keys {
-            let changed = client.retry_files(&name, Some(key), skips).await.map_err(failure)?;
+        for file in &names {
+            let changed = client.retry_files(&name, Some(file.text()), skips).await.map_err(failure)?;
             if changed == 0 {
                 let why = format!("the file has not failed (see cairn queue show {name})");
                 status = console::key_failure(
                     if skips { "queue skip" } else { "queue retry" },
-                    key,
+                    file.given(),
                     &Failure::NotFound(why),
                 );
             }

@@ -13,10 +13,9 @@ use comfy_table::Cell;
 use serde::Serialize;
 use tokio::time::timeout;
 
-use crate::arguments::key_prefix::KeyPrefix;
-use crate::arguments::mount_path::resolve_prefix;
 use crate::connection::{ClusterArguments, QueryArguments};
 use crate::invocation::Invocation;
+use crate::names::{Role, prefix_text, resolve};
 use crate::output::{console, number, plain_table};
 
 /// Time limit for waiting until the masters have counted the keys under a new quota.
@@ -32,7 +31,7 @@ pub(crate) struct QuotaArguments {
 
 #[derive(Debug, Subcommand)]
 enum QuotaCommand {
-    /// Limit the files under a prefix; replaces both limits of an existing quota
+    /// Limit the files in a directory; replaces both limits of an existing quota
     #[command(after_help = "Example:\n  cairn quota set photos/ --bytes 10GiB --keys 100k")]
     Set(SetArguments),
     /// List the quotas and their usage
@@ -41,8 +40,8 @@ enum QuotaCommand {
     /// Remove a quota; the files stay
     #[command(after_help = "Example:\n  cairn quota remove photos/")]
     Remove {
-        /// The quota's prefix
-        prefix: KeyPrefix,
+        /// The quota's directory or prefix, as `cairn quota list` shows it
+        prefix: String,
 
         #[command(flatten)]
         cluster: ClusterArguments,
@@ -52,8 +51,8 @@ enum QuotaCommand {
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("limits").required(true).multiple(true))]
 struct SetArguments {
-    /// Key prefix, not a pattern, or an absolute path in a mount; '' for all keys
-    prefix: KeyPrefix,
+    /// A directory, TEXT* for all keys that begin with TEXT, or s3:// for all keys
+    prefix: String,
 
     /// Maximum total size of the files and noncurrent versions, without their holes, code chunks and history
     #[arg(long, value_name = "SIZE", value_parser = values::capacity, group = "limits")]
@@ -75,36 +74,27 @@ struct QuotaList {
 
 impl QuotaArguments {
     pub(crate) fn invocation(self) -> Invocation {
-        let subject =
-            |verb: &str, prefix: &KeyPrefix| format!("quota {verb} {}", console::name_in_message(prefix.as_str()));
+        let subject = |verb: &str, prefix: &str| format!("quota {verb} {}", console::name_in_message(prefix));
         match self.command {
-            QuotaCommand::Set(SetArguments { mut prefix, bytes, keys, mut query }) => {
+            QuotaCommand::Set(SetArguments { prefix, bytes, keys, mut query }) => {
                 Invocation::new(subject("set", &prefix), async move {
-                    resolve_prefix(&mut query.cluster, &mut prefix).await?;
-                    prefix.warn();
+                    let name = resolve(&mut query.cluster, &prefix, Role::Rule).await?;
                     let limits = QuotaLimits { bytes: bytes.map(|size| size.as_u64()), keys };
-                    let set = async |client: &Client| set(client, prefix.as_str(), limits).await;
+                    let set = async |client: &Client| {
+                        name.check_rule(client).await?;
+                        Ok::<_, Failure>(set(client, name.prefix(), limits).await?)
+                    };
                     let quotas = QuotaList::from(query.cluster.with_client("quota set", set).await?);
                     query.print(&quotas, || quotas.text())
                 })
             }
             QuotaCommand::List(query) => query.invocation("quota list", Client::quotas, QuotaList::text),
             QuotaCommand::Remove { prefix, mut cluster } => Invocation::new(subject("remove", &prefix), async move {
-                let mut resolved = prefix.clone();
-                resolve_prefix(&mut cluster, &mut resolved).await?;
-                // An earlier release took a path for a literal prefix.
-                let remove = async |client: &Client| {
-                    let is_removed = client.set_quota(prefix.as_str(), None).await?;
-                    if is_removed || resolved == prefix {
-                        Ok(is_removed)
-                    } else {
-                        client.set_quota(resolved.as_str(), None).await
-                    }
-                };
+                let name = resolve(&mut cluster, &prefix, Role::Prefix).await?;
+                let remove = async |client: &Client| client.set_quota(name.prefix(), None).await;
                 if cluster.with_client("quota remove", remove).await? {
                     return Ok(ExitStatus::Done);
                 }
-                resolved.warn_if_misspelled();
                 Err(Failure::NotFound("no quota has this prefix (see cairn quota list)".to_owned()))
             }),
         }
@@ -147,7 +137,11 @@ impl QuotaList {
         let count = |keys: Option<u64>| keys.map(|keys| keys.to_string());
         for line in &self.quotas {
             table.add_row([
-                if line.prefix.is_empty() { Cell::new("(all keys)") } else { Cell::new(console::name(&line.prefix)) },
+                if line.prefix.is_empty() {
+                    Cell::new("(all keys)")
+                } else {
+                    Cell::new(console::name(&prefix_text(&line.prefix)))
+                },
                 or(line.used_bytes.map(size), "counting"),
                 or(line.limit_bytes.map(size), "none"),
                 or(count(line.used_keys), "counting"),

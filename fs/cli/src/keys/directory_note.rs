@@ -1,13 +1,13 @@
-//! Messages about a directory argument that may not mean what the user expects.
+//! Next steps for a command that has not found its file.
 
 use cairn_client::{Client, ClientError, HistoryError, KeyView};
-use cairn_proto::records::{DELIMITER, literal_start, prefix_pattern};
-use cairn_report::{Failure, quote};
+use cairn_proto::records::{literal_start, prefix_pattern};
+use cairn_report::{Failure, Reporter};
 use cairn_undo::key_streams::{contents_pattern, directory_prefix, entries, keys_in_history};
 use cairn_undo::object_versions::VersionsOf;
 use futures_util::{StreamExt, TryStreamExt};
 
-use crate::mount_description::key_of_path;
+use crate::names::Name;
 use crate::output::console;
 
 /// The keys that a command would affect with `-r`.
@@ -15,25 +15,6 @@ use crate::output::console;
 pub(crate) enum Contents {
     Current,
     CurrentAndFormer,
-}
-
-/// Warns and returns true if `name` is also an existing path inside a mount, and that path has another key.
-pub(crate) fn warn_if_other_path(name: &str) -> bool {
-    let path = if name.is_empty() { "./" } else { name };
-    let key = std::fs::symlink_metadata(path).ok().and_then(|_| key_of_path(path));
-    let Some(key) = key.filter(|key| key != name) else { return false };
-    let subject = if name.is_empty() { "all keys".to_owned() } else { format!("the key {}", quote(name)) };
-    let (path, key) = (quote(path), quote(&key));
-    console::warning(format_args!("this acts on {subject}, but the path {path} is the key {key}"));
-    true
-}
-
-/// Warns if the new key `name` looks like an absolute path in a mount, where the file will not appear.
-pub(crate) fn warn_if_mount_path(name: &str) {
-    if let Some(key) = name.starts_with(DELIMITER).then(|| key_of_path(name)).flatten() {
-        let (name, key) = (quote(name), quote(&key));
-        console::warning(format_args!("{name} is used as a literal key, not as a path; did you mean the key {key}?"));
-    }
 }
 
 /// Returns `result`, but suggests `-r` if the key that it did not find is a directory in `view`.
@@ -52,22 +33,21 @@ pub(crate) async fn suggest_recursive<T>(view: &KeyView, name: &str, result: Res
 pub(crate) async fn note_contents(
     client: &Client,
     command: &str,
-    name: &str,
+    name: &Name,
     was_found: bool,
     contents: Contents,
 ) -> bool {
-    let is_marker = name.ends_with(DELIMITER);
+    let is_marker = name.has_directory_form();
     if was_found && !is_marker {
         return false;
     }
-    let (view, prefix) = (client.view(), directory_prefix(name));
-    let pattern = contents_pattern(&prefix);
+    let (view, pattern) = (client.view(), contents_pattern(name.prefix()));
     let former = keys_in_history(client, &pattern).take(usize::from(contents == Contents::CurrentAndFormer));
     let first = entries(&view, &pattern).map_ok(drop).chain(former.map_ok(drop)).try_next().await;
     // The access key may lack the right to list. The message is true for an empty directory too.
     let has_contents = first.map_or(is_marker, |first| first.is_some());
     if has_contents {
-        let name = console::name_in_message(&prefix);
+        let name = name.name(name.prefix());
         console::message(format_args!(
             "cairn: {command}: the contents of {name} were not affected; add -r to include them"
         ));

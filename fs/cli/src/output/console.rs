@@ -6,13 +6,11 @@ use std::io::{self, IsTerminal, Write};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use cairn_client::ClientError;
 use cairn_report::{ExitStatus, Failure, WARNING_PREFIX, escape, quote};
 use serde::Serialize;
 use tracing::Level;
 
 use super::journal::LeveledStderr;
-use crate::mount_description::key_of_path;
 
 // Unit tests must get the same text with and without a terminal.
 static STDOUT_IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| !cfg!(test) && io::stdout().is_terminal());
@@ -112,19 +110,5 @@ pub(crate) fn can_draw_progress() -> bool {
 /// Prints the error of `command` for one of several keys, and returns its exit code.
 pub(crate) fn key_failure(command: &str, key: &str, failure: &Failure) -> ExitStatus {
     message(failure.report(&format!("{command} {}", name_in_message(key))));
-    suggest_key(failure, Some(key));
     failure.exit_status()
-}
-
-/// If a key was not found but is a path inside a mount, prints the key of that path. `given` is the command's key.
-pub(crate) fn suggest_key(failure: &Failure, given: Option<&str>) {
-    let text = match (failure, given) {
-        (Failure::Client(ClientError::KeyNotFound { key }), _) => key.as_str(),
-        (Failure::NotFound(_), Some(given)) => given,
-        _ => return,
-    };
-    if let Some(key) = key_of_path(text).filter(|key| key != text) {
-        let (path, key) = (quote(text), quote(&key));
-        message(format_args!("cairn: {path} is a path inside a mount; did you mean the key {key}?"));
-    }
 }

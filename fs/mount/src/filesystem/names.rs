@@ -3,7 +3,7 @@
 mod directories;
 mod directory_path;
 mod directory_table;
-mod flat_names;
+pub mod flat_names;
 mod guards;
 mod keys;
 mod listed_ranges;

@@ -33,6 +33,12 @@ impl MountEntry {
         self.kind.strip_prefix(KIND).is_some_and(|kind| self.source == NAME || kind.strip_prefix('.') == Some(NAME))
     }
 
+    /// Returns the mount point.
+    #[doc(hidden)]
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
     /// Returns the path of the mounted directory within its file system. It is empty except for a bind mount.
     #[doc(hidden)]
     pub fn bound_directory(&self) -> &Path {
@@ -61,10 +67,15 @@ impl MountEntry {
     }
 }
 
+/// Returns all mounts. A later one covers an earlier one at the same path.
+#[doc(hidden)]
+pub fn mount_table() -> io::Result<Vec<MountEntry>> {
+    Ok(std::fs::read(MOUNT_TABLE)?.split(|byte| *byte == b'\n').filter_map(parse).collect())
+}
+
 /// Returns the topmost mount at `path`.
 pub fn mounted_at(path: &Path) -> io::Result<Option<MountEntry>> {
-    let table = std::fs::read(MOUNT_TABLE)?;
-    Ok(table.split(|byte| *byte == b'\n').filter_map(parse).rfind(|entry| entry.path == path))
+    Ok(mount_table()?.into_iter().rfind(|entry| entry.path == path))
 }
 
 /// Returns the mount with the ID `id` in the mount table of any process.

@@ -104,7 +104,7 @@ assert cairn('cat', 'f [4]') == 'xxxx'
 const REFUSALS: &str = r"
 def put(*keys):
     for key in keys:
-        cairn('put', '-', key, data=b'' if key.endswith('/') else key.encode())
+        cairn('put', '-', f's3://{key}', data=b'' if key.endswith('/') else key.encode())
 def keys(pattern):
     return cairn('ls', pattern).split()
 put('a/f', 'a/b/g', 'a/b/b/g', 'file')
@@ -114,7 +114,7 @@ for line, code, message in [
     ('-r a/b a', 2, 'would change the source'), ('a/f a/', 2, 'onto itself'), ('a/ x', 2, 'add -r'),
     ('a x', 3, 'add -r'), ('none x', 3, 'not found'), ('-r none x', 3, 'not found'), ('-r none/ x', 3, 'not found'),
     ('-r a x --at none', 3, 'snapshot'), ('-r a file', 4, 'is a file'), ('a/f file/x/f', 4, 'is a file'),
-    ('file a', 4, 'is a directory'), ('file ' + 'k' * 1025, 2, 'maximum'),
+    ('-r file a', 4, 'is a directory'), ('file ' + 'k' * 1025, 2, 'maximum'),
 ]:
     errors = cairn('cp', *line.split(), code=code)
     assert message in errors, (line, errors)
@@ -278,6 +278,7 @@ fn copy_lands_where_its_paths_say() {
     let Some(mounts) = TwoMounts::start() else { return };
     let script = r#"
 put("d/f", b"data")
+os.chdir("/")
 with mounted("-o", "directories") as top:
     for source, target in [(f"{top}/d", f"{top}/by-path"), ("d/.", "by-dot/."), (f"{top}/d/f", f"{top}/one/")]:
         run("cp", "-r", source, target)

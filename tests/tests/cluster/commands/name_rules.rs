@@ -1,4 +1,4 @@
-//! Goal: patterns match characters, and no command reads another user's configuration by default.
+//! Goal: patterns match characters, no backup narrows silently, and no command reads another user's configuration.
 
 use std::fs;
 use std::os::unix::fs::{chown, lchown, symlink};
@@ -61,4 +61,25 @@ fn configuration_of_another_user_in_the_working_directory_is_refused() {
     fs::copy(&target, dev.join("cairn.toml")).unwrap();
     assert_refused(&["ls"], "--config cairn-dev/cairn.toml");
     assert_refused(&["dev", "status"], "--dir cairn-dev");
+}
+
+#[test]
+fn bare_prefix_of_a_backup_is_refused_if_it_has_siblings() {
+    let cluster = DevCluster::start(ClusterOptions::small());
+    let [source, narrow, whole] = ["file", "narrow", "whole"].map(|name| cluster.scratch_dir("local").join(name));
+    fs::write(&source, "text").unwrap();
+    let [source, narrow, whole] = [&source, &narrow, &whole].map(|path| path.to_str().unwrap());
+    let backup =
+        |verb: &str, directory: &str, prefix: &str| cluster.run(&["backup", verb, directory, "--prefix", prefix]);
+    cluster.run(&["put", source, "site/a"]).expect_success();
+    backup("create", narrow, "site").expect_success();
+    cluster.run(&["put", source, "site2/a"]).expect_success();
+    backup("create", whole, "site*").expect_success();
+    for refused in [backup("create", narrow, "site"), backup("restore", whole, "site")] {
+        let message = refused.expect_code(2).stderr;
+        assert!(message.contains("site2/a; write site/ for the directory, or 'site*'"), "{message}");
+    }
+    cluster.run(&["rm", "site/a", "site2/a"]).expect_success();
+    backup("restore", narrow, "site").expect_success();
+    assert_eq!(cluster.run(&["ls"]).expect_success().text().trim(), "site/a");
 }

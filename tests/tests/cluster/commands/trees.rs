@@ -86,9 +86,9 @@ if 'user.b' in os.listxattr('src/read-only'):
 
 entries = ['src/big', 'src/d/', 'src/dangling', 'src/empty/', 'src/read-only/', 'src/to-directory']
 assert cairn('ls', '-d', 'src/').split() == entries
-assert cairn('ls', '-d', 'src/d').split() == ['src/d/', 'src/dangling'] and cairn('ls', '-d', 'src/empty/') == ''
-assert [line[:10] for line in cairn('ls', '-dl', 'src/e').splitlines()] == ['drwxrwx--T']
-assert json.loads(cairn('ls', '-d', 'src/e', '--json'))['directory']
+assert cairn('ls', '-d', 'src/d*').split() == ['src/d/', 'src/dangling'] and cairn('ls', '-d', 'src/empty/') == ''
+assert [line[:10] for line in cairn('ls', '-dl', 'src/empty').splitlines()] == ['drwxrwx--T']
+assert json.loads(cairn('ls', '-d', 'src/empty', '--json'))['directory']
 cairn('ls', '-d', 'none/', code=3)
 cairn('get', '-r', 'none', code=3)
 assert not os.path.exists('none')
@@ -146,7 +146,7 @@ cairn('put', '-r', 'links', 'odd')
 names = {'../up': '..%key/up', '/root': '%key/root', 'a': 'a%file', 'a/b': 'a/b', 'a//c': 'a/%key/c', 'a/': 'a/%file',
          '.': '.%key', 'link/below': 'link/below', 'planted/f': 'planted/f', 'replaced': 'replaced'}
 for key in names:
-    cairn('put', '-', f'odd/{key}', data=key.encode())
+    cairn('put', '-', f's3://odd/{key}', data=key.encode())
 cairn('get', '-r', 'odd', 'target')
 expected = {name: key for key, name in names.items()} | {'link%file': os.path.abspath('outside')}
 assert files('target') == expected, files('target')

@@ -172,7 +172,7 @@ fn undo_keeps_later_work_resumes_and_can_be_undone() {
 change("mkdir -m 700 d d/sub d2; echo old | tee d/a d/b d/c d/sub/e d2/f")
 os.chdir("d/sub"), shell(f"rm -r {tree}/d {tree}/d2/f"), shell(f"mkdir {tree}/d; echo new > {tree}/d/a")
 preview = subprocess.run([cairn, "undo", ".."], env={}, capture_output=True, text=True)
-assert preview.returncode == 2 and "d/a (conflict" in preview.stdout and "d2" not in preview.stdout, preview
+assert preview.returncode == 2 and "../a (conflict" in preview.stdout and "d2" not in preview.stdout, preview
 os.chdir("/")
 assert keys("d/?*") == ["d/a"]
 

@@ -328,8 +328,8 @@ change("rm -r src"), change("rm src2/a")
 assert [line["directory"] for line in output("changes", f"{tree}/src", "--program", "rm")] == ["src/"]
 undo("link/")
 assert stored("src2/a") == b"old\n"
-assert "did you mean" not in run("undelete", f"{tree}/never", code=3)
-assert "did you mean the key new?" in run("put", f"{local}/sample/notes.txt", f"{tree}/new")
+run("undelete", f"{tree}/never", code=3), run("put", f"{local}/sample/notes.txt", f"{tree}/new")
+assert stored("new") == b"text\n"
 "#,
     );
 }

@@ -100,9 +100,7 @@ assert "four digits" in run("ls", "--at", "26-12-27", code=2)
 assert "begins at" in run("ls", "--at", "yesterday", code=3)
 run("snapshot", "create", "yesterday")
 assert run("ls", "--at", "yesterday") == "file\n"
-for prefix in ["/team/", "s3://team/"]:
-    output = run("quota", "set", prefix, "--keys", "100k")
-    assert "did you mean team/?" in output and "100000" in output, output
+assert "100000" in run("quota", "set", "team", "--keys", "100k")
 assert "drops the versions that ended more than 1 hour ago" in run("settings", "set", "--history", "1h", "--yes")
 assert "drops" not in run("settings", "set", "--history", "2h")
 "#,

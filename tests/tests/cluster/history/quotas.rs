@@ -9,8 +9,8 @@ fn s71_full_quota_gives_edquot_and_deleting_frees_it() {
         r#"
 MIB = 1 << 20
 write("team-old", os.urandom(MIB))
-run("quota", "set", "team-", "--bytes", "10MiB", "--keys", "3")
-with mounted("--prefix", "team-") as team:
+run("quota", "set", "team-*", "--bytes", "10MiB", "--keys", "3")
+with mounted("--prefix", "team-*") as team:
     size = os.statvfs(team)
     assert (size.f_blocks * size.f_frsize, size.f_bavail * size.f_frsize) == (10 * MIB, 9 * MIB), size
 
@@ -39,9 +39,9 @@ with mounted("--prefix", "team-") as team:
     write(f"{team}/next", b"shrunk")
 
 listed = json.loads(run("quota", "list", "--json"))["quotas"][0]
-counted = json.loads(run("du", "team", "--json"))
+counted = json.loads(run("du", "team*", "--json"))
 assert (listed["used_bytes"], listed["used_keys"]) == (counted["bytes"], counted["keys"]) and counted["bytes"] == MIB + 6
-run("fsck"), run("quota", "remove", "team-"), run("quota", "remove", "team-", code=3)
+run("fsck"), run("quota", "remove", "team-*"), run("quota", "remove", "team-*", code=3)
 run("undelete", "team-renamed")
 "#,
     );
@@ -62,7 +62,7 @@ def refuses(handle, call, argument):
 # A quota that was just set applies to a file that is already open.
 early = create("b-early")
 os.write(early, b"x")
-run("quota", "set", "b-", "--bytes", "1000B")
+run("quota", "set", "b-*", "--bytes", "1000B")
 refuses(early, os.write, bytes(1000))
 
 # Open files share the quota, before and after their commits.
@@ -89,7 +89,7 @@ assert stored("b-late") == bytes(1000)
 shell("truncate -s 0 b-late; truncate -s 1G b-late")
 
 # Files that are created in quick succession use transactions that were opened in advance.
-run("quota", "set", "k-", "--keys", "24")
+run("quota", "set", "k-*", "--keys", "24")
 for number in range(20):
     write(f"k-{number}", b"x")
 held = [create(f"k-open-{number}") for number in range(4)]
@@ -100,7 +100,7 @@ fails_with(errno.EDQUOT, create, "k-excess")
 
 # Concurrent writers can fill a quota exactly.
 from concurrent.futures import ThreadPoolExecutor
-run("quota", "set", "c-", "--bytes", "4000B", "--keys", "40")
+run("quota", "set", "c-*", "--bytes", "4000B", "--keys", "40")
 with ThreadPoolExecutor(8) as pool:
     list(pool.map(lambda number: write(f"c-{number}", bytes(100)), range(40)))
 "#,
@@ -115,7 +115,7 @@ fn s21_refusal_keeps_earlier_appends_but_no_part_of_a_replacement() {
 LIMIT, lines = 400_000, os.urandom(300_000)
 write("source", bytes(LIMIT + 1))
 source = os.open("source", os.O_RDONLY)
-run("quota", "set", "q-", "--bytes", f"{LIMIT}B")
+run("quota", "set", "q-*", "--bytes", f"{LIMIT}B")
 
 def open_log(flags=0):
     log = os.open("q-log", os.O_WRONLY | os.O_CREAT | os.O_APPEND | flags)

@@ -49,7 +49,7 @@ with open("shared", "ab", buffering=0) as shared:
     shared.write(b"3"), write(f"{there}/shared", b"2", "ab")
 assert (stored("shared"), refused("shared")) == (b"123", [])
 
-run("quota", "set", "q-", "--bytes", "100B"), write("q-a", b"1")
+run("quota", "set", "q-*", "--bytes", "100B"), write("q-a", b"1")
 lose("q-a", bytes(90), lambda: (put("q-a", b"2"), put("q-b", bytes(90))))
 write("secret", b"1")
 lose("secret", b"2", lambda: run("rm", "--purge", "--yes", "secret"))

@@ -62,10 +62,10 @@ fn history_needs_the_rights_of_the_key_and_destroying_it_an_administrator() {
     }
     let nested = create("nested", "--all home/own/");
     let (administrator, marker) = (|line: &[&str]| cluster.run(line).expect_success(), directory.join("marker"));
-    fs::write(&marker, "").unwrap();
+    fs::create_dir(&marker).unwrap();
     for (mode, code) in [(0o755, 0), (0o700, 1)] {
         fs::set_permissions(&marker, Permissions::from_mode(mode)).unwrap();
-        administrator(&["put", marker.to_str().unwrap(), "home/"]);
+        administrator(&["put", "-r", marker.to_str().unwrap(), "home/"]);
         run(&nested, "put /etc/passwd home/own/file").expect_success();
         administrator(&["rm", "-r", "home"]);
         let restored = run(&nested, "undelete -r home/own").expect_code(code);

@@ -42,9 +42,9 @@ for command in [f"revert bucket/file --version-id {version['version_id']}", f"re
 for key in ["bucket/both", "bucket/both/a"]:
     put(key, b"1")
 for key in ["bucket/both/a", "bucket/both"]:
-    run("rm", key), run("undelete", key)
+    run("rm", f"s3://{key}"), run("undelete", f"s3://{key}")
     version = output("versions", key, "--ids")[0]["version_id"]
-    run("rm", key), run("revert", key, "--version-id", version)
+    run("rm", f"s3://{key}"), run("revert", key, "--version-id", version)
 "#);
 }
 

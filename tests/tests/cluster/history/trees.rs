@@ -202,14 +202,12 @@ assert "to undo" not in run(*revert, "--no-undo") and run("ls") == ""
 fn commands_explain_directories_and_paths() {
     run(r#"
 good = change("mkdir -p d/sub d2; echo 1 | tee d/a d/gone d/sub/b d2/c; rm d/gone; mv d/a d/moved")
-for command in ["rm d/", "undelete d/", f"revert d/ --at {good}", "rm --purge --yes d/"]:
+for command in ["rm s3://d/", "undelete d/", f"revert d/ --at {good}", "rm --purge --yes s3://d/"]:
     assert "not affected; add -r" in run(*command.split()), command
-assert "add -r" in run("rm", "d", code=3)
-assert "all users of a mount can enter it" in run("rm", "d2/")
+assert all("add -r" in run("rm", name, code=3) for name in ["d", "d/", "s3://d"])
+assert "all users of a mount can enter it" in run("rm", "s3://d2/")
 run("undelete", "d2/")
 
-for command in ["cat", "rm", "stat"]:
-    assert "key d/sub/b" in run(command, f"{tree}/d/sub/b", code=3), command
 assert run("versions", f"{tree}/d/sub/b") == run("versions", "d/sub/b")
 run("rm", "d/sub/b"), run("undelete", f"{tree}/d/sub/b")
 for command in [["revert", f"{tree}/d/sub/b"], ["revert", "-r", f"{tree}/d/sub", "--yes"]]:
@@ -219,13 +217,7 @@ assert stored("d/sub/b") == b"1\n"
 with mounted("--prefix", "d/", "-o", "directories") as inner:
     def inside(key):
         return subprocess.run([cairn, "cat", key], cwd=f"{inner}/sub", env={}, capture_output=True, text=True)
-    assert inside("d2/c").stdout == "1\n" and "key d/gone" in inside("../gone").stderr
-
-put("sub/top", b""), os.chdir("d")
-assert "is the key d/sub" in run("rm", "-r", "sub", code=2)
-assert "did you mean d/sub" in run("changes", "sub")
-assert "acts on all keys" in run("revert", "-r", "", "--at", good, code=2)
-run("rm", "-r", "sub", "--yes"), os.chdir(tree)
+    assert inside("s3://d2/c").stdout == inside("b").stdout == "1\n" and '"d/gone"' in inside("../gone").stderr
 
 assert run("rm", "-r", "d/sub") == "" and keys("d*") == ["d/moved", "d2/", "d2/c"]
 run("rm", "-r", "d/sub", code=3), run("rm", "-rf", "d/sub"), run("rm", "-r", "", code=2)
@@ -234,6 +226,6 @@ assert run("rm", "-r", "--purge", "--yes", "d") == ""
 for key in ["d/a", "d/gone", "d/moved", "d/sub/", "d/sub/b"]:
     run("versions", key, code=3)
 run("rm", "-r", "d2/c")
-assert run("rm", "d2/") == "" and run("ls") == ""
+assert run("rm", "s3://d2/") == "" and run("ls") == ""
 "#);
 }

@@ -37,7 +37,7 @@ settle()
 assert os.listdir(f"{two}/implied/by") == []
 put("emptied/key", b"1")
 with contextlib.chdir("emptied"):
-    run("rm", "emptied/key")
+    run("rm", "key")
     until(lambda: os.listdir() == [])
     write("again", b"2")
 assert stored("emptied/again") == b"2"

@@ -41,7 +41,7 @@ for script in "read", "exec 3<&0; read <&3 &":
 
 # The program receives the failure of the commit.
 with open(f"{here}/taken", "w") as file:
-    run("quota", "set", "taken", "--keys", "0")
+    run("quota", "set", "taken*", "--keys", "0")
     fails_with(errno.EDQUOT, file.close)
 "#;
 

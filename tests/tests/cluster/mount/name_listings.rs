@@ -116,7 +116,7 @@ for key in "implied/f", "vanishing/f", "shadow", "shadow/f":
 shown = [f"a{number:02}" for number in range(100)] + ["implied", "link"]
 shown += [f"marked{number:02}" for number in range(30)] + ["pipe", "shadow%file", "shadow", "vanishing"]
 
-for arguments in ["ls"], ["ls", "d/[l-s]*"], ["ls", "-d", "d/"], ["ls", "-d", "d/m"], ["ls", "-d", "d/marked00/"]:
+for arguments in ["ls"], ["ls", "d/[l-s]*"], ["ls", "-d", "d/"], ["ls", "-d", "d/m*"], ["ls", "-d", "d/marked00/"]:
     assert run(*arguments).split() == [json.loads(line)["key"] for line in run(*arguments, "--json").splitlines()]
 
 def stat_all(path: str) -> int:

@@ -99,7 +99,7 @@ with mounted("-o", "directories,hardlinks=copy") as one, contextlib.chdir(one):
         file.write(b"late")
         fails_with(errno.ESTALE, file.close)
 
-    run("quota", "set", "limited", "--bytes", "3B")
+    run("quota", "set", "limited*", "--bytes", "3B")
     shell(": >free; ln free limited")
     fails_with(errno.EDQUOT, write, "free", b"too much")
 "#;

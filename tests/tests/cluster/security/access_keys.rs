@@ -182,7 +182,7 @@ fn s05_missing_right_fails_open_or_write_before_close() {
     for key in ["add-old", "own-old", "see-old"] {
         cluster.run(&["put", file.path.to_str().unwrap(), key]).expect_success();
     }
-    let rights = ["--read", "", "--list", "", "--write", "add-", "--write", "own-", "--delete", "own"];
+    let rights = ["--read", "", "--list", "", "--write", "add-*", "--write", "own-*", "--delete", "own*"];
     let key = create_key(&cluster, "adder", &rights);
     let mount = cluster.mount_with("adder", &["--access-key", key.to_str().unwrap()]);
     let run = |script: &str| tools::shell(script, mount.path(), COMMAND_DEADLINE);

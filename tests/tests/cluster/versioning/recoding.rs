@@ -244,7 +244,7 @@ def history() -> list[list]:
 def used_bytes() -> int:
     return sum(node["chunk_bytes"] for node in json.loads(run("node", "list", "--json")))
 
-run("quota", "set", "s", "--keys", "99")
+run("quota", "set", "s*", "--keys", "99")
 states, log = [], os.urandom(3 << 20)
 write("log", log)
 with open("sparse", "wb") as file:

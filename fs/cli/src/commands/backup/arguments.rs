@@ -8,14 +8,12 @@ use std::time::{Duration, SystemTime};
 use bytesize::ByteSize;
 use cairn_backup::{RestoreOptions, Retention, Scope};
 use cairn_proto::ids::ClusterId;
-use cairn_proto::records::{InvalidKey, Key};
 use cairn_proto::values;
 use cairn_report::{Failure, KeepFor};
 use clap::Args;
 
-use crate::arguments::key_prefix::KeyPrefix;
-
 use crate::connection::{ClusterArguments, CopyArguments};
+use crate::names::{Name, Role, resolve, resolve_scope};
 
 /// Arguments of `cairn backup create`.
 #[derive(Debug, Args)]
@@ -187,22 +185,24 @@ pub(super) struct PruneArguments {
 /// Options that select a [`Scope`].
 #[derive(Debug, Args)]
 pub(super) struct ScopeArguments {
-    /// Select only the keys with this prefix
-    #[arg(long, conflicts_with = "key", default_value = "", hide_default_value = true)]
-    pub(super) prefix: KeyPrefix,
+    /// Select only this directory, or with TEXT* the keys that begin with TEXT
+    #[arg(long, conflicts_with = "key")]
+    prefix: Option<String>,
 
-    /// Select only this key
+    /// Select only this file
     #[arg(long)]
-    pub(super) key: Option<String>,
+    key: Option<String>,
 }
 
 impl ScopeArguments {
-    pub(super) fn scope(&self) -> Result<Scope, InvalidKey> {
-        match (&self.key, self.prefix.as_str()) {
-            (Some(key), _) => Key::check(key).map(|()| Scope::Key(key.clone())),
-            (None, "") => Ok(Scope::All),
-            (None, prefix) => Ok(Scope::Prefix(prefix.to_owned())),
+    /// Returns the selected keys, and their name if that is a prefix.
+    pub(super) async fn resolve(&self, copying: &mut CopyArguments) -> Result<(Scope, Option<Name>), Failure> {
+        if let Some(text) = &self.key {
+            let key = resolve(copying.cluster_mut(), text, Role::Entry).await?.key()?;
+            return Ok((Scope::Key(key.to_string()), None));
         }
+        let name = resolve_scope(copying.cluster_mut(), self.prefix.as_deref()).await?;
+        Ok((if name.prefix().is_empty() { Scope::All } else { Scope::Prefix(name.prefix().to_owned()) }, Some(name)))
     }
 }
 
@@ -258,11 +258,13 @@ fn retention(keep: Option<u32>, keep_for: Option<&KeepFor>) -> Result<Retention,
 }
 
 impl RestoreArguments {
-    pub(super) fn options(&self) -> Result<RestoreOptions, InvalidKey> {
+    /// Returns the options, and the prefix if it is bare. That selects its siblings too, so that a check can find them.
+    pub(super) async fn options(&mut self) -> Result<(RestoreOptions, Option<Name>), Failure> {
         let Self { overwrite, default_layout, salvage, no_bucket_settings, .. } = *self;
-        self.scope.prefix.warn();
-        let (wanted, started) = (self.scope.scope()?, SystemTime::now());
-        Ok(RestoreOptions { wanted, overwrite, default_layout, salvage, no_bucket_settings, started })
+        let (scope, name) = self.scope.resolve(&mut self.copying).await?;
+        let (bare, started) = (name.filter(|name| !name.has_directory_form()), SystemTime::now());
+        let wanted = bare.as_ref().map_or(scope, |name| Scope::Prefix(name.text().to_owned()));
+        Ok((RestoreOptions { wanted, overwrite, default_layout, salvage, no_bucket_settings, started }, bare))
     }
 }
 

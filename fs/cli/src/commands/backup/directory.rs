@@ -8,20 +8,23 @@ use cairn_report::{ExitStatus, Failure};
 
 use super::arguments::{CreateArguments, PruneArguments, RestoreArguments, VerifyArguments};
 use super::report::{
-    WithSettings, WithVersions, create_status, create_text, failure_of, finish, keep_for_text, nothing_matches, notify,
-    progress, prune_text, report_problem, restore_text, settings_text, skip_pruning, suggest_prefix, verify_status,
-    verify_text, warn_of_locked_snapshots,
+    WithSettings, WithVersions, check_selection, create_status, create_text, failure_of, finish, keep_for_text,
+    nothing_matches, notify, progress, prune_text, report_problem, restore_text, settings_text, skip_pruning,
+    suggest_prefix, verify_status, verify_text, warn_of_locked_snapshots,
 };
 use crate::arguments::backup_target::warn_if_inside_cluster;
 
 /// The noun for a copy in the results.
 const UNIT: &str = "blob";
 
-pub(super) async fn create(arguments: CreateArguments) -> Result<ExitStatus, Failure> {
-    let (directory, scope) = (BackupDirectory::new(&arguments.directory, notify), arguments.scope.scope()?);
+pub(super) async fn create(mut arguments: CreateArguments) -> Result<ExitStatus, Failure> {
+    let (scope, name) = arguments.scope.resolve(&mut arguments.copying).await?;
+    let directory = BackupDirectory::new(&arguments.directory, notify);
     let retention = arguments.retention();
     let create = async |client: &Client| {
-        arguments.scope.prefix.warn_by_keys(client).await;
+        if let Some(name) = &name {
+            name.check_backup(client).await?;
+        }
         warn_of_locked_snapshots(client, &scope).await;
         warn_if_inside_cluster(client, &arguments.directory).await?;
         cairn_backup::create(client, &directory, &scope, arguments.switch_to, progress("backup"))
@@ -53,10 +56,12 @@ pub(super) fn verify(arguments: &VerifyArguments) -> Result<ExitStatus, Failure>
     finish(arguments.json, &report, || verify_text(&report, UNIT), verify_status(&report))
 }
 
-pub(super) async fn restore(arguments: RestoreArguments) -> Result<ExitStatus, Failure> {
+pub(super) async fn restore(mut arguments: RestoreArguments) -> Result<ExitStatus, Failure> {
     let mut status = ExitStatus::Done;
     let mut on_problem = |problem| report_problem(&mut status, problem);
-    let mut restore = Restore::plan(&arguments.backup, arguments.options()?, notify).map_err(failure_of)?;
+    let (options, bare) = arguments.options().await?;
+    let mut restore = Restore::plan(&arguments.backup, options, notify).map_err(failure_of)?;
+    check_selection(&restore, bare.as_ref())?;
     if arguments.no_versions {
         restore.omit_versions();
     }

@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::Path;
 
 use cairn_backup::{
-    BackupError, CreateReport, PruneReport, RestoreProblem, RestoreReport, Scope, SettingCounts, VerifyReport,
+    BackupError, CreateReport, PruneReport, Restore, RestoreProblem, RestoreReport, Scope, SettingCounts, VerifyReport,
     VersionCounts,
 };
 use cairn_client::{Client, ClientError};
@@ -12,6 +12,7 @@ use cairn_proto::wire::Snapshot;
 use cairn_report::{ExitStatus, Failure, KeepFor, duration_in_words, plural, size};
 use serde::Serialize;
 
+use crate::names::Name;
 use crate::output::{Progress, console};
 
 pub(super) fn failure_of(error: BackupError) -> Failure {
@@ -103,6 +104,12 @@ pub(super) fn nothing_matches(place: &Path, scope: &Scope) -> ExitStatus {
 pub(super) fn report_problem(status: &mut ExitStatus, problem: RestoreProblem) {
     notify(format_args!("backup restore: {problem}"));
     *status = worst_status(*status, status_of(problem));
+}
+
+/// Refuses a restore whose `bare` prefix selects more than its directory.
+pub(super) fn check_selection(restore: &Restore, bare: Option<&Name>) -> Result<(), Failure> {
+    let Some(name) = bare else { return Ok(()) };
+    restore.key_outside(name.prefix()).map_err(failure_of)?.map_or(Ok(()), |sibling| Err(name.ambiguity(&sibling)))
 }
 
 pub(super) fn suggest_prefix(failure: Failure, scope: &Scope) -> Failure {

@@ -14,9 +14,9 @@ use serde::Serialize;
 use super::arguments::{CreateArguments, ListArguments, PruneArguments, RestoreArguments, VerifyArguments};
 use super::monitored_run::MonitoredRun;
 use super::report::{
-    WithSettings, WithVersions, create_status, create_text, failure_of, finish, keep_for_text, nothing_matches, notify,
-    prune_text, report_problem, restore_text, settings_text, skip_pruning, suggest_prefix, verify_status, verify_text,
-    warn_of_locked_snapshots,
+    WithSettings, WithVersions, check_selection, create_status, create_text, failure_of, finish, keep_for_text,
+    nothing_matches, notify, prune_text, report_problem, restore_text, settings_text, skip_pruning, suggest_prefix,
+    verify_status, verify_text, warn_of_locked_snapshots,
 };
 use crate::output::{Progress, number, plain_table};
 
@@ -70,14 +70,17 @@ async fn with_progress<T>(work: impl Future<Output = T>, text: impl Fn() -> Stri
     }
 }
 
-pub(super) async fn create(arguments: CreateArguments, config: &Path) -> Result<ExitStatus, Failure> {
+pub(super) async fn create(mut arguments: CreateArguments, config: &Path) -> Result<ExitStatus, Failure> {
+    let (scope, name) = arguments.scope.resolve(&mut arguments.copying).await?;
     let mut run = MonitoredRun::new(&arguments, config).await;
     let (retention, (cluster, bandwidth)) = (arguments.retention(), arguments.copying.split());
     let target = open(&arguments.directory, &Accepts::Target, config, bandwidth)?;
-    let (mut options, saved) = (CreateOptions::new(arguments.scope.scope()?, SystemTime::now()), Finished::default());
+    let (mut options, saved) = (CreateOptions::new(scope, SystemTime::now()), Finished::default());
     (options.switch_to, options.is_full) = (arguments.switch_to, arguments.full);
     let create = async |client: &Client| {
-        arguments.scope.prefix.warn_by_keys(client).await;
+        if let Some(name) = &name {
+            name.check_backup(client).await?;
+        }
         warn_of_locked_snapshots(client, &options.scope).await;
         let text = || format!("backup: {} read, {} sent", saved.text(), size(target.traffic().sent_bytes));
         with_progress(run.begin(client, &target), || verify_progress(&target)).await;
@@ -150,13 +153,14 @@ pub(super) async fn verify(arguments: &VerifyArguments, config: &Path) -> Result
     finish(arguments.json, &result, || verify_text(&verified.report, "pack") + &suffix, status)
 }
 
-pub(super) async fn restore(arguments: RestoreArguments, config: &Path) -> Result<ExitStatus, Failure> {
-    let (options, (cluster, bandwidth)) = (arguments.options()?, arguments.copying.split());
+pub(super) async fn restore(mut arguments: RestoreArguments, config: &Path) -> Result<ExitStatus, Failure> {
+    let ((options, bare), (cluster, bandwidth)) = (arguments.options().await?, arguments.copying.split());
     let target = open(&arguments.backup, &Accepts::AlsoOneBackup, config, bandwidth)?;
     let (mut status, restored) = (ExitStatus::Done, Finished::default());
     let mut on_problem = |problem| report_problem(&mut status, problem);
     let text = || format!("restore: {} stored, {} received", restored.text(), size(target.traffic().received_bytes));
     let mut chosen = with_progress(target.plan_restore(options, arguments.settings), text).await.map_err(failure_of)?;
+    check_selection(&chosen.restore, bare.as_ref())?;
     if arguments.no_versions {
         chosen.restore.omit_versions();
     }

@@ -1,12 +1,12 @@
 use bytesize::ByteSize;
-use cairn_client::KeyView;
-use cairn_proto::records::Key;
+use cairn_client::{Client, KeyView};
 use cairn_proto::values;
 use cairn_report::{ExitStatus, Failure};
 use clap::Args;
 
 use crate::arguments::history_point::SourceArguments;
 use crate::connection::ClusterArguments;
+use crate::names::{Name, Role, resolve_all};
 use crate::output::console;
 
 /// Number of bytes per read request.
@@ -18,7 +18,7 @@ const READ_BYTES: u64 = 1 << 20;
     cairn cat notes.txt\n  \
     cairn cat video.mp4 --offset 1MiB --length 64KiB > part.bin")]
 pub(crate) struct CatArguments {
-    /// Keys to read, in order
+    /// Files to read, in order
     #[arg(required = true)]
     keys: Vec<String>,
 
@@ -43,28 +43,28 @@ impl CatArguments {
         format!("cat {}", keys.join(" "))
     }
 
-    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        let first = self.keys.first().map_or("", String::as_str);
-        self.cluster
-            .with_client("cat", async |client| self.copy_all(&self.source.at.view(client, first).await?).await)
-            .await
+    pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
+        let names = resolve_all(&mut self.cluster, &self.keys, Role::Contents).await?;
+        let first = names.first().map_or("", Name::text);
+        let copy = async |client: &Client| self.copy_all(&self.source.at.view(client, first).await?, &names).await;
+        self.cluster.with_client("cat", copy).await
     }
 
-    async fn copy_all(&self, view: &KeyView) -> Result<ExitStatus, Failure> {
+    async fn copy_all(&self, view: &KeyView, names: &[Name]) -> Result<ExitStatus, Failure> {
         let mut status = ExitStatus::Done;
-        for text in &self.keys {
-            match self.copy(view, text).await {
+        for name in names {
+            match self.copy(view, name).await {
                 Ok(()) => {}
                 Err(failure) if failure.is_closed_pipe() => return Ok(status),
-                Err(failure) => status = console::key_failure("cat", text, &failure),
+                Err(failure) => status = console::key_failure("cat", name.given(), &failure),
             }
         }
         console::flush()?;
         Ok(status)
     }
 
-    async fn copy(&self, view: &KeyView, text: &str) -> Result<(), Failure> {
-        let key = Key::try_from(text)?;
+    async fn copy(&self, view: &KeyView, name: &Name) -> Result<(), Failure> {
+        let key = self.source.key_of(name)?;
         let reader = view.client().reader(self.source.find(view, &key).await?);
         let length = self.length.map_or(u64::MAX, |length| length.as_u64());
         let (mut at, end) = range(reader.size_bytes(), self.offset.as_u64(), length);

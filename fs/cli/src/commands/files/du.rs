@@ -6,16 +6,14 @@ use cairn_client::{Client, ClientError, KeyView, Point, Scope};
 use cairn_health::VersionCounts;
 use cairn_proto::records::prefix_pattern;
 use cairn_report::{ExitStatus, Failure, plural, size};
-use cairn_undo::key_streams::directory_prefix;
 use cairn_undo::object_versions::VersionsOf;
 use clap::Args;
 use serde::Serialize;
 
 use crate::arguments::history_point::{AtArguments, earlier_view, parse_point, warn_if_inexact};
-use crate::arguments::key_prefix::KeyPrefix;
-use crate::arguments::mount_path::resolve_prefix;
 use crate::connection::ClusterArguments;
 use crate::keys::object_versions::count_versions;
+use crate::names::{Name, Role, resolve_or_here};
 use crate::output::{Progress, console};
 
 /// Number of keys per list request.
@@ -27,9 +25,9 @@ const LIST_PAGE_SIZE: u32 = 10_000;
     after_help = "Examples:\n  cairn du\n  cairn du photos/ --json\n  cairn du --depth 2\n  cairn du projects/ --since 1d"
 )]
 pub(crate) struct DuArguments {
-    /// Count only the keys with this prefix, or under this absolute path in a mount [default: all keys]
-    #[arg(default_value = "", hide_default_value = true)]
-    prefix: KeyPrefix,
+    /// A directory, a file, or TEXT* for all keys that begin with TEXT [default: the working directory in a mount, or
+    /// else all keys]
+    prefix: Option<String>,
 
     /// List the directory PREFIX, and those up to N levels below it, by size
     #[arg(short, long, alias = "max-depth", value_name = "N")]
@@ -73,47 +71,72 @@ pub(super) struct TotalUsage {
 
 impl DuArguments {
     pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
-        resolve_prefix(&mut self.cluster, &mut self.prefix).await?;
+        let name = resolve_or_here(&mut self.cluster, self.prefix.as_deref(), Role::Prefix).await?;
         if self.depth.is_some() || self.since.is_some() {
-            return self.cluster.with_client("du", async |client| self.list_directories(client).await).await;
+            return self.cluster.with_client("du", async |client| self.list_directories(client, &name).await).await;
         }
-        let report = self.cluster.with_client("du", async |client| self.count(client).await).await?;
+        let report = self.cluster.with_client("du", async |client| Box::pin(self.count(client, &name)).await).await?;
         console::print_result(self.json, &report, || {
             let versions = report.versions.and_then(|counts| counts.text()).map(|text| format!(", plus {text}"));
             format!("{} in {}{}", size(report.bytes), plural(report.keys, "key"), versions.unwrap_or_default())
         })
     }
 
-    async fn list_directories(&self, client: &Client) -> Result<ExitStatus, Failure> {
-        self.prefix.warn_if_misspelled();
-        let prefix = directory_prefix(self.prefix.as_str());
-        let view = self.at.view(client, &prefix).await?;
-        let earlier = earlier_view(&view, &prefix, self.since.as_ref()).await?;
-        let rows = directories::rows(&view, earlier.as_ref(), &prefix, self.depth.unwrap_or(1)).await?;
+    async fn list_directories(&self, client: &Client, name: &Name) -> Result<ExitStatus, Failure> {
+        let prefix = name.prefix();
+        let view = self.at.view(client, prefix).await?;
+        let earlier = earlier_view(&view, prefix, self.since.as_ref()).await?;
+        let rows = directories::rows(&view, earlier.as_ref(), prefix, self.depth.unwrap_or(1)).await?;
         if self.json {
             rows.iter().try_for_each(console::json)?;
         } else {
-            console::line(directories::text(&rows))?;
+            console::line(directories::text(&rows, name))?;
         }
         Ok(ExitStatus::Done)
     }
 
-    /// Uses the counters of a quota with exactly this prefix, and otherwise lists the keys.
-    async fn count(&self, client: &Client) -> Result<DuReport<'_>, Failure> {
-        self.prefix.warn_by_keys(client).await;
-        let (prefix, view) = (self.prefix.as_str(), self.at.view(client, self.prefix.as_str()).await?);
+    /// Counts the directory `name`, or else the file.
+    async fn count<'a>(&self, client: &Client, name: &'a Name) -> Result<DuReport<'a>, Failure> {
+        let start = if name.may_be_directory() { name.prefix() } else { name.text() };
+        let view = self.at.view(client, start).await?;
+        if name.may_be_directory() {
+            let report = Self::count_prefix(client, &view, name.prefix()).await?;
+            if report.keys > 0 || report.versions.is_some() || !name.may_be_file() {
+                return Ok(report);
+            }
+        }
+        let file = match view.entry(&name.key()?).await {
+            // The access key or a snapshot may cover only the directory.
+            Err(ClientError::AccessDenied { .. } | ClientError::Refused { .. }) => None,
+            file => file?,
+        };
+        let versions = Self::count_former(&view, VersionsOf::Key(name.text())).await?;
+        if file.is_none() && versions.is_none() {
+            return Err(Failure::NotFound(format!("no file or directory has this name; {}", name.both_spellings())));
+        }
+        let bytes = file.map_or(0, |file| file.stored_bytes());
+        Ok(DuReport { prefix: name.text(), keys: file.is_some().into(), bytes, versions })
+    }
+
+    /// Counts the noncurrent versions and delete markers, if there are any and `view` is the present.
+    async fn count_former(view: &KeyView, selection: VersionsOf<'_>) -> Result<Option<VersionCounts>, ClientError> {
         let versions = match view.index() {
-            None => Some(count_versions(VersionsOf::Prefix(prefix).recorded(client)).await?),
+            None => Some(count_versions(selection.recorded(view.client())).await?),
             Some(_) => None,
         };
-        let versions = versions.filter(|counts| counts.noncurrent_versions + counts.delete_markers > 0);
+        Ok(versions.filter(|counts| counts.noncurrent_versions + counts.delete_markers > 0))
+    }
+
+    /// Uses the counters of a quota with exactly this prefix, and otherwise lists the keys.
+    async fn count_prefix<'a>(client: &Client, view: &KeyView, prefix: &'a str) -> Result<DuReport<'a>, Failure> {
+        let versions = Self::count_former(view, VersionsOf::Prefix(prefix)).await?;
         // A quota does not count current and noncurrent versions separately.
         let quota = client.quotas_over(prefix).await?.pop().filter(|_| versions.is_none());
         if let Some(quota) = quota.filter(|quota| quota.counted && quota.prefix == prefix && view.index().is_none()) {
             return Ok(DuReport { prefix, keys: quota.used_keys, bytes: quota.used_bytes, versions });
         }
-        let total = total_usage(&view, &prefix_pattern(prefix)).await?;
-        warn_if_inexact(&view, Scope::Pattern(&prefix_pattern(prefix))).await?;
+        let total = total_usage(view, &prefix_pattern(prefix)).await?;
+        warn_if_inexact(view, Scope::Pattern(&prefix_pattern(prefix))).await?;
         Ok(DuReport { prefix, keys: total.keys, bytes: total.stored_bytes, versions })
     }
 }

@@ -4,23 +4,20 @@ mod condition;
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
+use std::collections::HashSet;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use cairn_client::search::{Baseline, Found, Position, Walk};
 use cairn_client::{Client, ClientError, Key, KeyView, Point, Scope, UserAttributes};
 use cairn_proto::records::{DEFAULT_OWNER, DELIMITER, prefix_pattern};
 use cairn_report::{ExitStatus, Failure, quote};
-use cairn_undo::key_streams::directory_prefix;
 use clap::Args;
 use serde::Serialize;
 
 use crate::arguments::history_point::{AtArguments, earlier_view, parse_point, warn_if_inexact};
-use crate::arguments::key_prefix::KeyPrefix;
-use crate::arguments::mount_path::{resolve_key, resolve_prefix};
 use crate::connection::ClusterArguments;
-use crate::mount_description::key_of_path;
+use crate::names::{Name, PathStyle, Role, resolve, resolve_or_here};
 use crate::output::{Progress, console, mtime};
 use condition::{Caller, Condition, Nanoseconds, modified, nanoseconds, span, type_of};
 
@@ -32,9 +29,8 @@ use condition::{Caller, Condition, Nanoseconds, modified, nanoseconds, span, typ
     cairn find projects/ --type f --changed-since 1d --print0\n  cairn find --name 'report*' --at yesterday"
 )]
 pub(crate) struct FindArguments {
-    /// The directory to search: its key, or its path in a mount [default: all keys]
-    #[arg(default_value = "", hide_default_value = true)]
-    directory: KeyPrefix,
+    /// The directory to search [default: the working directory in a mount, or else all keys]
+    directory: Option<String>,
 
     #[command(flatten)]
     at: AtArguments,
@@ -145,57 +141,43 @@ struct FoundLine<'a> {
 /// One run of the command.
 struct Search<'a> {
     arguments: &'a FindArguments,
-    /// The path in a mount that the user gave. The results begin with it.
-    path: Option<&'a str>,
+    start: &'a Name,
     conditions: Vec<Condition>,
     caller: Caller,
     /// The key prefix of the directory.
-    prefix: String,
+    prefix: &'a str,
 }
 
 impl FindArguments {
     pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
-        let given = self.directory.as_str().to_owned();
-        let is_relative = matches!(given.split(DELIMITER).next(), Some("." | ".."));
-        if is_relative && key_of_path(&given).is_some() {
-            let absolute = std::path::absolute(&given).map_err(|error| Failure::usage(format!("{given}: {error}")))?;
-            self.directory = absolute.to_string_lossy().parse()?;
-        }
-        // Like GNU find, do not follow a symbolic link that is the argument.
-        if Path::new(&given).is_symlink() {
-            let mut key = self.directory.as_str().to_owned();
-            resolve_key(&mut self.cluster, &mut key).await?;
-            self.directory = key.parse()?;
-        } else {
-            resolve_prefix(&mut self.cluster, &mut self.directory).await?;
-        }
-        let path = Some(given.as_str()).filter(|given| *given != self.directory.as_str());
-        self.cluster.with_client("find", async |client| Box::pin(self.find(client, path)).await).await?;
+        let start = resolve_or_here(&mut self.cluster, self.directory.as_deref(), Role::Entry).await?;
+        self.cluster.with_client("find", async |client| Box::pin(self.find(client, &start)).await).await?;
         Ok(ExitStatus::Done)
     }
 
-    async fn find(&self, client: &Client, path: Option<&str>) -> Result<(), Failure> {
-        let (start, now) = (self.directory.as_str(), nanoseconds(SystemTime::now()));
-        let (view, prefix) = (self.at.view(client, &directory_prefix(start)).await?, directory_prefix(start));
+    async fn find(&self, client: &Client, start: &Name) -> Result<(), Failure> {
+        let (prefix, now) = (start.prefix(), nanoseconds(SystemTime::now()));
+        let view = self.at.view(client, prefix).await?;
         let caller = Caller { now, uid: nix::unistd::geteuid().as_raw(), gid: nix::unistd::getegid().as_raw() };
-        let conditions = self.conditions.resolve(&view, now).await?;
-        let search = Search { arguments: self, path, conditions, caller, prefix };
-        let earlier = earlier_view(&view, &search.prefix, self.conditions.changed_since.as_ref()).await?;
-        let is_file = search.print_start(&view, earlier.as_ref()).await?;
-        let (is_directory, pattern) =
-            (search.print_walk(&view, earlier.as_ref()).await?, prefix_pattern(&search.prefix));
+        let conditions = self.conditions.resolve(&self.cluster, &view, now).await?;
+        let search = Search { arguments: self, start, conditions, caller, prefix };
+        let earlier = earlier_view(&view, prefix, self.conditions.changed_since.as_ref()).await?;
+        // The mount shows only the present.
+        let is_past = view.index().is_some();
+        let is_file = (is_past || start.may_be_file()) && search.print_start(&view, earlier.as_ref()).await?;
+        let is_directory = (is_past || start.may_be_directory()) && search.print_walk(&view, earlier.as_ref()).await?;
+        let pattern = prefix_pattern(prefix);
         console::flush()?;
         for view in earlier.iter().chain([&view]) {
             warn_if_inexact(view, Scope::Pattern(&pattern)).await?;
         }
-        if is_file || is_directory || search.prefix.is_empty() || has_keys(&view, &search.prefix).await? {
+        if is_file || is_directory || start.is_top() || has_keys(&view, prefix).await? {
             return Ok(());
         }
-        self.directory.warn_if_misspelled();
         Err(Failure::NotFound(format!(
             "no file or directory {} exists; to search for a name, run: cairn find --iname {}",
-            quote(start),
-            quote(&format!("*{}*", start.trim_matches(['*', DELIMITER])))
+            quote(start.given()),
+            quote(&format!("*{}*", start.given().trim_matches(['*', DELIMITER])))
         )))
     }
 }
@@ -212,14 +194,19 @@ async fn has_keys(view: &KeyView, prefix: &str) -> Result<bool, ClientError> {
 
 impl Conditions {
     /// Returns the conditions on single files, with the times of those that name a file.
-    async fn resolve(&self, view: &KeyView, now: Nanoseconds) -> Result<Vec<Condition>, Failure> {
+    async fn resolve(
+        &self,
+        cluster: &ClusterArguments,
+        view: &KeyView,
+        now: Nanoseconds,
+    ) -> Result<Vec<Condition>, Failure> {
         let Self { name, iname, path, ipath, types, size, mtime, mmin, user, group, tag, metadata, attribute, .. } =
             self;
         let lists = [types, size, mtime, mmin, user, group, name, iname, path, ipath, tag, metadata, attribute];
         let mut all: Vec<Condition> = lists.into_iter().flatten().cloned().collect();
         for (order, text) in [(Ordering::Greater, &self.newer), (Ordering::Less, &self.older)] {
             if let Some(text) = text {
-                all.push(Condition::Modified(order, reference_time(view, text, now).await?));
+                all.push(Condition::Modified(order, reference_time(cluster, view, text, now).await?));
             }
         }
         Ok(all)
@@ -227,7 +214,12 @@ impl Conditions {
 }
 
 /// Returns the modification time of the local file or the key `text`, or else the time that it names.
-async fn reference_time(view: &KeyView, text: &str, now: Nanoseconds) -> Result<Nanoseconds, Failure> {
+async fn reference_time(
+    cluster: &ClusterArguments,
+    view: &KeyView,
+    text: &str,
+    now: Nanoseconds,
+) -> Result<Nanoseconds, Failure> {
     if let Ok(file) = std::fs::symlink_metadata(text) {
         return Ok(Nanoseconds::from(file.mtime()) * 1_000_000_000 + Nanoseconds::from(file.mtime_nsec()));
     }
@@ -237,9 +229,10 @@ async fn reference_time(view: &KeyView, text: &str, now: Nanoseconds) -> Result<
         Ok(Point::Yesterday) => Some(now - span(Duration::from_hours(24))),
         _ => None,
     };
-    let entry = match Key::try_from(text) {
-        Ok(key) => view.entry(&key).await,
-        Err(_) => Ok(None),
+    let entry = match resolve(&mut cluster.clone(), text, Role::Entry).await.map(|name| name.key()) {
+        Ok(Ok(key)) => view.entry(&key).await,
+        Err(refusal) if time.is_none() => return Err(refusal),
+        _ => Ok(None),
     };
     match (entry, time) {
         (Ok(Some(stamped)), _) => Ok(modified(&stamped.entry.attributes)),
@@ -260,8 +253,7 @@ impl Search<'_> {
 
     /// Prints the argument itself if it is a matching file. Returns whether it is a file.
     async fn print_start(&self, view: &KeyView, earlier: Option<&KeyView>) -> Result<bool, Failure> {
-        let start = self.arguments.directory.as_str();
-        let Some(key) = Key::try_from(start).ok().filter(|_| start != self.prefix) else { return Ok(false) };
+        let Some(key) = self.start.key().ok().filter(|_| !self.start.has_directory_form()) else { return Ok(false) };
         let found = if self.needs_user_attributes() {
             view.user_attributes(&key).await
         } else {
@@ -275,28 +267,33 @@ impl Search<'_> {
         };
         let former = if let Some(earlier) = earlier { earlier.entry(&key).await? } else { None };
         let found = Found { key, entry: Some(entry), user_attributes };
-        if self.matches(&found) && former.is_none_or(|former| former.changed != entry.changed) {
-            self.print(&[found])?;
+        let shown = self.start.show(found.key.as_str());
+        if self.matches(&found, &shown) && former.is_none_or(|former| former.changed != entry.changed) {
+            self.print(&[(&found, shown)])?;
         }
         Ok(true)
     }
 
     /// Prints the matches in the directory. Returns whether it has examined any key.
     async fn print_walk(&self, view: &KeyView, earlier: Option<&KeyView>) -> Result<bool, Failure> {
-        let walk_of = |view| {
-            Walk::new(view, &self.prefix, Position::default()).skipping_below(self.arguments.conditions.maxdepth)
-        };
+        let walk_of =
+            |view| Walk::new(view, self.prefix, Position::default()).skipping_below(self.arguments.conditions.maxdepth);
         let mut walk =
             if self.needs_user_attributes() { walk_of(view).only_with_user_attributes() } else { walk_of(view) };
         let mut baseline = earlier.map(|view| Baseline::new(walk_of(view)));
         let (mut examined, mut progress) = (0, Progress::counter("keys searched"));
         while let Some(page) = walk.next_page().await? {
             examined += page.len() as u64;
+            let keys: Vec<&Key> = page.iter().map(|found| &found.key).collect();
+            let hidden = self.start.hidden(view, &keys, if self.needs_user_attributes() { &[] } else { &keys }).await?;
             let mut matches = Vec::new();
-            for found in page.into_iter().filter(|found| !found.is_internal() && self.matches(found)) {
+            for found in page.iter().filter(|found| !found.is_internal()) {
+                let Some(shown) = self.shown(found, &hidden).filter(|shown| self.matches(found, shown)) else {
+                    continue;
+                };
                 let is_wanted =
-                    if let Some(baseline) = &mut baseline { baseline.has_changed(&found).await? } else { true };
-                matches.extend(is_wanted.then_some(found));
+                    if let Some(baseline) = &mut baseline { baseline.has_changed(found).await? } else { true };
+                matches.extend(is_wanted.then_some((found, shown)));
             }
             progress.suspend(|| self.print(&matches))?;
             progress.set(examined);
@@ -304,34 +301,42 @@ impl Search<'_> {
         Ok(examined > 0)
     }
 
-    fn matches(&self, found: &Found) -> bool {
+    fn matches(&self, found: &Found, shown: &str) -> bool {
         let Conditions { mindepth, maxdepth, .. } = self.arguments.conditions;
         let has_depth = || {
             let depth = found.path().get(self.prefix.len()..).map_or(0, |below| below.split(DELIMITER).count());
             mindepth <= depth && depth <= maxdepth.unwrap_or(usize::MAX)
         };
-        let path = self.path.map_or(found.path().into(), |_| self.shown(found));
-        self.conditions.iter().all(|condition| condition.holds(found, &path, &self.caller)) && has_depth()
+        let path = if self.start.path_style() == PathStyle::Keys {
+            shown.strip_suffix(DELIMITER).unwrap_or(shown)
+        } else {
+            shown
+        };
+        self.conditions.iter().all(|condition| condition.holds(found, path, &self.caller)) && has_depth()
     }
 
-    /// Returns the key, or the path if the user gave one.
-    fn shown<'a>(&'a self, found: &'a Found) -> Cow<'a, str> {
-        match (self.path, found.path().get(self.prefix.len()..)) {
-            (None, _) => found.key.as_str().into(),
-            (Some(path), None) => path.into(),
-            (Some(path), Some(below)) => format!("{}{below}", directory_prefix(path)).into(),
+    /// Returns the result in the form of the argument, or `None` for a directory that a flat mount does not show.
+    fn shown<'a>(&'a self, found: &'a Found, hidden: &HashSet<Key>) -> Option<Cow<'a, str>> {
+        let shown = self.start.show_listed(&found.key, hidden);
+        match self.start.path_style() {
+            PathStyle::Flat if found.entry.is_none() => None,
+            // As with GNU find, only the argument itself can end with a slash.
+            PathStyle::Tree if found.key.as_str() == self.prefix && !self.start.given().is_empty() => {
+                Some(self.start.given().into())
+            }
+            PathStyle::Tree if found.is_directory() => Some(shown.trim_end_matches(DELIMITER).to_owned().into()),
+            _ => Some(shown),
         }
     }
 
     /// Prints the results with one write.
-    fn print(&self, matches: &[Found]) -> Result<(), Failure> {
+    fn print(&self, matches: &[(&Found, Cow<'_, str>)]) -> Result<(), Failure> {
         let mut text = Vec::new();
-        for found in matches {
-            let shown = self.shown(found);
+        for (found, shown) in matches {
             if self.arguments.json {
                 serde_json::to_writer(&mut text, &FoundLine::of(found)).expect("the line has only text and numbers");
             } else {
-                text.extend(if self.arguments.print0 { (&*shown).into() } else { console::name(&shown) }.as_bytes());
+                text.extend(if self.arguments.print0 { (&**shown).into() } else { console::name(shown) }.as_bytes());
             }
             text.push(if self.arguments.print0 { 0 } else { b'\n' });
         }

@@ -14,6 +14,7 @@ use clap::Args;
 use crate::arguments::history_point::SourceArguments;
 use crate::connection::CopyArguments;
 use crate::keys::directory_note::suggest_recursive;
+use crate::names::{Role, resolve};
 use crate::output::{Progress, console};
 use target::{GetTarget, download};
 use tree::TreeDownload;
@@ -24,14 +25,14 @@ use tree::TreeDownload;
     after_help = "Examples:\n  cairn get photo.jpg\n  cairn get photos/a.jpg /tmp/copy.jpg\n  cairn get notes.txt --at 2h\n  cairn get -r www ./site"
 )]
 pub(crate) struct GetArguments {
-    /// Key to read
+    /// File to read
     key: String,
 
     /// Destination file or directory; `-` for standard output [default: the last component of the key]
     file: Option<PathBuf>,
 
     /// Download the keys under KEY/ into the directory FILE, with permissions, times, links and user.* attributes, but
-    /// not owners; an empty KEY means all keys
+    /// not owners; s3:// means all keys
     #[arg(short, long, conflicts_with = "version_id")]
     recursive: bool,
 
@@ -47,13 +48,15 @@ impl GetArguments {
         format!("get {}", console::name_in_message(&self.key))
     }
 
-    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+    pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
+        let name = resolve(self.copying.cluster_mut(), &self.key, Role::Entry).await?;
         if self.recursive {
-            let download = TreeDownload::new(&self.key, self.file)?;
-            let run = async |client: &Client| download.run(&self.source.at.view(client, &download.prefix).await?).await;
+            let download = TreeDownload::new(name, self.file)?;
+            let run =
+                async |client: &Client| download.run(&self.source.at.view(client, download.name.prefix()).await?).await;
             return self.copying.cluster().with_client("get", run).await;
         }
-        let key = Key::try_from(self.key)?;
+        let key = self.source.key_of(&name)?;
         let path = target_path(&key, self.file)?;
         self.copying
             .cluster()

@@ -11,9 +11,9 @@ use futures_util::TryStreamExt;
 use serde::Serialize;
 
 use crate::arguments::history_point::{AtArguments, parse_point, warn_if_inexact};
-use crate::arguments::key_prefix::KeyPrefix;
 use crate::connection::ClusterArguments;
 use crate::keys::directory_note::nothing_deleted;
+use crate::names::{Name, Role, resolve_or_here};
 use crate::output::{console, mtime};
 
 /// Number of keys per list request.
@@ -29,10 +29,11 @@ const NAME_PAGE_SIZE: u32 = 4000;
 )]
 #[allow(clippy::struct_excessive_bools, reason = "the flags are independent options")]
 pub(crate) struct LsArguments {
-    /// Glob pattern matched against the whole key (`*`, `?`, `[..]`, `{a,b}`) [default: all keys]
+    /// A file, a directory, or a pattern (`*`, `?`, `[..]`, `{a,b}`) in which `*` also matches `/` [default: the
+    /// working directory in a mount, or else all keys]
     pattern: Option<String>,
 
-    /// Treat PATTERN as a literal prefix, and show each subdirectory as one line instead of its keys
+    /// Show each directory as one line: the entries of DIR/, those that begin with PREFIX*, or only NAME
     #[arg(short, long, conflicts_with = "deleted")]
     directory: bool,
 
@@ -100,30 +101,27 @@ impl LsArguments {
             .map_or_else(|| "ls".to_owned(), |pattern| format!("ls {}", console::name_in_message(pattern)))
     }
 
-    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        self.cluster.with_client("ls", async |client| self.list(client).await).await?;
+    pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
+        let role = if self.directory { Role::Prefix } else { Role::Pattern };
+        let name = resolve_or_here(&mut self.cluster, self.pattern.as_deref(), role).await?;
+        self.cluster.with_client("ls", async |client| Box::pin(self.list(client, name)).await).await?;
         Ok(ExitStatus::Done)
     }
 
-    async fn list(&self, client: &Client) -> Result<(), Failure> {
-        let pattern = self.pattern.as_deref().unwrap_or_default();
+    async fn list(&self, client: &Client, name: Name) -> Result<(), Failure> {
+        let name = if self.deleted || self.at.point().is_some() { name.or_former_path(client).await? } else { name };
+        let pattern = name.tree_pattern();
         let found = if self.deleted {
-            self.list_deleted(client, pattern).await?
+            self.list_deleted(client, &name, &pattern).await?
         } else if self.directory {
-            self.list_directory(client, pattern).await?
+            self.list_directory(client, &name).await?
         } else {
-            self.list_keys(client, pattern).await?
+            self.list_keys(client, &name, &pattern).await? || self.list_as_directory(client, &name).await?
         };
         console::flush()?;
-        if self.directory
-            && !found
-            && let Ok(prefix) = pattern.parse::<KeyPrefix>()
-        {
-            prefix.warn_if_misspelled();
-        }
         match &self.pattern {
-            Some(_) if !found && self.deleted => Err(nothing_deleted(client, pattern).await),
-            Some(pattern) if !found => Err(ClientError::KeyNotFound { key: pattern.clone() }.into()),
+            Some(_) if !found && self.deleted => Err(nothing_deleted(client, &pattern).await),
+            Some(given) if !found && !name.is_top() => Err(ClientError::KeyNotFound { key: given.clone() }.into()),
             _ => Ok(()),
         }
     }
@@ -138,17 +136,21 @@ impl LsArguments {
     }
 
     /// Prints the matching keys. Returns false if there are none.
-    async fn list_keys(&self, client: &Client, pattern: &str) -> Result<bool, Failure> {
+    async fn list_keys(&self, client: &Client, name: &Name, pattern: &str) -> Result<bool, Failure> {
         let (view, mut after, mut found) = (self.at.view(client, literal_start(pattern)).await?, None, false);
         let (limit, detail) = self.paging();
+        // Such a pattern matches the directory beside each file that it matches.
+        let omits_no_directory = pattern.is_empty() || (pattern.ends_with('*') && !pattern.ends_with(r"\*"));
         loop {
             let NamePage { entries: page, names } = view.list_names(pattern, after.as_ref(), limit, detail).await?;
-            found |= !page.keys.is_empty() || !names.is_empty();
+            let keys: Vec<&Key> = page.keys.iter().map(|(key, _)| key).chain(names.iter().map(|it| &it.key)).collect();
+            found |= !keys.is_empty();
+            let hidden = name.hidden(&view, &keys, if omits_no_directory { &keys } else { &[] }).await?;
             for (key, stamped) in &page.keys {
-                self.print(key, &stamped.entry, None)?;
+                self.print(key, &name.show_listed(key, &hidden), &stamped.entry, None)?;
             }
-            for name in &names {
-                console::line(console::name(name.key.as_str()))?;
+            for listed in &names {
+                console::line(console::name(&name.show_listed(&listed.key, &hidden)))?;
             }
             after = page.continue_after;
             if after.is_none() {
@@ -158,72 +160,90 @@ impl LsArguments {
         }
     }
 
-    /// Prints the keys and subdirectories under `prefix` in one order. Returns false if there are none.
-    async fn list_directory(&self, client: &Client, prefix: &str) -> Result<bool, Failure> {
-        let (view, mut after, mut found) = (self.at.view(client, prefix).await?, None, false);
+    /// Prints the keys in the directory `name`, which is no file. Returns false if there are none.
+    async fn list_as_directory(&self, client: &Client, name: &Name) -> Result<bool, Failure> {
+        let is_unlisted = name.may_be_file() && !name.has_wildcard();
+        Ok(is_unlisted && self.list_keys(client, name, &prefix_pattern(name.prefix())).await?)
+    }
+
+    /// Prints the keys and subdirectories that `name` selects in one order. Returns false if there are none.
+    async fn list_directory(&self, client: &Client, name: &Name) -> Result<bool, Failure> {
+        let start = name.text();
+        let (view, mut after, mut found) = (self.at.view(client, start).await?, None, false);
         let (limit, detail) = self.paging();
+        let is_selected = |key: &Key| {
+            name.has_directory_form()
+                || (key.as_str() == start && name.may_be_file())
+                || (key.as_str() == name.prefix() && name.may_be_directory())
+        };
         // The directory's own marker is not one of its entries, unless it has data.
-        let is_shown = |key: &Key, size_bytes| key.as_str() != prefix || !prefix.ends_with(DELIMITER) || size_bytes > 0;
+        let is_shown = |key: &Key, size_bytes| {
+            is_selected(key) && (key.as_str() != start || !start.ends_with(DELIMITER) || size_bytes > 0)
+        };
         loop {
             let NamePage { entries: page, names } =
-                view.list_directory_names(prefix, after.as_ref(), limit, detail).await?;
-            found |= !page.keys.is_empty() || !page.directories.is_empty() || !names.is_empty();
-            let mut directories = page.directories.iter().peekable();
+                view.list_directory_names(start, after.as_ref(), limit, detail).await?;
+            let keys = page.keys.iter().map(|(key, _)| key).chain(page.directories.iter().map(|(key, _)| key));
+            let mut keys: Vec<&Key> = keys.chain(names.iter().map(|listed| &listed.key)).collect();
+            keys.sort_unstable();
+            found |= keys.iter().any(|key| is_selected(key));
+            let hidden = name.hidden(&view, &keys, &keys).await?;
+            let mut directories = page.directories.iter().filter(|(key, _)| is_selected(key)).peekable();
             for (key, stamped) in &page.keys {
-                while let Some((name, directory)) = directories.next_if(|(name, _)| name < key) {
-                    self.print_directory(name, directory)?;
+                while let Some((marker, directory)) = directories.next_if(|(marker, _)| marker < key) {
+                    self.print_directory(name, marker, directory)?;
                 }
                 if is_shown(key, stamped.entry.size_bytes) {
-                    self.print(key, &stamped.entry, None)?;
+                    self.print(key, &name.show_listed(key, &hidden), &stamped.entry, None)?;
                 }
             }
-            directories.try_for_each(|(name, directory)| self.print_directory(name, directory))?;
-            for name in names.iter().filter(|name| is_shown(&name.key, name.size_bytes)) {
-                console::line(console::name(name.key.as_str()))?;
+            directories.try_for_each(|(marker, directory)| self.print_directory(name, marker, directory))?;
+            for listed in names.iter().filter(|listed| is_shown(&listed.key, listed.size_bytes)) {
+                console::line(console::name(&name.show_listed(&listed.key, &hidden)))?;
             }
-            after = page.continue_after;
+            after = page.continue_after.filter(|last| name.has_directory_form() || last.as_str() < name.prefix());
             if after.is_none() {
-                warn_if_inexact(&view, Scope::Pattern(&prefix_pattern(prefix))).await?;
+                warn_if_inexact(&view, Scope::Pattern(&prefix_pattern(start))).await?;
                 return Ok(found);
             }
         }
     }
 
-    fn print_directory(&self, key: &Key, directory: &FoundDirectory) -> Result<(), Failure> {
-        let marker = directory.marker.map(|marker| marker.entry);
+    fn print_directory(&self, name: &Name, key: &Key, directory: &FoundDirectory) -> Result<(), Failure> {
+        let (marker, shown) = (directory.marker.map(|marker| marker.entry), name.show(key.as_str()));
         if self.json {
             let (mtime, uuid) = marker.map(|marker| (mtime(&marker.attributes), marker.blob.to_string())).unzip();
             console::json(&ListedDirectory { key: key.as_str(), directory: true, mtime, uuid })
         } else if self.long {
-            console::line(long_directory_line(key, marker.as_ref(), self.human))
+            console::line(long_directory_line(&shown, marker.as_ref(), self.human))
         } else {
-            console::line(console::name(key.as_str()))
+            console::line(console::name(&shown))
         }
     }
 
     /// Prints the matching deleted keys. Returns false if there are none.
-    async fn list_deleted(&self, client: &Client, pattern: &str) -> Result<bool, Failure> {
+    async fn list_deleted(&self, client: &Client, name: &Name, pattern: &str) -> Result<bool, Failure> {
         let deleted = DeletedFiles::new(client, pattern, self.since.as_ref()).await?;
         let (mut files, mut found) = (deleted.stream(), false);
         while let Some((key, version)) = files.try_next().await? {
             found = true;
-            self.print(&key, &version.entry.entry, version.ended_at_ms.map(precise_time))?;
+            self.print(&key, &name.show(key.as_str()), &version.entry.entry, version.ended_at_ms.map(precise_time))?;
         }
         Ok(found)
     }
 
-    fn print(&self, key: &Key, entry: &KeyEntry, deleted_at: Option<String>) -> Result<(), Failure> {
+    fn print(&self, key: &Key, shown: &str, entry: &KeyEntry, deleted_at: Option<String>) -> Result<(), Failure> {
         if self.json {
             console::json(&ListedKey { deleted_at, ..ListedKey::new(key, entry) })
         } else if self.long {
             console::line(long_line(
-                key,
+                shown,
                 entry,
                 &deleted_at.unwrap_or_else(|| short_mtime(&entry.attributes)),
                 self.human,
             ))
         } else {
-            console::line(console::name(key.as_str()))
+            console::line(console::name(shown))
         }
     }
 }
@@ -242,22 +262,22 @@ impl<'a> ListedKey<'a> {
     }
 }
 
-fn long_line(key: &Key, entry: &KeyEntry, time: &str, human: bool) -> String {
+fn long_line(name: &str, entry: &KeyEntry, time: &str, human: bool) -> String {
     let attributes = &entry.attributes;
     let size =
         if human { ByteSize::b(entry.size_bytes).display().iec().to_string() } else { entry.size_bytes.to_string() };
     let mode = mode_text(attributes.mode);
-    let key = console::name(key.as_str());
+    let name = console::name(name);
     let [uid, gid] =
         [attributes.uid, attributes.gid].map(|id| if id == DEFAULT_OWNER { "-".to_owned() } else { id.to_string() });
-    format!("{mode} {uid:>5} {gid:>5} {size:>12} {time} {key}")
+    format!("{mode} {uid:>5} {gid:>5} {size:>12} {time} {name}")
 }
 
 /// Formats a subdirectory in the columns of [`long_line`]. Without a marker, it has no attributes to show.
-fn long_directory_line(key: &Key, marker: Option<&KeyEntry>, human: bool) -> String {
+fn long_directory_line(name: &str, marker: Option<&KeyEntry>, human: bool) -> String {
     match marker {
-        Some(marker) => format!("d{}", &long_line(key, marker, &short_mtime(&marker.attributes), human)[1..]),
-        None => format!("d????????? {0:>5} {0:>5} {0:>12} {0:>10} {0:>9} {1}", "-", console::name(key.as_str())),
+        Some(marker) => format!("d{}", &long_line(name, marker, &short_mtime(&marker.attributes), human)[1..]),
+        None => format!("d????????? {0:>5} {0:>5} {0:>12} {0:>10} {0:>9} {1}", "-", console::name(name)),
     }
 }
 
@@ -322,10 +342,10 @@ mod tests {
     fn long_listing_has_the_columns_of_ls() {
         let (key, entry) = entry();
         assert_eq!(
-            long_line(&key, &entry, &short_mtime(&entry.attributes), false),
+            long_line(key.as_str(), &entry, &short_mtime(&entry.attributes), false),
             "-rw-r--r--  1000   100        12345 2023-11-14 22:13:20Z a b"
         );
-        assert!(long_line(&key, &entry, &short_mtime(&entry.attributes), true).contains(" 12.1 KiB "));
+        assert!(long_line(key.as_str(), &entry, &short_mtime(&entry.attributes), true).contains(" 12.1 KiB "));
     }
 
     #[test]

@@ -1,22 +1,22 @@
 use cairn_client::{Client, ClientError, DirectoryChange};
-use cairn_proto::records::Key;
+use cairn_proto::records::{InvalidKey, Key};
 use cairn_report::{ExitStatus, Failure};
 use cairn_undo::LeftBehind;
-use cairn_undo::key_streams::directory_prefix;
 use clap::Args;
 
 use crate::connection::ClusterArguments;
-use crate::keys::directory_note::{suggest_recursive, warn_if_mount_path};
+use crate::keys::directory_note::suggest_recursive;
+use crate::names::{Name, Role, resolve_pair};
 use crate::output::console;
 
 /// Arguments of `cairn mv`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  cairn mv draft.txt final.txt\n  cairn mv -r photos/new photos/2026")]
 pub(crate) struct MvArguments {
-    /// Key to rename
+    /// File to rename
     old: String,
 
-    /// New key; replaced atomically if it exists
+    /// New name, which is replaced atomically if it exists, or a directory to move the file into
     new: String,
 
     /// Rename the directory OLD/ to NEW/ with all its keys, atomically; NEW/ must be absent or empty
@@ -36,13 +36,19 @@ impl MvArguments {
         format!("mv {} {}", console::name_in_message(&self.old), console::name_in_message(&self.new))
     }
 
-    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        warn_if_mount_path(&self.new);
+    pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
+        let role = if self.recursive { Role::Entry } else { Role::Destination };
+        let (source, target) = resolve_pair(&mut self.cluster, [(&self.old, Role::Entry), (&self.new, role)]).await?;
         if self.recursive {
-            return self.rename_directory().await;
+            return self.rename_directory(&source, &target).await;
         }
-        let (old, new) = (Key::try_from(self.old)?, Key::try_from(self.new)?);
+        let old = source.file()?;
+        if self.new.is_empty() {
+            return Err(InvalidKey::Empty.into());
+        }
         let rename = async |client: &Client| {
+            let new =
+                if source.has_directory_form() { target.key()? } else { target.key_for(client, old.as_str()).await? };
             let renamed = client.rename(&old, &new, self.no_replace).await.map_err(Failure::from);
             suggest_recursive(&client.view(), old.as_str(), renamed).await
         };
@@ -50,8 +56,11 @@ impl MvArguments {
         Ok(ExitStatus::Done)
     }
 
-    async fn rename_directory(&self) -> Result<ExitStatus, Failure> {
-        let (old, new) = (Key::try_from(directory_prefix(&self.old))?, Key::try_from(directory_prefix(&self.new))?);
+    async fn rename_directory(&self, source: &Name, target: &Name) -> Result<ExitStatus, Failure> {
+        let (old, new) = (Key::try_from(source.prefix())?, Key::try_from(target.prefix())?);
+        if !source.may_be_directory() {
+            return Err(Failure::usage("the source is a file; omit -r"));
+        }
         let rename = async |client: &Client| {
             let left = LeftBehind::read(client, &old).await;
             let change = client.rename_directory(&old, &new, self.no_replace).await;

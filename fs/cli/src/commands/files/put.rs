@@ -8,15 +8,16 @@ use std::path::{Path, PathBuf};
 
 use cairn_client::{Client, WritePath};
 use cairn_codec::Layout;
-use cairn_proto::records::{Key, KeyEntry};
+use cairn_proto::records::{InvalidKey, Key, KeyEntry};
 use cairn_report::{ExitStatus, Failure};
+use cairn_undo::key_streams::is_marker;
 use clap::Args;
 use serde::Serialize;
 
 use crate::connection::CopyArguments;
-use crate::keys::directory_note::warn_if_mount_path;
+use crate::names::{Name, Role, resolve_or_here};
 use crate::output::{Progress, console};
-use destination::Destination;
+use destination::{Destination, NEEDS_A_NAME};
 use source::PutSource;
 use tree::TreeUpload;
 
@@ -27,11 +28,10 @@ pub(crate) struct PutArguments {
     /// File to upload; `-` for standard input
     file: PathBuf,
 
-    /// Destination key [default: the file's name]
+    /// Name of the stored file, or a directory to store it in [default: the file's name]
     key: Option<String>,
 
-    /// Upload the contents of the directory FILE under KEY/, with modes, times, links and user.* attributes; an empty
-    /// KEY means the top level
+    /// Upload the contents of the directory FILE under KEY/, with modes, times, links and user.* attributes
     #[arg(short, long)]
     recursive: bool,
 
@@ -65,10 +65,11 @@ impl PutArguments {
         format!("put {}", console::name_in_message(&self.file.to_string_lossy()))
     }
 
-    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        warn_if_mount_path(self.key.as_deref().unwrap_or_default());
+    pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
+        let role = if self.recursive { Role::Target } else { Role::Destination };
+        let target = resolve_or_here(self.copying.cluster_mut(), self.key.as_deref(), role).await?;
         if self.recursive {
-            let upload = TreeUpload::new(&self.file, self.key.as_deref(), self.layout)?;
+            let upload = TreeUpload::new(&self.file, &target, self.key.is_some(), self.layout)?;
             let run = async |client: &Client| {
                 client.set_write_path(self.write_path);
                 upload.run(client).await
@@ -79,16 +80,26 @@ impl PutArguments {
             }
             return Ok(status);
         }
-        let key = key(&self.file, self.key.as_deref())?;
+        let default_name = self.key.is_none().then(|| file_name(&self.file)).transpose()?;
         let mut source = PutSource::open(&self.file).await?;
-        let client = self.copying.cluster().connect("put").await?;
-        client.set_write_path(self.write_path);
-        let mut progress = Progress::new(key.as_str(), source.size_bytes());
-        let to = Destination { client: &client, key: &key, layout: self.layout };
-        let stored = to.store(&mut source, &mut progress).await;
-        drop(progress);
-        client.close().await;
-        let entry = stored?;
+        if self.key.as_deref() == Some("") {
+            return Err(InvalidKey::Empty.into());
+        }
+        // The name of a pipe or a device says nothing about its contents.
+        let name = default_name.or_else(|| self.file.file_name()?.to_str().filter(|_| source.can_restart()));
+        if name.is_none() {
+            check_nameless(&target)?;
+        }
+        let store = async |client: &Client| {
+            client.set_write_path(self.write_path);
+            let key = if let Some(name) = name { target.key_for(client, name).await? } else { target.key()? };
+            let mut progress = Progress::new(key.as_str(), source.size_bytes());
+            let creates_directory = is_marker(&key) && !target.is_explicit();
+            let to = Destination { client, key: &key, layout: self.layout, creates_directory };
+            let entry = to.store(&mut source, &mut progress).await?;
+            Ok::<_, Failure>((key, entry))
+        };
+        let (key, entry) = Box::pin(self.copying.cluster().with_client("put", store)).await?;
         if self.json {
             console::json(&PutReport::new(&key, &entry))?;
         }
@@ -102,18 +113,19 @@ impl PutReport {
     }
 }
 
-/// Returns the destination key: `given` if set, otherwise the file's name.
-fn key(file: &Path, given: Option<&str>) -> Result<Key, Failure> {
-    let text = match given {
-        Some(given) => given,
-        None if file == Path::new("-") => return Err(Failure::NoKeyForStandardInput),
-        None if file.file_name().is_none() && file.is_dir() => return Err(Failure::usage(source::IS_A_DIRECTORY)),
-        None => {
-            let name = file.file_name().and_then(|name| name.to_str());
-            name.ok_or_else(|| Failure::NoFileName(file.to_owned()))?
-        }
-    };
-    Ok(Key::try_from(text)?)
+/// Fails unless an input without a name can be stored as `target`.
+fn check_nameless(target: &Name) -> Result<(), Failure> {
+    target.key()?;
+    target.file().map(drop).map_err(|_| Failure::usage(NEEDS_A_NAME))
+}
+
+/// Returns the name under which `file` is stored if the command has no destination.
+fn file_name(file: &Path) -> Result<&str, Failure> {
+    match file.file_name() {
+        _ if file == Path::new("-") => Err(Failure::NoKeyForStandardInput),
+        None if file.is_dir() => Err(Failure::usage(source::IS_A_DIRECTORY)),
+        name => name.and_then(|name| name.to_str()).ok_or_else(|| Failure::NoFileName(file.to_owned())),
+    }
 }
 
 #[cfg(test)]
@@ -121,20 +133,17 @@ mod tests {
     use cairn_client::ClientError;
 
     use super::destination::can_retry_upload;
-    use super::{PutReport, key};
+    use super::{PutReport, file_name};
     use cairn_proto::ids::{BlobId, SessionId};
     use cairn_proto::records::{Attributes, Key, KeyEntry};
-    use cairn_report::{ExitStatus, Failure};
+    use cairn_report::Failure;
     use std::path::Path;
 
     #[test]
     fn key_defaults_to_the_file_name() {
-        assert_eq!(key(Path::new("/a/photo.jpg"), None).unwrap().as_str(), "photo.jpg");
-        assert_eq!(key(Path::new("/a/photo.jpg"), Some("2026/photo")).unwrap().as_str(), "2026/photo");
-        assert!(matches!(key(Path::new("-"), None), Err(Failure::NoKeyForStandardInput)));
-        assert!(matches!(key(Path::new("/a/.."), None), Err(Failure::NoFileName(_))));
-        let failure = key(Path::new("x"), Some("")).unwrap_err();
-        assert_eq!(failure.exit_status(), ExitStatus::Usage);
+        assert_eq!(file_name(Path::new("/a/photo.jpg")).unwrap(), "photo.jpg");
+        assert!(matches!(file_name(Path::new("-")), Err(Failure::NoKeyForStandardInput)));
+        assert!(matches!(file_name(Path::new("/a/..")), Err(Failure::NoFileName(_))));
     }
 
     #[test]

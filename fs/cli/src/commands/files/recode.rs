@@ -6,7 +6,7 @@ use cairn_master::plan::ChunkCounts;
 use cairn_proto::ids::BlobId;
 use cairn_proto::records::{Key, KeyEntry, checked_layout, wire_layout};
 use cairn_proto::{RefusalCause, wire};
-use cairn_report::{ExitStatus, Failure, KeyLoop, plural, size, stops_uploads};
+use cairn_report::{ExitStatus, Failure, KeyLoop, Reporter, plural, size, stops_uploads};
 use clap::Args;
 use futures_util::stream;
 use serde::Serialize;
@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use super::du::total_usage;
 use crate::connection::CopyArguments;
+use crate::names::{KEY_SCHEME, Role, resolve};
 use crate::output::{ConsoleReporter, Progress, console};
 
 /// Number of keys per list request.
@@ -34,7 +35,7 @@ const VERSIONS_OMITTED: &str = "former versions keep their layout; an administra
 #[command(after_help = "Examples:\n  cairn recode --exposed\n  cairn recode '*' --layout 6+3\n  \
                   cairn recode 'archive/*' --layout 10+4 --bandwidth 50MiB")]
 pub(crate) struct RecodeArguments {
-    /// Glob pattern matched against the whole key, also of versions, snapshots and the history
+    /// A file, a directory or a pattern, as in `cairn ls`; also selects versions, snapshots and the history
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     #[arg(required_unless_present = "exposed")]
     pattern: Option<String>,
@@ -97,16 +98,24 @@ impl RecodeArguments {
         Ok((layout, Some(total.size_bytes)))
     }
 
-    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        self.copying.clone().cluster().with_client("recode", async |client| self.recode_all(client).await).await
+    pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
+        let text = self.pattern.take();
+        let name = resolve(self.copying.cluster_mut(), text.as_deref().unwrap_or(KEY_SCHEME), Role::Pattern).await?;
+        let cluster = self.copying.clone().cluster();
+        let recode = async |client: &Client| {
+            let name = name.or_directory(&client.view()).await?;
+            self.pattern = Some(name.tree_pattern()).filter(|pattern| !pattern.is_empty());
+            self.recode_all(client, if text.is_some() { &name } else { &ConsoleReporter }).await
+        };
+        Box::pin(cluster.with_client("recode", recode)).await
     }
 
     /// Recodes the data, continuing after a failure of one file. The last failure determines the exit code, which is
     /// that of `NotReady` if other work remains.
-    async fn recode_all(&self, client: &Client) -> Result<ExitStatus, Failure> {
+    async fn recode_all(&self, client: &Client, reporter: &dyn Reporter) -> Result<ExitStatus, Failure> {
         let (layout, total_bytes) = self.prepare(client).await?;
         let concurrent_files = if self.copying.is_limited() { 1 } else { CONCURRENT_FILES };
-        let mut key_loop = KeyLoop::new(&ConsoleReporter, "recode", concurrent_files).also_stopping_at(|error| {
+        let mut key_loop = KeyLoop::new(reporter, "recode", concurrent_files).also_stopping_at(|error| {
             stops_uploads(error) || (matches!(error, ClientError::Refused { .. }) && !is_locked(error))
         });
         let (mut report, mut omits_versions) = (RecodeReport::default(), false);

@@ -12,6 +12,7 @@ use futures_util::{StreamExt, stream};
 
 use crate::connection::ClusterArguments;
 use crate::keys::directory_note::{Contents, note_contents};
+use crate::names::{Name, Role, resolve_all};
 use crate::output::console;
 use purge::purge;
 use tree::TreeRemoval;
@@ -28,7 +29,7 @@ const CONCURRENT_PURGES: usize = 16;
 #[command(group(ArgGroup::new("confirmable").args(["purge", "recursive", "version_id"]).multiple(true)))]
 #[expect(clippy::struct_excessive_bools, reason = "each is a command-line flag")]
 pub(crate) struct RmArguments {
-    /// Keys to delete
+    /// Files to delete
     #[arg(required = true, value_name = "KEY")]
     keys: Vec<String>,
 
@@ -53,8 +54,7 @@ pub(crate) struct RmArguments {
     #[arg(long, requires = "version_id", conflicts_with_all = ["purge", "recursive"])]
     bypass_governance: bool,
 
-    /// Confirm a permanent deletion: --purge, --version-id, or -r while the history is off. Also confirms -r if KEY
-    /// could be mistaken for a path in a mount that has a different key
+    /// Confirm a permanent deletion: --purge, --version-id, or -r while the history is off
     #[arg(long, requires = "confirmable")]
     yes: bool,
 
@@ -64,23 +64,23 @@ pub(crate) struct RmArguments {
 
 impl RmArguments {
     /// Deletes the keys, continuing after failures. The last failure determines the exit code.
-    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+    pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
+        let names = resolve_all(&mut self.cluster, &self.keys, Role::Entry).await?;
         if let Some(id) = self.version_id {
-            return Box::pin(self.remove_version(id)).await;
+            return Box::pin(self.remove_version(&names, id)).await;
         }
         let client = self.cluster.connect("rm").await?;
-        let keys: Vec<_> = self.keys.iter().map(|text| Key::try_from(text.as_str())).collect();
+        let keys: Vec<_> = names.iter().map(Name::file).collect();
         let single_keys = keys.iter().flatten().filter(|_| !self.recursive);
         let mut results = self.remove(&client, single_keys).await.into_iter();
         let contents = if self.purge { Contents::CurrentAndFormer } else { Contents::Current };
         let mut status = ExitStatus::Done;
-        for (text, key) in self.keys.iter().zip(keys) {
+        for (name, key) in names.iter().zip(keys) {
+            let (text, is_key) = (name.given(), key.is_ok());
             let result = match key {
-                Ok(key) if self.recursive => {
-                    TreeRemoval { client: &client, name: &key, purges: self.purge }.run(self.yes).await
-                }
+                _ if self.recursive => TreeRemoval { client: &client, name, purges: self.purge }.run(self.yes).await,
                 Ok(_) => results.next().unwrap_or(Ok(())).map(|()| ExitStatus::Done),
-                Err(invalid) => Err(invalid.into()),
+                Err(refusal) => Err(refusal),
             };
             let is_missing = matches!(result, Err(Failure::Client(ClientError::KeyNotFound { .. })));
             let is_deleted = result.is_ok();
@@ -90,7 +90,11 @@ impl RmArguments {
                 Err(_) if is_missing && self.force => {}
                 Err(failure) => status = console::key_failure("rm", text, &failure),
             }
-            if !self.recursive && note_contents(&client, "rm", text, !is_missing, contents).await && is_deleted {
+            if !self.recursive
+                && is_key
+                && note_contents(&client, "rm", name, !is_missing, contents).await
+                && is_deleted
+            {
                 let name = console::name_in_message(text);
                 console::warning(format_args!(
                     "{name} has lost its mode and owner, so all users of a mount can enter it; \
@@ -102,14 +106,14 @@ impl RmArguments {
         Ok(status)
     }
 
-    async fn remove_version(&self, id: VersionId) -> Result<ExitStatus, Failure> {
-        let [text] = self.keys.as_slice() else { return Err(Failure::usage("--version-id needs exactly one key")) };
-        let (key, bypasses_governance) = (&Key::try_from(text.as_str())?, self.bypass_governance);
+    async fn remove_version(&self, names: &[Name], id: VersionId) -> Result<ExitStatus, Failure> {
+        let [name] = names else { return Err(Failure::usage("--version-id needs exactly one key")) };
+        let (key, bypasses_governance) = (&name.key()?, self.bypass_governance);
         let remove =
             async |client: &Client| VersionRemoval { client, key, id, bypasses_governance }.run(self.yes).await;
         Ok(match self.cluster.with_client("rm", remove).await {
             Err(failure) if !self.force || !matches!(failure, Failure::NotFound(_)) => {
-                console::key_failure("rm", text, &failure)
+                console::key_failure("rm", name.given(), &failure)
             }
             _ => ExitStatus::Done,
         })

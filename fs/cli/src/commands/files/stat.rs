@@ -14,6 +14,7 @@ use clap::Args;
 use serde::Serialize;
 
 use crate::connection::ClusterArguments;
+use crate::names::{Role, resolve};
 use crate::output::{console, mtime, number, plain_table};
 use chunk_status::{ChunkStatus, chunks_of, spare};
 use lock_status::LockStatus;
@@ -22,7 +23,7 @@ use lock_status::LockStatus;
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  cairn stat photo.jpg")]
 pub(crate) struct StatArguments {
-    /// Key to inspect
+    /// File to inspect
     key: String,
 
     /// Print the result as JSON
@@ -100,8 +101,9 @@ impl StatArguments {
         format!("stat {}", console::name_in_message(&self.key))
     }
 
-    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        let key = Key::try_from(self.key.as_str())?;
+    pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
+        let name = resolve(&mut self.cluster, &self.key, Role::Entry).await?;
+        let key = Key::try_from(if name.may_be_file() { name.text() } else { name.prefix() })?;
         let fetch = async |client: &Client| {
             let found = client.look_up(&key).await?.ok_or_else(|| ClientError::KeyNotFound { key: key.to_string() })?;
             let locks = client.lock_holders(&key).await?.into_iter().map(LockStatus::from).collect();

@@ -1,19 +1,13 @@
-//! The parts that the commands for trees share: the target, and the progress and report of `put -r` and `get -r`.
+//! The parts that `put -r` and `get -r` share: the progress and the report.
 
-use cairn_report::{ExitStatus, Failure, KeyLoop, plural, stops_uploads};
-use cairn_undo::key_streams::directory_prefix;
+use cairn_report::{ExitStatus, Failure, KeyLoop, Reporter, plural, stops_uploads};
 use futures_util::Stream;
 use serde::Serialize;
 
-use crate::output::{ConsoleReporter, Progress, console};
+use crate::output::{Progress, console};
 
 /// Number of files copied concurrently. The client's memory budgets limit the data in flight.
 const CONCURRENT_FILES: usize = 32;
-
-/// Returns the prefix for a destination that the user typed. As in a local path, `.` is the top level.
-pub(super) fn given_prefix(given: &str) -> String {
-    directory_prefix(given).trim_start_matches("./").to_owned()
-}
 
 /// An entry of a tree that was copied.
 #[derive(Debug, Clone, Copy)]
@@ -47,16 +41,16 @@ impl TreeReport {
 }
 
 /// The copy of one tree.
-pub(super) struct TreeCopy {
+pub(super) struct TreeCopy<'a> {
     command: &'static str,
-    key_loop: KeyLoop<'static>,
+    key_loop: KeyLoop<'a>,
     progress: Progress,
     report: TreeReport,
 }
 
-impl TreeCopy {
-    pub(super) fn new(command: &'static str) -> Self {
-        let key_loop = KeyLoop::new(&ConsoleReporter, command, CONCURRENT_FILES).also_stopping_at(stops_uploads);
+impl<'a> TreeCopy<'a> {
+    pub(super) fn new(command: &'static str, reporter: &'a dyn Reporter) -> Self {
+        let key_loop = KeyLoop::new(reporter, command, CONCURRENT_FILES).also_stopping_at(stops_uploads);
         Self { command, key_loop, progress: Progress::new(command, None), report: TreeReport::default() }
     }
 
@@ -84,15 +78,5 @@ impl TreeCopy {
             console::message(format_args!("cairn: {}: {failed} failed and {copied} succeeded", self.command));
         }
         (report, self.key_loop.status())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::given_prefix;
-
-    #[test]
-    fn dot_is_the_top_level() {
-        assert_eq!([".", "./", "./a", "a/", ".a", ""].map(given_prefix), ["", "", "a/", "a/", ".a/", ""]);
     }
 }

@@ -7,8 +7,8 @@ use cairn_report::{ExitStatus, Failure};
 use clap::Args;
 use serde::Serialize;
 
-use crate::arguments::key_prefix::KeyPrefix;
 use crate::connection::ClusterArguments;
+use crate::names::{Name, Role, resolve_or_here};
 use crate::output::{console, mtime};
 
 /// Arguments of `cairn watch`.
@@ -18,7 +18,8 @@ use crate::output::{console, mtime};
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  cairn watch\n  cairn watch 'photos/*' --json")]
 pub(crate) struct WatchArguments {
-    /// Glob pattern matched against the whole key (`*`, `?`, `[..]`, `{a,b}`) [default: all keys]
+    /// A file, a directory, or a pattern (`*`, `?`, `[..]`, `{a,b}`) in which `*` also matches `/` [default: the
+    /// working directory in a mount, or else all keys]
     pattern: Option<String>,
 
     /// Print one JSON object per line
@@ -48,21 +49,20 @@ impl WatchArguments {
             .map_or_else(|| "watch".to_owned(), |pattern| format!("watch {}", console::name_in_message(pattern)))
     }
 
-    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        // A pattern that matches nothing looks like a quiet cluster.
-        let start = self.pattern.as_deref().and_then(|pattern| pattern.split(['*', '?', '[', '{', '\\']).next());
-        if let Some(start) = start.and_then(|start| start.parse::<KeyPrefix>().ok()) {
-            start.warn_if_misspelled();
-        }
+    pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
+        // A pattern that matches nothing would look like a quiet cluster.
+        let watched = resolve_or_here(&mut self.cluster, self.pattern.as_deref(), Role::PatternRule).await?;
         let stop = StopSignals::listen()?;
+        let follow = async |client: &Client| self.follow(client, watched).await;
         tokio::select! {
             () = stop.first() => Ok(ExitStatus::Done),
-            outcome = self.cluster.with_client("watch", async |client| self.follow(client).await) => match outcome? {},
+            outcome = self.cluster.with_client("watch", follow) => match outcome? {},
         }
     }
 
-    async fn follow(&self, client: &Client) -> Result<Infallible, Failure> {
-        let mut watch = client.watch(self.pattern.as_deref().unwrap_or_default());
+    async fn follow(&self, client: &Client, watched: Name) -> Result<Infallible, Failure> {
+        let watched = &watched.or_directory(&client.view()).await?;
+        let mut watch = client.watch(&watched.tree_pattern());
         let mut is_disconnected = false;
         loop {
             let event = watch.next().await?;
@@ -77,18 +77,18 @@ impl WatchArguments {
                     if was_disconnected {
                         console::message("cairn: watch: reconnected; no changes were missed");
                     }
-                    self.print(&changes)?;
+                    self.print(watched, &changes)?;
                 }
             }
         }
     }
 
-    fn print(&self, changes: &[KeyChange]) -> Result<(), Failure> {
+    fn print(&self, watched: &Name, changes: &[KeyChange]) -> Result<(), Failure> {
         for change in changes {
             if self.json {
                 console::json(&ChangeOutput::new(change))?;
             } else {
-                console::line(format_args!("{:<10} {}", name(&change.event), console::name(change.key.as_str())))?;
+                console::line(format_args!("{:<10} {}", name(&change.event), watched.printed(change.key.as_str())))?;
             }
         }
         console::flush()

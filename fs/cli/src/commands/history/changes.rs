@@ -3,19 +3,20 @@
 use std::time::Duration;
 
 use cairn_client::{Client, HistoryError, Point};
-use cairn_proto::records::common_directory;
+use cairn_proto::records::{common_directory, prefix_pattern};
 use cairn_proto::values;
 use cairn_proto::wire::{ChangeSummary, Origin};
 use cairn_report::{ExitStatus, Failure, precise_time};
+use cairn_undo::key_streams::keys_in_history;
 use cairn_undo::{Actor, OriginFields, default_pause_ms, exact_point};
 use clap::Args;
+use futures_util::TryStreamExt;
 use serde::Serialize;
 
 use super::origin_filter::OriginFilter;
 use crate::arguments::history_point::{POINT_FORMS, parse_point};
-use crate::arguments::key_prefix::KeyPrefix;
-use crate::arguments::mount_path::resolve_prefix;
 use crate::connection::ClusterArguments;
+use crate::names::{Name, Role, resolve_or_here};
 use crate::output::{Progress, console, plain_table};
 
 /// Maximum value of `--limit`.
@@ -28,8 +29,9 @@ const BURST_PAUSE_MS: u64 = 500;
 #[command(after_help = "Examples:\n  cairn changes\n  cairn changes photos/ --user ann --program rm\n  \
     cairn changes photos/ --before 14:05 --pause 1m")]
 pub(crate) struct ChangesArguments {
-    /// Key prefix, not a pattern, or an absolute path in a mount [default: all keys]
-    prefix: Option<KeyPrefix>,
+    /// A directory, a file, or TEXT* for all keys that begin with TEXT [default: the working directory in a mount, or
+    /// else all keys]
+    prefix: Option<String>,
 
     /// Group the commands of a user until this long without a change; 0s shows every step [default: one command, up to
     /// a pause of 1m; 500ms for a server, an editor or an unknown origin]
@@ -93,10 +95,9 @@ struct Grouping {
 
 impl ChangesArguments {
     pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
-        if let Some(prefix) = &mut self.prefix {
-            resolve_prefix(&mut self.cluster, prefix).await?;
-        }
-        let found = self.cluster.with_client("changes", async |client| self.collect(client).await).await?;
+        let name = resolve_or_here(&mut self.cluster, self.prefix.as_deref(), Role::Prefix).await?;
+        let found =
+            self.cluster.with_client("changes", async |client| Box::pin(self.collect(client, &name)).await).await?;
         if self.json {
             found.groups.iter().try_for_each(console::json)?;
         } else if found.groups.is_empty() {
@@ -106,7 +107,7 @@ impl ChangesArguments {
                 "No changes in the history"
             })?;
         } else {
-            console::line(table(&found.groups))?;
+            console::line(table(&found.groups, &name))?;
         }
         console::flush()?;
         if let Some(index) = found.omitted {
@@ -115,9 +116,8 @@ impl ChangesArguments {
         Ok(ExitStatus::Done)
     }
 
-    async fn collect(&self, client: &Client) -> Result<Grouping, Failure> {
-        let prefix = self.prefix.clone().unwrap_or_default();
-        prefix.warn_by_keys(client).await;
+    async fn collect(&self, client: &Client, name: &Name) -> Result<Grouping, Failure> {
+        let prefix = if is_file(client, name).await? { name.text() } else { name.prefix() };
         let mut through = match &self.before {
             _ if client.cluster_settings().await?.history_ms() == 0 => return Err(HistoryError::Off.into()),
             Some(point) => client.view_at(point).await?.index().unwrap_or(0),
@@ -126,7 +126,7 @@ impl ChangesArguments {
         let mut grouping = Grouping { pause: self.pause, limit: self.limit.into(), ..Grouping::default() };
         let mut progress = Progress::counter("changes read");
         loop {
-            let page = client.changes(prefix.as_str(), through).await?;
+            let page = client.changes(prefix, through).await?;
             progress.advance(page.changes.len());
             through = page.continue_through;
             let mut changes = page.changes.iter().map(|change| (change, origin_of(change)));
@@ -137,6 +137,17 @@ impl ChangesArguments {
             }
         }
     }
+}
+
+/// Returns whether `name` is or was a file, and no directory. The masters select changes only by prefix.
+async fn is_file(client: &Client, name: &Name) -> Result<bool, Failure> {
+    if !name.may_be_file() || !name.may_be_directory() {
+        return Ok(name.may_be_file());
+    }
+    let pattern = prefix_pattern(name.prefix());
+    let is_directory = !client.list(&pattern, None, 1).await?.keys.is_empty()
+        || keys_in_history(client, &pattern).try_next().await?.is_some();
+    Ok(!is_directory && !client.all_versions(&name.key()?).await?.is_empty())
 }
 
 impl Grouping {
@@ -193,7 +204,7 @@ impl Group {
     }
 }
 
-fn table(groups: &[Group]) -> String {
+fn table(groups: &[Group], given: &Name) -> String {
     let mut table = plain_table(&["POINT BEFORE", "STARTED AT", "HOST", "USER", "PROGRAM", "DIRECTORY", "CHANGES"]);
     for group in groups {
         let counts = [
@@ -206,7 +217,8 @@ fn table(groups: &[Group]) -> String {
         let counts = counts.iter().filter(|(count, _)| *count > 0).map(|(count, kind)| format!("{count} {kind}"));
         let counts = counts.collect::<Vec<_>>().join(", ");
         let OriginFields { host, user, program } = &group.author;
-        let [host, user, program, directory] = [host, user, program, &group.directory]
+        let directory = if group.directory.is_empty() { "".into() } else { given.show(&group.directory) };
+        let [host, user, program, directory] = [host.as_str(), user, program, &directory]
             .map(|name| if name.is_empty() { "-".to_owned() } else { console::name_in_message(name).into_owned() });
         table.add_row([&group.before, &group.started_at, &host, &user, &program, &directory, &counts]);
     }

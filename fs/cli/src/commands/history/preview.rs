@@ -6,6 +6,7 @@ use std::io::{self, IsTerminal};
 use cairn_report::Failure;
 use cairn_undo::ReturningSetting;
 
+use crate::names::Name;
 use crate::output::console;
 
 /// Number of keys that a preview names for each verb.
@@ -25,8 +26,8 @@ impl Preview {
         }
     }
 
-    pub(super) fn add_setting(&mut self, setting: &ReturningSetting) {
-        let key = console::name(&setting.key);
+    pub(super) fn add_setting(&mut self, setting: &ReturningSetting, given: &Name) {
+        let key = given.printed(&setting.key);
         match setting.name {
             Some(name) => self.add("set", format!("{name} of {key}")),
             None => self.add("publish", key),

@@ -11,10 +11,9 @@ use serde::Serialize;
 
 use self::lock::{lock, parse_period};
 use self::schedule::{ScheduleArguments, ScheduleList, unschedule};
-use crate::arguments::key_prefix::KeyPrefix;
-use crate::arguments::mount_path::resolve_prefix;
 use crate::connection::{ClusterArguments, QueryArguments};
 use crate::invocation::Invocation;
+use crate::names::{Name, prefix_text, resolve_scope};
 use crate::output::{console, plain_table};
 
 /// Arguments of `cairn snapshot`.
@@ -74,9 +73,9 @@ struct CreateArguments {
     /// Name of the snapshot: a letter, followed by up to 63 letters, digits, dots, hyphens and underscores
     name: String,
 
-    /// Keep only the keys that begin with PREFIX, or the files under an absolute path in a mount
-    #[arg(long, default_value = "", hide_default_value = true)]
-    prefix: KeyPrefix,
+    /// Keep only this directory, or with TEXT* the keys that begin with TEXT
+    #[arg(long)]
+    prefix: Option<String>,
 
     /// Lock the snapshot for this long, such as 30d; not even an administrator can delete it earlier
     #[arg(long, value_name = "DURATION", value_parser = parse_period)]
@@ -131,8 +130,8 @@ impl SnapshotArguments {
         let subject = |verb: &str, name: &str| format!("snapshot {verb} {}", console::name_in_message(name));
         match self.command {
             SnapshotCommand::Create(mut create) => Invocation::new(subject("create", &create.name), async move {
-                resolve_prefix(&mut create.cluster, &mut create.prefix).await?;
-                create.cluster.with_client("snapshot create", async |client| create.run(client).await).await
+                let scope = resolve_scope(&mut create.cluster, create.prefix.as_deref()).await?;
+                create.cluster.with_client("snapshot create", async |client| create.run(client, &scope).await).await
             }),
             SnapshotCommand::List(query) => query.invocation("snapshot list", Client::snapshots, SnapshotList::text),
             SnapshotCommand::Delete { name, yes, cluster } => Invocation::new(subject("delete", &name), async move {
@@ -155,9 +154,9 @@ impl SnapshotArguments {
 }
 
 impl CreateArguments {
-    async fn run(&self, client: &Client) -> Result<ExitStatus, Failure> {
-        self.prefix.warn_if_unused(client).await?;
-        let (name, prefix) = (self.name.clone(), self.prefix.as_str().to_owned());
+    async fn run(&self, client: &Client, scope: &Name) -> Result<ExitStatus, Failure> {
+        scope.check_has_file(client).await?;
+        let (name, prefix) = (self.name.clone(), scope.prefix().to_owned());
         let is_created = if let Some(period_ms) = self.lock {
             lock(client, LockSnapshotRequest { request: None, name, period_ms, create: true, prefix }, self.yes).await?
         } else {
@@ -214,7 +213,7 @@ impl SnapshotList {
             let prefix = match line.prefix.as_deref() {
                 None => "(hidden)".into(),
                 Some("") => "-".into(),
-                Some(prefix) => console::name(prefix),
+                Some(prefix) => console::name(&prefix_text(prefix)).into_owned(),
             };
             table.add_row([line.name.as_str(), &line.created_at, line.locked_until.as_deref().unwrap_or("-"), &prefix]);
         }

@@ -9,7 +9,7 @@ use cairn_client::Client;
 use cairn_mount::filesystem::origin_of_this_process;
 use cairn_proto::values;
 use cairn_proto::wire::Origin;
-use cairn_report::{ExitStatus, Failure, plural, quote};
+use cairn_report::{ExitStatus, Failure, Reporter, plural, quote};
 use cairn_undo::{Consent, Outcome, Preview, RecentChanges, Remainder, Report, Search};
 use clap::Args;
 
@@ -17,7 +17,8 @@ use self::listing::{effect, print_preview, programs};
 use self::place::Place;
 use super::preview::{is_yes, read_reply};
 use crate::connection::ClusterArguments;
-use crate::output::{ConsoleReporter, console};
+use crate::names::{Role, resolve_or_here};
+use crate::output::console;
 
 const SEPARATION_HINT: &str = "--pause 0s separates a deletion from an earlier creation";
 
@@ -28,8 +29,8 @@ const SEPARATION_HINT: &str = "--pause 0s separates a deletion from an earlier c
 )]
 #[expect(clippy::struct_excessive_bools, reason = "each is a command-line flag")]
 pub(crate) struct UndoArguments {
-    /// File or directory, which need not exist any more: a path in a mount, or else a key [default: the whole
-    /// mount at a prompt, the working directory in a script, and all keys outside a mount]
+    /// File or directory, which need not exist any more [default: the whole mount at a prompt, the working directory in
+    /// a script, and all keys outside a mount]
     path: Option<String>,
 
     /// Undo this change from the list [default: your last line, or in a script its last step]
@@ -79,13 +80,8 @@ enum Decision {
 impl UndoArguments {
     pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
         let caller = origin_of_this_process().fields().clone();
-        let mut place = Place::resolve(self.path.as_deref())?;
-        if self.path.is_none() && is_typed(&caller) {
-            place = place.whole_mount()?.unwrap_or(place);
-        }
-        if let Some((mount, _)) = &place.mount {
-            self.cluster.prefer_mount(mount);
-        }
+        let name = resolve_or_here(&mut self.cluster, self.path.as_deref(), Role::Entry).await?;
+        let place = if self.path.is_none() && is_typed(&caller) { Place::around(&name) } else { Place::of(&name) };
         place.flush();
         loop {
             let undo = async |client: &Client| Box::pin(self.undo(client, &place, &caller)).await;
@@ -97,14 +93,14 @@ impl UndoArguments {
         }
     }
 
-    async fn undo(&self, client: &Client, place: &Place, caller: &Origin) -> Result<Decision, Failure> {
+    async fn undo(&self, client: &Client, place: &Place<'_>, caller: &Origin) -> Result<Decision, Failure> {
         let search = self.search(caller);
-        let recent = RecentChanges::read(client, &ConsoleReporter, (&place.name, &place.prefix), search).await?;
+        let recent = RecentChanges::read(client, place.given, (place.name, place.prefix), search).await?;
         let mut chosen = recent.choose().ok_or_else(|| self.explain_no_change(place, &recent))?;
-        let whole = place.whole_mount()?.map_or_else(|| Place::resolve(Some("")), Ok)?;
-        chosen.look_around(client, &whole.prefix, self.path.is_some()).await?;
+        let whole = Place::around(place.given);
+        chosen.look_around(client, whole.prefix, self.path.is_some()).await?;
         let reverse = async |writer: &Client| {
-            let preview = chosen.preview(writer, &ConsoleReporter, self.overwrite).await?;
+            let preview = chosen.preview(writer, place.given, self.overwrite).await?;
             Box::pin(self.confirm_and_apply((place, &whole), &preview, recent.undo_number())).await
         };
         Box::pin(self.cluster.with_client(&recent.writer_purpose(), reverse)).await
@@ -147,51 +143,45 @@ impl UndoArguments {
     }
 
     /// Prints the preview's JSON, or the command that applies each reading.
-    fn print_unapplied(&self, place: &Place, report: &Report<'_>) -> Result<(), Failure> {
+    fn print_unapplied(&self, place: &Place<'_>, report: &Report<'_>) -> Result<(), Failure> {
         console::print_result(self.json, report, || {
-            let others = report
-                .alternatives
-                .iter()
-                .map(|other| format!("\nor:       {}", self.command(&place.argument, *other)));
-            format!("to apply: {}{}", self.command(&place.argument, report.change), others.collect::<Vec<_>>().concat())
+            let others = report.alternatives.iter().map(|other| format!("\nor:       {}", self.command(place, *other)));
+            format!("to apply: {}{}", self.command(place, report.change), others.collect::<Vec<_>>().concat())
         })
         .map(drop)
     }
 
     /// Names what the undo leaves: the rest of its change in `whole`, and the next older change.
-    fn print_next_steps(&self, (place, whole): (&Place, &Place), report: &Report<'_>) {
+    fn print_next_steps(&self, (place, whole): (&Place<'_>, &Place<'_>), report: &Report<'_>) {
         if let Some(rest) = &report.elsewhere {
-            let path = if rest.path.is_empty() {
-                String::new()
-            } else {
-                format!(" ({})", console::name_in_message(&rest.path))
-            };
+            let path =
+                if rest.path.is_empty() { String::new() } else { format!(" ({})", place.given.name(&rest.path)) };
             console::warning(format_args!(
                 "the change also affected {} elsewhere{path}; to undo all of it, run: {}",
                 plural(rest.keys, "key"),
-                self.command(&whole.argument, rest.change)
+                self.command(whole, rest.change)
             ));
         }
         if let Some(older) = report.older.as_ref().filter(|_| !report.preview) {
             console::message(format_args!(
                 "before that, {} {}; to undo that too: {}",
                 programs(older),
-                effect(older),
-                self.command(&place.argument, older.change)
+                effect(older, place.given),
+                self.command(place, older.change)
             ));
         }
     }
 
     async fn confirm_and_apply(
         &self,
-        (place, whole): (&Place, &Place),
+        (place, whole): (&Place<'_>, &Place<'_>),
         preview: &Preview<'_>,
         own_number: u64,
     ) -> Result<Decision, Failure> {
         let mut report = preview.report();
-        let (number, command) = (report.change, self.command(&place.argument, report.change));
+        let (number, command) = (report.change, self.command(place, report.change));
         if !self.json {
-            print_preview(&report, preview.settings())?;
+            print_preview(&report, preview.settings(), place.given)?;
         }
         let consent = Consent { confirms_preview: !self.yes, waives_undo: self.no_undo };
         if let Some(doubt) = preview.doubt().filter(|_| !preview.needs_number(consent)) {
@@ -216,7 +206,7 @@ impl UndoArguments {
         }
         if !report.actions.is_empty() {
             let wider = place.widened(preview.keys());
-            console::message(format_args!("to undo:   cairn undo --change {own_number} --yes {}", operand(&wider)));
+            console::message(format_args!("to undo:   cairn undo --change {own_number} --yes {wider}"));
             console::message(format_args!("to resume: {command}"));
             report.undo = Some(own_number);
         }
@@ -236,17 +226,17 @@ impl UndoArguments {
         Err(Failure::Incomplete(reasons.join("; also, ")))
     }
 
-    fn warn_of_neighbor(&self, place: &Place, neighbor: Option<u64>) {
+    fn warn_of_neighbor(&self, place: &Place<'_>, neighbor: Option<u64>) {
         if let Some(number) = neighbor {
             console::warning(format_args!(
                 "the same line or program also made change {number}; if that belongs to the accident, run: {}",
-                self.command(&place.argument, number)
+                self.command(place, number)
             ));
         }
     }
 
     /// Describes a remainder of the change `number`, with the next step.
-    fn explain(&self, place: &Place, number: u64, remainder: Remainder) -> String {
+    fn explain(&self, place: &Place<'_>, number: u64, remainder: Remainder) -> String {
         match remainder {
             Remainder::Conflicts { count, needs_overwrite: false } => format!("skipped {}", plural(count, "conflict")),
             Remainder::Conflicts { count, needs_overwrite: true } => format!(
@@ -258,7 +248,7 @@ impl UndoArguments {
             }
             Remainder::Part(other) => format!(
                 "change {other} may be another part of the same accident; if so, run: {}",
-                self.command(&place.argument, other)
+                self.command(place, other)
             ),
             Remainder::DroppedStart => format!(
                 "the history has dropped the changes just before change {number}, so its start may be lost; check \
@@ -268,18 +258,18 @@ impl UndoArguments {
     }
 
     /// Returns the command that undoes the change `number`, whatever happens later.
-    fn command(&self, path: &str, number: u64) -> String {
+    fn command(&self, place: &Place<'_>, number: u64) -> String {
         let flags = [(self.all, "--all "), (self.overwrite, "--overwrite "), (self.no_undo, "--no-undo ")];
         let flags: String = flags.into_iter().filter_map(|(is_set, flag)| is_set.then_some(flag)).collect();
         let pause = self.pause.map(|pause| format!("--pause {}ms ", pause.as_millis())).unwrap_or_default();
-        format!("cairn undo --change {number} --yes {flags}{pause}{}", operand(path))
+        format!("cairn undo --change {number} --yes {flags}{pause}{}", place.operand())
     }
 
-    fn explain_no_change(&self, place: &Place, recent: &RecentChanges) -> Failure {
+    fn explain_no_change(&self, place: &Place<'_>, recent: &RecentChanges) -> Failure {
         let subject = if place.name.is_empty() {
             "any key".to_owned()
         } else {
-            format!("the key {} or below it", quote(&place.name))
+            format!("the key {} or below it", quote(place.name))
         };
         let addition = recent.list().first().filter(|_| self.all).map(|listed| listed.change);
         let next_step = match self.change {
@@ -295,11 +285,12 @@ impl UndoArguments {
                 &format!("--all includes new files and SQLite's transactions; {SEPARATION_HINT}")
             }
             None if place.name.is_empty() => "cairn status shows how far back the history reaches",
-            None if place.mount.is_none() && place.name.starts_with(['/', '.']) => {
-                "that is no path in a mount of this user or root"
-            }
+            None if place.given.mount().is_none() && place.name.starts_with(['/', '.']) => "that is no path in a mount",
             None if place.name.contains('*') => "name a directory instead of a pattern",
-            None => "cairn undo '' searches all keys, and cairn status shows how far back the history reaches",
+            None => &format!(
+                "cairn undo {} searches all keys, and cairn status shows how far back the history reaches",
+                place.given.absolute_operand("")
+            ),
         };
         Failure::NotFound(format!("the history has no destructive change at {subject}; {next_step}"))
     }
@@ -336,9 +327,4 @@ fn result_text(report: &Report<'_>, had_work: bool, remainders: &[Remainder]) ->
         }
         remaining => format!("change {number} is undone except for {}{settings}", plural(remaining, "key")),
     }
-}
-
-/// Quotes the last argument of a printed command.
-fn operand(path: &str) -> String {
-    format!("{}{}", if path.starts_with('-') { "-- " } else { "" }, quote(path))
 }

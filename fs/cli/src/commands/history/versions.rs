@@ -7,8 +7,7 @@ use std::collections::HashMap;
 use cairn_client::{BlobId, Client, ClientError, KeyVersion};
 use cairn_proto::records::Key;
 use cairn_proto::wire::ObjectVersion;
-use cairn_report::{ExitStatus, Failure, precise_time};
-use cairn_undo::key_streams::directory_prefix;
+use cairn_report::{ExitStatus, Failure, Reporter, precise_time};
 use cairn_undo::object_versions::VersionsOf;
 use cairn_undo::{OriginFields, VERSION_PREFIX};
 use clap::Args;
@@ -18,8 +17,8 @@ use serde::Serialize;
 
 use self::objects::{VersionFields, print_versions};
 use super::origin_filter::OriginFilter;
-use crate::arguments::mount_path::resolve_key;
 use crate::connection::ClusterArguments;
+use crate::names::{Name, Role, resolve};
 use crate::output::{console, mtime, number, plain_table};
 
 /// Arguments of `cairn versions`.
@@ -28,7 +27,7 @@ use crate::output::{console, mtime, number, plain_table};
     after_help = "Examples:\n  cairn versions notes.txt\n  cairn versions notes.txt --json\n  cairn versions -r backups"
 )]
 pub(crate) struct VersionsArguments {
-    /// Key whose versions to list, or its absolute path in a mount
+    /// File whose versions to list
     key: String,
 
     /// List only the versions and delete markers that have ids, without the history
@@ -87,20 +86,19 @@ impl VersionsArguments {
     }
 
     pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
-        resolve_key(&mut self.cluster, &mut self.key).await?;
-        let key = (!self.recursive).then(|| Key::try_from(self.key.as_str())).transpose()?;
-        if self.cluster.with_client("versions", async |client| self.print(client, key.as_ref()).await).await? {
+        let name = resolve(&mut self.cluster, &self.key, Role::Entry).await?;
+        let key = (!self.recursive).then(|| name.key()).transpose()?;
+        if self.cluster.with_client("versions", async |client| self.print(client, &name, key.as_ref()).await).await? {
             return Ok(ExitStatus::Done);
         }
         Err(ClientError::KeyNotFound { key: self.key }.into())
     }
 
     /// Prints the versions of `key`, or else of the directory. Returns false if there are none.
-    async fn print(&self, client: &Client, key: Option<&Key>) -> Result<bool, Failure> {
-        let prefix = directory_prefix(&self.key);
-        let objects = key.map_or(VersionsOf::Prefix(&prefix), |key| VersionsOf::Key(key.as_str()));
+    async fn print(&self, client: &Client, name: &Name, key: Option<&Key>) -> Result<bool, Failure> {
+        let objects = key.map_or(VersionsOf::Prefix(name.prefix()), |key| VersionsOf::Key(key.as_str()));
         let Some(key) = key.filter(|_| !self.ids) else {
-            return print_versions(objects.all(client), self.json, "").await;
+            return print_versions(objects.all(client), name, self.json, "").await;
         };
         let mut history = client.all_versions(key).await?;
         history.retain(|version| !cairn_undo::is_loss_record(version));
@@ -114,13 +112,14 @@ impl VersionsArguments {
             return Ok(print_json(client, key, history).await? || has_history);
         }
         if has_history {
-            console::line(table(history.into_iter().map(VersionLine::from)))?;
+            console::line(table(history.into_iter().map(VersionLine::from), name))?;
         }
         if self.filter.is_set() {
             // The versions of a bucket have no origins.
             return Ok(has_history);
         }
-        Ok(print_versions(objects.recorded(client), false, if has_history { "\n" } else { "" }).await? || has_history)
+        Ok(print_versions(objects.recorded(client), name, false, if has_history { "\n" } else { "" }).await?
+            || has_history)
     }
 }
 
@@ -174,11 +173,11 @@ impl From<KeyVersion> for VersionLine {
     }
 }
 
-fn table(lines: impl Iterator<Item = VersionLine>) -> String {
+fn table(lines: impl Iterator<Item = VersionLine>, name: &Name) -> String {
     let mut table = plain_table(&["AT", "SIZE", "MODIFIED", "WRITTEN BY", "END", "ENDED AT", "ENDED BY", "SNAPSHOTS"]);
     for line in lines {
         let modified = line.mtime.split_once('.').map_or(line.mtime.clone(), |(seconds, _)| format!("{seconds}Z"));
-        let target = line.renamed_to.map(|key| format!(" to {}", console::name_in_message(&key))).unwrap_or_default();
+        let target = line.renamed_to.map(|key| format!(" to {}", name.name(&key))).unwrap_or_default();
         table.add_row([
             Cell::new(line.at),
             number(line.size),

@@ -7,7 +7,7 @@ const SYNTAX_COLUMNS: usize = 21;
 /// first column.
 const OPTIONS: &[(&str, &str)] = &[
     ("directories", "Show the key a/b/c as a path"),
-    ("prefix=PREFIX", "Same as --prefix"),
+    ("prefix=PREFIX", "Like --prefix, as a key with its final / or *"),
     ("at=POINT", "Same as --at; the mount is read-only"),
     ("ro, rw", "Refuse or allow changes [default: rw]"),
     ("noexec, exec", "Refuse or allow running programs\n[default: exec]"),
@@ -92,7 +92,7 @@ mod tests {
     fn examples(syntax: &str) -> Vec<String> {
         let Some((name, placeholder)) = syntax.split_once('=') else { return vec![syntax.to_owned()] };
         let values = match placeholder {
-            "PREFIX" | "FILE" | "DIR" => "a/b",
+            "PREFIX" | "FILE" | "DIR" => "a/b/",
             "POINT" | "TIME" => "10m",
             "ID" | "MODE" => "27",
             "N+M" => "6+3",

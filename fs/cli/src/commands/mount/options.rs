@@ -11,7 +11,7 @@ use cairn_proto::{RateLimit, values};
 
 use super::option_table;
 use crate::arguments::history_point::parse_point;
-use crate::arguments::key_prefix::KeyPrefix;
+use crate::names::stored_prefix;
 
 /// Generic mount and fstab options that are accepted and ignored. In order, they cover:
 /// - who may mount, and when;
@@ -124,7 +124,7 @@ pub(crate) enum MountOption {
     /// Path of the access key file.
     AccessKey(PathBuf),
     /// Key prefix that the mount is restricted to.
-    Prefix(KeyPrefix),
+    Prefix(String),
     /// Past state to mount, read-only.
     At(Point),
     /// Address of the HTTP endpoint for metrics and health.
@@ -254,7 +254,7 @@ impl FromStr for MountOption {
                 with_option_name("write_timeout", values::duration(value)).map(Self::WriteTimeout)
             }
             Some(("access_key", value)) => Ok(Self::AccessKey(value.into())),
-            Some(("prefix", value)) => with_option_name("prefix", value.parse()).map(Self::Prefix),
+            Some(("prefix", value)) => with_option_name("prefix", stored_prefix(value)).map(Self::Prefix),
             Some(("at", value)) => with_option_name("at", parse_point(value)).map(Self::At),
             Some(("http", value)) => with_option_name("http", values::listen_address(value)).map(Self::Http),
             Some(("uid", value)) => with_option_name("uid", value.trim().parse()).map(Self::Uid),

@@ -65,9 +65,7 @@ impl OrphansArguments {
             OrphansCommand::List(list) => {
                 list.cluster.with_client(subject, async |client| list.run(client).await).await
             }
-            OrphansCommand::Adopt(adopt) => {
-                adopt.cluster.with_client(subject, async |client| adopt.run(client).await).await
-            }
+            OrphansCommand::Adopt(adopt) => adopt.run().await,
             OrphansCommand::Delete(delete) => {
                 delete.cluster.with_client(subject, async |client| delete.run(client).await).await
             }

@@ -1,7 +1,7 @@
-use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use cairn_client::prefix_spelling::ends_inside_name;
 use cairn_client::{Client, ClientError, ClientOptions};
 use cairn_proto::ids::AccessKeyId;
 use cairn_proto::security::{Authority, Credentials, Peer, Protection, Rejection, write_secret};
@@ -15,8 +15,8 @@ use serde::Serialize;
 use super::expiry::Expiry;
 use super::keys::find;
 use super::s3_secret::S3Credentials;
-use crate::arguments::key_prefix::KeyPrefix;
 use crate::connection::{ClusterArguments, QueryArguments};
+use crate::names::{Name, Role, resolve_all};
 use crate::output::console;
 
 const DEFAULT_AUTHORITY: &str = "./cairn-security/authority.pem";
@@ -76,37 +76,37 @@ pub(crate) struct RotateArguments {
     secret: SecretArguments,
 }
 
-/// Permissions of a new access key. Each applies to all keys with the given prefix; `''` matches every key.
+/// Permissions of a new access key. Each applies to a directory, or with `TEXT*` to the keys that begin with TEXT.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 pub(super) struct RightsArguments {
-    /// Allow reading keys with this prefix
+    /// Allow reading in this directory; for each right, TEXT* selects the keys that begin with TEXT
     #[arg(long, value_name = "PREFIX")]
-    read: Vec<KeyPrefix>,
+    read: Vec<String>,
 
-    /// Allow creating files, changing their attributes, and overwriting key-value entries with this prefix
+    /// Allow creating files, changing their attributes, and overwriting key-value entries in this directory
     #[arg(long, value_name = "PREFIX")]
-    write: Vec<KeyPrefix>,
+    write: Vec<String>,
 
-    /// Allow deleting keys with this prefix, and together with --write overwriting them
+    /// Allow deleting keys in this directory, and together with --write overwriting them
     #[arg(long, value_name = "PREFIX")]
-    delete: Vec<KeyPrefix>,
+    delete: Vec<String>,
 
-    /// Allow listing keys with this prefix
+    /// Allow listing keys in this directory
     #[arg(long, value_name = "PREFIX")]
-    list: Vec<KeyPrefix>,
+    list: Vec<String>,
 
-    /// Allow reading, creating, deleting and listing keys with this prefix; '' for all keys
+    /// Allow reading, creating, deleting and listing in this directory; s3:// for all keys
     #[arg(long, value_name = "PREFIX")]
-    all: Vec<KeyPrefix>,
+    all: Vec<String>,
 
-    /// Allow making keys with this prefix public through S3; --all does not include this
+    /// Allow making keys in this directory public through S3; --all does not include this
     #[arg(long, value_name = "PREFIX")]
-    publish: Vec<KeyPrefix>,
+    publish: Vec<String>,
 
-    /// Allow destroying versions and managing object lock with this prefix; --all does not include this
+    /// Allow destroying versions and managing object lock in this directory; --all does not include this
     #[arg(long, value_name = "PREFIX")]
-    manage_versions: Vec<KeyPrefix>,
+    manage_versions: Vec<String>,
 
     /// Allow full access to all keys, and administrative commands
     #[arg(long)]
@@ -114,26 +114,38 @@ pub(super) struct RightsArguments {
 }
 
 impl RightsArguments {
-    /// Returns an access key with these rights and without an id.
-    pub(super) fn key(&self, name: String) -> AccessKey {
-        AccessKey { name, grants: self.grants(), administrator: self.administrator, ..AccessKey::default() }
+    /// Replaces each argument with its prefix, and returns the names for [`Self::key`].
+    pub(super) async fn resolve(&mut self, cluster: &mut ClusterArguments) -> Result<Vec<Name>, Failure> {
+        let Self { read, write, delete, list, all, publish, manage_versions, .. } = self;
+        let prefixes: Vec<_> =
+            [read, write, delete, list, all, publish, manage_versions].into_iter().flatten().collect();
+        let texts: Vec<String> = prefixes.iter().map(|text| (**text).clone()).collect();
+        let names = resolve_all(cluster, &texts, Role::Rule).await?;
+        for (prefix, name) in prefixes.into_iter().zip(&names) {
+            name.prefix().clone_into(prefix);
+        }
+        Ok(names)
     }
 
-    /// Warns once about each prefix that may grant other keys than intended.
-    pub(super) fn warn(&self) {
-        let prefixes =
-            [&self.read, &self.write, &self.delete, &self.list, &self.all, &self.publish, &self.manage_versions];
-        let mut seen = HashSet::new();
-        prefixes.into_iter().flatten().filter(|prefix| seen.insert(prefix.as_str())).for_each(KeyPrefix::warn);
+    /// Returns an access key with these rights and without an id. Fails if one of `names` is unfit for a right.
+    pub(super) async fn key(&self, client: &Client, name: String, names: &[Name]) -> Result<AccessKey, Failure> {
+        for name in names {
+            name.check_rule(client).await?;
+        }
+        Ok(AccessKey { name, grants: self.grants(), administrator: self.administrator, ..AccessKey::default() })
     }
 
     fn grants(&self) -> Vec<Grant> {
         let mut grants: Vec<Grant> = Vec::new();
-        let mut give = |prefixes: &[KeyPrefix], set: fn(&mut Grant)| {
+        let mut give = |prefixes: &[String], set: fn(&mut Grant)| {
             for prefix in prefixes {
                 let known = grants.iter().position(|grant| grant.prefix == prefix.as_str());
                 let at = known.unwrap_or_else(|| {
-                    grants.push(Grant { prefix: prefix.as_str().to_owned(), ..Grant::default() });
+                    grants.push(Grant {
+                        prefix: prefix.clone(),
+                        is_partial_name: ends_inside_name(prefix),
+                        ..Grant::default()
+                    });
                     grants.len() - 1
                 });
                 set(&mut grants[at]);
@@ -151,10 +163,9 @@ impl RightsArguments {
 }
 
 impl CreateArguments {
-    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        self.rights.warn();
-        let key = self.rights.key(self.name);
-        self.secret.issue("access-key create", async |_| Ok(key)).await
+    pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
+        let names = self.rights.resolve(&mut self.secret.query.cluster).await?;
+        self.secret.issue("access-key create", async |client| self.rights.key(client, self.name, &names).await).await
     }
 }
 
@@ -309,7 +320,7 @@ mod tests {
 
     #[test]
     fn rights_on_same_prefix_merge_into_one_grant() {
-        let prefixes = |prefixes: &[&str]| prefixes.iter().map(|prefix| prefix.parse().unwrap()).collect::<Vec<_>>();
+        let prefixes = |prefixes: &[&str]| prefixes.iter().map(|prefix| (*prefix).to_owned()).collect::<Vec<_>>();
         let rights = RightsArguments {
             read: prefixes(&["photos/", ""]),
             write: prefixes(&["photos/"]),

@@ -37,11 +37,11 @@ pub(crate) struct ImportArguments {
 }
 
 impl ImportArguments {
-    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+    pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
         let (S3Credentials { id: imported_id, secret }, id) = (read_credentials()?, AccessKeyId::generate());
-        self.rights.warn();
+        let names = self.rights.resolve(&mut self.query.cluster).await?;
         let import = async |client: &Client| -> Result<(), Failure> {
-            let mut key = AccessKey { id: id.to_wire(), ..self.rights.key(self.name.clone()) };
+            let mut key = AccessKey { id: id.to_wire(), ..self.rights.key(client, self.name.clone(), &names).await? };
             if let Some(expiry) = self.expires {
                 key.expires_at_ms = Some(expiry.resolve(client).await?);
             }

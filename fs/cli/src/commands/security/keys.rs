@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use super::expiry::Expiry;
 use crate::connection::ClusterArguments;
+use crate::names::prefix_text;
 use crate::output::{console, plain_table};
 
 /// Maximum number of clients that a warning names.
@@ -95,7 +96,7 @@ fn grant_text(grant: &Grant) -> String {
 /// Quotes the prefix in a formatted grant for display on a terminal.
 fn quote_prefix(grant: &str) -> String {
     match grant.split_once(' ') {
-        Some((rights, prefix)) if prefix != "every key" => format!("{rights} {}", console::name(prefix)),
+        Some((rights, prefix)) if prefix != "every key" => format!("{rights} {}", console::name(&prefix_text(prefix))),
         _ => grant.to_owned(),
     }
 }

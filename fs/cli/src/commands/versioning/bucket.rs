@@ -11,9 +11,9 @@ use clap::Args;
 use serde::Serialize;
 
 use super::COMPLIANCE_CONSEQUENCE;
-use crate::arguments::mount_path::resolve_key;
 use crate::arguments::time_parser::parse_lock_span;
 use crate::connection::QueryArguments;
+use crate::names::{Role, resolve};
 use crate::output::console;
 
 const DAY_S: u64 = 86_400;
@@ -28,8 +28,7 @@ const BUCKET_MODE: u32 = 0o755;
     cairn versioning backups --compliance 30d --yes")]
 #[expect(clippy::struct_excessive_bools, reason = "each is a command-line flag")]
 pub(crate) struct VersioningArguments {
-    /// Bucket, which is a top-level directory, or its absolute path in a mount
-    #[arg(value_parser = check_bucket)]
+    /// Bucket, which is a top-level directory
     bucket: String,
 
     /// Keep every deleted or replaced file as a version; creates the bucket if it is missing
@@ -91,15 +90,15 @@ impl VersioningArguments {
     }
 
     pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
-        resolve_key(&mut self.query.cluster, &mut self.bucket).await?;
-        let marker = parse_bucket(&self.bucket).map_err(Failure::usage)?;
+        let name = resolve(&mut self.query.cluster, &self.bucket, Role::Entry).await?;
+        let marker = parse_bucket(name.text()).map_err(Failure::usage)?;
         let apply = async |client: &Client| Box::pin(self.apply(client, &marker)).await;
         let report = self.query.cluster.with_client("versioning", apply).await?;
         self.query.print(&report, || report.text())
     }
 
     /// Changes the settings that differ, so that a second run completes an interrupted one.
-    async fn apply(&self, client: &Client, marker: &Key) -> Result<BucketReport<'_>, Failure> {
+    async fn apply<'a>(&self, client: &Client, marker: &'a Key) -> Result<BucketReport<'a>, Failure> {
         let enables = self.enable || self.lock || self.retention().is_some();
         let (exists, old_mode, old_lock) = match client.bucket_versioning(marker).await {
             Ok(old) => (true, old.mode, old.lock),
@@ -130,7 +129,7 @@ impl VersioningArguments {
                 ));
             }
         }
-        Ok(BucketReport::new(self.name(), mode.or(old_mode), lock.or(old_lock)))
+        Ok(BucketReport::new(marker.as_str().trim_end_matches(DELIMITER), mode.or(old_mode), lock.or(old_lock)))
     }
 
     fn retention(&self) -> Option<DefaultRetention> {
@@ -163,14 +162,6 @@ fn permanent_effects(old: Option<LockSetting>, new: LockSetting) -> Option<Strin
         format!("lock each new version for {}; {COMPLIANCE_CONSEQUENCE}", plural(default.period.days(), "day"))
     });
     start.into_iter().chain(compliance).reduce(|first, second| format!("{first}, and {second}"))
-}
-
-/// Accepts the name of a bucket, or an absolute path, which is resolved later.
-fn check_bucket(text: &str) -> Result<String, String> {
-    if !text.starts_with(DELIMITER) {
-        parse_bucket(text)?;
-    }
-    Ok(text.to_owned())
 }
 
 /// Parses the name of a bucket into its marker.

@@ -8,17 +8,17 @@ use cairn_proto::RefusalCause;
 use cairn_proto::records::{Key, VersionId, bucket_of};
 use cairn_proto::wire::{ObjectVersion, Retention, RetentionMode};
 use cairn_report::{ExitStatus, Failure, KeyLoop, duration_in_words, plural, precise_time};
-use cairn_undo::key_streams::{CONCURRENT_KEYS, Keys, directory_prefix, is_marker, pages};
+use cairn_undo::key_streams::{CONCURRENT_KEYS, Keys, is_marker, pages};
 use cairn_undo::object_versions::{VersionsOf, delete_marker, listed_version};
 use clap::{ArgGroup, Args};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 
 use super::COMPLIANCE_CONSEQUENCE;
-use crate::arguments::mount_path::resolve_key;
 use crate::arguments::time_parser::{parse_future_time, parse_lock_span};
 use crate::connection::QueryArguments;
-use crate::output::{ConsoleReporter, Progress, console};
+use crate::names::{Name, Role, resolve};
+use crate::output::{Progress, console};
 
 /// The first time that the masters refuse, in milliseconds since 1970.
 const YEAR_10000_MS: u64 = 253_402_300_800_000;
@@ -31,7 +31,7 @@ const YEAR_10000_MS: u64 = 253_402_300_800_000;
 #[command(group = ArgGroup::new("change").required(true))]
 #[expect(clippy::struct_excessive_bools, reason = "each is a command-line flag")]
 pub(crate) struct RetainArguments {
-    /// Key in a bucket with object lock, or its absolute path in a mount; with -r, a directory
+    /// File in a bucket with object lock; with -r, a directory
     key: String,
 
     /// Version to change, from `cairn versions` [default: the current one]
@@ -101,15 +101,15 @@ impl RetainArguments {
     }
 
     pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
-        resolve_key(&mut self.query.cluster, &mut self.key).await?;
-        let key = Key::try_from(if self.recursive { directory_prefix(&self.key) } else { self.key.clone() })?;
+        let name = resolve(&mut self.query.cluster, &self.key, Role::Entry).await?;
+        let key = Key::try_from(if self.recursive { name.prefix() } else { name.text() })?;
         if is_marker(&key) && !self.recursive && self.version_id.is_none() {
             return Err(Failure::usage("the lock of a directory does not cover its files; add -r"));
         }
-        self.query.cluster.with_client("retain", async |client| Box::pin(self.retain(client, &key)).await).await
+        self.query.cluster.with_client("retain", async |client| Box::pin(self.retain(client, &name, &key)).await).await
     }
 
-    async fn retain(&self, client: &Client, key: &Key) -> Result<ExitStatus, Failure> {
+    async fn retain(&self, client: &Client, name: &Name, key: &Key) -> Result<ExitStatus, Failure> {
         let retention = self.retention(client.cluster_date(key.as_str()).await?.now_ms)?;
         if let Some(End::After(span)) = self.governance.or(self.compliance) {
             console::message(format_args!("The retention ends in {}", duration_in_words(span)));
@@ -120,7 +120,7 @@ impl RetainArguments {
             check_lockable(client, key).await?;
             return Err(Failure::Unconfirmed(self.preview(versions, retention).await?));
         }
-        let mut key_loop = KeyLoop::new(&ConsoleReporter, "retain", CONCURRENT_KEYS);
+        let mut key_loop = KeyLoop::new(name, "retain", CONCURRENT_KEYS);
         if self.recursive {
             key_loop = key_loop.also_stopping_at(fails_for_every_version);
         }

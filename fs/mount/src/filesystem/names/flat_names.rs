@@ -21,7 +21,7 @@ pub(super) fn text_of(name: &OsStr) -> Result<&str, FsError> {
 }
 
 /// Returns the file name for `key`, escaped if necessary, or `None` if the name would be too long.
-pub(super) fn name_of(key: &Key) -> Option<String> {
+pub fn name_of(key: &Key) -> Option<String> {
     let text = key.as_str();
     let name = if is_file_name(text) { text.to_owned() } else { escape(text) };
     (name.len() <= NAME_LIMIT_BYTES).then_some(name)
@@ -33,7 +33,7 @@ pub(super) fn is_escaped(key: &Key) -> bool {
 }
 
 /// Returns the key whose escaped form is `name`, or `None` if `name` is not an escaped key.
-pub(crate) fn escaped_key(name: &Key) -> Option<Key> {
+pub fn escaped_key(name: &Key) -> Option<Key> {
     let key = Key::try_from(unescape(name.as_str())?).ok()?;
     (is_escaped(&key) && name_of(&key)? == name.as_str()).then_some(key)
 }

@@ -149,7 +149,7 @@ impl Cluster<'_> {
             &format!(
                 "cairn ready --wait --timeout 150s; cairn versioning vault --compliance 30d --yes
                 store vault/a {size}; expect vault/a --version-id {id}
-                store kept {size}; cairn snapshot create s{number} --prefix kept; expect kept --at s{number}
+                store kept {size}; cairn snapshot create s{number} --prefix 'kept*'; expect kept --at s{number}
                 store former {size}; expect former --at @$(date +%s.%3N)
                 store inline{number} {inline_bytes}; expect inline{number}
                 store file{number} {size}; expect file{number}; cairn rm vault/a kept former"

@@ -103,7 +103,9 @@ fn layouts_values_and_odd_keys_are_restored_to_a_write_once_cluster() {
     assert!(target.get("wide") == large(4) && value("copies") == values[0].1);
 
     for (option, text) in [("--key", "*"), ("--prefix", "ü/{a,b}["), ("--prefix", "line"), ("--prefix", "quote\"\\")] {
-        source.backup("create", &[option, text]).expect_success();
+        source
+            .backup("create", &[option, &format!("{text}{}", if option == "--prefix" { "*" } else { "" })])
+            .expect_success();
         let expected: Vec<&str> = odd.into_iter().filter(|name| name.starts_with(text)).collect();
         assert_eq!(source.saved_contents().keys().collect::<Vec<_>>(), expected);
     }

@@ -33,7 +33,7 @@ fn unreadable_file_is_reported_and_its_earlier_version_is_kept() {
     fixture.remove_all();
     assert_stderr_contains(&fixture.backup("restore", &[]).expect_code(5), "a-scratch");
     fixture.assert_holds(&good);
-    fixture.backup("restore", &["--prefix", "good"]).expect_success();
+    fixture.backup("restore", &["--prefix", "good*"]).expect_success();
     assert_stderr_contains(
         &fixture.backup("restore", &["--key", "a-scratch"]).expect_code(5),
         earlier.to_str().unwrap(),

@@ -10,7 +10,8 @@ use cairn_report::{Failure, quote, size};
 use serde::Serialize;
 
 use crate::arguments::history_point::warn_if_inexact;
-use crate::output::{Progress, console, number, plain_table};
+use crate::names::Name;
+use crate::output::{Progress, number, plain_table};
 
 /// Maximum number of directories in the result, which is sorted in memory.
 const MAX_DIRECTORIES: usize = 200_000;
@@ -81,7 +82,7 @@ fn directories_of<'a>(key: &'a str, prefix: &'a str) -> impl Iterator<Item = &'a
     std::iter::once(prefix).chain(below)
 }
 
-pub(super) fn text(rows: &[Row]) -> String {
+pub(super) fn text(rows: &[Row], given: &Name) -> String {
     let has_growth = rows[0].growth_bytes.is_some();
     let mut table = plain_table(&["GROWTH", "NEW KEYS", "SIZE", "KEYS", "DIRECTORY"][if has_growth { 0 } else { 2 }..]);
     for row in rows {
@@ -89,7 +90,7 @@ pub(super) fn text(rows: &[Row]) -> String {
             let amount = size(u64::try_from(bytes.unsigned_abs()).unwrap_or(u64::MAX));
             [number(format!("{}{amount}", if bytes < 0 { '-' } else { '+' })), number(format!("{keys:+}"))]
         });
-        let name = if row.prefix.is_empty() { "(all keys)".into() } else { console::name(&row.prefix) };
+        let name = if row.prefix.is_empty() { "(all keys)".to_owned() } else { given.printed(&row.prefix) };
         table.add_row(growth.into_iter().flatten().chain([number(size(row.bytes)), number(row.keys), name.into()]));
     }
     table.trim_fmt()

@@ -14,8 +14,7 @@ use std::sync::Arc;
 use cairn_client::{ClientError, FoundBlob, KeyView, Scope};
 use cairn_mount::tree_names::name_of;
 use cairn_proto::records::{DELIMITER, Key, LINK_TARGET_LIMIT_BYTES, StampedEntry, prefix_pattern};
-use cairn_report::{ExitStatus, Failure};
-use cairn_undo::key_streams::directory_prefix;
+use cairn_report::{ExitStatus, Failure, Reporter};
 use futures_util::stream;
 use nix::fcntl::AT_FDCWD;
 use nix::sys::stat::{Mode, SFlag, UtimensatFlags, mknod, utimensat};
@@ -26,6 +25,7 @@ use super::target::{GetTarget, RegularTarget, download, modified};
 use crate::arguments::history_point::warn_if_inexact;
 use crate::commands::files::local_attributes::write_user_attributes;
 use crate::commands::files::tree_copy::{Copied, TreeCopy};
+use crate::names::Name;
 use crate::output::{Progress, console};
 
 /// The mode of a directory until it gets that of its marker.
@@ -33,14 +33,14 @@ const OWNER_ONLY: u32 = 0o700;
 
 /// The source and destination of a download.
 pub(super) struct TreeDownload {
-    pub(super) prefix: String,
+    pub(super) name: Name,
     root: PathBuf,
 }
 
 impl TreeDownload {
     /// The destination is `given` if set, otherwise the name of the directory.
-    pub(super) fn new(directory: &str, given: Option<PathBuf>) -> Result<Self, Failure> {
-        let prefix = directory_prefix(directory);
+    pub(super) fn new(directory: Name, given: Option<PathBuf>) -> Result<Self, Failure> {
+        let prefix = directory.prefix();
         let name = prefix.strip_suffix(DELIMITER).and_then(|path| path.rsplit(DELIMITER).next());
         let root = given.or_else(|| Some(name_of(name?).into_owned().into()));
         let root = root.ok_or_else(|| Failure::NoFileName("\"\"".into()))?;
@@ -48,20 +48,20 @@ impl TreeDownload {
             let why = "a tree cannot go to standard output; name a directory";
             return Err(Failure::file("write", root)(io::Error::other(why)));
         }
-        Ok(Self { prefix, root })
+        Ok(Self { name: directory, root })
     }
 
     /// Downloads every key. Each file is atomic, but the tree is a single state only if `view` is of the past.
     pub(super) async fn run(&self, view: &KeyView) -> Result<ExitStatus, Failure> {
         let status = self.copy_all(view).await;
         if matches!(status, Ok(_) | Err(Failure::Client(ClientError::KeyNotFound { .. }))) {
-            warn_if_inexact(view, Scope::Pattern(&prefix_pattern(&self.prefix))).await?;
+            warn_if_inexact(view, Scope::Pattern(&prefix_pattern(self.name.prefix()))).await?;
         }
         status
     }
 
     async fn copy_all(&self, view: &KeyView) -> Result<ExitStatus, Failure> {
-        let mut copy = TreeCopy::new("get");
+        let mut copy = TreeCopy::new("get", &self.name);
         let mut walk = RemoteWalk::start(view, self).await?;
         let jobs = stream::unfold(&mut walk, |walk| async move { walk.next().await.map(|job| (job, walk)) });
         copy.run(jobs, async |key, path, progress| fetch(view, key, &path?, progress).await).await?;
@@ -96,16 +96,17 @@ struct RemoteWalk<'a> {
 impl<'a> RemoteWalk<'a> {
     /// Lists the first page and creates the root. A root that exists keeps its attributes, and may be a link.
     async fn start(view: &'a KeyView, download: &TreeDownload) -> Result<Self, Failure> {
-        let TreeDownload { prefix, root } = download;
+        let TreeDownload { name, root } = download;
+        let prefix = name.prefix();
         let mut page = list_named(view, prefix, None).await?;
         let is_empty = page.files.is_empty() && page.directories.is_empty() && page.continue_after.is_none();
         if is_empty && page.marker.is_none() && !prefix.is_empty() {
-            return Err(ClientError::KeyNotFound { key: prefix.clone() }.into());
+            return Err(ClientError::KeyNotFound { key: prefix.to_owned() }.into());
         }
         // The marker of a bucket has no versions, so it exists at every time.
         if is_empty && view.versioned_point().is_some() {
-            let prefix = console::name_in_message(prefix);
-            console::warning(format_args!("{prefix} had no files at that time; see cairn versions -r {prefix}"));
+            let (shown, operand) = (name.name(prefix), name.operand(prefix));
+            console::warning(format_args!("{shown} had no files at that time; see cairn versions -r {operand}"));
         }
         if root.is_dir() {
             page.marker = None;

@@ -12,11 +12,16 @@ const READ_BYTES: usize = 1 << 20;
 /// Size of that buffer for a small file, which may still grow or report a wrong size.
 const MIN_READ_BYTES: usize = 16 << 10;
 
+/// The cause and next step for an input without a name whose destination is a directory.
+pub(super) const NEEDS_A_NAME: &str = "the destination is a directory, and the input has no name; write DIRECTORY/NAME";
+
 /// The client, key and layout of an upload.
 pub(super) struct Destination<'a> {
     pub(super) client: &'a Client,
     pub(super) key: &'a Key,
     pub(super) layout: Option<Layout>,
+    /// Whether the key is a new marker, which gets no data.
+    pub(super) creates_directory: bool,
 }
 
 impl Destination<'_> {
@@ -36,7 +41,11 @@ impl Destination<'_> {
     }
 
     async fn store_once(&self, source: &mut PutSource, progress: &mut Progress) -> Result<KeyEntry, Failure> {
-        let mut writer = self.client.writer(self.key.clone(), Precondition::None, self.layout);
+        if self.creates_directory && source.read(&mut [0]).await? != Piece::End {
+            return Err(Failure::usage(NEEDS_A_NAME));
+        }
+        let precondition = if self.creates_directory { Precondition::Absent } else { Precondition::None };
+        let mut writer = self.client.writer(self.key.clone(), precondition, self.layout);
         match copy(source, &mut writer, progress).await {
             Ok(()) => Ok(writer.commit(source.attributes()).await?),
             Err(failure) => {

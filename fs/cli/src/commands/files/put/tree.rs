@@ -15,10 +15,10 @@ use futures_util::stream;
 
 use super::destination::Destination;
 use super::source::{PutSource, file_attributes};
-use crate::arguments::key_prefix::KeyPrefix;
 use crate::commands::files::local_attributes::read_user_attributes;
-use crate::commands::files::tree_copy::{Copied, TreeCopy, TreeReport, given_prefix};
-use crate::output::Progress;
+use crate::commands::files::tree_copy::{Copied, TreeCopy, TreeReport};
+use crate::names::Name;
+use crate::output::{ConsoleReporter, Progress};
 
 /// The source and destination of an upload.
 pub(super) struct TreeUpload {
@@ -28,26 +28,25 @@ pub(super) struct TreeUpload {
 }
 
 impl TreeUpload {
-    /// Fails unless `root` is a directory. The destination is `given` if set, otherwise the directory's name.
-    pub(super) fn new(root: &Path, given: Option<&str>, layout: Option<Layout>) -> Result<Self, Failure> {
+    /// Fails unless `root` is a directory. It becomes `target` if that `is_given`, and otherwise goes into it.
+    pub(super) fn new(root: &Path, target: &Name, is_given: bool, layout: Option<Layout>) -> Result<Self, Failure> {
         fs::read_dir(root).map_err(Failure::file("list", root))?;
-        let prefix = if let Some(given) = given {
-            given_prefix(given)
+        let prefix = if is_given {
+            target.prefix().to_owned()
         } else {
             let real = root.canonicalize().map_err(Failure::file("resolve", root))?;
             let name = root.file_name().or(real.file_name()).and_then(|name| name.to_str());
-            directory_prefix(name.ok_or_else(|| Failure::NoFileName(root.to_owned()))?)
+            directory_prefix(target.key_inside(name.ok_or_else(|| Failure::NoFileName(root.to_owned()))?)?.as_str())
         };
-        let checked: KeyPrefix = prefix.parse()?;
-        if given.is_some() {
-            checked.warn_if_misspelled();
+        if !prefix.is_empty() {
+            Key::check(&prefix)?;
         }
         Ok(Self { root: root.to_owned(), prefix, layout })
     }
 
     /// Uploads every entry. Each file is atomic, but the tree is not.
     pub(super) async fn run(&self, client: &Client) -> Result<(TreeReport, ExitStatus), Failure> {
-        let mut copy = TreeCopy::new("put");
+        let mut copy = TreeCopy::new("put", &ConsoleReporter);
         let uploader = Uploader { client, layout: self.layout };
         let walk = LocalWalk { upload: self, pending: vec![self.root.clone()] };
         let entries = stream::iter(walk.map(|(path, found)| (path.to_string_lossy().into_owned(), (path, found))));
@@ -130,7 +129,7 @@ impl Uploader<'_> {
         let (entry, copied) = if metadata.is_dir() {
             (self.write_marker(&key, file_attributes(&metadata)).await?, Copied::Directory)
         } else {
-            let to = Destination { client: self.client, key: &key, layout: self.layout };
+            let to = Destination { client: self.client, key: &key, layout: self.layout, creates_directory: false };
             let entry = to.store(&mut PutSource::open(path).await?, &mut progress).await?;
             (entry, Copied::File { size_bytes: entry.size_bytes })
         };

@@ -7,51 +7,52 @@ use cairn_proto::records::{Key, Precondition, StampedEntry, bucket_of, prefix_pa
 use cairn_report::{ExitStatus, Failure, KeyLoop, plural, size};
 use cairn_undo::keeps_versions;
 use cairn_undo::key_streams::{
-    CONCURRENT_KEYS, Keys, children_first, contents_pattern, directory_prefix, entries, is_marker, keys_in_history,
-    merge,
+    CONCURRENT_KEYS, Keys, children_first, contents_pattern, entries, is_marker, keys_in_history, merge,
 };
 use cairn_undo::object_versions::VersionsOf;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::purge::{locked_suffix, purge_in_tree};
-use crate::keys::directory_note::warn_if_other_path;
 use crate::keys::object_versions::count_versions;
-use crate::output::{ConsoleReporter, Progress, console};
+use crate::names::Name;
+use crate::output::{Progress, console};
 
 /// The deletion of the directory `name`, and of the file with that key.
 pub(super) struct TreeRemoval<'a> {
     pub(super) client: &'a Client,
-    pub(super) name: &'a Key,
+    pub(super) name: &'a Name,
     pub(super) purges: bool,
 }
 
 impl TreeRemoval<'_> {
     /// Deletes the keys, continuing after the failure of one. Fails with a description instead if the deletion is
-    /// permanent or ambiguous, and not confirmed.
+    /// permanent, and not confirmed.
     pub(super) async fn run(&self, is_confirmed: bool) -> Result<ExitStatus, Failure> {
-        let (view, prefix) = (self.client.view(), directory_prefix(self.name.as_str()));
-        let pattern = prefix_pattern(&prefix);
-        let mut keys = self.keys(&view, &prefix, &pattern).await?;
-        let first = keys.try_next().await?.ok_or_else(|| ClientError::KeyNotFound { key: self.name.to_string() })?;
+        let key = self.name.key()?;
+        if self.name.mount().is_some()
+            && matches!(self.name.given().trim_end_matches('/').rsplit('/').next(), Some("." | ".."))
+        {
+            return Err(Failure::usage("refusing to delete . or ..; write the name of the directory"));
+        }
+        let (view, prefix) = (self.client.view(), self.name.prefix());
+        let pattern = prefix_pattern(prefix);
+        let mut keys = self.keys(&view, &key, &pattern).await?;
+        let first = keys.try_next().await?.ok_or_else(|| ClientError::KeyNotFound { key: key.to_string() })?;
         // A file with the name of a bucket is outside that bucket.
         let is_versioned = !self.purges && keeps_versions(self.client, first.0.as_str()).await?;
         let keys = stream::iter([Ok(first)]).chain(keys).boxed();
-        let is_ambiguous = warn_if_other_path(self.name.as_str());
         if !is_confirmed && !is_versioned && (self.purges || self.client.cluster_settings().await?.history_ms() == 0) {
-            return Err(Failure::Unconfirmed(self.describe(keys, &prefix).await?));
+            return Err(Failure::Unconfirmed(self.describe(keys, prefix).await?));
         }
-        if is_ambiguous && !is_confirmed {
-            return Err(Failure::Unconfirmed("this would delete the key, not the path".to_owned()));
-        }
-        let mut key_loop = KeyLoop::new(&ConsoleReporter, "rm", CONCURRENT_KEYS)
+        let mut key_loop = KeyLoop::new(self.name, "rm", CONCURRENT_KEYS)
             .also_stopping_at(|error| matches!(error, ClientError::AccessDenied { .. }));
         let (mut batches, mut progress) = (children_first(keys), Progress::counter("keys deleted"));
         while let Some(batch) = batches.try_next().await? {
-            let remove = async |key: &Key, entry| self.remove(key, entry, &prefix).await;
+            let remove = async |key: &Key, entry| self.remove(key, entry, prefix).await;
             key_loop.run(stream::iter(batch), remove, |_, removed| removed.map(|()| progress.advance(1))).await?;
         }
         drop(progress);
-        if is_versioned && key_loop.failed_keys() == 0 && bucket_of(&prefix) != Some(prefix.as_str()) {
+        if is_versioned && key_loop.failed_keys() == 0 && bucket_of(prefix) != Some(prefix) {
             console::message("cairn: rm: the bucket keeps the deleted files as versions; --purge frees their space");
         }
         Ok(key_loop.status())
@@ -61,24 +62,25 @@ impl TreeRemoval<'_> {
     async fn keys<'a>(
         &self,
         view: &'a KeyView,
-        prefix: &str,
+        key: &Key,
         pattern: &'a str,
     ) -> Result<Keys<'a, Option<StampedEntry>>, Failure> {
+        let prefix = self.name.prefix();
         let former = if self.purges { former_keys(view.client(), prefix, pattern) } else { stream::empty().boxed() };
         let tree = merge(entries(view, pattern), former).map_ok(|(key, (current, _))| (key, current));
-        let file = match view.entry(self.name).await {
-            _ if is_marker(self.name) => None,
+        let tree = if self.name.may_be_directory() { tree.boxed() } else { stream::empty().boxed() };
+        let file = match view.entry(key).await {
+            _ if !self.name.may_be_file() => None,
             // The rights of an access key may begin at the directory.
             Err(ClientError::AccessDenied { .. }) => None,
-            Ok(None) if !self.purges || !self.has_versions().await? => None,
-            entry => Some(Ok((self.name.clone(), entry?))),
+            Ok(None) if !self.purges || !self.has_versions(key).await? => None,
+            entry => Some(Ok((key.clone(), entry?))),
         };
         Ok(stream::iter(file).chain(tree).boxed())
     }
 
-    async fn has_versions(&self) -> Result<bool, ClientError> {
-        Ok(!self.client.all_versions(self.name).await?.is_empty()
-            || VersionsOf::Key(self.name.as_str()).exist(self.client).await?)
+    async fn has_versions(&self, key: &Key) -> Result<bool, ClientError> {
+        Ok(!self.client.all_versions(key).await?.is_empty() || VersionsOf::Key(key.as_str()).exist(self.client).await?)
     }
 
     async fn describe(&self, mut keys: Keys<'_, Option<StampedEntry>>, prefix: &str) -> Result<String, ClientError> {

@@ -1,11 +1,11 @@
 //! `cairn revert -r`: shows the preview, or applies it and prints how to undo and resume.
 
-use cairn_report::{ExitStatus, Failure, plural, quote};
+use cairn_report::{ExitStatus, Failure, Reporter, plural};
 use cairn_undo::{Counts, PlannedChange, SettingCounts, TreeRevert};
 use serde::Serialize;
 
 use crate::commands::history::preview::Preview;
-use crate::keys::directory_note::warn_if_other_path;
+use crate::names::Name;
 use crate::output::console;
 
 /// The output of `revert -r --json`.
@@ -41,12 +41,12 @@ impl TreeReport {
 /// Reverts the tree. Unless `is_confirmed`, prints the changes and fails instead.
 pub(super) async fn run(
     revert: &TreeRevert<'_>,
+    name: &Name,
     is_confirmed: bool,
     waives_undo: bool,
     as_json: bool,
 ) -> Result<ExitStatus, Failure> {
-    warn_if_other_path(revert.prefix);
-    let result = Box::pin(preview_or_apply(revert, is_confirmed, waives_undo, as_json)).await;
+    let result = Box::pin(preview_or_apply(revert, name, is_confirmed, waives_undo, as_json)).await;
     if matches!(result, Ok(_) | Err(Failure::Unconfirmed(_))) {
         revert.release().await?;
     }
@@ -55,12 +55,13 @@ pub(super) async fn run(
 
 async fn preview_or_apply(
     revert: &TreeRevert<'_>,
+    name: &Name,
     is_confirmed: bool,
     waives_undo: bool,
     as_json: bool,
 ) -> Result<ExitStatus, Failure> {
     let mut preview = Preview::default();
-    let survey = revert.survey(|change| add_to_preview(&mut preview, change)).await?;
+    let survey = revert.survey(|change| add_to_preview(&mut preview, name, change)).await?;
     if !is_confirmed && !as_json {
         preview.print()?;
     }
@@ -80,7 +81,9 @@ async fn preview_or_apply(
     let undo = if waives_undo { Err("--no-undo is set".to_owned()) } else { revert.undo_point(&survey).await? };
     let undo = undo.map_err(|why| format!("{why}, so only a snapshot of the present can undo this"));
     if !is_confirmed {
-        console::print_result(as_json, &report, || format!("to apply: {}", command(revert, &report.at, waives_undo)))?;
+        console::print_result(as_json, &report, || {
+            format!("to apply: {}", command(revert, name, &report.at, waives_undo))
+        })?;
         let Counts { created, changed, deleted } = report.counts;
         let (created, risk) = (plural(created, "key"), undo.err().map(|risk| format!("; {risk}")).unwrap_or_default());
         let moved =
@@ -90,10 +93,10 @@ async fn preview_or_apply(
         )));
     }
     console::message(
-        undo.as_ref().map_or_else(String::clone, |undo| format!("to undo:   {}", command(revert, undo, false))),
+        undo.as_ref().map_or_else(String::clone, |undo| format!("to undo:   {}", command(revert, name, undo, false))),
     );
     // No snapshot has the half-reverted tree, so a second run could be refused unless the history keeps it.
-    let resume = command(revert, &report.at, undo != Ok(revert.start_point()));
+    let resume = command(revert, name, &report.at, undo != Ok(revert.start_point()));
     console::message(format_args!("to resume: {resume}"));
     let (counts, result) = revert.apply(&survey).await?;
     (report.counts, report.failed_keys, report.settings) = (counts, result.failed_keys, result.settings);
@@ -101,22 +104,21 @@ async fn preview_or_apply(
     console::print_result(as_json, &report, || report.text() + &report.settings.suffix()).map(|_| result.status)
 }
 
-fn command(revert: &TreeRevert<'_>, point: &str, waives_undo: bool) -> String {
+fn command(revert: &TreeRevert<'_>, name: &Name, point: &str, waives_undo: bool) -> String {
     let option = if waives_undo { "--no-undo " } else { "" };
     let moves = if revert.ignores_moves { "--ignore-moves " } else { "" };
-    let separator = if revert.prefix.starts_with('-') { "-- " } else { "" };
-    format!("cairn revert -r --at {point} --yes {option}{moves}{separator}{}", quote(revert.prefix))
+    format!("cairn revert -r --at {point} --yes {option}{moves}{}", name.operand(revert.prefix))
 }
 
-fn add_to_preview(preview: &mut Preview, change: PlannedChange<'_>) {
+fn add_to_preview(preview: &mut Preview, name: &Name, change: PlannedChange<'_>) {
     match change {
-        PlannedChange::Key { verb, key } => preview.add(verb, console::name(key.as_str())),
-        PlannedChange::Setting(setting) => preview.add_setting(setting),
+        PlannedChange::Key { verb, key } => preview.add(verb, name.printed(key.as_str())),
+        PlannedChange::Setting(setting) => preview.add_setting(setting, name),
         PlannedChange::Move { from, to } => {
-            preview.add("move", format!("{} -> {}", console::name(from.as_str()), console::name(to.as_str())));
+            preview.add("move", format!("{} -> {}", name.printed(from.as_str()), name.printed(to.as_str())));
         }
         PlannedChange::Keep(key) => {
-            preview.add("keep", format!("{} (moved out of the tree)", console::name(key.as_str())));
+            preview.add("keep", format!("{} (moved out of the tree)", name.printed(key.as_str())));
         }
     }
 }

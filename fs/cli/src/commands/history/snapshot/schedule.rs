@@ -7,9 +7,8 @@ use clap::Args;
 use serde::Serialize;
 
 use super::lock::{CONSEQUENCE, parse_ms, parse_period, period_in_words, period_text};
-use crate::arguments::key_prefix::KeyPrefix;
-use crate::arguments::mount_path::resolve_prefix;
 use crate::connection::ClusterArguments;
+use crate::names::{Name, prefix_text, resolve_scope};
 use crate::output::{console, plain_table};
 
 /// Arguments of `cairn snapshot schedule`.
@@ -26,9 +25,9 @@ pub(super) struct ScheduleArguments {
     #[arg(long, value_name = "COUNT")]
     keep: u32,
 
-    /// Keep only the keys that begin with PREFIX, or the files under an absolute path in a mount
-    #[arg(long, default_value = "", hide_default_value = true)]
-    prefix: KeyPrefix,
+    /// Keep only this directory, or with TEXT* the keys that begin with TEXT
+    #[arg(long)]
+    prefix: Option<String>,
 
     /// Lock each snapshot for this long, such as 30d; not even an administrator can delete it earlier
     #[arg(long, value_name = "DURATION", value_parser = parse_period)]
@@ -44,15 +43,15 @@ pub(super) struct ScheduleArguments {
 
 impl ScheduleArguments {
     pub(super) async fn run(mut self) -> Result<ExitStatus, Failure> {
-        resolve_prefix(&mut self.cluster, &mut self.prefix).await?;
-        let prefix = self.prefix.as_str().to_owned();
+        let scope = resolve_scope(&mut self.cluster, self.prefix.as_deref()).await?;
+        let prefix = scope.prefix().to_owned();
         let rule = SnapshotSchedule { every_ms: self.every, keep: self.keep, prefix, lock_ms: self.lock.unwrap_or(0) };
         rule.check(&self.name).map_err(Failure::usage)?;
-        self.cluster.with_client("snapshot schedule", async |client| self.set(client, &rule).await).await
+        self.cluster.with_client("snapshot schedule", async |client| self.set(client, &scope, &rule).await).await
     }
 
-    async fn set(&self, client: &Client, rule: &SnapshotSchedule) -> Result<ExitStatus, Failure> {
-        self.prefix.warn_if_unused(client).await?;
+    async fn set(&self, client: &Client, scope: &Name, rule: &SnapshotSchedule) -> Result<ExitStatus, Failure> {
+        scope.check_has_file(client).await?;
         if !self.yes {
             let old = client.snapshot_schedules().await?.into_iter().find(|one| one.name == self.name);
             let old = old.and_then(|old| old.schedule);
@@ -85,7 +84,8 @@ fn effects(name: &str, old: Option<&SnapshotSchedule>, new: &SnapshotSchedule, s
 }
 
 fn describe(rule: &SnapshotSchedule) -> String {
-    let scope = if rule.prefix.is_empty() { "all files".into() } else { console::name_in_message(&rule.prefix) };
+    let prefix = prefix_text(&rule.prefix);
+    let scope = if prefix.is_empty() { "all files".into() } else { console::name_in_message(&prefix) };
     let lock =
         if rule.lock_ms == 0 { String::new() } else { format!(", locked for {}", period_in_words(rule.lock_ms)) };
     let cause = if rule.held_snapshots() > u64::from(rule.keep) { " because of the locks" } else { "" };
@@ -147,7 +147,11 @@ impl ScheduleList {
                 period_text(line.every_ms),
                 line.keep.to_string(),
                 if line.lock_ms == 0 { "-".to_owned() } else { period_text(line.lock_ms) },
-                if line.prefix.is_empty() { "-".to_owned() } else { console::name(&line.prefix).into_owned() },
+                if line.prefix.is_empty() {
+                    "-".to_owned()
+                } else {
+                    console::name(&prefix_text(&line.prefix)).into_owned()
+                },
                 line.snapshots.to_string(),
                 line.skipped_runs.to_string(),
                 line.missed.as_ref().map_or_else(|| line.next_at.clone(), |why| format!("missed: {why}")),

@@ -2,14 +2,15 @@
 
 use std::time::SystemTime;
 
-use cairn_report::{Failure, duration, plural};
+use cairn_report::{Failure, Reporter, duration, plural};
 use cairn_undo::{ListedAction, ListedChange, ListedConflict, OriginFields, Report, ReturningSetting};
 
 use crate::commands::history::preview::Preview;
+use crate::names::Name;
 use crate::output::{console, plain_table};
 
 /// Describes what `change` did, as in `deleted 3 files in src/`.
-pub(super) fn effect(change: &ListedChange<'_>) -> String {
+pub(super) fn effect(change: &ListedChange<'_>, given: &Name) -> String {
     let counts = change.counts.iter().map(|(kind, count)| {
         format!(
             "{} {}",
@@ -17,7 +18,7 @@ pub(super) fn effect(change: &ListedChange<'_>) -> String {
             plural(*count, "file")
         )
     });
-    let path = console::name_in_message(change.path);
+    let path = if change.path.is_empty() { console::name_in_message("") } else { given.name(change.path) };
     match change.counts.iter().collect::<Vec<_>>()[..] {
         [] => "left no change".to_owned(),
         [(_, 1)] => format!("{}{path}", counts.collect::<String>().trim_end_matches("1 file")),
@@ -42,7 +43,7 @@ fn age(at_ms: u64) -> String {
 }
 
 /// Prints the recent changes, and the steps that undo the chosen one.
-pub(super) fn print_preview(report: &Report<'_>, settings: &[ReturningSetting]) -> Result<(), Failure> {
+pub(super) fn print_preview(report: &Report<'_>, settings: &[ReturningSetting], given: &Name) -> Result<(), Failure> {
     let mut table = plain_table(&["CHANGE", "WHEN", "WHO", "PROGRAMS", "EFFECT"]);
     for change in &report.changes {
         let mark = match change.change {
@@ -53,23 +54,23 @@ pub(super) fn print_preview(report: &Report<'_>, settings: &[ReturningSetting]) 
         let OriginFields { host, user, .. } = &change.origin;
         let who = format!("{}@{}", name_or_dash(user), name_or_dash(host));
         let number = format!("{}{mark}", change.change);
-        table.add_row([&number, &age(change.started_at_ms), &who, &programs(change), &effect(change)]);
+        table.add_row([&number, &age(change.started_at_ms), &who, &programs(change), &effect(change, given)]);
     }
     console::line(table.trim_fmt())?;
     console::line("")?;
     let mut preview = Preview::default();
     for ListedAction { action, key, from, .. } in &report.actions {
-        let source = from.map(|from| format!("{} -> ", console::name(from))).unwrap_or_default();
-        preview.add(action, format!("{source}{}", console::name(key)));
+        let source = from.map(|from| format!("{} -> ", given.printed(from))).unwrap_or_default();
+        preview.add(action, format!("{source}{}", given.printed(key)));
     }
     for setting in settings {
-        preview.add_setting(setting);
+        preview.add_setting(setting, given);
     }
     for ListedConflict { key, reason } in &report.conflicts {
-        preview.add("skip", format!("{} (conflict: it {reason})", console::name(key)));
+        preview.add("skip", format!("{} (conflict: it {reason})", given.printed(key)));
     }
     for key in &report.kept {
-        preview.add("keep", format!("{} (written at the same time)", console::name(key)));
+        preview.add("keep", format!("{} (written at the same time)", given.printed(key)));
     }
     preview.print()
 }

@@ -9,6 +9,7 @@ use futures_util::TryStreamExt;
 use serde::Serialize;
 
 use crate::keys::object_versions::lock_text;
+use crate::names::Name;
 use crate::output::{console, mtime, number, plain_table};
 
 /// Maximum number of rows in one table. A longer listing has several tables.
@@ -73,20 +74,25 @@ impl<'a> From<&'a ListedVersion> for ObjectLine<'a> {
 }
 
 /// Prints the versions as JSON, or as tables of which the first follows `separator`. Returns false if there are none.
-pub(super) async fn print_versions(versions: Versions<'_>, as_json: bool, separator: &str) -> Result<bool, Failure> {
+pub(super) async fn print_versions(
+    versions: Versions<'_>,
+    name: &Name,
+    as_json: bool,
+    separator: &str,
+) -> Result<bool, Failure> {
     let (mut pages, mut has_any) = (versions.try_chunks(TABLE_ROWS), false);
     while let Some(page) = pages.try_next().await.map_err(|failed| failed.1)? {
         if as_json {
             page.iter().try_for_each(|listed| console::json(&ObjectLine::from(listed)))?;
         } else {
-            console::line(format_args!("{}{}", if has_any { "\n" } else { separator }, table(&page)))?;
+            console::line(format_args!("{}{}", if has_any { "\n" } else { separator }, table(&page, name)))?;
         }
         has_any = true;
     }
     Ok(has_any)
 }
 
-fn table(versions: &[ListedVersion]) -> String {
+fn table(versions: &[ListedVersion], name: &Name) -> String {
     let mut table = plain_table(&["KEY", "VERSION ID", "SIZE", "CREATED", "STATE", "LOCK"]);
     for ListedVersion { key, version, entry } in versions {
         let state = match entry {
@@ -95,7 +101,7 @@ fn table(versions: &[ListedVersion]) -> String {
             Some(_) => "noncurrent",
         };
         table.add_row([
-            Cell::new(console::name(key.as_str())),
+            Cell::new(name.printed(key.as_str())),
             Cell::new(version.id()),
             entry.as_ref().map_or_else(|| number("-"), |file| number(file.entry.size_bytes)),
             Cell::new(precise_time(version.created_at_ms)),

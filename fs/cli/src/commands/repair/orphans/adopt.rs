@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use super::listing::{OrphanLine, OrphanListing};
 use crate::connection::ClusterArguments;
+use crate::names::{Role, resolve_all};
 use crate::output::console;
 
 /// Maximum number of list-and-adopt rounds per run. A node that starts during a round adds orphans to the next listing.
@@ -19,7 +20,7 @@ const MAX_ROUNDS: usize = 8;
     cairn orphans adopt photos/cat.jpg\n  \
     cairn orphans adopt --all")]
 pub(super) struct AdoptArguments {
-    /// Keys of the files to recover
+    /// Files to recover
     #[arg(required_unless_present = "all", conflicts_with = "all")]
     keys: Vec<String>,
 
@@ -32,7 +33,7 @@ pub(super) struct AdoptArguments {
     json: bool,
 
     #[command(flatten)]
-    pub(super) cluster: ClusterArguments,
+    cluster: ClusterArguments,
 }
 
 /// JSON output of `cairn orphans adopt`.
@@ -57,9 +58,15 @@ struct PreservedFile {
 }
 
 impl AdoptArguments {
+    pub(super) async fn run(mut self) -> Result<ExitStatus, Failure> {
+        let names = resolve_all(&mut self.cluster, &self.keys, Role::Entry).await?;
+        self.keys = names.iter().map(|name| name.text().to_owned()).collect();
+        self.cluster.with_client("orphans adopt", async |client| self.adopt_all(client).await).await
+    }
+
     /// Adopts orphans oldest first, because appended data depends on earlier commits. Continues after a failure; the
     /// last failure determines the exit code.
-    pub(super) async fn run(&self, client: &Client) -> Result<ExitStatus, Failure> {
+    async fn adopt_all(&self, client: &Client) -> Result<ExitStatus, Failure> {
         let mut listing = OrphanListing::read(client).await?;
         let mut status = self.report_unknown_keys(&listing);
         let mut report = AdoptionReport::default();
@@ -159,8 +166,8 @@ impl AdoptionReport {
             console::message(format_args!(
                 "cairn: orphans adopt: found no object for {} of multipart uploads. Their uploads were unfinished, or \
                  were completed by an older gateway or while the nodes were full or too few; those objects are missing or \
-                 have their earlier contents. Upload them again, or join their parts in order (see cairn ls '.s3/*'; \
-                 those under .s3/parts/ expire). Then free the space: cairn rm -r .s3/recovered/",
+                 have their earlier contents. Upload them again, or join their parts in order (see cairn ls \
+                 s3://.s3/; those under .s3/parts/ expire). Then free the space: cairn rm -r s3://.s3/recovered/",
                 plural(parts as u64, "part")
             ));
         }
