@@ -17,10 +17,10 @@ use crate::mount_description::MountDescription;
 /// Each mount point with its prefix and its bound directory. `/flat` has no directories, and `/foreign` no description.
 const MOUNTS: [(&str, &str, &str); 5] =
     [("/m", "", ""), ("/part", "t[1]/", ""), ("/volume", "", "v"), ("/flat", "team-", ""), ("/foreign", "", "")];
-const DIRECTORIES: [&str; 6] = ["/home", "/m/d", "/m/d/sub", "/m/a[1]", "/m/%key", "/part/d"];
-const FILES: [&str; 5] = ["/m/d/f", "/m/d%file", "/m/d/b[1]", "/flat/b[1]", "/home/f"];
+const DIRECTORIES: [&str; 6] = ["/local", "/m/d", "/m/d/sub", "/m/a[1]", "/m/%key", "/part/d"];
+const FILES: [&str; 5] = ["/m/d/f", "/m/d%file", "/m/d/b[1]", "/flat/b[1]", "/local/f"];
 const LINKS: [(&str, &str); 5] =
-    [("/home/in", "/m/d"), ("/m/link", "d"), ("/m/to-file", "d/f"), ("/m/out", "/home"), ("/m/loop", "loop")];
+    [("/local/in", "/m/d"), ("/m/link", "d"), ("/m/to-file", "d/f"), ("/m/out", "/local"), ("/m/loop", "loop")];
 
 struct Simulated {
     here: Option<&'static str>,
@@ -88,14 +88,14 @@ fn resolve(here: &'static str, text: &str, role: Role) -> Result<Name, String> {
 #[test]
 fn paths_name_what_the_mount_shows_and_other_text_is_a_key() {
     for (here, text, key) in [
-        ("/home", "d/f", "d/f"),
-        ("/home", "/etc/a", "/etc/a"),
-        ("/home", "./a//b", "./a//b"),
-        ("/home", "missing/../in/f", "missing/../in/f"),
-        ("/home", "/m/d/f", "d/f"),
-        ("/home", "../m/d/", "d/"),
-        ("/home", "in/f", "d/f"),
-        ("/home", "in", "d"),
+        ("/local", "d/f", "d/f"),
+        ("/local", "/etc/a", "/etc/a"),
+        ("/local", "./a//b", "./a//b"),
+        ("/local", "missing/../in/f", "missing/../in/f"),
+        ("/local", "/m/d/f", "d/f"),
+        ("/local", "../m/d/", "d/"),
+        ("/local", "in/f", "d/f"),
+        ("/local", "in", "d"),
         ("/m/d", "f", "d/f"),
         ("/m/d", "./gone//März", "d/gone/März"),
         ("/m/d", ".", "d/"),
@@ -128,23 +128,23 @@ fn doubtful_names_are_refused() {
         ("/part", "", Role::Rule, "ambiguous"),
         ("/volume", "", Role::Entry, "ambiguous"),
         ("/m", "..", Role::Entry, "leads out"),
-        ("/m", "/home/f", Role::Entry, "leads out"),
-        ("/home", "/m/../home/f", Role::Entry, "leads out"),
-        ("/home", "/m/out/f", Role::Entry, "leads out"),
+        ("/m", "/local/f", Role::Entry, "leads out"),
+        ("/local", "/m/../local/f", Role::Entry, "leads out"),
+        ("/local", "/m/out/f", Role::Entry, "leads out"),
         ("/m", "out", Role::Destination, "leads out"),
         ("/m", "gone/../d", Role::Entry, "no directory"),
         ("/m", "loop/f", Role::Entry, "symbolic links"),
         ("/foreign", "f", Role::Entry, "another user"),
-        ("/home", "/foreign/f", Role::Entry, "another user"),
-        ("/home", "/team/site/", Role::Rule, "s3:///team/site/"),
-        ("/home", "./site", Role::Rule, "looks like no key"),
-        ("/home", "https://host/site/", Role::Rule, "looks like no key"),
-        ("/home", "arn:aws:s3:::site/*", Role::Rule, "looks like no key"),
-        ("/home", "site/\r", Role::Rule, "looks like no key"),
-        ("/home", "site/*.jpg", Role::Rule, "is a pattern"),
+        ("/local", "/foreign/f", Role::Entry, "another user"),
+        ("/local", "/team/site/", Role::Rule, "s3:///team/site/"),
+        ("/local", "./site", Role::Rule, "looks like no key"),
+        ("/local", "https://host/site/", Role::Rule, "looks like no key"),
+        ("/local", "arn:aws:s3:::site/*", Role::Rule, "looks like no key"),
+        ("/local", "site/\r", Role::Rule, "looks like no key"),
+        ("/local", "site/*.jpg", Role::Rule, "is a pattern"),
         ("/m", "d/*.jpg", Role::Rule, "is a pattern"),
-        ("/home", "/in/*.jpg", Role::PatternRule, "looks like no key"),
-        ("/home", "/tmp/copy", Role::Target, "looks like no key"),
+        ("/local", "/in/*.jpg", Role::PatternRule, "looks like no key"),
+        ("/local", "/tmp/copy", Role::Target, "looks like no key"),
     ] {
         let refusal = resolve(here, text, role).unwrap_err();
         assert!(refusal.contains(cause), "{text} in {here}: {refusal}");
@@ -164,18 +164,18 @@ fn only_some_roles_follow_a_final_link() {
 fn path_names_either_the_file_or_the_directory() {
     let kinds = |here, text| resolve(here, text, Role::Entry).map(|it| (it.may_be_file(), it.may_be_directory()));
     assert_eq!([kinds("/m", "d"), kinds("/m", "d%file")], [Ok((false, true)), Ok((true, false))]);
-    assert_eq!(kinds("/home", "d"), Ok((true, true)));
+    assert_eq!(kinds("/local", "d"), Ok((true, true)));
 }
 
 #[test]
 fn prefix_is_a_directory_unless_it_ends_with_a_star() {
     for (here, text, prefix) in [
-        ("/home", "site", "site/"),
-        ("/home", "site/", "site/"),
-        ("/home", "site/*", "site/"),
-        ("/home", "site*", "site"),
-        ("/home", "", ""),
-        ("/home", "s3:///odd", "/odd/"),
+        ("/local", "site", "site/"),
+        ("/local", "site/", "site/"),
+        ("/local", "site/*", "site/"),
+        ("/local", "site*", "site"),
+        ("/local", "", ""),
+        ("/local", "s3:///odd", "/odd/"),
         ("/m/d", "s3://", ""),
         ("/m/d", "su*", "d/su"),
         ("/m", "a[1]", "a[1]/"),
@@ -191,8 +191,8 @@ fn prefix_is_a_directory_unless_it_ends_with_a_star() {
 #[test]
 fn path_is_never_a_pattern() {
     for (here, text, pattern) in [
-        ("/home", "a[1]/*", "a[1]/*"),
-        ("/home", "/m/a[1]/*.jpg", r"a\[1\]/*.jpg"),
+        ("/local", "a[1]/*", "a[1]/*"),
+        ("/local", "/m/a[1]/*.jpg", r"a\[1\]/*.jpg"),
         ("/m/a[1]", "M?rz", r"a\[1\]/M?rz"),
         ("/m/d", "b[1]", r"d/b\[1\]"),
         ("/m/d", "b[2]", "d/b[2]"),
@@ -225,13 +225,13 @@ fn names_in_the_command_of_a_queue_are_literal_keys() {
 #[test]
 fn printed_names_have_the_given_form_and_lead_back_to_their_keys() {
     for (here, text, key, printed) in [
-        ("/home", "d", "d/f", "d/f"),
-        ("/home", "", "/m/f", "s3:///m/f"),
-        ("/home", "", "in/f", "s3://in/f"),
-        ("/home", "", "s3://f", "s3://s3://f"),
-        ("/home", "in", "d/sub/", "in/sub/"),
-        ("/home", "/m/d", "d/../../f", "/m/d/..%key/..%key/f"),
-        ("/home", "/m/d", "other", "/m/other"),
+        ("/local", "d", "d/f", "d/f"),
+        ("/local", "", "/m/f", "s3:///m/f"),
+        ("/local", "", "in/f", "s3://in/f"),
+        ("/local", "", "s3://f", "s3://s3://f"),
+        ("/local", "in", "d/sub/", "in/sub/"),
+        ("/local", "/m/d", "d/../../f", "/m/d/..%key/..%key/f"),
+        ("/local", "/m/d", "other", "/m/other"),
         ("/m/d", "s3://d", "d/f", "s3://d/f"),
         ("/m/d", ".", "d/f", "./f"),
         ("/m/d", "*", "d/x%file", "x%file%key"),

@@ -56,13 +56,13 @@ async fn watch_reports_its_start_and_later_changes() {
     );
     cluster.master.state.lock().index = 15;
     let client = cluster.client().await;
-    let mut watch = client.watch("?");
+    let mut watch = client.watch("*");
     assert_eq!(watch.next().await, Ok(WatchEvent::Begun { applied_index: 11 }));
     let WatchEvent::Changes { changes, applied_index: 12 } = watch.next().await.unwrap() else { panic!("no change") };
     assert_eq!((changes[0].key.as_str(), changes[0].event), ("a", KeyEvent::Removed));
     assert_eq!(changes[1].event.entry().unwrap().serial, 12);
     assert_eq!(changes_in(watch.next().await.unwrap()), (vec![], 15));
-    assert_eq!(cluster.master.state.lock().watched[0].pattern, "?");
+    assert_eq!(cluster.master.state.lock().watched[0].pattern, "*");
     assert_eq!(client.entry(&key("key")).await, Ok(None), "the fake refuses an index that it has not reached");
 }
 

@@ -3,7 +3,8 @@ use std::collections::HashMap;
 use cairn_codec::Layout;
 use cairn_proto::ids::{BlobId, SegmentId, SessionId};
 use cairn_proto::records::{
-    Blob, BlobState, ChunkPlace, KeyEntry, Precondition, Segment, StampedEntry, UserAttributes, checked_layout,
+    Blob, BlobState, ChunkPlace, DELIMITER, KeyEntry, Precondition, Segment, StampedEntry, UploadKey, UserAttributes,
+    checked_layout,
 };
 use cairn_proto::{Refusal, wire};
 
@@ -101,7 +102,7 @@ pub(crate) fn plan_commit(
         let overwrite = State(session).cluster_settings()?.overwrite;
         overwrite.check_open(&request.key, Some(entry), precondition)?;
         check_overwrite(overwrite, &State(session), request, entry, context.client)?;
-        marker_guard::check_commit(&State(session), request, entry)?;
+        check_marker(&State(session), request, entry)?;
     }
     check_sources(&State(session), request, entry.map(|entry| entry.blob), context.origin.requires_source)?;
     let (new, user_attributes) = plan_blob(session, request, context, replaced)?;
@@ -406,4 +407,21 @@ fn check_overwrite(
     }
     let own = state.blob(entry.blob)?.is_some_and(|found| found.record.blob.session == client);
     if own { Ok(()) } else { Err(Refusal::KeyExists { key: request.key.to_string() }.into()) }
+}
+
+/// Fails if the commit would replace `current` by a file, and `current` is a marker. S3 clients can store contents
+/// under a new key that ends in the delimiter. Such a key is a file too, and stays writable.
+fn check_marker(state: &State<'_>, request: &CommitRequest, current: &KeyEntry) -> Result<(), Failure> {
+    if !marker_guard::is_marker(&request.key, current) || request.restored_file == Some(current.file) {
+        return Ok(());
+    }
+    let is_file = request.size_bytes > 0 || !request.attributes.is_regular();
+    if is_file || copies_file(state, request)? { Err(marker_guard::refusal(&request.key)) } else { Ok(()) }
+}
+
+/// Returns whether the commit is the copy of a file. Only its source distinguishes an empty one from a marker.
+fn copies_file(state: &State<'_>, request: &CommitRequest) -> Result<bool, Failure> {
+    let ([source], None) = (&request.sources[..], request.restored_file) else { return Ok(false) };
+    let key = state.blob(*source)?.map(|found| state.reported_key_of_blob(&found.record)).transpose()?;
+    Ok(key.is_some_and(|key| !key.as_str().ends_with(DELIMITER) && UploadKey::parse(key.as_str()).is_none()))
 }

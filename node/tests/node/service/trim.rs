@@ -71,7 +71,7 @@ async fn trimmed_chunks_are_scrubbed_repaired_and_rebuilt() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trim_in_a_shared_table_keeps_the_other_chunks_and_releases_the_table() {
-    let mut cluster = Cluster::start_with(Layout::new(2, 2, 64 << 10, 1 << 20).unwrap(), 8).await;
+    let mut cluster = Cluster::start_with(Layout::new(2, 2, 64 << 10, 1 << 20).unwrap(), 16).await;
     let dir = cluster.dirs[1].path().to_owned();
     cluster.nodes.remove(1).stop().await.unwrap();
     let identity = Identity::read(&dir, "node-1").unwrap();
@@ -80,12 +80,12 @@ async fn trim_in_a_shared_table_keeps_the_other_chunks_and_releases_the_table() 
     options.shares.tables = 4;
     let (store, mut others) = (Store::open(&options, FatalSignal::new()).unwrap(), Vec::new());
     for sequence in 100..104 {
-        others.push(sealed(&store, sequence, 16).await);
+        others.push(sealed(&store, sequence, 20).await);
     }
     assert!(repack(&store).unwrap());
     drop(store);
     let (table, _) = find(&dir, &cluster.chunks[1].cells[&position(7)].payload());
-    assert!(table.metadata().unwrap().len() > 1 << 20, "the table should hold several chunks");
+    assert!(table.metadata().unwrap().len() > 2 << 20, "the table should hold several chunks");
 
     cluster.nodes.insert(1, TestNode::start_with(&dir, &cluster.master).await);
     let trim = cluster.trim(&[1, 3, 6, 8]).await;

@@ -156,7 +156,7 @@ mod tests {
             unreadable: 1,
             poorly_spread: 5,
             unmovable: 0,
-            eta_s: None,
+            eta_s: Some(3),
             counting: false,
             rate_chunks_per_s: 9,
             items: vec![HealItem {

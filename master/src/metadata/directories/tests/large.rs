@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use cairn_proto::ids::BlobId;
 use cairn_proto::records::{DIRECTORY_RENAME_LIMIT, Key};
-use cairn_proto::wire::DirectoryOutcome::{Done, TooLarge};
+use cairn_proto::wire::DirectoryOutcome::Done;
 use cairn_proto::{MESSAGE_LIMIT_BYTES, Refusal, wire};
 use prost::Message;
 
-use super::{DAY, create, ledger, rename, with_keys};
+use super::{create, ledger, rename, with_keys};
 use crate::fakes::{KeyClient, refusal};
 use crate::metadata::watch::WatchRequest;
 use crate::state::{State, encode, keys};
@@ -54,29 +54,20 @@ async fn largest_rename_with_long_paths_is_watched_checked_and_expired() {
     }
     assert_eq!(client.fsck().await, []);
 
-    create(&client, "b/one-more").await;
-    assert_eq!(rename(&client, "b/", "c/").await.unwrap(), TooLarge);
     let counts = || [keys::HISTORY, keys::MOVED, b"key/b/"].map(|prefix| client.world.count(prefix));
-    assert_eq!(counts(), [DIRECTORY_RENAME_LIMIT, DIRECTORY_RENAME_LIMIT, DIRECTORY_RENAME_LIMIT + 1]);
+    assert_eq!(counts(), [DIRECTORY_RENAME_LIMIT; 3]);
     let index = client.index();
     client.pass(Duration::from_mins(2)).await;
-    assert_eq!((counts(), client.world.count(keys::TIMELINE)), ([0, 0, DIRECTORY_RENAME_LIMIT + 1], 0));
+    assert_eq!((counts(), client.world.count(keys::TIMELINE)), ([0, 0, DIRECTORY_RENAME_LIMIT], 0));
     assert!(client.index() > index + 10, "expiry needs many small commands");
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "extends rename_whose_records_exceed_a_command_is_too_large"]
+#[ignore = "extends batches_need_unreserved_keys"]
 async fn file_index_does_not_count_against_the_size_of_a_rename() {
     let client = filled(Duration::ZERO, DIRECTORY_RENAME_LIMIT, 100).await;
     assert_eq!(rename(&client, "a/", &"long/".repeat(184)).await.unwrap(), Done);
     assert_eq!(client.world.count(keys::FILES), DIRECTORY_RENAME_LIMIT);
-}
-
-#[tokio::test(start_paused = true)]
-async fn rename_whose_records_exceed_a_command_is_too_large() {
-    let client = filled(DAY, 4000, 1000).await;
-    assert_eq!(rename(&client, "a/", "b/").await.unwrap(), TooLarge);
-    assert_eq!([b"key/a/".as_slice(), b"key/b/", keys::HISTORY].map(|prefix| client.world.count(prefix)), [4000, 0, 0]);
 }
 
 #[tokio::test(start_paused = true)]
