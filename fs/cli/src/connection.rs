@@ -203,6 +203,40 @@ impl ClusterArguments {
     /// Selects the cluster of `mount`. Fails if an option or a variable names another one, or if the cluster `is_fixed`
     /// by another argument and differs.
     pub(crate) async fn select_mount(&mut self, mount: &MountDescription, is_fixed: bool) -> Result<(), Failure> {
+        self.select_addresses(mount, is_fixed).await?;
+        match &mount.cluster {
+            Some(id) if Box::pin(self.cluster_id()).await?.to_string() != *id => Err(Failure::usage(format!(
+                "the path is in a mount of another cluster than the one at {} from here; nothing was changed; run the \
+                 command on the mount's host, or write s3://KEY for a key of this cluster",
+                mount.masters.join(",")
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails if only a default file names the cluster, and the working directory is in a mount of another one.
+    pub(crate) async fn check_default_cluster(&self) -> Result<(), Failure> {
+        let is_named = self.config.is_some() || !self.named_masters().is_empty();
+        let Some(ClientConfigFile { masters, access_key, .. }) = config_of_current_mount().filter(|_| !is_named) else {
+            return Ok(());
+        };
+        let configured = self.resolve_config()?.masters;
+        if configured.iter().any(|address| masters.contains(address)) {
+            return Ok(());
+        }
+        let (of_mount, configured) = (masters.join(","), configured.join(","));
+        let mount =
+            Self { masters: vec![masters], access_key: access_key.or(self.access_key_file()?), ..Self::default() };
+        match Box::pin(async { tokio::try_join!(self.cluster_id(), mount.cluster_id()) }).await {
+            Ok((own, other)) if own == other => Ok(()),
+            _ => Err(Failure::usage(format!(
+                "the working directory is in a mount of {of_mount}, but the configuration names {configured}; add \
+                 --prefix . for this directory, or --prefix s3:// for the configured cluster"
+            ))),
+        }
+    }
+
+    async fn select_addresses(&mut self, mount: &MountDescription, is_fixed: bool) -> Result<(), Failure> {
         let configured = match self.resolve_config() {
             Ok(found) => found.masters,
             Err(Failure::NoMasters(_)) => Vec::new(),

@@ -22,13 +22,18 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const LIMIT_BYTES: u64 = 64 << 10;
 
 /// The settings that a mount sends to every local process that connects. They include no secret.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct MountDescription {
     pub(crate) masters: Vec<String>,
     /// The absolute path of the access key file.
     pub(crate) access_key: Option<PathBuf>,
     pub(crate) prefix: String,
     pub(crate) directories: bool,
+    /// Whether the mount shows a past state.
+    #[serde(default)]
+    pub(crate) is_past: bool,
+    /// The id that the cluster at `masters` must have. In another network namespace, they may lead to another one.
+    pub(crate) cluster: Option<String>,
 }
 
 /// The abstract Unix socket on which a mount sends its description.
@@ -87,7 +92,8 @@ impl MountDescription {
         stream.set_read_timeout(Some(TIMEOUT)).ok()?;
         let mut description: Self = serde_json::from_reader(stream.take(LIMIT_BYTES)).ok()?;
         description.access_key.take_if(|_| !is_own);
-        Some(description)
+        // The socket is in the mount's network namespace.
+        Some(Self { cluster: None, ..description })
     }
 }
 

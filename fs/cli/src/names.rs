@@ -44,6 +44,9 @@ pub(crate) async fn resolve_or_here(
 
 /// Like [`resolve`], for an option that limits a command to a prefix. The default is all keys, even in a mount.
 pub(crate) async fn resolve_scope(cluster: &mut ClusterArguments, text: Option<&str>) -> Result<Name, Failure> {
+    if text.is_none() {
+        cluster.check_default_cluster().await?;
+    }
     resolve(cluster, text.unwrap_or(KEY_SCHEME), Role::Rule).await
 }
 

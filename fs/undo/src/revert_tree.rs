@@ -162,7 +162,8 @@ impl<'a> TreeRevert<'a> {
                 obstacles,
             });
         }
-        let why = "no such directory exists now or existed at that point; omit -r for a file, or write '' for all keys";
+        let why =
+            "no such directory exists now or existed at that point; omit -r for a file, or write s3:// for all keys";
         Err(Failure::NotFound(why.to_owned()))
     }
 

@@ -71,7 +71,11 @@ pub(crate) struct SourceArguments {
 impl SourceArguments {
     /// Returns the key of the file `name`. A directory may have its path now, if the file is read from the past.
     pub(crate) fn key_of(&self, name: &Name) -> Result<Key, Failure> {
-        if self.at.at.is_some() || self.version_id.is_some() { Ok(name.key()?) } else { name.file() }
+        if self.selects_past() { Ok(name.key()?) } else { name.file() }
+    }
+
+    pub(crate) const fn selects_past(&self) -> bool {
+        self.at.at.is_some() || self.version_id.is_some()
     }
 
     /// Looks up the selected blob of `key`. `view` is the result of [`AtArguments::view`].

@@ -26,10 +26,10 @@ use clap::Args;
 
 use crate::arguments::cache::CacheArguments;
 use crate::arguments::history_point::{AtArguments, warn_if_inexact};
-use crate::connection::ClusterArguments;
+use crate::connection::{ClusterArguments, cluster_of};
 use crate::logging::LogArguments;
 use crate::mount_description::MountDescription;
-use crate::names::resolve_scope;
+use crate::names::{KEY_SCHEME, Role, resolve};
 use crate::output::console;
 use background::{Log, READY_PREFIX};
 use control::ControlSocket;
@@ -157,7 +157,7 @@ impl MountArguments {
         let mut control = claim(path).await?;
         self.log.install()?;
         let signals = StopSignals::listen()?;
-        let scope = resolve_scope(&mut self.cluster, self.prefix.as_deref()).await?;
+        let scope = resolve(&mut self.cluster, self.prefix.as_deref().unwrap_or(KEY_SCHEME), Role::Rule).await?;
         // Mount options override the other arguments.
         let (mut cluster, mut prefix, mut point, mut http) = (self.cluster, scope.prefix(), self.at.point(), None);
         let (mut connects_later, mut write_path) = (false, WritePath::default());
@@ -195,8 +195,10 @@ impl MountArguments {
         connects_later &= point.is_none();
         let client = if connects_later { Client::open(client).await? } else { Client::connect(client).await? };
         client.set_write_path(write_path);
+        let (mut cluster_id, is_past) = (None, point.is_some());
         if !connects_later {
             scope.check_rule(&client).await?;
+            cluster_id = Some(cluster_of(&client).await?.to_string());
         }
         let cluster = cluster.resolved_arguments()?;
         options.read_only |= point.is_some();
@@ -220,7 +222,7 @@ impl MountArguments {
             detach::release_descriptors(access_key.as_deref(), self.detach_without_log).map_err(MountFailure::Start)?;
         }
         let (prefix, directories) = (prefix.to_owned(), MountOption::features(&self.options).directories);
-        let description = MountDescription { masters, access_key, prefix, directories };
+        let description = MountDescription { masters, access_key, prefix, directories, is_past, cluster: cluster_id };
         if !serde_json::to_vec(&description).is_ok_and(|json| mount.describe(json)) {
             tracing::warn!("the mount's description is too long; commands in a container need keys instead of paths");
         }

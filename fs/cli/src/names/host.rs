@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::ffi::OsString;
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
@@ -16,6 +17,7 @@ pub(super) struct Mount {
     pub(super) root: PathBuf,
     /// The directory of the file system that is at `root`. It is empty except for a bind mount.
     pub(super) bound: PathBuf,
+    pub(super) is_read_only: bool,
     pub(super) description: MountDescription,
 }
 
@@ -43,7 +45,8 @@ pub(super) trait Host: Send + Sync {
     /// Returns the key of the file for which a queue's worker has started this process.
     fn queue_key(&self) -> Option<&str>;
 
-    /// Returns the working directory, even a deleted one. Returns `None` if its file system was detached.
+    /// Returns the working directory, even a deleted one. Returns `None` if its file system was detached, or if it has
+    /// moved away from its path.
     fn working_directory(&self) -> Option<&Path>;
 
     fn has_mounts(&self) -> bool;
@@ -103,7 +106,10 @@ impl Host for ThisHost {
             let link = std::fs::read_link("/proc/self/cwd").ok()?;
             link.to_str()?.strip_suffix(" (deleted)").map(PathBuf::from)
         };
-        self.working_directory.get_or_init(|| std::env::current_dir().ok().or_else(deleted)).as_deref()
+        let is_current = |path: &PathBuf| self.root_of(path).is_none() || !has_moved_from(path);
+        self.working_directory
+            .get_or_init(|| std::env::current_dir().ok().or_else(deleted).filter(is_current))
+            .as_deref()
     }
 
     fn has_mounts(&self) -> bool {
@@ -119,7 +125,8 @@ impl Host for ThisHost {
         let (entry, mount) = self.topmost_at(root)?;
         let describe = || {
             let (root, bound) = (root.to_owned(), entry.bound_directory().to_owned());
-            Some(Arc::new(Mount { root, bound, description: MountDescription::of(entry)? }))
+            let (is_read_only, description) = (entry.is_read_only(), MountDescription::of(entry)?);
+            Some(Arc::new(Mount { root, bound, is_read_only, description }))
         };
         mount.get_or_init(describe).clone()
     }
@@ -147,4 +154,12 @@ impl Host for ThisHost {
         let names = self.directories_and_links.get_or_init(|| list().ok());
         names.as_ref().is_none_or(|names| names.contains(std::ffi::OsStr::new(name)))
     }
+}
+
+/// Returns whether the working directory has files, but `path` no longer leads to it. The kernel keeps the old path
+/// after a rename on another mount.
+fn has_moved_from(path: &Path) -> bool {
+    let inode = |path: &Path| path.metadata().ok().map(|found| found.ino());
+    inode(path) != inode(Path::new("."))
+        && std::fs::read_dir(".").is_ok_and(|mut entries| matches!(entries.next(), Some(Ok(_))))
 }

@@ -13,14 +13,20 @@ pub(crate) const KEY_SCHEME: &str = "s3://";
 pub(crate) enum Role {
     /// A file or a directory. A symbolic link stands for itself.
     Entry,
+    /// Like [`Self::Entry`], for one that the command deletes, moves or reverts.
+    Changed,
     /// A file to read, through any symbolic link.
     Contents,
     /// The new name of a file, or the directory that receives it.
+    NewName,
+    /// A file to write, through any symbolic link, or the directory that receives it.
     Destination,
     /// Like [`Self::Entry`], for the source of a copy: `DIR/.` is the directory.
     Source,
-    /// Like [`Self::Destination`], for a copy that has the form of a path: `./a` is `a`, and `/a` is refused.
+    /// Like [`Self::NewName`], for the copy of a tree, which has the form of a path: `./a` is `a`, and `/a` is refused.
     Target,
+    /// Like [`Self::Target`], for the copy of a file, which is written through any symbolic link.
+    FileTarget,
     /// A directory, or with a final `*` all keys that begin with the text.
     Prefix,
     /// A prefix that protects or limits keys, and so must be able to match.
@@ -31,6 +37,11 @@ pub(crate) enum Role {
 }
 
 impl Role {
+    /// Returns whether the command may create a file or a directory of this name.
+    pub(super) const fn creates(self) -> bool {
+        matches!(self, Self::NewName | Self::Destination | Self::Target | Self::FileTarget)
+    }
+
     /// Returns whether `text` has a character with which this role selects several names.
     pub(super) fn is_wildcard(self, text: &str) -> bool {
         match self {
@@ -109,9 +120,9 @@ impl Meaning {
 fn without_dots(text: &str, role: Role) -> &str {
     let without_last = if text.ends_with("/.") { &text[..text.len() - 1] } else { text };
     match role {
-        Role::Destination | Role::Target if matches!(text, "." | "./") => "",
+        _ if role.creates() && matches!(text, "." | "./") => "",
         Role::Source => without_last,
-        Role::Target => without_last.trim_start_matches("./"),
+        Role::Target | Role::FileTarget => without_last.trim_start_matches("./"),
         _ => text,
     }
 }
@@ -127,7 +138,7 @@ fn check(text: &str, role: Role, style: Style) -> Result<(), String> {
         is_quoted || text.trim() != text || text.starts_with(cairn_proto::text::MARK) || text.starts_with("arn:")
     };
     let is_mistaken = match role {
-        Role::Target => has_odd_part(),
+        Role::Target | Role::FileTarget => has_odd_part(),
         Role::Rule => has_odd_part() || is_decorated() || text.contains('?'),
         Role::PatternRule => has_odd_part() || is_decorated(),
         _ => false,

@@ -8,6 +8,7 @@ use std::path::Path;
 use cairn_client::prefix_spelling::both_spellings;
 use cairn_client::{Client, ClientError, KeyView};
 use cairn_proto::records::{DELIMITER, InvalidKey, Key, escape_pattern, prefix_pattern};
+use cairn_proto::security::Right;
 use cairn_report::{Counter, Failure, Reporter, quote};
 use cairn_undo::key_streams::{CONCURRENT_KEYS, entries, is_marker, keys_in_history};
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -56,7 +57,9 @@ impl Name {
     /// Like [`Self::key`], for the present. Fails if the mount shows a directory at the path.
     pub(crate) fn file(&self) -> Result<Key, Failure> {
         if self.meaning.seen == Seen::Directory {
-            return Err(Failure::NotFound("it is a directory; name a file in it, or add -r".to_owned()));
+            return Err(Failure::NotFound(
+                "it is a directory; name a file in it, or add -r to copy, move or delete it".to_owned(),
+            ));
         }
         Ok(self.key()?)
     }
@@ -147,7 +150,13 @@ impl Name {
     /// Returns the key for a file that is copied or moved here. If this is a directory, it goes into that under the
     /// last part of `source`.
     pub(crate) async fn key_for(&self, client: &Client, source: &str) -> Result<Key, Failure> {
-        let is_file = self.clone().or_directory(&client.view()).await?.may_be_file();
+        // A request that is refused would appear in the audit log.
+        let may_list = match Key::try_from(self.prefix()) {
+            Ok(marker) => unless_denied(client.check_rights(&marker, &[Right::List]).await.map(|()| true))?,
+            Err(_) => false,
+        };
+        let is_file =
+            if may_list { self.clone().or_directory(&client.view()).await?.may_be_file() } else { self.may_be_file() };
         Ok(if is_file { self.key() } else { self.key_inside(source) }?)
     }
 

@@ -48,6 +48,8 @@ struct Walked {
     is_literal: bool,
     /// Whether the walk has been in a mount.
     has_entered: bool,
+    /// Whether the last name of the path is a link that the walk has followed.
+    ends_in_link: bool,
 }
 
 /// Reads an argument. Without one, reads the working directory in a mount, and all keys elsewhere.
@@ -69,7 +71,9 @@ pub(super) fn read(host: &dyn Host, argument: Option<&str>, role: Role) -> Resul
         argument.is_none() && host.root_of(here).is_none() && matches!(host.local(here), Ok(Local::Missing))
     };
     let start = start.filter(|start| !is_gone(start));
-    let start = start.ok_or_else(|| format!("the working directory is gone; leave it, or write {KEY_SCHEME}KEY"))?;
+    let start = start.ok_or_else(|| {
+        format!("the working directory is gone or has moved; change to its current path, or write {KEY_SCHEME}KEY")
+    })?;
     if !host.has_mounts() {
         return key(text, Style::Plain);
     }
@@ -87,6 +91,17 @@ pub(super) fn read(host: &dyn Host, argument: Option<&str>, role: Role) -> Resul
             root.display()
         )
     })?;
+    if mount.description.is_past {
+        return Err(format!(
+            "{subject} is in a mount of a past state; use cat or cp, or write {KEY_SCHEME}KEY and --at"
+        ));
+    }
+    if mount.is_read_only && (role.creates() || role == Role::Changed) {
+        return Err(format!("{subject} is in a read-only mount; use a writable one, or write {KEY_SCHEME}KEY"));
+    }
+    if role == Role::Changed && walked.ends_in_link {
+        return Err(format!("{subject} is a symbolic link; name its target, or change the link with rm or mv"));
+    }
     let is_top_level = walked.real == root && mount.bound == Path::new("") && mount.description.prefix.is_empty();
     if argument == Some("") && !is_top_level {
         return Err(format!("'' is ambiguous here; write . for this directory, or {KEY_SCHEME} for all keys"));
@@ -108,10 +123,11 @@ fn in_queue(text: &str, own: &str, role: Role) -> Reading {
 
 /// Walks along `text`, and follows a link at its end if the role does.
 fn walk_for(host: &dyn Host, start: &Path, text: &str, role: Role) -> Result<Walked, String> {
-    let follows = matches!(role, Role::Contents | Role::Rule | Role::PatternRule);
+    let follows =
+        matches!(role, Role::Contents | Role::Destination | Role::FileTarget | Role::Rule | Role::PatternRule);
     let walked = walk(host, start, text, role, follows)?;
     // As with `mv`, a link to a directory receives the file, and any other link is replaced.
-    if matches!((role, &walked.local), (Role::Destination | Role::Target, Local::Link(_)))
+    if matches!((role, &walked.local), (Role::NewName | Role::Target, Local::Link(_)))
         && let Ok(followed) = walk(host, start, text, role, true)
         && followed.local == Local::Directory
     {
@@ -122,14 +138,17 @@ fn walk_for(host: &dyn Host, start: &Path, text: &str, role: Role) -> Result<Wal
 
 fn walk(host: &dyn Host, start: &Path, text: &str, role: Role, follows: bool) -> Result<Walked, String> {
     let (mut real, mut local, mut pending) = (start.to_owned(), Local::Directory, text.to_owned());
-    let (mut links, mut has_entered) = (0, false);
+    let (mut links, mut has_entered, mut ends_in_link) = (0, false, false);
     loop {
         let root = host.root_of(&real);
         has_entered |= root.is_some();
         let rest = pending.trim_start_matches(DELIMITER);
-        let end = |real, local, rest: &str, is_literal| {
-            Ok(Walked { real, local, rest: rest.to_owned(), is_literal, has_entered })
+        let end = move |real, local, rest: &str, is_literal| {
+            Ok(Walked { real, local, rest: rest.to_owned(), is_literal, has_entered, ends_in_link })
         };
+        if root.is_some() && role.creates() && local == Local::File && !pending.is_empty() {
+            return Err(format!("{} has a file in place of a directory; correct the path", quote(text)));
+        }
         if rest.is_empty() || (root.is_none() && local != Local::Directory) {
             return end(real, local, "", false);
         }
@@ -162,6 +181,7 @@ fn walk(host: &dyn Host, start: &Path, text: &str, role: Role, follows: bool) ->
             // A link in a mount has a key of its own. Any other link may lead into a mount.
             Local::Link(target) if follows || !after.is_empty() || root.is_none() => {
                 links += 1;
+                ends_in_link |= after.trim_matches(DELIMITER).is_empty();
                 let Some(target) = target.to_str().filter(|_| links <= MAX_LINKS) else {
                     let why = format!("cannot follow the symbolic links of {}; name their target", quote(text));
                     return if has_entered { Err(why) } else { end(real, Local::Missing, "", false) };

@@ -16,7 +16,7 @@ use super::reading::{MountedPath, Reading, read};
 pub(super) enum Spelling {
     /// The key itself.
     Literal,
-    /// The key, with the scheme if it would be read as a path.
+    /// The key, with the scheme if it would be read as a path or an option.
     Plain(Arc<dyn Host>),
     /// The key with the scheme.
     Explicit,
@@ -62,7 +62,10 @@ impl Spelling {
             Self::Literal => key.into(),
             Self::Plain(host) if is_read_as_key(&**host, key) => key.into(),
             Self::Plain(_) | Self::Explicit => explicit(key).into(),
-            Self::Path(path) => path.text(key, is_hidden).unwrap_or_else(|| explicit(key)).into(),
+            Self::Path(path) => match path.text(key, is_hidden) {
+                Some(text) if text.starts_with('-') => format!("./{text}").into(),
+                text => text.unwrap_or_else(|| explicit(key)).into(),
+            },
         }
     }
 
@@ -85,13 +88,16 @@ fn is_read_as_key(host: &dyn Host, key: &str) -> bool {
     let first = key.split(DELIMITER).next().unwrap_or_default();
     let may_be_path = || host.has_mounts() && (matches!(first, "" | "." | "..") || host.may_lead_elsewhere(first));
     !key.starts_with(KEY_SCHEME)
+        && !key.starts_with('-')
         && (!may_be_path() || matches!(read(host, Some(key), Role::Entry), Ok(Reading::Key { .. })))
 }
 
 impl PathSpelling {
     /// Returns whether the argument is a key in a flat working directory, and `rest` can be written as one too.
     fn is_bare_key(&self, rest: &str) -> bool {
-        self.writes_keys() && rest.split_terminator(DELIMITER).all(|part| !matches!(part, "" | "." | ".."))
+        self.writes_keys()
+            && !rest.starts_with('-')
+            && rest.split_terminator(DELIMITER).all(|part| !matches!(part, "" | "." | ".."))
     }
 
     pub(super) fn writes_keys(&self) -> bool {

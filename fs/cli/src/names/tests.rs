@@ -15,8 +15,15 @@ use super::{Name, prefix_text, stored_prefix};
 use crate::mount_description::MountDescription;
 
 /// Each mount point with its prefix and its bound directory. `/flat` has no directories, and `/foreign` no description.
-const MOUNTS: [(&str, &str, &str); 5] =
-    [("/m", "", ""), ("/part", "t[1]/", ""), ("/volume", "", "v"), ("/flat", "team-", ""), ("/foreign", "", "")];
+const MOUNTS: [(&str, &str, &str); 7] = [
+    ("/m", "", ""),
+    ("/part", "t[1]/", ""),
+    ("/volume", "", "v"),
+    ("/flat", "team-", ""),
+    ("/foreign", "", ""),
+    ("/ro", "", ""),
+    ("/past", "", ""),
+];
 const DIRECTORIES: [&str; 6] = ["/local", "/m/d", "/m/d/sub", "/m/a[1]", "/m/%key", "/part/d"];
 const FILES: [&str; 5] = ["/m/d/f", "/m/d%file", "/m/d/b[1]", "/flat/b[1]", "/local/f"];
 const LINKS: [(&str, &str); 5] =
@@ -48,8 +55,8 @@ impl Host for Simulated {
         let (name, prefix, bound) =
             MOUNTS.into_iter().find(|(name, ..)| Path::new(name) == root && *name != "/foreign")?;
         let (prefix, directories) = (prefix.to_owned(), name != "/flat");
-        let description = MountDescription { masters: Vec::new(), access_key: None, prefix, directories };
-        Some(Arc::new(Mount { root: root.to_owned(), bound: bound.into(), description }))
+        let description = MountDescription { prefix, directories, is_past: name == "/past", ..Default::default() };
+        Some(Arc::new(Mount { root: root.to_owned(), bound: bound.into(), is_read_only: name == "/ro", description }))
     }
 
     fn local(&self, path: &Path) -> io::Result<Local> {
@@ -132,6 +139,13 @@ fn doubtful_names_are_refused() {
         ("/local", "/m/../local/f", Role::Entry, "leads out"),
         ("/local", "/m/out/f", Role::Entry, "leads out"),
         ("/m", "out", Role::Destination, "leads out"),
+        ("/past", "f", Role::Contents, "past state"),
+        ("/ro", "f", Role::Changed, "read-only"),
+        ("/ro", "f", Role::Destination, "read-only"),
+        ("/local", "in", Role::Changed, "symbolic link"),
+        ("/m", "link/", Role::Changed, "symbolic link"),
+        ("/m", "d/f/", Role::Destination, "file in place of a directory"),
+        ("/m", "d/f/g", Role::NewName, "file in place of a directory"),
         ("/m", "gone/../d", Role::Entry, "no directory"),
         ("/m", "loop/f", Role::Entry, "symbolic links"),
         ("/foreign", "f", Role::Entry, "another user"),
@@ -155,9 +169,10 @@ fn doubtful_names_are_refused() {
 
 #[test]
 fn only_some_roles_follow_a_final_link() {
-    let keys = |text| [Role::Entry, Role::Contents, Role::Destination].map(|role| resolve("/m", text, role).unwrap());
-    assert_eq!(keys("link").each_ref().map(Name::text), ["link", "d", "d"]);
-    assert_eq!(keys("to-file").each_ref().map(Name::text), ["to-file", "d/f", "to-file"]);
+    let roles = [Role::Changed, Role::Contents, Role::NewName, Role::Destination];
+    let keys = |text| roles.map(|role| resolve("/m", text, role).unwrap());
+    assert_eq!(keys("link").each_ref().map(Name::text), ["link", "d", "d", "d"]);
+    assert_eq!(keys("to-file").each_ref().map(Name::text), ["to-file", "d/f", "to-file", "d/f"]);
 }
 
 #[test]
@@ -235,6 +250,9 @@ fn printed_names_have_the_given_form_and_lead_back_to_their_keys() {
         ("/m/d", "s3://d", "d/f", "s3://d/f"),
         ("/m/d", ".", "d/f", "./f"),
         ("/m/d", "*", "d/x%file", "x%file%key"),
+        ("/m/d", "*", "d/-r", "./-r"),
+        ("/local", "", "-r", "s3://-r"),
+        ("/flat", "*", "team--r", "./-r"),
         ("/m/d/sub", "f", "d/f", "../f"),
         ("/part", "d", "outside", "s3://outside"),
         ("/volume", ".", "v/a//b", "./a/%key/b"),
@@ -245,5 +263,5 @@ fn printed_names_have_the_given_form_and_lead_back_to_their_keys() {
     }
     assert_eq!(resolve("/flat", ".", Role::Entry).unwrap().show("team-a/b"), "./a%2Fb");
     assert_eq!(resolve("/flat", "*", Role::Pattern).unwrap().show("team-../b"), "..%2Fb");
-    assert_eq!(resolve("/m/d", "f", Role::Entry).unwrap().operand("d/-a b"), "-- '-a b'");
+    assert_eq!(resolve("/m/d", "f", Role::Entry).unwrap().operand("d/-a b"), "'./-a b'");
 }

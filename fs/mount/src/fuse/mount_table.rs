@@ -23,6 +23,7 @@ pub struct MountEntry {
     pub(super) path: PathBuf,
     pub(super) kind: String,
     pub(super) source: String,
+    pub(super) is_read_only: bool,
 }
 
 impl MountEntry {
@@ -37,6 +38,12 @@ impl MountEntry {
     #[doc(hidden)]
     pub fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// Returns true if the mount or the bind mount refuses changes.
+    #[doc(hidden)]
+    pub const fn is_read_only(&self) -> bool {
+        self.is_read_only
     }
 
     /// Returns the path of the mounted directory within its file system. It is empty except for a bind mount.
@@ -134,8 +141,9 @@ fn parse(line: &[u8]) -> Option<MountEntry> {
     let root = fields.next()?;
     let root = PathBuf::from(unescape(root.strip_suffix(b"//deleted").unwrap_or(root)));
     let path = PathBuf::from(unescape(fields.next()?));
+    let is_read_only = fields.next()?.starts_with(b"ro");
     fields.find(|field| *field == b"-")?;
-    Some(MountEntry { device, root, path, kind: text(fields.next()?), source: text(fields.next()?) })
+    Some(MountEntry { device, root, path, kind: text(fields.next()?), source: text(fields.next()?), is_read_only })
 }
 
 /// Decodes the octal escapes that the mount table uses for spaces, tabs, newlines and backslashes.
@@ -164,6 +172,7 @@ mod tests {
     fn parses_mountinfo_line() {
         let line = br"36 35 0:57 / /mnt/my\040blobs rw,nosuid shared:1 - fuse cairn rw,user_id=0";
         let expected = MountEntry {
+            is_read_only: false,
             device: "0:57".to_owned(),
             root: PathBuf::from("/"),
             path: PathBuf::from("/mnt/my blobs"),

@@ -22,7 +22,7 @@ fn store_prefix(cluster: &DevCluster, name: &str, prefix: &str) {
 
 #[test]
 fn access_key_that_reaches_a_sibling_is_replaced() {
-    let cluster = DevCluster::start(ClusterOptions::small().secure());
+    let cluster = DevCluster::start(ClusterOptions::small().masters(3).secure());
     let (operator, authority) = (Operator::local(cluster.cairn(&[])), cluster.credentials("authority"));
     let authority = authority.to_str().unwrap();
     operator.store("site/index", 10, "");

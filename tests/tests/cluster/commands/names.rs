@@ -93,6 +93,33 @@ assert stored("put0") == b"put" and stored("private/put0") is None
 }
 
 #[test]
+fn command_changes_nothing_that_the_path_does_not_show() {
+    run(r#"
+os.makedirs(f"{tree}/rel/cur"), write(f"{tree}/rel/cur/f", b"old"), shell(f"sync {tree}"), run("snapshot", "create", "s")
+with mounted("-o", "directories", "--at", "s") as past, mounted("-o", "directories,ro") as frozen:
+    for command in "cat", "rm":
+        assert "past state" in at(past, command, "rel/cur/f", code=2)
+    assert "read-only" in at(frozen, "rm", "rel/cur/f", code=2) and at(frozen, "cat", "rel/cur/f") == "old"
+os.symlink(f"{tree}/rel", "short")
+assert "symbolic link" in at(local, "rm", "-r", "short", code=2)
+write("report", b"report")
+assert "in place of a directory" in at(local, "put", "report", f"{tree}/rel/cur/f/", code=2)
+assert "'re*'" in at(local, "changes", "re", code=2)
+
+os.chdir(f"{tree}/rel/cur")
+at(local, "mv", "-r", "rel/cur", "rel/old"), put("rel/cur/f", b"new")
+until(lambda: read(f"{tree}/rel/cur/f") == b"new")
+assert "has moved" in at(".", "rm", "f", code=2)
+os.chdir(local)
+assert (stored("rel/old/f"), stored("rel/cur/f")) == (b"old", b"new")
+
+os.symlink("rel/old/f", f"{tree}/link"), shell(f"sync {tree}")
+at(tree, "cp", "link", "rel/copy"), at(tree, "cp", "rel/cur/f", "link")
+assert (stored("rel/copy"), stored("rel/old/f"), os.readlink(f"{tree}/link")) == (b"old", b"new", "rel/old/f")
+"#);
+}
+
+#[test]
 fn rule_that_cannot_match_is_refused() {
     run(r#"
 for key in ["site/a", "site-private/a", "team-a/f", "file"]:
@@ -147,6 +174,8 @@ for option in [["--masters", other], ["--config", f"{local}/cairn/cairn.toml"]]:
 assert "another argument" in at(tree, "mv", "s3://data/f", "moved", code=2)
 assert at(tree, "cat", "data/f", "--masters", own.replace("127.0.0.1", "localhost")) == "scratch"
 assert at(tree, "cat", "s3://data/f") == "precious"
+assert "--prefix s3://" in at(tree, "snapshot", "create", "s", code=2)
+at(tree, "snapshot", "create", "s", "--prefix", "s3://"), at(tree, "snapshot", "create", "s", "--prefix", ".")
 step = at(tree, "queue", "create", "q", "data").split("with: cairn ")[1].replace("-- COMMAND", "--until-empty -- true")
 at(tree, *step.split())
 at(tree, "rm", "-r", "data")

@@ -131,7 +131,7 @@ fn assert_history_is_off(cluster: &DevCluster) {
 fn assert_state_is_raised(cluster: &DevCluster) {
     assert!(grants_temporary_snapshot(cluster), "the state still has its old format");
     symlink("tiny.txt", cluster.mount_path().join("link")).unwrap();
-    cluster.run(&["queue", "create", "later", "new"]).expect_success();
+    cluster.run(&["queue", "create", "later", "new*"]).expect_success();
 }
 
 fn assert_old_file_can_be_undeleted(cluster: &DevCluster) {

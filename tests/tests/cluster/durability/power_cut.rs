@@ -33,7 +33,7 @@ const SIGNS_OF_LOSS: [&str; 8] = [
     "has lost log entries",
     "has seen changes that this master lacks",
     // Even the first entries of the log are gone.
-    "the cluster has no id yet",
+    "record cluster is damaged: the record is missing",
 ];
 
 /// A failure after a power cut.

@@ -71,7 +71,7 @@ for name, (remove, successor) in {
     "created": ("mv log log.1; install -m 600 /dev/null log; gzip log.1", "log"),
     "exposed": ("mv log log.1; install -m 644 /dev/null log; gzip log.1", "log.1"),
     "directory": ("mv log log.1; mkdir log; gzip log.1", "log.1"),
-    "purged": (f"{cairn} rm --purge --yes purged/log", "log"),
+    "purged": (f"{cairn} rm --purge --yes log", "log"),
 }.items():
     os.mkdir(name)
     with open(os.open(f"{name}/log", os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o640), "ab", 0) as log:

@@ -165,7 +165,7 @@ fn prefix_mount_sees_only_keys_below_its_prefix() {
     let script = "cp a b && echo more >> b && mv b c && rm a && mkdir -p d 2>/dev/null || true; tail -c 5 c";
     assert_eq!(tools::shell(script, mount.path(), COMMAND_DEADLINE).expect_success().text(), "more\n");
     assert_eq!(names(), "c\n");
-    assert_eq!(cluster.run(&["ls"]).expect_success().stdout, b"letters/a\nphotos/c\n");
+    assert_eq!(cluster.run(&["ls"]).expect_success().stdout, b"letters/a\ns3://photos/c\n");
     // The mount sees other clients' changes below the prefix.
     cluster.run(&["mv", "letters/a", "photos/z"]).expect_success();
     wait::until_true("the moved file is listed", COMMAND_DEADLINE, || names() == "c\nz\n");

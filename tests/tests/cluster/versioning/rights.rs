@@ -92,7 +92,7 @@ fn all_rights_do_not_include_managing_versions() {
     s3.create_bucket("vault-2").unwrap();
     Runtime::new().unwrap().block_on(async {
         let gateway = connect(&cluster, &cluster.credentials("administrator")).await;
-        for (name, prefix, is_allowed) in [("writer", "other/", false), ("manager", "vault", true)] {
+        for (name, prefix, is_allowed) in [("writer", "other/", false), ("manager", "vault*", true)] {
             let own = connect(&cluster, &create_key(&cluster, name, prefix)).await;
             for (client, signer) in [(&own, None), (&gateway, Some(signer(&gateway, name).await))] {
                 for (step, result) in Box::pin(manage(client, signer)).await.iter().enumerate() {

@@ -43,7 +43,10 @@ impl CpArguments {
     }
 
     pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
-        let pair = [(self.source.as_str(), Role::Source), (self.target.as_str(), Role::Target)];
+        // A present link says nothing about a past version.
+        let follows = !self.recursive && !self.version.selects_past();
+        let roles = if follows { [Role::Contents, Role::FileTarget] } else { [Role::Source, Role::Target] };
+        let pair = [(self.source.as_str(), roles[0]), (self.target.as_str(), roles[1])];
         let (source, target) = resolve_pair(&mut self.cluster, pair).await?;
         let copy = async |client: &Client| Box::pin(self.copy(client, &source, &target)).await;
         let (report, status) = self.cluster.with_client("cp", copy).await?;

@@ -37,8 +37,8 @@ impl MvArguments {
     }
 
     pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
-        let role = if self.recursive { Role::Entry } else { Role::Destination };
-        let (source, target) = resolve_pair(&mut self.cluster, [(&self.old, Role::Entry), (&self.new, role)]).await?;
+        let role = if self.recursive { Role::Changed } else { Role::NewName };
+        let (source, target) = resolve_pair(&mut self.cluster, [(&self.old, Role::Changed), (&self.new, role)]).await?;
         if self.recursive {
             return self.rename_directory(&source, &target).await;
         }

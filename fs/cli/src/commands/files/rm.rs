@@ -65,7 +65,7 @@ pub(crate) struct RmArguments {
 impl RmArguments {
     /// Deletes the keys, continuing after failures. The last failure determines the exit code.
     pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
-        let names = resolve_all(&mut self.cluster, &self.keys, Role::Entry).await?;
+        let names = resolve_all(&mut self.cluster, &self.keys, Role::Changed).await?;
         if let Some(id) = self.version_id {
             return Box::pin(self.remove_version(&names, id)).await;
         }

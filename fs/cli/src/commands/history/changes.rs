@@ -117,7 +117,8 @@ impl ChangesArguments {
     }
 
     async fn collect(&self, client: &Client, name: &Name) -> Result<Grouping, Failure> {
-        let prefix = if is_file(client, name).await? { name.text() } else { name.prefix() };
+        let is_file = is_file(client, name).await?;
+        let prefix = if is_file { name.text() } else { name.prefix() };
         let mut through = match &self.before {
             _ if client.cluster_settings().await?.history_ms() == 0 => return Err(HistoryError::Off.into()),
             Some(point) => client.view_at(point).await?.index().unwrap_or(0),
@@ -133,6 +134,9 @@ impl ChangesArguments {
             if !changes.all(|(change, origin)| grouping.add(change, &origin, self.filter.accepts(&origin)))
                 || through == 0
             {
+                if grouping.groups.is_empty() && !is_file && !self.filter.is_set() {
+                    name.check_rule(client).await?;
+                }
                 return Ok(grouping);
             }
         }

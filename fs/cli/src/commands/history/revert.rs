@@ -63,7 +63,7 @@ impl RevertArguments {
     }
 
     pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
-        let name = &resolve(&mut self.cluster, &self.key, Role::Entry).await?;
+        let name = &resolve(&mut self.cluster, &self.key, Role::Changed).await?;
         let Some(at) = &self.at else { return Box::pin(self.run_with_id(name)).await };
         if self.recursive {
             return self

@@ -153,7 +153,7 @@ class ObjectLock(VersionsTest):
         self.assertNotIn("Status", self.s3.get_bucket_versioning(Bucket=self.plain))
 
     def sign_with(self, *rights: str) -> None:
-        options = [f"--{right}={self.plain}" for right in rights]
+        options = [f"--{right}={self.plain}*" for right in rights]
         self.s3 = client(HTTP, printed_key(cairn("key", "create", self.bucket, *options, "--s3", "--json")))
 
     def test_ordinary_rights_destroy_no_version(self) -> None:

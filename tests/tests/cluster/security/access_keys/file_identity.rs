@@ -140,7 +140,7 @@ fn s97_rights_follow_the_current_key() {
     let blob = Target::Blob(team.entry("team/b").blob.to_wire());
     cluster.run(&["mv", "team/b", "private/b"]).expect_success();
     let shown = cluster.run(&["versions", "team/b"]).expect_success().text();
-    assert!(shown.contains("renamed to private/b"), "{shown}");
+    assert!(shown.contains("renamed to ") && shown.contains("private/b"), "{shown}");
     let shown = run_with(&cluster, &key, &["versions", "team/b", "--json"]).expect_success().text();
     assert!(shown.contains("renamed") && !shown.contains("private"), "{shown}");
     team.look_up(blob.clone()).expect("the version under the old key is readable");

@@ -13,7 +13,7 @@ fn s110_files_without_the_read_right_are_not_prefetched() {
     for key in ["a1", "a2", "a3", "a4", "a5", "a6", "b1", "b2"] {
         cluster.run(&["put", file.path.to_str().unwrap(), key]).expect_success();
     }
-    let key = create_key(&cluster, "reader", &["--list", "", "--read", "a", "--read", "cairn/"]);
+    let key = create_key(&cluster, "reader", &["--list", "", "--read", "a*", "--read", "cairn/"]);
     let mount = cluster.mount_with("mount", &["--access-key", key.to_str().unwrap(), "-o", "nocto"]);
     let read = tools::shell("cat a* | wc -c", mount.path(), COMMAND_DEADLINE).expect_success();
     assert_eq!(read.text().trim(), "1800000");
