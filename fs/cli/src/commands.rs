@@ -76,7 +76,7 @@ enum Command {
     /// Unmount a directory and wait until pending writes are stored
     ///
     /// A mount that is in use disappears immediately, and serves its open files, working directories and bind mounts
-    /// until they are gone. Exits with code 1 and lists the files if any data was not stored.
+    /// until they are gone. Exits with code 1 and lists the files if any change was not committed.
     Umount(mount::UmountArguments),
     /// Upload a file atomically, or a directory tree
     Put(files::PutArguments),

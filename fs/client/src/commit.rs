@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_proto::ids::{BlobId, TransactionId};
-use cairn_proto::records::{Key, KeyEntry, Precondition, Segment, UserAttributes, VersionId};
+use cairn_proto::records::{Key, KeyEntry, Precondition, Segment, StampedEntry, UserAttributes, VersionId};
 use cairn_proto::transport::Method;
 use cairn_proto::wire::metadata_client::MetadataClient;
 use cairn_proto::wire::node_admin_client::NodeAdminClient;
@@ -167,6 +167,32 @@ impl Client {
         Ok(self.connection.send_commit(&commit, request).await?.applied_index)
     }
 
+    /// Stores the contents of an open file as an unfinished version, in place of the one in `attributes`. The
+    /// precondition of `commit` must name its own blob. After a refusal, its transaction is still open.
+    #[doc(hidden)]
+    pub async fn save_unfinished(
+        &self,
+        commit: BlobCommit,
+        source: Option<BlobId>,
+        anchor: Option<Anchor>,
+        attributes: CommitAttributes,
+    ) -> Result<(wire::UnfinishedId, StampedEntry), ClientError> {
+        let file = FileChange { source, ..FileChange::default() };
+        let request = wire::CommitBlobRequest {
+            pages: self.connection.pages_to_send(&commit, file).await?,
+            anchor: anchor.map(Into::into),
+            user_attributes: attributes.user_attributes.as_ref().map(Into::into),
+            saves_unfinished: true,
+            replaces_unfinished: attributes.replaces_unfinished,
+            ..commit_request(&commit, file)
+        };
+        let response = self.connection.send_commit(&commit, request).await?;
+        self.connection.open_segments.observe_index(response.applied_index);
+        let key = optional_key(response.moved_to)?.unwrap_or(commit.key);
+        let entry = checked_entry(key.as_str(), response.entry)?.1;
+        Ok((wire::UnfinishedId { key: key.to_string(), number: response.applied_index }, entry))
+    }
+
     /// Has the masters verify the data of `commit` and give its extents to `blob`. After an error, the transactions of
     /// its segments are still open. Without a commit, only checks that this client may supply the blob.
     pub(crate) async fn send_supply(&self, blob: BlobId, commit: Option<&BlobCommit>) -> Result<(), ClientError> {
@@ -217,6 +243,7 @@ impl Connection {
             publishes: options.publishes,
             lock: options.lock,
             imports: options.imports.clone(),
+            replaces_unfinished: options.replaces_unfinished.clone(),
             anchor: options.anchoring.anchor.map(Into::into),
             excludes_namesake: options.anchoring.excludes_namesake,
             keeps_recoding: options.anchoring.keeps_recoding,
@@ -286,11 +313,11 @@ impl Connection {
         let also_sealed = session.also_sealed(transaction);
         request.also_sealed = also_sealed.iter().map(Into::into).collect();
         let mut unsettled = AbortIfUnsettled { session: &session, transaction: Some(transaction) };
-        // Contents that the history does not accept can still be committed under another key.
-        let keeps_refused = request.keeps_refused;
+        // Contents that the history does not accept can still be committed later, or under another key.
+        let keeps_rows = request.keeps_refused || request.saves_unfinished;
         match self.commit_in(&session, request).await {
             Err(error @ ClientError::OutcomeUnknown { .. }) => Err(error),
-            Err(error) if (keeps_refused || is_conflict(&error)) && session.survives_conflict(transaction) => {
+            Err(error) if (keeps_rows || is_conflict(&error)) && session.survives_conflict(transaction) => {
                 unsettled.transaction = None;
                 Err(error)
             }

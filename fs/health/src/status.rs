@@ -3,6 +3,7 @@
 pub(crate) mod public;
 mod queues;
 pub(crate) mod sections;
+mod unfinished;
 pub(crate) mod versioning;
 
 use std::collections::BTreeMap;
@@ -20,6 +21,7 @@ use crate::verdict::{Health, MayFail, UnknownFactLine, drain_advice, space_limit
 use crate::warnings::{host_limitation, recovery_warnings, shortage, warnings};
 use public::PublicAccess;
 use sections::{BackupLine, EncryptionLine, HistoryLine, LostWritesLine, NodeSummary, SpaceLine};
+use unfinished::UnfinishedVersions;
 use versioning::VersioningLine;
 
 /// JSON output of `cairn status`.
@@ -71,6 +73,8 @@ pub struct ClusterStatus {
     pub history: Option<HistoryLine>,
     pub versioning: Option<VersioningLine>,
     pub lost_writes: Vec<LostWritesLine>,
+    /// The saved contents of open files whose writers have left.
+    pub unfinished_versions: UnfinishedVersions,
     pub encryption: EncryptionLine,
     pub space: Option<SpaceLine>,
     /// The age of the oldest count; null unless a count may be out of date.
@@ -175,6 +179,7 @@ impl From<GetStatusResponse> for ClusterStatus {
             metadata_backups,
             failing_jobs: status.failing_jobs,
             lost_writes: status.lost_writes.into_iter().map(LostWritesLine::from).collect(),
+            unfinished_versions: UnfinishedVersions::new(status.abandoned_version_count, status.abandoned_versions),
             failure_domains: status.domain_levels,
             pending_repairs: status.pending_repairs,
             keys: status.keys,
@@ -263,6 +268,7 @@ impl ClusterStatus {
     /// Removes all key names, so that the status can be shown to non-administrators.
     pub fn hide_key_names(&mut self) {
         self.lost_keys.clear();
+        self.unfinished_versions.hide_names();
         self.sibling_rights.clear();
         self.versioning.iter_mut().for_each(VersioningLine::hide_names);
         self.failing_jobs.iter_mut().for_each(|job| job.cause.clear());

@@ -101,6 +101,11 @@ function verdict(view) {
   if (!cluster) return parts;
   parts.push(lost_files(cluster), ...cluster.lost_writes.map(lost_writes));
   for (const warning of cluster.queue_warnings) parts.push(el("p", {class: "notice warn"}, warning));
+  const unfinished = cluster.unfinished_versions.count;
+  if (unfinished > 0) {
+    const text = `Writers have left ${plural(unfinished, "unfinished version")}. Run cairn status for the next steps.`;
+    parts.push(el("p", {class: "notice warn"}, text));
+  }
   const most = cluster.layout ? Number(cluster.layout.split("+")[1]) : 0;
   const spares = Object.keys(cluster.redundancy).filter(spare => spare !== "lost").map(Number).sort((a, b) => b - a);
   parts.push(el("p", {}, `May fail: ${[cluster.may_fail.summary, ...cluster.may_fail.notes].join("; ")}.`));

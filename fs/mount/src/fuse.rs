@@ -105,7 +105,7 @@ pub struct Mount {
     connection: FirstConnection,
     waiting_commits: WaitingCommits,
     ended: watch::Receiver<bool>,
-    /// The task that watches the store, invalidates the kernel's caches and makes the periodic commits.
+    /// The task that watches the store, invalidates the kernel's caches and stores the open files periodically.
     following: AbortOnDropHandle<()>,
     polling: PollingPermit,
 }
@@ -115,6 +115,7 @@ pub struct Mount {
 pub struct Detached {
     files: Arc<FileSystem>,
     is_in_use: bool,
+    was_aborted: bool,
     ended: watch::Receiver<bool>,
     _session: BackgroundSession,
     /// The watch task, which keeps running for the files that are still open.
@@ -176,7 +177,7 @@ impl Mount {
         self.files.lost_files()
     }
 
-    /// Unmounts the directory, commits the files that are still being written, and reports the result.
+    /// Unmounts the directory, stores the files that are still open as [`Detached::drain`] does, and reports the result.
     ///
     /// A directory that is in use is detached, so it disappears immediately. Programs then have ten seconds to close
     /// their files, which stop working when this process exits.
@@ -202,11 +203,20 @@ impl Mount {
 
     /// Removes the mount from the directory tree immediately, even if programs are using it.
     pub async fn detach(self) -> Result<Detached, MountError> {
+        let was_aborted = self.was_aborted();
         let Self { files, point, session, device, ended, following, polling, .. } = self;
         let taking = tokio::task::spawn_blocking(move || point.unmount());
         taking.await.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))?;
         let is_in_use = !mount_end::has_ended(&device);
-        Ok(Detached { files, is_in_use, ended, _session: session, _following: following, _polling: polling })
+        Ok(Detached {
+            files,
+            is_in_use,
+            was_aborted,
+            ended,
+            _session: session,
+            _following: following,
+            _polling: polling,
+        })
     }
 
     /// The box makes the compiler generate the file system's code in this crate and with its optimization level, and
@@ -277,7 +287,7 @@ impl Mount {
         let (watcher, connecting) = (files.clone(), connection.clone());
         let following = AbortOnDropHandle::new(tokio::spawn(async move {
             connecting.establish(&watcher).await;
-            tokio::join!(watcher.watch_changes(), watcher.commit_periodically());
+            tokio::join!(watcher.watch_changes(), watcher.store_periodically());
         }));
         if let Ok(outcome) = tokio::time::timeout(REFUSAL_TIMEOUT, connection.outcome()).await {
             outcome.map_err(store_error)?;
@@ -328,9 +338,11 @@ impl Detached {
         mount_end::losses(&self.files).await
     }
 
-    /// Commits every file that is still being written, in its current state, and reports the result.
+    /// Commits the appends to files that are still open, saves their other changes as unfinished versions, and reports
+    /// the result.
     pub async fn drain(self) -> Drained {
-        mount_end::drain(&self.files).await
+        let is_unused = *self.ended.borrow() && !self.was_aborted;
+        mount_end::drain(&self.files, is_unused).await
     }
 }
 

@@ -41,11 +41,13 @@ pub fn entries<'a>(view: &'a KeyView, pattern: &'a str) -> Keys<'a, StampedEntry
     })
 }
 
-/// Lists the matching keys that have former or refused versions.
+/// Lists the matching keys that have former, refused or unfinished versions.
 pub fn keys_in_history<'a>(client: &'a Client, pattern: &'a str) -> Keys<'a, ()> {
-    let [former, refused] = [FormerKeys::WithVersions, FormerKeys::WithRefusedVersions]
-        .map(|selection| former_keys(client, selection, pattern));
-    merge(former, refused).map_ok(|(key, _)| (key, ())).boxed()
+    let [former, refused, unfinished] =
+        [FormerKeys::WithVersions, FormerKeys::WithRefusedVersions, FormerKeys::WithUnfinishedVersions]
+            .map(|selection| former_keys(client, selection, pattern));
+    let uncommitted = merge(refused, unfinished).map_ok(|(key, _)| (key, ())).boxed();
+    merge(former, uncommitted).map_ok(|(key, _)| (key, ())).boxed()
 }
 
 /// Lists the matching keys in `selection`.

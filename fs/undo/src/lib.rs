@@ -41,7 +41,8 @@ pub use deleted_files::{DeletedFiles, DeletionTimes};
 pub use executor::Applied;
 pub use left_behind::LeftBehind;
 pub use point::{
-    STATE_PREFIX, VERSION_PREFIX, VERSIONED_PREFIX, check_version, end_name, exact_point, inexactness, refused_version,
+    STATE_PREFIX, VERSION_PREFIX, VERSIONED_PREFIX, check_version, end_name, exact_point, inexactness,
+    uncommitted_version,
 };
 pub use revert_file::{RevertReport, keeps_versions, revert_file};
 pub use revert_tree::{Counts, PlannedChange, Survey, TreeRevert};

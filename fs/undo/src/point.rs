@@ -68,10 +68,14 @@ async fn has_versions(client: &Client, scope: Scope<'_>) -> bool {
     client.view_under(start, &Point::Versioned(Box::new(Point::Ago(Duration::ZERO)))).await.is_ok()
 }
 
-/// Returns the refused version of `key` whose number is `point`, if there is one.
-pub async fn refused_version(client: &Client, key: &Key, point: Option<&Point>) -> Result<Option<KeyVersion>, Failure> {
+/// Returns the refused or unfinished version of `key` whose number is `point`, if there is one.
+pub async fn uncommitted_version(
+    client: &Client,
+    key: &Key,
+    point: Option<&Point>,
+) -> Result<Option<KeyVersion>, Failure> {
     let Some(Point::Index(index)) = point else { return Ok(None) };
-    Ok(client.refused_versions(key).await?.into_iter().find(|version| version.since_index == *index))
+    Ok(client.uncommitted_versions(key).await?.into_iter().find(|version| version.since_index == *index))
 }
 
 /// Fails if `point` is a version number and `key` has no such version. The state at that log index may then show another
@@ -81,8 +85,9 @@ pub async fn check_version(client: &Client, key: &Key, point: Option<&Point>) ->
     if client.versions(key).await?.iter().any(|version| version.since_index == *index) {
         return Ok(());
     }
-    if refused_version(client, key, point).await?.is_some() {
-        let why = format!("{VERSION_PREFIX}{index} was refused and never current; read it with cairn get --at");
+    if let Some(version) = uncommitted_version(client, key, point).await? {
+        let end = end_name(version.end);
+        let why = format!("{VERSION_PREFIX}{index} was {end} and never current; read it with cairn get --at");
         return Err(Failure::NotFound(why));
     }
     Err(Failure::NotFound(format!("the history of this key has no {VERSION_PREFIX}{index} (see cairn versions)")))
@@ -98,5 +103,6 @@ pub const fn end_name(end: VersionEnd) -> &'static str {
         VersionEnd::Attributes => "attributes",
         VersionEnd::Renamed => "renamed",
         VersionEnd::Refused => "refused",
+        VersionEnd::Unfinished => "unfinished",
     }
 }

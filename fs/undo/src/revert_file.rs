@@ -1,6 +1,6 @@
 //! Returns one file to an earlier state.
 
-use cairn_client::{Client, ClientError, Point, Scope};
+use cairn_client::{Client, ClientError, KeyVersion, Point, Precondition, Scope};
 use cairn_proto::records::{Key, KeyEntry, StampedEntry, VersioningMode, bucket_of};
 use cairn_proto::wire::VersionEnd;
 use cairn_report::{Failure, Reporter, size};
@@ -10,7 +10,7 @@ use crate::action::Action;
 use crate::decision::{Extent, KeyCase, Obstacles, Pass, decide, refusal};
 use crate::namesakes::find_taken_names;
 use crate::parents::{ParentRestorer, Span, span_at};
-use crate::point::{VERSION_PREFIX, check_version, inexactness};
+use crate::point::{VERSION_PREFIX, check_version, inexactness, uncommitted_version};
 use crate::settings::SettingCounts;
 use crate::states::Comparison;
 
@@ -45,6 +45,10 @@ pub async fn revert_file(
     at: &Point,
     is_confirmed: bool,
 ) -> Result<RevertReport, Failure> {
+    if let Some(saved) = uncommitted_version(client, key, Some(at)).await?.filter(|it| it.end == VersionEnd::Unfinished)
+    {
+        return restore_unfinished(client, reporter, &saved, is_confirmed).await;
+    }
     let view = client.view_under(key.as_str(), at).await?;
     let absent = || Failure::NotFound("the key did not exist at that point (see cairn versions)".to_owned());
     let wanted = view.entry(key).await?;
@@ -74,20 +78,42 @@ pub async fn revert_file(
     let Some(action) = plan_file(client, reporter, (key, span_at(at_index)), states, is_same).await? else {
         return finish(states[1].unwrap_or(wanted).entry, false, None).await;
     };
-    let mut replaced = None;
-    if let Some(current) = current {
-        client.check_replace(key, "revert the file").await?;
-        let is_kept = !current.snapshots.is_empty() || client.cluster_settings().await?.history_ms() > 0;
-        if !is_kept && !is_confirmed && !keeps_versions(client, key.as_str()).await? {
-            let size = size(current.entry.entry.size_bytes);
-            return Err(Failure::Unconfirmed(format!(
-                "the history is off, so the current file ({size}) would be lost"
-            )));
-        }
-        replaced = is_kept.then(|| format!("{VERSION_PREFIX}{}", current.since_index));
-    }
+    let replaced = check_replaceable(client, current.as_ref(), is_confirmed).await?;
     parents.restore_above(key, at_index).await?;
     finish(action.restore(client, reporter).await?, true, replaced).await
+}
+
+/// Commits the unfinished version `saved`, which the masters then drop.
+async fn restore_unfinished(
+    client: &Client,
+    reporter: &dyn Reporter,
+    saved: &KeyVersion,
+    is_confirmed: bool,
+) -> Result<RevertReport, Failure> {
+    let (key, number) = (&saved.key, saved.since_index);
+    let current = client.versions(key).await?.into_iter().find(|version| version.end == VersionEnd::Current);
+    let replaced = check_replaceable(client, current.as_ref(), is_confirmed).await?;
+    ParentRestorer::new(client, reporter).restore_above(key, number).await?;
+    let precondition = current.map_or(Precondition::Absent, |current| Precondition::Blob(current.entry.entry.blob));
+    let entry = client.restore_unfinished(key, number, precondition).await?;
+    Ok(RevertReport { replaced, ..RevertReport::new(key, &entry, true) })
+}
+
+/// Fails if the `current` file may not be replaced, or would be lost without a confirmation. Returns the value for
+/// `--at` that selects it afterwards.
+async fn check_replaceable(
+    client: &Client,
+    current: Option<&KeyVersion>,
+    is_confirmed: bool,
+) -> Result<Option<String>, Failure> {
+    let Some(current) = current else { return Ok(None) };
+    client.check_replace(&current.key, "revert the file").await?;
+    let is_kept = !current.snapshots.is_empty() || client.cluster_settings().await?.history_ms() > 0;
+    if !is_kept && !is_confirmed && !keeps_versions(client, current.key.as_str()).await? {
+        let size = size(current.entry.entry.size_bytes);
+        return Err(Failure::Unconfirmed(format!("the history is off, so the current file ({size}) would be lost")));
+    }
+    Ok(is_kept.then(|| format!("{VERSION_PREFIX}{}", current.since_index)))
 }
 
 /// Returns the restore that gives `key` the first of its `states`, which it had during `span`, in place of the second.

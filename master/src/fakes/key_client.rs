@@ -211,7 +211,8 @@ impl KeyClient {
         precondition: Precondition,
     ) -> Result<wire::KeyEntry, Failure> {
         let (key, precondition) = (key.to_owned(), precondition.to_wire());
-        let request = wire::RestoreVersionRequest { request: self.id(), key, at_index, precondition };
+        let request =
+            wire::RestoreVersionRequest { request: self.id(), key, at_index, precondition, unfinished: false };
         Ok(self.world.leader.blobs.restore(CommitPermissions::default(), None, request).await?.entry.unwrap())
     }
 

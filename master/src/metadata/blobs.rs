@@ -26,6 +26,7 @@ mod sources;
 mod supply;
 #[cfg(test)]
 mod tests;
+mod unfinished;
 mod user_attributes;
 mod versions;
 
@@ -38,7 +39,7 @@ pub(crate) use commit::{
 pub(crate) use commit_request::CommitRequest;
 pub(crate) use extents::{SegmentGeometry, check_extents};
 pub(crate) use holders::Holders;
-pub(crate) use key_changes::{KeyChanges, KeyUpdate, is_queueable};
+pub(crate) use key_changes::{KeyChanges, KeyUpdate, enters_queue, is_queueable};
 pub(crate) use list::{ListRequest, list, list_deleted, list_gaps};
 pub(crate) use look_up::{LookupScope, LookupTarget, look_up};
 pub(crate) use manager::Blobs;
@@ -49,4 +50,5 @@ pub(crate) use publication::plan_public_access;
 pub(crate) use purge::drop_versions;
 pub(crate) use rename::{RenameRequest, plan_rename};
 pub(crate) use supply::{Supplied, Supply, retained_blob};
+pub(crate) use unfinished::abandoned_versions;
 pub(crate) use versions::{VersionDrop, plan_drop_version};

@@ -17,8 +17,11 @@ use cairn_proto::{Refusal, wire};
 use tonic::async_trait;
 
 use crate::metadata::access::manages_versions;
+use crate::metadata::blobs::enters_queue;
 use crate::state::cluster_clock::ClusterClock;
 use crate::state::failure::{Failure, StateError};
+use crate::state::format::is_supported;
+use crate::state::history::UNFINISHED_FORMAT;
 use crate::state::job::{Job, JobSpec};
 use crate::state::key_rules::KeyRules;
 use crate::state::ledger::{Ledger, RequestId};
@@ -90,7 +93,8 @@ impl QuotaManager {
                 }
                 _ => [None; 2],
             };
-            let quotas = state.quotas_over(&KeyRules::read(state)?, &start)?;
+            let rules = KeyRules::read(state)?;
+            let quotas = state.quotas_over(&rules, &start)?;
             let upload_bytes = if quotas.is_empty() { 0 } else { state.upload_bytes_for(&start)?.unsigned_abs() };
             Ok(wire::GetQuotasResponse {
                 quotas,
@@ -98,6 +102,8 @@ impl QuotaManager {
                 key_exists: entry.is_some(),
                 kept_by_overwrite,
                 kept_by_append,
+                enters_queue: key.as_ref().map_or(Ok(false), |key| enters_queue(state, &rules, key))?,
+                allows_unfinished: is_supported(UNFINISHED_FORMAT, &self.ledger.member_formats()),
                 shortage: self.ledger.shortage().unwrap_or_default(),
             })
         })

@@ -11,6 +11,7 @@ use cairn_proto::security::{Guard, Needs, Peer, Right, Role, is_granted};
 use crate::metadata::access::{access_key_record, check_valid, may_read_blob};
 use crate::server::leadership::Leadership;
 use crate::state::State;
+use crate::state::blob_record::BlobRecord;
 use crate::state::failure::Failure;
 use crate::state::keys;
 use crate::state::records::SessionRecord;
@@ -136,12 +137,22 @@ fn check_key(
         if let Some(found) = state.blob(*blob)?
             && !may_read_blob(state, &key.grants, &found.record)?
             && !is_own_upload(found.record.blob.key.as_str())?
+            && !(is_granted(&key.grants, Right::Write, found.record.blob.key.as_str())
+                && is_own_save(state, id, &found.record)?)
         {
             // The sender may have no right to learn the blob's key.
             return Err(denied(&format!("access key {:?} may not read the file of blob {blob}", key.name)).into());
         }
     }
     Ok(())
+}
+
+/// Returns whether a live session of the access key `id` saved the blob as an unfinished version. Its writer reads
+/// its own rows back from there, which it could do without the read right before they were sealed.
+fn is_own_save(state: &State<'_>, id: AccessKeyId, record: &BlobRecord) -> Result<bool, Failure> {
+    let session =
+        if record.is_unfinished { state.message::<SessionRecord>(&keys::session(record.blob.session))? } else { None };
+    Ok(session.is_some_and(|found| Peer::Key(id).name() == Some(found.record.holder)))
 }
 
 /// Returns the file that an upload creates, if `key` is the record or a part of one.

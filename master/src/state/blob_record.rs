@@ -28,6 +28,8 @@ pub struct BlobRecord {
     pub ends_file: bool,
     /// Whether supplied data has replaced some of its extents.
     pub is_supplied: bool,
+    /// Whether the blob was saved as an unfinished version.
+    pub is_unfinished: bool,
 }
 
 impl BlobRecord {
@@ -38,7 +40,14 @@ impl BlobRecord {
 
     /// Converts the record for a client, which may have no right to learn the blob's last key.
     pub fn to_response(&self) -> wire::Blob {
-        wire::Blob { file: 0, last_key: String::new(), ends_file: false, is_supplied: false, ..self.into() }
+        wire::Blob {
+            file: 0,
+            last_key: String::new(),
+            ends_file: false,
+            is_supplied: false,
+            is_unfinished: false,
+            ..self.into()
+        }
     }
 
     /// Returns whether a key or a former version points at the blob. Any other blob awaits garbage collection.
@@ -53,7 +62,7 @@ impl BlobRecord {
 
     /// Returns whether only the history can keep the blob from being collected.
     pub(crate) fn is_expendable(&self) -> bool {
-        self.blob.state != BlobState::Live && self.object_versions == 0
+        self.blob.state != BlobState::Live && self.object_versions == 0 && !(self.is_unfinished && self.versions > 0)
     }
 
     /// Fills in the deletion index of a record that was last written at log index `version`. The command that deletes a
@@ -101,7 +110,7 @@ impl TryFrom<wire::Blob> for BlobRecord {
         let pages = blob.pages.iter().map(|id| PageId::from_wire(id)).collect::<Result<_, _>>()?;
         let recoded_from = blob.recoded_from.iter().map(|id| BlobId::from_wire(id)).collect::<Result<_, _>>()?;
         let renamed_to = (!blob.last_key.is_empty()).then(|| Key::try_from(blob.last_key.as_str())).transpose()?;
-        let wire::Blob { versions, object_versions, file, ends_file, is_supplied, .. } = blob;
+        let wire::Blob { versions, object_versions, file, ends_file, is_supplied, is_unfinished, .. } = blob;
         Ok(Self {
             blob: blob.try_into()?,
             pages,
@@ -112,6 +121,7 @@ impl TryFrom<wire::Blob> for BlobRecord {
             renamed_to,
             ends_file,
             is_supplied,
+            is_unfinished,
         })
     }
 }
@@ -127,6 +137,7 @@ impl From<&BlobRecord> for wire::Blob {
             last_key: record.renamed_to.as_ref().map(Key::to_string).unwrap_or_default(),
             ends_file: record.ends_file,
             is_supplied: record.is_supplied,
+            is_unfinished: record.is_unfinished,
             ..Self::from(&record.blob)
         }
     }

@@ -41,7 +41,7 @@ pub(crate) fn plan_use(
 
 /// Returns whether every master supports `format`. One that has not reported is known to support only the oldest
 /// format, without which it cannot join the group.
-fn is_supported(format: u8, member_formats: &[Option<u32>]) -> bool {
+pub(crate) fn is_supported(format: u8, member_formats: &[Option<u32>]) -> bool {
     member_formats.iter().all(|reported| reported.unwrap_or(OLDEST_STATE_FORMAT.into()) >= format.into())
 }
 

@@ -24,4 +24,4 @@ pub(crate) use recording::{history_period, plan_recording, update_recording};
 pub(crate) use schedule::Schedule;
 pub(crate) use snapshots::{Snapshot, Snapshots};
 pub(crate) use timeline::{ThinnedKey, TimelinePart, TimelineRecord};
-pub(crate) use version::Version;
+pub(crate) use version::{Save, UNFINISHED_FORMAT, Version};

@@ -123,6 +123,8 @@ pub const KEY_RULES: &[u8] = b"key-rules";
 pub const HISTORY: &[u8] = b"history/";
 /// `refused/<key>\0<index>`: contents that lost a conflict. They belong to no past state.
 pub(crate) const REFUSED: &[u8] = b"refused/";
+/// `unfinished/<key>\0<index>`: the saved contents of a file that was still open. They belong to no past state.
+pub(crate) const UNFINISHED: &[u8] = b"unfinished/";
 /// `gap/<key>\0<index>`: a span, up to that index, in which the state of a key is no longer known.
 pub(crate) const GAPS: &[u8] = b"gap/";
 /// `lost-span/<index>`: the part of the history that the restore or recovery at that log index has lost.
@@ -285,19 +287,19 @@ fn parse_newest_first<'a>(table: &[u8], at: &'a [u8]) -> Option<(&'a str, u64)> 
     Some((std::str::from_utf8(key.strip_suffix(&[0])?).ok()?, !u64::from_be_bytes(*inverted)))
 }
 
-/// Returns the common prefix of the refused versions of `key`.
-pub(crate) fn refused_versions(key: &str) -> Bytes {
-    [REFUSED, key.as_bytes(), &[0]].concat().into()
+/// Returns the common prefix of the versions of `key` in `table`, which is [`REFUSED`] or [`UNFINISHED`].
+pub(crate) fn uncommitted_versions(table: &[u8], key: &str) -> Bytes {
+    [table, key.as_bytes(), &[0]].concat().into()
 }
 
-/// Returns the store key of the refused version of `key` that was stored at log `index`.
-pub(crate) fn refused_version(key: &str, index: u64) -> Bytes {
-    with_prefix(&refused_versions(key), &index.to_be_bytes())
+/// Returns the store key of the refused or unfinished version of `key` that was stored at log `index`.
+pub(crate) fn uncommitted_version(table: &[u8], key: &str, index: u64) -> Bytes {
+    with_prefix(&uncommitted_versions(table, key), &index.to_be_bytes())
 }
 
-/// Splits the store key of a refused version into the user's key and the log index.
-pub(crate) fn parse_refused_version(at: &[u8]) -> Option<(&str, u64)> {
-    let (key, index) = at.strip_prefix(REFUSED)?.split_last_chunk()?;
+/// Splits the store key of a refused or unfinished version into the user's key and the log index.
+pub(crate) fn parse_uncommitted_version(at: &[u8]) -> Option<(&str, u64)> {
+    let (key, index) = at.strip_prefix(REFUSED).or_else(|| at.strip_prefix(UNFINISHED))?.split_last_chunk()?;
     Some((std::str::from_utf8(key.strip_suffix(&[0])?).ok()?, u64::from_be_bytes(*index)))
 }
 

@@ -4,6 +4,7 @@ use cairn_proto::records::{Usage, saturated};
 use cairn_proto::wire;
 
 use crate::state::failure::StateError;
+use crate::state::history::Version;
 use crate::state::key_rules::KeyRules;
 use crate::state::objects::ObjectVersion;
 use crate::state::pending_rename::PendingRename;
@@ -64,7 +65,7 @@ impl State<'_> {
         Ok(Usage { bytes: decode_counter(bytes?.as_ref()), keys: decode_counter(keys?.as_ref()) })
     }
 
-    /// Scans the keys under `prefix`, their noncurrent versions and the uploads to them, and returns their usage.
+    /// Scans the keys under `prefix`, their noncurrent and unfinished versions and the uploads to them, and returns their usage.
     pub(crate) fn actual_usage(&self, prefix: &str) -> Result<Usage, StateError> {
         let mut usage = Usage { bytes: self.upload_bytes_under(prefix)?, keys: 0 };
         self.each(&[keys::KEYS, prefix.as_bytes()].concat(), |at, found| {
@@ -75,6 +76,10 @@ impl State<'_> {
         })?;
         self.each(&keys::named(keys::OBJECTS, prefix), |at, found| {
             usage = usage.plus(ObjectVersion::decode(at, &found.record)?.usage());
+            Ok(())
+        })?;
+        self.each(&keys::named(keys::UNFINISHED, prefix), |at, found| {
+            usage = usage.plus(Usage::of(Some(&Version::decode(at, found)?.entry)));
             Ok(())
         })?;
         // The first batch of a rename has charged all its keys to their new quotas.

@@ -35,9 +35,9 @@ use crate::wire::{
     ListQueuesRequest, RetryFilesRequest,
 };
 use crate::wire::{
-    CreateSnapshotRequest, DeleteSnapshotRequest, GetQuotasRequest, ListDeletedRequest, ListQuotasRequest,
-    ListSnapshotsRequest, ListVersionsRequest, PurgeRequest, ResolvePointRequest, RestoreVersionRequest,
-    SetQuotaRequest,
+    CreateSnapshotRequest, DeleteSnapshotRequest, DiscardUnfinishedRequest, GetQuotasRequest, ListDeletedRequest,
+    ListQuotasRequest, ListSnapshotsRequest, ListVersionsRequest, PurgeRequest, ResolvePointRequest,
+    RestoreVersionRequest, SetQuotaRequest,
 };
 use crate::wire::{DeleteObjectsRequest, ImportDeleteMarkerRequest, ListObjectVersionsRequest, SetObjectLockRequest};
 use crate::wire::{EvictClientRequest, ListClientsRequest, ReportBackupsRequest, ReportHostRequest};
@@ -286,6 +286,8 @@ needs! {
         let key = it.key.as_str();
         Needs::keys([(Right::Read, key), (Right::Write, key)]).in_request_session(it.request.as_ref())
     };
+    // The service checks the right to delete, which the version's writer does not need.
+    DiscardUnfinishedRequest: |it| Needs::of(Role::Client).in_request_session(it.request.as_ref());
     PurgeRequest: |it| Needs::of(Role::Administrator).in_request_session(it.request.as_ref());
     CreateSnapshotRequest: |it| {
         let needs = if it.name.is_empty() { Needs::to_read_history(&it.prefix) } else { Needs::of(Role::Administrator) };

@@ -51,6 +51,7 @@ mod stable_listing;
 mod tree_copies;
 mod tree_programs;
 mod unfinished_links;
+mod unfinished_versions;
 mod unmounting;
 mod visibility;
 mod volumes;

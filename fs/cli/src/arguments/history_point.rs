@@ -8,7 +8,7 @@ use cairn_proto::records::{Key, VersionId, VersionedPoint, check_snapshot_name};
 use cairn_proto::values;
 use cairn_report::Failure;
 use cairn_undo::object_versions::find_version;
-use cairn_undo::{STATE_PREFIX, VERSION_PREFIX, VERSIONED_PREFIX, check_version, inexactness, refused_version};
+use cairn_undo::{STATE_PREFIX, VERSION_PREFIX, VERSIONED_PREFIX, check_version, inexactness, uncommitted_version};
 use chrono::{DateTime, Local, TimeZone};
 use clap::Args;
 
@@ -41,10 +41,18 @@ impl AtArguments {
         })
     }
 
-    /// Looks up the blob of `key` in `view`, which is the result of [`Self::view`].
+    /// Works like [`Self::view`], for the file `key`. Its unfinished versions need no history.
+    pub(crate) async fn view_of_file(&self, client: &Client, key: &str) -> Result<KeyView, Failure> {
+        match Key::try_from(key) {
+            Ok(key) if uncommitted_version(client, &key, self.point()).await?.is_some() => Ok(client.view()),
+            _ => self.view(client, key).await,
+        }
+    }
+
+    /// Looks up the blob of `key` in `view`, which is the result of [`Self::view_of_file`].
     pub(crate) async fn find(&self, view: &KeyView, key: &Key) -> Result<Arc<FoundBlob>, Failure> {
-        let found = if let Some(refused) = refused_version(view.client(), key, self.point()).await? {
-            view.client().look_up_version(&refused).await?
+        let found = if let Some(version) = uncommitted_version(view.client(), key, self.point()).await? {
+            view.client().look_up_version(&version).await?
         } else {
             let found = view.look_up(key).await?;
             check_version(view.client(), key, self.point()).await?;

@@ -5,7 +5,7 @@ use cairn_proto::ids::BlobId;
 use cairn_proto::records::{
     AttributeMerge, Attributes, ETag, Extent, ExtentPage, Key, Precondition, Segment, UserAttributes, checked_layout,
 };
-use cairn_proto::wire::{ObjectLock, S3Signer, VersionImport};
+use cairn_proto::wire::{ObjectLock, S3Signer, UnfinishedId, VersionImport};
 
 use crate::directories::Anchor;
 use crate::keys::NameChange;
@@ -121,11 +121,14 @@ pub struct CommitAttributes {
     pub user_attributes: Option<UserAttributes>,
     /// Limits the attributes that the commit changes.
     pub merge: Option<AttributeMerge>,
+    /// This client's unfinished version of the file, which the commit drops.
+    #[doc(hidden)]
+    pub replaces_unfinished: Option<UnfinishedId>,
 }
 
 impl From<UserAttributes> for CommitAttributes {
     fn from(user_attributes: UserAttributes) -> Self {
-        Self { user_attributes: Some(user_attributes), merge: None }
+        Self { user_attributes: Some(user_attributes), ..Self::default() }
     }
 }
 
@@ -149,4 +152,5 @@ pub struct CommitOptions {
     /// The lock of the new version. Without a retention, the bucket's default applies.
     pub lock: Option<ObjectLock>,
     pub imports: Option<VersionImport>,
+    pub replaces_unfinished: Option<UnfinishedId>,
 }

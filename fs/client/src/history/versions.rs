@@ -50,6 +50,8 @@ pub enum FormerKeys {
     WithVersions,
     /// Keys that have refused versions, each with the oldest of them.
     WithRefusedVersions,
+    /// Keys that have unfinished versions, each with the oldest of them.
+    WithUnfinishedVersions,
 }
 
 /// One page of keys, each with its newest former version.
@@ -122,10 +124,17 @@ impl Client {
         KeyVersion::all_from_wire(page.versions)
     }
 
-    /// Lists [`Client::versions`] and [`Client::refused_versions`] together: the current entry, then the newest first.
+    /// Lists the unfinished versions of `key`, which mounts have saved while the file was open, and then its
+    /// [refused versions](Client::refused_versions).
+    pub async fn uncommitted_versions(&self, key: &Key) -> Result<Vec<KeyVersion>, ClientError> {
+        let request = wire::ListVersionsRequest { refused: true, with_unfinished: true, ..Default::default() };
+        KeyVersion::all_from_wire(self.version_page(key, request).await?.versions)
+    }
+
+    /// Lists [`Client::versions`] and [`Client::uncommitted_versions`] together: the current entry, then the newest first.
     pub async fn all_versions(&self, key: &Key) -> Result<Vec<KeyVersion>, ClientError> {
         let mut versions = self.list_versions(key, true).await?;
-        versions.extend(self.refused_versions(key).await?);
+        versions.extend(self.uncommitted_versions(key).await?);
         versions.sort_by_key(|version| std::cmp::Reverse((version.ended_at_ms.is_none(), version.since_index)));
         Ok(versions)
     }
@@ -146,13 +155,16 @@ impl Client {
         let (after_index, all_keys, refused) = match selection {
             FormerKeys::DeletedAfter(index) => (index, false, false),
             FormerKeys::WithVersions => (0, true, false),
-            FormerKeys::WithRefusedVersions => (0, true, true),
+            FormerKeys::WithRefusedVersions | FormerKeys::WithUnfinishedVersions => (0, true, true),
         };
         let mut list = self.connection.list_request(pattern, start_after, KEYS_PER_PAGE);
         let filter = KeyFilter::widen(&mut list.pattern)?;
-        let request = wire::ListDeletedRequest { list: Some(list), after_index, all_keys, refused };
+        let unfinished = selection == FormerKeys::WithUnfinishedVersions;
+        let request = wire::ListDeletedRequest { list: Some(list), after_index, all_keys, refused, unfinished };
         let mut page = self.connection.overview(OPERATION, HistoryClient::LIST_DELETED, request).await?;
-        page.versions.retain(|version| filter.accepts(&version.key));
+        page.versions.retain(|version| {
+            filter.accepts(&version.key) && unfinished == (version.end() == wire::VersionEnd::Unfinished)
+        });
         Ok(VersionPage {
             versions: KeyVersion::all_from_wire(page.versions)?,
             continue_after: optional_key(page.continue_after)?,
@@ -177,6 +189,47 @@ impl Client {
     /// Makes the contents and attributes that `key` had at log index `at_index` current again, if `precondition` holds.
     /// No data is copied. Fails with [`ClientError::KeyNotFound`] if the key did not exist then.
     pub async fn restore(&self, key: &Key, at_index: u64, precondition: Precondition) -> Result<KeyEntry, ClientError> {
+        self.restore_version(key, at_index, false, precondition).await
+    }
+
+    /// Commits the unfinished version `number` of `key` if `precondition` holds, and drops that version. An existing
+    /// file keeps its mode and owner. Fails with [`ClientError::KeyNotFound`] if there is no such version.
+    pub async fn restore_unfinished(
+        &self,
+        key: &Key,
+        number: u64,
+        precondition: Precondition,
+    ) -> Result<KeyEntry, ClientError> {
+        self.restore_version(key, number, true, precondition).await
+    }
+
+    /// Permanently drops the unfinished version `number` of `key`. Returns false if there is no such version.
+    pub async fn discard_unfinished(&self, key: &Key, number: u64) -> Result<bool, ClientError> {
+        self.release_unfinished(wire::UnfinishedId { key: key.to_string(), number }, false).await
+    }
+
+    /// Discards an unfinished version, or with `only_abandons` leaves it to the administrators.
+    #[doc(hidden)]
+    pub async fn release_unfinished(
+        &self,
+        version: wire::UnfinishedId,
+        only_abandons: bool,
+    ) -> Result<bool, ClientError> {
+        const OPERATION: &str = "discard the unfinished version";
+        let request =
+            |id| wire::DiscardUnfinishedRequest { request: Some(id), version: Some(version.clone()), only_abandons };
+        let response = self.connection.mutate(OPERATION, HistoryClient::DISCARD_UNFINISHED, request).await?;
+        self.connection.open_segments.observe_index(response.applied_index);
+        Ok(response.existed)
+    }
+
+    async fn restore_version(
+        &self,
+        key: &Key,
+        at_index: u64,
+        unfinished: bool,
+        precondition: Precondition,
+    ) -> Result<KeyEntry, ClientError> {
         const OPERATION: &str = "restore the version";
         let connection = &self.connection;
         let request = |id| wire::RestoreVersionRequest {
@@ -184,6 +237,7 @@ impl Client {
             key: key.to_string(),
             at_index,
             precondition: precondition.to_wire(),
+            unfinished,
         };
         let response = connection.mutate(OPERATION, HistoryClient::RESTORE_VERSION, request).await;
         let response = connection.invalidate_on_error(&[key], response)?;

@@ -41,7 +41,7 @@ pub(crate) async fn versions(Call { user, input, .. }: Call) -> Reply {
     let key = input::file_key(&required("key", key)?)?;
     let mut history = user.client.all_versions(&key).await?;
     // These contents were never current, so no point selects them.
-    history.retain(|version| version.end != VersionEnd::Refused);
+    history.retain(|version| !matches!(version.end, VersionEnd::Refused | VersionEnd::Unfinished));
     let (prefix, limit) = (key.to_string(), VERSIONS_LIMIT.into());
     let request =
         ListObjectVersionsRequest { prefix, is_exact: true, only_recorded: true, limit, ..Default::default() };

@@ -13,6 +13,7 @@ mod locks;
 mod lookup;
 mod open;
 mod open_in_place;
+mod periodic;
 mod read_write;
 mod remote_changes;
 mod remove;

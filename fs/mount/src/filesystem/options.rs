@@ -11,6 +11,9 @@ const INODE_LIMIT: usize = 200_000;
 /// Default of [`FileSystemOptions::directory_mode`].
 const DIRECTORY_MODE: u32 = 0o755;
 
+/// Default of [`FileSystemOptions::commit_interval`].
+const COMMIT_INTERVAL: Duration = Duration::from_secs(30);
+
 /// The policy for uncommitted data of a writer that is killed by a signal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum KilledWriter {
@@ -47,9 +50,10 @@ pub struct FileSystemOptions {
     pub copies_hard_links: bool,
     /// The scope of file locks.
     pub locks: LockScope,
-    /// The time between commits of the files that are open with `O_APPEND`. With `None` or zero, they wait for `close`.
+    /// The age at which the changes of an open file are stored: appends by a commit, and others as an unfinished version.
+    /// With `None` or zero, they wait for `close`.
     pub commit_interval: Option<Duration>,
-    /// Whether `commit_interval` applies to every changed open file. Other clients can then see unfinished files.
+    /// Whether open files are committed instead of saved as unfinished versions. Other clients can then see a part.
     pub commits_all: bool,
     /// The time without progress after which a write or a commit fails, which discards the file's uncommitted data.
     /// With `None`, they wait for as long as that data can still be stored.
@@ -72,7 +76,7 @@ impl Default for FileSystemOptions {
             user_attributes: false,
             copies_hard_links: false,
             locks: LockScope::default(),
-            commit_interval: None,
+            commit_interval: Some(COMMIT_INTERVAL),
             commits_all: false,
             write_timeout: None,
             trusts_watch: false,

@@ -15,6 +15,7 @@ mod model;
 mod other_mounts;
 mod prefetch;
 mod readers;
+mod saves;
 mod sessions;
 mod short_forms;
 mod timeouts;

@@ -12,6 +12,7 @@ pub(crate) use contents::{CommitTarget, Contents};
 pub(crate) use payload::{Payload, PayloadBuffer};
 pub(crate) use row_budget::RowBudget;
 pub(crate) use session::{
-    ContentChange, HandleRole, LinkedData, Moves, SessionGuard, SessionName, SessionParams, SessionState, WriteSession,
+    ContentChange, HandleRole, LinkedData, Moves, SaveTerms, SessionGuard, SessionName, SessionParams, SessionState,
+    WriteSession,
 };
 pub(crate) use session_table::SessionTable;

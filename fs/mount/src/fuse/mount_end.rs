@@ -33,12 +33,12 @@ impl Terminator {
     }
 }
 
-/// Commits the files that are still being written. Without the box, each calling crate would compile the commits again.
-pub(super) fn drain(files: &FileSystem) -> BoxFuture<'_, Drained> {
-    Box::pin(async {
+/// Stores the files that are still being written. Without the box, each calling crate would compile the commits again.
+pub(super) fn drain(files: &FileSystem, is_unused: bool) -> BoxFuture<'_, Drained> {
+    Box::pin(async move {
         files.collect_mapped_pages().await;
         files.wait_for_links().await;
-        files.drain().await
+        files.drain(is_unused).await
     })
 }
 

@@ -114,6 +114,11 @@ pub(super) fn plan_adoption(
             // The directories that protected the object do not cover this key.
             (commit.key, commit.attributes.mode) = (key, 0o600);
         }
+        if commit.precondition == Precondition::Blob(commit.blob) {
+            // An unfinished version must not replace the file. The saves of one session supersede each other.
+            let writer = commit.sealed.as_ref().map_or(0, |(sealed, _)| sealed.transaction.session.0);
+            commit.key = recovery_key(&commit.key, BlobId::from_bytes(u128::from(writer).to_be_bytes()))?;
+        }
         commit.lock = lock_of(&State(session), &commit, &key_changes.time(session)?)?;
         if lacks_rows {
             // The file counts as lost until it is deleted, which a lock would prevent.

@@ -10,12 +10,13 @@ use crate::state::failure::StateError;
 use crate::state::history::{TimelineRecord, Version};
 use crate::state::{State, keys};
 
-/// Returns the prefix of the former or of the refused versions, whichever contains the store key `at`.
+/// Returns the prefix of the former, the refused or the unfinished versions, whichever contains the store key `at`.
 fn table_of(at: &[u8]) -> &'static [u8] {
-    if at.starts_with(keys::REFUSED) { keys::REFUSED } else { keys::HISTORY }
+    [keys::REFUSED, keys::UNFINISHED].into_iter().find(|table| at.starts_with(table)).unwrap_or(keys::HISTORY)
 }
 
 /// Checks that each version has a blob that counts it, and a place in the timeline, without which it never expires.
+/// An unfinished version needs no such place.
 pub(super) fn check_versions(state: &State<'_>, start: &[u8]) -> Result<CheckedPage, StateError> {
     let page = state.page(table_of(start), start, RECORDS_PER_PAGE)?;
     let mut checked = CheckedPage::of(&page);
@@ -49,7 +50,9 @@ fn check_version(state: &State<'_>, version: &Version, ended: &HashSet<String>) 
     let fault = match state.blob(blob)? {
         None => "points at a blob without a record",
         Some(found) if found.record.versions == 0 => "points at a blob that counts no versions",
-        Some(_) if !ended.contains(&key) => "is missing from the timeline and will not expire",
+        Some(_) if version.save.is_none() && !ended.contains(&key) => {
+            "is missing from the timeline and will not expire"
+        }
         Some(_) => return Ok(None),
     };
     let why = format!("former version {} {fault}", version.since);

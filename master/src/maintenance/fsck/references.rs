@@ -25,10 +25,11 @@ use crate::state::{State, Stored, damaged, decode, decode_blob, decode_segment, 
 use crate::store::View;
 
 /// The tables that have counts or references.
-const TABLES: [&[u8]; 8] = [
+const TABLES: [&[u8]; 9] = [
     keys::KEYS,
     keys::HISTORY,
     keys::REFUSED,
+    keys::UNFINISHED,
     keys::OBJECTS,
     keys::BLOBS,
     keys::PAGES,

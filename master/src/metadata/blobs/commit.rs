@@ -391,6 +391,7 @@ pub(super) fn blob_of(request: &CommitRequest, context: &CommitContext, recoded_
         renamed_to: None,
         ends_file: false,
         is_supplied: false,
+        is_unfinished: false,
     }
 }
 

@@ -20,7 +20,7 @@ pub(crate) struct Holders {
     pub record: BlobRecord,
     /// The key of a live blob, with its entry.
     pub current: Option<(Key, StampedEntry)>,
-    /// The former and the refused versions.
+    /// The former, refused and unfinished versions.
     pub versions: Vec<Version>,
     pub objects: Vec<ObjectVersion>,
 }
@@ -93,7 +93,8 @@ fn versions_of(state: State<'_>, record: &BlobRecord, latest_key: &Key) -> Resul
         && let Some(key) = pending.pop()
     {
         if visited.insert(key.clone()) {
-            for prefix in [keys::versions(&key), keys::refused_versions(&key)] {
+            let uncommitted = [keys::REFUSED, keys::UNFINISHED].map(|table| keys::uncommitted_versions(table, &key));
+            for prefix in [keys::versions(&key)].into_iter().chain(uncommitted) {
                 state.each(&prefix, |at, stored| add(at, stored).map(|total| count = total))?;
             }
             pending.extend(state.former_keys(&key, None)?.into_iter().map(|former| former.key));

@@ -16,7 +16,7 @@ use cairn_proto::records::{BlobState, Key, KeyEntry, StampedEntry, UploadKey, Us
 use cairn_proto::{Origin, Refusal, wire};
 
 use self::queues::FileChange;
-pub(crate) use self::queues::is_queueable;
+pub(crate) use self::queues::{enters_queue, is_queueable};
 use super::user_attributes::inherited_user_attributes;
 use crate::clock::WallClock;
 use crate::metadata::access::{RemovalCause, RemovedBlob};
@@ -255,6 +255,13 @@ impl KeyChanges {
         }
         self.quotas.extend(usage);
         self.note_for_queues(updates, edits);
+        Ok(())
+    }
+
+    /// Counts entries that no key points at in the command's usage. Fails if they add to a quota that is then exceeded.
+    pub(super) fn count_usage(&mut self, session: &StoreSession, updates: &[KeyUpdate<'_>]) -> Result<(), Failure> {
+        let usage = self.checked_usage(session, updates, &[], &mut BTreeMap::new())?;
+        self.quotas.extend(usage);
         Ok(())
     }
 

@@ -187,10 +187,14 @@ pub(crate) fn list_deleted(
     Ok(wire::ListDeletedResponse { versions, continue_after })
 }
 
-/// Lists one page of the matching keys that have refused versions, each with the oldest of them.
-pub(super) fn list_refused(state: &State<'_>, request: &ListRequest) -> Result<wire::ListDeletedResponse, StateError> {
-    let prefix = [keys::REFUSED, request.pattern.literal_prefix().as_bytes()].concat();
-    let after = |key: &str| keys::end_of(&keys::refused_versions(key)).to_vec();
+/// Lists one page of the matching keys that have refused or unfinished versions in `table`, each with the oldest of them.
+pub(super) fn list_uncommitted(
+    state: &State<'_>,
+    table: &[u8],
+    request: &ListRequest,
+) -> Result<wire::ListDeletedResponse, StateError> {
+    let prefix = [table, request.pattern.literal_prefix().as_bytes()].concat();
+    let after = |key: &str| keys::end_of(&keys::uncommitted_versions(table, key)).to_vec();
     let (mut page, mut start) = (Page::new(request), after(&request.start_after).max(prefix.clone()));
     while let Some((at, stored)) = state.page(&prefix, &start, 1)?.pop() {
         let version = Version::decode(&at, &stored)?;

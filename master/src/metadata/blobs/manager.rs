@@ -10,13 +10,14 @@ use super::anchor::{Anchor, check_directory_exists, check_parent, moved_to};
 use super::change_names::required_attributes;
 use super::commit::check_requirements;
 use super::lifecycle::plan_advance_pass;
-use super::list::list_refused;
+use super::list::list_uncommitted;
 use super::namesake::check_no_namesake;
 use super::publication::{plan_commit_acl, plan_set_public};
 use super::purge::purge_versions;
 use super::refused::plan_refused_version;
 use super::rename::{lacks_attributes, wait_for_attributes};
 use super::restore::{RestoreRequest, check_parents, plan_restore};
+use super::unfinished::{plan_discard, plan_replacement, plan_save};
 use super::user_attributes::{UserAttributesRequest, plan_change_user_attributes};
 use super::versions::check_version_request;
 use super::{
@@ -31,6 +32,8 @@ use crate::metadata::access::log_removals;
 use crate::state::blob_record::BlobRecord;
 use crate::state::buckets::write_public;
 use crate::state::failure::Failure;
+use crate::state::format::plan_use;
+use crate::state::history::UNFINISHED_FORMAT;
 use crate::state::ledger::{Reply, RequestId};
 use crate::state::{State, keys};
 use crate::store::StoreSession;
@@ -102,8 +105,9 @@ impl Blobs {
         let marks_existing_directory = request.marks_existing_directory;
         let excludes_namesake = request.excludes_namesake;
         let (keeps_refused, publishes) = (request.keeps_refused, request.publishes);
-        if keeps_refused && !before.is_empty() {
-            return Err(Refusal::invalid("cannot combine a refused version with other changes").into());
+        let (saves_unfinished, replaced) = (request.saves_unfinished, request.replaces_unfinished.take());
+        if (keeps_refused || saves_unfinished) && !before.is_empty() {
+            return Err(Refusal::invalid("cannot combine a refused or unfinished version with other changes").into());
         }
         let request = CommitRequest::try_from(request)?;
         let places_of =
@@ -119,6 +123,12 @@ impl Blobs {
             check_requirements(&State(session), &request, context.now_ms)?;
             let made = plan_change_names(session, &before, &Ok(()), ChangeTime::at(context.now_ms), key_changes)?;
             let (mut current, context) = anchor.redirect(&State(session), &request, &context)?;
+            plan_replacement(session, replaced.as_ref(), id.client, key_changes)?;
+            if saves_unfinished {
+                plan_use(session, UNFINISHED_FORMAT, &self.context.ledger.member_formats(), "saving an open file")?;
+                let reply = plan_save(session, &current, &context, key_changes)?;
+                return Ok(wire::CommitBlobResponse { moved_to: moved_to(&request, &current), ..reply });
+            }
             if keeps_refused {
                 return plan_refused_version(session, &current, &context, self.context.clock.unix_ms());
             }
@@ -325,6 +335,20 @@ impl Blobs {
         self.change_keys(id, plan).await
     }
 
+    /// Drops an unfinished version, or records that its writer has abandoned it.
+    pub(crate) async fn discard_unfinished(
+        &self,
+        rights: Option<wire::Rights>,
+        request: wire::DiscardUnfinishedRequest,
+    ) -> Result<wire::DiscardUnfinishedResponse, Failure> {
+        let id = RequestId::try_from(request.request)?;
+        let plan = |session: &mut StoreSession| {
+            let existed = plan_discard(session, &request, id.client, rights.as_ref())?;
+            Ok(wire::DiscardUnfinishedResponse { existed, applied_index: 0 })
+        };
+        self.context.ledger.transact_once(id, plan).await
+    }
+
     /// Deletes a key if it exists, and drops its history and its unlocked versions.
     pub(crate) async fn purge(&self, request: wire::PurgeRequest) -> Result<wire::PurgeResponse, Failure> {
         let id = RequestId::try_from(request.request)?;
@@ -415,14 +439,15 @@ impl Blobs {
         &self,
         request: wire::ListDeletedRequest,
     ) -> Result<wire::ListDeletedResponse, Failure> {
-        let wire::ListDeletedRequest { list, after_index, all_keys, refused } = request;
+        let wire::ListDeletedRequest { list, after_index, all_keys, refused, unfinished } = request;
         let list = list.unwrap_or_default();
         let checked = ListRequest::try_from(&list)?;
         if refused {
+            let table = if unfinished { keys::UNFINISHED } else { keys::REFUSED };
             return self
                 .context
                 .ledger
-                .scan_keys(list.min_applied_index, move |state| Ok(list_refused(state, &checked)?))
+                .scan_keys(list.min_applied_index, move |state| Ok(list_uncommitted(state, table, &checked)?))
                 .await;
         }
         self.context

@@ -10,10 +10,11 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use cairn_proto::ids::BlobId;
 use cairn_proto::records::{BlobState, DELIMITER, Key, KeyEntry};
 use cairn_proto::security::Requester;
-use cairn_proto::wire::{self, GapCause, VersionEnd};
+use cairn_proto::wire::{self, GapCause};
 
 use objects::{drop_objects, objects_to_purge};
 
+use super::unfinished::release_usage;
 use crate::cluster::context::Context;
 use crate::state::failure::{Failure, StateError};
 use crate::state::history::{Gap, Snapshots, Version};
@@ -114,7 +115,7 @@ pub(crate) async fn drop_versions(
 /// began, so a purge that was interrupted still finds the rest.
 fn versions_to_purge(state: &State<'_>, key: &Key) -> Result<Vec<Version>, StateError> {
     let mut found = state.versions(key.as_str(), u64::MAX, usize::MAX)?;
-    found.extend(state.refused_versions(key.as_str())?);
+    found.extend(state.uncommitted_versions(key.as_str())?);
     let mut pending = state.former_keys(key.as_str(), None)?;
     let (mut versions, mut followed) = (BTreeMap::new(), HashSet::new());
     loop {
@@ -127,7 +128,7 @@ fn versions_to_purge(state: &State<'_>, key: &Key) -> Result<Vec<Version>, State
         let Some(former) = pending.pop() else { break };
         if followed.insert(former.clone()) {
             found = state.versions(&former.key, former.through, usize::MAX)?;
-            found.extend(state.refused_versions(&former.key)?);
+            found.extend(state.uncommitted_versions(&former.key)?);
             found.retain(|version| version.entry.entry.file == former.file);
             pending.extend(former.earlier(state)?);
         }
@@ -152,10 +153,11 @@ fn plan_batch(session: &mut StoreSession, batch: &[Version], gap: Option<GapCaus
             purged.held += 1;
             purged.holders.extend(snapshots.holding(key, version.since..version.until).map(|one| one.name.clone()));
         } else {
+            release_usage(session, &version)?;
             version.plan_drop(session)?;
             let protected_keys = version.is_private() && has_contents(&State(session.view()), key)?;
             let gap = gap.or(protected_keys.then_some(GapCause::Purged));
-            if let Some(cause) = gap.filter(|_| version.end != VersionEnd::Refused) {
+            if let Some(cause) = gap.filter(|_| version.uncommitted_table().is_none()) {
                 Gap::record(session, &version, cause, version.since, false)?;
             }
             purged.dropped += 1;

@@ -36,40 +36,45 @@ pub(super) fn plan_refused_version(
     // Without a condition on the key, so that the writers that won the conflict cannot starve this command.
     let current = State(session.view()).stamped_entry(key)?;
     let file = file_of_version(&State(session.view()), request, current)?.unwrap_or(context.serial);
-    check_sources(&state, request, None, true)?;
-    let hole_bytes = record_data(session, request, context)?;
-    let (&CommitRequest { blob, size_bytes, attributes, .. }, serial) = (request, context.serial);
-    let user_attributes = request.user_attributes.clone().unwrap_or_default();
-    let entry = KeyEntry { blob, serial, size_bytes, attributes, file, grown_since: serial };
-    let entry = StampedEntry { hole_bytes, has_user_attributes: !user_attributes.is_empty(), ..entry.into() };
+    let version = plan_uncommitted_blob(session, request, context, (file, wire::VersionEnd::Refused), now_ms)?;
+    let entry = version.entry;
     for quota in State(session.view()).quotas_over(&rules, key.as_str())? {
         quota.check(Usage::of(Some(&entry)).minus(Usage::of(current.as_ref())))?;
     }
     for oldest in State(session.view()).refused_versions(key.as_str())?.iter().skip(REFUSED_VERSIONS_LIMIT - 1) {
         oldest.plan_drop(session)?;
     }
-    let mut record = BlobRecord { versions: 1, ..blob_of(request, context, Vec::new()) };
-    record.blob.state = BlobState::Deleted { index: 0, at_ms: now_ms };
-    session.put(keys::blob(blob), encode(&wire::Blob::from(&record)));
-    let end = wire::VersionEnd::Refused;
-    Version {
-        key: key.clone(),
-        entry,
-        user_attributes,
-        since: 0,
-        until: 0,
-        listed_at: 0,
-        ended_at_ms: now_ms,
-        end,
-        is_moved: false,
-        was_public: false,
-        bucket_settings: Vec::new(),
-    }
-    .write(session);
+    version.write(session);
     let (planned_on, ended) = (session.applied_index(), vec![key.to_string()]);
     let timeline = TimelineRecord { at_ms: now_ms, planned_on, ended, ..TimelineRecord::default() };
     session.put_at_index(keys::TIMELINE, encode(&timeline));
     Ok(wire::CommitBlobResponse { entry: Some(entry.into()), ..wire::CommitBlobResponse::default() })
+}
+
+/// Records the blob of a refused or unfinished version of `file`, and returns that version for the caller to write.
+pub(super) fn plan_uncommitted_blob(
+    session: &mut StoreSession,
+    request: &CommitRequest,
+    context: &CommitContext,
+    (file, end): (u64, wire::VersionEnd),
+    now_ms: u64,
+) -> Result<Version, Failure> {
+    // `check_sources` trusts the blob that the precondition names.
+    if request.precondition != Precondition::Blob(request.blob) || !request.attributes.is_regular() {
+        let why = "cannot keep the version: it must be a regular file, and its precondition must name its own blob";
+        return Err(Refusal::invalid(why.to_owned()).into());
+    }
+    check_sources(&State(session), request, None, true)?;
+    let hole_bytes = record_data(session, request, context)?;
+    let (&CommitRequest { blob, size_bytes, attributes, .. }, serial) = (request, context.serial);
+    let user_attributes = request.user_attributes.clone().unwrap_or_default();
+    let entry = KeyEntry { blob, serial, size_bytes, attributes, file, grown_since: serial };
+    let entry = StampedEntry { hole_bytes, has_user_attributes: !user_attributes.is_empty(), ..entry.into() };
+    let is_unfinished = end == wire::VersionEnd::Unfinished;
+    let mut record = BlobRecord { versions: 1, is_unfinished, ..blob_of(request, context, Vec::new()) };
+    record.blob.state = BlobState::Deleted { index: 0, at_ms: now_ms };
+    session.put(keys::blob(blob), encode(&wire::Blob::from(&record)));
+    Ok(Version::uncommitted(request.key.clone(), entry, user_attributes, end, now_ms))
 }
 
 fn check_allowed(
@@ -78,11 +83,6 @@ fn check_allowed(
     request: &CommitRequest,
     context: &CommitContext,
 ) -> Result<(), Failure> {
-    // `check_sources` trusts the blob that the precondition names.
-    if request.precondition != Precondition::Blob(request.blob) || !request.attributes.is_regular() {
-        let why = "cannot keep the version: it must be a regular file, and its precondition must name its own blob";
-        return Err(Refusal::invalid(why.to_owned()).into());
-    }
     if !rules.keeps_history || history_period(state)?.is_none_or(|period| period.is_zero()) {
         return Err(Refusal::GroupRefused { why: "the history is off".to_owned() }.into());
     }

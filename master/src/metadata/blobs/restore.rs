@@ -1,17 +1,21 @@
 use cairn_proto::ids::{BlobId, SessionId};
-use cairn_proto::records::{Key, Precondition, StampedEntry, parent_markers};
+use cairn_proto::records::{AttributeMask, AttributeMerge, Key, Precondition, StampedEntry, parent_markers};
 use cairn_proto::security::Right;
 use cairn_proto::{Refusal, wire};
 
-use super::{CommitContext, CommitRequest, KeyChanges, plan_commit};
+use super::{CommitContext, CommitRequest, KeyChanges, check_no_namesake, plan_commit, unfinished};
 use crate::metadata::access::permits;
 use crate::state::blob_record::BlobRecord;
 use crate::state::failure::{Failure, StateError};
+use crate::state::history::Version;
 use crate::state::overwrite::Overwrite;
 use crate::state::{State, damaged, keys};
 use crate::store::StoreSession;
 
-/// A request to make a former version of a key current again.
+/// The permission bits of the group and of other users.
+const SHARED_BITS: u32 = 0o077;
+
+/// A request to make a former or unfinished version of a key current again.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct RestoreRequest {
     key: Key,
@@ -19,6 +23,8 @@ pub(super) struct RestoreRequest {
     precondition: Precondition,
     /// The id of the new blob.
     blob: BlobId,
+    /// Whether `at_index` is the number of an unfinished version.
+    is_unfinished: bool,
 }
 
 impl TryFrom<wire::RestoreVersionRequest> for RestoreRequest {
@@ -26,7 +32,13 @@ impl TryFrom<wire::RestoreVersionRequest> for RestoreRequest {
 
     fn try_from(request: wire::RestoreVersionRequest) -> Result<Self, Refusal> {
         let (key, precondition) = (request.key.try_into()?, request.precondition.try_into()?);
-        Ok(Self { key, at_index: request.at_index, precondition, blob: BlobId::generate() })
+        Ok(Self {
+            key,
+            at_index: request.at_index,
+            precondition,
+            blob: BlobId::generate(),
+            is_unfinished: request.unfinished,
+        })
     }
 }
 
@@ -73,17 +85,48 @@ pub(super) fn plan_restore(
     if state.cluster_settings()?.overwrite == Overwrite::Worm && state.exists(&keys::key(key))? {
         return Err(Refusal::KeyExists { key: key.to_string() }.into());
     }
-    let entry @ StampedEntry { entry: old, .. } =
-        state.entry_at(key, request.at_index)?.ok_or_else(|| Refusal::KeyNotFound { key: key.to_string() })?;
+    let absent = || Refusal::KeyNotFound { key: key.to_string() };
+    let saved = if request.is_unfinished {
+        Some(state.unfinished_version(key.as_str(), request.at_index)?.ok_or_else(absent)?)
+    } else {
+        None
+    };
+    let (entry @ StampedEntry { entry: old, .. }, user_attributes) = match &saved {
+        Some(saved) => (saved.entry, saved.user_attributes.clone()),
+        None => (
+            state.entry_at(key, request.at_index)?.ok_or_else(absent)?,
+            state.user_attributes_at(key, request.at_index)?,
+        ),
+    };
     let missing = || damaged(&keys::key(key), &format!("a version points at blob {}, which is missing", old.blob));
     let source = state.blob(old.blob)?.ok_or_else(|| Failure::State(missing().into()))?.record;
     if is_lost(&source)? {
         let why = "the data of that version is lost; choose another one (see cairn versions), or restore a backup";
         return Err(Refusal::NodeRefused { why: why.to_owned() }.into());
     }
-    let copy = CommitRequest::copy_of(key, source, &entry, state.user_attributes_at(key, request.at_index)?);
-    let commit =
+    let copy = CommitRequest::copy_of(key, source, &entry, user_attributes);
+    let mut commit =
         CommitRequest { precondition: request.precondition, blob: request.blob, restored_file: Some(old.file), ..copy };
+    if let Some(saved) = &saved {
+        keep_protection(&State(session), saved, &mut commit)?;
+        unfinished::plan_drop(session, saved, key_changes)?;
+    }
     // Under `worm`, the session that committed a blob may replace it. A restore must not grant that.
     plan_commit(session, &commit, &CommitContext { client: SessionId(0), ..context.clone() }, key_changes)
+}
+
+/// Keeps the `commit` of an unfinished version from opening the file to more users. An existing file keeps its mode,
+/// owner and extended attributes. A new one becomes private if a private directory no longer protects it.
+fn keep_protection(state: &State<'_>, saved: &Version, commit: &mut CommitRequest) -> Result<(), Failure> {
+    if let Some(current) = state.stamped_entry(&saved.key)?.filter(|found| found.entry.attributes.is_regular()) {
+        commit.attribute_merge =
+            Some(AttributeMerge::new(current.entry.file, AttributeMask::MTIME.with(AttributeMask::PRIVILEGES), None));
+        commit.user_attributes = None;
+        return Ok(());
+    }
+    check_no_namesake(state, &saved.key)?;
+    if unfinished::private_parents(state, &saved.key)? < saved.save.map_or(0, |save| save.private_parents) {
+        commit.attributes.mode &= !SHARED_BITS;
+    }
+    Ok(())
 }

@@ -162,6 +162,7 @@ fn heir_of(old: &BlobRecord, serial: u64, now_ms: u64) -> BlobRecord {
         renamed_to: old.renamed_to.clone(),
         ends_file: false,
         is_supplied: false,
+        is_unfinished: false,
     }
 }
 

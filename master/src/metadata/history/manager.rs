@@ -51,7 +51,10 @@ impl HistoryManager {
         let key = Key::try_from(request.key).map_err(Refusal::from)?;
         if request.refused {
             let view = self.context.ledger.view_at(request.min_applied_index).await?;
-            let versions = State(view.as_ref()).refused_versions(key.as_str())?.into_iter().map(Into::into).collect();
+            let (state, key) = (State(view.as_ref()), key.as_str());
+            let versions =
+                if request.with_unfinished { state.uncommitted_versions(key) } else { state.refused_versions(key) };
+            let versions = versions?.into_iter().map(Into::into).collect();
             return Ok(wire::ListVersionsResponse { versions, continue_before: 0 });
         }
         let before = Some(request.before_index).filter(|index| *index != 0);

@@ -12,8 +12,10 @@ use crate::cluster::scheduler::{DomainLimit, domain_limit, placeable_bytes};
 use crate::cluster::status::Hardware;
 use crate::cluster::transactions::RedundancyCheck;
 use crate::maintenance::jobs::history_reserve_bytes;
+use crate::metadata::blobs::abandoned_versions;
 use crate::metadata::history::oldest_time;
 use crate::state::State;
+use crate::state::cluster_clock::ClusterTime;
 use crate::state::failure::Failure;
 use crate::state::history::{FormerPeriod, Horizon, Snapshots, history_period};
 use crate::state::ledger::JobHealth;
@@ -30,6 +32,21 @@ fn versioning_status(state: &State<'_>, totals: &Totals, lost_blobs: u64) -> Res
         delete_markers: totals.get(Counter::DeleteMarkers),
         lost_blobs,
         paused_buckets: Some(state.buckets_with_paused_expiry()?),
+    })
+}
+
+/// Returns the status of the history without the figures that have to be counted.
+fn history_status(state: &State<'_>, time: &ClusterTime) -> Result<wire::HistoryStatus, Failure> {
+    let period = history_period(state)?.unwrap_or_default();
+    let (horizon, former) = (Horizon::read(state)?, FormerPeriod::read(state, time)?);
+    Ok(wire::HistoryStatus {
+        is_cut_short: horizon.is_early && time.age(horizon.index, horizon.at_ms) < period,
+        former_period_ms: whole_ms(former.period),
+        grace_left_ms: whole_ms(former.grace_left),
+        period_ms: whole_ms(period),
+        oldest_ms: oldest_time(state, time)?,
+        snapshots: Snapshots::read(state)?.iter().filter(|snapshot| !snapshot.name.is_empty()).count() as u64,
+        ..wire::HistoryStatus::default()
     })
 }
 
@@ -89,23 +106,17 @@ impl LeaderState {
         let queues = if scope == wire::StatusScope::Capacity { Vec::new() } else { self.queues.status().await? };
         let view = self.context.ledger.view()?;
         let state = State(view.as_ref());
-        let (cluster, period) = (state.cluster_settings()?, history_period(&state)?.unwrap_or_default());
+        let cluster = state.cluster_settings()?;
         let layout = &cluster.layout;
         let time = self.context.clock.read(&state)?;
         let (total_bytes, free) = self.capacity_and_free_space(&hardware, layout, space.expendable_bytes);
-        let (horizon, former) = (Horizon::read(&state)?, FormerPeriod::read(&state, &time)?);
         let history = wire::HistoryStatus {
-            is_cut_short: horizon.is_early && time.age(horizon.index, horizon.at_ms) < period,
-            former_period_ms: whole_ms(former.period),
-            grace_left_ms: whole_ms(former.grace_left),
-            period_ms: whole_ms(period),
-            oldest_ms: oldest_time(&state, &time)?,
             versions: totals.get(Counter::Versions),
             lost_versions: redundancy.lost_versions,
             lost_snapshot_blobs: redundancy.lost_snapshot_blobs,
             held_bytes: space.held_bytes,
             reclaimable_bytes: space.expendable_bytes,
-            snapshots: Snapshots::read(&state)?.iter().filter(|snapshot| !snapshot.name.is_empty()).count() as u64,
+            ..history_status(&state, &time)?
         };
         let settings = wire::ClusterSettings { history_ms: Some(history.period_ms), ..cluster.into() };
         let (writable, unwritable) = self.nodes.candidates();
@@ -114,6 +125,10 @@ impl LeaderState {
         let unreported = sessions.count_awaited(now, self.settings.session_heartbeat * REPORT_WAIT_HEARTBEATS);
         let writes = RedundancyCheck::new(&self.nodes, &self.transactions)
             .count(|id| sessions.is_silent(id, now), |chunks, code| goal.exposes_write(chunks, code));
+        let abandoned_versions = match scope {
+            wire::StatusScope::Capacity => Vec::new(),
+            _ => abandoned_versions(&state, |id| sessions.is_silent(id, now))?,
+        };
         // Read this flag before the backlog: if it is false, the backlog is complete.
         let is_provisional = self.repair.is_backlog_provisional();
         let counting_repairs = is_provisional || !figures.is_redundancy_current;
@@ -172,6 +187,8 @@ impl LeaderState {
             counting,
             counts_age_s,
             queues,
+            abandoned_version_count: abandoned_versions.len() as u64,
+            abandoned_versions,
             sibling_rights: self.access_keys.sibling_rights(),
             requires_encryption: state.requires_encryption()?,
             versioning: Some(versioning_status(&state, &totals, redundancy.lost_noncurrent_blobs)?),

@@ -24,6 +24,8 @@ impl History for LeaderService {
             read |leader, request| leader.history.list_changes(request).await;
         list_key_changes(ListKeyChangesRequest) -> ListKeyChangesResponse:
             read |leader, request, rights| leader.history.list_key_changes(rights, request).await;
+        discard_unfinished(DiscardUnfinishedRequest) -> DiscardUnfinishedResponse:
+            change |leader, request, rights| leader.blobs.discard_unfinished(rights, request).await;
         list_lost_settings(ListLostSettingsRequest) -> ListLostSettingsResponse:
             read |leader, request| leader.history.list_lost_settings(request).await;
         list_snapshot_schedules(ListSnapshotSchedulesRequest) -> ListSnapshotSchedulesResponse:

@@ -20,12 +20,16 @@ use super::{LeaderService, RpcResult, lookups, plain_handlers};
 use crate::cluster::status::{unknown_facts, unprobed_disks};
 use crate::cluster::transactions::{AbortRequest, OpenRequest, ReplaceRequest};
 use crate::maintenance::fsck::FSCK_CHANNEL_CAPACITY;
+use crate::metadata::access::permits;
 use crate::metadata::queues::QueueManager;
 use crate::metadata::watch::{WatchRequest, Watcher};
 use crate::server::group_status::{addresses, confirm_daemons};
 use crate::server::leader_state::LeaderState;
 use crate::state::State;
 use crate::state::failure::Failure;
+
+/// Maximum number of abandoned versions that a status names.
+const NAMED_VERSIONS_LIMIT: usize = 100;
 
 impl LeaderService {
     fn leader(&self) -> Result<wire::GetLeaderResponse, Failure> {
@@ -215,7 +219,10 @@ impl Metadata for LeaderService {
                 status.evidence = Some(evidence);
             }
             self.gate.leadership().backup_reports.add_to(&mut status, tokio::time::Instant::now());
-            if leader.rights(peer)?.is_some() {
+            let rights = leader.rights(peer)?;
+            status.abandoned_versions.retain(|version| permits(rights.as_ref(), Right::Read, &version.key));
+            status.abandoned_versions.truncate(NAMED_VERSIONS_LIMIT);
+            if rights.is_some() {
                 // The access key may not be allowed to list these keys.
                 status.lost_keys.clear();
                 status.sibling_rights.iter_mut().for_each(|rights| rights.first.clear());

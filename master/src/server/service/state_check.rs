@@ -23,7 +23,10 @@ fn needs_current_state(path: &str) -> bool {
             )
         }
         "Directories" => !matches!(method, "FindName" | "FollowKey"),
-        "History" => method.starts_with("List") || matches!(method, "RestoreVersion" | "Purge" | "CreateSnapshot"),
+        "History" => {
+            method.starts_with("List")
+                || matches!(method, "RestoreVersion" | "DiscardUnfinished" | "Purge" | "CreateSnapshot")
+        }
         "KeyValue" | "ObjectVersions" => true,
         _ => false,
     }

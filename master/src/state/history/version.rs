@@ -11,7 +11,10 @@ use crate::state::records::DeletedRecord;
 use crate::state::{State, Stored, damaged, decode, decode_deleted, decode_stamped_entry, encode, keys};
 use crate::store::{StoreSession, View};
 
-/// A former entry of a key, or a refused one, whose span is empty. It holds one of its blob's `versions`.
+/// The state format that unfinished versions need.
+pub(crate) const UNFINISHED_FORMAT: u8 = 11;
+
+/// A former entry of a key, or a refused or unfinished one, whose span is empty. It holds one of its blob's `versions`.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Version {
     pub key: Key,
@@ -32,6 +35,19 @@ pub(crate) struct Version {
     pub was_public: bool,
     /// The settings of the bucket that ended with this version of its marker.
     pub bucket_settings: Vec<wire::BucketSetting>,
+    /// Present in an unfinished version.
+    pub save: Option<Save>,
+}
+
+/// The circumstances in which an unfinished version was saved.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(crate) struct Save {
+    /// The writer's session, or 0 if the writer has abandoned the version.
+    #[prost(uint64, tag = "1")]
+    pub session: u64,
+    /// The number of private directories above the key.
+    #[prost(uint64, tag = "2")]
+    pub private_parents: u64,
 }
 
 /// The stored form of a [`Version`]. The key and `since` are part of the store key.
@@ -54,12 +70,38 @@ struct VersionRecord {
     backdated_to: u64,
     #[prost(message, repeated, tag = "12")]
     bucket_settings: Vec<wire::BucketSetting>,
+    #[prost(message, optional, tag = "20")]
+    save: Option<Save>,
 }
 
 impl Version {
+    /// Returns a refused or unfinished version that the current command stores.
+    pub(crate) fn uncommitted(
+        key: Key,
+        entry: StampedEntry,
+        user_attributes: UserAttributes,
+        end: VersionEnd,
+        now_ms: u64,
+    ) -> Self {
+        Self {
+            key,
+            entry,
+            user_attributes,
+            since: 0,
+            until: 0,
+            listed_at: 0,
+            ended_at_ms: now_ms,
+            end,
+            is_moved: false,
+            was_public: false,
+            bucket_settings: Vec::new(),
+            save: None,
+        }
+    }
+
     /// Decodes the record at store key `at`.
     pub(crate) fn decode(at: &[u8], stored: &Stored<Bytes>) -> Result<Self, DamagedRecord> {
-        let parsed = keys::parse_version(at).or_else(|| keys::parse_refused_version(at));
+        let parsed = keys::parse_version(at).or_else(|| keys::parse_uncommitted_version(at));
         let (key, since) = parsed.ok_or_else(|| damaged(at, &"the record's key names no version"))?;
         let mut record: VersionRecord = decode(at, &stored.record)?;
         let mut entry = record.entry.take().unwrap_or_default();
@@ -74,6 +116,7 @@ impl Version {
             is_moved: record.is_moved,
             was_public: record.was_public,
             bucket_settings: record.bucket_settings,
+            save: record.save,
             user_attributes: UserAttributes::take_from(&mut entry).map_err(|error| damaged(at, &error))?,
             entry: entry.try_into().map_err(|error| damaged(at, &error))?,
         })
@@ -86,8 +129,19 @@ impl Version {
 
     /// Returns the key of the version's record.
     pub(crate) fn store_key(&self) -> Bytes {
-        let store_key = if self.end == VersionEnd::Refused { keys::refused_version } else { keys::version };
-        store_key(self.key.as_str(), self.since)
+        match self.uncommitted_table() {
+            Some(table) => keys::uncommitted_version(table, self.key.as_str(), self.since),
+            None => keys::version(self.key.as_str(), self.since),
+        }
+    }
+
+    /// Returns the table of a version that was never current.
+    pub(crate) const fn uncommitted_table(&self) -> Option<&'static [u8]> {
+        match self.end {
+            VersionEnd::Refused => Some(keys::REFUSED),
+            VersionEnd::Unfinished => Some(keys::UNFINISHED),
+            _ => None,
+        }
     }
 
     /// Writes the version's records. The caller counts a new version in its blob.
@@ -104,9 +158,10 @@ impl Version {
             was_public,
             backdated_to,
             bucket_settings: self.bucket_settings.clone(),
+            save: self.save,
         };
-        if self.end == VersionEnd::Refused {
-            session.put_at_index(keys::refused_versions(self.key.as_str()), encode(&record));
+        if let Some(table) = self.uncommitted_table().filter(|_| self.since == 0) {
+            session.put_at_index(keys::uncommitted_versions(table, self.key.as_str()), encode(&record));
         } else {
             session.put(self.store_key(), encode(&record));
         }
@@ -121,7 +176,7 @@ impl Version {
         let former = moves.iter().map(|former| former.key.as_str());
         let names: BTreeSet<_> = former.chain([record.last_key().as_str()]).collect();
         for key in names {
-            let all = state.versions(key, u64::MAX, usize::MAX)?.into_iter().chain(state.refused_versions(key)?);
+            let all = state.versions(key, u64::MAX, usize::MAX)?.into_iter().chain(state.uncommitted_versions(key)?);
             versions.extend(all.filter(|version| version.entry.entry.blob == record.blob.id));
         }
         Ok(versions)
@@ -142,7 +197,8 @@ impl Version {
     }
 
     /// Deletes the version. Returns true if that was the last reference to its blob, which is then queued for garbage
-    /// collection under the index of its deletion, so that the grace period does not start again.
+    /// collection under the index of its deletion, so that the grace period does not start again. The caller subtracts
+    /// an unfinished version from its quotas.
     pub(crate) fn plan_drop(&self, session: &mut StoreSession) -> Result<bool, StateError> {
         let (at, id) = (self.store_key(), self.entry.entry.blob);
         // Scans add no conditions, and two commands must not both release the blob.
@@ -222,18 +278,38 @@ impl State<'_> {
 
     /// Returns the refused versions of `key`, newest first.
     pub(crate) fn refused_versions(&self, key: &str) -> Result<Vec<Version>, StateError> {
-        let prefix = keys::refused_versions(key);
+        self.versions_in(keys::REFUSED, key)
+    }
+
+    /// Returns the unfinished versions of `key`, newest first.
+    pub(crate) fn unfinished_versions(&self, key: &str) -> Result<Vec<Version>, StateError> {
+        self.versions_in(keys::UNFINISHED, key)
+    }
+
+    /// Returns the unfinished and then the refused versions of `key`.
+    pub(crate) fn uncommitted_versions(&self, key: &str) -> Result<Vec<Version>, StateError> {
+        Ok([self.unfinished_versions(key)?, self.refused_versions(key)?].concat())
+    }
+
+    /// Returns the unfinished version of `key` that was saved at log index `number`.
+    pub(crate) fn unfinished_version(&self, key: &str, number: u64) -> Result<Option<Version>, StateError> {
+        self.stored_version(&keys::uncommitted_version(keys::UNFINISHED, key, number))
+    }
+
+    fn versions_in(&self, table: &[u8], key: &str) -> Result<Vec<Version>, StateError> {
+        let prefix = keys::uncommitted_versions(table, key);
         let page = self.page(&prefix, &prefix, usize::MAX)?;
         Ok(page.iter().rev().map(|(at, stored)| Version::decode(at, stored)).collect::<Result<_, _>>()?)
     }
 
-    /// Calls `visit` for the record of each former and each refused version.
+    /// Calls `visit` for the record of each former, refused and unfinished version.
     pub(crate) fn each_version(
         &self,
         mut visit: impl FnMut(&[u8], &Stored<Bytes>) -> Result<(), StateError>,
     ) -> Result<(), StateError> {
         self.each(keys::HISTORY, &mut visit)?;
-        self.each(keys::REFUSED, visit)
+        self.each(keys::REFUSED, &mut visit)?;
+        self.each(keys::UNFINISHED, visit)
     }
 
     /// Returns the version with the store key `at`.

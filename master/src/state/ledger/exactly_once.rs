@@ -233,6 +233,7 @@ replies!(
     AppendValueResponse,
     ChangeSettingsResponse,
     PurgeResponse,
+    DiscardUnfinishedResponse,
     CreateSnapshotResponse,
     DeleteSnapshotResponse,
     LockSnapshotResponse,

@@ -10,7 +10,7 @@ const SAMPLES: Samples = Samples(7);
 #[test]
 fn no_format_is_higher_than_in_0_7_0() {
     use cairn_master::store::{RECORD_FORMAT, STATE_FORMAT};
-    assert_eq!((STATE_FORMAT, RECORD_FORMAT, cairn_node::FORMAT_VERSION), (10, 1, 2));
+    assert_eq!((STATE_FORMAT, RECORD_FORMAT, cairn_node::FORMAT_VERSION), (11, 1, 2));
 }
 
 #[test]

@@ -7,6 +7,7 @@ use std::time::Duration;
 use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Mount, fuse, tools, wait};
 use nix::sys::signal::Signal;
 use nix::unistd::Uid;
+use serde_json::Value;
 
 /// Shorter than the deadline of a request.
 const FORCE_DEADLINE: Duration = Duration::from_secs(20);
@@ -63,7 +64,7 @@ fn force(cluster: &DevCluster, mount: &Mount) -> CommandOutput {
 
 #[track_caller]
 fn assert_lists_loss(output: &str) {
-    let (_, list) = output.split_once("some data was not stored").expect(output);
+    let (_, list) = output.split_once("some changes were not committed").expect(output);
     assert!(list.contains("written: ") && !list.contains("synced: "), "{output}");
 }
 
@@ -107,11 +108,17 @@ fn s43_open_files_are_stored_after_force_or_the_end_of_a_login_session() {
     let [forced, signalled] = ["a", "b"].map(|name| mount_with_writer(&cluster, name));
     signalled.0.process().signal(Signal::SIGTERM);
     signalled.0.process().signal(Signal::SIGHUP);
-    force(&cluster, &forced.0).expect_success();
+    assert_lists_loss(&force(&cluster, &forced.0).expect_code(1).stderr);
     for (mut mount, mut writer) in [forced, signalled] {
-        assert!(mount.wait_end(COMMAND_DEADLINE).success(), "{}", mount.read_log());
+        assert_eq!(mount.wait_end(COMMAND_DEADLINE).code(), Some(1), "{}", mount.read_log());
         writer.wait().unwrap();
         let _ = force(&cluster, &mount).expect_code(3);
+    }
+    assert_eq!(cluster.run(&["cat", "a/mapped", "b/mapped"]).expect_success().text(), "none".repeat(2));
+    let status: Value = cluster.run(&["status", "--json"]).json();
+    for saved in status["unfinished_versions"]["first"].as_array().unwrap() {
+        let [key, at] = ["key", "at"].map(|field| saved[field].as_str().unwrap());
+        cluster.run(&["revert", key, "--at", at]).expect_success();
     }
     let stored = cluster.run(&["cat", "a/written", "a/mapped", "b/written", "b/mapped"]).expect_success();
     assert_eq!(stored.text(), "data".repeat(4));

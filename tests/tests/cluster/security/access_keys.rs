@@ -174,6 +174,29 @@ fn prefix_mount_sees_only_keys_below_its_prefix() {
 }
 
 #[test]
+fn s113_access_key_that_may_only_add_files_saves_its_log_and_reads_its_own_rows_back() {
+    if !fuse::is_usable() {
+        return;
+    }
+    let (cluster, _) = start();
+    let key = create_key(&cluster, "adder", &["--list", "", "--write", "", "--read", "cairn/"]);
+    let mount = cluster.mount_with("adder", &["--access-key", key.to_str().unwrap(), "-o", "commit=200ms"]);
+    let data = workload::random_bytes(1, 1_000_000);
+    let mut log = fs::File::options().create(true).read(true).append(true).open(mount.path().join("log")).unwrap();
+    log.write_all(&data).unwrap();
+    let saved = wait::until("the log is saved", COMMAND_DEADLINE, || {
+        let versions: Vec<serde_json::Value> = cluster.run(&["versions", "log", "--json"]).json_lines();
+        versions.into_iter().find(|version| version["size"] == data.len())
+    });
+    assert_eq!(saved["end"], "unfinished");
+    let discard = ["versions", "log", "--discard", saved["at"].as_str().unwrap(), "--yes"];
+    assert_refused(run_with(&cluster, &key, &discard), "may not delete");
+    assert!(fs::read(mount.path().join("log")).unwrap() == data);
+    log.write_all(&data).and_then(|()| log.sync_all()).unwrap();
+    assert!(cluster.run(&["cat", "log"]).expect_success().stdout == data.repeat(2));
+}
+
+#[test]
 fn s05_missing_right_fails_open_or_write_before_close() {
     if !fuse::is_usable() {
         return;

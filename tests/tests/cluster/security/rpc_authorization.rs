@@ -64,6 +64,8 @@ const CALLS: [(Audience, &[&str]); 8] = [
             "History/ListSnapshots",
             // A request without a name means the session's temporary snapshot.
             "History/DeleteSnapshot",
+            // An empty request is invalid before its rights are checked.
+            "History/DiscardUnfinished",
             "Quotas/ListQuotas",
             "Quotas/GetQuotas",
             "Buckets/ListPublic",

@@ -46,7 +46,8 @@ impl CatArguments {
     pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
         let names = resolve_all(&mut self.cluster, &self.keys, Role::Contents).await?;
         let first = names.first().map_or("", Name::text);
-        let copy = async |client: &Client| self.copy_all(&self.source.at.view(client, first).await?, &names).await;
+        let copy =
+            async |client: &Client| self.copy_all(&self.source.at.view_of_file(client, first).await?, &names).await;
         self.cluster.with_client("cat", copy).await
     }
 

@@ -80,7 +80,7 @@ impl CpArguments {
             let why = "cannot copy a file onto itself; choose another target, or restore it with cairn revert";
             return Err(Failure::usage(why));
         }
-        let view = self.version.at.view(client, from.as_str()).await?;
+        let view = self.version.at.view_of_file(client, from.as_str()).await?;
         let found = suggest_recursive(&view, from.as_str(), self.version.find(&view, &from).await).await?;
         Ok((copy_file(client, found, &to).await?, ExitStatus::Done))
     }

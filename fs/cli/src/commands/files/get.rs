@@ -79,7 +79,7 @@ fn target_path(key: &Key, given: Option<PathBuf>) -> Result<PathBuf, Failure> {
 }
 
 async fn fetch(client: &Client, source: &SourceArguments, key: &Key, path: &Path) -> Result<(), Failure> {
-    let view = source.at.view(client, key.as_str()).await?;
+    let view = source.at.view_of_file(client, key.as_str()).await?;
     let blob = suggest_recursive(&view, key.as_str(), source.find(&view, key).await).await?;
     let mut progress = Progress::new(key.as_str(), Some(blob.blob().size_bytes));
     let target = GetTarget::create(path, &blob.entry().attributes)?;

@@ -4,12 +4,12 @@ mod objects;
 
 use std::collections::HashMap;
 
-use cairn_client::{BlobId, Client, ClientError, KeyVersion};
+use cairn_client::{BlobId, Client, ClientError, KeyVersion, Point};
 use cairn_proto::records::Key;
-use cairn_proto::wire::ObjectVersion;
-use cairn_report::{ExitStatus, Failure, Reporter, precise_time};
+use cairn_proto::wire::{ObjectVersion, VersionEnd};
+use cairn_report::{ExitStatus, Failure, Reporter, precise_time, size};
 use cairn_undo::object_versions::VersionsOf;
-use cairn_undo::{OriginFields, VERSION_PREFIX};
+use cairn_undo::{OriginFields, VERSION_PREFIX, uncommitted_version};
 use clap::Args;
 use comfy_table::Cell;
 use futures_util::TryStreamExt;
@@ -17,6 +17,7 @@ use serde::Serialize;
 
 use self::objects::{VersionFields, print_versions};
 use super::origin_filter::OriginFilter;
+use crate::arguments::history_point::parse_point;
 use crate::connection::ClusterArguments;
 use crate::names::{Name, Role, resolve};
 use crate::output::{console, mtime, number, plain_table};
@@ -24,8 +25,10 @@ use crate::output::{console, mtime, number, plain_table};
 /// Arguments of `cairn versions`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  cairn versions notes.txt\n  cairn versions notes.txt --json\n  cairn versions -r backups"
+    after_help = "Examples:\n  cairn versions notes.txt\n  cairn versions notes.txt --json\n  cairn versions -r backups\n  \
+    cairn versions job.out --discard version:812 --yes"
 )]
+#[expect(clippy::struct_excessive_bools, reason = "each is a command-line flag")]
 pub(crate) struct VersionsArguments {
     /// File whose versions to list
     key: String,
@@ -37,6 +40,15 @@ pub(crate) struct VersionsArguments {
     /// Like --ids, for all keys under KEY/, including deleted ones
     #[arg(short, long, conflicts_with = "OriginFilter")]
     recursive: bool,
+
+    /// Permanently delete this unfinished version, which a mount saved while the file was open
+    #[arg(long, value_name = "version:N", value_parser = parse_point)]
+    #[arg(conflicts_with_all = ["ids", "recursive", "json", "OriginFilter"])]
+    discard: Option<Point>,
+
+    /// Confirm --discard
+    #[arg(long, requires = "discard")]
+    yes: bool,
 
     #[command(flatten)]
     filter: OriginFilter,
@@ -57,7 +69,7 @@ struct VersionLine {
     size: u64,
     mtime: String,
     uuid: String,
-    /// The change that ended the version, `current` or `refused`.
+    /// The change that ended the version, `current`, `refused` or `unfinished`.
     end: &'static str,
     ended_at: Option<String>,
     /// The origins of the changes that wrote the contents and ended the version; null if the history does not have them.
@@ -87,6 +99,11 @@ impl VersionsArguments {
 
     pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
         let name = resolve(&mut self.cluster, &self.key, Role::Entry).await?;
+        if let Some(point) = &self.discard {
+            let key = name.key()?;
+            self.cluster.with_client("versions", async |client| discard(client, &key, point, self.yes).await).await?;
+            return Ok(ExitStatus::Done);
+        }
         let key = (!self.recursive).then(|| name.key()).transpose()?;
         if self.cluster.with_client("versions", async |client| self.print(client, &name, key.as_ref()).await).await? {
             return Ok(ExitStatus::Done);
@@ -121,6 +138,24 @@ impl VersionsArguments {
         Ok(print_versions(objects.recorded(client), name, false, if has_history { "\n" } else { "" }).await?
             || has_history)
     }
+}
+
+/// Drops the unfinished version of `key` that `point` names. Unless `is_confirmed`, fails with a description of it.
+async fn discard(client: &Client, key: &Key, point: &Point, is_confirmed: bool) -> Result<(), Failure> {
+    let &Point::Index(number) = point else {
+        return Err(Failure::usage("--discard needs the version:N of an unfinished version (see cairn versions)"));
+    };
+    if is_confirmed {
+        if client.discard_unfinished(key, number).await? {
+            return Ok(());
+        }
+    } else if let Some(saved) =
+        uncommitted_version(client, key, Some(point)).await?.filter(|it| it.end == VersionEnd::Unfinished)
+    {
+        let size = size(saved.entry.entry.size_bytes);
+        return Err(Failure::Unconfirmed(format!("this would permanently delete the unfinished version ({size})")));
+    }
+    Err(Failure::NotFound(format!("the file has no unfinished {VERSION_PREFIX}{number} (see cairn versions)")))
 }
 
 /// Gives each version that only has new attributes the origin of its contents. `history` is newest first.

@@ -46,7 +46,7 @@ pub(crate) struct UmountRequest {
 pub(crate) struct UmountOutcome {
     /// Number of files that were still open for writing and were committed with their current contents.
     pub(crate) committed: usize,
-    /// One message for each file that could not be stored.
+    /// One message for each file that was not committed.
     pub(crate) failures: Vec<String>,
     /// Whether the process keeps serving open files, working directories or bind mounts.
     #[serde(default)]

@@ -47,8 +47,8 @@ pub(crate) enum MountFailure {
     /// The control connection failed before the unmount result arrived.
     #[error("lost the connection to the mount process, so the outcome is unknown: {0}")]
     ConnectionLost(io::Error),
-    /// The unmount succeeded, but some files could not be stored.
-    #[error("unmounted, but some data was not stored: {}", .0.join("; "))]
+    /// The unmount succeeded, but some files are lost or only saved as unfinished versions.
+    #[error("unmounted, but some changes were not committed: {}", .0.join("; "))]
     DataNotStored(Vec<String>),
 }
 

@@ -21,8 +21,8 @@ const OPTIONS: &[(&str, &str)] = &[
     ),
     ("access_key=FILE", "Same as --access-key"),
     ("layout=N+M", "Data and code chunks of new files\n[default: the cluster's layout]"),
-    ("commit=TIME", "Commit files that are open for appending this\noften [default: only at close and fsync]"),
-    ("commit_all", "Extend commit= (30s unless set) to all open\nfiles; other hosts see them unfinished"),
+    ("commit=TIME", "Commit appends, and save other open files as\nunfinished versions, this often [default: 30s]"),
+    ("commit_all", "Commit all open files instead of saving them;\nother hosts see them unfinished"),
     (
         "write_timeout=TIME",
         "Fail a write and discard its uncommitted data\nafter this time without progress\n[default: 0, wait for the cluster]",

@@ -59,14 +59,11 @@ const IGNORED_OPTIONS: &[&str] = &[
 ];
 /// Generic options that are not supported, each with its alternative.
 const REFUSED_OPTIONS: &[(&str, &str)] = &[
-    ("sync", "call fsync, or commit open files periodically with commit=TIME"),
+    ("sync", "call fsync, or store open files more often with commit=TIME"),
     ("remount", "unmount the directory, and mount it again"),
 ];
 /// Prefixes of options that are meant for other programs and are ignored.
 const IGNORED_PREFIXES: &[&str] = &["x-", "X-", "comment=", "user="];
-
-/// Time between the commits of `commit_all` unless `commit` sets it.
-const COMMIT_ALL_INTERVAL: Duration = Duration::from_secs(30);
 
 /// One option of `-o`. If options conflict, the last one takes precedence.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -99,7 +96,7 @@ pub(crate) enum MountOption {
     NoCloseToOpen(bool),
     /// Scope of file locks.
     Locks(LockScope),
-    /// Time between commits of files that are open for appending; 0 for none.
+    /// Age at which the changes of open files are stored; 0 for never.
     Commit(Duration),
     /// Extends the periodic commits to every changed open file.
     CommitAll,
@@ -200,10 +197,7 @@ impl MountOption {
                 Self::UserXattr(is_wanted) => features.user_attributes = *is_wanted,
                 Self::CopyHardLinks(is_wanted) => features.copies_hard_links = *is_wanted,
                 Self::Commit(interval) => features.commit_interval = Some(*interval),
-                Self::CommitAll => {
-                    features.commits_all = true;
-                    features.commit_interval.get_or_insert(COMMIT_ALL_INTERVAL);
-                }
+                Self::CommitAll => features.commits_all = true,
                 Self::WriteTimeout(timeout) => features.write_timeout = (!timeout.is_zero()).then_some(*timeout),
                 Self::NoCloseToOpen(is_wanted) => features.trusts_watch = *is_wanted,
                 Self::Locks(scope) => features.locks = *scope,

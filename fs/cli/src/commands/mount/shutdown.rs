@@ -92,7 +92,7 @@ impl Shutdown {
             }
         }
         if timeout(STOP_TIMEOUT, self.force.run_until_cancelled(detached.unused())).await.is_err() {
-            tracing::warn!("files are still open after the unmount; committing their current contents");
+            tracing::warn!("files are still open after the unmount; committing their appends, and saving the rest");
         }
         Ok(detached.drain().await.committed)
     }

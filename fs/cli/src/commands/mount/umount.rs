@@ -59,7 +59,7 @@ impl UmountArguments {
         }
         let committed = match outcome.committed {
             0 => String::new(),
-            count => format!("; stored the current contents of {}", plural(count as u64, "open file")),
+            count => format!("; committed {}", plural(count as u64, "open file")),
         };
         console::message(format_args!("unmounted {}{committed}", path.display()));
         Ok(ExitStatus::Done)

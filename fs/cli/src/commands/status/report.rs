@@ -61,6 +61,7 @@ fn status_text(status: &ClusterStatus) -> String {
     let problems = problems.chain(drains.map(|advice| format!("Attention: {advice}"))).chain(unreachable_line(status));
     let problems = problems.chain(status.lost_writes.iter().map(LostWritesLine::text)).chain(queue_warnings(status));
     let problems = problems.chain(status.versioning.as_ref().and_then(|line| line.warning(console::name)));
+    let problems = problems.chain(status.unfinished_versions.text());
     let tolerance = domain_lines(status).chain(status.host_limitation.clone());
     let public = status.public.as_ref().and_then(|public| public.text(console::name));
     let after = tolerance.chain(public).chain(setting_mismatch_lines(status)).chain(lost_lines(status)).chain(problems);

@@ -79,7 +79,7 @@ impl OpenFiles {
 
     /// Ends a session even if it has open handles. Returns true if it had a writer and was committed.
     pub(crate) async fn drain_session(&self, session: Arc<WriteSession>) -> bool {
-        let was_written = session.has_writers();
+        let was_written = session.has_writers() && !session.has_ended();
         session.end();
         let state = session.lock().await;
         let (earlier, has_name) = (state.check(), !state.is_unlinked());
@@ -98,6 +98,11 @@ impl OpenFiles {
 
     pub(crate) fn record_lost_file(&self, key: Key, error: FsError) {
         tracing::error!(%key, %error, errno = %error.errno(), "cannot commit a file; data written since its last commit is lost");
+        self.record_uncommitted_file(key, error);
+    }
+
+    /// Adds a file to [`Self::lost_files`] without logging a loss.
+    pub(crate) fn record_uncommitted_file(&self, key: Key, error: FsError) {
         let mut lost = self.lost_files.lock();
         if lost.len() == LOST_FILE_LIMIT {
             lost.remove(0);

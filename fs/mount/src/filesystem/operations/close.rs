@@ -1,15 +1,10 @@
-//! The operations that commit: `close`, `fsync`, the release of a handle, periodic commits and unmounting.
+//! The operations that commit: `close`, `fsync`, the release of a handle and unmounting.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cairn_client::OnOutage;
-use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt, stream};
-use tokio::sync::Semaphore;
-use tokio::time::{MissedTickBehavior, interval};
 
 use super::FileSystem;
 use crate::filesystem::inodes::{InodeFile, Reader};
@@ -23,15 +18,14 @@ use crate::filesystem::writing::{SessionGuard, WriteSession};
 const CONCURRENT_COMMITS_LIMIT: usize = 64;
 /// Timeout for sending the deferred changes at unmount.
 const DEFERRED_CHANGES_TIMEOUT: Duration = Duration::from_secs(10);
-/// The maximum number of concurrent periodic commits. They leave most of the client's request slots to programs.
-const PERIODIC_COMMITS_LIMIT: usize = 16;
 
-/// The result of committing the files that were still open for writing at unmount.
+/// The result of storing the files that were still open for writing at unmount.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Drained {
     /// The number of files that were committed.
     pub committed: usize,
-    /// The files whose last writes or attribute change were lost, including earlier losses on this mount.
+    /// The files whose last writes or attribute change were not committed, including earlier losses on this mount.
+    /// The error of a file that was still open says where its contents are saved.
     pub lost: Vec<LostFile>,
 }
 
@@ -226,9 +220,11 @@ impl FileSystem {
         self.handles.all_closed().await;
     }
 
-    /// Commits every file that is still being written, and lists everything that was lost. No operation may follow.
-    pub(crate) async fn drain(&self) -> Drained {
-        let draining: Vec<_> = self.sessions.live().into_iter().map(|session| self.drain_session(session)).collect();
+    /// Commits the appends to open files, saves their other changes as unfinished versions, and lists everything that
+    /// was not committed. `is_unused` means that all programs have closed their files. No operation may follow.
+    pub(crate) async fn drain(&self, is_unused: bool) -> Drained {
+        let sessions = self.sessions.live().into_iter();
+        let draining: Vec<_> = sessions.map(|session| self.drain_session(session, is_unused)).collect();
         let outcomes: Vec<bool> = stream::iter(draining).buffer_unordered(CONCURRENT_COMMITS_LIMIT).collect().await;
         let committed = outcomes.into_iter().filter(|is_committed| *is_committed).count();
         let lost = self.losses().await;
@@ -236,7 +232,8 @@ impl FileSystem {
         Drained { committed, lost }
     }
 
-    async fn drain_session(&self, session: Arc<WriteSession>) -> bool {
+    async fn drain_session(&self, session: Arc<WriteSession>, is_unused: bool) -> bool {
+        Box::pin(self.stop_writers(&session, is_unused)).await;
         // The data of an unlinked file ends with its session.
         let is_copied = session.file_attributes().has_name || self.commit_links(&session).await.is_ok();
         self.files.drain_session(Arc::clone(&session)).await && is_copied && self.commit_links(&session).await.is_ok()
@@ -254,69 +251,5 @@ impl FileSystem {
             }
         }
         lost
-    }
-
-    /// Commits the changed open files once per interval, until dropped. Returns immediately if there is no interval.
-    pub(crate) async fn commit_periodically(&self) {
-        let Some(period) = self.options.commit_interval.filter(|period| !period.is_zero()) else { return };
-        let (mut ticks, turns) = (interval(period), &Semaphore::new(PERIODIC_COMMITS_LIMIT));
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut commits, mut started) = (FuturesUnordered::new(), HashSet::new());
-        loop {
-            tokio::select! {
-                Some(number) = commits.next() => {
-                    started.remove(&number);
-                    continue;
-                }
-                _ = ticks.tick() => {}
-            }
-            for session in self.sessions.live() {
-                if self.is_due(&session) && started.insert(session.number()) {
-                    commits.push(async move {
-                        let _turn = turns.acquire().await;
-                        if let Err(error) = self.commit_open_file(&session).await {
-                            tracing::warn!(key = %session.key(), %error, "periodic commit postponed; the file keeps its uncommitted data");
-                        }
-                        session.number()
-                    });
-                }
-            }
-        }
-    }
-
-    /// Commits a session, or records its loss. Fails if the commit has to wait for the next interval.
-    async fn commit_open_file(&self, session: &Arc<WriteSession>) -> Result<(), FsError> {
-        // During an outage this fails without blocking the writer. The commit reports all other errors.
-        if let Err(error) = session.renew_segment().await
-            && error.is_temporary()
-        {
-            return Err(error);
-        }
-        let mut state = session.lock().await;
-        if !self.is_due(session) {
-            return Ok(());
-        }
-        let committed = OnOutage::Wait.apply_to(state.commit_or_postpone()).await;
-        self.files.unlock_after_commit(session, state).await;
-        match committed {
-            Err(error) if session.has_failed() => self.files.record_lost_file(session.key(), error),
-            Err(error) => return Err(error),
-            // With an open segment, the next writes need no master.
-            Ok(()) => {
-                if let Err(error) = session.renew_segment().await {
-                    tracing::debug!(key = %session.key(), %error, "cannot open a segment; the next full row retries");
-                }
-                self.copy_to_links(session).await?;
-            }
-        }
-        Ok(())
-    }
-
-    fn is_due(&self, session: &WriteSession) -> bool {
-        let file = session.file_attributes();
-        let can_commit = !session.has_failed() && !session.has_ended() && file.has_name;
-        // `job >result` keeps the old result until the job writes something.
-        let has_output = self.options.commits_all && session.has_positional_handles() && file.size_bytes > 0;
-        can_commit && (session.has_appending_handles() || has_output) && session.clean_commit().is_none()
     }
 }

@@ -76,8 +76,7 @@ impl FileSystem {
         if !is_kept {
             return Ok(());
         }
-        // A program that updates a file under a lock is in the middle of a transaction, so the last commit is better.
-        if !(state.is_changed_in_place() && self.is_locked_here(session)) {
+        if !self.is_in_transaction(session, state) {
             match state.commit_before_deletion(self.lack_of_progress().boxed()).await {
                 Ok(()) => return Ok(()),
                 Err(error) => tracing::warn!(%key, %error, "cannot commit an open file before its deletion"),

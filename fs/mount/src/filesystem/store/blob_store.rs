@@ -93,6 +93,16 @@ pub(crate) trait BlobStore: StoreActivity {
     /// Stores a commit that lost a conflict as a refused version, and returns the version's number. `source` is the
     /// blob whose extents it reuses.
     async fn keep_refused(&self, commit: BlobCommit, source: Option<BlobId>, anchor: Option<Anchor>) -> Result<u64>;
+    /// Stores a commit as an unfinished version. Its rows stay readable after a refusal.
+    async fn save_unfinished(
+        &self,
+        commit: BlobCommit,
+        source: Option<BlobId>,
+        anchor: Option<Anchor>,
+        attributes: CommitAttributes,
+    ) -> Result<(wire::UnfinishedId, StampedEntry)>;
+    /// Discards an unfinished version, or with `only_abandons` leaves it to the administrators.
+    async fn release_unfinished(&self, version: wire::UnfinishedId, only_abandons: bool) -> Result<()>;
 
     // Names and attributes.
     async fn delete(&self, key: &Key) -> Result<()>;

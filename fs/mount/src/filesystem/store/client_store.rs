@@ -240,8 +240,15 @@ impl BlobStore for ClientStore {
         attributes: Option<&CommitAttributes>,
         anchoring: Anchoring,
     ) -> Result<KeyEntry, ClientError> {
-        let CommitAttributes { user_attributes, merge: attribute_merge, .. } = attributes.cloned().unwrap_or_default();
-        let options = CommitOptions { user_attributes, attribute_merge, anchoring, ..CommitOptions::default() };
+        let CommitAttributes { user_attributes, merge: attribute_merge, replaces_unfinished, .. } =
+            attributes.cloned().unwrap_or_default();
+        let options = CommitOptions {
+            user_attributes,
+            attribute_merge,
+            anchoring,
+            replaces_unfinished,
+            ..CommitOptions::default()
+        };
         Ok(self.client.commit_with(self.prefix.prepend_to_commit(commit)?, file, &options).await?.0)
     }
 
@@ -435,6 +442,20 @@ impl BlobStore for ClientStore {
         anchor: Option<Anchor>,
     ) -> Result<u64, ClientError> {
         self.client.keep_refused(self.prefix.prepend_to_commit(commit)?, source, anchor).await
+    }
+
+    async fn save_unfinished(
+        &self,
+        commit: BlobCommit,
+        source: Option<BlobId>,
+        anchor: Option<Anchor>,
+        attributes: CommitAttributes,
+    ) -> Result<(wire::UnfinishedId, StampedEntry), ClientError> {
+        self.client.save_unfinished(self.prefix.prepend_to_commit(commit)?, source, anchor, attributes).await
+    }
+
+    async fn release_unfinished(&self, version: wire::UnfinishedId, only_abandons: bool) -> Result<(), ClientError> {
+        self.client.release_unfinished(version, only_abandons).await.map(drop)
     }
 
     async fn keeps_history(&self) -> Result<bool, ClientError> {

@@ -29,6 +29,7 @@ pub(crate) enum Call {
     List,
     Begin,
     Commit,
+    Save,
     Delete,
     Rename,
     SetAttributes,
@@ -47,6 +48,9 @@ struct FakeStoreState {
     layout: Layout,
     keys: BTreeMap<Key, (KeyEntry, Arc<StoredBlob>)>,
     segments: HashMap<SegmentId, (Layout, Vec<Bytes>)>,
+    /// The blobs of all saves, and the key and the blob of each unfinished version by its number.
+    saved_blobs: HashMap<BlobId, Arc<StoredBlob>>,
+    unfinished: BTreeMap<u64, (Key, BlobId)>,
     next_serial: u64,
     next_sequence: u64,
     faults: Vec<(Call, ClientError)>,
@@ -89,6 +93,8 @@ impl FakeStore {
             layout,
             keys: BTreeMap::new(),
             segments: HashMap::new(),
+            saved_blobs: HashMap::new(),
+            unfinished: BTreeMap::new(),
             next_serial: 1,
             next_sequence: 1,
             faults: Vec::new(),
@@ -175,6 +181,13 @@ impl FakeStore {
     /// Returns the committed data under `key`.
     pub(crate) fn bytes(&self, key: &str) -> Option<Bytes> {
         self.0.lock().keys.get(&key_of(key)).map(|(_, stored)| stored.bytes.clone())
+    }
+
+    /// Returns the data of each unfinished version of `key`.
+    pub(crate) fn unfinished(&self, key: &str) -> Vec<Bytes> {
+        let state = self.0.lock();
+        let own = state.unfinished.values().filter(|(saved, _)| saved.as_str() == key);
+        own.map(|(_, blob)| state.saved_blobs[blob].bytes.clone()).collect()
     }
 
     pub(crate) fn attributes(&self, key: &str) -> Option<Attributes> {

@@ -96,7 +96,7 @@ async fn s20_file_is_listed_as_lost_when_commit_at_release_fails() {
     let lost = kernel.files.lost_files();
     assert_eq!(lost.len(), 1);
     assert_eq!((lost[0].key.as_str(), lost[0].error.errno()), ("f", Errno::ENOSPC));
-    assert_eq!(kernel.files.drain().await.lost, lost);
+    assert_eq!(kernel.files.drain(false).await.lost, lost);
 }
 
 #[tokio::test]

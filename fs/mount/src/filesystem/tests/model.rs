@@ -10,12 +10,13 @@ use std::ops::Range;
 use std::pin::pin;
 use std::task::Poll;
 
+use cairn_client::ClientError;
 use proptest::prelude::{Just, ProptestConfig, Strategy, any, prop_assert, prop_assert_eq, prop_oneof, proptest};
 use proptest::test_runner::TestCaseError;
 use tokio::runtime::Runtime;
 
 use super::kernel::{APPEND, Kernel, READ, ROW, TRUNCATE, WRITE, pattern};
-use crate::filesystem::testing::FakeStore;
+use crate::filesystem::testing::{Call, FakeStore};
 use crate::filesystem::{AttributeChange, FileSystemOptions, FsError, SeekTarget};
 use file::File;
 
@@ -31,6 +32,7 @@ enum Step {
     Punch { offset: usize, length: usize, keeps_size: bool },
     Flush,
     Sync,
+    Save { is_refused: bool },
     Close,
     Unlink,
     Rename,
@@ -55,6 +57,7 @@ fn step() -> impl Strategy<Value = (usize, Step)> {
             .prop_map(|(offset, length, keeps_size)| Step::Punch { offset, length: length.max(1), keeps_size }),
         2 => Just(Step::Flush),
         1 => Just(Step::Sync),
+        4 => any::<bool>().prop_map(|is_refused| Step::Save { is_refused }),
         2 => Just(Step::Close),
         1 => Just(Step::Unlink),
         1 => Just(Step::Rename),
@@ -83,6 +86,12 @@ impl Run {
             Step::Resize { size } => self.resize(index, size).await,
             Step::Punch { offset, length, keeps_size } => self.punch(index, offset..offset + length, keeps_size).await,
             Step::Flush | Step::Sync => self.flush(index, matches!(step, Step::Sync)).await,
+            Step::Save { is_refused } => {
+                if is_refused {
+                    self.kernel.store.fail_next(Call::Save, ClientError::NoSpace { why: "a quota".to_owned() });
+                }
+                self.kernel.files.save_open_files().await;
+            }
             Step::Close => self.close(index).await,
             Step::Unlink => {
                 let file = &mut self.files[index];

@@ -27,7 +27,7 @@ async fn reader_sees_appends_while_session_ends() {
     kernel.write(writer, 0, b", new").await.unwrap();
     kernel.store.pause_after(0);
     let files = kernel.files.clone();
-    let drained = tokio::spawn(async move { files.drain().await });
+    let drained = tokio::spawn(async move { files.drain(false).await });
     while kernel.store.paused_call().is_none() {
         tokio::task::yield_now().await;
     }

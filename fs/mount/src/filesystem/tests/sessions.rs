@@ -414,18 +414,22 @@ async fn s38_a_write_without_privilege_clears_set_user_id() {
 }
 
 #[tokio::test]
-async fn s43_drain_commits_open_files() {
+async fn s43_drain_commits_appends_and_saves_other_open_files() {
     let kernel = Kernel::new();
     kernel.store.put("kept", b"old");
     let writer = kernel.open("f", WRITE).await.unwrap();
     kernel.write(writer, 0, b"ab").await.unwrap();
+    let log = kernel.open("log", APPEND).await.unwrap();
+    kernel.write(log, 0, b"line").await.unwrap();
     // The truncating open is never repeated, so its session must not be committed.
     let inode = kernel.files.lookup(OsStr::new("kept"), CALLER).await.unwrap().inode;
     kernel.files.open(inode, READ).await.unwrap();
     assert_eq!(kernel.files.open(inode, TRUNCATE).await, Err(FsError::LookAgain));
-    let drained = kernel.files.drain().await;
-    assert_eq!((drained.committed, drained.lost.len()), (1, 0));
-    assert_eq!(kernel.committed_data("f").unwrap(), b"ab");
+    let drained = kernel.files.drain(false).await;
+    assert_eq!((drained.committed, drained.lost.len()), (1, 1));
+    assert_eq!(kernel.committed_data("log").unwrap(), b"line");
+    assert!(kernel.close(writer).await.is_err());
+    assert_eq!((kernel.committed_data("f"), kernel.store.unfinished("f")), (None, vec!["ab".into()]));
     assert_eq!(kernel.committed_data("kept").unwrap(), b"old");
 }
 

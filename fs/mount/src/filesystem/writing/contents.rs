@@ -68,7 +68,7 @@ impl CommitTarget {
 
     /// Opens a transaction for rows that are already written. If `defers_conflict` is set, it succeeds even if the file
     /// was changed or deleted, so one that was opened in advance will do.
-    async fn begin_for_rows(
+    pub(super) async fn begin_for_rows(
         &self,
         store: &Store,
         layout: Layout,
@@ -141,7 +141,7 @@ pub(crate) struct Contents {
     /// Whether a full row of the open segment was changed again. Complete rows then wait like all others.
     revisits_rows: bool,
     partial: Option<PartialRow>,
-    /// The blob from which sealed rows are read: the last commit, or the source of a copy.
+    /// The blob from which sealed rows are read: the last commit or save, or the source of a copy.
     source: Option<Arc<dyn Blob>>,
     /// The previous `source` if it has extent pages, which the next `source` need not fetch again.
     earlier_source: Option<Arc<dyn Blob>>,
@@ -149,6 +149,8 @@ pub(crate) struct Contents {
     committed: Option<KeyEntry>,
     /// Keeps the rows of the last commit, which stay in use until a commit finds that it has been recoded.
     hold: Option<BlobHold>,
+    /// The last save since that commit, which has all sealed rows. The hold outlasts a discard of its version.
+    saved: Option<(KeyEntry, Option<BlobHold>)>,
 }
 
 impl Contents {
@@ -180,6 +182,7 @@ impl Contents {
             earlier_source: None,
             committed: None,
             hold: None,
+            saved: None,
         }
     }
 
@@ -332,25 +335,39 @@ impl Contents {
 
     /// Returns the ID of the blob that contains the previously sealed rows.
     pub(crate) fn source(&self) -> Option<BlobId> {
-        self.source.as_ref().map(|blob| blob.entry()).or(self.committed).map(|entry| entry.blob)
+        let saved = self.saved.as_ref().map(|(entry, _)| *entry);
+        self.source.as_ref().map(|blob| blob.entry()).or(saved).or(self.committed).map(|entry| entry.blob)
     }
 
     /// Records that the rows which [`Contents::seal`] made durable were committed as `entry`.
     pub(crate) fn mark_committed(&mut self, entry: KeyEntry, commit: &BlobCommit) {
-        if commit.sealed.is_some() {
-            self.rows = RowMap::from_extents(&commit.extents);
-            self.take_segment();
-        }
-        self.buffers.keep_latest(KEPT_ROWS);
+        self.mark_stored(commit);
         self.pattern.record_commit();
-        (self.committed, self.hold) = (Some(entry), self.store.hold(commit));
+        (self.committed, self.hold, self.saved) = (Some(entry), self.store.hold(commit), None);
         if let Some(source) = self.source.take() {
             self.earlier_source = ExtentPage::are_needed_for(&source.extents()).then_some(source);
         }
     }
 
+    /// Records that the rows which [`Contents::seal`] made durable were saved as the unfinished version `entry`.
+    pub(super) fn mark_saved(&mut self, entry: KeyEntry, commit: &BlobCommit) {
+        self.mark_stored(commit);
+        (self.saved, self.source) = (Some((entry, self.store.hold(commit))), None);
+    }
+
+    fn mark_stored(&mut self, commit: &BlobCommit) {
+        if commit.sealed.is_some() {
+            self.rows = RowMap::from_extents(&commit.extents);
+            self.take_segment();
+        }
+        self.buffers.keep_latest(KEPT_ROWS);
+    }
+
     /// Opens the blob that contains the sealed rows, so that they stay readable if the key is replaced or deleted.
     pub(super) async fn pin_source_blob(&mut self, target: &CommitTarget) -> Result<Option<Arc<dyn Blob>>, FsError> {
+        if let (None, Some(saved)) = (&self.source, self.saved.as_ref().map(|(entry, _)| *entry)) {
+            self.source = Some(self.store.open_former(saved).await?.ok_or_else(|| replaced_error(&target.key))?);
+        }
         let (None, Some(committed)) = (&self.source, self.committed) else { return Ok(self.source.clone()) };
         let blob = match self.earlier_source.take() {
             Some(earlier) => self.store.open_after(&target.key, earlier.as_ref()).await?,
@@ -375,6 +392,7 @@ impl Contents {
     /// Discards everything written since the last commit.
     pub(super) async fn abandon(&mut self) {
         (self.source, self.earlier_source, self.hold, self.shared) = (None, None, None, None);
+        self.saved = None;
         self.buffers.clear();
         self.abort_segment().await;
     }

@@ -13,6 +13,7 @@ mod linked_data;
 mod losses;
 mod progress;
 mod recodings;
+mod saves;
 
 use std::sync::{Arc, OnceLock};
 
@@ -22,6 +23,7 @@ use cairn_proto::ids::BlobId;
 use cairn_proto::records::{AttributeMask, Attributes, ChangeTime, Key, KeyEntry, StampedEntry};
 use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, MutexGuard};
+use tokio::time::Instant;
 
 use super::contents::{CommitTarget, Contents};
 use super::quota_claims::QuotaClaim;
@@ -34,9 +36,11 @@ use late_commits::LastWrite;
 use limits::LimitFigures;
 use losses::PendingChanges;
 use progress::{Progress, Step};
+use saves::Saves;
 
 pub(crate) use handles::HandleRole;
 pub(crate) use linked_data::LinkedData;
+pub(crate) use saves::SaveTerms;
 
 /// A file that is being written. All writable handles of the file on this mount share the session.
 pub(crate) struct WriteSession {
@@ -75,6 +79,7 @@ struct StatSnapshot {
     has_appends_to_keep: bool,
     moves: Moves,
     uncommitted: UncommittedChanges,
+    unsaved_since: Option<Instant>,
 }
 
 /// The number of times that a session has continued on another client's version.
@@ -125,6 +130,7 @@ pub(crate) struct SessionState {
     claim: QuotaClaim,
     figures: Option<LimitFigures>,
     pending: PendingChanges,
+    saves: Saves,
     /// Keeps other clients from creating the key until the first commit of an exclusive create.
     reservation: Option<KeyReservation>,
     attributes: Attributes,
@@ -229,6 +235,7 @@ impl WriteSession {
             claim,
             figures: None,
             pending: PendingChanges::default(),
+            saves: Saves::at_open(committed.is_none()),
             stored,
             stored_changed,
             changed: if committed.is_some() { stored_changed } else { next_change_time(stored_changed) },
@@ -462,6 +469,7 @@ impl SessionState {
             only_appends: self.target.only_appends,
             has_appends_to_keep: self.has_appends_to_keep(),
             moves: self.moves,
+            unsaved_since: self.unsaved_since(),
             uncommitted: match (self.is_clean(), self.has_only_appended()) {
                 (true, _) => UncommittedChanges::Nothing,
                 (false, true) => UncommittedChanges::Appends,

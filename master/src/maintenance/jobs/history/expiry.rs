@@ -139,7 +139,7 @@ fn time_after(horizon: &Horizon, index: u64, record: &TimelineRecord) -> u64 {
 fn expire(session: &mut StoreSession, snapshots: &Snapshots, key: &str, index: u64) -> Result<Option<u64>, StateError> {
     let state = State(session.view());
     let found = match state.version_listed_at(key, index)? {
-        None => state.stored_version(&keys::refused_version(key, index))?,
+        None => state.stored_version(&keys::uncommitted_version(keys::REFUSED, key, index))?,
         former => former,
     };
     let Some(version) = found else { return Ok(Some(0)) };

@@ -73,6 +73,7 @@ impl KeyChanges {
                 end,
                 is_moved,
                 was_public,
+                save: None,
                 bucket_settings: State(session.view()).ending_settings(
                     key,
                     &entry.entry,

@@ -10,6 +10,7 @@ use cairn_proto::wire::{self, QueueEvent};
 use super::{KeyChanges, KeyUpdate};
 use crate::metadata::blobs::cached_pattern;
 use crate::state::failure::StateError;
+use crate::state::key_rules::KeyRules;
 use crate::state::objects::{VersionEdit, VersionEvent};
 use crate::state::queues::{FileRecord, QueueCounter, QueueEdit, QueueRecord};
 use crate::state::{State, damaged, keys};
@@ -72,7 +73,7 @@ impl KeyChanges {
     pub(super) fn record_in_queues(&mut self, session: &mut StoreSession) -> Result<(), StateError> {
         let (mut edit, mut buckets) = (QueueEdit::default(), BucketRules::new());
         for ((key, version_id), change) in std::mem::take(&mut self.file_changes) {
-            let queues = self.queues_over(&State(session.view()), (&key, version_id), &change, &mut buckets)?;
+            let queues = queues_over(&State(session.view()), &self.rules, (&key, version_id), &change, &mut buckets)?;
             let blob = change.entry.filter(|_| !queues.is_empty()).map(|entry| State(session).blob(entry.entry.blob));
             let blob = blob.transpose()?.flatten().map(|found| found.record);
             // A client of 0.7.0 may recode a file by overwriting it.
@@ -106,45 +107,52 @@ impl KeyChanges {
         edit.finish(session);
         Ok(())
     }
+}
 
-    /// Returns the queues that cover a file. Those that also select its change come with the id of the selecting rule.
-    fn queues_over(
-        &self,
-        state: &State<'_>,
-        (key, version_id): (&Key, u64),
-        change: &FileChange,
-        buckets: &mut BucketRules,
-    ) -> Result<Vec<(QueueRecord, Option<String>)>, StateError> {
-        let (key, mut found) = (key.as_str(), Vec::new());
-        let prefixes = self.rules.queue_lengths.iter().filter_map(|length| key.get(..*length as usize));
-        // A command gets the current contents, so its queue ignores the versions.
-        for prefix in prefixes.filter(|_| version_id == 0) {
-            for name in state.queues_at(prefix)? {
-                let at = keys::named(keys::QUEUES, &name);
-                let queue = state.queue(&name)?.ok_or_else(|| damaged(&at, &"the queue is missing"))?;
-                if cached_pattern(&queue.definition.pattern).map_err(|error| damaged(&at, &error))?.matches(key) {
-                    let selects = change.entry.is_some() || queue.definition.counts_removals;
-                    found.push((queue, selects.then(String::new)));
-                }
+/// Returns whether a commit of the regular file `key` would add it to a queue.
+pub(crate) fn enters_queue(state: &State<'_>, rules: &KeyRules, key: &Key) -> Result<bool, StateError> {
+    let change = FileChange { event: Some(QueueEvent::Created), entry: None, replaced: None, has_versions: false };
+    let queues = queues_over(state, rules, (key, 0), &change, &mut BucketRules::new())?;
+    Ok(queues.iter().any(|(_, rule)| rule.is_some()))
+}
+
+/// Returns the queues that cover a file. Those that also select its change come with the id of the selecting rule.
+fn queues_over(
+    state: &State<'_>,
+    key_rules: &KeyRules,
+    (key, version_id): (&Key, u64),
+    change: &FileChange,
+    buckets: &mut BucketRules,
+) -> Result<Vec<(QueueRecord, Option<String>)>, StateError> {
+    let (key, mut found) = (key.as_str(), Vec::new());
+    let prefixes = key_rules.queue_lengths.iter().filter_map(|length| key.get(..*length as usize));
+    // A command gets the current contents, so its queue ignores the versions.
+    for prefix in prefixes.filter(|_| version_id == 0) {
+        for name in state.queues_at(prefix)? {
+            let at = keys::named(keys::QUEUES, &name);
+            let queue = state.queue(&name)?.ok_or_else(|| damaged(&at, &"the queue is missing"))?;
+            if cached_pattern(&queue.definition.pattern).map_err(|error| damaged(&at, &error))?.matches(key) {
+                let selects = change.event == Some(QueueEvent::Created) || queue.definition.counts_removals;
+                found.push((queue, selects.then(String::new)));
             }
         }
-        let Some(marker) = bucket_of(key).filter(|_| !change.has_versions && self.rules.may_have_webhooks(key)) else {
-            return Ok(found);
-        };
-        let rules = match buckets.entry(marker.to_owned()) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(unknown) => unknown.insert(state.notification_rules(marker)?),
-        };
-        let mut targets: BTreeMap<&str, Option<String>> = BTreeMap::new();
-        for rule in rules.iter().filter(|rule| rule.covers(&key[marker.len()..])) {
-            let selecting = targets.entry(&rule.target).or_default();
-            if selecting.is_none() && change.event.is_some_and(|event| rule.selects(event)) {
-                *selecting = Some(rule.id.clone());
-            }
-        }
-        for (target, rule) in targets {
-            found.extend(state.queue(&wire::Queue::for_webhook(target).name)?.map(|queue| (queue, rule)));
-        }
-        Ok(found)
     }
+    let Some(marker) = bucket_of(key).filter(|_| !change.has_versions && key_rules.may_have_webhooks(key)) else {
+        return Ok(found);
+    };
+    let rules = match buckets.entry(marker.to_owned()) {
+        Entry::Occupied(known) => known.into_mut(),
+        Entry::Vacant(unknown) => unknown.insert(state.notification_rules(marker)?),
+    };
+    let mut targets: BTreeMap<&str, Option<String>> = BTreeMap::new();
+    for rule in rules.iter().filter(|rule| rule.covers(&key[marker.len()..])) {
+        let selecting = targets.entry(&rule.target).or_default();
+        if selecting.is_none() && change.event.is_some_and(|event| rule.selects(event)) {
+            *selecting = Some(rule.id.clone());
+        }
+    }
+    for (target, rule) in targets {
+        found.extend(state.queue(&wire::Queue::for_webhook(target).name)?.map(|queue| (queue, rule)));
+    }
+    Ok(found)
 }

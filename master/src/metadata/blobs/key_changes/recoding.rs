@@ -52,6 +52,8 @@ impl KeyChanges {
         for version in &holders.versions {
             let (kept, user_attributes) = described(version.entry, &version.user_attributes);
             Version { user_attributes, ..version.clone() }.repoint(session, former(kept))?;
+            let update = KeyUpdate { key: &version.key, old: Some(version.entry), new: Some(former(kept)) };
+            counted.extend(version.save.map(|_| update));
         }
         for version in &holders.objects {
             let (kept, user_attributes) = version.entry.map(|entry| described(entry, &version.user_attributes)).unzip();

@@ -22,8 +22,10 @@ const SEARCHED_VERSIONS_LIMIT: usize = 1024;
 /// Validates the lock and the import of a commit, and makes an import independent of the key's present contents.
 pub(crate) fn normalize_commit(request: &mut wire::CommitBlobRequest) -> Result<(), Refusal> {
     request.lock.and_then(|lock| lock.retention).map(check_retention).transpose()?;
-    if (request.lock.is_some() || request.imports.is_some()) && (request.recodes || request.keeps_refused) {
-        return Err(Refusal::invalid("cannot combine a lock or an import with a recoding or a refused version"));
+    if (request.lock.is_some() || request.imports.is_some())
+        && (request.recodes || request.keeps_refused || request.saves_unfinished)
+    {
+        return Err(Refusal::invalid("cannot combine a lock or an import with a recoding or an uncommitted version"));
     }
     if let Some(import) = &request.imports {
         check_import(import)?;

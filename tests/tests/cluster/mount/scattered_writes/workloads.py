@@ -123,6 +123,10 @@ def interruptions() -> None:
     with mounted() as path:
         descriptor = os.open(f"{path}/drained", os.O_WRONLY)
         scatter(descriptor, drained, 30)
+    assert stored("drained") == old
+    saved = re.search(r"(version:\d+) .* unfinished", run("versions", "drained"))
+    assert saved
+    run("revert", "drained", "--at", saved[1])
     assert stored("drained") == drained
 
     with open("degraded", "wb", buffering=0) as writer, open("degraded", "rb") as reader:

@@ -148,6 +148,10 @@ impl<'a> Session<'a> {
             "delete the bucket" => encoded!(DeleteRequest { request, key: MARKER.into() }),
             "delete $KEY and the bucket" => encoded!(ChangeNamesRequest { request, changes: deletions(&key) }),
             "remove the bucket" => encoded!(RemoveDirectoryRequest { request, marker: MARKER.into() }),
+            "discard an unfinished $KEY" => {
+                let version = Some(wire::UnfinishedId { key, number: self.found.applied_index });
+                encoded!(DiscardUnfinishedRequest { request, version })
+            }
             "purge $KEY" => encoded!(PurgeRequest { request, key }),
             "purge the bucket" => encoded!(PurgeRequest { request, key: MARKER.into() }),
             "rename $KEY" => encoded!(RenameRequest { request, from: key, to: "vault/moved".into() }),

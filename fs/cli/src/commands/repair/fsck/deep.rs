@@ -9,6 +9,7 @@ use cairn_client::{
     ChunkFault, Client, ClientError, FormerKeys, FoundBlob, HistoryError, ListedVersion, Point, VersionLookup,
 };
 use cairn_proto::records::{Key, Segment, UploadKey, prefix_pattern};
+use cairn_proto::wire::VersionEnd;
 use cairn_report::Failure;
 use cairn_undo::object_versions::VersionsOf;
 use futures_util::TryStreamExt;
@@ -76,27 +77,37 @@ async fn verify_history(client: &Client, report: &mut Report) -> Result<(), Fail
         }
         (has_more, after) = (page.continue_after.is_some(), page.continue_after);
     }
-    loop {
-        let page = client.former_keys(FormerKeys::WithRefusedVersions, "", after.as_ref()).await?;
-        for oldest in &page.versions {
-            verify_refused_versions(client, &oldest.key, report).await?;
-        }
-        after = page.continue_after;
-        if after.is_none() {
-            return Ok(());
+    for (selection, end) in [
+        (FormerKeys::WithRefusedVersions, VersionEnd::Refused),
+        (FormerKeys::WithUnfinishedVersions, VersionEnd::Unfinished),
+    ] {
+        has_more = true;
+        while has_more {
+            let page = client.former_keys(selection, "", after.as_ref()).await?;
+            for oldest in &page.versions {
+                verify_uncommitted_versions(client, &oldest.key, end, report).await?;
+            }
+            (has_more, after) = (page.continue_after.is_some(), page.continue_after);
         }
     }
+    Ok(())
 }
 
-async fn verify_refused_versions(client: &Client, key: &Key, report: &mut Report) -> Result<(), Failure> {
+async fn verify_uncommitted_versions(
+    client: &Client,
+    key: &Key,
+    end: VersionEnd,
+    report: &mut Report,
+) -> Result<(), Failure> {
     let mut verified = HashSet::new();
-    for version in client.refused_versions(key).await? {
+    for version in client.uncommitted_versions(key).await?.into_iter().filter(|version| version.end == end) {
         let Some(found) = client.look_up_version(&version).await? else { continue };
         let unverified: Vec<&Segment> = found.segments().iter().filter(|segment| verified.insert(segment.id)).collect();
         let problems = check_chunks(client, key, &found, unverified).await?;
         if !problems.is_empty() && is_same(client.look_up_version(&version).await?.as_ref(), &found) {
             for problem in problems {
-                let detail = format!("refused version {}: {}", version.since_index, problem.detail);
+                let detail =
+                    format!("{} version {}: {}", cairn_undo::end_name(end), version.since_index, problem.detail);
                 report.add(Problem { detail, ..problem });
             }
         }

@@ -103,8 +103,9 @@ impl BlobStore for FakeStore {
         try_join_all(keys.iter().map(|key| self.open(key))).await
     }
 
-    async fn open_former(&self, _entry: KeyEntry) -> Result<Option<Arc<dyn Blob>>> {
-        Ok(None)
+    async fn open_former(&self, entry: KeyEntry) -> Result<Option<Arc<dyn Blob>>> {
+        let stored = self.0.lock().saved_blobs.get(&entry.blob).cloned();
+        Ok(stored.map(|stored| Arc::new(FakeBlob { store: self.clone(), entry, stored }) as _))
     }
 
     fn watch(&self) -> Box<dyn Watch> {
@@ -176,6 +177,9 @@ impl BlobStore for FakeStore {
             killed_by: commit.writer_killed_by_signal,
         };
         let entry = state.publish(key, commit.blob, stored, commit.attributes, file);
+        if let Some(replaced) = attributes.and_then(|attributes| attributes.replaces_unfinished.as_ref()) {
+            state.unfinished.remove(&replaced.number);
+        }
         state.lost_responses.pop().map_or(Ok(entry), Err)
     }
 
@@ -185,6 +189,33 @@ impl BlobStore for FakeStore {
 
     async fn keep_refused(&self, _commit: BlobCommit, _source: Option<BlobId>, _anchor: Option<Anchor>) -> Result<u64> {
         Err(unsupported("keep the contents"))
+    }
+
+    async fn save_unfinished(
+        &self,
+        commit: BlobCommit,
+        _source: Option<BlobId>,
+        _anchor: Option<Anchor>,
+        attributes: CommitAttributes,
+    ) -> Result<(wire::UnfinishedId, StampedEntry)> {
+        self.call(Call::Save).await?;
+        let mut state = self.0.lock();
+        let (layout, bytes, serial) = (state.layout_of(&commit), state.gather(&commit), state.next_serial());
+        if let Some(replaced) = attributes.replaces_unfinished {
+            state.unfinished.remove(&replaced.number);
+        }
+        let BlobCommit { key, blob, extents, digest, size_bytes, attributes, .. } = commit;
+        state.saved_blobs.insert(blob, Arc::new(StoredBlob { layout, extents, digest, bytes, killed_by: 0 }));
+        state.unfinished.insert(serial, (key.clone(), blob));
+        let entry = KeyEntry { blob, serial, size_bytes, attributes, file: serial, grown_since: serial };
+        Ok((wire::UnfinishedId { key: key.to_string(), number: serial }, entry.into()))
+    }
+
+    async fn release_unfinished(&self, version: wire::UnfinishedId, only_abandons: bool) -> Result<()> {
+        if !only_abandons {
+            self.0.lock().unfinished.remove(&version.number);
+        }
+        Ok(())
     }
 
     async fn delete(&self, key: &Key) -> Result<()> {
@@ -356,7 +387,7 @@ impl BlobStore for FakeStore {
     }
 
     async fn limits_of(&self, _key: &Key, _anchor: Option<Anchor>) -> Result<wire::GetQuotasResponse> {
-        Ok(wire::GetQuotasResponse::default())
+        Ok(wire::GetQuotasResponse { allows_unfinished: true, ..Default::default() })
     }
 
     fn shared_locks(&self) -> Option<Arc<dyn LockService>> {

@@ -160,6 +160,25 @@ impl Contents {
         Ok(Some(segment.seal(commit).await?))
     }
 
+    /// Continues in `successor` after a refused save. The sealed segment accepts no more rows, so its rows are copied.
+    pub(crate) async fn reopen_in(
+        &mut self,
+        target: &CommitTarget,
+        successor: Box<dyn NewSegment>,
+    ) -> Result<(), FsError> {
+        let sealed = self.take_segment();
+        self.adopt(successor);
+        let Some(mut sealed) = sealed else { return Ok(()) };
+        for run in self.rows.runs().to_vec() {
+            let RowLocation::Open { row: start } = run.place else { continue };
+            for (row, sealed_row) in (run.first..run.end()).zip(start..) {
+                let bytes = sealed.read_range(sealed_row, 0..self.row_length(row)).await?;
+                self.send_to(target, row, self.next_open_row, bytes).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Pads the open segment's partial row with zeros unless it is the last of `open_rows`. The extent still ends
     /// where the file ends.
     pub(super) async fn pad_partial_row(&mut self, open_rows: u64) -> Result<(), FsError> {

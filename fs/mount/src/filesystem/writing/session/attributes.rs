@@ -91,7 +91,7 @@ impl SessionState {
         let (base, user_attributes) = self.user_attributes.clone().map(|pending| (pending.base, pending.new)).unzip();
         let merge = self.stored.map(|stored| AttributeMerge::new(stored.file, self.own_attributes, base));
         let mut attributes = user_attributes.map(CommitAttributes::from).unwrap_or_default();
-        attributes.merge = merge;
+        (attributes.merge, attributes.replaces_unfinished) = (merge, self.saves.version());
         attributes
     }
 

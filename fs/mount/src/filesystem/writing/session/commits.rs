@@ -14,6 +14,7 @@ use futures_util::future::BoxFuture;
 
 use super::losses::ChangeKind;
 use super::recodings::{REBASE_LIMIT, Rebase};
+use super::saves::Saves;
 use super::{SessionState, WriteSession};
 use crate::filesystem::posix::{FsError, OpenMode, file_is_waiting, while_caller_waits};
 use crate::filesystem::store::{Blob, Store};
@@ -107,7 +108,7 @@ impl SessionState {
         let (commit, appends, sent) = loop {
             let commit = tokio::select! {
                 biased;
-                sealed = self.seal_contents(killed_by) => sealed?,
+                sealed = self.seal_contents(killed_by, false) => sealed?,
                 () = &mut give_up => return Err(file_is_waiting()),
             };
             // After `O_TRUNC` of an empty file, the commit may replace any version.
@@ -155,6 +156,7 @@ impl SessionState {
             reservation.finish();
         }
         self.claim.mark_committed();
+        self.saves = Saves::default();
         self.has_overwritten |= !appends;
         self.unchanged_bytes = self.contents.size_bytes();
         self.contents.mark_committed(entry, &commit);
@@ -169,13 +171,14 @@ impl SessionState {
         Ok(())
     }
 
-    /// Makes the data durable on its nodes, and returns the commit for it.
-    async fn seal_contents(&mut self, killed_by: u32) -> Result<BlobCommit, FsError> {
-        let frozen = self.contents.freeze(&self.target).await?;
+    /// Makes the data durable on its nodes, and returns the commit for it. The precondition of a commit that
+    /// `is_unfinished` names its own blob, so that neither an older master nor an adoption can replace the file with it.
+    pub(super) async fn seal_contents(&mut self, killed_by: u32, is_unfinished: bool) -> Result<BlobCommit, FsError> {
+        let (frozen, blob) = (self.contents.freeze(&self.target).await?, BlobId::generate());
         let mut commit = BlobCommit {
             key: self.target.key.clone(),
-            precondition: self.commit_precondition(),
-            blob: BlobId::generate(),
+            precondition: if is_unfinished { Precondition::Blob(blob) } else { self.commit_precondition() },
+            blob,
             extents: frozen.extents,
             sealed: None,
             size_bytes: frozen.size_bytes,
@@ -257,6 +260,7 @@ impl SessionState {
     /// Releases the row buffers and the open segment after the last writer has closed. Keeps the description of the
     /// last commit.
     pub(crate) async fn release_buffers(&mut self) {
+        Box::pin(self.release_unfinished()).await;
         self.claim.release();
         self.reservation = None;
         if self.failure.get().is_some() || self.is_dirty {

@@ -263,6 +263,7 @@ impl SessionState {
             |writer: &Origin| !is_replacing || self.origin.as_ref().is_none_or(|own| continues(writer, own));
         let writer = RequestContext::origin().filter(is_author);
         self.is_dirty = true;
+        self.saves.note_change();
         self.origin = writer.or(self.origin.take());
         self.last_writer = calling_thread().or(self.last_writer);
     }

@@ -150,7 +150,7 @@ impl SessionState {
         let kept = if appends { limits.kept_by_append } else { limits.kept_by_overwrite };
         let kept = kept.filter(|_| !self.is_unlinked).unwrap_or_default();
         let growth = Usage { bytes: saturated(new_bytes) - saturated(old_bytes), keys: creates_key.into() };
-        let growth = growth.plus(Usage { bytes: kept.bytes, keys: kept.keys });
+        let growth = growth.plus(Usage { bytes: kept.bytes, keys: kept.keys }).minus(self.saves.usage());
         let claimed = self.claim.set(growth, &limits.quotas, *committed_before);
         claimed.map_err(|refusal| ClientError::from_refusal("write the file", refusal))
     }

@@ -73,7 +73,7 @@ impl SessionState {
             self.keep_commit(commit).await
         };
         match kept {
-            Ok(kept) => self.pending.kept_as = Some(kept),
+            Ok(kept) => (self.pending.kept_as, self.saves.is_superseded) = (Some(kept), true),
             Err(error) => tracing::warn!(key = %self.target.key, %error, "cannot keep the refused contents"),
         }
     }
@@ -145,6 +145,10 @@ impl SessionState {
                 Some(KeptContents::File(name)) => {
                     (&self.target.key, format!("{conflict}; the refused contents are beside it in {name:?}"))
                 }
+                None if self.keeps_unfinished() => (
+                    &self.target.key,
+                    format!("{error}; cairn versions lists an unfinished version with the earlier writes"),
+                ),
                 None => (&self.target.key, error.to_string()),
             };
             tracing::warn!(%key, cause, "acknowledged writes were not committed");

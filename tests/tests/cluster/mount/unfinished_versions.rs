@@ -1,0 +1,141 @@
+//! Goal: the writes to open files survive their mount, and no other client sees a part of a file.
+
+use cairn_tests::TwoMounts;
+
+const DEFINITIONS: &str = r#"
+def output(*arguments):
+    return subprocess.run([cairn, *arguments], capture_output=True).stdout
+
+def unfinished(key):
+    """The contents of the key's unfinished versions."""
+    listed = map(json.loads, output("versions", f"s3://{key}", "--json").splitlines())
+    return [output("cat", f"s3://{key}", "--at", it["at"]) for it in listed if it["end"] == "unfinished"]
+
+def status():
+    return json.loads(output("status", "--json"))
+
+def start(options="commit=200ms"):
+    """Starts a mount with directories, and returns its path and its process."""
+    path = tempfile.mkdtemp(dir=os.path.dirname(here))
+    process = subprocess.Popen([cairn, "mount", path, "-o", f"directories,{options}"], stdout=subprocess.PIPE)
+    assert process.stdout.readline(), "the mount failed"
+    atexit.register(lambda: (process.kill(), process.wait(), output("umount", path)))
+    return path, process
+
+def opened(path, data, flags=os.O_TRUNC):
+    handle = os.open(path, os.O_RDWR | os.O_CREAT | flags, 0o644)
+    os.write(handle, data)
+    return handle
+
+def follow(command):
+    shell(f"cd /; cairn() {{ '{cairn}' \"$@\"; }}; {command}")
+
+import atexit
+"#;
+
+fn run(script: &str) {
+    let Some(mounts) = TwoMounts::start() else { return };
+    mounts.run(&format!("{DEFINITIONS}{script}"));
+}
+
+#[test]
+fn s113_saved_files_survive_a_killed_mount_and_the_status_leads_to_them() {
+    run(r#"
+run("settings", "set", "--history", "off")
+mount, process = start()
+data = os.urandom(3_000_000)
+put("out", b"earlier"), os.mkdir(f"{mount}/private", 0o700)
+out = opened(f"{mount}/out", data[:1_000_001])
+for name in ("new file", "private/unwanted", "private/wanted"):
+    opened(f"{mount}/{name}", b"new")
+until(lambda: unfinished("out") == [data[:1_000_001]])
+os.write(out, data[1_000_001:])
+os.pwrite(out, b"head", 0)
+data = b"head" + data[4:]
+until(lambda: unfinished("out") == [data])
+assert os.pread(out, len(data), 0) == data and unfinished("private/wanted") == [b"new"]
+assert stored("out") == b"earlier" and stored("new file") is None
+assert status()["unfinished_versions"]["count"] == 0, "the writer is still running"
+
+process.kill()
+until(lambda: status()["unfinished_versions"]["count"] == 4)
+left = {it["key"]: it for it in status()["unfinished_versions"]["first"]}
+assert all(it[step] in run("status") for it in left.values() for step in ("restore", "discard"))
+run("fsck", "--deep")
+run("versions", "private/unwanted", "--discard", left["private/unwanted"]["at"], code=2)
+follow(left["private/unwanted"]["discard"])
+run("versions", "private/unwanted", "--discard", left["private/unwanted"]["at"], "--yes", code=3)
+follow(left["new file"]["restore"])
+
+os.chmod("out", 0o600), shell("sync .")
+assert "would be lost" in run("revert", "out", "--at", left["out"]["at"], code=2)
+follow(left["out"]["restore"] + " --yes")
+assert (stored("out"), stored("new file")) == (data, b"new") and os.stat("out").st_mode & 0o777 == 0o600
+
+run("rm", "s3://private/")
+follow(left["private/wanted"]["restore"])
+until(lambda: os.path.exists("private%2Fwanted"))
+assert os.stat("private%2Fwanted").st_mode & 0o777 == 0o600
+assert status()["unfinished_versions"]["count"] == 0
+run("fsck", "--deep")
+"#);
+}
+
+#[test]
+fn s91_s113_appends_are_saved_where_a_commit_would_have_effects_and_a_database_keeps_its_commit() {
+    run(r#"
+mount, _ = start()
+for name in ("inbox", "bucket"):
+    os.mkdir(f"{mount}/{name}")
+run("queue", "create", "work", "s3://inbox/*"), run("versioning", "s3://bucket", "--enable")
+put("database", b"old"), put("inbox/log", b"old ")
+database = os.open(f"{mount}/database", os.O_RDWR)
+fcntl.lockf(database, fcntl.LOCK_EX), os.write(database, b"N")
+logs = {key: opened(f"{mount}/{key}", b"one ", os.O_APPEND) for key in ("inbox/log", "bucket/log", "log")}
+until(lambda: (unfinished("inbox/log"), unfinished("bucket/log"), stored("log")) == ([b"old one "], [b"one "], b"one "))
+assert (stored("inbox/log"), stored("bucket/log"), unfinished("log")) == (b"old ", None, [])
+assert (stored("database"), unfinished("database")) == (b"old", [])
+
+write("inbox%2Flog", b"other ", "ab")
+for handle in logs.values():
+    os.write(handle, b"two"), os.close(handle)
+assert [stored(key) for key in logs] == [b"old other one two", b"one two", b"one two"]
+assert not any(map(unfinished, logs))
+"#);
+}
+
+#[test]
+fn s113_saves_count_against_quotas_and_never_fail_the_writer() {
+    run(r#"
+mount, _ = start()
+os.mkdir(f"{mount}/q"), run("quota", "set", "s3://q/", "--bytes", "1000000B")
+data = os.urandom(900_000)
+handle = opened(f"{mount}/q/f", data[:600_000])
+until(lambda: unfinished("q/f") == [data[:600_000]])
+assert subprocess.run([cairn, "put", "-", "s3://q/other"], input=data, capture_output=True).returncode == 1
+os.write(handle, data[600_000:]), os.close(handle)
+assert (stored("q/f"), unfinished("q/f")) == (data, [])
+
+# The quota has no space for both versions.
+handle, _ = opened(f"{mount}/q/f", data[::-1]), opened(f"{mount}/later", b"later")
+until(lambda: unfinished("later"))
+assert not unfinished("q/f")
+os.write(handle, b"end"), os.close(handle)
+assert stored("q/f") == data[::-1] + b"end"
+run("fsck")
+"#);
+}
+
+#[test]
+fn s43_stopped_mount_commits_appends_and_publishes_no_part() {
+    run(r#"
+mount, process = start("commit=0")
+put("report", b"good"), put("waiting", b"good")
+part = os.urandom(1 << 20)
+report, _, _ = opened(f"{mount}/report", part), opened(f"{mount}/waiting", b""), opened(f"{mount}/log", b"line", os.O_APPEND)
+assert "report: " in run("umount", "--force", mount, code=1) and process.wait() == 1
+assert [stored(key) for key in ("report", "waiting", "log")] == [b"good", b"good", b"line"]
+assert unfinished("report") == [part]
+assert status()["unfinished_versions"]["count"] == 1 and not status()["lost_writes"]
+"#);
+}
