@@ -18,6 +18,7 @@ mod finding;
 mod gateway;
 mod history;
 mod host_loss;
+mod open_files;
 mod operations;
 mod owned_tree;
 mod planted_bugs;

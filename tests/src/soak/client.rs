@@ -19,6 +19,7 @@ use super::event::{
 };
 use super::gateway::{self, Connections, Gateway};
 use super::history::Recorder;
+use super::open_files;
 use super::tenant::TENANTS_PREFIX;
 use super::tree::TREE_PREFIX;
 use crate::binary::cairn_binary;
@@ -136,7 +137,8 @@ impl Client {
             target.call("readdir", || fs::read_dir(target.path())?.map(name).collect())?
         };
         keys.retain(|key| {
-            !key.starts_with(TREE_PREFIX) && !key.starts_with(TENANTS_PREFIX) && !gateway::is_internal_key(key)
+            ![TREE_PREFIX, TENANTS_PREFIX, open_files::PREFIX].iter().any(|prefix| key.starts_with(prefix))
+                && !gateway::is_internal_key(key)
         });
         target.record_listing(&keys);
         Ok(keys)

@@ -14,7 +14,7 @@ use super::host_loss::check_health;
 use super::testbed::{RECOVERY_TIMEOUT, Testbed, poll};
 use super::tree::split;
 use super::tree_client::TreeClient;
-use super::{queue, reader, tenant_client};
+use super::{open_files, queue, reader, tenant_client};
 use crate::disk_usage::allocated_bytes;
 use crate::status::ListedNode;
 use crate::wait;
@@ -76,6 +76,7 @@ pub(super) fn run(testbed: &Testbed, client: &Client, has_queue: bool) -> Vec<Fi
         let _: Recorded = tenant_client::delete_all(client);
         let _: Recorded = delete_everything(client);
     });
+    open_files::discard_unfinished_versions(testbed);
     drop_history(testbed);
     // Keep the mounts running: space must be reclaimed without unmounting.
     check(FindingKind::LeakedSpace, "empty nodes after all keys, versions and snapshots were deleted", &|| {

@@ -22,7 +22,7 @@ use super::report::Report;
 use super::testbed::{self, RECOVERY_TIMEOUT, Testbed};
 use super::worker::{S3_WORKERS, TENANT_WORKER, WORKERS};
 use super::worker_process::WorkerConfiguration;
-use super::{disk_caches, final_checks, history, operations, planted_bugs, queue, stalls};
+use super::{disk_caches, final_checks, history, open_files, operations, planted_bugs, queue, stalls};
 use crate::binary::{cairn_binary, profile_directory};
 use crate::hosts::Hosts;
 use crate::watchdog::MAX_LIFETIME;
@@ -148,6 +148,7 @@ fn run_in(
     }
     let has_queue = has_command("queue");
     let mut queue_summary = "\nno queue: this binary has no queues".to_owned();
+    let mut kills_summary = String::new();
     let environment =
         Environment { directory: directory.to_owned(), masters, access_key, s3_env, clock: Clock::start() };
     let client = Client::new(environment.clone(), 0);
@@ -168,9 +169,18 @@ fn run_in(
         let workers =
             numbers.iter().map(|&number| (number, start_worker(&environment, number, options.seed))).collect();
         let end = client.clock().now() + options.duration;
+        let environment = &environment;
+        let killer = scope.spawn(move || open_files::keep_killing_mounts(environment, seed, end));
         let recovery = inject_faults(&mut testbed, &client, options.seed, &kinds, end);
         findings.extend(recovery.err());
-        findings.extend(stop_workers(workers, &environment));
+        findings.extend(stop_workers(workers, environment));
+        match catch_panic(&client, "open files", || killer.join().unwrap_or_else(|panic| panic::resume_unwind(panic))) {
+            Ok(kills) => {
+                kills_summary = kills.summary();
+                findings.extend(kills.findings);
+            }
+            Err(finding) => findings.push(finding),
+        }
         if findings.is_empty() {
             match catch_panic(&client, "final checks", || final_checks::run(&testbed, &client, has_queue)) {
                 Ok(more) => findings.extend(more),
@@ -190,7 +200,7 @@ fn run_in(
     drop(testbed);
     let events: Vec<Event> =
         [0].into_iter().chain(numbers).flat_map(|process| history::load(directory, process)).collect();
-    Report::new(title + &queue_summary, &events, findings, directory.to_owned())
+    Report::new(title + &queue_summary + &kills_summary, &events, findings, directory.to_owned())
 }
 
 /// Runs `step` and converts a panic into a finding. The harness panics when the cluster does not respond as expected.

@@ -11,10 +11,10 @@ use serde::de::DeserializeOwned;
 
 use super::client::run_cairn;
 use super::cluster::{Cluster, GATEWAY, Reference};
-use super::disk_caches;
 use super::event::{Place, View};
 use super::tenant::{QUOTA_BYTES, Tenant};
 use super::tree::TREE_PREFIX;
+use super::{disk_caches, open_files};
 use crate::binary::cairn_binary;
 use crate::status::ClusterStatus;
 use crate::{COMMAND_DEADLINE, CommandOutput, Mount, Process, fuse, wait};
@@ -196,6 +196,7 @@ pub(super) fn kill_interrupted_run(directory: &Path) {
             crate::watchdog::kill_cluster(&entry.path().join("dev"), &entry.path().join("mount"));
         }
     }
+    fuse::detach(&directory.join(open_files::MOUNT_NAME));
     for mount in Place::MOUNTS {
         for view in View::ALL {
             fuse::detach(&directory.join(view.mount_name(mount)));
