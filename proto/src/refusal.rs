@@ -234,6 +234,10 @@ pub enum RefusalCause {
     MayNotManageVersions,
     /// `InvalidRequest`: a file would replace the marker of a directory.
     IsDirectory,
+    /// `GroupRefused`: the request would remove or replace only the marker of a directory that has files.
+    DirectoryNotEmpty,
+    /// `GroupRefused`: the rename would leave a quota or the settings of a bucket behind.
+    RenameDropsSettings,
 }
 
 impl RefusalCause {
@@ -251,6 +255,8 @@ impl RefusalCause {
             Self::BucketHasVersions => "the bucket still has versions",
             Self::MayNotManageVersions => "the access key may not manage the versions",
             Self::IsDirectory => "a file cannot replace the directory",
+            Self::DirectoryNotEmpty => "the directory is not empty",
+            Self::RenameDropsSettings => "the rename would drop",
         }
     }
 
@@ -272,6 +278,8 @@ impl RefusalCause {
             | Self::NoObjectLock
             | Self::LockNeedsVersioning
             | Self::DeleteMarker
+            | Self::DirectoryNotEmpty
+            | Self::RenameDropsSettings
             | Self::BucketHasVersions => Refusal::GroupRefused { why },
             Self::MayNotManageVersions => Refusal::AccessDenied { why },
             Self::IsDirectory => Refusal::InvalidRequest { why },

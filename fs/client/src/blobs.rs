@@ -15,7 +15,7 @@ use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_proto::records::{Key, KeyEntry, Precondition};
+use cairn_proto::records::{AttributeMerge, Key, KeyEntry, Precondition};
 use tokio::io::AsyncWriteExt;
 
 use crate::client::Client;
@@ -95,7 +95,8 @@ impl Blobs {
         KeyStream::new(self.client.clone(), pattern.to_owned())
     }
 
-    /// Deletes a key. Fails with [`ClientError::KeyNotFound`] if the key does not exist.
+    /// Deletes a key. Fails with [`ClientError::KeyNotFound`] if the key does not exist, and with
+    /// [`ClientError::Refused`] if it is a marker whose mode, owner or settings apply to files.
     pub async fn delete(&self, key: &str) -> Result<(), ClientError> {
         let (client, key) = (self.client.clone(), Key::try_from(key)?);
         task::run(async move { client.delete(&key, Precondition::None).await }).await
@@ -115,7 +116,10 @@ impl Blobs {
 
     /// Like [`Self::writer`], with a precondition, a layout or file attributes.
     pub fn writer_with(&self, key: &str, options: PutOptions) -> Result<AsyncBlobWriter, ClientError> {
-        let writer = self.client.writer(Key::try_from(key)?, options.precondition, options.layout);
+        let mut writer = self.client.writer(Key::try_from(key)?, options.precondition, options.layout);
+        if options.attributes.is_none() {
+            writer.set_attribute_merge(AttributeMerge::KEEP_ACCESS);
+        }
         Ok(AsyncBlobWriter::new(writer, options))
     }
 

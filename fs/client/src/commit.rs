@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_proto::ids::{BlobId, TransactionId};
-use cairn_proto::records::{Key, KeyEntry, Precondition, Segment, StampedEntry, UserAttributes, VersionId};
+use cairn_proto::records::{Attributes, Key, KeyEntry, Precondition, Segment, StampedEntry, UserAttributes, VersionId};
 use cairn_proto::transport::Method;
 use cairn_proto::wire::metadata_client::MetadataClient;
 use cairn_proto::wire::node_admin_client::NodeAdminClient;
@@ -213,6 +213,27 @@ impl Client {
             session.remove(segment.transaction);
         }
         Ok(())
+    }
+
+    /// Returns the attributes that the masters are expected to give to a commit with `attributes`. The nodes' copy of
+    /// the commit needs them, so that adoption does not open a private file. Sends a request only if the commit keeps
+    /// attributes of a file that the client has not seen.
+    pub(crate) async fn expected_attributes(
+        &self,
+        (key, precondition): (&Key, Precondition),
+        attributes: Attributes,
+        options: &CommitOptions,
+    ) -> Result<Attributes, ClientError> {
+        let Some(merge) = options.attribute_merge.as_ref().filter(|_| precondition != Precondition::Absent) else {
+            return Ok(attributes);
+        };
+        match self.entry(key).await {
+            Ok(Some(old)) if merge.applies_to(old.file) && old.attributes.is_regular() => {
+                Ok(merge.apply(old.attributes, attributes))
+            }
+            Ok(_) | Err(ClientError::AccessDenied { .. }) => Ok(attributes),
+            Err(error) => Err(error),
+        }
     }
 }
 

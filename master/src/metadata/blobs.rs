@@ -43,6 +43,7 @@ pub(crate) use key_changes::{KeyChanges, KeyUpdate, enters_queue, is_queueable};
 pub(crate) use list::{ListRequest, list, list_deleted, list_gaps};
 pub(crate) use look_up::{LookupScope, LookupTarget, look_up};
 pub(crate) use manager::Blobs;
+pub(crate) use marker_guard::check_directory_rename;
 pub(crate) use namesake::check_no_namesake;
 pub(crate) use pages::{check_page_list, summarize_page};
 pub(crate) use pattern_cache::cached_pattern;

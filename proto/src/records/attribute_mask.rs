@@ -5,6 +5,10 @@ use crate::{Refusal, wire};
 
 /// The set-user-ID and set-group-ID bits of a mode.
 const PRIVILEGE_BITS: u32 = 0o6000;
+/// The file number of a merge that applies to any file.
+const ANY_FILE: u64 = 0;
+/// The attributes that writing a file changes.
+const WRITE_MASK: AttributeMask = AttributeMask::MTIME.with(AttributeMask::PRIVILEGES);
 
 /// The attributes that a change sets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,13 +78,39 @@ pub struct AttributeMerge {
     pub mask: AttributeMask,
     /// The extended attributes from which the writer derived the commit's.
     pub user_attributes_base: Option<UserAttributes>,
+    /// Whether the file loses the permissions that the commit's mode lacks.
+    pub narrows_mode: bool,
 }
 
 impl AttributeMerge {
+    /// Makes any replaced file keep its mode and owner, as `cp` does.
+    pub const KEEP_ACCESS: Self = Self::new(ANY_FILE, WRITE_MASK, None);
+    /// Like [`Self::KEEP_ACCESS`], for a command that copies modes: the result is no more open than either file.
+    pub const NARROW_ACCESS: Self =
+        Self { file: ANY_FILE, mask: WRITE_MASK, user_attributes_base: None, narrows_mode: true };
+
     /// Creates a merge from its fields.
     #[must_use]
     pub const fn new(file: u64, mask: AttributeMask, user_attributes_base: Option<UserAttributes>) -> Self {
-        Self { file, mask, user_attributes_base }
+        Self { file, mask, user_attributes_base, narrows_mode: false }
+    }
+
+    /// Returns whether the merge applies if the commit replaces the file with the number `file`.
+    #[must_use]
+    pub const fn applies_to(&self, file: u64) -> bool {
+        self.file == ANY_FILE || self.file == file
+    }
+
+    /// Returns the attributes of a file that had `old`, after a commit with `new`.
+    #[must_use]
+    pub fn apply(&self, old: Attributes, new: Attributes) -> Attributes {
+        self.mask.apply(if self.narrows_mode { old.narrowed_to(new.mode) } else { old }, new)
+    }
+
+    /// Like [`Self::apply`], for the marker of a directory, whose set-group-ID bit is no privilege.
+    #[must_use]
+    pub fn apply_to_marker(&self, old: Attributes, new: Attributes) -> Attributes {
+        Self { mask: self.mask.without(AttributeMask::PRIVILEGES), ..self.clone() }.apply(old, new)
     }
 }
 
@@ -89,14 +119,15 @@ impl TryFrom<wire::AttributeMerge> for AttributeMerge {
 
     fn try_from(merge: wire::AttributeMerge) -> Result<Self, Refusal> {
         let base = merge.user_attributes_base.map(UserAttributes::try_from).transpose()?;
-        Ok(Self::new(merge.file, AttributeMask::from_wire(Some(merge.mask))?, base))
+        let mask = AttributeMask::from_wire(Some(merge.mask))?;
+        Ok(Self { narrows_mode: merge.narrows_mode, ..Self::new(merge.file, mask, base) })
     }
 }
 
 impl From<&AttributeMerge> for wire::AttributeMerge {
     fn from(merge: &AttributeMerge) -> Self {
         let user_attributes_base = merge.user_attributes_base.as_ref().map(Into::into);
-        Self { file: merge.file, mask: merge.mask.to_wire(), user_attributes_base }
+        Self { file: merge.file, mask: merge.mask.to_wire(), user_attributes_base, narrows_mode: merge.narrows_mode }
     }
 }
 

@@ -134,6 +134,19 @@ impl Attributes {
         self.mode & PERMISSION_BITS
     }
 
+    /// Returns these attributes without the rights to read, write and execute that `mode` lacks.
+    #[must_use]
+    pub const fn narrowed_to(self, mode: u32) -> Self {
+        Self { mode: self.mode & (mode | !0o777), ..self }
+    }
+
+    /// Returns these attributes with the mode and owner of a directory that has no marker.
+    #[must_use]
+    #[doc(hidden)]
+    pub const fn without_marker(self) -> Self {
+        Self { mode: 0o755, uid: DEFAULT_OWNER, gid: DEFAULT_OWNER, ..self }
+    }
+
     /// Returns these attributes with the file type of `other`. The type belongs to the blob, so changes must keep it.
     #[must_use]
     pub const fn with_type_of(self, other: &Self) -> Self {

@@ -41,6 +41,8 @@ pub(super) fn delete_all(client: &Client) -> Recorded {
     if files.is_empty() {
         return Ok(());
     }
-    let arguments: Vec<&str> = ["rm", "-f"].into_iter().chain(files.iter().map(|file| file.key.as_str())).collect();
+    // A marker can be deleted only after the keys below it.
+    let arguments: Vec<&str> =
+        ["rm", "-f"].into_iter().chain(files.iter().rev().map(|file| file.key.as_str())).collect();
     client.target(Place::CommandLine, TENANTS_PREFIX, Access::Write)?.command(&arguments, &[]).map(drop)
 }

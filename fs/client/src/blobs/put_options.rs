@@ -20,7 +20,7 @@ const DEFAULT_MODE: u32 = 0o644;
 pub struct PutOptions {
     pub(super) precondition: Precondition,
     pub(super) layout: Option<Layout>,
-    attributes: Option<Attributes>,
+    pub(super) attributes: Option<Attributes>,
 }
 
 impl Default for PutOptions {
@@ -42,8 +42,8 @@ impl PutOptions {
         Self { layout: Some(layout), ..self }
     }
 
-    /// Sets the attributes that mounts show. The default is mode 0644, the effective user and group of this process,
-    /// and the time of the commit.
+    /// Sets the attributes that mounts show. By default, a replaced file keeps its mode and owner, and a new one has
+    /// mode 0644 and the effective user and group of this process. Both get the time of the commit.
     pub fn with_attributes(self, attributes: Attributes) -> Self {
         Self { attributes: Some(attributes), ..self }
     }

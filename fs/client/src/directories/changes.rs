@@ -63,6 +63,7 @@ impl Client {
     /// - [`ClientError::KeyNotFound`] if no key begins with `from`.
     /// - [`ClientError::KeyExists`] if a file has the name of `to`. Also if the directory `to` exists, and `no_replace`
     ///   is set, the access key may not delete its marker, or the cluster forbids overwriting.
+    /// - [`ClientError::Refused`] if the rename would drop a quota or the settings of a bucket.
     /// - [`ClientError::InvalidKey`] if a new key would be too long.
     /// - [`ClientError::KeyChanged`] if `parent_file` is set and is not the file number of the marker above `to`.
     pub async fn rename_directory_into(

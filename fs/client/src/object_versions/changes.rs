@@ -36,6 +36,8 @@ pub struct DeletedObject {
     pub is_delete_marker: bool,
     /// False if the version, or else the key, did not exist.
     pub existed: bool,
+    /// Whether the key is a marker that stays until such deletions have emptied its directory.
+    pub is_deferred: bool,
 }
 
 impl ObjectDeletion {
@@ -50,9 +52,9 @@ impl ObjectDeletion {
 
 impl DeletedObject {
     fn from_wire(deleted: wire::DeletedObject) -> Result<Self, ClientError> {
-        let wire::DeletedObject { version_id, is_delete_marker, existed, refusal } = deleted;
+        let wire::DeletedObject { version_id, is_delete_marker, existed, refusal, is_deferred } = deleted;
         if refusal.is_empty() {
-            Ok(Self { version: VersionId::from_wire(version_id), is_delete_marker, existed })
+            Ok(Self { version: VersionId::from_wire(version_id), is_delete_marker, existed, is_deferred })
         } else {
             Err(refusal_in_batch(DELETE, refusal))
         }

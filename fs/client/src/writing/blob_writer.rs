@@ -2,7 +2,8 @@ use bytes::{Bytes, BytesMut};
 use cairn_codec::{Digest, HashedRow, Layout};
 use cairn_proto::ids::BlobId;
 use cairn_proto::records::{
-    Attributes, ETag, Extent, HOLES_LIMIT_BYTES, Key, KeyEntry, PAGED_EXTENTS_LIMIT, Precondition, UserAttributes,
+    AttributeMerge, Attributes, ETag, Extent, HOLES_LIMIT_BYTES, Key, KeyEntry, PAGED_EXTENTS_LIMIT, Precondition,
+    UserAttributes,
 };
 use cairn_proto::wire::{ObjectLock, VersionImport};
 
@@ -135,6 +136,13 @@ impl BlobWriter {
         self.options.user_attributes = Some(user_attributes);
     }
 
+    /// Makes a replaced file keep attributes, such as its mode and owner with [`AttributeMerge::KEEP_ACCESS`]. By
+    /// default it gets all those of the commit.
+    #[doc(hidden)]
+    pub fn set_attribute_merge(&mut self, merge: AttributeMerge) {
+        self.options.attribute_merge = Some(merge);
+    }
+
     /// Makes the commit store the ETag that S3 clients see. It must identify the written contents.
     pub fn set_etag(&mut self, etag: ETag) {
         self.options.etag = Some(etag);
@@ -175,7 +183,13 @@ impl BlobWriter {
         };
         if let Some(segment) = &mut segment {
             commit.extents = segment.locate(commit.extents);
-            let copy = CommitCopy { options: Some(&self.options), ..CommitCopy::of(&commit) };
+            let mut recorded = commit.clone();
+            if commit.size_bytes > self.client.connection.options.kept_contents_bytes as u64 {
+                let target = (&commit.key, commit.precondition);
+                recorded.attributes =
+                    Box::pin(self.client.expected_attributes(target, attributes, &self.options)).await?;
+            }
+            let copy = CommitCopy { options: Some(&self.options), ..CommitCopy::of(&recorded) };
             commit.sealed = Some(segment.seal(copy).await?);
         }
         Ok(self.client.connection.commit(commit, FileChange::default(), Origin::Written, &self.options).await?.0)

@@ -188,7 +188,10 @@ impl Client {
         writer.write_row(0, reader.read(end - length_bytes, layout.row_size_bytes()).await?).await?;
         let own = Extent { segment: writer.segment(), first_row: 0, rows: 1, length_bytes };
         commit.extents.splice(index..=index, [shared, own].into_iter().filter(|extent| extent.rows > 0));
-        let copy = CommitCopy { commit: &commit, options: Some(options), is_composed: true };
+        let attributes =
+            self.expected_attributes((&commit.key, commit.precondition), commit.attributes, options).await?;
+        let recorded = BlobCommit { attributes, ..commit.clone() };
+        let copy = CommitCopy { commit: &recorded, options: Some(options), is_composed: true };
         commit.sealed = Some(writer.seal_and_finish(Some(copy)).await?);
         Ok(commit)
     }

@@ -2,7 +2,7 @@ use cairn_proto::records::{AttributeMask, Attributes, ChangeTime, Key, KeyEntry,
 use cairn_proto::wire::name_change::Change;
 use cairn_proto::{Origin, Refusal, wire};
 
-use super::{KeyChanges, KeyUpdate, RenameRequest, plan_rename};
+use super::{KeyChanges, KeyUpdate, RenameRequest, marker_guard, plan_rename};
 use crate::metadata::access::RemovalCause;
 use crate::state::State;
 use crate::state::failure::{Failure, StateError};
@@ -142,7 +142,7 @@ pub(crate) fn plan_change_names(
     Ok(wire::ChangeNamesResponse { refused, applied_index: 0 })
 }
 
-/// Removes a key and marks its blob deleted.
+/// Removes a key and marks its blob deleted. Fails for a marker that protects files.
 pub(crate) fn plan_delete(
     session: &mut StoreSession,
     key: &Key,
@@ -153,6 +153,7 @@ pub(crate) fn plan_delete(
         return Err(Refusal::KeyNotFound { key: key.to_string() }.into());
     };
     State(session).through_recoding(precondition, Some(&old.entry))?.check(key, Some(&old.entry))?;
+    marker_guard::check_removal(session, key, &old.entry)?;
     key_changes.apply(session, &[KeyUpdate { key, old: Some(old), new: None }], RemovalCause::Delete)?;
     Ok(wire::DeleteResponse::default())
 }

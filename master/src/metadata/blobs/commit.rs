@@ -3,8 +3,8 @@ use std::collections::HashMap;
 use cairn_codec::Layout;
 use cairn_proto::ids::{BlobId, SegmentId, SessionId};
 use cairn_proto::records::{
-    Blob, BlobState, ChunkPlace, DELIMITER, KeyEntry, Precondition, Segment, StampedEntry, UploadKey, UserAttributes,
-    checked_layout,
+    AttributeMerge, Attributes, Blob, BlobState, ChunkPlace, DELIMITER, KeyEntry, Precondition, Segment, StampedEntry,
+    UploadKey, UserAttributes, checked_layout,
 };
 use cairn_proto::{Refusal, wire};
 
@@ -157,8 +157,7 @@ pub(super) fn plan_blob(
     } else {
         file_identity(session, request, entry.as_ref(), continues, context)?
     };
-    let merge = entry.filter(|_| !starts_file).and_then(|old| Some((request.merge_into(old.file)?, old.attributes)));
-    let attributes = merge.map_or(attributes, |(merge, old)| merge.mask.apply(old, attributes));
+    let attributes = entry.filter(|_| !starts_file).map_or(attributes, |old| merged(request, &old, attributes));
     let new = KeyEntry {
         blob: request.blob,
         serial: context.serial,
@@ -178,6 +177,22 @@ pub(super) fn plan_blob(
     let record = BlobRecord { file, ..blob_of(request, context, recoded_from.unwrap_or_default()) };
     session.put(keys::blob(request.blob), encode(&wire::Blob::from(&record)));
     Ok((new, user_attributes))
+}
+
+/// Returns the attributes of the file `old` after `request`, which has the attributes `new`.
+fn merged(request: &CommitRequest, old: &KeyEntry, new: Attributes) -> Attributes {
+    let is_marker = marker_guard::is_marker(&request.key, old);
+    // A sender that does not name the marker's blob has not seen the directory, and only means to create it.
+    let creates_directory = is_marker
+        && request.precondition == Precondition::None
+        && request.restored_file.is_none()
+        && request.import.is_none();
+    match request.merge_into(old.file) {
+        Some(merge) if is_marker => merge.apply_to_marker(old.attributes, new),
+        Some(merge) => merge.apply(old.attributes, new),
+        None if creates_directory => AttributeMerge::KEEP_ACCESS.apply_to_marker(old.attributes, new),
+        None => new,
+    }
 }
 
 /// Returns the extended attributes of the new entry. `kept` is the current entry if the commit continues its file.

@@ -140,7 +140,7 @@ impl CommitRequest {
 
     /// Returns the attribute merge if it applies to `file`.
     pub(super) fn merge_into(&self, file: u64) -> Option<&AttributeMerge> {
-        self.attribute_merge.as_ref().filter(|merge| merge.file == file)
+        self.attribute_merge.as_ref().filter(|merge| merge.applies_to(file))
     }
 
     /// Returns whether the new blob is paged.

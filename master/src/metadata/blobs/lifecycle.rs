@@ -3,7 +3,7 @@
 use cairn_proto::records::{DELIMITER, EXPIRED_KEYS_LIMIT, Key, Precondition, StampedEntry};
 use cairn_proto::{Refusal, wire};
 
-use super::{KeyChanges, VersionDrop, plan_delete, plan_drop_version};
+use super::{KeyChanges, VersionDrop, marker_guard, plan_delete, plan_drop_version};
 use crate::state::failure::{Failure, StateError};
 use crate::state::objects::{ObjectVersion, VersionExpiry};
 use crate::state::{State, encode, keys};
@@ -58,13 +58,5 @@ pub(super) fn is_obsolete(state: &State<'_>, version: &ObjectVersion) -> Result<
 
 /// Returns whether `key` is the marker of a directory with keys, which would be open to all users without it.
 fn protects_keys(session: &mut StoreSession, key: &Key) -> Result<bool, StateError> {
-    if !key.as_str().ends_with(DELIMITER) {
-        return Ok(false);
-    }
-    let records = State(session.view()).page(&keys::key(key), &[], 2)?;
-    if records.len() > 1 {
-        return Ok(true);
-    }
-    session.require_prefix(keys::key(key), records.into_iter().map(|(at, stored)| (at, stored.version)));
-    Ok(false)
+    Ok(key.as_str().ends_with(DELIMITER) && marker_guard::has_files(session, key)?)
 }

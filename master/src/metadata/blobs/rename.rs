@@ -59,7 +59,8 @@ pub(crate) fn plan_rename(
     if request.from == request.to {
         return Ok(wire::RenameResponse { entry: Some(moved.into()), applied_index: 0 });
     }
-    marker_guard::check_rename(&request.from, &request.to, &moved.entry, target.is_some())?;
+    let replaced = target.as_ref().map(|target| &target.entry);
+    marker_guard::check_rename(session, (&request.from, &moved.entry), (&request.to, replaced))?;
     let renamed = StampedEntry { changed: now.after(moved.changed), ..moved };
     let updates = [
         KeyUpdate { key: &request.to, old: target, new: Some(renamed) },

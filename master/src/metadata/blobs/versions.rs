@@ -1,6 +1,7 @@
 //! The requests that concern the versions of objects.
 
 mod commit;
+mod deferred_removal;
 mod delete;
 mod destroy;
 mod list;

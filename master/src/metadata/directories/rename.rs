@@ -5,7 +5,7 @@ use cairn_proto::{Refusal, wire};
 
 use super::marker::{Marker, Occupancy};
 use crate::metadata::access::RemovalCause;
-use crate::metadata::blobs::{KeyChanges, KeyUpdate, check_parent};
+use crate::metadata::blobs::{KeyChanges, KeyUpdate, check_directory_rename, check_parent};
 use crate::state::failure::{Failure, StateError};
 use crate::state::overwrite::Overwrite;
 use crate::state::{State, Stored, decode_key, decode_stamped_entry, keys};
@@ -71,7 +71,7 @@ impl DirectoryRename {
         Ok(DirectoryOutcome::Done)
     }
 
-    /// Checks the new name, and plans the removal of an empty directory that has it. Returns false if that directory is
+    /// Checks both names, and plans the removal of an empty directory that has it. Returns false if that directory is
     /// not empty.
     pub(super) fn clear_target(
         &self,
@@ -93,6 +93,7 @@ impl DirectoryRename {
             }
             Occupancy::Empty(_) => return Err(exists(self.to.key())),
         };
+        check_directory_rename(session, self.from.key(), self.to.key())?;
         // The old marker goes first, so that the quotas count the room that it leaves.
         if replaced.is_some() {
             let removal = KeyUpdate { key: self.to.key(), old: replaced, new: None };

@@ -1,8 +1,9 @@
 //! Plans a batch of deletions as S3 defines them.
 
-use cairn_proto::records::{Key, Precondition, UserAttributes, VersionId};
+use cairn_proto::records::{DELIMITER, Key, Precondition, UserAttributes, VersionId};
 use cairn_proto::{Refusal, wire};
 
+use super::deferred_removal::{DeferredRemoval, plan_due_removals};
 use crate::metadata::access::{RemovalCause, check_manages_versions};
 use crate::metadata::blobs::{KeyChanges, VersionDrop, plan_delete, plan_drop_version};
 use crate::state::State;
@@ -17,7 +18,7 @@ const WRITES_LIMIT_BYTES: usize = 16 << 20;
 pub(super) struct DeletionBatch<'a> {
     pub request: &'a wire::DeleteObjectsRequest,
     pub rights: Option<&'a wire::Rights>,
-    /// The first of as many unused serials as there are deletions.
+    /// The first of twice as many unused serials as there are deletions.
     pub first_serial: u64,
     pub free_space: Result<(), Refusal>,
 }
@@ -42,6 +43,9 @@ impl DeletionBatch<'_> {
                 planned => planned?,
             });
         }
+        let done = self.request.deletions.iter().zip(&deleted).filter(|(_, result)| result.existed);
+        let keys: Vec<Key> = done.filter_map(|(deletion, _)| deletion.key.as_str().try_into().ok()).collect();
+        plan_due_removals(session, &keys, self.first_serial + deleted.len() as u64, key_changes)?;
         Ok(wire::DeleteObjectsResponse { deleted, applied_index: 0 })
     }
 
@@ -56,8 +60,13 @@ impl DeletionBatch<'_> {
         let precondition = Precondition::try_from(deletion.precondition.clone())?;
         match (key_changes.has_versions(session, key)?, VersionId::from_wire(deletion.version_id)) {
             (true, Some(id)) => self.plan_destruction(session, key, id, precondition, serial, key_changes),
-            (true, None) => self.plan_marker(session, key, precondition, key_changes),
             (false, Some(VersionId::Numbered(_))) => Ok(wire::DeletedObject::default()),
+            _ if key.as_str().ends_with(DELIMITER)
+                && DeferredRemoval::default().plan(session, key, precondition, key_changes)? =>
+            {
+                Ok(wire::DeletedObject { existed: true, is_deferred: true, ..Default::default() })
+            }
+            (true, _) => self.plan_marker(session, key, precondition, key_changes),
             (false, _) => match plan_delete(session, key, precondition, key_changes) {
                 Err(Failure::Refused(Refusal::KeyNotFound { .. })) => Ok(wire::DeletedObject::default()),
                 planned => planned.map(|_| wire::DeletedObject { existed: true, ..Default::default() }),
@@ -105,7 +114,16 @@ impl DeletionBatch<'_> {
             let why = "the batch changes too many records; delete this version again".to_owned();
             return Err(Refusal::NotReady { why }.into());
         }
-        let terms = VersionDrop { bypasses_governance: self.request.bypasses_governance, serial: Some(serial) };
+        let bypasses_governance = self.request.bypasses_governance;
+        if version.is_latest() && key.as_str().ends_with(DELIMITER) {
+            // A locked version is refused now. The edit is not applied.
+            key_changes.edit(session, key)?.destroy(&state, version.id, bypasses_governance)?;
+            let removal = DeferredRemoval { destroys_version: true, bypasses_governance };
+            if removal.plan(session, key, precondition, key_changes)? {
+                return Ok(wire::DeletedObject { existed: true, is_deferred: true, ..absent });
+            }
+        }
+        let terms = VersionDrop { bypasses_governance, serial: Some(serial) };
         plan_drop_version(session, &version, terms, key_changes)?;
         Ok(wire::DeletedObject { is_delete_marker: entry.is_none(), existed: true, ..absent })
     }

@@ -41,7 +41,7 @@ impl Blobs {
             let why = format!("too many deletions in one request: {count}; the limit is {OBJECT_DELETIONS_LIMIT}");
             return Err(Refusal::InvalidRequest { why }.into());
         }
-        let first_serial = self.context.serials.range(count as u64).await?.start;
+        let first_serial = self.context.serials.range(2 * count as u64).await?.start;
         let plan = |session: &mut StoreSession, key_changes: &mut KeyChanges| {
             self.check_signer(session, request.on_behalf_of.as_ref())?;
             let free_space = self.context.ledger.check_free_space();
