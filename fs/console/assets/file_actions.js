@@ -16,7 +16,6 @@ const VERSIONED_BUCKET = "A bucket with versioning is only emptied. It stays whi
 /** @type {[string, number][]} */
 const LINK_LIFETIMES_S = [["15 minutes", 900], ["1 hour", 3600], ["1 day", 86_400], ["7 days", 604_800]];
 
-/** @typedef {import("./dom.js").Part} Part */
 /** @typedef {import("./widgets.js").Action} Action */
 /** @typedef {{key: string, blob?: string | null, size?: number, modified_ms: number | null, kind?: string}} Entry A file or a directory. */
 /**
@@ -35,21 +34,6 @@ export async function undo_notice(versioning, place) {
 
 /** @type {(keys: string[]) => string} Returns the place whose undo covers entries of one directory. The rights may begin at an entry. */
 export const undo_place = keys => keys.length === 1 && !may_undo(parent_of(keys[0])) ? keys[0] : parent_of(keys[0]);
-
-/** @type {(key: string) => Promise<Part[]>} Names the settings that do not follow a directory to another name. */
-export async function rename_notices(key) {
-  if (!is_directory(key)) return [];
-  /** @type {{settings: string[], quotas: string[]}} */
-  const {settings, quotas} = await call("GET", "rename/losses", {key});
-  const more = quotas.length > NAMED_ENTRIES && ` and ${quotas.length - NAMED_ENTRIES} more`;
-  return [
-    settings.length > 0 && el("p.notice.bad", {}, "The bucket ", user_text(key.slice(0, -1)),
-      ` loses these settings: ${settings.join(", ")}. Its links stop working, and its S3 clients need the new name.`,
-      settings.includes("versioning") && " It cannot be renamed or moved while it has versions."),
-    quotas.length > 0 && el("p.notice.bad", {}, "The quota on ", user_text(quotas.slice(0, NAMED_ENTRIES).join(", ")), more,
-      " stays with the old name, and no longer limits these files."),
-  ];
-}
 
 /** @type {(key: string, blob?: string | null, at?: string | null) => Promise<void>} The browser writes straight to disk. */
 export async function download(key, blob, at) {
@@ -104,8 +88,7 @@ async function rename({key, blob}, place) {
   let to = key;
   const is_done = await ask({
     title: slash ? "Rename directory" : "Rename file",
-    body: [field("New name", input, "To move it, enter a path: archive/old starts here, and /archive/old at the top."),
-      ...await rename_notices(key)],
+    body: [field("New name", input, "To move it, enter a path: archive/old starts here, and /archive/old at the top.")],
     confirm: "Rename",
     submit: async () => {
       const start = input.value.startsWith("/") ? "" : parent_of(key);

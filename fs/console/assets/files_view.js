@@ -187,10 +187,10 @@ function recent_changes(path, signal) {
     el("div.pair", {}, el("h2", {}, "Recent changes"), el("a", {href: url_of("changes", {path})}, "Show all")), list);
 }
 
-/** @type {(path: string, versioning: string | null, signal: AbortSignal) => Part[]} */
-function writing_tools(path, versioning, signal) {
+/** @type {(path: string, listing: import("./listing.js").Listing, signal: AbortSignal) => Part[]} */
+function writing_tools(path, listing, signal) {
   /** @type {(sources: import("./dropped_files.js").Source[]) => void} */
-  const receive = sources => upload(path, sources, versioning);
+  const receive = sources => upload(path, sources, listing);
   const files = pick_files(false, receive), directory = pick_files(true, receive);
   return [
     button({label: "New directory", icon: "plus", run: () => create_directory(path)}),
@@ -215,7 +215,7 @@ export async function files_view(query, signal) {
     const offers = [time_button(path, moment), link_button("Return to now", url_of_key(path))];
     return {title: page_title, content: [view_head(path_title(path)), empty_state("clock", "This state is not available", explain(error), ...offers)]};
   }
-  const tools = !moment.at && may("write", path) ? writing_tools(path, listing.versioning, signal) : [];
+  const tools = !moment.at && may("write", path) ? writing_tools(path, listing, signal) : [];
   return {
     title: page_title,
     content: [

@@ -5,7 +5,7 @@ import {Batch, is_outcome_unknown, is_partly_done, name_list, PartlyDone, subjec
 import {destination_picker} from "./destination.js";
 import {ask} from "./dialog.js";
 import {el, user_text} from "./dom.js";
-import {actions_for, common_directory, download, remove, rename_notices} from "./file_actions.js";
+import {actions_for, common_directory, download, remove} from "./file_actions.js";
 import {restore_selection} from "./restore_selection.js";
 import {is_directory, name_of, parent_of} from "./routes.js";
 import {may, session} from "./session.js";
@@ -47,12 +47,11 @@ function check_destination(entries, directory) {
 async function move(entries) {
   const batch = new Batch(entries, "moved"), from = parent_of(entries[0].key);
   const destination = destination_picker(from, entries.map(({key}) => key));
-  const losses = (await Promise.all(entries.map(({key}) => rename_notices(key)))).flat();
   /** @type {Set<string>} A second attempt can have another destination. */
   const used = new Set();
   await ask({
     title: `Move ${subject_of(entries)}`,
-    body: [name_list(entries.map(({key}) => [user_text(name_of(key))])), ...losses, ...destination.parts, batch.status],
+    body: [name_list(entries.map(({key}) => [user_text(name_of(key))])), ...destination.parts, batch.status],
     confirm: "Move",
     submit: closed => {
       const to = destination.value();

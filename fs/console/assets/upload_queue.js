@@ -139,11 +139,11 @@ function enqueue(items) {
   advance();
 }
 
-/** @type {(path: string, sources: import("./dropped_files.js").Source[], versioning: string | null) => void} Uploads as one change. */
-export function upload(path, sources, versioning) {
+/** @type {(path: string, sources: import("./dropped_files.js").Source[], listing: import("./listing.js").Listing) => void} Uploads as one change. */
+export function upload(path, sources, {versioning, has_marker}) {
   if (sources.length + waiting.length + held.existing.length + held.failed.length > MOST_FILES) throw too_many_files();
-  const action = new_action();
-  enqueue(sources.map(({name, ...source}) => ({key: path + name, ...source, replace: false, action, path, versioning})));
+  const action = new_action(), directories = new Set(has_marker ? [path] : []);
+  enqueue(sources.map(({name, ...source}) => ({key: path + name, ...source, replace: false, action, directories, path, versioning})));
 }
 
 /** @type {() => Promise<void>} Returns once the gateway has removed the unfinished uploads. Finished files stay. */

@@ -12,12 +12,14 @@ const OUTAGE_LIMIT_MS = 300_000;
  * @property {string} upload
  * @property {number} part_bytes
  * @property {number} parts
+ * @property {string | null} inside The innermost directory that the file needs.
  * @property {number} stored_parts
  * @property {boolean} may_be_complete Whether the response to a completion was lost.
  */
 /**
- * @typedef {{key: string, file: File | null, is_unreadable?: boolean, replace: boolean, action: string, begun?: Begun}}
- *   Transfer An empty directory has no file.
+ * @typedef {{key: string, file: File | null, is_unreadable?: boolean, replace: boolean, action: string, begun?: Begun,
+ *   directories: Set<string>}} Transfer An empty directory has no file. The transfers of an action share the `directories`
+ *   that they have seen, so that none of them creates a renamed one again.
  */
 /** @typedef {{signal: AbortSignal, progress: (bytes: number) => void, waiting: (why: string) => void}} Watcher */
 
@@ -100,18 +102,20 @@ async function complete(begun, action) {
  * @type {(transfer: Transfer, watcher: Watcher) => Promise<void>}
  */
 export async function send(transfer, watcher) {
-  const {key, file, is_unreadable, replace, action} = transfer;
+  const {key, file, is_unreadable, replace, action, directories} = transfer;
+  const inside = [...directories].filter(directory => key.startsWith(directory)).sort().at(-1) ?? null;
   if (is_unreadable) throw new ApiError("invalid", "The browser cannot read this. Check its permissions, and that its name is UTF-8.");
   if (file === null) {
-    await patiently(() => call("POST", "directory", {key}, {action}), watcher)
+    await patiently(() => call("POST", "directory", {key, inside}, {action}), watcher)
       .catch(error => { if (!has_code(error, "exists")) throw error; });
     return;
   }
-  const facts = {key, size: file.size, replace, modified_ms: Math.max(0, file.lastModified), content_type: file.type || null};
+  const facts = {key, size: file.size, replace, inside, modified_ms: Math.max(0, file.lastModified), content_type: file.type || null};
   /** @type {Begun} */
   const begun = transfer.begun
     ?? {...await patiently(() => call("POST", "upload", facts, {action}), watcher), stored_parts: 0, may_be_complete: false};
   transfer.begun = begun;
+  if (begun.inside) directories.add(begun.inside);
   unfinished.add(begun);
   try {
     for (; begun.stored_parts < begun.parts; begun.stored_parts += 1) {

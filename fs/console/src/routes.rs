@@ -61,7 +61,6 @@ routes! {
     "POST" "undo" => SignedIn(undo::apply),
     "GET" "buckets" => SignedIn(buckets::list),
     "POST" "buckets" => SignedIn(buckets::create),
-    "GET" "rename/losses" => SignedIn(buckets::rename_losses),
     "PUT" "bucket/quota" => SignedIn(buckets::set_quota),
     "PUT" "bucket/versioning" => SignedIn(buckets::set_versioning),
     "PUT" "bucket/public" => SignedIn(buckets::set_public),

@@ -6,6 +6,7 @@ use cairn_client::{
     Client, ClientError, CommitOptions, CommitTarget, Composition, DirectoryChange, NameChange, NameChangeKind,
     StampedChange,
 };
+use cairn_proto::RefusalCause;
 use cairn_proto::records::{
     AttributeMask, Attributes, CLOSED_MODE, ChangeTime, Key, KeyEntry, Precondition, StampedEntry, parent_markers,
 };
@@ -229,7 +230,19 @@ impl Action {
                 Err(ClientError::KeyNotFound { .. }) if self.is_optional => Ok(Outcome::Skipped),
                 removed => of_directory(removed?, "it has other files, and stays"),
             },
-            Operation::Delete(old) => client.delete(key, Precondition::Blob(old.blob)).await.map(|()| done),
+            Operation::Delete(old) => delete(client, key, old).await.map(|()| done),
         }
+    }
+}
+
+/// Deletes a key that still has the contents `old`. If it is the marker of a directory whose files are from a time
+/// without one, the directory first gets the mode and owner of that time, because the masters protect any others.
+async fn delete(client: &Client, key: &Key, old: &KeyEntry) -> Result<(), ClientError> {
+    match client.delete(key, Precondition::Blob(old.blob)).await {
+        Err(error) if error.has_cause(RefusalCause::DirectoryNotEmpty) => {
+            client.set_attributes(key, old.blob, old.attributes.without_marker()).await?;
+            client.delete(key, Precondition::Blob(old.blob)).await
+        }
+        deleted => deleted,
     }
 }

@@ -22,7 +22,6 @@ mod deleted_files;
 mod executor;
 mod journals;
 pub mod key_streams;
-mod left_behind;
 mod namesakes;
 pub mod object_versions;
 mod parents;
@@ -39,7 +38,6 @@ pub use actor::{Actor, OriginFields, default_pause_ms, program_of};
 pub use copy::{CopyReport, TreeCopy, copy_file};
 pub use deleted_files::{DeletedFiles, DeletionTimes};
 pub use executor::Applied;
-pub use left_behind::LeftBehind;
 pub use point::{
     STATE_PREFIX, VERSION_PREFIX, VERSIONED_PREFIX, check_version, end_name, exact_point, inexactness,
     uncommitted_version,

@@ -41,7 +41,7 @@ pub async fn revert_to_version(
     for marker in parent_markers(key.as_str()) {
         restore_directory(client, &Key::try_from(marker)?).await?;
     }
-    Ok((commit_copy(client, key, wanted, action.precondition()).await?, true))
+    Ok((commit_copy(client, key, wanted, action.precondition(), None).await?, true))
 }
 
 /// Returns the versioned points at which the version `id` was current, as far as the access key may list them.
@@ -62,7 +62,7 @@ async fn restore_directory(client: &Client, marker: &Key) -> Result<(), Failure>
     let mut versions = VersionsOf::Key(marker.as_str()).recorded(client).try_filter(|it| ready(it.entry.is_some()));
     let Some(last) = versions.try_next().await?.filter(|last| !last.version.is_latest) else { return Ok(()) };
     let found = find_version(client, marker, last.version.id()).await?;
-    match commit_copy(client, marker, found, Precondition::Absent).await {
+    match commit_copy(client, marker, found, Precondition::Absent, None).await {
         Ok(_) | Err(ClientError::KeyExists { .. }) => Ok(()),
         Err(error) => Err(error.into()),
     }

@@ -21,6 +21,11 @@ fn requests_get_the_responses_of_s3() {
 }
 
 #[test]
+fn requests_open_no_file_or_directory() {
+    ScriptRunner::start(ClusterOptions::one_master()).run(&["modes"]);
+}
+
+#[test]
 fn uploads_become_ordinary_files_or_expire() {
     let runner = ScriptRunner::start(ClusterOptions::one_master());
     let options = ["--prefix", "mounted/", "-o", "directories"];

@@ -29,17 +29,11 @@ pub(crate) async fn suggest_recursive<T>(view: &KeyView, name: &str, result: Res
 }
 
 /// Prints that the contents of the directory `name` were not affected, if it has any. A name without the final `/`
-/// counts as a directory only if the command has not found it as a key. Returns whether it printed that.
-pub(crate) async fn note_contents(
-    client: &Client,
-    command: &str,
-    name: &Name,
-    was_found: bool,
-    contents: Contents,
-) -> bool {
+/// counts as a directory only if the command has not found it as a key.
+pub(crate) async fn note_contents(client: &Client, command: &str, name: &Name, was_found: bool, contents: Contents) {
     let is_marker = name.has_directory_form();
     if was_found && !is_marker {
-        return false;
+        return;
     }
     let (view, pattern) = (client.view(), contents_pattern(name.prefix()));
     let former = keys_in_history(client, &pattern).take(usize::from(contents == Contents::CurrentAndFormer));
@@ -52,7 +46,6 @@ pub(crate) async fn note_contents(
             "cairn: {command}: the contents of {name} were not affected; add -r to include them"
         ));
     }
-    has_contents
 }
 
 /// Returns the error for a pattern that matches no deleted file.

@@ -8,7 +8,6 @@ use cairn_proto::records::{ChangeTime, DELIMITER, Key, VersioningMode, bucket_of
 use cairn_proto::security::Right;
 use cairn_proto::wire::{BucketSetting, BucketSettingKind, ListPublicResponse, Quota, QuotaLimits};
 use cairn_s3::for_console::{check_bucket_name, public_read_policy};
-use cairn_undo::LeftBehind;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -17,7 +16,6 @@ use tokio::time::timeout;
 use super::{directory_page, paths};
 use crate::call::{Call, User};
 use crate::error::{Code, Result};
-use crate::input::{self, required};
 use crate::reply::{self, Reply};
 
 /// Number of top-level names that one page examines.
@@ -116,14 +114,6 @@ struct NewBucket {
 pub(crate) async fn create(Call { user, mut input, .. }: Call) -> Reply {
     paths::create_marker(&user, marker(&input.document::<NewBucket>().await?.name)?).await?;
     Ok(reply::done())
-}
-
-/// Names the settings and the quotas that a directory would lose by a rename.
-pub(crate) async fn rename_losses(Call { user, input, .. }: Call) -> Reply {
-    let [key] = input.parameters(["key"])?;
-    let directory = input::directory_key(&required("key", key)?)?;
-    let LeftBehind { settings, quotas } = LeftBehind::read(&user.client, &directory).await?;
-    Ok(reply::json(&json!({"settings": settings, "quotas": quotas})))
 }
 
 #[derive(Deserialize)]

@@ -85,10 +85,14 @@ pub(crate) async fn describe(Call { shared, user, input, .. }: Call) -> Reply {
 #[serde(deny_unknown_fields)]
 struct NewDirectory {
     key: String,
+    /// The marker of a directory above the new one that the page has seen.
+    inside: Option<String>,
 }
 
 pub(crate) async fn create_directory(Call { user, mut input, .. }: Call) -> Reply {
-    let key = input::directory_key(&input.document::<NewDirectory>().await?.key)?;
+    let NewDirectory { key, inside } = input.document().await?;
+    let key = input::directory_key(&key)?;
+    paths::Directory::above(&user, &key, inside.as_deref()).await?;
     paths::with_directories(&user, &key, Box::pin(paths::create_marker(&user, key.clone())).err_into()).await?;
     Ok(reply::done())
 }

@@ -7,6 +7,7 @@ use cairn_client::{ClientError, CommitOptions, CommitTarget};
 use cairn_proto::records::{Attributes, DELIMITER, Key, Precondition, StampedEntry, parent_markers, prefix_pattern};
 use cairn_proto::security::Right;
 use cairn_s3::for_console::new_attributes;
+use serde::{Deserialize, Serialize};
 
 use crate::call::User;
 use crate::clock::{now_ms, time_of};
@@ -14,6 +15,44 @@ use crate::error::{Code, Error, Result};
 
 const SET_GROUP_ID: u32 = 0o2000;
 const GROUP_WRITE: u32 = 0o020;
+
+/// A directory that an action expects to stay where it is. Created again, it would lack its mode and owner.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Directory {
+    pub(super) marker: String,
+    file: u64,
+}
+
+impl Directory {
+    /// Returns the innermost directory above `key` whose marker the user may list. Fails if the marker `seen`, which
+    /// the page has shown above `key`, is gone.
+    pub(super) async fn above(user: &User, key: &Key, seen: Option<&str>) -> Result<Option<Self>> {
+        let markers: Vec<&str> = parent_markers(key.as_str()).collect();
+        for marker in markers.into_iter().rev().filter(|marker| user.account.expects(Right::List, marker)) {
+            match user.client.view().entry(&Key::try_from(marker)?).await? {
+                Some(found) => return Ok(Some(Self { marker: marker.to_owned(), file: found.entry.file })),
+                None if seen == Some(marker) => return Err(directory_is_gone(marker)),
+                None => {}
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the marker. Fails if the directory was renamed or deleted.
+    pub(super) async fn require(&self, user: &User) -> Result<Key> {
+        let marker = Key::try_from(self.marker.as_str())?;
+        let found = user.client.view().entry(&marker).await?;
+        if found.is_some_and(|it| it.entry.file == self.file) {
+            Ok(marker)
+        } else {
+            Err(directory_is_gone(&self.marker))
+        }
+    }
+}
+
+pub(super) fn directory_is_gone(marker: &str) -> Error {
+    Code::Changed.because(format!("the directory {marker:?} was renamed or deleted; reload the page, and start again"))
+}
 
 /// Fails if the new file or directory `key` would hide a file or be hidden by a directory. Returns the directories
 /// above it that do not exist, the deepest first.

@@ -8,18 +8,18 @@ use cairn_client::{
     Client, ClientError, CommitOptions, CommitTarget, Composition, FoundBlob, NameChange, NameChangeKind, Part,
 };
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{Attributes, Key, Precondition, UploadKey, Usage, saturated};
+use cairn_proto::records::{AttributeMerge, Attributes, DELIMITER, Key, Precondition, UploadKey, Usage, saturated};
 use cairn_proto::security::Right;
 use cairn_s3::for_console::{
     PARTS_LIMIT, layout_for_parts, new_attributes, new_upload_id, part_attributes, part_digest, upload_attributes,
     upload_etag,
 };
-use futures_util::{StreamExt, TryFutureExt, TryStreamExt, stream};
+use futures_util::{StreamExt, TryStreamExt, stream};
 use http::HeaderValue;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::paths;
+use super::paths::{self, Directory};
 use crate::call::{Call, User};
 use crate::clock::{now_ms, time_of};
 use crate::error::{Code, Error, Result};
@@ -48,6 +48,8 @@ struct Ticket {
     size: u64,
     /// The blob that the file had at the start.
     replaces: Option<String>,
+    /// The innermost directory that had a marker at the start.
+    directory: Option<Directory>,
     modified_ms: Option<u64>,
     content_type: Option<String>,
 }
@@ -109,6 +111,7 @@ impl Upload {
     fn explain(&self, error: ClientError) -> Error {
         match &error {
             ClientError::KeyNotFound { key } if key == self.record.as_str() => unknown(),
+            ClientError::KeyNotFound { key } if key.ends_with(DELIMITER) => paths::directory_is_gone(key),
             ClientError::KeyExists { .. } if self.replaces.is_none() => {
                 Code::Changed.because("a file or a directory has this name now; check it, or choose another name")
             }
@@ -147,15 +150,20 @@ struct NewUpload {
     key: String,
     size: u64,
     replace: Option<bool>,
+    /// The marker of a directory above the file that the page has seen.
+    inside: Option<String>,
     modified_ms: Option<u64>,
     content_type: Option<String>,
 }
 
 /// Starts an upload. Fails now if its completion would fail now, so that no data is sent in vain.
 pub(crate) async fn begin(Call { user, mut input, .. }: Call) -> Reply {
-    let NewUpload { key, size, replace, modified_ms, content_type } = input.document().await?;
-    let replaces = paths::visible(&user, &input::file_key(&key)?).await?.map(|file| file.entry.blob.to_string());
-    let upload = Upload::new(Ticket { key, id: new_upload_id(), size, replaces, modified_ms, content_type })?;
+    let NewUpload { key, size, replace, inside, modified_ms, content_type } = input.document().await?;
+    let file = input::file_key(&key)?;
+    let replaces = paths::visible(&user, &file).await?.map(|file| file.entry.blob.to_string());
+    let directory = Directory::above(&user, &file, inside.as_deref()).await?;
+    let upload =
+        Upload::new(Ticket { key, id: new_upload_id(), size, replaces, directory, modified_ms, content_type })?;
     if upload.replaces.is_some() {
         if replace != Some(true) {
             return Err(Code::Exists.because("a file has this name; replace it, or choose another name"));
@@ -173,7 +181,8 @@ pub(crate) async fn begin(Call { user, mut input, .. }: Call) -> Reply {
     let writer = user.client.writer(key.clone(), precondition, None);
     writer.commit_to(CommitTarget { attributes: internal_attributes(&key), key, precondition, options }).await?;
     let (part_bytes, parts) = (upload.part_bytes(), upload.parts());
-    Ok(reply::json(&json!({"upload": token::encode(&upload.ticket), "part_bytes": part_bytes, "parts": parts})))
+    let (inside, upload) = (upload.ticket.directory.as_ref().map(|it| &it.marker), token::encode(&upload.ticket));
+    Ok(reply::json(&json!({"upload": upload, "part_bytes": part_bytes, "parts": parts, "inside": inside})))
 }
 
 /// Streams the body into a part, which replaces an earlier one with its number.
@@ -223,9 +232,14 @@ pub(crate) async fn complete(Call { user, mut input, .. }: Call) -> Reply {
         return Ok(reply::json(&reply::file(&upload.key, &file.entry)));
     }
     upload.require_open(&user.client).await?;
+    let directory = upload.ticket.directory.as_ref();
+    if let Some(directory) = directory {
+        directory.require(&user).await?;
+    }
     let contents = join_parts(&user.client, &upload).await?.adoptable(upload.key.clone(), upload.precondition());
     let mut options = upload.commit_options(&user, upload.record.clone());
     options.anchoring.excludes_namesake = upload.replaces.is_none();
+    options.attribute_merge = Some(AttributeMerge::KEEP_ACCESS);
     let may_read = current.is_some() && user.account.expects(Right::Read, upload.key.as_str());
     let replaced = if may_read { user.client.view().user_attributes(&upload.key).await? } else { None };
     options.user_attributes = upload_attributes(upload.content_type.clone(), replaced.as_ref());
@@ -234,14 +248,18 @@ pub(crate) async fn complete(Call { user, mut input, .. }: Call) -> Reply {
     let commit = async {
         let modified_ms = upload.ticket.modified_ms.unwrap_or_else(now_ms);
         let mut attributes = paths::inherited(&user, &upload.key, modified_ms).await?;
-        // As with `cp`, a replaced file keeps its owner, and does not become more open.
+        // Masters of 0.7.0 ignore the merge.
         if let Some(old) = current.map(|file| file.entry.attributes).filter(Attributes::is_regular) {
-            attributes = Attributes { mode: old.mode & 0o777, uid: old.uid, gid: old.gid, ..attributes };
+            attributes = AttributeMerge::KEEP_ACCESS.apply(old, attributes);
+        }
+        // A rename since the first check would have made this request create the directory again.
+        if let Some(directory) = directory {
+            options.required_keys.push(directory.require(&user).await?);
         }
         let target = CommitTarget { key: upload.key.clone(), precondition: upload.precondition(), attributes, options };
-        Box::pin(user.client.commit_composition(contents, target)).await
+        Box::pin(user.client.commit_composition(contents, target)).await.map_err(|error| upload.explain(error))
     };
-    let commit = Box::pin(commit).map_err(|error| upload.explain(error));
+    let commit = Box::pin(commit);
     let committed = if upload.replaces.is_some() {
         commit.await?
     } else {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use cairn_client::{Composition, FoundBlob, Precondition, UserAttributes};
+use cairn_proto::records::DELIMITER;
 use cairn_proto::security::Right;
 use http::{HeaderMap, HeaderValue};
 use s3s::dto::{CopyObjectInput, CopyObjectOutput, CopyObjectResult, CopySource};
@@ -45,6 +46,8 @@ pub(crate) async fn copy(
         // Only the metadata changes, so the file keeps its owner, and a concurrent write must not be undone.
         plan = plan.updating(&file.entry, modified_at(file.entry.attributes, SystemTime::now()));
         other_attributes = source.user_attributes().clone();
+    } else if source_name.key.as_str().ends_with(DELIMITER) == name.key.as_str().ends_with(DELIMITER) {
+        plan = plan.copying_access(file.entry.attributes);
     }
     let mut properties = properties_of(&file, source.user_attributes());
     properties.headers = new_headers.unwrap_or(properties.headers);

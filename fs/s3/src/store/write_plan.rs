@@ -6,6 +6,7 @@ use cairn_client::{
     Attributes, BlobWriter, ClientError, CommitOptions, CommitTarget, Committed, Composition, ETag, Key, KeyEntry,
     Precondition, UserAttributes,
 };
+use cairn_proto::records::{AttributeMask, AttributeMerge, DELIMITER};
 use cairn_proto::security::Right;
 use cairn_proto::wire::{ObjectLock, OverwritePolicy};
 use futures_util::future::join;
@@ -93,7 +94,7 @@ impl WritePlan {
         }
         let mut plan =
             Self { conflict_fails_condition, may_replace, ..Self::internal(caller, &name.marker, name.key.clone()) };
-        plan.options.lock = lock;
+        (plan.options.lock, plan.options.attribute_merge) = (lock, Some(AttributeMerge::KEEP_ACCESS));
         plan.precondition = match (condition, current) {
             (WriteCondition::Matches(_) | WriteCondition::Differs(_), Some(current)) => {
                 Precondition::Blob(current.entry.blob)
@@ -143,7 +144,17 @@ impl WritePlan {
         if self.precondition == Precondition::None {
             self.precondition = Precondition::Blob(current.blob);
         }
+        // The contents stay the same, so the set-user-ID and set-group-ID bits do too.
+        self.options.attribute_merge = Some(AttributeMerge::new(current.file, AttributeMask::MTIME, None));
         Self { attributes: Some(attributes), ..self }
+    }
+
+    /// Gives a new file the mode and owner of the file `source`, so that a copy or a move does not open it.
+    pub(crate) fn copying_access(self, source: Attributes) -> Self {
+        let new = new_attributes(&self.key, SystemTime::now());
+        let mode = source.mode & if self.key.as_str().ends_with(DELIMITER) { 0o7777 } else { 0o777 };
+        let copied = Attributes { mode, uid: source.uid, gid: source.gid, ..new };
+        Self { attributes: source.is_regular().then_some(copied), ..self }
     }
 
     /// Commits `contents`. An error other than a 5xx means that nothing has changed.

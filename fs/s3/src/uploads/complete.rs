@@ -6,6 +6,7 @@ use cairn_client::{
     ClientError, ETag, FoundBlob, Layout, Part, Precondition, RequestContext, UserAttributes, VersionLookup,
 };
 use cairn_proto::records::VersionId;
+use cairn_proto::records::{Attributes, DELIMITER};
 use cairn_proto::security::Requester;
 use cairn_proto::wire::ObjectLock;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -167,7 +168,7 @@ impl Completion {
 
     async fn commit(&self) -> S3Result<Completed> {
         let Self { store, upload, .. } = self;
-        let record = upload.record(store).await?;
+        let (record, is_public) = upload.record_with_acl(store).await?;
         if !lock::covers(record.lock, self.lock) {
             return Err(s3_error!(
                 InvalidRequest,
@@ -175,8 +176,6 @@ impl Completion {
             ));
         }
         let plan = WritePlan::object(store, &self.caller, &upload.name, &self.condition, record.lock).await?;
-        let is_public =
-            store.client.look_up(&upload.key).await.map_err(to_s3)?.is_some_and(|record| record.is_public());
         let plan = plan.publishing(store, &self.caller, &upload.name, is_public).await?;
         let plan = plan.requiring(upload.key.clone()).deleting(upload.key.clone());
         let _memory = store.part_records.take(self.parts.len() * PART_RECORD_BYTES).await?;
@@ -197,6 +196,10 @@ impl Completion {
         };
         let contents = self.join(&blobs, &records, record.layout).await.map_err(|error| plan.explain(error))?;
         let user_attributes = properties.encode_into(&UserAttributes::default())?;
+        let plan = match strictest_access(&blobs) {
+            Some(access) if !upload.name.key.as_str().ends_with(DELIMITER) => plan.copying_access(access),
+            _ => plan,
+        };
         let committed = plan.commit(store, contents, Some(self.etag), user_attributes).await?;
         Ok(Completed { checksum: properties.checksum, version: committed.version })
     }
@@ -271,4 +274,12 @@ impl Completion {
         }
         Ok(Contents::Written(writer))
     }
+}
+
+/// Returns the owner of the most private of `parts`, and the permissions that all have. A copied part has those of its
+/// source.
+fn strictest_access(parts: &[Arc<FoundBlob>]) -> Option<Attributes> {
+    let all = || parts.iter().map(|part| part.entry().attributes);
+    let strictest = all().min_by_key(|part| (part.mode & 0o077).count_ones())?;
+    Some(all().fold(strictest, |access, part| access.narrowed_to(part.mode)))
 }

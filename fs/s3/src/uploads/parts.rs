@@ -50,7 +50,8 @@ pub(crate) async fn copy(
     let (number, record) = (part_number(input.part_number)?, upload.record(store).await?);
     let (_, (source, source_version)) = open_source(store, caller, &input.copy_source, &headers).await?;
     let range = source_range(input.copy_source_range.as_deref(), source.blob().size_bytes)?;
-    let part = NewPart::plan(store, caller, &upload, number, range.end - range.start).await?;
+    let mut part = NewPart::plan(store, caller, &upload, number, range.end - range.start).await?;
+    part.plan = part.plan.copying_access(source.entry().attributes);
     let (contents, hashes, digests) = part.copy(&record, source, &range).await?;
     let entry = part.commit(contents, &hashes, digests).await?;
     let mut result = CopyPartResult {

@@ -52,8 +52,19 @@ impl Upload {
     pub(super) async fn record(&self, store: &Store) -> S3Result<UploadRecord> {
         let find = async { store.client.user_attributes(&self.key).await.map_err(to_s3)?.ok_or_else(no_such_upload) };
         let (_, attributes) = store.in_bucket(&self.name.marker, find).await?;
-        UploadRecord::decode(&attributes).ok_or_else(|| s3_error!(NoSuchUpload, "the upload's record was damaged"))
+        UploadRecord::decode(&attributes).ok_or_else(damaged_record)
     }
+
+    /// Like [`Self::record`], and also returns whether the object will be public.
+    pub(super) async fn record_with_acl(&self, store: &Store) -> S3Result<(UploadRecord, bool)> {
+        let find = async { store.client.look_up(&self.key).await.map_err(to_s3)?.ok_or_else(no_such_upload) };
+        let found = store.in_bucket(&self.name.marker, find).await?;
+        Ok((UploadRecord::decode(found.user_attributes()).ok_or_else(damaged_record)?, found.is_public()))
+    }
+}
+
+fn damaged_record() -> s3s::S3Error {
+    s3_error!(NoSuchUpload, "the upload's record was damaged")
 }
 
 impl UploadRecord {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use cairn_client::{Client, ClientError, CommitOptions, CommitTarget, Composition, FoundBlob, UserAttributeError};
-use cairn_proto::records::{DELIMITER, Key, KeyEntry, Precondition, StampedEntry, UserAttributeChange};
+use cairn_proto::records::{AttributeMerge, DELIMITER, Key, KeyEntry, Precondition, StampedEntry, UserAttributeChange};
 use cairn_report::Failure;
 
 use crate::key_streams::is_marker;
@@ -63,9 +63,12 @@ pub(super) async fn copy_blob(
         let why = "the source is unreadable, so its copy would be too; start its nodes (see cairn status)";
         return Err(Failure::Incomplete(why.to_owned()));
     }
+    let merge = Some(AttributeMerge::NARROW_ACCESS);
     let precondition = match target {
         Target::Absent => Precondition::Absent,
-        Target::Unknown => return Ok(commit_copy(client, key, source, Precondition::None).await.map(|_| true)?),
+        Target::Unknown => {
+            return Ok(commit_copy(client, key, source, Precondition::None, merge).await.map(|_| true)?);
+        }
         Target::Exists(current) if is_marker(key) && source.entry().size_bytes == 0 => {
             return update_directory(client, &source, key, current.entry, old).await.map_err(|error| match error {
                 UserAttributeError::Client(error) => changed_meanwhile(error),
@@ -78,19 +81,21 @@ pub(super) async fn copy_blob(
             Precondition::Blob(current.entry.blob)
         }
     };
-    commit_copy(client, key, source, precondition).await.map(|_| true).map_err(changed_meanwhile)
+    commit_copy(client, key, source, precondition, merge).await.map(|_| true).map_err(changed_meanwhile)
 }
 
 /// Compares the extents, because digests can be forged and depend on the layout.
 fn is_copy_of(copy: &FoundBlob, source: &FoundBlob) -> bool {
-    let outline = |file: StampedEntry| (file.entry.size_bytes, file.entry.attributes, file.etag);
+    let outline = |file: StampedEntry| (file.entry.size_bytes, file.entry.attributes.kind(), file.etag);
+    let (own, copied) = (copy.entry().attributes, source.entry().attributes);
     outline(copy.stamped_entry()) == outline(source.stamped_entry())
+        && (own == copied || own == AttributeMerge::NARROW_ACCESS.apply(own, copied))
         && copy.user_attributes() == source.user_attributes()
         && copy.blob().extents == source.blob().extents
 }
 
-/// Gives an existing marker the attributes of `source`, as `cp -a` does. It keeps its other extended attributes, and
-/// needs no right to replace it.
+/// Gives an existing marker the time and the extended attributes of `source`, and removes the permissions that `source`
+/// lacks. Needs no right to replace the marker.
 async fn update_directory(
     client: &Client,
     source: &FoundBlob,
@@ -98,7 +103,7 @@ async fn update_directory(
     current: KeyEntry,
     old: Option<&FoundBlob>,
 ) -> Result<bool, UserAttributeError> {
-    let attributes = source.entry().attributes.with_type_of(&current.attributes);
+    let attributes = AttributeMerge::NARROW_ACCESS.apply_to_marker(current.attributes, source.entry().attributes);
     let mut has_changed = attributes != current.attributes;
     if has_changed {
         client.set_attributes(key, current.blob, attributes).await?;
@@ -113,15 +118,17 @@ async fn update_directory(
     Ok(has_changed)
 }
 
-/// Commits a blob with the extents, the attributes and the stored ETag of `source`.
+/// Commits a blob with the extents, the attributes and the stored ETag of `source`. A replaced file keeps the attributes
+/// that `attribute_merge` selects.
 pub(crate) async fn commit_copy(
     client: &Client,
     key: &Key,
     source: Arc<FoundBlob>,
     precondition: Precondition,
+    attribute_merge: Option<AttributeMerge>,
 ) -> Result<KeyEntry, ClientError> {
     let (user_attributes, etag) = (Some(source.user_attributes().clone()), source.stamped_entry().etag);
-    let options = CommitOptions { user_attributes, etag, ..CommitOptions::default() };
+    let options = CommitOptions { user_attributes, attribute_merge, etag, ..CommitOptions::default() };
     let target = CommitTarget { key: key.clone(), precondition, attributes: source.entry().attributes, options };
     Ok(Box::pin(client.commit_composition(Composition::of_blob(source), target)).await?.entry)
 }

@@ -47,6 +47,7 @@ for number in range(70):
 with open('src/sparse', 'wb') as file:
     file.seek(8 << 20)
     file.write(b'end')
+os.umask(0)
 os.makedirs('src/empty')
 os.symlink('../big', 'src/d/link')
 os.symlink('/no/such', 'src/dangling')

@@ -48,6 +48,7 @@ pub(super) fn run_script(cluster: &DevCluster, name: &str, script: &str) {
 }
 
 const ROUND_TRIP: &str = r"
+os.umask(0)
 write('src/big', os.urandom(3_000_000))
 for number in range(40):
     write(f'src/d/{number % 3}/f {number}', b'x' * number)

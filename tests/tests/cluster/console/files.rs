@@ -42,6 +42,23 @@ fn routes_change_exactly_the_named_files() {
     check_sharing(&cluster, &tab);
 }
 
+#[test]
+fn upload_fails_instead_of_creating_a_renamed_directory_again() {
+    let cluster = DevCluster::start(ClusterOptions::small().s3());
+    let tab = Tab::of_administrator(&cluster);
+    tab.ok("POST directory", &json!({"key": "home/private/"}));
+    let begun = tab.send_parts("home/private/new/diary", b"secret");
+    cluster.run(&["mv", "-r", "home/private", "home/moved"]).expect_success();
+    assert_eq!(tab.error("POST upload/complete", &begun), "changed");
+    let next = json!({"key": "home/private/next", "size": 1, "inside": "home/private/"});
+    assert_eq!(tab.error("POST upload", &next), "changed");
+    assert_eq!(
+        tab.error("POST directory", &json!({"key": "home/private/empty/", "inside": "home/private/"})),
+        "changed"
+    );
+    assert_eq!(stored_keys(&cluster, "home/*"), ["home/", "home/moved/"]);
+}
+
 fn check_pages(tab: &Tab) {
     let page = send(&tab.address, "GET", "", "", &[]);
     assert!(page.status == 200 && page.head.contains("require-trusted-types-for") && !page.head.contains("cookie"));

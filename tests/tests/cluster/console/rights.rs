@@ -84,7 +84,6 @@ fn requests(administrator: &Tab, upload: &Value, secret: &str) -> Vec<(&'static 
         ("GET uploads", json!({"prefix": ""}), Denied),
         ("GET uploads", json!({"prefix": "hidden/"}), Denied),
         ("DELETE uploads", json!({"key": unfinished["key"], "id": unfinished["id"]}), Denied),
-        ("GET rename/losses", json!({"key": "hidden/"}), Denied),
         ("POST buckets", json!({"name": "another"}), Denied),
         ("PUT bucket/quota", json!({"name": "own", "limit_bytes": 1}), Denied),
         ("PUT bucket/versioning", json!({"name": HIDDEN, "enabled": true}), Denied),

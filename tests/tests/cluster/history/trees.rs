@@ -202,11 +202,9 @@ assert "to undo" not in run(*revert, "--no-undo") and run("ls") == ""
 fn commands_explain_directories_and_paths() {
     run(r#"
 good = change("mkdir -p d/sub d2; echo 1 | tee d/a d/gone d/sub/b d2/c; rm d/gone; mv d/a d/moved")
-for command in ["rm s3://d/", "undelete d/", f"revert d/ --at {good}", "rm --purge --yes s3://d/"]:
-    assert "not affected; add -r" in run(*command.split()), command
-assert all("add -r" in run("rm", name, code=3) for name in ["d", "d/", "s3://d"])
-assert "all users of a mount can enter it" in run("rm", "s3://d2/")
-run("undelete", "d2/")
+assert "not affected; add -r" in run("revert", "d/", "--at", good)
+assert all("add -r" in run("rm", name, code=3) for name in ["d", "s3://d"])
+assert all("add -r" in run("rm", *options, "s3://d/", code=1) for options in [[], ["--purge", "--yes"]])
 
 assert run("versions", f"{tree}/d/sub/b") == run("versions", "d/sub/b")
 run("rm", "d/sub/b"), run("undelete", f"{tree}/d/sub/b")
@@ -219,7 +217,7 @@ with mounted("--prefix", "d/", "-o", "directories") as inner:
         return subprocess.run([cairn, "cat", key], cwd=f"{inner}/sub", env={}, capture_output=True, text=True)
     assert inside("s3://d2/c").stdout == inside("b").stdout == "1\n" and '"d/gone"' in inside("../gone").stderr
 
-assert run("rm", "-r", "d/sub") == "" and keys("d*") == ["d/moved", "d2/", "d2/c"]
+assert run("rm", "-r", "d/sub") == "" and keys("d*") == ["d/", "d/moved", "d2/", "d2/c"]
 run("rm", "-r", "d/sub", code=3), run("rm", "-rf", "d/sub"), run("rm", "-r", "", code=2)
 assert "4 former keys" in run("rm", "-r", "--purge", "d", code=2)
 assert run("rm", "-r", "--purge", "--yes", "d") == ""

@@ -209,7 +209,7 @@ with mounted("--prefix", "cp/", "-o", "directories") as one:
     put("cp/link", b"small")
     put("cp/empty", b"changed")
     os.setxattr(f"{one}/empty", "user.extra", b"")
-    run("rm", "cp/small", "cp/dangling", "cp/sub/")
+    run("rm", "cp/small", "cp/dangling"), run("rm", "-r", "cp/sub/")
     report = run("backup", "restore", backup, code=4)
     assert all(f"cp/{name}" in report for name in ("bare", "large", "link", "empty")), report
     run("backup", "restore", backup, "--overwrite")

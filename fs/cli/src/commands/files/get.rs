@@ -31,8 +31,8 @@ pub(crate) struct GetArguments {
     /// Destination file or directory; `-` for standard output [default: the last component of the key]
     file: Option<PathBuf>,
 
-    /// Download the keys under KEY/ into the directory FILE, with permissions, times, links and user.* attributes, but
-    /// not owners; s3:// means all keys
+    /// Download the keys under KEY/ into the directory FILE, with permissions (less the umask), times, links and
+    /// user.* attributes, but not owners; s3:// means all keys
     #[arg(short, long, conflicts_with = "version_id")]
     recursive: bool,
 

@@ -1,7 +1,6 @@
-use cairn_client::{Client, ClientError, DirectoryChange};
+use cairn_client::{Client, DirectoryChange};
 use cairn_proto::records::{InvalidKey, Key};
 use cairn_report::{ExitStatus, Failure};
-use cairn_undo::LeftBehind;
 use clap::Args;
 
 use crate::connection::ClusterArguments;
@@ -61,14 +60,7 @@ impl MvArguments {
         if !source.may_be_directory() {
             return Err(Failure::usage("the source is a file; omit -r"));
         }
-        let rename = async |client: &Client| {
-            let left = LeftBehind::read(client, &old).await;
-            let change = client.rename_directory(&old, &new, self.no_replace).await;
-            if matches!(change, Ok(DirectoryChange::Done)) && old != new {
-                warn_of(left);
-            }
-            change
-        };
+        let rename = async |client: &Client| client.rename_directory(&old, &new, self.no_replace).await;
         match self.cluster.with_client("mv", rename).await? {
             DirectoryChange::Done => Ok(ExitStatus::Done),
             DirectoryChange::NotEmpty => {
@@ -76,24 +68,5 @@ impl MvArguments {
             }
             DirectoryChange::TooLarge => Err(Failure::DirectoryTooLarge),
         }
-    }
-}
-
-fn warn_of(left: Result<LeftBehind, ClientError>) {
-    let LeftBehind { settings, quotas } = match left {
-        Ok(left) => left,
-        Err(error) => return console::warning(format_args!("quotas and bucket settings do not move; {error}")),
-    };
-    if !settings.is_empty() {
-        console::warning(format_args!(
-            "the bucket has lost these settings: {}; set them again, or reverse the rename with cairn undo",
-            settings.join(", ")
-        ));
-    }
-    for prefix in quotas {
-        let prefix = console::name_in_message(&prefix);
-        console::warning(format_args!(
-            "the quota on {prefix} stays with that name; set a new one with cairn quota set"
-        ));
     }
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use cairn_client::{Client, WritePath};
 use cairn_codec::Layout;
-use cairn_proto::records::{InvalidKey, Key, KeyEntry};
+use cairn_proto::records::{AttributeMerge, InvalidKey, Key, KeyEntry};
 use cairn_report::{ExitStatus, Failure};
 use cairn_undo::key_streams::is_marker;
 use clap::Args;
@@ -28,7 +28,8 @@ pub(crate) struct PutArguments {
     /// File to upload; `-` for standard input
     file: PathBuf,
 
-    /// Name of the stored file, or a directory to store it in [default: the file's name]
+    /// Name of the stored file, or a directory to store it in; a replaced file keeps its mode and owner
+    /// [default: the file's name]
     key: Option<String>,
 
     /// Upload the contents of the directory FILE under KEY/, with modes, times, links and user.* attributes
@@ -95,7 +96,8 @@ impl PutArguments {
             let key = if let Some(name) = name { target.key_for(client, name).await? } else { target.key()? };
             let mut progress = Progress::new(key.as_str(), source.size_bytes());
             let creates_directory = is_marker(&key) && !target.is_explicit();
-            let to = Destination { client, key: &key, layout: self.layout, creates_directory };
+            let (layout, merge) = (self.layout, AttributeMerge::KEEP_ACCESS);
+            let to = Destination { client, key: &key, layout, creates_directory, merge };
             let entry = to.store(&mut source, &mut progress).await?;
             Ok::<_, Failure>((key, entry))
         };

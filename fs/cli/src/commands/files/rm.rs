@@ -4,9 +4,12 @@ mod purge;
 mod tree;
 mod version;
 
+use std::cmp::Reverse;
+
 use cairn_client::{Client, ClientError, NameChange, NameChangeKind};
-use cairn_proto::records::{Key, VersionId};
+use cairn_proto::records::{Key, VersionId, parent_markers};
 use cairn_report::{ExitStatus, Failure};
+use cairn_undo::key_streams::is_marker;
 use clap::{ArgGroup, Args};
 use futures_util::{StreamExt, stream};
 
@@ -83,23 +86,15 @@ impl RmArguments {
                 Err(refusal) => Err(refusal),
             };
             let is_missing = matches!(result, Err(Failure::Client(ClientError::KeyNotFound { .. })));
-            let is_deleted = result.is_ok();
+            let is_done = result.is_ok() || is_missing;
             match result {
                 Ok(ExitStatus::Done) => {}
                 Ok(failed) => status = failed,
                 Err(_) if is_missing && self.force => {}
                 Err(failure) => status = console::key_failure("rm", text, &failure),
             }
-            if !self.recursive
-                && is_key
-                && note_contents(&client, "rm", name, !is_missing, contents).await
-                && is_deleted
-            {
-                let name = console::name_in_message(text);
-                console::warning(format_args!(
-                    "{name} has lost its mode and owner, so all users of a mount can enter it; \
-                     to close it, use chown and chmod"
-                ));
+            if !self.recursive && is_key && is_done {
+                note_contents(&client, "rm", name, !is_missing, contents).await;
             }
         }
         client.close().await;
@@ -119,8 +114,23 @@ impl RmArguments {
         })
     }
 
-    /// Returns the result for each key, in order.
+    /// Returns the result for each key, in order. A marker can go only after the keys below it, so markers come last.
     async fn remove(&self, client: &Client, keys: impl Iterator<Item = &Key>) -> Vec<Result<(), Failure>> {
+        let mut steps: Vec<(usize, &Key)> = keys.enumerate().collect();
+        let rank = |key: &Key| is_marker(key).then(|| Reverse(parent_markers(key.as_str()).count()));
+        steps.sort_by_key(|(_, key)| rank(key));
+        let mut results = Vec::with_capacity(steps.len());
+        for level in steps.chunk_by(|one, other| rank(one.1) == rank(other.1)) {
+            let keys: Vec<&Key> = level.iter().map(|(_, key)| *key).collect();
+            let removed = self.remove_all(client, keys.into_iter()).await;
+            results.extend(level.iter().map(|(position, _)| *position).zip(removed));
+        }
+        results.sort_by_key(|(position, _)| *position);
+        results.into_iter().map(|(_, result)| result).collect()
+    }
+
+    /// Deletes keys that do not depend on each other, and returns the result for each, in order.
+    async fn remove_all(&self, client: &Client, keys: impl Iterator<Item = &Key>) -> Vec<Result<(), Failure>> {
         if self.purge {
             return stream::iter(keys)
                 .map(|key| purge(client, key, self.yes))

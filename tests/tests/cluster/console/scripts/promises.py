@@ -1,11 +1,9 @@
 """What the console says has happened, and what it offers works."""
 
 import os
-import subprocess
 
 from botocore.exceptions import ClientError
 from fixture import DEV_KEY, AccessKey, ConsoleTest, cairn, fetch, s3, write_tree
-from webdriver import DEADLINE_S
 
 CORS = {"CORSRules": [{"AllowedOrigins": ["*"], "AllowedMethods": ["GET"]}]}
 BAR = """const parts = [...document.querySelectorAll("#space .spare i")].map(part => part.offsetWidth);
@@ -72,34 +70,16 @@ class Promises(ConsoleTest):
         self.click("Undo this change")
         self.see_mounted({"file": b"1"})
 
-    def test_rename_of_a_bucket_names_the_settings_that_it_loses(self) -> None:
-        for name in [self.name, f"{self.name}-mv"]:
-            s3().create_bucket(Bucket=name)
-            s3().put_bucket_cors(Bucket=name, CORSConfiguration=CORS)
-            cairn("quota", "set", f"{name}/", "--bytes", "1MiB")
+    def test_rename_of_a_bucket_with_settings_is_refused(self) -> None:
+        s3().create_bucket(Bucket=self.name)
+        s3().put_bucket_cors(Bucket=self.name, CORSConfiguration=CORS)
         self.open("files")
-        self.act_on(self.prefix, "Move")
-        self.see("loses these settings")
-        self.confirm("Cancel")
         self.act_on(self.prefix, "Rename")
-        self.see(f"The bucket {self.name} loses these settings: CORS rules.")
-        self.see(f"The quota on {self.prefix} stays with the old name")
         self.type("New name", f"{self.name}-new")
-        self.confirm("Rename")
-        with self.assertRaisesRegex(ClientError, "NoSuchCORSConfiguration"):
-            s3().get_bucket_cors(Bucket=f"{self.name}-new")
-        self.click("Undo", context="Renamed")
-        self.click("Undo this change")
-        self.see("The change is undone")
+        self.click("Rename")
+        self.see("would drop these settings")
+        self.confirm("Cancel")
         self.assertEqual(s3().get_bucket_cors(Bucket=self.name)["CORSRules"], CORS["CORSRules"])
-
-        def warnings_of_move(old: str, new: str) -> str:
-            command = [os.environ["TEST_CAIRN"], "mv", "-r", f"{self.name}-{old}", f"{self.name}-{new}"]
-            return subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=True).stderr
-
-        expected = f"(?s)lost these settings: CORS rules.*quota on .?{self.name}-mv/"
-        self.assertRegex(warnings_of_move("mv", "moved"), expected)
-        self.assertEqual(warnings_of_move("moved", "again"), "")
 
     def test_key_without_the_rights_is_promised_no_undo(self) -> None:
         write_tree(self.mounted, {"b": b"2"})

@@ -151,7 +151,7 @@ impl Fixture {
     }
 
     pub(super) fn remove_all(&self) {
-        self.keys().iter().for_each(|key| self.remove(key.as_str()));
+        self.keys().iter().rev().for_each(|key| self.remove(key.as_str()));
     }
 
     pub(super) fn layout(&self, name: &str) -> String {

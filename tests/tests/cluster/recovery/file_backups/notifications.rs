@@ -102,11 +102,9 @@ fn returning_bucket_reports_its_files_or_its_missing_rules() {
     let fixture = Fixture::with_notifying_bucket(ClusterOptions::small());
     let run = |line: &str| fixture.cluster.run(&line.split(' ').collect::<Vec<_>>());
     run("snapshot create before").expect_success();
-    let (delete, rename, revert) = ("rm -r photos/", "mv -r photos/ moved/", "revert -r photos/ --at before --yes");
-    for (accident, command) in
-        [(delete, "undo --yes"), (delete, "undelete -r photos"), (delete, revert), (rename, "undo --yes")]
-    {
-        run(accident).expect_success();
+    assert_stderr_contains(&run("mv -r photos/ moved/").expect_code(1), "notification");
+    for command in ["undo --yes", "undelete -r photos", "revert -r photos/ --at before --yes"] {
+        run("rm -r photos/").expect_success();
         assert_eq!(fixture.waiting_keys(), [""; 0]);
         run(command).expect_success();
         assert_eq!(fixture.rules(), Some(rules("saved")), "{command}");

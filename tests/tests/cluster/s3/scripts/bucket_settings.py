@@ -96,14 +96,14 @@ class BucketSettings(RightsTest):
         self.create_key(all="")
         site, program = f"{self.bucket}/", os.environ["TEST_CAIRN"]
         point = json.loads(cairn("changes", site, "--limit", "1", "--json"))["after"]
-        remove, move = ["rm", "-r", site], ["mv", "-r", site, f"{self.bucket}-moved/"]
+        remove = ["rm", "-r", site]
         undo, revert = ["undo", self.bucket, "--all", "--pause", "1m"], ["revert", "-r", site, "--at", point]
 
         cairn(*remove)
         report = run(program, *undo, "--yes", "--json", "--access-key", self.scratch / "key.pem", exit_codes=[5])
         self.assertEqual((json.loads(report)["unrestored_settings"], self.public_keys()), (2, []))
         self.assertIn(f"publish {site}own", run(program, *undo, exit_codes=[2]))
-        for accident, cure in [(["ls"], undo), (move, undo), (remove, ["undelete", "-r", site]), (remove, revert)]:
+        for accident, cure in [(["ls"], undo), (remove, ["undelete", "-r", site]), (remove, revert)]:
             cairn(*accident)
             cairn(*cure, "--yes")
             self.assertEqual(self.public_keys(), ["open", "own"], cure)

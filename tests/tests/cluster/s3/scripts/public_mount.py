@@ -30,5 +30,5 @@ class PublicMount(BucketTest):
         self.assertEqual(self.public_keys(), ["kept", "link"])
         self.assertEqual(Request("GET", f"/{self.bucket}/link").send().body, b"secret")
 
-        root.rename(MOUNT / "renamed-bucket").rename(root)
-        self.assertEqual(self.public_keys(), [])
+        self.assertRaises(PermissionError, root.rename, MOUNT / "renamed-bucket")
+        self.assertEqual(self.public_keys(), ["kept", "link"])

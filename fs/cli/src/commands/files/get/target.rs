@@ -1,6 +1,6 @@
 use std::fs::{File, OpenOptions, Permissions};
-use std::io::{self, Write};
-use std::os::unix::fs::PermissionsExt;
+use std::io::{self, Seek, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -10,10 +10,12 @@ use cairn_client::{Client, FoundBlob, VerifiedRows};
 use cairn_disk::{AtomicFile, append_hole};
 use cairn_proto::records::Attributes;
 use cairn_report::Failure;
+use nix::libc::O_NOFOLLOW;
 
+use crate::commands::files::local_attributes::{copy_access, without_umask};
 use crate::output::{Progress, console};
 
-/// The destination of `cairn get`. A regular file is replaced atomically.
+/// The destination of `cairn get`. A regular file is replaced atomically if its owner can be kept that way.
 #[derive(Debug)]
 pub(crate) enum GetTarget {
     /// Standard output.
@@ -30,6 +32,8 @@ pub(crate) struct RegularTarget {
     file: AtomicFile,
     path: PathBuf,
     attributes: Attributes,
+    /// Whether a replaced file loses the permissions that `attributes` lack.
+    narrows_mode: bool,
 }
 
 impl GetTarget {
@@ -102,7 +106,17 @@ impl RegularTarget {
     /// Starts a file that will replace whatever is at `path`. A symbolic link there is replaced, not followed.
     pub(super) fn create(path: PathBuf, attributes: &Attributes) -> Result<Self, Failure> {
         let file = AtomicFile::create(&path);
-        Ok(Self { file: file.map_err(Failure::file("create", path.clone()))?, path, attributes: *attributes })
+        Ok(Self {
+            file: file.map_err(Failure::file("create", path.clone()))?,
+            path,
+            attributes: *attributes,
+            narrows_mode: false,
+        })
+    }
+
+    /// Makes a replaced file lose the permissions that the stored file lacks.
+    pub(super) fn narrowing_mode(self) -> Self {
+        Self { narrows_mode: true, ..self }
     }
 
     /// Returns the file, which has no name yet.
@@ -111,14 +125,42 @@ impl RegularTarget {
     }
 
     fn finish(self) -> Result<(), Failure> {
-        let Self { file, path, attributes } = self;
-        let finish = || {
-            file.as_file().set_permissions(Permissions::from_mode(attributes.mode & 0o777))?;
-            file.as_file().set_modified(modified(&attributes))?;
-            file.publish()
-        };
-        finish().map_err(Failure::file("write", path.clone()))
+        let path = self.path.clone();
+        self.publish().map_err(Failure::file("write", path))
     }
+
+    /// Stores the file. As with `cp`, a new one is subject to the umask, and a replaced one keeps its mode and owner.
+    fn publish(self) -> io::Result<()> {
+        let Self { file, path, attributes, narrows_mode } = self;
+        let old = match std::fs::symlink_metadata(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            found => Some(found?).filter(std::fs::Metadata::is_file),
+        };
+        let stored = attributes.mode & 0o777;
+        let kept = |mode: u32| mode & if narrows_mode { stored } else { 0o777 };
+        let mode = old.as_ref().map_or(without_umask(stored), |old| kept(old.mode()));
+        if let Some(old) = old
+            && !copy_access(file.as_file(), &path, &old)?
+        {
+            return overwrite(&path, file.as_file(), (mode != old.mode() & 0o777).then_some(mode));
+        }
+        file.as_file().set_permissions(Permissions::from_mode(mode))?;
+        file.as_file().set_modified(modified(&attributes))?;
+        file.publish()
+    }
+}
+
+/// Copies the verified `contents` into the file at `path`, which keeps its owner that way. Sets `mode` first, if given.
+fn overwrite(path: &Path, mut contents: &File, mode: Option<u32>) -> io::Result<()> {
+    let mut file = OpenOptions::new().write(true).custom_flags(O_NOFOLLOW).open(path)?;
+    if let Some(mode) = mode {
+        file.set_permissions(Permissions::from_mode(mode))?;
+    }
+    file.set_len(0)?;
+    contents.rewind()?;
+    io::copy(&mut contents, &mut file)?;
+    // Network file systems report failed writes on close.
+    Ok(nix::unistd::close(file)?)
 }
 
 /// Returns the modification time, or the start of 1970 if the system cannot represent it.
@@ -151,24 +193,25 @@ pub(super) async fn download(
 mod tests {
     use super::GetTarget;
     use cairn_proto::records::Attributes;
-    use std::os::unix::fs::MetadataExt;
+    use std::os::unix::fs::{MetadataExt, PermissionsExt};
     use std::path::Path;
 
     const ATTRIBUTES: Attributes =
         Attributes { mode: 0o640, uid: 0, gid: 0, mtime_seconds: 1_700_000_000, mtime_nanoseconds: 5 };
 
     #[test]
-    fn file_is_replaced_atomically_with_mode_and_mtime() {
+    fn file_is_replaced_atomically_and_keeps_its_mode() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("f");
         std::fs::write(&path, "old").unwrap();
+        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600)).unwrap();
         let mut target = GetTarget::create(&path, &ATTRIBUTES).unwrap();
         target.write(b"new").unwrap();
         assert_eq!(std::fs::read(&path).unwrap(), b"old");
         target.finish().unwrap();
         assert_eq!(std::fs::read(&path).unwrap(), b"new");
         let metadata = std::fs::metadata(&path).unwrap();
-        assert_eq!((metadata.mode() & 0o7777, metadata.mtime(), metadata.mtime_nsec()), (0o640, 1_700_000_000, 5));
+        assert_eq!((metadata.mode() & 0o7777, metadata.mtime(), metadata.mtime_nsec()), (0o600, 1_700_000_000, 5));
         assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1);
     }
 

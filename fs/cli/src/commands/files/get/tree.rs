@@ -23,12 +23,12 @@ use nix::sys::time::TimeSpec;
 use super::listing::{NamedPage, list_named};
 use super::target::{GetTarget, RegularTarget, download, modified};
 use crate::arguments::history_point::warn_if_inexact;
-use crate::commands::files::local_attributes::write_user_attributes;
+use crate::commands::files::local_attributes::{without_umask, write_user_attributes};
 use crate::commands::files::tree_copy::{Copied, TreeCopy};
 use crate::names::Name;
 use crate::output::{Progress, console};
 
-/// The mode of a directory until it gets that of its marker.
+/// The permissions that a directory has at least while it is filled.
 const OWNER_ONLY: u32 = 0o700;
 
 /// The source and destination of a download.
@@ -66,9 +66,9 @@ impl TreeDownload {
         let jobs = stream::unfold(&mut walk, |walk| async move { walk.next().await.map(|job| (job, walk)) });
         copy.run(jobs, async |key, path, progress| fetch(view, key, &path?, progress).await).await?;
         // Creating an entry changes the time of its directory, and a directory's mode may forbid entering it.
-        for (key, marker, path) in walk.marked.into_iter().rev() {
+        for (key, marker, path, mode) in walk.marked.into_iter().rev() {
             let directory = stream::iter([(key.to_string(), path)]);
-            copy.run(directory, async |_, path, _| finish_directory(view, &key, &marker, &path).await).await?;
+            copy.run(directory, async |_, path, _| finish_directory(view, &key, &marker, &path, mode).await).await?;
         }
         Ok(copy.finish().1)
     }
@@ -89,8 +89,8 @@ struct RemoteWalk<'a> {
     files: Vec<(Key, PathBuf)>,
     /// At most one page of subdirectories for each ancestor of the current directory.
     unlisted: Vec<Unlisted>,
-    /// The directories that get the attributes of their markers at the end, parents first.
-    marked: Vec<(Key, StampedEntry, PathBuf)>,
+    /// The directories that get the attributes of their markers at the end, with their modes, parents first.
+    marked: Vec<(Key, StampedEntry, PathBuf, u32)>,
 }
 
 impl<'a> RemoteWalk<'a> {
@@ -108,12 +108,10 @@ impl<'a> RemoteWalk<'a> {
             let (shown, operand) = (name.name(prefix), name.operand(prefix));
             console::warning(format_args!("{shown} had no files at that time; see cairn versions -r {operand}"));
         }
-        if root.is_dir() {
-            page.marker = None;
-        } else {
-            enter_directory(root, page.marker.is_some())?;
-        }
         let mut walk = Self { view, files: Vec::new(), unlisted: Vec::new(), marked: Vec::new() };
+        if !root.is_dir() {
+            walk.enter(root, page.marker.take())?;
+        }
         walk.queue(prefix, root, page);
         Ok(walk)
     }
@@ -131,17 +129,23 @@ impl<'a> RemoteWalk<'a> {
     }
 
     async fn list(&mut self, Unlisted { prefix, path, after }: &Unlisted) -> Result<(), Failure> {
-        let page = list_named(self.view, prefix, after.as_ref()).await?;
+        let mut page = list_named(self.view, prefix, after.as_ref()).await?;
         if after.is_none() {
-            enter_directory(path, page.marker.is_some())?;
+            self.enter(path, page.marker.take())?;
         }
         self.queue(prefix, path, page);
         Ok(())
     }
 
+    fn enter(&mut self, path: &Path, marker: Option<(Key, StampedEntry)>) -> Result<(), Failure> {
+        let stored = marker.as_ref().map(|(_, marker)| marker.entry.attributes.permissions());
+        let mode = enter_directory(path, stored).map_err(Failure::file("create the directory", path))?;
+        self.marked.extend(marker.zip(mode).map(|((key, entry), mode)| (key, entry, path.to_owned(), mode)));
+        Ok(())
+    }
+
     fn queue(&mut self, prefix: &str, path: &Path, page: NamedPage) {
-        let NamedPage { marker, files, directories, continue_after } = page;
-        self.marked.extend(marker.map(|(key, entry)| (key, entry, path.to_owned())));
+        let NamedPage { files, directories, continue_after, .. } = page;
         self.files.extend(files.into_iter().rev().map(|(key, name)| (key, path.join(name))));
         if continue_after.is_some() {
             self.unlisted.push(Unlisted { prefix: prefix.to_owned(), path: path.to_owned(), after: continue_after });
@@ -153,32 +157,40 @@ impl<'a> RemoteWalk<'a> {
 }
 
 /// Creates a directory, or checks that one exists. Fails if anything else is at `path`, even a link to a directory.
-fn enter_directory(path: &Path, has_marker: bool) -> Result<(), Failure> {
-    let enter = || match DirBuilder::new().mode(if has_marker { OWNER_ONLY } else { 0o777 }).create(path) {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-            let existing = fs::symlink_metadata(path)?;
-            if !existing.is_dir() {
-                return Err(io::Error::other("a file or symbolic link has that name; remove it"));
-            }
-            // An earlier download may have made the directory read-only.
-            let mode = existing.permissions().mode();
-            if has_marker && mode & OWNER_ONLY != OWNER_ONLY {
-                fs::set_permissions(path, Permissions::from_mode(mode | OWNER_ONLY))?;
-            }
-            Ok(())
-        }
-        created => created,
-    };
-    enter().map_err(Failure::file("create the directory", path))
+///
+/// Returns its final mode, if it has a `stored` one. An existing directory only loses the permissions that this lacks.
+fn enter_directory(path: &Path, stored: Option<u32>) -> io::Result<Option<u32>> {
+    match DirBuilder::new().mode(stored.map_or(0o777, |stored| stored | OWNER_ONLY)).create(path) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+        created => return created.map(|()| stored.map(without_umask)),
+    }
+    let existing = fs::symlink_metadata(path)?;
+    if !existing.is_dir() {
+        return Err(io::Error::other("a file or symbolic link has that name; remove it"));
+    }
+    let Some(stored) = stored else { return Ok(None) };
+    let old = existing.permissions().mode();
+    let mode = old & (stored | !0o777);
+    // An earlier download may have made the directory read-only.
+    if old != mode | OWNER_ONLY {
+        fs::set_permissions(path, Permissions::from_mode(mode | OWNER_ONLY))?;
+    }
+    Ok(Some(mode))
 }
 
-async fn finish_directory(view: &KeyView, key: &Key, marker: &StampedEntry, path: &Path) -> Result<Copied, Failure> {
+async fn finish_directory(
+    view: &KeyView,
+    key: &Key,
+    marker: &StampedEntry,
+    path: &Path,
+    mode: u32,
+) -> Result<Copied, Failure> {
     let found = if marker.has_user_attributes { view.user_attributes(key).await? } else { None };
     let (directory, attributes) = (File::open(path).map_err(Failure::file("open", path))?, marker.entry.attributes);
     let written = found.map_or(Ok(()), |(_, user_attributes)| write_user_attributes(&directory, &user_attributes));
     directory
         .set_modified(modified(&attributes))
-        .and_then(|()| directory.set_permissions(Permissions::from_mode(attributes.permissions())))
+        .and_then(|()| directory.set_permissions(Permissions::from_mode(mode)))
         .map_err(Failure::file("set the mode and time of", path))?;
     written.map(|()| Copied::Directory).map_err(Failure::file("set the extended attributes of", path))
 }
@@ -196,12 +208,12 @@ async fn fetch(view: &KeyView, key: &str, path: &Path, mut progress: Progress) -
     if attributes.kind().is_special() {
         let create = |hidden: &Path| {
             mknod(hidden, SFlag::from_bits_truncate(attributes.mode), Mode::empty(), 0)?;
-            fs::set_permissions(hidden, Permissions::from_mode(attributes.mode & 0o777))
+            fs::set_permissions(hidden, Permissions::from_mode(without_umask(attributes.mode & 0o777)))
         };
         replace_with(path, create, &blob).map_err(Failure::file("create", path))?;
         return Ok(Copied::File { size_bytes });
     }
-    let target = RegularTarget::create(path.to_owned(), &attributes)?;
+    let target = RegularTarget::create(path.to_owned(), &attributes)?.narrowing_mode();
     // The contents are stored even if the extended attributes cannot be.
     let written = write_user_attributes(target.as_file(), blob.user_attributes());
     download(view.client(), blob, GetTarget::Regular(target), &mut progress).await?;

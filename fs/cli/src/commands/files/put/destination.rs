@@ -1,7 +1,7 @@
 use cairn_client::{BlobWriter, Client, ClientError, Precondition};
 use cairn_codec::Layout;
 use cairn_disk::Piece;
-use cairn_proto::records::{Key, KeyEntry};
+use cairn_proto::records::{AttributeMerge, Key, KeyEntry};
 use cairn_report::Failure;
 
 use super::source::PutSource;
@@ -22,6 +22,8 @@ pub(super) struct Destination<'a> {
     pub(super) layout: Option<Layout>,
     /// Whether the key is a new marker, which gets no data.
     pub(super) creates_directory: bool,
+    /// The attributes that a replaced file keeps.
+    pub(super) merge: AttributeMerge,
 }
 
 impl Destination<'_> {
@@ -46,6 +48,7 @@ impl Destination<'_> {
         }
         let precondition = if self.creates_directory { Precondition::Absent } else { Precondition::None };
         let mut writer = self.client.writer(self.key.clone(), precondition, self.layout);
+        writer.set_attribute_merge(self.merge.clone());
         match copy(source, &mut writer, progress).await {
             Ok(()) => Ok(writer.commit(source.attributes()).await?),
             Err(failure) => {

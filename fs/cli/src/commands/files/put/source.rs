@@ -6,10 +6,11 @@ use std::time::SystemTime;
 use cairn_disk::{HoleCursor, Piece};
 use cairn_proto::records::Attributes;
 use cairn_report::Failure;
-use nix::sys::stat::{Mode, umask};
 use nix::unistd::{getegid, geteuid};
 use tokio::fs::File;
 use tokio::io::{AsyncReadExt, AsyncSeekExt, Stdin, stdin};
+
+use crate::commands::files::local_attributes::without_umask;
 
 /// Maximum number of bytes per file read.
 const READ_LIMIT_BYTES: usize = 1 << 20;
@@ -103,11 +104,8 @@ pub(super) fn file_attributes(metadata: &std::fs::Metadata) -> Attributes {
 
 fn default_attributes() -> Attributes {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    // The umask can only be read by setting it. No other thread creates files in the meantime.
-    let mask = umask(Mode::empty());
-    umask(mask);
     Attributes {
-        mode: 0o666 & !mask.bits(),
+        mode: without_umask(0o666),
         uid: geteuid().as_raw(),
         gid: getegid().as_raw(),
         mtime_seconds: i64::try_from(now.as_secs()).unwrap_or(i64::MAX),

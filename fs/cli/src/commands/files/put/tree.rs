@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 
 use cairn_client::{Client, ClientError, UserAttributeError};
 use cairn_codec::Layout;
-use cairn_proto::records::{Attributes, DELIMITER, FileKind, Key, KeyEntry, Precondition, UserAttributeChange};
+use cairn_proto::records::{
+    AttributeMerge, Attributes, DELIMITER, FileKind, Key, KeyEntry, Precondition, UserAttributeChange,
+};
 use cairn_report::{ExitStatus, Failure};
 use cairn_undo::key_streams::directory_prefix;
 use futures_util::stream;
@@ -129,7 +131,8 @@ impl Uploader<'_> {
         let (entry, copied) = if metadata.is_dir() {
             (self.write_marker(&key, file_attributes(&metadata)).await?, Copied::Directory)
         } else {
-            let to = Destination { client: self.client, key: &key, layout: self.layout, creates_directory: false };
+            let (layout, merge) = (self.layout, AttributeMerge::NARROW_ACCESS);
+            let to = Destination { client: self.client, key: &key, layout, creates_directory: false, merge };
             let entry = to.store(&mut PutSource::open(path).await?, &mut progress).await?;
             (entry, Copied::File { size_bytes: entry.size_bytes })
         };
@@ -152,8 +155,8 @@ impl Uploader<'_> {
         Ok(())
     }
 
-    /// Creates the marker of a directory. An existing one only gets the attributes, so that it keeps its file number and
-    /// any data, and the upload needs no right to overwrite it.
+    /// Creates the marker of a directory. An existing one only gets the time, and loses the permissions that
+    /// `attributes` lack. So it keeps its file number and any data, and the upload needs no right to overwrite it.
     async fn write_marker(&self, key: &Key, attributes: Attributes) -> Result<KeyEntry, Failure> {
         match self.client.writer(key.clone(), Precondition::Absent, self.layout).commit(attributes).await {
             Err(ClientError::KeyExists { .. }) => {}
@@ -161,6 +164,7 @@ impl Uploader<'_> {
         }
         let existing = self.client.view().entry(key).await?;
         let existing = existing.ok_or_else(|| ClientError::KeyChanged { key: key.to_string() })?;
+        let attributes = AttributeMerge::NARROW_ACCESS.apply_to_marker(existing.entry.attributes, attributes);
         if existing.entry.attributes != attributes {
             self.client.set_attributes(key, existing.entry.blob, attributes).await?;
         }

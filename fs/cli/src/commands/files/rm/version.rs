@@ -26,6 +26,10 @@ impl VersionRemoval<'_> {
             ObjectDeletion { key: self.key.clone(), version: Some(self.id), precondition: Precondition::None };
         let authority = VersionAuthority { bypasses_governance: self.bypasses_governance, on_behalf_of: None };
         let deleted = self.client.delete_objects(&[deletion], &authority).await.pop().transpose()?;
+        if deleted.is_some_and(|deleted| deleted.is_deferred) {
+            let why = "the version holds the mode and owner of a directory with files; delete those first";
+            return Err(Failure::Incomplete(why.to_owned()));
+        }
         if deleted.is_some_and(|deleted| deleted.existed) { Ok(()) } else { Err(no_such_version(self.id)) }
     }
 
