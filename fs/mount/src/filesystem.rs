@@ -19,9 +19,9 @@ mod writing;
 pub(crate) use inodes::Pages;
 pub(crate) use kernel::{Invalidation, NameCache};
 pub(crate) use locks::{Lock, LockError, LockFamily, LockKind, LockOwner, LockRange};
-pub(crate) use names::ListingUse;
 #[doc(hidden)]
 pub use names::flat_names;
+pub(crate) use names::{DirectoryEntry, ListingUse};
 pub use open_files::LostFile;
 pub use operations::Drained;
 pub(crate) use operations::{
@@ -34,6 +34,7 @@ pub use posix::origin_of_this_process;
 pub(crate) use posix::{AttributeChange, FileAttributes, Inode, OpenMode, run_for_caller};
 pub(crate) use posix::{CallerTable, file_is_waiting, is_being_killed, process_field, read_process_file};
 pub(crate) use posix::{ChangingThread, Opener, last_process};
+pub(crate) use posix::{READ, SEARCH, STICKY_BIT, User, WRITE};
 pub use store::ClientStore;
 pub(crate) use store::{BlobStore, StoreActivity};
 pub(crate) use writing::{Payload, PayloadBuffer};

@@ -242,6 +242,9 @@ impl Mount {
             .with_reply_limit(kernel_timeout.reply_limit());
         let mut files = FileSystem::new(store, options.files.clone());
         files.stall_limit = Some(options.deadline);
+        if !options.allow_other && !nix::unistd::geteuid().is_root() {
+            files.ignore_root_owner();
+        }
         let files = Arc::new(files);
         let store_error = |source| MountError::Store { path: path.to_path_buf(), source };
         if connection.is_established() {
@@ -261,6 +264,7 @@ impl Mount {
             ended: ended_sender,
             shows_extended_attributes: options.shows_extended_attributes,
             shown: options.shown,
+            allows_others: options.allow_other,
             last_requests: Arc::default(),
             description: Arc::clone(&description),
             lock_waits: Arc::default(),

@@ -10,8 +10,10 @@ mod listed_ranges;
 mod listing;
 mod remote_renames;
 mod touch_sender;
+mod unseen_markers;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use cairn_proto::records::Attributes;
 use parking_lot::Mutex;
@@ -20,13 +22,14 @@ use tokio::sync::Mutex as AsyncMutex;
 use crate::filesystem::inodes::InodeTable;
 use crate::filesystem::kernel::KernelCache;
 use crate::filesystem::options::FileSystemOptions;
-use crate::filesystem::store::Store;
+use crate::filesystem::store::{DirectoryAttributes, Store};
 use crate::filesystem::writing::SessionTable;
 use directory_table::DirectoryTable;
 use guards::{NameLocks, SubtreeLocks};
 use listed_ranges::ListedRanges;
 use remote_renames::MoveSuspects;
 use touch_sender::TouchSender;
+use unseen_markers::UnseenMarkers;
 
 pub(crate) use directories::NamedObject;
 pub(crate) use directory_path::{DirectoryPath, split_key};
@@ -56,7 +59,11 @@ pub(crate) struct Namespace {
     listed: ListedRanges,
     /// The attributes of a directory that has none stored.
     defaults: Attributes,
-    root: Mutex<Attributes>,
+    /// The root's own attributes, which its marker restricts.
+    root: Mutex<DirectoryAttributes>,
+    /// Whether the root shows the owner of its marker. Otherwise only that mode applies.
+    shows_root_owner: AtomicBool,
+    unseen: UnseenMarkers,
     root_turn: AsyncMutex<()>,
 }
 
@@ -85,7 +92,9 @@ impl Namespace {
             suspects: MoveSuspects::default(),
             listed: ListedRanges::default(),
             defaults,
-            root: Mutex::new(defaults),
+            root: Mutex::default(),
+            shows_root_owner: AtomicBool::new(true),
+            unseen: UnseenMarkers::default(),
             root_turn: AsyncMutex::new(()),
         }
     }

@@ -20,6 +20,7 @@ mod remove;
 mod rename;
 mod space;
 mod unmount;
+mod unseen_directories;
 mod waiting_files;
 
 use std::sync::Arc;

@@ -8,6 +8,7 @@ mod inode_number;
 mod killed_writer;
 mod lineage;
 mod open_mode;
+mod permission;
 mod process;
 mod system_call;
 mod typed_lines;
@@ -26,6 +27,7 @@ pub(crate) use inode_number::Inode;
 pub(crate) use killed_writer::{is_being_killed, terminating_signal};
 pub(crate) use open_mode::NO_CALLER;
 pub(crate) use open_mode::OpenMode;
+pub(crate) use permission::{READ, SEARCH, STICKY_BIT, User, WRITE};
 pub(crate) use process::{
     has_writable_descriptor, last_process, may_have_descriptor, parent_of, process_field, process_of, read_process_file,
 };

@@ -1,12 +1,14 @@
 //! Translates FUSE requests into file system operations.
 
 mod busy_files;
+mod directory_guard;
 mod entries;
 mod extended_attributes;
 mod file_io;
 mod handshake;
 mod listing;
 mod locks;
+mod open_mode;
 mod replies;
 
 use std::ffi::{OsStr, OsString};
@@ -15,15 +17,14 @@ use std::io::IoSlice;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use cairn_proto::records::FileKind;
 use fuser::{
     BsdFileFlags, CopyFileRangeFlags, Errno, FileHandle, Filesystem, Generation, INodeNo, IoctlFlags, KernelConfig,
-    LockOwner, OpenAccMode, OpenFlags, Owner, PollEvents, PollFlags, PollNotifier, RenameFlags, ReplyAttr, ReplyCreate,
-    ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek,
-    ReplyOpen, ReplyPoll, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request, RequestId, StatxMask, TimeOrNow,
-    WriteFlags,
+    LockOwner, OpenFlags, Owner, PollEvents, PollFlags, PollNotifier, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
+    ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen,
+    ReplyPoll, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request, RequestId, StatxMask, TimeOrNow, WriteFlags,
 };
 use tokio::sync::watch;
 
@@ -35,13 +36,15 @@ use super::metrics::READ_BYTES;
 use super::options::ShownAttributes;
 use super::request_runner::{RequestLabel, RequestRunner};
 use crate::filesystem::{
-    self, AttributeChange, CopyRange, FileAttributes, FileSystem, FsError, Inode, LockFamily, LockRange, OpenMode,
-    PayloadBuffer, Unlock,
+    self, AttributeChange, CopyRange, FileAttributes, FileSystem, FsError, Inode, LockFamily, LockRange, PayloadBuffer,
+    Unlock,
 };
+use directory_guard::NameUse;
 use entries::reply_entry;
 use file_io::WriteRequest;
 use handshake::negotiate;
 use locks::{LockRequest, split};
+use open_mode::open_mode;
 use replies::{
     attributes, errno, open_flags, reply_attributes, reply_directory_change, reply_empty, reply_space, time_to_live,
 };
@@ -60,6 +63,8 @@ pub(super) struct Adapter {
     pub(super) ended: watch::Sender<bool>,
     pub(super) shows_extended_attributes: bool,
     pub(super) shown: ShownAttributes,
+    /// Whether the mount has `allow_other`.
+    pub(super) allows_others: bool,
     pub(super) last_requests: Arc<LastRequests>,
     /// The response to [`DESCRIBE`].
     pub(super) description: Arc<OnceLock<Vec<u8>>>,
@@ -148,7 +153,7 @@ impl Filesystem for Adapter {
     }
 
     fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        self.look_up_when_admitted((parent, name), request.pid(), reply);
+        self.look_up_if_allowed(request, (parent, name), reply);
     }
 
     fn forget(&self, _request: &Request, inode: INodeNo, lookups: u64) {
@@ -160,8 +165,12 @@ impl Filesystem for Adapter {
             return reply_attributes(Ok(self.shown.apply_to(root)), reply);
         }
         let (files, nodes, shown, caller) = (self.files.clone(), self.nodes.clone(), self.shown, request.pid());
+        let guard = (nodes.inode(inode) == Inode::ROOT).then(|| self.guard(request));
         let operation = async move {
-            let file = files.attributes_through(nodes.inode(inode), caller, handle.map(|it| it.0)).await?;
+            let mut file = files.attributes_through(nodes.inode(inode), caller, handle.map(|it| it.0)).await?;
+            if let Some(mut guard) = guard {
+                file = Box::pin(guard.root()).await?;
+            }
             Ok(nodes.attributes(inode, shown.apply_to(file)))
         };
         self.runner
@@ -206,7 +215,9 @@ impl Filesystem for Adapter {
         let change = AttributeChange { mode, uid, gid, mtime, size_bytes: size, handle: handle.map(|handle| handle.0) };
         let (files, nodes, shown, caller) = (self.files.clone(), self.nodes.clone(), self.shown, request.pid());
         let operation = async move {
-            let file = files.change_with_links((nodes.inode(inode), caller), change).await?;
+            let mut file = files.change_with_links((nodes.inode(inode), caller), change).await?;
+            // Only a GETATTR checks the directories above the root.
+            file.is_committed &= file.inode != Inode::ROOT;
             Ok(nodes.attributes(inode, shown.apply_to(file)))
         };
         let (subject, respond) =
@@ -301,7 +312,11 @@ impl Filesystem for Adapter {
     fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let (files, parent, name) = (self.files.clone(), self.nodes.inode(parent), name.to_owned());
         let subject = Self::on_name("unlink", &name).changing(request.pid(), request.uid());
-        let operation = async move { files.unlink_in(parent, &name).await };
+        let mut guard = self.guard(request);
+        let operation = async move {
+            guard.check(&name, NameUse::Remove).await?;
+            files.unlink_in(parent, &name).await
+        };
         self.run_empty(subject, operation, reply);
     }
 
@@ -318,7 +333,7 @@ impl Filesystem for Adapter {
     ) {
         let subject = RequestLabel::new("rename", format!("{} to {}", name.display(), new_name.display()));
         let subject = subject.changing(request.pid(), request.uid());
-        self.rename_entry(subject, (parent, name), (new_parent, new_name), flags, reply);
+        self.rename_entry((subject, self.guard(request)), (parent, name), (new_parent, new_name), flags, reply);
     }
 
     fn open(&self, request: &Request, inode: INodeNo, flags: OpenFlags, _drops_privileges: bool, reply: ReplyOpen) {
@@ -360,13 +375,14 @@ impl Filesystem for Adapter {
         let (files, parent, name) = (self.files.clone(), self.nodes.inode(parent), name.to_owned());
         let (subject, shown) =
             (Self::on_name("create", &name).by(request.pid()).opening(request.pid(), request.uid()), self.shown);
+        let is_guarded = self.guards_name(&name);
         let operation = async move { files.create_in((parent, &name), mode, owner, mode_of_open).await };
         let callers = self.files.callers.clone();
         self.runner.run(subject, operation, move |created| match created {
             Ok(created) => {
                 callers.record_open((created.file.inode, created.opened.handle), mode_of_open.caller);
                 reply.created(
-                    &time_to_live(&created.file),
+                    &if is_guarded { Duration::ZERO } else { time_to_live(&created.file) },
                     &attributes(&shown.apply_to(created.file)),
                     Generation(0),
                     FileHandle(created.opened.handle),
@@ -481,12 +497,19 @@ impl Filesystem for Adapter {
         self.open_listing(inode, flags, reply);
     }
 
-    fn readdir(&self, _: &Request, inode: INodeNo, handle: FileHandle, position: u64, reply: ReplyDirectory) {
-        self.list(inode, handle, position, reply);
+    fn readdir(&self, request: &Request, inode: INodeNo, handle: FileHandle, position: u64, reply: ReplyDirectory) {
+        self.list(request, inode, handle, position, reply);
     }
 
-    fn readdirplus(&self, _: &Request, inode: INodeNo, handle: FileHandle, position: u64, reply: ReplyDirectoryPlus) {
-        self.list_with_attributes(inode, handle, position, reply);
+    fn readdirplus(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        handle: FileHandle,
+        position: u64,
+        reply: ReplyDirectoryPlus,
+    ) {
+        self.list_with_attributes(request, inode, handle, position, reply);
     }
 
     fn releasedir(&self, _: &Request, _inode: INodeNo, handle: FileHandle, _: OpenFlags, reply: ReplyEmpty) {
@@ -654,31 +677,4 @@ const fn lock_owner(family: LockFamily, owner: LockOwner) -> filesystem::LockOwn
 /// Converts the node id of a file. [`DirectoryNodes::inode`] also converts that of a directory.
 const fn inode_of(number: INodeNo) -> Inode {
     Inode::from_raw(number.0)
-}
-
-/// Converts open flags to an [`OpenMode`]. `bypasses` is true if the kernel keeps mappings consistent with writes that
-/// bypass the page cache.
-fn open_mode(flags: OpenFlags, bypasses: bool, caller: u32) -> OpenMode {
-    OpenMode {
-        writes: flags.acc_mode() != OpenAccMode::O_RDONLY,
-        prefers_bypass: bypasses && flags.acc_mode() != OpenAccMode::O_RDWR,
-        appends: flags.0 & nix::libc::O_APPEND != 0,
-        truncates: flags.0 & nix::libc::O_TRUNC != 0,
-        is_exclusive: flags.0 & nix::libc::O_EXCL != 0,
-        caller,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use fuser::OpenFlags;
-    use nix::libc::{O_RDWR, O_WRONLY};
-
-    use super::open_mode;
-
-    #[test]
-    fn write_only_open_uses_page_cache_unless_kernel_can_bypass_it() {
-        let prefers_bypass = |flags, bypasses| open_mode(OpenFlags(flags), bypasses, 1).prefers_bypass;
-        assert!(prefers_bypass(O_WRONLY, true) && !prefers_bypass(O_WRONLY, false) && !prefers_bypass(O_RDWR, true));
-    }
 }

@@ -22,15 +22,19 @@ pub struct ShownAttributes {
 
 impl ShownAttributes {
     /// Returns `file` with the overrides applied. A file without an owner belongs to the user who runs the mount.
-    pub(super) fn apply_to(self, mut file: FileAttributes) -> FileAttributes {
-        let stored = |id| Some(id).filter(|id| *id != DEFAULT_OWNER);
-        file.attributes.uid = self.uid.or(stored(file.attributes.uid)).unwrap_or_else(|| getuid().as_raw());
-        file.attributes.gid = self.gid.or(stored(file.attributes.gid)).unwrap_or_else(|| getgid().as_raw());
+    pub(super) fn apply_to(self, file: FileAttributes) -> FileAttributes {
+        FileAttributes { attributes: self.of(file.attributes), ..file }
+    }
+
+    /// Returns the attributes against which access to a file or directory with the `stored` ones is checked.
+    pub(super) fn of(self, stored: Attributes) -> Attributes {
+        let known = |id| Some(id).filter(|id| *id != DEFAULT_OWNER);
+        let uid = self.uid.or(known(stored.uid)).unwrap_or_else(|| getuid().as_raw());
+        let gid = self.gid.or(known(stored.gid)).unwrap_or_else(|| getgid().as_raw());
         // The permissions of a link have no effect.
-        let umask = self.umask.filter(|_| !file.attributes.is_symlink());
-        let mode = umask.map_or(file.attributes.mode, |umask| 0o777 & !umask);
-        file.attributes = Attributes { mode, ..file.attributes }.with_type_of(&file.attributes);
-        file
+        let umask = self.umask.filter(|_| !stored.is_symlink());
+        let mode = umask.map_or(stored.mode, |umask| 0o777 & !umask);
+        Attributes { mode, uid, gid, ..stored }.with_type_of(&stored)
     }
 }
 

@@ -3,9 +3,12 @@
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use cairn_client::{Anchor, Anchoring, BlobCommit, ClientError, FileChange, FoundDirectory, FoundName};
-use cairn_proto::records::{Attributes, ChangeTime, DEFAULT_OWNER, Key, KeyChange, KeyEvent, StampedEntry};
+use cairn_proto::records::{
+    AttributeMask, Attributes, ChangeTime, DEFAULT_OWNER, Key, KeyChange, KeyEvent, StampedEntry,
+};
 use tokio::sync::MutexGuard;
 
 use super::directory_path::{DirectoryPath, paths_above};
@@ -13,7 +16,9 @@ use super::directory_table::{DirectoryRecord, DirectoryStamp, DirectoryState, Ex
 use super::keys::NamedKeys;
 use super::{MAX_EVICTIONS_PER_NAME, Namespace};
 use crate::filesystem::kernel::Invalidation;
-use crate::filesystem::posix::{AttributeChange, FileAttributes, FsError, Inode, check_caller, next_change_time};
+use crate::filesystem::posix::{
+    AttributeChange, FileAttributes, FsError, Inode, check_caller, next_change_time, with_current_mtime,
+};
 use crate::filesystem::store::Blob;
 
 /// The object that the store has under a name.
@@ -107,7 +112,7 @@ impl Namespace {
 
     /// Returns the attributes that programs see for a directory.
     pub(crate) fn shown(&self, inode: Inode, record: &DirectoryRecord) -> FileAttributes {
-        let defaults = if inode == Inode::ROOT { *self.root.lock() } else { self.defaults };
+        let defaults = if inode == Inode::ROOT { self.root_attributes() } else { self.defaults };
         record.file_attributes(inode, defaults)
     }
 
@@ -314,15 +319,38 @@ impl Namespace {
         anchoring
     }
 
-    /// Loads the stored attributes of the root, and stores them with `change` if there is one.
+    /// Returns the attributes of the root, from its own and those of its marker.
+    fn root_attributes(&self) -> Attributes {
+        let own = *self.root.lock();
+        let marker = self.unseen.root().map(|marker| {
+            let is_owned = self.shows_root_owner.load(Ordering::Relaxed);
+            if is_owned { marker } else { Attributes { mode: marker.mode, ..marker.without_marker() } }
+        });
+        marker.map_or(own, |marker| own.with_marker(marker)).with_defaults(self.defaults)
+    }
+
+    /// Keeps the owner of the root's marker from locking out the only user of the mount.
+    pub(crate) fn ignore_root_owner(&self) {
+        self.shows_root_owner.store(false, Ordering::Relaxed);
+    }
+
+    /// Loads the stored attributes of the root, and stores them with `change` if there is one. A mode or an owner also
+    /// goes to the marker, which other views show.
     pub(crate) async fn update_root(&self, change: Option<&AttributeChange>) -> Result<(), FsError> {
         let _turn = self.lock_root().await;
         let mut stored = self.store.directory().await?;
         if let Some(change) = change {
             stored = stored.with_change(change);
+            let mask = change.mask().without(AttributeMask::MTIME);
+            let mask = if change.mode.is_some() { mask } else { mask.without(AttributeMask::MODE) };
+            if mask != AttributeMask::NONE {
+                let unowned = Attributes { uid: DEFAULT_OWNER, gid: DEFAULT_OWNER, ..self.defaults };
+                self.store.set_root_marker(stored.with_defaults(with_current_mtime(unowned)), mask).await?;
+            }
             self.store.set_directory(stored).await?;
         }
-        *self.root.lock() = stored.with_defaults(self.defaults);
+        self.unseen.set_enclosure(self.store.enclosure().await?);
+        *self.root.lock() = stored;
         if change.is_some_and(|change| change.mtime.is_some()) {
             self.directories.untouch(Inode::ROOT);
         }

@@ -92,6 +92,7 @@ impl FileSystem {
     async fn apply_remote_changes(&self, changes: &[KeyChange]) {
         let (mut listing_changed, mut of_directories) = (false, HashSet::new());
         for change in changes {
+            self.names.expire_marker(&change.key);
             if self.names.touches.take_report(change) || self.store.made_change(change.index) {
                 continue;
             }

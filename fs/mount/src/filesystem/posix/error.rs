@@ -1,7 +1,9 @@
 //! The errors of operations, and their errno values. The matches are exhaustive, so each new error must choose one.
 
 use cairn_client::ClientError;
-use cairn_proto::RefusalCause::{BucketHasVersions, IsDirectory, VersionLocked};
+use cairn_proto::RefusalCause::{
+    BucketHasVersions, DirectoryNotEmpty, IsDirectory, RenameDropsSettings, VersionLocked,
+};
 use nix::errno::Errno;
 
 /// An error from a file system operation. [`FsError::errno`] maps it to the errno that programs receive.
@@ -214,6 +216,9 @@ fn store_errno(error: &ClientError) -> Errno {
         ClientError::AccessDenied { .. } | ClientError::NotAuthenticated { .. } => Errno::EACCES,
         // Not EEXIST, because the caller would not find the name.
         ClientError::Refused { .. } if error.is_key_reserved() => Errno::EBUSY,
+        ClientError::Refused { .. } if error.has_cause(DirectoryNotEmpty) => Errno::ENOTEMPTY,
+        // Not EXDEV, after which `mv` would copy the files and delete the directory.
+        ClientError::Refused { .. } if error.has_cause(RenameDropsSettings) => Errno::EPERM,
         // As for an immutable file, no right would help.
         ClientError::Refused { .. } if error.has_cause(VersionLocked) || error.has_cause(BucketHasVersions) => {
             Errno::EPERM

@@ -23,7 +23,7 @@ use cairn_proto::wire;
 use tokio::time::Instant;
 
 use super::lock_service::LockService;
-use super::values::{Capacity, DirectoryAttributes, Placement};
+use super::values::{Capacity, DirectoryAttributes, Enclosure, Placement};
 
 type Result<T, E = ClientError> = std::result::Result<T, E>;
 /// Lists the keys of the files that have uncommitted changes.
@@ -145,6 +145,11 @@ pub(crate) trait BlobStore: StoreActivity {
     async fn directory(&self) -> Result<DirectoryAttributes>;
     /// Stores the attributes of the root directory durably.
     async fn set_directory(&self, attributes: DirectoryAttributes) -> Result<()>;
+    /// Fetches the markers that contain all keys of the store.
+    async fn enclosure(&self) -> Result<Enclosure>;
+    /// Sets the attributes in `mask` of the directory that the store's prefix names, if it names one. A missing marker
+    /// is created with all of `attributes`.
+    async fn set_root_marker(&self, attributes: Attributes, mask: AttributeMask) -> Result<()>;
     /// Loads the extended attributes of the root directory.
     async fn root_user_attributes(&self) -> Result<UserAttributes>;
     /// Stores the extended attributes of the root directory durably.

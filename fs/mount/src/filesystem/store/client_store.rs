@@ -1,6 +1,7 @@
 //! The [`BlobStore`] implementation that is backed by a cluster client.
 
 mod blob;
+mod enclosure;
 mod following;
 mod key_prefix;
 mod locks;
@@ -29,7 +30,7 @@ use tokio::time::Instant;
 
 use super::blob_store::{Blob, BlobStore, NewSegment, OpenWrites, StoreActivity, Watch};
 use super::lock_service::LockService;
-use super::values::{Capacity, DirectoryAttributes, REPLACE_RIGHTS};
+use super::values::{Capacity, DirectoryAttributes, Enclosure, REPLACE_RIGHTS};
 use blob::ClientBlob;
 use key_prefix::KeyPrefix;
 use segment::ClientSegment;
@@ -183,6 +184,14 @@ impl BlobStore for ClientStore {
     async fn set_directory(&self, attributes: DirectoryAttributes) -> Result<(), ClientError> {
         let text = serde_json::to_vec(&attributes).expect("integers always serialize to JSON");
         self.client.put_value(&self.directory_key(), text.into()).await
+    }
+
+    async fn enclosure(&self) -> Result<Enclosure, ClientError> {
+        enclosure::fetch(&self.view, &self.prefix.0).await
+    }
+
+    async fn set_root_marker(&self, attributes: Attributes, mask: AttributeMask) -> Result<(), ClientError> {
+        enclosure::set_marker(&self.client, &self.prefix.0, attributes, mask).await
     }
 
     fn made_change(&self, index: u64) -> bool {

@@ -1,10 +1,10 @@
 //! The values that a store returns beside those of the client.
 
-use cairn_proto::records::Attributes;
+use cairn_proto::records::{Attributes, DEFAULT_OWNER};
 use cairn_proto::security::Right;
 use serde::{Deserialize, Serialize};
 
-use crate::filesystem::posix::{AttributeChange, PERMISSION_BITS, with_mtime};
+use crate::filesystem::posix::{AttributeChange, PERMISSION_BITS, STICKY_BIT, with_mtime};
 
 /// The rights that a commit needs if its key exists.
 pub(crate) const REPLACE_RIGHTS: &[Right] = &[Right::Write, Right::Delete];
@@ -29,6 +29,15 @@ pub(crate) struct Placement {
     pub(crate) chunks: usize,
     /// The number of chunks that are currently unreadable.
     pub(crate) unreadable: usize,
+}
+
+/// The markers of the directories that contain all keys of a store, as far as its access key may list them.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(crate) struct Enclosure {
+    /// The marker of the directory that the store's prefix names.
+    pub(crate) root: Option<Attributes>,
+    /// The markers above that prefix.
+    pub(crate) above: Vec<Attributes>,
 }
 
 /// The stored attributes of the directory, shared by all mounts. Unset fields fall back to each mount's options.
@@ -57,6 +66,18 @@ impl DirectoryAttributes {
         }
     }
 
+    /// Returns the stricter combination of these attributes and the `marker` of the same directory. The owner is that
+    /// of the marker, unless it has none or only these attributes restrict the mode.
+    pub(crate) fn with_marker(self, marker: Attributes) -> Self {
+        let mode = self.mode.map_or(marker.mode, |own| marker.narrowed_to(own).mode | (own & STICKY_BIT));
+        let is_stricter = mode != marker.mode && Some(mode) == self.mode;
+        let choose = |own: Option<u32>, stored: u32| {
+            let stored = Some(stored).filter(|id| *id != DEFAULT_OWNER);
+            if is_stricter { own.or(stored) } else { stored.or(own) }
+        };
+        Self { mode: Some(mode), uid: choose(self.uid, marker.uid), gid: choose(self.gid, marker.gid), ..self }
+    }
+
     /// Returns the complete attributes, taking unset fields from `given`.
     pub(crate) fn with_defaults(self, given: Attributes) -> Attributes {
         let (mtime_seconds, mtime_nanoseconds) = self.mtime.unwrap_or((given.mtime_seconds, given.mtime_nanoseconds));
@@ -68,4 +89,17 @@ impl DirectoryAttributes {
             mtime_nanoseconds,
         }
     }
+}
+
+#[test]
+fn stricter_of_root_and_marker_wins() {
+    let shown = |mode, uid, marker_mode, marker_uid| {
+        let marker = Attributes { mode: marker_mode, uid: marker_uid, ..Attributes::default() };
+        let both = DirectoryAttributes { mode, uid, ..DirectoryAttributes::default() }.with_marker(marker);
+        (both.mode.unwrap(), both.uid)
+    };
+    assert_eq!(shown(None, None, 0o2770, 1), (0o2770, Some(1)));
+    assert_eq!(shown(Some(0o755), Some(2), 0o700, 1), (0o700, Some(1)));
+    assert_eq!(shown(Some(0o700), Some(2), 0o755, 1), (0o700, Some(2)));
+    assert_eq!(shown(Some(0o1777), Some(2), 0o777, DEFAULT_OWNER), (0o1777, Some(2)));
 }

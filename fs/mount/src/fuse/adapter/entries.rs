@@ -4,9 +4,10 @@ use std::ffi::OsStr;
 use std::time::{Duration, Instant};
 
 use cairn_client::DirectoryChange;
-use fuser::{FileAttr, Generation, INodeNo, RenameFlags, ReplyEmpty, ReplyEntry};
+use fuser::{Errno, FileAttr, Generation, INodeNo, RenameFlags, ReplyEmpty, ReplyEntry, Request};
 
 use super::Adapter;
+use super::directory_guard::{DirectoryGuard, NameUse};
 use super::replies::{attributes, errno, reply_directory_change, time_to_live};
 use crate::filesystem::{FileAttributes, FsError};
 use crate::fuse::directory_nodes::{Effect, MOVE_TIMEOUT, Naming};
@@ -20,6 +21,23 @@ pub(super) struct Entry {
 }
 
 impl Adapter {
+    /// Looks a name up, unless a directory of its key excludes the user. No cached result may replace that refusal, so
+    /// the check is a step of its own.
+    pub(super) fn look_up_if_allowed(&self, request: &Request, (parent, name): (INodeNo, &OsStr), reply: ReplyEntry) {
+        let caller = request.pid();
+        if !self.guards_name(name) {
+            return self.look_up_when_admitted((parent, name), caller, reply);
+        }
+        let (adapter, mut guard, name, checked) = (self.clone(), self.guard(request), name.to_owned(), name.to_owned());
+        let subject = Self::on_name("check_directories", &name);
+        let operation = async move { guard.allows(&checked, NameUse::LookUp).await };
+        self.runner.run(subject, operation, move |allowed| match allowed {
+            Ok(true) => adapter.look_up_when_admitted((parent, &name), caller, reply),
+            Ok(false) => reply.error(Errno::EACCES),
+            Err(error) => reply.error(errno(&error)),
+        });
+    }
+
     pub(super) fn look_up(&self, (parent, name): (INodeNo, &OsStr), caller: u32, reply: ReplyEntry) {
         let (files, adapter, directory) = (self.files.clone(), self.clone(), self.nodes.inode(parent));
         let (subject, name) = (Self::on_name("lookup", name).by(caller), name.to_owned());
@@ -31,7 +49,7 @@ impl Adapter {
             let entry = found.map(|file| {
                 let may_retry = file.inode.is_directory() && files.kernel_would_retry(caller);
                 let entry = adapter.entry(parent, file, if may_retry { Naming::Lookup(caller) } else { Naming::Final });
-                if files.may_cache_name(caller, file.inode) {
+                if files.may_cache_name(caller, file.inode) && !adapter.guards_name(&name) {
                     entry
                 } else {
                     Entry { name_ttl: Duration::ZERO, ..entry }
@@ -43,7 +61,7 @@ impl Adapter {
 
     pub(super) fn rename_entry(
         &self,
-        subject: RequestLabel,
+        (subject, mut guard): (RequestLabel, DirectoryGuard),
         (old_node, old_name): (INodeNo, &OsStr),
         (new_node, new_name): (INodeNo, &OsStr),
         flags: RenameFlags,
@@ -51,14 +69,17 @@ impl Adapter {
     ) {
         let (files, nodes) = (self.files.clone(), self.nodes.clone());
         let (old_name, new_name) = (old_name.to_owned(), new_name.to_owned());
+        let is_guarded = self.guards_name(&new_name);
         let operation = async move {
+            guard.check(&old_name, NameUse::Remove).await?;
+            guard.check(&new_name, NameUse::Remove).await?;
             if !RenameFlags::RENAME_NOREPLACE.contains(flags) {
                 return Err(FsError::InvalidArgument { why: "exchanging two names is not supported" });
             }
             let (from, to) = ((nodes.inode(old_node), &*old_name), (nodes.inode(new_node), &*new_name));
             let directory = if old_node == new_node { None } else { files.subdirectory_named(from).await };
             let renamed = files.rename_in(from, to, !flags.is_empty()).await?;
-            if nodes.is_shared(to.0) {
+            if nodes.is_shared(to.0) || is_guarded {
                 // The entry keeps the timeout that it had under its old name.
                 files.expire_entry(to);
             }

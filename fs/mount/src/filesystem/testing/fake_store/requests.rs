@@ -24,7 +24,8 @@ use super::blob::FakeBlob;
 use super::segment::FakeSegment;
 use super::{Call, FakeStore, StoredBlob};
 use crate::filesystem::store::{
-    Blob, BlobStore, Capacity, DirectoryAttributes, LockService, NewSegment, OpenWrites, StoreActivity, Watch,
+    Blob, BlobStore, Capacity, DirectoryAttributes, Enclosure, LockService, NewSegment, OpenWrites, StoreActivity,
+    Watch,
 };
 
 type Result<T, E = ClientError> = std::result::Result<T, E>;
@@ -284,6 +285,14 @@ impl BlobStore for FakeStore {
 
     async fn directory(&self) -> Result<DirectoryAttributes> {
         Ok(self.0.lock().directory)
+    }
+
+    async fn enclosure(&self) -> Result<Enclosure> {
+        Ok(Enclosure::default())
+    }
+
+    async fn set_root_marker(&self, _: Attributes, _: AttributeMask) -> Result<()> {
+        Ok(())
     }
 
     async fn set_directory(&self, attributes: DirectoryAttributes) -> Result<()> {

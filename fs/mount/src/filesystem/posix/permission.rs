@@ -1,0 +1,69 @@
+//! The permission check of POSIX, for the directories that the kernel does not see.
+
+use cairn_proto::records::Attributes;
+
+use super::process::{process_field, read_process_file};
+
+/// The permission to list a directory.
+pub(crate) const READ: u32 = 0o4;
+/// The permission to remove and add entries of a directory.
+pub(crate) const WRITE: u32 = 0o2;
+/// The permission to use the entries of a directory.
+pub(crate) const SEARCH: u32 = 0o1;
+/// The bit with which only owners may remove the entries of a directory.
+pub(crate) const STICKY_BIT: u32 = 0o1000;
+
+/// The user of a request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct User {
+    pub(crate) uid: u32,
+    gid: u32,
+    thread: u32,
+    /// The supplementary groups, once a decision has needed them.
+    groups: Option<Vec<u32>>,
+}
+
+impl User {
+    pub(crate) const fn new(uid: u32, gid: u32, thread: u32) -> Self {
+        Self { uid, gid, thread, groups: None }
+    }
+
+    pub(crate) const fn is_root(&self) -> bool {
+        self.uid == 0
+    }
+
+    /// Returns whether the user has all `wanted` permissions on `directory`.
+    pub(crate) async fn may(&mut self, wanted: u32, directory: &Attributes) -> bool {
+        let [owner, group, others] = [6, 3, 0].map(|shift| (directory.mode >> shift) & wanted == wanted);
+        if self.is_root() || self.uid == directory.uid {
+            return self.is_root() || owner;
+        }
+        if group == others || self.gid == directory.gid {
+            return group;
+        }
+        if self.groups.is_none() {
+            let thread = self.thread;
+            self.groups = cairn_proto::spawn_blocking(move || groups_of(thread)).await.ok().flatten();
+        }
+        // Unknown groups grant nothing.
+        self.groups.as_ref().is_some_and(|groups| if groups.contains(&directory.gid) { group } else { others })
+    }
+}
+
+/// Returns the supplementary groups of `thread`, which FUSE requests lack, or `None` if it is not visible.
+fn groups_of(thread: u32) -> Option<Vec<u32>> {
+    let status = read_process_file(thread, "status")?;
+    process_field(&status, "Groups:")?.split_whitespace().map(|group| group.parse().ok()).collect()
+}
+
+#[tokio::test]
+async fn first_matching_class_decides() {
+    let may = async |(uid, gid), groups: Option<&[u32]>, mode| {
+        let mut user = User { groups: groups.map(<[u32]>::to_vec), ..User::new(uid, gid, 0) };
+        user.may(READ | SEARCH, &Attributes { mode, uid: 1, gid: 2, ..Attributes::default() }).await
+    };
+    assert!(may((0, 0), None, 0).await && may((1, 9), None, 0o500).await && !may((1, 2), None, 0o177).await);
+    assert!(may((9, 2), None, 0o750).await && may((9, 9), Some(&[2]), 0o750).await && may((9, 9), None, 0o755).await);
+    assert!(!may((9, 9), Some(&[3]), 0o750).await && !may((9, 9), Some(&[2]), 0o705).await);
+    assert!(!may((9, 9), None, 0o750).await && !may((9, 9), None, 0o705).await);
+}
