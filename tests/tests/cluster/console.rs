@@ -5,4 +5,4 @@ mod files;
 mod large_sets;
 mod rights;
 mod sign_in;
-mod tab;
+pub(crate) mod tab;

@@ -1,8 +1,9 @@
 //! Goal: all features that change data work together on the same keys, as one model predicts.
 //!
 //! `generator` turns a seed into steps, `state` predicts their results, `driver` performs them on real daemons, and
-//! `views`, `versions`, `queue`, `space` and `disaster` compare the two. `make model` runs 50 seeds.
+//! `views`, `access`, `versions`, `queue`, `space` and `disaster` compare the two. `make model` runs 50 seeds.
 
+mod access;
 pub(crate) mod coverage;
 mod disaster;
 mod driver;
@@ -86,7 +87,13 @@ fn check(subject: &mut Subject, step: &Step, before: &Model, model: &Model) {
     queue::check(subject, model);
     versions::check(subject, Some(before).filter(|_| !matches!(step, Step::Verify | Step::LoseMasters)), model);
     match step {
-        Step::Verify | Step::LoseMasters => views::check_everything(subject, model),
+        Step::Verify | Step::LoseMasters => {
+            views::check_everything(subject, model);
+            access::check_other_views(subject, model);
+        }
+        Step::Refused(refused) if matches!(**refused, Step::Remove { .. } | Step::Rename { .. }) => {
+            views::check_files(subject, model, |_| false);
+        }
         Step::Settle => space::check_at_rest(subject, model),
         Step::VerifyPoint(point) => views::check_point(subject, *point, &model.points[point]),
         Step::Recode { scope, .. } => views::check_files(subject, model, |key| key.starts_with(scope)),

@@ -38,7 +38,7 @@ pub(super) fn send(address: &str, method: &str, target: &str, headers: &str, bod
 
 /// A browser tab with a token.
 #[derive(Clone)]
-pub(super) struct Tab {
+pub(crate) struct Tab {
     pub(super) address: String,
     pub(super) token: String,
     pub(super) id: String,
@@ -49,7 +49,7 @@ pub(super) struct Tab {
 
 impl Tab {
     /// Signs in with the access key of `s3.env`.
-    pub(super) fn of_administrator(cluster: &DevCluster) -> Self {
+    pub(crate) fn of_administrator(cluster: &DevCluster) -> Self {
         let status = cluster.run(&["dev", "--dir", cluster.dir().to_str().unwrap(), "status", "--json"]);
         let address = text(&status.expect_success().json::<Value>()["console_url"]).replace("http://", "");
         let (variables, [token, id, secret, headers]) = (cluster.s3_environment(), [const { String::new() }; 4]);
@@ -125,7 +125,7 @@ impl Tab {
     }
 
     #[track_caller]
-    pub(super) fn upload(&self, key: &str, bytes: &[u8]) -> Value {
+    pub(crate) fn upload(&self, key: &str, bytes: &[u8]) -> Value {
         self.ok("POST upload/complete", &self.send_parts(key, bytes))
     }
 

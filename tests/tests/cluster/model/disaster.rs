@@ -114,7 +114,9 @@ fn restore_files(subject: &mut Subject, backup: &Model, after: &Model) {
     extra.retain(|key| !key.starts_with(INTERNAL) && !after.files.contains_key(key));
     extra.extend(subject.keys(&[&format!("{INTERNAL}recovered/*")]));
     for key in extra.iter().rev() {
-        subject.run(&["rm", key]);
+        // A marker goes only with its files, which the restore brings back.
+        let options: &[&str] = if is_directory(key) { &["-r", "--yes"] } else { &[] };
+        subject.run(&[&["rm", key.as_str()], options].concat());
     }
     subject.run(&["backup", "restore", FILE_BACKUP, "--overwrite"]);
 }

@@ -8,22 +8,31 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use cairn_fs::client::{Client, ClientOptions};
 use cairn_tests::s3_client::Condition;
 use cairn_tests::{COMMAND_DEADLINE, CommandOutput, wait};
 use nix::fcntl::{FallocateFlags, fallocate};
 
 use super::state::{HOLE_BYTES, LINK_TARGET, Model, within};
-use super::step::{Data, Edit, Point, Step, Via, bucket_of, is_directory};
+use super::step::{Data, Edit, Point, Step, Uploader, Via, bucket_of, is_directory};
 use super::subject::{DEADLINE, FILE_BACKUP, MASTER_BACKUP, METADATA, Outcome, Subject, VALUE_KEY, owner, tagging};
 use super::{disaster, faults, queue, settings, space, versions, views};
+use crate::console::tab::Tab;
 
 const UNREACHABLE_QUOTA_BYTES: usize = 1 << 30;
 const LOCK_PERIOD: Duration = Duration::from_secs(10);
 
 /// Performs `step`, which changes the model from `before` to `after`.
+#[expect(clippy::too_many_lines, reason = "it has one arm for each step")]
 pub(super) fn perform(subject: &mut Subject, step: &Step, before: &Model, after: &Model) -> Outcome {
     match step {
         Step::Write { via, key, data, mode } => write(subject, *via, key, *data, *mode)?,
+        Step::Overwrite { via: Uploader::Console, key, data } => {
+            Tab::of_administrator(&subject.cluster).upload(key, &data.bytes());
+        }
+        Step::Overwrite { via: Uploader::Library, key, data } => put_with_library(subject, key, *data)?,
+        Step::PutMarker { via: Via::S3, key } => subject.s3.put_with_header(key, &[], METADATA, "0").map(drop)?,
+        Step::PutMarker { key, .. } => command(subject, &["put", "/dev/null", &format!("s3://{key}")])?,
         Step::PutTree { directory, data } => put_tree(subject, directory, *data)?,
         Step::Edit { key, edit } => edit_file(&subject.path(key), *edit)?,
         Step::PostForm { key, data } => post_form(subject, key, *data)?,
@@ -163,6 +172,15 @@ fn write(subject: &mut Subject, via: Via, key: &str, data: Data, mode: u32) -> O
             Ok(())
         }
     }
+}
+
+fn put_with_library(subject: &Subject, key: &str, data: Data) -> Outcome {
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+        let client = Client::connect(ClientOptions::new(subject.cluster.addresses(), "model")).await?;
+        let stored = client.blobs().put(key, data.bytes()).await;
+        client.close().await;
+        Ok(stored.map(drop)?)
+    })
 }
 
 fn post_form(subject: &mut Subject, key: &str, data: Data) -> Outcome {

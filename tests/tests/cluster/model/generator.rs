@@ -3,6 +3,7 @@
 //! There are few keys, and most steps act on the key of the previous step or on a directory above it, so that the
 //! features meet.
 
+mod access;
 mod queue;
 mod versions;
 
@@ -36,7 +37,7 @@ const DRAWS_PER_PHASE: usize = 18;
 type Draw = fn(&mut Generator) -> Option<()>;
 
 /// The draws with their weights.
-const DRAWS: [(usize, Draw); 36] = [
+const DRAWS: [(usize, Draw); 40] = [
     (6, Generator::write),
     (1, Generator::put_tree),
     (2, Generator::post_form),
@@ -73,6 +74,10 @@ const DRAWS: [(usize, Draw); 36] = [
     (4, Generator::lock_version),
     (3, Generator::use_version),
     (1, Generator::repeat_deletion),
+    (3, Generator::overwrite),
+    (2, Generator::put_marker),
+    (3, Generator::remove_marker),
+    (2, Generator::rename_bucket),
 ];
 
 pub(super) fn steps(seed: u64) -> Vec<Step> {
@@ -112,6 +117,7 @@ impl Generator {
         for _ in 0..4 {
             self.write();
         }
+        self.open_with_access();
         let large_phase = self.pick([0, 1, 1, 2]);
         for phase in 0..3 {
             if self.undoes_trees {
@@ -349,6 +355,10 @@ impl Generator {
         self.focus = key.replacen(&from, &to, 1);
         self.prepare(via, &key);
         self.prepare(via, &to);
+        if self.model.quotas.contains(&from) && !self.model.quotas.contains(&to) {
+            self.push(Step::Refused(Box::new(Step::Rename { via, from: from.clone(), to: to.clone() })));
+            self.push(Step::SetQuota(to.clone()));
+        }
         self.push(Step::Rename { via, from, to })
     }
 
@@ -361,11 +371,7 @@ impl Generator {
     }
 
     fn remove(&mut self) -> Option<()> {
-        let (via, mut key) = (self.pick(INTERFACES)?, self.existing_key()?);
-        if via != Via::Mount && self.rng.random_bool(0.2) {
-            let marker = parents(&key).nth(1).map(str::to_owned);
-            key = marker.filter(|marker| self.model.files.contains_key(marker))?;
-        }
+        let (via, key) = (self.pick(INTERFACES)?, self.existing_key()?);
         self.prepare(via, &key);
         self.push(Step::Remove { via, key })
     }

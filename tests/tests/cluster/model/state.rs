@@ -1,5 +1,6 @@
 //! The model: the state that the documentation promises after each step. It does no I/O.
 
+mod access;
 mod queue;
 mod versions;
 
@@ -81,6 +82,8 @@ pub(super) fn within(tree: &Tree, scope: &str) -> Tree {
 pub(super) struct Upload {
     pub(super) id: u64,
     pub(super) parts: BTreeMap<usize, Bytes>,
+    /// The mode and owner of each part.
+    access: BTreeMap<usize, File>,
 }
 
 impl Upload {
@@ -127,6 +130,8 @@ pub(super) struct Model {
     /// The contents that may have a stored `ETag` although S3 did not write them: copied or restored ones.
     contents_with_etags: Vec<Bytes>,
     pub(super) queue: Option<Queue>,
+    /// The markers that S3 has deleted while their directories had files.
+    deferred: BTreeSet<String>,
     /// Set by a step whose versions the model cannot predict. The generator discards such steps.
     pub(super) is_unspecified: bool,
 }
@@ -145,23 +150,30 @@ impl Model {
         self.follow_in_queue(step, &before);
     }
 
+    #[expect(clippy::too_many_lines, reason = "it has one arm for each step")]
     fn change(&mut self, step: &Step) {
         match step {
-            Step::Write { via: Via::S3, key, data, .. } => self.write(key, File::object(data.bytes(), Some(data.id))),
-            Step::Write { via, key, data, mode } => {
-                let kept = self.files.get(key).filter(|_| *via == Via::Mount).cloned();
-                let tag = self.tag_of(key);
-                self.write(key, File { bytes: data.bytes(), object: None, tag, ..kept.unwrap_or(File::empty(*mode)) });
+            Step::Write { via: Via::S3, key, data, .. } => {
+                self.write(key, self.kept(key, File::object(data.bytes(), Some(data.id))));
             }
+            Step::Write { key, data, mode, .. } => {
+                self.write(key, self.kept(key, File { tag: self.tag_of(key), ..File::new(data.bytes(), *mode) }));
+            }
+            Step::Overwrite { key, data, .. } => {
+                self.contents_with_etags.push(data.bytes());
+                self.write(key, File { bytes: data.bytes(), object: None, ..self.files[key].clone() });
+            }
+            Step::PutMarker { key, .. } => self.set(key, self.files[key].clone()),
             Step::PostForm { key, data } => {
-                self.write(key, File { tag: Some(data.id), ..File::object(data.bytes(), Some(data.id)) });
+                let file = File { tag: Some(data.id), ..File::object(data.bytes(), Some(data.id)) };
+                self.write(key, self.kept(key, file));
             }
             Step::Tag { key, tag } => self.set(key, File { tag: *tag, ..self.files[key].clone() }),
             Step::PutTree { directory, data } => {
                 let bytes = [Bytes::from(vec![0; HOLE_BYTES]), data.bytes()].concat();
-                self.set(directory, File::empty(0o700));
+                self.set(directory, self.narrowed(directory, File::empty(0o700)));
                 let key = format!("{directory}a");
-                self.set(&key, File { tag: self.tag_of(&key), ..File::new(bytes.into(), 0o600) });
+                self.set(&key, self.narrowed(&key, File { tag: self.tag_of(&key), ..File::new(bytes.into(), 0o600) }));
                 self.set(&format!("{directory}b"), File::link());
             }
             Step::Edit { key, edit } => self.edit(key, *edit),
@@ -180,6 +192,7 @@ impl Model {
                 self.uploads.retain(|key, _| !key.starts_with(bucket));
             }
             Step::Configure { key, setting, is_set } => self.configure(key, *setting, *is_set),
+            Step::Remove { via: Via::S3, key } => self.remove_object(key),
             Step::Remove { key, .. } | Step::Expire(key) => self.remove(key),
             Step::RemoveTree { via, directory } => {
                 self.remove_where(directory, |key| *via != Via::S3 || key != bucket_of(key));
@@ -188,17 +201,19 @@ impl Model {
             Step::Undelete { scope, at } => self.undelete(scope, *at),
             Step::Revert { scope, at } => {
                 let past = self.points[at].clone();
+                self.is_unspecified |= self.ends_settings_of_files(scope, &past);
                 self.remove_where(scope, |key| !past.contains_key(key));
                 self.restore_versions(&within(&past, scope), &past);
             }
             Step::StartUpload { key, id } => {
-                self.uploads.insert(key.clone(), Upload { id: *id, parts: BTreeMap::new() });
+                self.uploads.insert(key.clone(), Upload { id: *id, parts: BTreeMap::new(), access: BTreeMap::new() });
             }
-            Step::UploadPart { key, index, data } => self.set_part(key, *index, data.bytes()),
-            Step::CopyPart { key, index, from } => self.set_part(key, *index, self.files[from].bytes.clone()),
+            Step::UploadPart { key, index, data } => self.set_part(key, *index, File::object(data.bytes(), None)),
+            Step::CopyPart { key, index, from } => self.set_part(key, *index, self.files[from].clone()),
             Step::CompleteUpload(key) => {
-                let Upload { id, parts } = self.uploads.remove(key).unwrap();
-                self.write(key, File::object(parts.into_values().collect::<Vec<_>>().concat().into(), Some(id)));
+                let Upload { id, parts, access } = self.uploads.remove(key).unwrap();
+                let file = File::object(parts.into_values().collect::<Vec<_>>().concat().into(), Some(id));
+                self.write(key, self.kept(key, file.with_strictest_access(access.values())));
                 if !self.files[key].bytes.is_empty() {
                     self.unrecoverable.remove(key);
                 }
@@ -310,6 +325,7 @@ impl Model {
     /// Ends the current version of `key`, and returns it.
     fn end_version(&mut self, key: &str) -> Option<File> {
         self.settings.remove(key);
+        self.deferred.remove(key);
         self.keep_version(key);
         if let Some(queue) = &mut self.queue {
             queue.touched.insert(key.to_owned());
@@ -360,7 +376,7 @@ impl Model {
         let has_other_owner = self.files.get(to).is_some_and(|file| file.has_other_owner);
         if via == Via::S3 {
             self.contents_with_etags.push(source.bytes.clone());
-            self.set(to, File { tag: source.tag, ..File::object(source.bytes, source.object) });
+            self.set(to, self.kept(to, source.clone()));
             // A large object that S3 wrote has data on the nodes, so its copy is recorded there too.
             if source.object.is_some() && self.files[to].bytes.len() > INLINE_BYTES {
                 self.unrecoverable.remove(to);
@@ -372,7 +388,8 @@ impl Model {
 
     fn copy_scope(&mut self, from: &str, to: &str, at: Option<Point>) {
         for (key, file) in within(at.map_or(&self.files, |point| &self.points[&point]), from) {
-            self.set(&key.replacen(from, to, 1), file);
+            let key = key.replacen(from, to, 1);
+            self.set(&key, self.narrowed(&key, file));
         }
     }
 
@@ -475,8 +492,10 @@ impl Model {
         }
     }
 
-    fn set_part(&mut self, key: &str, index: usize, bytes: Bytes) {
-        self.uploads.get_mut(key).unwrap().parts.insert(index, bytes);
+    fn set_part(&mut self, key: &str, index: usize, source: File) {
+        let upload = self.uploads.get_mut(key).unwrap();
+        upload.access.insert(index, File::default().with_access_of(&source));
+        upload.parts.insert(index, source.bytes);
     }
 
     /// While the history is on, the snapshot's versions stay for its period, even if they ended while it was off.

@@ -116,6 +116,13 @@ pub(super) enum Point {
     Snapshot(u64),
 }
 
+/// An interface that only replaces files in the model.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Uploader {
+    Console,
+    Library,
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Step {
     Write {
@@ -123,6 +130,17 @@ pub(super) enum Step {
         key: String,
         data: Data,
         mode: u32,
+    },
+    /// Replaces a regular file.
+    Overwrite {
+        via: Uploader,
+        key: String,
+        data: Data,
+    },
+    /// Writes the existing marker of a directory again, which keeps its mode and owner.
+    PutMarker {
+        via: Via,
+        key: String,
     },
     /// Uploads a private directory with the file `a`, which begins with a hole, and the link `b`.
     PutTree {
@@ -181,7 +199,7 @@ pub(super) enum Step {
     },
     /// Removes one file with a lifecycle rule.
     Expire(String),
-    /// Removes one key, which may be a marker.
+    /// Removes one key. Through S3 it may be the marker of a directory with files, which then goes with the last one.
     Remove {
         via: Via,
         key: String,
@@ -240,7 +258,7 @@ pub(super) enum Step {
     },
     /// Empties the versioned bucket, despite holds and governance retention.
     DestroyVersions,
-    /// Tries a step that a lock or the state of the bucket forbids. It must fail and change nothing.
+    /// Tries a step that a lock, a quota or the state of a bucket or directory forbids. It must fail and change nothing.
     Refused(Box<Step>),
     /// Kills the elected master, and restarts it after the election.
     Elect,

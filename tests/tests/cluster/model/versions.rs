@@ -86,11 +86,13 @@ pub(super) fn change(subject: &mut Subject, via: Via, key: &str, serial: u64, ch
     Ok(())
 }
 
-/// Returns true if `error` reports a lock or the state of the bucket, and not a fault.
+/// Returns true if `error` reports a lock or the state of a bucket or directory, and not a fault.
 pub(super) fn is_refusal(error: &(dyn Error + 'static)) -> bool {
     match error.downcast_ref::<S3Error>() {
         Some(error) => matches!(error, S3Error::Status { status: 403 | 409, .. }),
-        None => ["is locked", "object lock"].iter().any(|cause| error.to_string().contains(cause)),
+        None => ["is locked", "object lock", "has versions", "is not empty", "would drop", "Operation not permitted"]
+            .iter()
+            .any(|cause| error.to_string().contains(cause)),
     }
 }
 

@@ -135,8 +135,7 @@ fn check_download(subject: &Subject, options: &[&str], tree: &Tree) {
     }
 }
 
-/// Compares the entries below `root` with `tree`. A download has no owners, and its umask determines the mode of
-/// directories without a marker.
+/// Compares the entries below `root` with `tree`. A download has no owners, and its umask restricts all modes.
 fn check_directory(view: &str, root: &Path, tree: &Tree, is_mount: bool) {
     let mut expected: Tree =
         tree.keys().flat_map(|key| parents(key)).map(|parent| (parent.to_owned(), File::empty(0o755))).collect();
@@ -153,10 +152,18 @@ fn check_directory(view: &str, root: &Path, tree: &Tree, is_mount: bool) {
     let found = walk(root, "").into_iter().map(|(key, found)| {
         describe(&key, found.is_symlink(), found.len(), found.mode() & 0o7777, (found.uid(), found.gid()))
     });
+    let umask = umask();
     let expected = expected.iter().map(|(key, file)| {
-        describe(key, file.is_link, file.bytes.len() as u64, file.mode, owner(file.has_other_owner))
+        let mode = if is_mount || file.is_link { file.mode } else { file.mode & !umask };
+        describe(key, file.is_link, file.bytes.len() as u64, mode, owner(file.has_other_owner))
     });
     assert_same(view, found, expected);
+}
+
+/// Returns the umask of this process without changing it, which would affect its other threads.
+fn umask() -> u32 {
+    let status = fs::read_to_string("/proc/self/status").unwrap();
+    u32::from_str_radix(status.lines().find_map(|line| line.strip_prefix("Umask:")).unwrap().trim(), 8).unwrap()
 }
 
 /// Returns the entries below the directory `prefix` of `root` by their keys, without those of uploads.

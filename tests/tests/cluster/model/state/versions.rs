@@ -131,7 +131,9 @@ impl Model {
             }
             VersionChange::Copy => {
                 let source = versions[age].file.clone().unwrap();
-                self.table().add(key, Some(File { tag: source.tag, ..File::object(source.bytes, source.object) }));
+                let object = File { tag: source.tag, ..File::object(source.bytes.clone(), source.object) };
+                let copy = self.kept(key, if source.is_link { object } else { source });
+                self.table().add(key, Some(copy));
                 true
             }
         };
@@ -249,9 +251,10 @@ fn writer(step: &Step, key: &str) -> Option<Via> {
         Step::Write { via, key: scope, .. } | Step::Copy { via, to: scope, .. } => (*via, scope),
         Step::Edit { key: scope, .. } => (Via::Mount, scope),
         Step::PostForm { key: scope, .. } | Step::CompleteUpload(scope) => (Via::S3, scope),
-        Step::PutTree { directory: scope, .. } | Step::CopyScope { to: scope, .. } | Step::Rename { to: scope, .. } => {
-            (Via::Command, scope)
-        }
+        Step::Overwrite { key: scope, .. }
+        | Step::PutTree { directory: scope, .. }
+        | Step::CopyScope { to: scope, .. }
+        | Step::Rename { to: scope, .. } => (Via::Command, scope),
         Step::Undo { key: undone, moved_to, .. } => (Via::Command, moved_to.as_ref().unwrap_or(undone)),
         _ => return None,
     };

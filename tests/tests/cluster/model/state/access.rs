@@ -1,0 +1,60 @@
+//! The modes, owners and settings that outlast a change. None becomes more open unless a step requests it.
+
+use super::{File, Model, Tree, within};
+use crate::model::step::{bucket_of, is_directory, parents};
+
+impl File {
+    pub(super) fn with_access_of(self, other: &Self) -> Self {
+        Self { mode: other.mode, has_other_owner: other.has_other_owner, ..self }
+    }
+
+    /// Returns the file with the owner of the most private of `parts`, and the permissions that all have.
+    pub(super) fn with_strictest_access<'a>(self, parts: impl Iterator<Item = &'a Self> + Clone) -> Self {
+        let strictest = parts.clone().min_by_key(|part| (part.mode & 0o077).count_ones()).unwrap();
+        Self { mode: parts.fold(0o777, |mode, part| mode & part.mode), ..self.with_access_of(strictest) }
+    }
+}
+
+impl Model {
+    /// Returns `new` with the mode and owner of the file that it replaces under `key`.
+    pub(super) fn kept(&self, key: &str, new: File) -> File {
+        match self.files.get(key) {
+            Some(old) if !old.is_link && !new.is_link => new.with_access_of(old),
+            _ => new,
+        }
+    }
+
+    /// Like [`Self::kept`], without the permissions that `new` lacks.
+    pub(super) fn narrowed(&self, key: &str, new: File) -> File {
+        let (mode, kept) = (new.mode, self.kept(key, new));
+        File { mode: kept.mode & mode, ..kept }
+    }
+
+    /// Returns whether `key` is a directory with other keys than its marker.
+    pub(in crate::model) fn has_files(&self, key: &str) -> bool {
+        is_directory(key) && within(&self.files, key).keys().any(|other| other != key)
+    }
+
+    /// Deletes `key` through S3, where a marker goes with the last key of its directory.
+    pub(super) fn remove_object(&mut self, key: &str) {
+        if self.has_files(key) {
+            self.set(key, self.files[key].clone());
+            self.deferred.insert(key.to_owned());
+            return;
+        }
+        self.remove(key);
+        if let Some(parent) = parents(key).last().filter(|it| self.deferred.contains(*it) && !self.has_files(it)) {
+            self.remove(parent);
+        }
+    }
+
+    /// Returns whether a revert to `past` might have to delete a bucket with settings, but keep files in it.
+    pub(super) fn ends_settings_of_files(&self, scope: &str, past: &Tree) -> bool {
+        let has_settings = |bucket: &String| {
+            self.settings.get(bucket).is_some_and(|settings| !settings.is_empty()) || self.versions.is_some()
+        };
+        let mut buckets =
+            within(&self.files, scope).into_keys().filter(|key| is_directory(key) && bucket_of(key) == key);
+        buckets.any(|bucket| has_settings(&bucket) && !past.contains_key(&bucket) && !within(past, &bucket).is_empty())
+    }
+}
