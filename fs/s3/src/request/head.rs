@@ -10,6 +10,7 @@ use s3s::{Body, S3Result, s3_error};
 
 use super::features::is_ignored;
 use super::query::{Parameters, encode_path};
+use crate::model::checksum::{Algorithm, Hasher};
 use crate::model::conditions::parse_date;
 use crate::model::lock;
 use crate::model::stored_headers::METADATA_PREFIX;
@@ -17,9 +18,9 @@ use crate::store::GatewayOptions;
 
 /// Maximum total length of a request's target and headers.
 const HEAD_LIMIT_BYTES: usize = 16 << 10;
-/// Prefixes of the headers that SDKs move into the query of a presigned URL. Checksums are omitted, because SDKs
-/// compute those before the body is known.
-const HEADERS_IN_QUERY: [&str; 7] = [
+/// Prefixes of the headers that SDKs move into the query of a presigned URL, besides the `x-amz-checksum-*` values.
+const HEADERS_IN_QUERY: [&str; 8] = [
+    "content-md5",
     METADATA_PREFIX,
     "x-amz-acl",
     "x-amz-tagging",
@@ -77,7 +78,7 @@ impl Head {
     pub(super) fn all_headers(&self) -> S3Result<HeaderMap> {
         let mut headers = self.headers.clone();
         for (name, value) in self.parameters.iter().map(|(name, value)| (name.to_ascii_lowercase(), value)) {
-            if HEADERS_IN_QUERY.iter().any(|prefix| name.starts_with(prefix)) {
+            if HEADERS_IN_QUERY.iter().any(|prefix| name.starts_with(prefix)) || self.claims_checksum(&name, value) {
                 let header = HeaderName::try_from(&name).ok().zip(HeaderValue::try_from(value).ok());
                 let (name, value) =
                     header.ok_or_else(|| s3_error!(InvalidArgument, "{name:?} is not a valid header"))?;
@@ -85,6 +86,17 @@ impl Head {
             }
         }
         Ok(headers)
+    }
+
+    /// Returns whether a parameter is a checksum that the body must have. An SDK that adds a checksum by itself names
+    /// its algorithm, and signs that of an empty body if it has none.
+    fn claims_checksum(&self, name: &str, value: &str) -> bool {
+        let Some(algorithm) = Algorithm::ALL.into_iter().find(|algorithm| algorithm.header() == name) else {
+            return false;
+        };
+        let is_by_sdk =
+            self.parameters.iter().any(|(name, _)| name.eq_ignore_ascii_case("x-amz-sdk-checksum-algorithm"));
+        !(is_by_sdk && Hasher::new(algorithm).finish().matches(value))
     }
 
     /// Adds the headers in the query, and removes the ignored ones, which no signature needs to cover.

@@ -1,7 +1,10 @@
 """A request does only what its signature covers."""
 
+import base64
+import hashlib
 from datetime import datetime, timedelta, timezone
 from unittest import mock
+from urllib.parse import urlencode
 
 from fixture import DEV_KEY, HTTP, HTTPS, AccessKey, BucketTest, client
 from raw_http import Request
@@ -25,6 +28,52 @@ class Signatures(BucketTest):
                 other = Request.from_url("PUT", put_url.replace("/a%20b", "/other"))
                 self.assert_response(other.send(data), 403, "SignatureDoesNotMatch")
                 self.assertEqual(self.keys(), [key])
+
+    def presign_with_query(self, operation, target, query):
+        """Signs further parameters, as the SDKs do that move headers into the query."""
+
+        def add(request, **_):
+            request.url += ("&" if "?" in request.url else "?") + urlencode(query)
+
+        signer = client(HTTP, DEV_KEY, "s3v4")
+        signer.meta.events.register("before-sign.s3", add)
+        try:
+            return Request.from_url("PUT", signer.generate_presigned_url(operation, target))
+        finally:
+            signer.meta.events.unregister("before-sign.s3", add)
+
+    def test_signed_checksum_admits_only_its_bytes(self):
+        def digest(name, data):
+            return base64.b64encode(hashlib.new(name, data).digest()).decode()
+
+        sha256, by_sdk = "x-amz-checksum-sha256", {"x-amz-sdk-checksum-algorithm": "SHA256"}
+        upload = self.s3.create_multipart_upload(**self.at("parts"))["UploadId"]
+        targets = {"put_object": self.at("new"), "upload_part": self.at("parts") | {"UploadId": upload, "PartNumber": 1}}
+        for data, query in [
+            (b"signed", {sha256: digest("sha256", b"signed")}),
+            (b"signed", {sha256: digest("sha256", b"signed")} | by_sdk),
+            (b"signed", {"Content-MD5": digest("md5", b"signed")}),
+            (b"", {sha256: digest("sha256", b"")}),
+        ]:
+            for operation, target in targets.items():
+                with self.subTest(operation, query=query):
+                    self.assert_response(self.presign_with_query(operation, target, query).send(b"other"), 400, "BadDigest")
+                    self.assert_absent(target["Key"])
+                    self.assert_response(self.presign_with_query(operation, target, query).send(data), 200)
+                    self.s3.delete_object(**self.at("new"))
+        self.s3.abort_multipart_upload(**self.at("parts"), UploadId=upload)
+
+        # boto3 signs the header in version 4, and moves it into the query in version 2.
+        for version in VERSIONS:
+            claim = {"ChecksumSHA256": digest("sha256", b"signed")}
+            url = client(HTTP, DEV_KEY, version).generate_presigned_url("put_object", self.at("new") | claim)
+            self.assertIn(Request.from_url("PUT", url).send(b"other").status, [400, 403])
+            self.assert_absent("new")
+
+        # The SDK for JavaScript signs this for any body.
+        placeholder = {"x-amz-checksum-crc32": "AAAAAA==", "x-amz-sdk-checksum-algorithm": "CRC32"}
+        self.assert_response(self.presign_with_query("put_object", self.at("new"), placeholder).send(b"any"), 200)
+        self.assert_object("new", b"any")
 
     def test_expired_urls(self):
         self.put("object")
