@@ -45,6 +45,9 @@ pub struct Health {
     /// not count as a problem.
     #[serde(skip)]
     unreported_sessions: u64,
+    /// The reason why the loss of one disk loses new files. The problems report that only for stored files.
+    #[serde(skip)]
+    intolerance: Option<&'static str>,
 }
 
 impl Health {
@@ -59,7 +62,8 @@ impl Health {
             rights::problems,
             unknown_facts::problems,
         ];
-        Self::new(checks.iter().flat_map(|check| check(status)).collect(), status.unreported_sessions)
+        let problems = checks.iter().flat_map(|check| check(status)).collect();
+        Self { intolerance: intolerance(status), ..Self::new(problems, status.unreported_sessions) }
     }
 
     /// Returns the health of a cluster whose status request failed with the error `why`.
@@ -71,7 +75,7 @@ impl Health {
     fn new(mut problems: Vec<Problem>, unreported_sessions: u64) -> Self {
         problems.sort_by_key(|problem| (problem.kind != ProblemKind::LinksDown, Reverse(problem.level)));
         let level = problems.iter().map(|problem| problem.level).max().unwrap_or(Level::Healthy);
-        Self { level, problems, unreported_sessions }
+        Self { level, problems, unreported_sessions, intolerance: None }
     }
 
     /// Returns the failures that the cluster survives. `status` must be the source of this health.
@@ -99,6 +103,23 @@ impl Health {
         let count = self.unreported_sessions;
         let unreported = (count > 0 && requirement >= Requirement::OpenFilesRestored)
             .then(|| format!("clients that have not reported their open files since the election: {count}"));
-        worst.map(|(_, message)| message.clone()).or(unreported)
+        let intolerance = self.intolerance.filter(|_| requirement >= Requirement::DiskTolerance).map(|cause| {
+            format!(
+                "the loss of one disk loses data, because {cause}. To wait only for the daemons and repairs, run \
+                 cairn ready --redundant --accept-no-tolerance"
+            )
+        });
+        worst.map(|(_, message)| message.clone()).or(unreported).or(intolerance)
     }
+}
+
+/// Returns the cause and the next step if new files do not survive the loss of a disk. Hosts on one machine count as
+/// separate, as they do for the placement.
+fn intolerance(status: &GetStatusResponse) -> Option<&'static str> {
+    if status.default_layout.is_some_and(|layout| layout.code == 0) {
+        return Some("the default layout has no code chunks; add a disk, or run cairn settings set --layout N+M");
+    }
+    let disks = status.plan.as_ref()?.tolerance.as_ref()?;
+    let shares_drive = !disks.endangering_nodes.is_empty() && disks.shared_machines.is_empty();
+    (shares_drive && !disks.keeps_files).then_some("several directories are on that disk; give each its own")
 }

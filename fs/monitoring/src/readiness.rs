@@ -20,7 +20,7 @@ pub(crate) async fn readiness(daemon: &impl MonitoredDaemon, query: Option<&str>
     let requirement = match query.unwrap_or_default().split('&').find_map(|pair| pair.strip_prefix("require=")) {
         None => None,
         Some("writes") => Some(Requirement::Writes),
-        Some("redundancy") => Some(Requirement::FullRedundancy),
+        Some("redundancy") => Some(Requirement::DiskTolerance),
         Some(_) => {
             return (
                 StatusCode::BAD_REQUEST,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use cairn_proto::wire::{GetStatusResponse, NodeState};
 
 use super::Health;
-use super::problem::{Problem, ProblemKind};
+use super::problem::{Problem, ProblemKind, Requirement};
 
 /// Time in which a disk that is starting registers, and a recoding continues with its next file.
 const SHORT_DELAY: Duration = Duration::from_secs(10);
@@ -33,7 +33,7 @@ pub struct OperatorStep {
 
 impl OperatorStep {
     /// Returns `None` if every problem may end by itself, or while the hardware or the stored layouts are changing.
-    pub fn of(status: &GetStatusResponse) -> Option<Self> {
+    pub fn of(status: &GetStatusResponse, requirement: Requirement) -> Option<Self> {
         let (health, tolerance) = (Health::of(status), status.tolerance.clone().unwrap_or_default());
         let delay = |problem: &Problem| match problem.kind {
             ProblemKind::FilesExposed if tolerance.exposes_new_files => Some(LONG_DELAY),
@@ -45,6 +45,10 @@ impl OperatorStep {
         let is_changing = tolerance.is_recoding
             || status.nodes.iter().any(|node| node.intended_state() == NodeState::Draining)
             || blockers().any(|problem| delay(problem).is_none() && !UNRELATED.contains(&problem.kind));
+        if !is_changing && health.blocker(Requirement::FullRedundancy).is_none() {
+            let (kind, message) = (ProblemKind::NoCodeChunks, health.blocker(requirement)?);
+            return Some(Self { kind, count: 0, message, delay: SHORT_DELAY });
+        }
         let (delay, problem) =
             blockers().filter_map(|problem| Some((delay(problem)?, problem))).min_by_key(|(delay, _)| *delay)?;
         // An old count may precede the operator's step.

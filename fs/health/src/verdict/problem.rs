@@ -30,6 +30,8 @@ pub enum Requirement {
     OpenFilesRestored,
     /// Every daemon is up and no chunk is missing or poorly spread, so it is safe to stop the next host.
     FullRedundancy,
+    /// The default layout and the drives let new files survive the loss of a disk.
+    DiskTolerance,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -274,6 +274,25 @@ fn may_fail_states_the_tolerance_of_the_plan() {
 }
 
 #[test]
+fn cluster_on_one_disk_is_not_redundant() {
+    let unmet = |change: fn(&mut Layout, &mut DiskTolerance)| {
+        let mut status = healthy();
+        let disks = status.plan.get_or_insert_default().tolerance.get_or_insert_default();
+        change(status.default_layout.get_or_insert_default(), disks);
+        [FullRedundancy, Requirement::DiskTolerance].map(|need| Health::of(&status).blocker(need).is_some())
+    };
+    assert_eq!(unmet(|layout, _| layout.code = 0), [false, true]);
+    assert_eq!(unmet(|_, disks| disks.endangering_nodes.push("n1".to_owned())), [false, true]);
+    // Only the masters share a drive.
+    assert_eq!(
+        unmet(|_, disks| (disks.endangering_nodes, disks.keeps_files) = (vec!["n1".to_owned()], true)),
+        [false; 2]
+    );
+    // A file has its own layout without code chunks.
+    assert_eq!(unmet(|_, _| {}), [false; 2]);
+}
+
+#[test]
 fn may_fail_is_unknown_without_a_plan_or_full_redundancy() {
     let mut status = GetStatusResponse { tolerance: Some(Tolerance { nodes: 2, ..Tolerance::default() }), ..healthy() };
     let text = |status: &GetStatusResponse| Health::of(status).may_fail(status).text("; ");

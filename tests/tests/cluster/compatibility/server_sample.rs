@@ -90,7 +90,7 @@ pub(super) fn with_server(host: &Path, program: &Path, arguments: &[&str], test:
     let mut command = Command::new(program);
     command.arg("server").args(arguments).current_dir(host);
     let mut server = ForegroundDaemon::spawn_command(&mut command, &host.join("server.log"));
-    let ready = cairn(&["ready", "--wait", "--redundant", "--timeout", "60s"]);
+    let ready = cairn(&["ready", "--wait", "--redundant", "--accept-no-tolerance", "--timeout", "60s"]);
     assert!(ready.succeeded(), "{ready}\n{}", server.read_log());
     test();
     cairn(&["fsck", "--deep"]).expect_success();

@@ -40,7 +40,8 @@ stop() { kill -${1:-TERM} $(</tmp/pid); until [ -s /tmp/exit ]; do sleep 0.05; d
 active() { [ "$(cairn node list | grep -cw active)" = $1 ]; }
 voters() { cairn master list | grep -w voter | tr -s ' ' | sed 's/^ //' | cut -d' ' -f2 | sort | xargs; }
 "#;
-const REDUNDANT: &str = "cairn ready --wait --redundant --timeout 150s";
+/// The disks of most tests are directories on one drive.
+const REDUNDANT: &str = "cairn ready --wait --redundant --accept-no-tolerance --timeout 150s";
 const PUT: &str = "head -c 1M /dev/urandom >/srv/file; cairn put /srv/file file";
 const COMPARE: &str = "cairn cat file | cmp - /srv/file";
 

@@ -28,11 +28,16 @@ pub(crate) struct ReadyArguments {
     #[arg(long)]
     wait: bool,
 
-    /// Also require full redundancy: every master and node responds, no chunk is missing or poorly spread, and no
-    /// file needs `cairn recode --exposed`. Use this between the steps of a rolling restart. It wakes and probes
-    /// sleeping disks. With --wait, it prints what it waits for, and stops early if only an operator can help
+    /// Also require full redundancy: new files survive the loss of a disk, every master and node responds, no chunk is
+    /// missing or poorly spread, and no file needs `cairn recode --exposed`. Use this between the steps of a rolling
+    /// restart. It wakes and probes sleeping disks. With --wait, it prints what it waits for, and stops early if only
+    /// an operator can help
     #[arg(long)]
     redundant: bool,
+
+    /// With --redundant, succeed although the loss of one disk loses data, as in a cluster on a single disk
+    #[arg(long, requires = "redundant")]
+    accept_no_tolerance: bool,
 
     /// Maximum time to wait
     #[arg(long, value_name = "TIME", default_value = "30s", requires = "wait")]
@@ -124,7 +129,8 @@ impl ReadyArguments {
 
     fn requirement(&self) -> Requirement {
         match (self.redundant, self.wait) {
-            (true, _) => Requirement::FullRedundancy,
+            (true, _) if self.accept_no_tolerance => Requirement::FullRedundancy,
+            (true, _) => Requirement::DiskTolerance,
             (false, true) => Requirement::OpenFilesRestored,
             (false, false) => Requirement::Writes,
         }
@@ -179,7 +185,7 @@ impl ReadyArguments {
         let check = async {
             let status = status?;
             let (health, awaits_disks) = probed_health(&client, &status, self.requirement()).await?;
-            Ok(Check { health, operator_step: OperatorStep::of(&status), awaits_disks })
+            Ok(Check { health, operator_step: OperatorStep::of(&status, self.requirement()), awaits_disks })
         };
         let check = check.await;
         client.close().await;

@@ -80,13 +80,11 @@ fn ready_wakes_the_disks_and_fails_for_one_that_hangs() {
         hosts.set_masters(1, "127.0.0.1:7001");
         let preload = format!("export LD_PRELOAD={}", disks.library().display());
         hosts.run(1, &format!("({preload}; start --disk-sleep /mnt/disk{{1..4}}); {REDUNDANT}"));
+        let ready = "cairn ready --redundant --accept-no-tolerance";
         // The status leaves the disk alone, or its probe would not age.
-        hosts.run(
-            1,
-            &format!("{AGES}rest 6; cairn ready --redundant; until [ $(ages) -lt 6 ]; do sleep 0.2; done; rest 6"),
-        );
+        hosts.run(1, &format!("{AGES}rest 6; {ready}; until [ $(ages) -lt 6 ]; do sleep 0.2; done; rest 6"));
         disks.spin_down();
-        hosts.run(1, "if cairn ready --redundant; then false; else [ $? = 5 ]; fi");
+        hosts.run(1, &format!("if {ready}; then false; else [ $? = 5 ]; fi"));
         hosts.wait_for_log(1, "disk4.*the disk has not responded for 30 s");
     });
 }

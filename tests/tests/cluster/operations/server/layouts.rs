@@ -23,13 +23,19 @@ fn recoding_with_a_full_disk_keeps_the_old_layout() {
 fn single_disk_grows_until_it_is_healthy() {
     Hosts::with(1, |hosts| {
         hosts.set_masters(1, "127.0.0.1:7001");
-        hosts.run(1, &format!("{OWN_FILE_SYSTEMS}; start /mnt/disk1; cairn ready --wait --timeout 150s; {PUT}"));
+        hosts.run(1, &format!("{OWN_FILE_SYSTEMS}; start /mnt/disk1; {REDUNDANT}"));
+        hosts
+            .run(1, "cairn ready --wait --redundant --timeout 150s 2>/tmp/error && exit 1; [ $? = 5 ]; cat /tmp/error");
+        hosts.run(1, "grep -z 'only an operator can help.*loss of one disk loses data.*add a disk' /tmp/error");
+        hosts.run(1, "curl -si --noproxy '*' 'http://127.0.0.1:7091/readyz?require=redundancy' | grep '^HTTP.* 503'");
+        hosts.run(1, &format!("{PUT}; $(grep -o 'cairn ready --redundant --[a-z-]*' /tmp/error | tail -1) --wait"));
         hosts.run(1, "echo hello world | cairn put - inline; stop; start /mnt/disk{1..3}");
         hosts.wait_for_log(1, "Layout     1+2");
         hosts.run(1, &format!("{REDUNDANT} 2>/tmp/error || [ $? = 5 ]; cat /tmp/error"));
         hosts.run(1, "grep -z 'waiting: .*only an operator can help.*run cairn recode --exposed' /tmp/error");
         hosts.run(1, &format!("cairn recode --exposed | grep '^2 files .* recoded to 1+2$'; {REDUNDANT}"));
         hosts.wait_until(1, HEALTHY);
+        hosts.run(1, "cairn ready --wait --redundant");
         hosts.run(1, &format!("{COMPARE}; cairn cat inline | grep -x 'hello world'"));
     });
 }

@@ -39,6 +39,7 @@ cairn dev stop
 
 # On a:
 mkdir /mnt/disk{1..4}
+for disk in /mnt/disk?; do mount -t tmpfs disk "$disk"; done
 # Run fs/docs/install.md: One host
 cairn put /usr/bin/env env
 is_intact env
