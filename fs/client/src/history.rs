@@ -7,5 +7,5 @@ mod timeline;
 mod versions;
 
 pub use key_changes::ChangedKey;
-pub use timeline::{HistoryError, Point, Scope};
+pub use timeline::{HistoryError, Point};
 pub use versions::{FormerKeys, KeyVersion, VersionPage};

@@ -82,7 +82,8 @@ pub use writing::{BlobWriter, Part, Recoded, SegmentWriter};
 pub use {
     buckets::BucketVersioning,
     commit::{CommitOptions, CommitTarget, Committed},
-    history::{ChangedKey, Scope},
+    history::ChangedKey,
+    keys::Scope,
     locks::{Acquired, ReleaseError},
     log_layout::{is_log_layout, log_layout, ordinary_layout},
     name_page::{NamePage, PageDetail},

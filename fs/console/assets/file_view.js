@@ -1,6 +1,6 @@
 // Shows one file: its preview, its earlier versions and its locks.
 
-import {call, explain, null_if_missing} from "./api.js";
+import {call, explain, has_code, null_if_missing} from "./api.js";
 import {who} from "./changes.js";
 import {el, escaped, fill, user_text} from "./dom.js";
 import {actions_for, download, restore} from "./file_actions.js";
@@ -119,9 +119,16 @@ function version_lists(key, versions, shown_at, versioning) {
 /** @type {import("./routes.js").View} */
 export async function file_view(query, signal) {
   const key = query.get("key") ?? "", moment = moment_of(query);
+  let unknown = "";
+  /** @type {(error: unknown) => null} The versions remain of use if the state at that moment is unknown. */
+  const without_file = error => {
+    if (!has_code(error, "inexact")) return null_if_missing(error);
+    unknown = explain(error);
+    return null;
+  };
   /** @type {[StoredFile | null, {versioning: string | null} | null]} */
   const [file, directory] = await Promise.all([
-    call("GET", "file", {key, at: moment.at}, {signal}).catch(null_if_missing),
+    call("GET", "file", {key, at: moment.at}, {signal}).catch(without_file),
     may("list", parent_of(key)) ? call("GET", "files", {prefix: parent_of(key), limit: 1}, {signal}) : null,
   ]);
   const versioning = directory?.versioning ?? null;
@@ -136,6 +143,7 @@ export async function file_view(query, signal) {
   const moved = to => { if (!signal.aborted) location.replace(url_of_key(to ?? parent_of(key))); };
   const actions = file ? actions_for(file, {at: file.at, versioning, moved}) : [];
   const contents = file ? later(preview(file, signal), message => empty_state("alert", "The preview did not load", message))
+    : unknown ? empty_state("clock", "This state is not available", unknown)
     : empty_state("file", moment.at ? "No such file at that time" : "This file does not exist", "If it has earlier versions, you can restore one from the list.");
   // A version belongs to this file alone, so the links to its directories lead to the present.
   const is_version = /^(version|object):/.test(moment.at ?? "");

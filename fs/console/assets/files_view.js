@@ -104,6 +104,7 @@ function listing_parts(position, listing, signal, wanted_page = 1) {
   const page = Math.max(1, Math.min(wanted_page, pages)), entries = all.slice((page - 1) * PAGE_ENTRIES, page * PAGE_ENTRIES);
   return [
     !listing.is_whole && el("p.soft.order", {}, `Above ${count(listing.sorted_limit)} entries, a directory is not sorted: names are in the order of their bytes.`),
+    listing.has_gaps && el("p.notice", {}, "The history no longer has every change, so some entries may be older or missing."),
     ...(all.length === 0 ? [empty_listing(position, listing)] : entry_table(position, listing, entries, signal)),
     listing.partial && all.length > 0 && el("p.soft", {}, "Only the directories that your access key can use are shown."),
     el("div.pages", {},

@@ -14,7 +14,7 @@ const NAMES = new Intl.Collator(undefined, {numeric: true});
  */
 /**
  * @typedef {{directories: Entry[], files: Entry[], next: string | null, at: string | null, partial: boolean, is_whole: boolean,
- *   sorted_limit: number, has_marker: boolean, versioning: string | null, bucket: string | null}} Listing
+ *   sorted_limit: number, has_marker: boolean, has_gaps: boolean, versioning: string | null, bucket: string | null}} Listing
  */
 
 /** @type {(path: string, query: URLSearchParams) => Position} */

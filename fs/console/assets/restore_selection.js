@@ -8,7 +8,7 @@ import {undo_notice, undo_place} from "./file_actions.js";
 import {is_directory, parent_of} from "./routes.js";
 import {may} from "./session.js";
 import {plural} from "./status_page.js";
-import {badge, checkbox} from "./widgets.js";
+import {badge, checkbox, inexact_consent} from "./widgets.js";
 
 /** The heading and the tone of each count of a preview. */
 const STEPS = [["to bring back", "good"], ["to replace", "warn"], ["to delete", "bad"]];
@@ -38,6 +38,7 @@ export async function restore_selection(entries, at, versioning) {
   const batch = new Batch(entries, "restored"), keys = entries.map(({key}) => key), summary = el("div.notices.preview", {role: "status"});
   const may_replace = entries.every(({key}) => may("delete", key));
   const only_missing = el("input", {checked: !may_replace, disabled: !may_replace, onchange: show_preview});
+  const inexact = inexact_consent();
   let loading = new AbortController();
   /** @type {{only_missing: boolean, plans: Map<Entry, Preview>} | null} The preview that the user sees. */
   let shown = null;
@@ -55,6 +56,7 @@ export async function restore_selection(entries, at, versioning) {
       const parts = await describe([...wanted.plans.values()], keys, versioning);
       if (signal.aborted) return;
       fill(summary, ...parts);
+      inexact.label.hidden = ![...wanted.plans.values()].some(({has_gaps}) => has_gaps);
       shown = wanted;
     } catch (error) {
       if (!signal.aborted) fill(summary, el("p.notice.bad", {}, explain(error)));
@@ -65,12 +67,13 @@ export async function restore_selection(entries, at, versioning) {
   async function submit(closed) {
     const confirmed = shown;
     if (!confirmed) throw new ApiError("invalid", "Nothing was restored, because the preview is not ready.");
+    if (!inexact.label.hidden && !inexact.box.checked) throw new ApiError("inexact", "Nothing was restored. Accept older or missing files, or choose another moment.");
     batch.pending = batch.pending.filter(entry => confirmed.plans.get(entry)?.has_work);
     await batch.run(async entry => {
-      const request = {key: entry.key, at, only_missing: confirmed.only_missing, plan: confirmed.plans.get(entry)?.plan};
+      const request = {key: entry.key, at, only_missing: confirmed.only_missing, inexact: inexact.box.checked, plan: confirmed.plans.get(entry)?.plan};
       const {failed, problems} = await call("POST", "revert", request, {action: batch.action}).catch(error => {
         // A directory is restored file by file.
-        if (is_directory(entry.key) && !has_code(error, "changed") && !batch.affected.has(entry)) batch.affected.set(entry, "unknown");
+        if (is_directory(entry.key) && !has_code(error, "changed", "inexact") && !batch.affected.has(entry)) batch.affected.set(entry, "unknown");
         throw error;
       });
       if (failed > 0) throw new PartlyDone(`${plural(failed, "file")} could not be restored, such as ${problems.at(-1)}`);
@@ -83,7 +86,7 @@ export async function restore_selection(entries, at, versioning) {
   show_preview();
   await ask({
     title: `Restore ${subject_of(entries)}?`,
-    body: [checkbox("Only bring back what is missing, and keep all present files", only_missing), summary, batch.status],
+    body: [checkbox("Only bring back what is missing, and keep all present files", only_missing), summary, inexact.label, batch.status],
     confirm: "Restore",
     submit,
   });

@@ -95,15 +95,16 @@ export function search_results(position, text, includes_deleted, signal) {
 
 /** @type {(prefix: string, at: string | null, show: (...parts: Part[]) => void, signal: AbortSignal) => Promise<void>} */
 export async function measure(prefix, at, show, signal) {
-  let files = 0, bytes = 0, after = null;
+  let files = 0, bytes = 0, after = null, has_gaps = false;
   try {
     do {
       show(files === 0 ? "Counting…" : `over ${size(bytes)}…`);
-      /** @type {{files: number, bytes: number, next: string | null}} */
+      /** @type {{files: number, bytes: number, next: string | null, has_gaps: boolean}} */
       const page = await call("GET", "size", {prefix, at, after}, {signal});
       [files, bytes, after] = [files + page.files, bytes + page.bytes, page.next];
+      has_gaps ||= page.has_gaps;
     } while (after !== null);
-    show(size(bytes), " ", el("small", {}, `in ${plural(files, "file")}`));
+    show(size(bytes), " ", el("small", {}, `in ${plural(files, "file")}`, has_gaps && " (inexact: the history no longer has every change)"));
   } catch (error) {
     show();
     if (!signal.aborted) throw error;

@@ -11,6 +11,7 @@ import {is_directory, name_of, parent_of} from "./routes.js";
 import {may, session} from "./session.js";
 import {plural} from "./status_page.js";
 import {toast} from "./toast.js";
+import {inexact_consent} from "./widgets.js";
 
 // A copy beside its source tries this many names.
 const COPY_NAMES = 20;
@@ -24,13 +25,17 @@ const INCOMPLETE_COPY = "The copy is incomplete. Close this dialog and undo it b
 async function download_selection(entries, at) {
   const [{key, blob}] = entries;
   if (entries.length === 1 && !is_directory(key)) return download(key, blob, at);
-  const {url, renamed, has_gaps} = await call("POST", "archive", {directory: parent_of(key), names: entries.map(({key}) => name_of(key)), at});
-  el("a", {href: url, download: ""}).click();
-  const notes = [
-    renamed > 0 && `The ZIP has other names for ${plural(renamed, "item")}, which could not be unpacked safely. `,
-    has_gaps && "The history no longer has every change, so some files may be older or missing.",
-  ];
-  if (notes.some(Boolean)) toast(notes);
+  /** @type {(inexact: boolean) => Promise<void>} */
+  async function start(inexact) {
+    const {url, renamed} = await call("POST", "archive", {directory: parent_of(key), names: entries.map(({key}) => name_of(key)), at, inexact});
+    el("a", {href: url, download: ""}).click();
+    if (renamed > 0) toast([`The ZIP has other names for ${plural(renamed, "item")}, which could not be unpacked safely.`]);
+  }
+  await start(false).catch(async error => {
+    if (!has_code(error, "inexact")) throw error;
+    const body = [el("p.notice", {}, explain(error))];
+    await ask({title: "Download with older or missing files?", body, confirm: "Download anyway", submit: () => start(true)});
+  });
 }
 
 /** @type {(entries: Entry[], directory: string) => void} Fails unless the entries can be put into `directory`. */
@@ -88,12 +93,14 @@ async function copy(entries, at) {
   const copies = [];
   /** @type {Set<string>} The copies that failed attempts may have left. */
   const leftovers = new Set();
-  let scope = "", has_gaps = false;
+  const inexact = inexact_consent();
+  let scope = "";
 
   /** @type {(entry: Entry, directory: string, number?: number) => Promise<void>} */
   async function copy_one(entry, directory, number = 0) {
     const {key, blob} = entry, to = directory + copy_name(name_of(key), number);
-    const outcome = await call("POST", "copy", {from: key, to, blob, at}, {action: batch.action}).catch(error => {
+    const outcome = await call("POST", "copy", {from: key, to, blob, at, inexact: inexact.box.checked}, {action: batch.action}).catch(error => {
+      if (has_code(error, "inexact") && is_directory(key)) inexact.label.hidden = false;
       if (is_partly_done(error) || is_outcome_unknown(error)) leftovers.add(to);
       if (is_partly_done(error)) throw new PartlyDone(`${explain(error)} ${INCOMPLETE_COPY}`);
       if (has_code(error, "exists") && directory === from && number < COPY_NAMES && !leftovers.has(to)) return null;
@@ -105,13 +112,12 @@ async function copy(entries, at) {
       throw new PartlyDone(`${plural(outcome.failed, "file")} could not be copied, such as ${outcome.problems.at(-1)}. ${INCOMPLETE_COPY}`);
     }
     leftovers.delete(to);
-    has_gaps ||= outcome.has_gaps;
     copies.push(to);
   }
 
   await ask({
     title: `Copy ${subject_of(entries)}`,
-    body: [name_list(entries.map(({key}) => [user_text(name_of(key))])), ...destination.parts, batch.status],
+    body: [name_list(entries.map(({key}) => [user_text(name_of(key))])), ...destination.parts, inexact.label, batch.status],
     confirm: "Copy",
     submit: closed => {
       const to = destination.value();
@@ -124,7 +130,6 @@ async function copy(entries, at) {
   });
   const directories = new Set(copies.map(parent_of));
   batch.report(scope, directories.size === 1 && " to ", directories.size === 1 && user_text(`/${copies.length === 1 ? copies[0] : [...directories][0]}`),
-    has_gaps && ", but the history no longer has every change, so some files may be older or missing",
     leftovers.size > 0 && ". A failed attempt may have left ", leftovers.size > 0 && user_text([...leftovers].map(key => `/${key}`).join(", ")));
 }
 

@@ -113,6 +113,12 @@ export const field = (label, control, hint) =>
 /** @type {(label: string, box: HTMLInputElement) => HTMLElement} */
 export const checkbox = (label, box) => el("label.check", {}, Object.assign(box, {type: "checkbox"}), label);
 
+/** @type {() => {box: HTMLInputElement, label: HTMLElement}} The consent to an inexact past state. It is hidden until it is needed. */
+export function inexact_consent() {
+  const box = el("input");
+  return {box, label: Object.assign(checkbox("Accept files that are older or missing", box), {hidden: true})};
+}
+
 /** @type {(properties: Partial<HTMLInputElement>) => HTMLInputElement} A field for a name, which must not be corrected. */
 export const text_input = properties =>
   el("input", {type: "text", autocomplete: "off", autocapitalize: "off", spellcheck: false, ...properties});

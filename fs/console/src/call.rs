@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_client::{FoundBlob, KeyView, VersionLookup};
+use cairn_client::{FoundBlob, KeyView, Point, Scope, VersionLookup};
 use cairn_proto::records::Key;
 use cairn_proto::security::Delegation;
-use cairn_undo::check_version;
+use cairn_undo::{Exactness, check_version};
 use http::HeaderMap;
 use tokio::sync::Semaphore;
 
@@ -15,6 +15,7 @@ use crate::clients::{Clients, UserClient};
 use crate::error::{Code, Result};
 use crate::input::Input;
 use crate::lookups::Lookups;
+use crate::messages::Messages;
 use crate::points::At;
 
 pub(crate) struct Shared {
@@ -93,7 +94,15 @@ impl User {
                 VersionLookup::Found(found, _) => Some(found),
                 VersionLookup::DeleteMarker(_) | VersionLookup::Missing => None,
             },
-            _ => self.view(key.as_str(), at).await?.look_up(key).await?,
+            _ => {
+                let view = self.view(key.as_str(), at).await?;
+                let found = view.look_up(key).await?;
+                // A version number names one version, whose existence is checked above.
+                if !matches!(at, At::Past(Point::Index(_))) {
+                    Exactness::Required.check(&view, Scope::Key(key), &Messages::default()).await?;
+                }
+                found
+            }
         };
         let why = if *at == At::Now { "the file does not exist" } else { "the file did not exist at that point" };
         found.map(Arc::new).ok_or_else(|| Code::NotFound.because(format!("{why}; see its versions")))

@@ -23,6 +23,8 @@ pub(crate) enum Code {
     Exists,
     Changed,
     Refused,
+    /// The history no longer has the exact state of some files.
+    Inexact,
     TooLarge,
     SlowDown,
     NoSpace,
@@ -54,7 +56,7 @@ impl Code {
             Self::SignedOut => StatusCode::UNAUTHORIZED,
             Self::Denied | Self::WrongSecret => StatusCode::FORBIDDEN,
             Self::NotFound => StatusCode::NOT_FOUND,
-            Self::Exists | Self::Changed | Self::Refused => StatusCode::CONFLICT,
+            Self::Exists | Self::Changed | Self::Refused | Self::Inexact => StatusCode::CONFLICT,
             Self::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
             Self::SlowDown => StatusCode::TOO_MANY_REQUESTS,
             Self::NoSpace => StatusCode::INSUFFICIENT_STORAGE,
@@ -134,6 +136,9 @@ impl From<Failure> for Error {
     fn from(failure: Failure) -> Self {
         let code = match (&failure, failure.exit_status()) {
             (Failure::Client(error), _) => return error.clone().into(),
+            (Failure::Inexact { why, .. }, _) => {
+                return Code::Inexact.because(format!("{why}; choose another moment, or one of a file's versions"));
+            }
             (_, ExitStatus::Usage) => Code::Invalid,
             (_, ExitStatus::NotFound) => Code::NotFound,
             (_, ExitStatus::Exists) => Code::Exists,

@@ -25,6 +25,7 @@ mod error;
 mod error_page;
 mod input;
 mod lookups;
+mod messages;
 mod points;
 mod reply;
 mod routes;

@@ -74,6 +74,10 @@ pub enum Failure {
     /// A part of the work must wait for another change. The message includes the next step.
     #[error("{0}")]
     Incomplete(String),
+    /// The history no longer has the exact state of some keys, which `why` names.
+    #[error("{why}; choose another point (see cairn versions){}, or add --inexact to accept older or missing files",
+        if *.has_versions { ", try --at versioned:TIME" } else { "" })]
+    Inexact { why: String, has_versions: bool },
     /// A directory has too many keys for an atomic rename.
     #[error(
         "the directory is too large for one atomic rename (at most {} keys, fewer if they are very long); nothing was \
@@ -144,7 +148,7 @@ impl Failure {
             | Self::Unconfirmed(_) => ExitStatus::Usage,
             Self::Exists(_) => ExitStatus::Exists,
             Self::NotFound(_) | Self::NoValue(_) => ExitStatus::NotFound,
-            Self::NotReady(_) | Self::Incomplete(_) => ExitStatus::NotReady,
+            Self::NotReady(_) | Self::Incomplete(_) | Self::Inexact { .. } => ExitStatus::NotReady,
             Self::Command { status, .. } => *status,
             Self::File { .. }
             | Self::Backup { .. }

@@ -1,22 +1,38 @@
 //! The listing of deleted files, shared by `cairn ls --deleted` and `cairn undelete`.
 
-use cairn_client::{Client, ClientError, HistoryError, KeyVersion, Point};
+use std::collections::BTreeMap;
+
+use cairn_client::{Client, ClientError, HistoryError, Key, KeyVersion, Point};
+use cairn_proto::wire::Origin;
 use cairn_report::Failure;
 use futures_util::TryStreamExt;
 
+use crate::actor::{Actor, COMMAND_PAUSE_MS, is_one_command};
 use crate::key_streams::{Keys, is_marker, paged};
 use crate::parents::span_of;
 
-/// Deletions that are further apart than this count as separate.
+/// Deletions that are further apart than this count as separate, unless one command made both.
 const SAME_TIME_MS: u64 = 1000;
+/// Maximum number of the latest seconds with deletions that are kept in memory.
+const SECONDS_LIMIT: usize = 20_000;
 
-/// The times of deletions that do not belong together.
+/// Deletions that do not belong together.
 #[derive(Debug, Clone, Copy)]
-pub struct DeletionTimes {
+pub struct SeparateDeletions {
     /// The number of deleted keys.
     pub count: u64,
     pub first_ms: u64,
     pub last_ms: u64,
+    /// The log index of the state before the last of the separate deletions.
+    pub before_last_index: u64,
+}
+
+/// The end of a key. The order is that of the log.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Deletion {
+    index: u64,
+    at_ms: u64,
+    key: Key,
 }
 
 /// The deleted files that match a pattern.
@@ -40,20 +56,63 @@ impl<'a> DeletedFiles<'a> {
         Ok(Self { client, pattern, after_index: after_index.unwrap_or(0) })
     }
 
-    /// Returns the times of the deletions, unless all files existed together and were deleted together.
-    pub async fn differing_times(&self) -> Result<Option<DeletionTimes>, ClientError> {
-        let mut deleted = self.stream();
-        let (mut count, mut first_ms, mut last_ms, mut together) = (0_u64, u64::MAX, 0, 0..u64::MAX);
+    /// Returns `None` if all files were deleted in one go, as by one `rm -r`.
+    pub async fn separate_deletions(&self) -> Result<Option<SeparateDeletions>, ClientError> {
+        // The first and the last deletion of each second.
+        let mut seconds: BTreeMap<u64, [Deletion; 2]> = BTreeMap::new();
+        let (mut deleted, mut count, mut earliest, mut last_write_index) = (self.stream(), 0, None::<Deletion>, 0);
         while let Some((key, version)) = deleted.try_next().await? {
-            let (at_ms, span) = (version.ended_at_ms.unwrap_or_default(), span_of(&version));
-            (count, first_ms, last_ms) = (count + 1, first_ms.min(at_ms), last_ms.max(at_ms));
             // Deleting a file begins a new version of its directory.
             if !is_marker(&key) {
-                together = together.start.max(span.start)..together.end.min(span.end);
+                last_write_index = last_write_index.max(version.since_index);
+            }
+            let this = Deletion { index: span_of(&version).end, at_ms: version.ended_at_ms.unwrap_or_default(), key };
+            count += 1;
+            if earliest.as_ref().is_none_or(|earliest| this < *earliest) {
+                earliest = Some(this.clone());
+            }
+            let [first, last] = seconds.entry(this.at_ms / 1000).or_insert_with(|| [this.clone(), this.clone()]);
+            if this < *first {
+                *first = this;
+            } else if this > *last {
+                *last = this;
+            }
+            if seconds.len() > SECONDS_LIMIT {
+                seconds.pop_first();
             }
         }
-        let is_one_deletion = last_ms.saturating_sub(first_ms) <= SAME_TIME_MS && !together.is_empty();
-        Ok((!is_one_deletion).then_some(DeletionTimes { count, first_ms, last_ms }))
+        let mut seconds = seconds.values().rev();
+        let (Some(earliest), Some([start, latest])) = (&earliest, seconds.next()) else { return Ok(None) };
+        let mut start = start;
+        for [first, last] in seconds {
+            let pause_ms = start.at_ms.saturating_sub(last.at_ms);
+            if pause_ms > SAME_TIME_MS && (pause_ms > COMMAND_PAUSE_MS || !self.have_one_command(last, start).await?) {
+                break;
+            }
+            start = first;
+        }
+        let before_last_index = if start != earliest {
+            start.index - 1
+        } else if earliest.index <= last_write_index && !self.have_one_command(earliest, latest).await? {
+            // The files never existed together.
+            last_write_index
+        } else {
+            return Ok(None);
+        };
+        Ok(Some(SeparateDeletions { count, first_ms: earliest.at_ms, last_ms: latest.at_ms, before_last_index }))
+    }
+
+    /// Returns whether one command is known to have made both deletions.
+    async fn have_one_command(&self, one: &Deletion, other: &Deletion) -> Result<bool, ClientError> {
+        let (Some(one), Some(other)) = (self.origin_of(one).await?, self.origin_of(other).await?) else {
+            return Ok(false);
+        };
+        Ok(is_one_command(&one) && Actor::of(&one, "") == Actor::of(&other, ""))
+    }
+
+    async fn origin_of(&self, deletion: &Deletion) -> Result<Option<Origin>, ClientError> {
+        let versions = self.client.all_versions(&deletion.key).await?;
+        Ok(versions.into_iter().find(|version| version.until_index == Some(deletion.index)).and_then(|it| it.ended_by))
     }
 
     /// Lists all files from the start, each with its last version.

@@ -19,6 +19,7 @@ mod actor;
 mod copy;
 mod decision;
 mod deleted_files;
+mod exactness;
 mod executor;
 mod journals;
 pub mod key_streams;
@@ -36,11 +37,11 @@ mod undo;
 
 pub use actor::{Actor, OriginFields, default_pause_ms, program_of};
 pub use copy::{CopyReport, TreeCopy, copy_file};
-pub use deleted_files::{DeletedFiles, DeletionTimes};
+pub use deleted_files::{DeletedFiles, SeparateDeletions};
+pub use exactness::Exactness;
 pub use executor::Applied;
 pub use point::{
-    STATE_PREFIX, VERSION_PREFIX, VERSIONED_PREFIX, check_version, end_name, exact_point, inexactness,
-    uncommitted_version,
+    STATE_PREFIX, VERSION_PREFIX, VERSIONED_PREFIX, check_version, end_name, exact_point, uncommitted_version,
 };
 pub use revert_file::{RevertReport, keeps_versions, revert_file};
 pub use revert_tree::{Counts, PlannedChange, Survey, TreeRevert};
@@ -62,20 +63,20 @@ fn futures_are_send(undelete: &Undelete<'_>, revert: &TreeRevert<'_>, chosen: &C
     let (client, reporter, point) = (undelete.client, undelete.reporter, cairn_client::Point::State(0));
     check(RecentChanges::read(client, reporter, ("", ""), Search::default()));
     check(async { chosen.preview(client, reporter, false).await?.check(Consent::default()).await?.apply().await });
-    check(revert_file(client, reporter, key, &point, false));
-    check(TreeRevert::new(&client.view(), client, "", false, reporter));
+    check(revert_file(client, reporter, key, &point, Exactness::Required, false));
+    check(TreeRevert::new(&client.view(), client, "", false, Exactness::Required, reporter));
     check(revert.survey(|_| {}));
     check(revert.undo_point(&Survey::default()));
     check(revert.apply(&Survey::default()));
     check(revert.release());
     check(async {
-        TreeCopy::new(&client.view(), "", "", reporter).await.ok()??.run().await.ok()?;
+        TreeCopy::new(&client.view(), "", "", Exactness::Required, reporter).await.ok()??.run().await.ok()?;
         copy_file(client, client.look_up(key).await.ok()??.into(), key).await.ok()
     });
-    check(undelete.restore_state("", &point, false));
+    check(undelete.restore_state("", &point, Exactness::Required));
     check(async {
         let deleted = DeletedFiles::new(client, "", None).await?;
-        deleted.differing_times().await?;
+        deleted.separate_deletions().await?;
         undelete.restore_deleted(&deleted).await
     });
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use cairn_client::{Client, ClientError, HistoryError, KeyVersion, Point, Scope};
 use cairn_proto::records::{
@@ -44,14 +43,13 @@ impl FailedParents {
 pub(crate) struct ParentRestorer<'a> {
     client: &'a Client,
     reporter: &'a dyn Reporter,
-    has_warned: AtomicBool,
     /// Restores the settings of returning buckets. Callers use it for their own keys too.
     pub(crate) settings: SettingsRestorer<'a>,
 }
 
 impl<'a> ParentRestorer<'a> {
     pub(crate) fn new(client: &'a Client, reporter: &'a dyn Reporter) -> Self {
-        Self { client, reporter, has_warned: AtomicBool::new(false), settings: SettingsRestorer::new(client, reporter) }
+        Self { client, reporter, settings: SettingsRestorer::new(client, reporter) }
     }
 
     /// Restores the directories above one key as they were at log `index`.
@@ -101,13 +99,15 @@ impl<'a> ParentRestorer<'a> {
         let former: Vec<&KeyVersion> = spans.iter().filter_map(last_in).collect();
         let Some(last) = versions.first() else { return Ok(()) };
         if last.until_index.is_none() {
-            self.warn_if_opened(last, &former);
-            return Ok(());
+            return self.check_not_opened(last, &former);
         }
         let result = if self.is_unknown(marker, spans).await? {
             create_closed(self.client, self.reporter, marker, last.entry.entry.attributes).await
         } else if let Some(newest) = former.iter().max_by_key(|version| version.since_index) {
-            self.warn_if_opened(newest, &former);
+            // Of several directories that had this name, the one that returns must expose the files of no other.
+            let closed = former.iter().filter(|old| exposes(newest, old)).min_by_key(|old| open_bits(old).count_ones());
+            let newest = closed.unwrap_or(newest);
+            self.check_not_opened(newest, &former)?;
             let starts = spans.iter().map(|span| span.start).filter(|start| span_of(newest).contains(start));
             let index = starts.max().unwrap_or(newest.since_index);
             match restore_key(self.client, self.reporter, marker, index, Precondition::Absent).await {
@@ -138,16 +138,15 @@ impl<'a> ParentRestorer<'a> {
         }
     }
 
-    fn warn_if_opened(&self, marker: &KeyVersion, former: &[&KeyVersion]) {
-        if former.iter().any(|old| open_bits(marker) & !open_bits(old) != 0)
-            && !self.has_warned.swap(true, Ordering::Relaxed)
-        {
-            let name = self.reporter.name(marker.key.as_str());
-            self.reporter.warning(&format_args!(
-                "files return to directories that more users can read than before, such as {name}; \
-                 chmod or revert that directory"
-            ));
-        }
+    /// Fails if files that were in the `former` directories would be open to more users in `marker`.
+    fn check_not_opened(&self, marker: &KeyVersion, former: &[&KeyVersion]) -> Result<(), ClientError> {
+        let Some(closed) = former.iter().find(|old| exposes(marker, old)) else { return Ok(()) };
+        let (name, mode) = (self.reporter.name(marker.key.as_str()), closed.entry.entry.attributes.mode & 0o777);
+        let why = format!(
+            "the directory {name} was created again, and more users can read it than before; give it the mode \
+             {mode:03o} with chmod, and repeat the command"
+        );
+        Err(ClientError::Refused { what: "restore the key", why })
     }
 }
 
@@ -195,6 +194,11 @@ async fn create_closed(
         Err(error) => return Err(error),
     }
     Ok(())
+}
+
+/// Returns whether `marker` is another directory than `former`, and more open. A `chmod` of the same one was a request.
+fn exposes(marker: &KeyVersion, former: &KeyVersion) -> bool {
+    marker.entry.entry.file != former.entry.entry.file && open_bits(marker) & !open_bits(former) != 0
 }
 
 fn open_bits(marker: &KeyVersion) -> u32 {

@@ -8,9 +8,10 @@ use serde::Serialize;
 
 use crate::action::Action;
 use crate::decision::{Extent, KeyCase, Obstacles, Pass, decide, refusal};
+use crate::exactness::Exactness;
 use crate::namesakes::find_taken_names;
 use crate::parents::{ParentRestorer, Span, span_at};
-use crate::point::{VERSION_PREFIX, check_version, inexactness, uncommitted_version};
+use crate::point::{VERSION_PREFIX, check_version, uncommitted_version};
 use crate::settings::SettingCounts;
 use crate::states::Comparison;
 
@@ -36,13 +37,13 @@ impl RevertReport {
     }
 }
 
-/// Gives `key` the version that it had at `at`. Unless `is_confirmed`, fails if that state is no longer exact, or if
-/// the current file would be lost.
+/// Gives `key` the version that it had at `at`. Unless `is_confirmed`, fails if the current file would be lost.
 pub async fn revert_file(
     client: &Client,
     reporter: &dyn Reporter,
     key: &Key,
     at: &Point,
+    exactness: Exactness,
     is_confirmed: bool,
 ) -> Result<RevertReport, Failure> {
     if let Some(saved) = uncommitted_version(client, key, Some(at)).await?.filter(|it| it.end == VersionEnd::Unfinished)
@@ -54,13 +55,8 @@ pub async fn revert_file(
     let wanted = view.entry(key).await?;
     check_version(client, key, Some(at)).await?;
     // A version number names one version, whose existence is checked above.
-    if !matches!(at, Point::Index(_))
-        && let Some(why) = inexactness(&view, Scope::Key(key), reporter).await?
-    {
-        if !is_confirmed && wanted.is_some() {
-            return Err(Failure::Unconfirmed(why));
-        }
-        reporter.warning(&why);
+    if !matches!(at, Point::Index(_)) {
+        exactness.check(&view, Scope::Key(key), reporter).await?;
     }
     let (wanted, at_index) = wanted.zip(view.index()).ok_or_else(absent)?;
     let current = client.versions(key).await?.into_iter().find(|version| version.end == VersionEnd::Current);

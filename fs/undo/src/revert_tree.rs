@@ -18,6 +18,7 @@ use serde::Serialize;
 use self::border::BorderMoves;
 use crate::action::{Action, Outcome, Phase};
 use crate::decision::{Extent, KeyCase, Obstacles, Pass, decide, refusal};
+use crate::exactness::Exactness;
 use crate::executor::{Applied, Executor};
 use crate::key_streams::{Batches, Keys, children_first, entries, is_marker, pages, parents_first};
 use crate::namesakes::find_taken_names;
@@ -129,6 +130,7 @@ impl<'a> TreeRevert<'a> {
         second: &Client,
         prefix: &'a str,
         ignores_moves: bool,
+        exactness: Exactness,
         reporter: &'a dyn Reporter,
     ) -> Result<Self, Failure> {
         let (client, pattern) = (target.client(), prefix_pattern(prefix));
@@ -136,7 +138,7 @@ impl<'a> TreeRevert<'a> {
             (HeldState::new(target, &pattern).await?, HeldState::new(&second.view(), &pattern).await?);
         let first = entries(&start.view, &pattern).chain(entries(&target.view, &pattern)).boxed().try_next().await?;
         if prefix.is_empty() || first.is_some() {
-            let is_exact = target.check_exact(&pattern, reporter).await?;
+            let is_exact = exactness.check(&target.view, Scope::Pattern(&pattern), reporter).await?;
             let states = Comparison { wanted: &target.view, current: &start.view };
             let moves = if ignores_moves || prefix.is_empty() {
                 BorderMoves::default()
@@ -201,7 +203,7 @@ impl<'a> TreeRevert<'a> {
         let mut named = self.client.snapshots().await?;
         named.retain(|snapshot| !snapshot.name.is_empty() && snapshot.covers(self.prefix));
         for snapshot in named.into_iter().rev().take(UNDO_SNAPSHOTS_LIMIT) {
-            let held = self.client.view_at(&Point::State(snapshot.index)).await?;
+            let held = self.client.view_under("", &Point::State(snapshot.index)).await?;
             let comparison = Comparison { wanted: &held, current: &self.start.view };
             if comparison.differences(&self.pattern, |_, _| true).try_next().await?.is_none() {
                 return Ok(Ok(snapshot.name));

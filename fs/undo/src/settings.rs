@@ -8,7 +8,7 @@ use cairn_backup::{disable_past_rules, lifecycle_date};
 use cairn_client::{Client, ClientError};
 use cairn_proto::records::{Key, StampedEntry};
 use cairn_proto::wire::{BucketSettingKind, LostSettings};
-use cairn_report::{Reporter, plural};
+use cairn_report::{ExitStatus, Reporter, plural};
 use futures_util::TryStreamExt;
 use serde::Serialize;
 
@@ -25,6 +25,11 @@ pub struct SettingCounts {
 }
 
 impl SettingCounts {
+    /// Returns the exit code of a command whose keys alone give `status`.
+    pub fn exit_status(self, status: ExitStatus) -> ExitStatus {
+        if status == ExitStatus::Done && self.unrestored > 0 { ExitStatus::NotReady } else { status }
+    }
+
     /// Returns the end of a command's summary, which is empty if there are no settings.
     pub fn suffix(self) -> String {
         let part = |count, state| match count {

@@ -1,12 +1,12 @@
 //! Holds a state of the keys, and compares two states.
 
-use cairn_client::{ClientError, HistoryError, KeyView, Scope};
+use cairn_client::{ClientError, HistoryError, KeyView};
 use cairn_proto::records::{Key, StampedEntry, UploadKey, literal_start};
-use cairn_report::{Failure, Reporter};
+use cairn_report::Failure;
 use futures_util::{StreamExt, TryStreamExt, future, stream};
 
 use crate::key_streams::{CONCURRENT_KEYS, Keys, entries, merge};
-use crate::point::{exact_point, inexactness};
+use crate::point::exact_point;
 
 /// A state in a temporary snapshot, which neither expires nor is thinned out. A client can hold one at a time.
 pub struct HeldState {
@@ -24,12 +24,6 @@ impl HeldState {
     /// Returns a value for `--at` that always selects this state.
     pub fn point(&self) -> String {
         exact_point(self.index)
-    }
-
-    /// Returns whether the history has the exact state of the matching keys, and warns if not.
-    pub(crate) async fn check_exact(&self, pattern: &str, reporter: &dyn Reporter) -> Result<bool, Failure> {
-        let why = inexactness(&self.view, Scope::Pattern(pattern), reporter).await?;
-        Ok(why.inspect(|why| reporter.warning(why)).is_none())
     }
 
     /// Deletes the snapshot. Fails if it ended early, because the state may then have changed while it was read.

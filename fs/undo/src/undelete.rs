@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use cairn_client::{Client, ClientError, Key, Point};
+use cairn_client::{Client, ClientError, Key, Point, Scope};
 use cairn_proto::records::{StampedEntry, literal_start};
 use cairn_report::{ExitStatus, Failure, Reporter};
 use futures_util::{StreamExt, TryStreamExt};
@@ -11,6 +11,7 @@ use serde::Serialize;
 use crate::action::{Action, Outcome};
 use crate::decision::{Extent, KeyCase, LONE_JOURNAL, Obstacles, decide};
 use crate::deleted_files::DeletedFiles;
+use crate::exactness::Exactness;
 use crate::executor::Executor;
 use crate::journals::is_stale_journal;
 use crate::key_streams::{Keys, is_marker, parents_first};
@@ -56,18 +57,15 @@ impl Undelete<'_> {
     }
 
     /// Restores the matching keys that existed at `point` and are missing now.
-    /// Fails if the history no longer has that exact state, unless `is_confirmed`.
     pub async fn restore_state(
         &self,
         pattern: &str,
         point: &Point,
-        is_confirmed: bool,
+        exactness: Exactness,
     ) -> Result<(UndeleteReport, ExitStatus), Failure> {
         let view = self.client.view_under(literal_start(pattern), point).await?;
         let (past, present) = (HeldState::new(&view, pattern).await?, self.client.view());
-        if !past.check_exact(pattern, self.reporter).await? && !is_confirmed {
-            return Err(Failure::Unconfirmed("this may restore files in an earlier state".to_owned()));
-        }
+        exactness.check(&past.view, Scope::Pattern(pattern), self.reporter).await?;
         let comparison = Comparison { wanted: &past.view, current: &present };
         let missing = comparison.differences(pattern, |_, difference| difference.current.is_none());
         let keys = missing.map_ok(|(key, found)| (key, Deleted { span: span_at(past.index), entry: found.wanted }));
@@ -143,6 +141,6 @@ impl Undelete<'_> {
         }
         let applied = executor.applied();
         (report.failed_files, report.settings) = (applied.failed_keys, applied.settings);
-        Ok((report, applied.status))
+        Ok((report, applied.settings.exit_status(applied.status)))
     }
 }

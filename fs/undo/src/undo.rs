@@ -39,8 +39,8 @@ use self::search::Search;
 use self::survey::Survey;
 use crate::action::{Action, access};
 use crate::actor::UNDO_PROGRAM;
+use crate::exactness::Exactness;
 use crate::executor::Executor;
-use crate::point::inexactness;
 use crate::settings::{ReturningSetting, SettingsRestorer};
 use crate::states::HeldState;
 
@@ -187,8 +187,8 @@ impl<'a> Chosen<'a> {
             .events
             .iter()
             .any(|event| event.before.zip(event.after).is_some_and(|(old, new)| access(&old) != access(&new)));
-        if changes_access && let Some(why) = inexactness(&past.view, Scope::Pattern(pattern), reporter).await? {
-            reporter.warning(&format_args!("{why}; check their modes and owners afterwards"));
+        if changes_access && !Exactness::Waived.check(&past.view, Scope::Pattern(pattern), reporter).await? {
+            reporter.warning(&"check the modes and owners of these keys afterwards");
         }
         let survey = Survey::take(writer, events, change, *now).await?;
         let mut plan = Plan::new(&survey, events, overwrites);

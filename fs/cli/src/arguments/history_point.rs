@@ -8,29 +8,56 @@ use cairn_proto::records::{Key, VersionId, VersionedPoint, check_snapshot_name};
 use cairn_proto::values;
 use cairn_report::Failure;
 use cairn_undo::object_versions::find_version;
-use cairn_undo::{STATE_PREFIX, VERSION_PREFIX, VERSIONED_PREFIX, check_version, inexactness, uncommitted_version};
+use cairn_undo::{Exactness, STATE_PREFIX, VERSION_PREFIX, VERSIONED_PREFIX, check_version, uncommitted_version};
 use chrono::{DateTime, Local, TimeZone};
 use clap::Args;
 
 use crate::arguments::time_parser::parse_time;
 use crate::names::Name;
-use crate::output::{ConsoleReporter, console};
+use crate::output::ConsoleReporter;
 
 /// The accepted forms of a point, for help texts and errors.
 pub(crate) const POINT_FORMS: &str = "now, a span before now (10m, yesterday), a local time (2026-01-31 14:05, Jan 31 14:05, \
      2:05 PM, or today for midnight), a time with a zone (2026-01-31 14:05 UTC, or the output of date in English), \
      a snapshot's name, point:N from cairn changes, version:N from cairn versions, or versioned:TIME for the \
      versions in a bucket with versioning";
-/// The option of the commands that can read a past state.
+
+/// The option that accepts a past state which is no longer exact.
+#[derive(Debug, Clone, Copy, Default, Args)]
+pub(crate) struct InexactArgument {
+    /// Continue if the history no longer has the exact state of some files at POINT; those are then older, or missing
+    #[arg(long)]
+    inexact: bool,
+}
+
+impl InexactArgument {
+    pub(crate) const fn exactness(self) -> Exactness {
+        Exactness::waived_if(self.inexact)
+    }
+}
+
+/// The options of the commands that can read a past state.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct AtArguments {
     #[arg(long, value_name = "POINT", value_parser = parse_point, help = format!("Read the files as they were at POINT: {POINT_FORMS}"))]
     at: Option<Point>,
+
+    #[command(flatten)]
+    inexact: InexactArgument,
 }
 
 impl AtArguments {
     pub(crate) fn point(&self) -> Option<&Point> {
         self.at.as_ref()
+    }
+
+    pub(crate) const fn exactness(&self) -> Exactness {
+        self.inexact.exactness()
+    }
+
+    /// Fails if the state of a key in `scope` is no longer known, unless the user has accepted that.
+    pub(crate) async fn check_exact(&self, view: &KeyView, scope: Scope<'_>) -> Result<(), Failure> {
+        self.exactness().check(view, scope, &ConsoleReporter).await.map(drop)
     }
 
     /// Returns a view of the requested state, or of the present, for the keys that begin with `start`.
@@ -57,7 +84,7 @@ impl AtArguments {
             let found = view.look_up(key).await?;
             check_version(view.client(), key, self.point()).await?;
             if !matches!(self.at, Some(Point::Index(_))) {
-                warn_if_inexact(view, Scope::Key(key)).await?;
+                self.check_exact(view, Scope::Key(key)).await?;
             }
             found
         };
@@ -109,14 +136,6 @@ pub(crate) async fn earlier_view(
         return Err(Failure::usage("the point to compare with is later than --at; exchange the two"));
     }
     Ok(Some(earlier))
-}
-
-/// Prints the result of [`inexactness`] as a warning.
-pub(crate) async fn warn_if_inexact(view: &KeyView, scope: Scope<'_>) -> Result<(), Failure> {
-    if let Some(why) = inexactness(view, scope, &ConsoleReporter).await? {
-        console::warning(format_args!("{why}; such a key is older here, or missing (see cairn versions)"));
-    }
-    Ok(())
 }
 
 /// Parses a point. A time without a zone is local.

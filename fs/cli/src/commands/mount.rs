@@ -22,15 +22,16 @@ use cairn_mount::filesystem::ClientStore;
 use cairn_mount::fuse::{Mount, MountOptions};
 use cairn_proto::records::prefix_pattern;
 use cairn_report::{ExitStatus, Failure};
+use cairn_undo::Exactness;
 use clap::Args;
 
 use crate::arguments::cache::CacheArguments;
-use crate::arguments::history_point::{AtArguments, warn_if_inexact};
+use crate::arguments::history_point::AtArguments;
 use crate::connection::{ClusterArguments, cluster_of};
 use crate::logging::LogArguments;
 use crate::mount_description::MountDescription;
 use crate::names::{KEY_SCHEME, Role, resolve};
-use crate::output::console;
+use crate::output::{ConsoleReporter, console};
 use background::{Log, READY_PREFIX};
 use control::ControlSocket;
 use failure::MountFailure;
@@ -160,7 +161,7 @@ impl MountArguments {
         let scope = resolve(&mut self.cluster, self.prefix.as_deref().unwrap_or(KEY_SCHEME), Role::Rule).await?;
         // Mount options override the other arguments.
         let (mut cluster, mut prefix, mut point, mut http) = (self.cluster, scope.prefix(), self.at.point(), None);
-        let (mut connects_later, mut write_path) = (false, WritePath::default());
+        let (mut connects_later, mut write_path, mut exactness) = (false, WritePath::default(), self.at.exactness());
         for option in &self.options {
             match option {
                 MountOption::AccessKey(file) => cluster.access_key = Some(file.clone()),
@@ -168,6 +169,7 @@ impl MountArguments {
                 MountOption::WritePath(given) => write_path = *given,
                 MountOption::Prefix(given) => prefix = given,
                 MountOption::At(given) => point = Some(given),
+                MountOption::Inexact => exactness = Exactness::Waived,
                 MountOption::Http(address) => http = Some(address.as_str()),
                 _ => {}
             }
@@ -202,7 +204,7 @@ impl MountArguments {
         }
         let cluster = cluster.resolved_arguments()?;
         options.read_only |= point.is_some();
-        let store = store_at(&client, point, prefix).await?;
+        let store = store_at(&client, point, exactness, prefix).await?;
         let force = ControlSocket::bind_for_force(path).map_err(MountFailure::Start)?;
         let mounted = if connects_later {
             Mount::connecting_later(store, options, path).await
@@ -266,12 +268,21 @@ impl MountArguments {
 
 /// Returns the store for the keys under `prefix`. A past state is held in a temporary snapshot, so that it neither
 /// expires nor is thinned out while it is mounted.
-async fn store_at(client: &Client, point: Option<&Point>, prefix: &str) -> Result<ClientStore, Failure> {
+async fn store_at(
+    client: &Client,
+    point: Option<&Point>,
+    exactness: Exactness,
+    prefix: &str,
+) -> Result<ClientStore, Failure> {
     let Some(point) = point else { return Ok(ClientStore::new(client.clone(), prefix)) };
     client.keep_open_files();
     let view = client.view_under(prefix, point).await?;
     let view = view.hold(prefix).await?.unwrap_or(view);
-    warn_if_inexact(&view, Scope::Pattern(&prefix_pattern(prefix))).await?;
+    if let Err(failure) = exactness.check(&view, Scope::Pattern(&prefix_pattern(prefix)), &ConsoleReporter).await {
+        // Otherwise the snapshot would hold its versions until the session expires.
+        client.clone().close().await;
+        return Err(failure);
+    }
     Ok(ClientStore::of_view(view, prefix))
 }
 

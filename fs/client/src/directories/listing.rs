@@ -4,7 +4,7 @@ use cairn_proto::wire;
 use cairn_proto::wire::directories_client::DirectoriesClient;
 
 use crate::error::ClientError;
-use crate::keys::KeyView;
+use crate::keys::{KeyView, Scope};
 use crate::master_calls::CallKind;
 use crate::name_page::{DirectoryPage, FoundDirectory, NamePage, PageDetail};
 use crate::reading::FoundBlob;
@@ -26,7 +26,14 @@ impl KeyView {
     /// Looks up the directory `marker`, which must end in `/`, and the file of the same name, in one request. The file
     /// is `None` if the access key's rights begin at the directory.
     pub async fn find_name(&self, marker: &Key) -> Result<FoundName, ClientError> {
-        Ok(self.request_name(marker, false).await?.0)
+        let (found, _) = self.request_name(marker, false).await?;
+        self.check_key_known(marker).await?;
+        let file = marker.as_str().strip_suffix(DELIMITER).filter(|_| self.refuses_gaps);
+        let Some(Ok(file)) = file.map(Key::try_from) else { return Ok(found) };
+        match self.check_key_known(&file).await {
+            Ok(()) | Err(ClientError::AccessDenied { .. }) => Ok(found),
+            Err(error) => Err(error),
+        }
     }
 
     /// Works like [`KeyView::find_name`], and also returns the file's blob if the same request can open it.
@@ -99,7 +106,9 @@ impl KeyView {
         limit: u32,
         detail: PageDetail,
     ) -> Result<NamePage, ClientError> {
-        self.request_page(prefix, start_after, limit, detail, false).await
+        let page = self.request_page(prefix, start_after, limit, detail, false).await?;
+        self.check_known(Scope::Directory(prefix), start_after, page.entries.continue_after.as_ref()).await?;
+        Ok(page)
     }
 
     /// Like [`Self::list_directory`], with the time of the version as the modification time in a bucket with versioning.

@@ -82,7 +82,7 @@ impl Client {
     /// Returns a view of the keys at a log index that the masters have reported.
     #[must_use]
     pub fn view_at_index(&self, index: u64) -> KeyView {
-        KeyView { client: self.clone(), index: Some(index), prefix: None }
+        KeyView { index: Some(index), ..self.view() }
     }
 
     /// Lists one page of changes, and advances `request` to the next.

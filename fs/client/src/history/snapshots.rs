@@ -84,7 +84,7 @@ impl KeyView {
         let (prefix, index) = (prefix.to_owned(), self.index.unwrap_or(0));
         let request = wire::CreateSnapshotRequest { prefix, index, ..wire::CreateSnapshotRequest::default() };
         let created_at = self.client.send_create(request).await?;
-        Ok(created_at.map(|now| Self { client: self.client.clone(), index: self.index.or(Some(now)), prefix: None }))
+        Ok(created_at.map(|now| Self { index: self.index.or(Some(now)), prefix: None, ..self.clone() }))
     }
 
     /// Deletes the snapshot of [`Self::hold`]. Returns false if it had already ended with an expired session.

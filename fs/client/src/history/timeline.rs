@@ -1,15 +1,14 @@
-//! Points in the history: their states, the gaps in those states, and the changes that led to them.
+//! Points in the history: their states, and the changes that led to them.
 
 use std::time::{Duration, SystemTime};
 
-use cairn_proto::records::{Key, VersionedPoint, bucket_of};
+use cairn_proto::records::{VersionedPoint, bucket_of};
 use cairn_proto::wire;
 use cairn_proto::wire::history_client::HistoryClient;
 use cairn_proto::wire::resolve_point_request::Point as WirePoint;
 
 use crate::client::Client;
 use crate::error::ClientError;
-use crate::key_filter::KeyFilter;
 use crate::keys::KeyView;
 use crate::master_calls::CallKind;
 
@@ -61,33 +60,6 @@ pub enum HistoryError {
     },
 }
 
-/// The keys that a command reads. A single key needs no right to list.
-#[derive(Debug, Clone, Copy)]
-#[doc(hidden)]
-pub enum Scope<'a> {
-    Key(&'a Key),
-    Pattern(&'a str),
-}
-
-impl KeyView {
-    /// Lists one page of the keys whose state in this view is no longer known.
-    #[doc(hidden)]
-    pub async fn gaps(&self, scope: Scope<'_>, start_after: &str) -> Result<wire::ListGapsResponse, ClientError> {
-        let Some(at_index) = self.index else { return Ok(wire::ListGapsResponse::default()) };
-        let (key, pattern) = match scope {
-            Scope::Key(key) => (key.to_string(), ""),
-            Scope::Pattern(pattern) => (String::new(), pattern),
-        };
-        let (connection, start_after) = (&self.client.connection, start_after.to_owned());
-        let mut list = wire::ListRequest { start_after, at_index, ..connection.list_request(pattern, None, 0) };
-        let filter = KeyFilter::widen(&mut list.pattern)?;
-        let request = wire::ListGapsRequest { list: Some(list), key };
-        let mut page = connection.send_as(CallKind::Scan, OPERATION, HistoryClient::LIST_GAPS, request).await?;
-        page.gaps.retain(|gap| filter.accepts(&gap.key));
-        Ok(page)
-    }
-}
-
 impl Client {
     /// Lists one page of the commands up to `through_index` that changed keys under `prefix`, newest first.
     #[doc(hidden)]
@@ -98,12 +70,15 @@ impl Client {
     }
 
     /// Returns a view of the keys as they were at `point`.
+    ///
+    /// A read fails with [`ClientError::Refused`] if the history no longer has the exact state of a key that it covers.
+    /// [`KeyView::accepting_inexact`] overrides that.
     pub async fn view_at(&self, point: &Point) -> Result<KeyView, HistoryError> {
-        self.view_under("", point).await
+        Ok(KeyView { refuses_gaps: true, ..self.view_under("", point).await? })
     }
 
     /// Like [`Self::view_at`], for the keys that begin with `start`. In a bucket with versioning, a time that the history
-    /// lacks selects the object versions.
+    /// lacks selects the object versions. The caller checks the [`KeyView::gaps`] once for all its reads.
     #[doc(hidden)]
     pub async fn view_under(&self, start: &str, point: &Point) -> Result<KeyView, HistoryError> {
         let wire_point = self.wire_point(point).await?;

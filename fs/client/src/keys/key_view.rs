@@ -53,6 +53,16 @@ impl NamePage {
     }
 }
 
+/// The keys that a caller reads. A single key needs no right to list.
+#[derive(Debug, Clone, Copy)]
+#[doc(hidden)]
+pub enum Scope<'a> {
+    Key(&'a Key),
+    Pattern(&'a str),
+    /// The keys that decide the result of [`KeyView::list_directory`] for this prefix.
+    Directory(&'a str),
+}
+
 /// Read access to the keys, either as they are now or as they were at one point.
 ///
 /// A past state stays readable until the history drops it. Reads then fail with [`ClientError::Refused`].
@@ -63,12 +73,14 @@ pub struct KeyView {
     pub(crate) index: Option<u64>,
     /// The prefix of the named snapshot that the view shows, if it has one.
     pub(crate) prefix: Option<Arc<str>>,
+    /// Whether each read checks that the history has the exact state of its keys.
+    pub(crate) refuses_gaps: bool,
 }
 
 impl Client {
     /// Returns a view that follows the current keys.
     pub fn view(&self) -> KeyView {
-        KeyView { client: self.clone(), index: None, prefix: None }
+        KeyView { client: self.clone(), index: None, prefix: None, refuses_gaps: false }
     }
 
     /// Returns the current entry of `key` (blob id, size and attributes), or `None` if the key does not exist.
@@ -126,7 +138,9 @@ impl KeyView {
     /// Returns the entry of `key`, or `None` if the key does not exist.
     pub async fn entry(&self, key: &Key) -> Result<Option<StampedEntry>, ClientError> {
         let connection = &self.client.connection;
-        match (self.look_up_entry("look up the key", key, false).await?, self.index) {
+        let response = self.look_up_entry("look up the key", key, false).await?;
+        self.check_key_known(key).await?;
+        match (response, self.index) {
             (Some(response), None) => connection.cache_entry(key, response.applied_index, response.entry).map(Some),
             (Some(response), Some(_)) => Ok(Some(checked_entry(key.as_str(), response.entry)?.1)),
             (None, None) => {
@@ -147,6 +161,7 @@ impl KeyView {
     /// right.
     pub async fn user_attributes(&self, key: &Key) -> Result<Option<(StampedEntry, UserAttributes)>, ClientError> {
         let response = self.look_up_entry("read the extended attributes", key, true).await?;
+        self.check_key_known(key).await?;
         response.map(|response| entry_with_attributes(key, response.entry)).transpose()
     }
 
@@ -154,7 +169,10 @@ impl KeyView {
     pub async fn look_up(&self, key: &Key) -> Result<Option<FoundBlob>, ClientError> {
         self.check_covers(key.as_str())?;
         match self.index {
-            Some(index) => self.client.connection.look_up_at(key, index).await,
+            Some(index) => {
+                let found = self.client.connection.look_up_at(key, index).await?;
+                self.check_key_known(key).await.map(|()| found)
+            }
             None => self.client.look_up(key).await,
         }
     }
@@ -180,6 +198,7 @@ impl KeyView {
         let request = wire::ListRequest { at_index, names_after: detail.names_after(), ..request };
         let (page, applied_index) = connection.list_name_page(request).await?;
         if self.index.is_some() {
+            self.check_known(Scope::Pattern(pattern), start_after, page.entries.continue_after.as_ref()).await?;
             return Ok(page);
         }
         if page.entries.continue_after.is_some() && detail == PageDetail::Entries {
@@ -193,7 +212,7 @@ impl KeyView {
         Ok(page)
     }
 
-    async fn look_up_entry(
+    pub(super) async fn look_up_entry(
         &self,
         what: &'static str,
         key: &Key,

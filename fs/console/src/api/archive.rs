@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::{io, mem};
 
 use bytes::Bytes;
-use cairn_client::{BlobReader, KeyView, Point, Scope};
-use cairn_proto::records::{Key, KeyEntry, prefix_pattern};
+use cairn_client::{BlobReader, KeyView, Point};
+use cairn_proto::records::{Key, KeyEntry};
 use cairn_proto::security::Right;
 use cairn_s3::for_console::Body;
 use cairn_undo::key_streams::is_marker;
@@ -23,7 +23,6 @@ use tokio::time::sleep;
 
 use super::archive_plan::{Plan, Selection};
 use super::content::{READ_BYTES, REVALIDATION_INTERVAL, TICKET_LIFETIME};
-use super::timeline::has_gaps;
 use crate::call::{Call, Shared, User, Visit};
 use crate::clock::{now_ms, whole_ms};
 use crate::error::{Code, Error, Result};
@@ -41,25 +40,24 @@ struct Wanted {
     directory: String,
     names: Vec<String>,
     at: Option<String>,
+    #[serde(default)]
+    inexact: bool,
 }
 
 /// Plans the archive, so that the page can explain a failure, and returns its link.
 pub(crate) async fn issue_ticket(Call { shared, user, mut input, .. }: Call) -> Reply {
-    let Wanted { directory, names, at } = input.document().await?;
-    let selection = Selection::new(&directory, &names, at)?;
+    let Wanted { directory, names, at, inexact } = input.document().await?;
+    let selection = Selection::new(&directory, &names, at, inexact)?;
     let view = user.view(selection.start(), &At::parse(selection.at.as_deref())?).await?;
     let plan = Plan::read(&shared, &user, &view, &selection).await?;
     let mut sources = plan.sources.iter().filter(|(key, _)| !is_marker(key));
     if let Some((key, _)) = sources.find(|(key, _)| !user.account.expects(Right::Read, key.as_str())) {
         return Err(Code::Denied.because(format!("your access key cannot read {:?}; select other files", key.as_str())));
     }
-    let has_gaps = user.account.expects(Right::List, selection.start())
-        && has_gaps(&view, Scope::Pattern(&prefix_pattern(selection.start()))).await?;
     let expires_at_ms = user.expires_at_ms.min(now_ms() + whole_ms(TICKET_LIFETIME));
     Ok(reply::json(&json!({
         "url": format!("api/archive?ticket={}", user.account.sign(Purpose::Download, expires_at_ms, selection)),
         "renamed": plan.renamed,
-        "has_gaps": has_gaps,
     })))
 }
 

@@ -2,8 +2,9 @@
 
 use std::collections::HashSet;
 
-use cairn_client::KeyView;
+use cairn_client::{KeyView, Scope};
 use cairn_proto::records::{DELIMITER, Key, KeyEntry, prefix_pattern};
+use cairn_undo::Exactness;
 use cairn_undo::key_streams::{entries, is_marker};
 use futures_util::TryStreamExt;
 use ring::digest::{SHA256, digest};
@@ -14,6 +15,7 @@ use super::directory_page;
 use crate::call::{Shared, User};
 use crate::error::{Code, Error, Result};
 use crate::input;
+use crate::messages::Messages;
 use crate::zip::{self, Member};
 
 /// Maximum number of selected entries, which is that of a page. Their tags must fit into a URL.
@@ -34,6 +36,10 @@ pub(super) struct Selection {
     /// The hashes of the other keys, in Base64.
     tags: String,
     pub(super) at: Option<String>,
+    /// Whether the user accepts files whose exact state is no longer known. Other tickets omit the field, so that
+    /// gateways of 0.7.0 accept them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    inexact: bool,
 }
 
 fn tag_of(key: &str) -> Vec<u8> {
@@ -50,7 +56,7 @@ fn is_gone() -> Error {
 }
 
 impl Selection {
-    pub(super) fn new(directory: &str, names: &[String], at: Option<String>) -> Result<Self> {
+    pub(super) fn new(directory: &str, names: &[String], at: Option<String>, inexact: bool) -> Result<Self> {
         let mut keys: Vec<_> = names.iter().map(|name| format!("{directory}{name}")).collect();
         keys.sort_unstable();
         keys.dedup();
@@ -59,7 +65,7 @@ impl Selection {
         }
         let first = keys.remove(0);
         let tags: Vec<u8> = keys.iter().flat_map(|key| tag_of(key)).collect();
-        Ok(Self { first, tags: base64_simd::STANDARD.encode_to_string(tags), at })
+        Ok(Self { first, tags: base64_simd::STANDARD.encode_to_string(tags), at, inexact })
     }
 
     /// Returns a start that all selected keys share.
@@ -111,15 +117,18 @@ impl Plan {
     pub(super) async fn read(shared: &Shared, user: &User, view: &KeyView, selection: &Selection) -> Result<Self> {
         let (mut plan, directory) = (Self::default(), directory_of(&selection.first));
         for key in selection.keys(user, view).await? {
-            let before = plan.members.len();
+            let (before, pattern) = (plan.members.len(), prefix_pattern(key.as_str()));
             if is_marker(&key) {
-                let pattern = prefix_pattern(key.as_str());
                 let mut listed = entries(view, &pattern);
                 while let Some((key, file)) = listed.try_next().await? {
                     plan.add(shared, directory, key, file.entry)?;
                 }
             } else if let Some(file) = view.entry(&key).await? {
-                plan.add(shared, directory, key, file.entry)?;
+                plan.add(shared, directory, key.clone(), file.entry)?;
+            }
+            if selection.at.is_some() && !selection.inexact {
+                let scope = if is_marker(&key) { Scope::Pattern(&pattern) } else { Scope::Key(&key) };
+                Exactness::Required.check(view, scope, &Messages::default()).await?;
             }
             if plan.members.len() == before {
                 return Err(is_gone());

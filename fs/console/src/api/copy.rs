@@ -4,16 +4,16 @@ use std::sync::Arc;
 
 use cairn_client::{ClientError, CommitOptions, CommitTarget, Composition, FoundBlob};
 use cairn_proto::records::{DELIMITER, Key, Precondition};
-use cairn_undo::TreeCopy;
 use cairn_undo::key_streams::is_marker;
+use cairn_undo::{Exactness, TreeCopy};
 use serde::Deserialize;
 use serde_json::json;
 
 use super::paths;
-use super::undo::Messages;
 use crate::call::{Call, User};
 use crate::error::{Code, Error, Result, changed};
 use crate::input;
+use crate::messages::Messages;
 use crate::points::At;
 use crate::reply::{self, Reply};
 
@@ -25,10 +25,13 @@ struct Wanted {
     /// The contents of the file that the user has seen.
     blob: Option<String>,
     at: Option<String>,
+    /// Whether the user accepts a directory with files whose exact state is no longer known.
+    #[serde(default)]
+    inexact: bool,
 }
 
 pub(crate) async fn copy(Call { shared, user, mut input, .. }: Call) -> Reply {
-    let Wanted { from, to, blob, at } = input.document().await?;
+    let Wanted { from, to, blob, at, inexact } = input.document().await?;
     let (from, at) = (input::key(&from)?, At::parse(at.as_deref())?);
     let to = if is_marker(&from) { input::directory_key(&to)? } else { input::file_key(&to)? };
     check_unused(&user, &to).await?;
@@ -47,7 +50,9 @@ pub(crate) async fn copy(Call { shared, user, mut input, .. }: Call) -> Reply {
     let own = User { client: shared.clients.separate(user.delegation, None).into(), ..user.clone() };
     let (view, messages) = (own.view(from.as_str(), &at).await?, Messages::default());
     let gone = || Code::NotFound.because("the directory no longer exists; reload the page");
-    let tree = TreeCopy::new(&view, from.as_str(), to.as_str(), &messages).await?.ok_or_else(gone)?;
+    let tree = TreeCopy::new(&view, from.as_str(), to.as_str(), Exactness::waived_if(inexact), &messages)
+        .await?
+        .ok_or_else(gone)?;
     let copy = async {
         // `TreeCopy` merges, so it may only fill a directory that this request has created.
         match view.look_up(&from).await? {
@@ -58,12 +63,8 @@ pub(crate) async fn copy(Call { shared, user, mut input, .. }: Call) -> Reply {
     };
     let (report, _) = Box::pin(paths::with_directories(&user, &to, copy)).await?;
     // Without a failure, the only message is that about the gaps in the history.
-    let problems = messages.take();
-    Ok(reply::json(&json!({
-        "failed": report.failed,
-        "has_gaps": report.failed == 0 && !problems.is_empty(),
-        "problems": problems,
-    })))
+    let problems = if report.failed == 0 { Vec::new() } else { messages.take() };
+    Ok(reply::json(&json!({"failed": report.failed, "problems": problems})))
 }
 
 /// Commits a copy of `source`, unless a file or a directory marker has the name `key`.

@@ -1,6 +1,6 @@
 //! Lists, describes, renames and deletes files and directories.
 
-use cairn_client::{ClientError, DirectoryChange, NameChange, NameChangeKind, Point};
+use cairn_client::{ClientError, DirectoryChange, NameChange, NameChangeKind, Point, Scope};
 use cairn_proto::records::{
     DEFAULT_OWNER, DELIMITER, Key, Precondition, StampedEntry, UploadKey, bucket_of, prefix_pattern,
 };
@@ -12,6 +12,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::buckets::{self, versioning_name};
+use super::timeline::has_gaps;
 use super::{directory_page, paths, share};
 use crate::call::{Call, User};
 use crate::error::{Code, Error, Result, changed};
@@ -52,6 +53,7 @@ pub(crate) async fn list(Call { user, input, .. }: Call) -> Reply {
     });
     let files = page.keys.iter().filter(|(key, _)| !key.as_str().ends_with(DELIMITER));
     let bucket = buckets::containing(&user, &prefix).await?;
+    let has_gaps = !partial && has_gaps(&view, Scope::Directory(&start)).await?;
     Ok(reply::json(&json!({
         "directories": directories.collect::<Value>(),
         "files": files.map(|(key, file)| reply::file(key, &file.entry)).collect::<Value>(),
@@ -59,6 +61,7 @@ pub(crate) async fn list(Call { user, input, .. }: Call) -> Reply {
         "sorted_limit": directory_page::SORTED_LIMIT,
         "at": at_text,
         "partial": partial,
+        "has_gaps": has_gaps,
         "has_marker": page.keys.iter().any(|(key, _)| key.as_str() == prefix),
         "versioning": bucket.as_ref().and_then(|bucket| bucket.versioning).map(|it| versioning_name(it.mode)),
         "bucket": bucket.map(|bucket| bucket.name),

@@ -4,7 +4,7 @@
 use cairn_client::{KeyView, Point, Scope};
 use cairn_proto::records::{Key, prefix_pattern};
 use cairn_undo::key_streams::{entries, is_marker, merge};
-use cairn_undo::{PlannedChange, TreeRevert, Undelete, revert_file};
+use cairn_undo::{Exactness, PlannedChange, TreeRevert, Undelete, revert_file};
 use futures_util::TryStreamExt;
 use hex_simd::AsciiCase;
 use ring::digest::{Context, SHA256};
@@ -12,10 +12,10 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::timeline::has_gaps;
-use super::undo::Messages;
 use crate::call::{Call, Shared, User};
 use crate::error::{Code, Result};
 use crate::input;
+use crate::messages::Messages;
 use crate::points::At;
 use crate::reply::{self, Reply};
 
@@ -30,6 +30,9 @@ struct Wanted {
     key: String,
     at: String,
     only_missing: bool,
+    /// Whether the user accepts files whose exact state is no longer known.
+    #[serde(default)]
+    inexact: bool,
     /// The fingerprint of the preview that the user has confirmed.
     plan: Option<String>,
 }
@@ -88,7 +91,7 @@ pub(crate) async fn apply(Call { shared, user, mut input, .. }: Call) -> Reply {
     run(&shared, &user, wanted).await
 }
 
-async fn run(shared: &Shared, user: &User, Wanted { key, at, only_missing, plan }: Wanted) -> Reply {
+async fn run(shared: &Shared, user: &User, Wanted { key, at, only_missing, inexact, plan }: Wanted) -> Reply {
     let key = input::key(&key)?;
     let At::Past(point) = At::parse(Some(&at))? else {
         return Err(Code::Invalid.because("choose a moment or a snapshot to restore from"));
@@ -97,7 +100,9 @@ async fn run(shared: &Shared, user: &User, Wanted { key, at, only_missing, plan 
     let separate = || shared.clients.separate(user.delegation, None);
     let own = is_marker(&key).then(separate);
     let past = own.as_ref().unwrap_or(&user.client).view_under(key.as_str(), &point).await?;
-    let restore = Restore { key, point, past, plan, messages: Messages::default() };
+    // A preview reports the gaps.
+    let exactness = Exactness::waived_if(inexact || plan.is_none());
+    let restore = Restore { key, point, past, exactness, plan, messages: Messages::default() };
     Ok(reply::json(&if !is_marker(&restore.key) {
         Box::pin(restore.file(only_missing)).await?
     } else if only_missing {
@@ -112,6 +117,7 @@ struct Restore {
     key: Key,
     point: Point,
     past: KeyView,
+    exactness: Exactness,
     plan: Option<String>,
     messages: Messages,
 }
@@ -125,7 +131,10 @@ impl Restore {
     async fn file(&self, only_missing: bool) -> Result<Value> {
         let (client, mut steps) = (self.past.client(), Steps::new());
         let absent = || Code::NotFound.because("the file did not exist at that time");
-        let wanted = self.past.entry(&self.key).await?.ok_or_else(absent)?;
+        let Some(wanted) = self.past.entry(&self.key).await? else {
+            Exactness::Required.check(&self.past, Scope::Key(&self.key), &self.messages).await?;
+            return Err(absent());
+        };
         let current = client.view().entry(&self.key).await?;
         let has_work = current.is_none_or(|current| !only_missing && current != wanted);
         if has_work {
@@ -137,7 +146,7 @@ impl Restore {
             return Ok(preview);
         }
         if has_work {
-            revert_file(client, &self.messages, &self.key, &self.point, true).await?;
+            revert_file(client, &self.messages, &self.key, &self.point, self.exactness, true).await?;
         }
         Ok(self.outcome(0))
     }
@@ -147,7 +156,7 @@ impl Restore {
         let (client, pattern) = (self.past.client(), prefix_pattern(self.key.as_str()));
         if self.plan.is_some() {
             let undelete = Undelete { client, reporter: &self.messages, named: "" };
-            let (report, _) = undelete.restore_state(&pattern, &self.point, true).await?;
+            let (report, _) = undelete.restore_state(&pattern, &self.point, self.exactness).await?;
             return Ok(self.outcome(report.failed_files + report.skipped_journals));
         }
         let (present, mut steps) = (client.view(), Steps::new());
@@ -162,7 +171,9 @@ impl Restore {
     }
 
     async fn directory(&self, second: &cairn_client::Client) -> Result<Value> {
-        let revert = Box::pin(TreeRevert::new(&self.past, second, self.key.as_str(), true, &self.messages)).await?;
+        let revert =
+            Box::pin(TreeRevert::new(&self.past, second, self.key.as_str(), true, self.exactness, &self.messages))
+                .await?;
         let mut steps = Steps::new();
         let survey = revert.survey(|change| {
             if let PlannedChange::Key { verb, key } = change {

@@ -122,6 +122,7 @@ pub(crate) async fn sum(Call { user, input, .. }: Call) -> Reply {
     let [prefix, at, after] = input.parameters(["prefix", "at", "after"])?;
     let (prefix, after) = (input::directory_key(&required("prefix", prefix)?)?, optional_key(after)?);
     let view = user.view(prefix.as_str(), &At::parse(at.as_deref())?).await?;
+    let has_gaps = after.is_none() && has_gaps(&view, Scope::Pattern(&prefix_pattern(prefix.as_str()))).await?;
     let mut walk = Walk::new(&view, prefix.as_str(), Position { after, previous: None });
     let (mut usage, mut files) = (Usage::default(), 0_u64);
     for found in walk.next_page().await?.unwrap_or_default() {
@@ -129,7 +130,7 @@ pub(crate) async fn sum(Call { user, input, .. }: Call) -> Reply {
         files += u64::from(!found.is_directory());
     }
     let next = walk.position().and_then(|position| position.after.as_ref()).map(Key::as_str);
-    Ok(reply::json(&json!({"files": files, "bytes": usage.bytes, "next": next})))
+    Ok(reply::json(&json!({"files": files, "bytes": usage.bytes, "next": next, "has_gaps": has_gaps})))
 }
 
 #[cfg(test)]

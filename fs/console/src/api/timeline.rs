@@ -3,12 +3,13 @@
 use cairn_client::{KeyVersion, KeyView, ListedVersion, Scope, VersionListing};
 use cairn_proto::security::Right;
 use cairn_proto::wire::{ListObjectVersionsRequest, Origin, VersionEnd};
-use cairn_undo::{VERSION_PREFIX, end_name};
+use cairn_undo::{Exactness, VERSION_PREFIX, end_name};
 use serde_json::{Value, json};
 
 use crate::call::Call;
 use crate::error::Result;
 use crate::input::{self, required};
+use crate::messages::Messages;
 use crate::points::OBJECT_PREFIX;
 use crate::reply::{self, Reply};
 
@@ -17,14 +18,7 @@ const VERSIONS_LIMIT: u16 = 1000;
 
 /// Returns whether the history no longer has the exact state of a key in `scope`.
 pub(super) async fn has_gaps(view: &KeyView, scope: Scope<'_>) -> Result<bool> {
-    let mut after = String::new();
-    loop {
-        let page = view.gaps(scope, &after).await?;
-        if !page.gaps.is_empty() || page.continue_after.is_empty() {
-            return Ok(!page.gaps.is_empty());
-        }
-        after = page.continue_after;
-    }
+    Ok(!Exactness::Waived.check(view, scope, &Messages::default()).await?)
 }
 
 pub(crate) async fn snapshots(Call { user, input, .. }: Call) -> Reply {

@@ -1,14 +1,11 @@
 //! Lists the changes, undoes one, and restores a version. The decisions are those of `cairn undo` and `cairn revert`.
 
-use std::borrow::Cow;
-use std::fmt::Display;
 use std::time::Duration;
 
 use cairn_proto::records::DELIMITER;
-use cairn_report::{Counter, Failure, Reporter, plural};
-use cairn_undo::{Consent, Preview, RecentChanges, Remainder, Search, revert_file, revert_to_version};
+use cairn_report::plural;
+use cairn_undo::{Consent, Exactness, Preview, RecentChanges, Remainder, Search, revert_file, revert_to_version};
 use hex_simd::AsciiCase;
-use parking_lot::Mutex;
 use ring::digest::{Context, SHA256};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -17,8 +14,9 @@ use tokio::time::timeout;
 
 use crate::call::{Call, Shared, User};
 use crate::clients::UserClient;
-use crate::error::{Code, Error, Result, changed, in_plain_words};
+use crate::error::{Code, Error, Result, changed};
 use crate::input;
+use crate::messages::Messages;
 use crate::points::At;
 use crate::reply::{self, Reply};
 
@@ -26,52 +24,8 @@ const DEFAULT_CHANGES: u16 = 50;
 const CHANGES_LIMIT: u16 = 500;
 /// Maximum number of steps and of conflicts in a preview.
 const LINES_LIMIT: usize = 500;
-/// Maximum number of warnings and failed keys in a response.
-const MESSAGES_LIMIT: usize = 20;
 /// The time for which a search waits for others to end.
 const SEARCH_WAIT: Duration = Duration::from_secs(20);
-
-/// Collects the first messages of an operation for its response.
-#[derive(Default)]
-pub(super) struct Messages(Mutex<Vec<String>>);
-
-struct NoProgress;
-
-impl Counter for NoProgress {
-    fn set(&mut self, _: u64) {}
-
-    fn advance(&mut self, _: usize) {}
-}
-
-impl Reporter for Messages {
-    fn name<'a>(&self, name: &'a str) -> Cow<'a, str> {
-        format!("{name:?}").into()
-    }
-
-    fn note(&self, _: &dyn Display) {}
-
-    fn warning(&self, text: &dyn Display) {
-        let mut messages = self.0.lock();
-        if messages.len() < MESSAGES_LIMIT {
-            messages.push(text.to_string());
-        }
-    }
-
-    fn key_failed(&self, _: &str, key: &str, failure: &Failure) {
-        let why = if let Failure::Client(error) = failure { in_plain_words(error) } else { failure.to_string() };
-        self.warning(&format_args!("{key:?}: {why}"));
-    }
-
-    fn counter(&self, _: &str) -> Box<dyn Counter> {
-        Box::new(NoProgress)
-    }
-}
-
-impl Messages {
-    pub(super) fn take(&self) -> Vec<String> {
-        std::mem::take(&mut self.0.lock())
-    }
-}
 
 /// The changes of a place, with the resources that they use.
 struct Found<'a> {
@@ -242,7 +196,9 @@ pub(crate) async fn restore(Call { user, mut input, .. }: Call) -> Reply {
     }
     let messages = Messages::default();
     match At::parse(Some(&at))? {
-        At::Past(point) => drop(Box::pin(revert_file(&user.client, &messages, &key, &point, true)).await?),
+        At::Past(point) => {
+            drop(Box::pin(revert_file(&user.client, &messages, &key, &point, Exactness::Required, true)).await?)
+        }
         At::Object(id) => drop(Box::pin(revert_to_version(&user.client, &messages, &key, id, true)).await?),
         At::Now => {}
     }

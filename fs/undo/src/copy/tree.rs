@@ -13,9 +13,9 @@ use futures_util::{FutureExt, StreamExt, TryStreamExt, future};
 
 use super::file::{Target, copy_blob, or_default_if_denied, taken_name};
 use super::{CopyReport, check_name_is_free};
+use crate::exactness::Exactness;
 use crate::key_streams::{CONCURRENT_KEYS, Keys, by_depth, entries, is_marker, pages};
 use crate::namesakes::{find_taken_names, namesake_of};
-use crate::point::inexactness;
 
 /// Number of keys in one lookup request.
 const LOOKUP_KEYS: usize = 64;
@@ -28,6 +28,7 @@ pub struct TreeCopy<'a> {
     view: &'a KeyView,
     from: &'a str,
     to: &'a str,
+    exactness: Exactness,
     reporter: &'a dyn Reporter,
 }
 
@@ -38,6 +39,7 @@ impl<'a> TreeCopy<'a> {
         view: &'a KeyView,
         from: &'a str,
         to: &'a str,
+        exactness: Exactness,
         reporter: &'a dyn Reporter,
     ) -> Result<Option<Self>, Failure> {
         if to.starts_with(from) {
@@ -47,6 +49,10 @@ impl<'a> TreeCopy<'a> {
         }
         let top = if to.is_empty() { None } else { Some(Key::try_from(to)?) };
         Key::check(from)?;
+        // The caller may create the target before `run`, which checks again once the state is held.
+        if exactness == Exactness::Required {
+            exactness.check(view, Scope::Pattern(&prefix_pattern(from)), reporter).await?;
+        }
         if !has_keys(view, from).await? {
             return Ok(None);
         }
@@ -63,7 +69,7 @@ impl<'a> TreeCopy<'a> {
             view.client().check_rights(top, &[Right::Write]).await?;
             check_name_is_free(view.client(), top).await?;
         }
-        Ok(Some(Self { view, from, to, reporter }))
+        Ok(Some(Self { view, from, to, exactness, reporter }))
     }
 
     /// Copies every key, and continues after one fails. Returns the totals and the exit code.
@@ -81,10 +87,8 @@ impl<'a> TreeCopy<'a> {
     async fn copy(&self, source: &KeyView) -> Result<(CopyReport, ExitStatus), Failure> {
         let Self { from, to, reporter, .. } = *self;
         let (present, patterns) = (source.client().view(), [from, to].map(prefix_pattern));
-        if self.view.index().is_some()
-            && let Some(why) = inexactness(source, Scope::Pattern(&patterns[0]), reporter).await?
-        {
-            reporter.warning(&format_args!("{why}; such a key is older in the copy, or missing (see cairn versions)"));
+        if self.view.index().is_some() {
+            self.exactness.check(source, Scope::Pattern(&patterns[0]), reporter).await?;
         }
         let stops_at = |error: &ClientError| matches!(error, ClientError::NoSpace { .. });
         let mut run = Run {

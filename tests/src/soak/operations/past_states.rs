@@ -152,7 +152,7 @@ fn undelete_and_remove(worker: &Worker, mut group: FileGroup) -> Recorded {
         return Ok(());
     }
     group.files.append(&mut group.deleted);
-    restore_and_remove(client, &group, &["undelete", &group.pattern()], None)
+    restore_and_remove(client, &group, &["undelete", &group.pattern(), "--yes"], None)
 }
 
 /// Runs a command that must restore the files of `group` and delete the key `newer`. Then deletes the files.

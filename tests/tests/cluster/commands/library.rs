@@ -4,10 +4,12 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
-use cairn_fs::client::{Attributes, Client, ClientError, ClientOptions, Key, Layout, Part, Precondition, PutOptions};
+use cairn_fs::client::{
+    Attributes, Client, ClientError, ClientOptions, Key, Layout, Part, Point, Precondition, PutOptions,
+};
 use cairn_tests::scale::{FULL, Scale};
 use cairn_tests::workload::random_bytes;
-use cairn_tests::{ClusterOptions, DevCluster, fuse};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, fuse, wait};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -93,4 +95,43 @@ fn many_parts_are_composed_without_copying() {
     let copy = cluster.scratch_dir("copy").join("whole");
     cluster.run(&["get", "whole", copy.to_str().unwrap()]).expect_success();
     assert!(fs::read(copy).unwrap() == bytes);
+}
+
+#[test]
+fn past_view_refuses_a_thinned_state() {
+    let cluster = DevCluster::start(ClusterOptions::one_master());
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let [busy, quiet] = ["d/busy", "quiet"].map(|name| Key::try_from(name).unwrap());
+    let (client, versions) = runtime.block_on(async {
+        let masters = cluster.masters().split(',').map(str::to_owned).collect();
+        let client = Client::connect(ClientOptions::new(masters, "test")).await.unwrap();
+        client.blobs().put(quiet.as_str(), "same").await.unwrap();
+        let mut versions = Vec::new();
+        for number in 0..1010 {
+            client.blobs().put(busy.as_str(), number.to_string()).await.unwrap();
+            if number == 2 {
+                versions = client.versions(&busy).await.unwrap();
+            }
+        }
+        (client, versions)
+    });
+    // The oldest version stays, and so does one that was current at a full minute.
+    let thinned = wait::within(COMMAND_DEADLINE, || {
+        let kept = runtime.block_on(client.versions(&busy)).unwrap();
+        versions.iter().map(|old| old.since_index).find(|old| kept.iter().all(|one| one.since_index != *old))
+    });
+    runtime.block_on(async {
+        let view = client.view_at(&Point::State(thinned.unwrap())).await.unwrap();
+        let results = [
+            view.entry(&busy).await.map(drop),
+            view.look_up(&busy).await.map(drop),
+            view.user_attributes(&busy).await.map(drop),
+            view.list("", None, 10).await.map(drop),
+            view.list_directory("d/", None, 10).await.map(drop),
+        ];
+        assert!(results.iter().all(|result| matches!(result, Err(ClientError::Refused { .. }))), "{results:?}");
+        assert!(view.entry(&quiet).await.unwrap().is_some());
+        assert_eq!(view.list("", Some(&busy), 10).await.unwrap().keys.len(), 1);
+        assert!(view.accepting_inexact().entry(&busy).await.unwrap().is_some());
+    });
 }

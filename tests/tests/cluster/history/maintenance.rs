@@ -68,7 +68,7 @@ fn version_outlasts_an_outage_but_not_the_loss_of_its_nodes() {
         report.ok && report.deleted_blobs + report.garbage_chunks + sized(0, report.pending_repairs) == 0
     });
     assert!(cluster.log("master-1").contains("dropped a former version whose data is lost"));
-    let listed = cluster.run(&["ls", "--at", &point]).expect_success();
+    let listed = cluster.run(&["ls", "--at", &point]).expect_code(5);
     assert!(listed.stderr.contains("file (data lost)"), "{listed}");
 }
 

@@ -1,4 +1,4 @@
-//! Goal: a user finds the point before an accident, and no command shows an inexact state without saying so.
+//! Goal: a user finds the point before an accident, and no command succeeds with an inexact state unasked.
 
 use cairn_tests::TwoMounts;
 
@@ -52,11 +52,10 @@ assert objects("changes", "moved/")[0]["renamed"] == objects("changes", "moved/c
 }
 
 #[test]
-#[ignore = "extends every_time_gives_the_true_state_or_names_the_keys_that_may_differ"]
-fn every_reader_of_a_thinned_state_is_warned() {
+fn every_reader_of_a_thinned_state_fails_without_inexact() {
     let Some(mounts) = TwoMounts::start() else { return };
     let script = r#"
-os.mkdir("d"), write("d/quiet", b"same")
+os.mkdir("d"), os.mkdir("other"), write("d/quiet", b"same")
 points = []
 for number in range(8):
     write("d/busy", b"%d" % number), points.append(present())
@@ -67,20 +66,39 @@ for number in range(1005):
 until(lambda: len(objects("versions", "d/busy")) <= 1010)
 assert len(objects("versions", "d/busy")) > 1000
 # A version that was current at a full minute stays.
-thinned = lambda points: [point for point in points if "d/busy (thinned out)" in run("ls", "--at", point)]
-until(lambda: thinned(points[1:4]) and thinned(points[4:]))
-point, local = thinned(points[4:])[0], tempfile.TemporaryDirectory()
-assert "thinned out" in run("cat", "d/busy", "--at", point, code=3)
-for command in [["du"], ["ls", "-d", "d/"], ["get", "-r", "d", f"{local.name}/copy"]]:
-    assert "thinned out" in run(*command, "--at", point), command
-os.mkdir(past := f"{local.name}/past")
-output = run("mount", past, "--daemon", "--log-file", f"{local.name}/log", "--at", point)
-run("umount", past)
-assert "thinned out" in output, output
-assert run("cat", "d/quiet", "--at", point) == "same" and run("cat", "d/busy", "--at", points[0]) == "0"
+thinned = lambda points: [point for point in points if "d/busy (thinned out)" in run("ls", "--inexact", "--at", point)]
+until(lambda: thinned(points[1:3]) and thinned(points[5:]))
+older, missing, local = thinned(points[1:3])[0], thinned(points[5:])[0], cleanup.enter_context(tempfile.TemporaryDirectory())
+os.mkdir(past := f"{local}/past")
+mount = ["mount", past, "--daemon", "--log-file", f"{local}/log"]
+readers = [command.split() for command in [
+    "cat d/busy", f"get d/busy {local}/file", f"get -r d {local}/tree", "cp d/busy copy", "cp -r d tree", "ls", "ls d/busy",
+    "ls -d d/", "du", "du d/busy", "du --depth 1", "find", "find d/busy", "find --name b*", "find other --newer s3://d/busy",
+    "undelete -r d --yes", "revert d/busy --yes", "revert -r d --yes"]]
+for point in [older, missing]:
+    for command in readers + [mount]:
+        refusal = run(*command, "--at", point, code=5)
+        assert "d/busy (thinned out)" in refusal and "--inexact" in refusal, (command, refusal)
+    assert "--inexact" in run("du", "--since", point, code=5)
+assert run("ls").split() == ["d/", "d/busy", "d/quiet", "other/"] and stored("d/busy") == b"later"
+assert sorted(os.listdir(local)) == ["log", "past"] and objects("snapshot", "list")[0]["temporary"] == 0
+
+# These results do not depend on the thinned file.
+for command in ["cat d/quiet", "ls -d .", "ls -d d/quiet", "ls other", "find --name q*", "find --maxdepth 1 --type f"]:
+    assert "thinned" not in run(*command.split(), "--at", older), command
+assert run("find", "d", "--type", "f", "--changed-since", older).split() == ["d/busy"]
+assert run("cat", "d/busy", "--at", points[0]) == "0"
 assert objects("changes", "d/busy", "--pause", "1h")[0]["overwritten"] >= 1000
-for target in [["d/busy"], ["-r", "d"]]:
-    assert "thinned out" in run("revert", *target, "--at", thinned(points[1:4])[0], code=2)
+
+for options in [["--at", older, "--inexact"], ["-o", f"at={older},inexact"]]:
+    assert "thinned out" in run(*mount, *options)
+    run("umount", past)
+preview = run("revert", "-r", "d", "--at", older, "--inexact", code=2)
+assert "--inexact" in next(line for line in preview.splitlines() if line.startswith("to apply:")), preview
+for command in readers:
+    # No key is missing, so `undelete` finds none.
+    assert "thinned out" in run(*command, "--at", older, "--inexact", code=3 if "undelete" in command else 0), command
+assert read(f"{local}/file") == stored("tree/busy") == stored("d/busy") != b"later"
 run("fsck"), run("rm", "--purge", "--yes", "d/busy")
 assert not thinned(points)
 "#;

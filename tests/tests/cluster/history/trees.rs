@@ -140,11 +140,40 @@ assert on_terminal(b"y\n") == 0 and len(keys("home*")) == 4
 
 for key in ["plain/one", "plain/two"]:
     put(key, b"1"), run("rm", key)
-assert "different times" in run("undelete", "plain/*")
+assert "different times" in run("undelete", "plain/*", code=2)
+run("undelete", "plain/*", "--yes")
 assert keys("plain*") == ["plain/one", "plain/two"], "a directory without a marker gets none"
+"#);
+}
 
-change("mkdir -m 700 again; touch again/f; rm -r again; mkdir again")
-assert "more users can read" in run("undelete", "again/f")
+#[test]
+fn undelete_revives_no_file_that_was_deleted_before_its_directory() {
+    run(r#"
+change("mkdir d; touch d/old d/a d/b"), change("rm d/old")
+# The pauses are the input. One inside a command separates nothing.
+time.sleep(1.1)
+shell("""python3 -c 'import os, time; os.remove("d/a"); time.sleep(1.1); os.remove("d/b"); os.rmdir("d")'""")
+refusal = run("undelete", "-r", "d", code=2)
+assert "different times" in refusal and run("ls") == "", refusal
+run("undelete", "-r", "d", "--since", refusal.split("--since ")[1].split()[0])
+assert keys("d*") == ["d/", "d/a", "d/b"]
+run("undelete", "-r", "d")
+assert keys("d*") == ["d/", "d/a", "d/b", "d/old"]
+"#);
+}
+
+#[test]
+fn no_file_returns_into_a_more_open_directory_of_the_same_name() {
+    run(r#"
+good = change("mkdir -m 700 again; touch again/f again/g")
+change("rm -r again; mkdir again")
+for command in ["undelete again/f", f"undelete -r again --at {good}", f"revert again/f --at {good}"]:
+    assert "give it the mode 700 with chmod" in run(*command.split(), code=1) and keys("again*") == ["again/"], command
+change("rmdir again"), run("undelete", "again/f"), has_mode("again", 0o700)
+
+change("rm -r again; mkdir again; chmod 700 again"), run("undelete", "again/g")
+# The owner has opened this very directory.
+change("mkdir -m 700 same; touch same/f; rm same/f; chmod 755 same"), run("undelete", "same/f")
 "#);
 }
 
@@ -153,18 +182,18 @@ fn private_directory_whose_marker_was_purged_returns_closed() {
     run(r#"
 good = change("mkdir -p top/open; mkdir -m 750 top/private; touch top/open/f top/private/f")
 change("rm -r top")
-for command in ["undelete -r top", f"revert -r top --at {good} --yes", f"revert top/private/f --at {good}"]:
+for command in ["undelete -r top --yes", f"revert -r top --at {good} --yes --inexact", f"revert top/private/f --at {good}"]:
     run("rm", "-rf", "top"), run("rm", "-f", "--purge", "--yes", "top/open/", "top/private/")
     assert "mode of top/private/ is unknown" in run(*command.split()), command
     assert keys("top/*/") == ["top/private/"], command
     has_mode("top/private", 0o700)
 
 change("chmod 755 top/private")
-run("revert", "-r", "top", "--at", good, "--yes"), has_mode("top/private", 0o700)
+run("revert", "-r", "top", "--at", good, "--yes", "--inexact"), has_mode("top/private", 0o700)
 
 # Neither a closed mount nor a failed revert keeps a version from the purge, which leaves no name behind.
-with mounted("--at", good):
-    run("revert", "-r", "top", "--at", good, code=2)
+with mounted("--at", good, "--inexact"):
+    run("revert", "-r", "top", "--at", good, code=5)
 run("rm", "-r", "--purge", "--yes", "top")
 assert run("ls", "--at", good) == ""
 "#);

@@ -65,7 +65,7 @@ pub(super) fn perform(subject: &mut Subject, step: &Step, before: &Model, after:
         Step::Remove { via: Via::S3, key } => subject.s3.delete(key)?,
         Step::RemoveTree { via, directory } => remove_tree(subject, *via, directory, before)?,
         Step::Purge(scope) => purge(subject, scope, before)?,
-        Step::Undelete { scope, at: None } => command(subject, &["undelete", &pattern(scope)])?,
+        Step::Undelete { scope, at: None } => command(subject, &["undelete", &pattern(scope), "--yes"])?,
         Step::Undelete { scope, at: Some(at) } => {
             command(subject, &["undelete", &pattern(scope), "--at", &subject.points[at]])?;
         }

@@ -448,6 +448,13 @@ impl Model {
     /// Brings `files` back from the history, where they and their missing buckets may have settings.
     fn restore_versions(&mut self, files: &Tree, source: &Tree) {
         let before = self.files.clone();
+        // The commands refuse a directory that was created again with a more open mode. The model has no identities.
+        let is_opened = |key: &String, parent: &str| {
+            let was = [source.get(parent), self.before_deletion.get(key).and_then(|tree| tree.get(parent))];
+            let now = before.get(parent).filter(|_| !files.contains_key(parent));
+            now.is_some_and(|now| was.into_iter().flatten().any(|was| now.mode & !was.mode & 0o055 != 0))
+        };
+        self.is_unspecified |= files.keys().any(|key| parents(key).any(|parent| is_opened(key, parent)));
         self.bring_back(files, source);
         for (key, setting) in &self.former_settings {
             if files.contains_key(key) || (self.files.contains_key(key) && !before.contains_key(key)) {

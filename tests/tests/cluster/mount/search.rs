@@ -122,9 +122,9 @@ with mounted("-o", "directories") as top:
         assert find(start) == lines("find", start, "-print0")
     os.unlink(f"{top}/link")
 assert find("p") == ["p/", "p/a/", "p/a/red", "p/a/tagged", "p/plain"] and find("file") == ["file"]
-for condition in ["tag album", "tag album=2026", "tag kind=", "metadata Camera=X100", "metadata x-amz-meta-camera"]:
+for condition in ["tag album", "tag album=2026", "tag kind="]:
     assert find(*f"--{condition}".split()) == ["p/a/tagged"], condition
-for condition in ["tag album=202", "tag alb", "tag 2026", "metadata camera=x100", "attribute color=red"]:
+for condition in ["tag album=202", "tag alb", "tag 2026", "metadata camera", "attribute color=red"]:
     assert find(*f"--{condition}".split()) == [], condition
 assert find("--attribute", "user.color") == find("--attribute", "color=red", "--at", "before") == ["p/a/red"]
 run("recode", "p/*", "--layout", "1+2")

@@ -52,7 +52,7 @@ fn versions_restore_what_a_purge_has_removed_from_the_history() {
     let Some(mounts) = TwoMounts::start() else { return };
     let script = r#"
 run("rm", "-r", "vault/books", "--purge", "--yes", code=5)
-assert "versioned:" in run("revert", "-r", "vault", "--at", moment, code=2)
+assert "versioned:" in run("revert", "-r", "vault", "--at", moment, code=5)
 assert "bucket with versioning" in run("ls", "--at", f"versioned:{moment}", code=1)
 run("revert", "vault/books/private/c", "--at", f"versioned:{moment}")
 assert run("ls", "-dl", "vault/books/private").startswith("drwx------")

@@ -2,7 +2,7 @@
 
 use cairn_client::{Client, ClientError, KeyView, Point};
 use cairn_report::{ExitStatus, Failure, plural, quote};
-use cairn_undo::{CopyReport, TreeCopy, copy_file, exact_point};
+use cairn_undo::{CopyReport, Exactness, TreeCopy, copy_file, exact_point};
 use clap::Args;
 
 use crate::arguments::history_point::SourceArguments;
@@ -63,7 +63,8 @@ impl CpArguments {
     async fn copy(&self, client: &Client, source: &Name, target: &Name) -> Result<(CopyReport, ExitStatus), Failure> {
         if self.recursive && (source.may_be_directory() || self.version.at.point().is_some()) {
             let view = self.version.at.view(client, source.prefix()).await?;
-            if let Some(tree) = TreeCopy::new(&view, source.prefix(), target.prefix(), target).await? {
+            let exactness = self.version.at.exactness();
+            if let Some(tree) = TreeCopy::new(&view, source.prefix(), target.prefix(), exactness, target).await? {
                 self.print_how_to_resume(&view);
                 return tree.run().await;
             }
@@ -91,7 +92,8 @@ impl CpArguments {
         if let Some(index) = view.index().filter(|_| !is_fixed) {
             let (point, source, target) = (exact_point(index), quote(&self.source), quote(&self.target));
             let separator = if self.source.starts_with('-') || self.target.starts_with('-') { "-- " } else { "" };
-            console::message(format_args!("to resume: cairn cp -r --at {point} {separator}{source} {target}"));
+            let inexact = if self.version.at.exactness() == Exactness::Waived { "--inexact " } else { "" };
+            console::message(format_args!("to resume: cairn cp -r --at {point} {inexact}{separator}{source} {target}"));
         }
     }
 }

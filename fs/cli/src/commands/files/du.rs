@@ -10,7 +10,7 @@ use cairn_undo::object_versions::VersionsOf;
 use clap::Args;
 use serde::Serialize;
 
-use crate::arguments::history_point::{AtArguments, earlier_view, parse_point, warn_if_inexact};
+use crate::arguments::history_point::{AtArguments, earlier_view, parse_point};
 use crate::connection::ClusterArguments;
 use crate::keys::object_versions::count_versions;
 use crate::names::{Name, Role, resolve_or_here};
@@ -86,7 +86,7 @@ impl DuArguments {
         let prefix = name.prefix();
         let view = self.at.view(client, prefix).await?;
         let earlier = earlier_view(&view, prefix, self.since.as_ref()).await?;
-        let rows = directories::rows(&view, earlier.as_ref(), prefix, self.depth.unwrap_or(1)).await?;
+        let rows = directories::rows(&self.at, &view, earlier.as_ref(), prefix, self.depth.unwrap_or(1)).await?;
         if self.json {
             rows.iter().try_for_each(console::json)?;
         } else {
@@ -100,15 +100,17 @@ impl DuArguments {
         let start = if name.may_be_directory() { name.prefix() } else { name.text() };
         let view = self.at.view(client, start).await?;
         if name.may_be_directory() {
-            let report = Self::count_prefix(client, &view, name.prefix()).await?;
+            let report = self.count_prefix(&view, name.prefix()).await?;
             if report.keys > 0 || report.versions.is_some() || !name.may_be_file() {
                 return Ok(report);
             }
         }
-        let file = match view.entry(&name.key()?).await {
+        let key = name.key()?;
+        let file = match view.entry(&key).await {
             // The access key or a snapshot may cover only the directory.
             Err(ClientError::AccessDenied { .. } | ClientError::Refused { .. }) => None,
-            file => file?,
+            Err(error) => return Err(error.into()),
+            Ok(file) => self.at.check_exact(&view, Scope::Key(&key)).await.map(|()| file)?,
         };
         let versions = Self::count_former(&view, VersionsOf::Key(name.text())).await?;
         if file.is_none() && versions.is_none() {
@@ -128,15 +130,15 @@ impl DuArguments {
     }
 
     /// Uses the counters of a quota with exactly this prefix, and otherwise lists the keys.
-    async fn count_prefix<'a>(client: &Client, view: &KeyView, prefix: &'a str) -> Result<DuReport<'a>, Failure> {
+    async fn count_prefix<'a>(&self, view: &KeyView, prefix: &'a str) -> Result<DuReport<'a>, Failure> {
         let versions = Self::count_former(view, VersionsOf::Prefix(prefix)).await?;
         // A quota does not count current and noncurrent versions separately.
-        let quota = client.quotas_over(prefix).await?.pop().filter(|_| versions.is_none());
+        let quota = view.client().quotas_over(prefix).await?.pop().filter(|_| versions.is_none());
         if let Some(quota) = quota.filter(|quota| quota.counted && quota.prefix == prefix && view.index().is_none()) {
             return Ok(DuReport { prefix, keys: quota.used_keys, bytes: quota.used_bytes, versions });
         }
         let total = total_usage(view, &prefix_pattern(prefix)).await?;
-        warn_if_inexact(view, Scope::Pattern(&prefix_pattern(prefix))).await?;
+        self.at.check_exact(view, Scope::Pattern(&prefix_pattern(prefix))).await?;
         Ok(DuReport { prefix, keys: total.keys, bytes: total.stored_bytes, versions })
     }
 }

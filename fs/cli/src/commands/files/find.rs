@@ -10,12 +10,12 @@ use std::time::{Duration, SystemTime};
 
 use cairn_client::search::{Baseline, Found, Position, Walk};
 use cairn_client::{Client, ClientError, Key, KeyView, Point, Scope, UserAttributes};
-use cairn_proto::records::{DEFAULT_OWNER, DELIMITER, prefix_pattern};
+use cairn_proto::records::{DEFAULT_OWNER, DELIMITER, parent_markers, prefix_pattern};
 use cairn_report::{ExitStatus, Failure, quote};
 use clap::Args;
 use serde::Serialize;
 
-use crate::arguments::history_point::{AtArguments, earlier_view, parse_point, warn_if_inexact};
+use crate::arguments::history_point::{AtArguments, earlier_view, parse_point};
 use crate::connection::ClusterArguments;
 use crate::names::{Name, PathStyle, Role, resolve, resolve_or_here};
 use crate::output::{Progress, console, mtime};
@@ -159,17 +159,18 @@ impl FindArguments {
         let (prefix, now) = (start.prefix(), nanoseconds(SystemTime::now()));
         let view = self.at.view(client, prefix).await?;
         let caller = Caller { now, uid: nix::unistd::geteuid().as_raw(), gid: nix::unistd::getegid().as_raw() };
-        let conditions = self.conditions.resolve(&self.cluster, &view, now).await?;
+        let conditions = self.conditions.resolve(self, &view, now).await?;
         let search = Search { arguments: self, start, conditions, caller, prefix };
         let earlier = earlier_view(&view, prefix, self.conditions.changed_since.as_ref()).await?;
         // The mount shows only the present.
         let is_past = view.index().is_some();
         let is_file = (is_past || start.may_be_file()) && search.print_start(&view, earlier.as_ref()).await?;
         let is_directory = (is_past || start.may_be_directory()) && search.print_walk(&view, earlier.as_ref()).await?;
-        let pattern = prefix_pattern(prefix);
         console::flush()?;
-        for view in earlier.iter().chain([&view]) {
-            warn_if_inexact(view, Scope::Pattern(&pattern)).await?;
+        let (pattern, selects) = (prefix_pattern(prefix), |key: &str| search.may_depend_on(key));
+        // A gap in the history ends with a later change, so its key counts as changed either way.
+        for view in earlier.iter().filter(|earlier| earlier.versioned_point().is_some()).chain([&view]) {
+            self.at.exactness().check_selected(view, Scope::Pattern(&pattern), &selects, start).await?;
         }
         if is_file || is_directory || start.is_top() || has_keys(&view, prefix).await? {
             return Ok(());
@@ -196,7 +197,7 @@ impl Conditions {
     /// Returns the conditions on single files, with the times of those that name a file.
     async fn resolve(
         &self,
-        cluster: &ClusterArguments,
+        arguments: &FindArguments,
         view: &KeyView,
         now: Nanoseconds,
     ) -> Result<Vec<Condition>, Failure> {
@@ -206,7 +207,7 @@ impl Conditions {
         let mut all: Vec<Condition> = lists.into_iter().flatten().cloned().collect();
         for (order, text) in [(Ordering::Greater, &self.newer), (Ordering::Less, &self.older)] {
             if let Some(text) = text {
-                all.push(Condition::Modified(order, reference_time(cluster, view, text, now).await?));
+                all.push(Condition::Modified(order, reference_time(arguments, view, text, now).await?));
             }
         }
         Ok(all)
@@ -215,7 +216,7 @@ impl Conditions {
 
 /// Returns the modification time of the local file or the key `text`, or else the time that it names.
 async fn reference_time(
-    cluster: &ClusterArguments,
+    FindArguments { cluster, at, .. }: &FindArguments,
     view: &KeyView,
     text: &str,
     now: Nanoseconds,
@@ -230,7 +231,13 @@ async fn reference_time(
         _ => None,
     };
     let entry = match resolve(&mut cluster.clone(), text, Role::Entry).await.map(|name| name.key()) {
-        Ok(Ok(key)) => view.entry(&key).await,
+        Ok(Ok(key)) => {
+            let entry = view.entry(&key).await;
+            if entry.is_ok() {
+                at.check_exact(view, Scope::Key(&key)).await?;
+            }
+            entry
+        }
         Err(refusal) if time.is_none() => return Err(refusal),
         _ => Ok(None),
     };
@@ -259,12 +266,13 @@ impl Search<'_> {
         } else {
             view.entry(&key).await.map(|entry| entry.map(|entry| (entry, UserAttributes::default())))
         };
-        let (entry, user_attributes) = match found {
-            Ok(Some(found)) => found,
+        let found = match found {
             // The access key or a snapshot may cover only the directory.
-            Ok(None) | Err(ClientError::AccessDenied { .. } | ClientError::Refused { .. }) => return Ok(false),
-            Err(error) => return Err(error.into()),
+            Err(ClientError::AccessDenied { .. } | ClientError::Refused { .. }) => return Ok(false),
+            found => found?,
         };
+        self.arguments.at.check_exact(view, Scope::Key(&key)).await?;
+        let Some((entry, user_attributes)) = found else { return Ok(false) };
         let former = if let Some(earlier) = earlier { earlier.entry(&key).await? } else { None };
         let found = Found { key, entry: Some(entry), user_attributes };
         let shown = self.start.show(found.key.as_str());
@@ -301,7 +309,22 @@ impl Search<'_> {
         Ok(examined > 0)
     }
 
+    /// Returns whether the state of `key` could change the result: by its name, it or a directory above it may match.
+    fn may_depend_on(&self, key: &str) -> bool {
+        let names = parent_markers(key).chain([key]).filter(|name| name.starts_with(self.prefix));
+        names.filter_map(|name| Key::try_from(name).ok()).any(|name| {
+            let found = Found { key: name, entry: None, user_attributes: UserAttributes::default() };
+            let shown = self.shown(&found, &HashSet::new()).unwrap_or_else(|| self.start.show(found.key.as_str()));
+            self.meets(&found, &shown, |condition| condition.follows_from_key(&found))
+        })
+    }
+
     fn matches(&self, found: &Found, shown: &str) -> bool {
+        self.meets(found, shown, |_| true)
+    }
+
+    /// Returns whether `found` has the wanted depth, and meets each condition that `applies`.
+    fn meets(&self, found: &Found, shown: &str, applies: impl Fn(&Condition) -> bool) -> bool {
         let Conditions { mindepth, maxdepth, .. } = self.arguments.conditions;
         let has_depth = || {
             let depth = found.path().get(self.prefix.len()..).map_or(0, |below| below.split(DELIMITER).count());
@@ -312,7 +335,7 @@ impl Search<'_> {
         } else {
             shown
         };
-        self.conditions.iter().all(|condition| condition.holds(found, path, &self.caller)) && has_depth()
+        self.conditions.iter().all(|it| !applies(it) || it.holds(found, path, &self.caller)) && has_depth()
     }
 
     /// Returns the result in the form of the argument, or `None` for a directory that a flat mount does not show.

@@ -52,8 +52,10 @@ impl GetArguments {
         let name = resolve(self.copying.cluster_mut(), &self.key, Role::Entry).await?;
         if self.recursive {
             let download = TreeDownload::new(name, self.file)?;
-            let run =
-                async |client: &Client| download.run(&self.source.at.view(client, download.name.prefix()).await?).await;
+            let at = &self.source.at;
+            let run = async |client: &Client| {
+                download.run(&at.view(client, download.name.prefix()).await?, at.exactness()).await
+            };
             return self.copying.cluster().with_client("get", run).await;
         }
         let key = self.source.key_of(&name)?;

@@ -10,11 +10,11 @@ use clap::Args;
 use futures_util::TryStreamExt;
 use serde::Serialize;
 
-use crate::arguments::history_point::{AtArguments, parse_point, warn_if_inexact};
+use crate::arguments::history_point::{AtArguments, parse_point};
 use crate::connection::ClusterArguments;
 use crate::keys::directory_note::nothing_deleted;
 use crate::names::{Name, Role, resolve_or_here};
-use crate::output::{console, mtime};
+use crate::output::{ConsoleReporter, console, mtime};
 
 /// Number of keys per list request.
 const LIST_PAGE_SIZE: u32 = 1000;
@@ -154,7 +154,7 @@ impl LsArguments {
             }
             after = page.continue_after;
             if after.is_none() {
-                warn_if_inexact(&view, Scope::Pattern(pattern)).await?;
+                self.at.check_exact(&view, Scope::Pattern(pattern)).await?;
                 return Ok(found);
             }
         }
@@ -203,7 +203,8 @@ impl LsArguments {
             }
             after = page.continue_after.filter(|last| name.has_directory_form() || last.as_str() < name.prefix());
             if after.is_none() {
-                warn_if_inexact(&view, Scope::Pattern(&prefix_pattern(start))).await?;
+                let selects = |key: &str| name.has_directory_form() || key == start || key.starts_with(name.prefix());
+                self.at.exactness().check_selected(&view, Scope::Directory(start), &selects, &ConsoleReporter).await?;
                 return Ok(found);
             }
         }

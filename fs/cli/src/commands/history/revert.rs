@@ -8,7 +8,7 @@ use cairn_report::{ExitStatus, Failure, Reporter, size};
 use cairn_undo::{RevertReport, TreeRevert, revert_file, revert_to_version};
 use clap::Args;
 
-use crate::arguments::history_point::{POINT_FORMS, parse_point};
+use crate::arguments::history_point::{InexactArgument, POINT_FORMS, parse_point};
 use crate::connection::ClusterArguments;
 use crate::keys::directory_note::{Contents, note_contents};
 use crate::names::{Name, Role, resolve};
@@ -35,10 +35,12 @@ pub(crate) struct RevertArguments {
     #[arg(long, value_name = "ID", conflicts_with_all = ["at", "recursive"])]
     version_id: Option<VersionId>,
 
-    /// Confirm the revert. Needed with -r, if the history no longer has the exact state at POINT, or if the current file
-    /// or the version null would be lost
+    /// Confirm the revert. Needed with -r, or if the current file or the version null would be lost
     #[arg(long)]
     yes: bool,
+
+    #[command(flatten)]
+    inexact: InexactArgument,
 
     /// With -r, continue although a nearly full cluster may permanently drop the replaced files
     #[arg(long, requires = "recursive")]
@@ -73,13 +75,14 @@ impl RevertArguments {
         }
         let key = name.key()?;
         let revert = async |client: &Client| {
-            let result = Box::pin(revert_file(client, name, &key, at, self.yes)).await;
+            let result = Box::pin(revert_file(client, name, &key, at, self.inexact.exactness(), self.yes)).await;
             let was_found = !matches!(result, Err(Failure::NotFound(_)));
             note_contents(client, "revert", name, was_found, Contents::CurrentAndFormer).await;
             result
         };
         let report = self.cluster.with_client("revert", revert).await?;
         console::print_result(self.json, &report, || report_text(&report, name) + &report.settings.suffix())
+            .map(|status| report.settings.exit_status(status))
     }
 
     async fn run_with_id(&self, name: &Name) -> Result<ExitStatus, Failure> {
@@ -98,7 +101,8 @@ impl RevertArguments {
             console::warning(format_args!("the directory {bucket} itself has no versions; check its mode and owner"));
         }
         let revert = async |second: &Client| {
-            let revert = Box::pin(TreeRevert::new(&target, second, prefix, self.ignore_moves, name)).await?;
+            let exactness = self.inexact.exactness();
+            let revert = Box::pin(TreeRevert::new(&target, second, prefix, self.ignore_moves, exactness, name)).await?;
             Box::pin(tree::run(&revert, name, self.yes, self.no_undo, self.json)).await
         };
         self.cluster.with_client("revert", revert).await

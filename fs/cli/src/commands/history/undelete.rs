@@ -2,11 +2,11 @@ use cairn_client::{Client, Point};
 use cairn_proto::records::escape_pattern;
 use cairn_report::{ExitStatus, Failure, plural, precise_time, size};
 use cairn_undo::key_streams::directory_prefix;
-use cairn_undo::{DeletedFiles, DeletionTimes, Undelete, UndeleteReport};
+use cairn_undo::{DeletedFiles, SeparateDeletions, Undelete, UndeleteReport, exact_point};
 use clap::Args;
 
 use super::preview::ask;
-use crate::arguments::history_point::{POINT_FORMS, parse_point};
+use crate::arguments::history_point::{InexactArgument, POINT_FORMS, parse_point};
 use crate::connection::ClusterArguments;
 use crate::keys::directory_note::{Contents, note_contents, nothing_deleted};
 use crate::names::{Name, Role, resolve};
@@ -34,8 +34,10 @@ pub(crate) struct UndeleteArguments {
     #[arg(long, value_name = "POINT", value_parser = parse_point)]
     since: Option<Point>,
 
-    /// Restore the files even if they were deleted at different times, or if the history no longer has the exact state
-    /// at POINT
+    #[command(flatten)]
+    inexact: InexactArgument,
+
+    /// Restore all matching files although they were deleted at different times
     #[arg(long)]
     yes: bool,
 
@@ -67,10 +69,12 @@ impl UndeleteArguments {
         };
         let undelete = Undelete { client, reporter: name, named: name.text() };
         let (report, status) = if let Some(point) = &self.at {
-            undelete.restore_state(&pattern, point, self.yes).await?
+            undelete.restore_state(&pattern, point, self.inexact.exactness()).await?
         } else {
             let deleted = DeletedFiles::new(client, &pattern, self.since.as_ref()).await?;
-            self.confirm_times(&deleted).await?;
+            if self.since.is_none() && !self.yes {
+                confirm_separate_deletions(&deleted).await?;
+            }
             undelete.restore_deleted(&deleted).await?
         };
         let was_found =
@@ -82,18 +86,6 @@ impl UndeleteArguments {
             return Err(self.explain_no_match(client, &pattern).await?);
         }
         console::print_result(self.json, &report, || report_text(&report)).map(|_| status)
-    }
-
-    /// Warns if the files were deleted at different times. On a terminal, fails unless the user then agrees.
-    async fn confirm_times(&self, deleted: &DeletedFiles<'_>) -> Result<(), Failure> {
-        let Some(DeletionTimes { count, first_ms, last_ms }) = deleted.differing_times().await? else { return Ok(()) };
-        let [first, last] = [first_ms, last_ms].map(precise_time);
-        console::warning(format_args!(
-            "these {count} keys were deleted at different times, from {first} to {last}; an old journal \
-             or lock file among them can damage a database; to restore one state, use cairn undo, or --at POINT"
-        ));
-        let agrees = self.yes || ask("Restore all of them?").await?.unwrap_or(true);
-        if agrees { Ok(()) } else { Err(Failure::Unconfirmed("the restore was not confirmed".to_owned())) }
     }
 
     async fn explain_no_match(&self, client: &Client, pattern: &str) -> Result<Failure, Failure> {
@@ -110,6 +102,21 @@ impl UndeleteArguments {
         }
         Ok(nothing_deleted(client, pattern).await)
     }
+}
+
+/// Fails if the files were deleted at different times, unless the user agrees on a terminal.
+async fn confirm_separate_deletions(deleted: &DeletedFiles<'_>) -> Result<(), Failure> {
+    let Some(found) = deleted.separate_deletions().await? else { return Ok(()) };
+    let SeparateDeletions { count, first_ms, last_ms, before_last_index } = found;
+    let [first, last] = [first_ms, last_ms].map(precise_time);
+    let fact = format!("these {count} keys were deleted at different times, from {first} to {last}");
+    if ask(&format!("Restore all, although {fact}?")).await? == Some(true) {
+        return Ok(());
+    }
+    Err(Failure::usage(format!(
+        "{fact}; nothing was changed; add --since {} to restore only the last deletion, or --yes to restore all",
+        exact_point(before_last_index)
+    )))
 }
 
 fn report_text(report: &UndeleteReport) -> String {

@@ -9,6 +9,7 @@ const OPTIONS: &[(&str, &str)] = &[
     ("directories", "Show the key a/b/c as a path"),
     ("prefix=PREFIX", "Like --prefix, as a key with its final / or *"),
     ("at=POINT", "Same as --at; the mount is read-only"),
+    ("inexact", "Same as --inexact"),
     ("ro, rw", "Refuse or allow changes [default: rw]"),
     ("noexec, exec", "Refuse or allow running programs\n[default: exec]"),
     ("nosymfollow, symfollow", "Refuse or allow following symbolic links\n[default: symfollow]"),

@@ -124,6 +124,8 @@ pub(crate) enum MountOption {
     Prefix(String),
     /// Past state to mount, read-only.
     At(Point),
+    /// Accepts a past state that is no longer exact.
+    Inexact,
     /// Address of the HTTP endpoint for metrics and health.
     Http(String),
     /// Allows a non-loopback HTTP address. `insecure` is an alias.
@@ -172,6 +174,7 @@ impl MountOption {
             | Self::ConnectLater(_)
             | Self::Prefix(_)
             | Self::At(_)
+            | Self::Inexact
             | Self::Http(_)
             | Self::PublicHttp
             | Self::Ignored
@@ -224,6 +227,7 @@ impl FromStr for MountOption {
             None if word == "allow_other" => Ok(Self::AllowOther),
             None if ["public_http", "insecure"].contains(&word) => Ok(Self::PublicHttp),
             None if word == "commit_all" => Ok(Self::CommitAll),
+            None if word == "inexact" => Ok(Self::Inexact),
             None if word == "xattrs" => Ok(Self::Xattrs),
             None if word == "directories" => Ok(Self::Directories),
             None if ["user_xattr", "nouser_xattr"].contains(&word) => Ok(Self::UserXattr(word == "user_xattr")),

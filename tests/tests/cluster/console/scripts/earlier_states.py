@@ -2,6 +2,7 @@
 
 import fcntl
 import getpass
+import json
 import os
 import time
 from datetime import datetime, timedelta, timezone
@@ -37,6 +38,43 @@ class EarlierStates(ConsoleTest):
         self.act_on("gone", "Restore")
         self.confirm("Restore")
         self.see_mounted({"sub/gone": b"1", "kept": b"2", "new": b"3"})
+
+    def test_thinned_state_is_marked_and_needs_consent(self) -> None:
+        points = []
+        for contents in [b"oldest", b"second", b"third"]:
+            write_tree(self.mounted, {"dir/busy": contents, "dir/quiet": contents})
+            run("sync", self.mounted)
+            points.append(json.loads(cairn("changes", self.prefix, "--limit", "1", "--json"))["after"])
+        for _ in range(1005):
+            (self.mounted / "dir/busy").write_bytes(b"later")
+
+        # A version that was current at a full minute stays.
+        def thinned() -> list[str]:
+            listing = 'exec "$TEST_CAIRN" ls "$0" --inexact --at "$1" 2>&1'
+            return [point for point in points if "thinned" in run("sh", "-c", listing, self.prefix, point)]
+
+        at = self.until("a version is thinned out", thinned)[0]
+        self.open("files", path=f"{self.prefix}dir/", at=at)
+        self.see("some entries may be older or missing")
+        self.open("file", key=f"{self.prefix}dir/busy", at=at)
+        self.see("no longer known")
+        self.open("files", path=self.prefix, at=at)
+        self.act_on("dir/", "Download")
+        self.see("no longer known")
+        self.confirm("Download anyway")
+        self.downloaded()
+
+        for action, refusal in [("Copy", "no longer known"), ("Restore", "Accept older or missing files, or")]:
+            self.act_on("dir/", action)
+            if action == "Restore":
+                self.see("to replace")
+            self.browser.on(self.control(action, "dialog button"), "click")
+            self.see(refusal)
+            self.assertEqual((self.mounted / "dir/busy").read_bytes(), b"later")
+            self.browser.on(self.control("Accept files that are older or missing"), "click")
+            self.confirm(action)
+        self.until("both are done", lambda: (self.mounted / "dir/busy").read_bytes() != b"later")
+        self.assertEqual((self.mounted / "dir copy/busy").read_bytes(), (self.mounted / "dir/busy").read_bytes())
 
     def test_file_shows_versions_and_locks_and_is_restored(self) -> None:
         write_tree(self.mounted, {"file": b"first"})

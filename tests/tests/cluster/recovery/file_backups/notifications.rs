@@ -112,6 +112,6 @@ fn returning_bucket_reports_its_files_or_its_missing_rules() {
     }
     run("rm -r photos/").expect_success();
     run(&format!("queue delete {QUEUE}")).expect_success();
-    assert_stderr_contains(&run("undelete -r photos").expect_success(), "stays without its notification");
+    assert_stderr_contains(&run("undelete -r photos").expect_code(5), "stays without its notification");
     assert_eq!((fixture.keys().len(), fixture.rules()), (3, None));
 }

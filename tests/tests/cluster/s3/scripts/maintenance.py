@@ -44,6 +44,21 @@ class Maintenance(BucketTest):
         cairn("undelete", f"{self.bucket}/*")
         self.assert_unchanged()
 
+    def test_find_matches_only_the_metadata_that_s3_reports(self):
+        def found(*condition):
+            return cairn("find", f"{self.bucket}/", "--name", "photo", *condition).split()
+
+        key = f"{self.bucket}/photo"
+        self.put("photo", b"first", Metadata={"camera": "X100"}, Tagging="album=2026")
+        for condition in ["Camera=X100", "x-amz-meta-camera"]:
+            self.assertEqual(found("--metadata", condition), [key])
+        self.assertEqual(found("--metadata", "camera=x100"), [])
+        cairn("snapshot", "create", f"{self.bucket}-photo")
+        cairn("put", __file__, key)
+        self.assertEqual(self.s3.head_object(**self.at("photo"))["Metadata"], {})
+        self.assertEqual((found("--metadata", "camera"), found("--tag", "album")), ([], [key]))
+        self.assertEqual(found("--metadata", "camera", "--at", f"{self.bucket}-photo"), [key])
+
     def test_recode(self):
         cairn("recode", f"{self.bucket}/*", "--layout", "3+1")
         for key in ["large", "parts"]:

@@ -9,7 +9,7 @@ use cairn_proto::records::{DELIMITER, prefix_pattern};
 use cairn_report::{Failure, quote, size};
 use serde::Serialize;
 
-use crate::arguments::history_point::warn_if_inexact;
+use crate::arguments::history_point::AtArguments;
 use crate::names::Name;
 use crate::output::{Progress, number, plain_table};
 
@@ -31,6 +31,7 @@ pub(super) struct Row {
 /// Returns the directory `prefix`, and those up to `depth` levels below it. The largest come first, or with an
 /// `earlier` state those that have grown most.
 pub(super) async fn rows(
+    at: &AtArguments,
     view: &KeyView,
     earlier: Option<&KeyView>,
     prefix: &str,
@@ -58,7 +59,7 @@ pub(super) async fn rows(
             progress.set(counted);
         }
         drop(progress);
-        warn_if_inexact(view, Scope::Pattern(&prefix_pattern(prefix))).await?;
+        at.check_exact(view, Scope::Pattern(&prefix_pattern(prefix))).await?;
     }
     if !prefix.is_empty() && sums[prefix] == [Usage::default(); 2] {
         return Err(Failure::NotFound(format!("no directory {} exists; see cairn ls -d", quote(prefix))));

@@ -92,6 +92,11 @@ impl Condition {
         matches!(self, Self::Attribute(..) | Self::Line(..))
     }
 
+    /// Returns whether the key of `found` alone decides the condition.
+    pub(super) fn follows_from_key(&self, found: &Found) -> bool {
+        matches!(self, Self::Name(_) | Self::Path(_)) || (matches!(self, Self::Type(_)) && found.is_directory())
+    }
+
     /// Returns whether the condition holds for `found`, whose path is shown as `path`.
     pub(super) fn holds(&self, found: &Found, path: &str, caller: &Caller) -> bool {
         let entry = found.entry.as_ref().map(|stamped| &stamped.entry);
@@ -115,6 +120,12 @@ impl Condition {
             Self::Group(gid) => owner(entry.map(|entry| entry.attributes.gid), caller.gid) == *gid,
             Self::Attribute(name, wanted) => (found.user_attributes.get(name))
                 .is_some_and(|value| wanted.as_ref().is_none_or(|wanted| value == wanted.as_bytes())),
+            // A write outside S3 keeps the attribute, but removes the ETag. The headers then describe former contents.
+            Self::Line(name, ..)
+                if name.as_bytes() == HEADERS.as_bytes() && found.entry.is_none_or(|it| it.etag.is_none()) =>
+            {
+                false
+            }
             Self::Line(name, start, is_whole) => found.user_attributes.get(name).is_some_and(|value| {
                 let mut rests = value.split(|byte| *byte == b'\n').filter_map(|it| it.strip_prefix(start.as_bytes()));
                 rests.any(|rest| rest.is_empty() || !is_whole)

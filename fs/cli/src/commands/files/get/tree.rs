@@ -15,6 +15,7 @@ use cairn_client::{ClientError, FoundBlob, KeyView, Scope};
 use cairn_mount::tree_names::name_of;
 use cairn_proto::records::{DELIMITER, Key, LINK_TARGET_LIMIT_BYTES, StampedEntry, prefix_pattern};
 use cairn_report::{ExitStatus, Failure, Reporter};
+use cairn_undo::Exactness;
 use futures_util::stream;
 use nix::fcntl::AT_FDCWD;
 use nix::sys::stat::{Mode, SFlag, UtimensatFlags, mknod, utimensat};
@@ -22,7 +23,6 @@ use nix::sys::time::TimeSpec;
 
 use super::listing::{NamedPage, list_named};
 use super::target::{GetTarget, RegularTarget, download, modified};
-use crate::arguments::history_point::warn_if_inexact;
 use crate::commands::files::local_attributes::{without_umask, write_user_attributes};
 use crate::commands::files::tree_copy::{Copied, TreeCopy};
 use crate::names::Name;
@@ -52,10 +52,15 @@ impl TreeDownload {
     }
 
     /// Downloads every key. Each file is atomic, but the tree is a single state only if `view` is of the past.
-    pub(super) async fn run(&self, view: &KeyView) -> Result<ExitStatus, Failure> {
+    pub(super) async fn run(&self, view: &KeyView, exactness: Exactness) -> Result<ExitStatus, Failure> {
+        let pattern = prefix_pattern(self.name.prefix());
+        // This check protects the local files, and the next one finds what was thinned out during the download.
+        if exactness == Exactness::Required {
+            exactness.check(view, Scope::Pattern(&pattern), &self.name).await?;
+        }
         let status = self.copy_all(view).await;
         if matches!(status, Ok(_) | Err(Failure::Client(ClientError::KeyNotFound { .. }))) {
-            warn_if_inexact(view, Scope::Pattern(&prefix_pattern(self.name.prefix()))).await?;
+            exactness.check(view, Scope::Pattern(&pattern), &self.name).await?;
         }
         status
     }

@@ -75,7 +75,7 @@ async fn preview_or_apply(
         ..TreeReport::default()
     };
     (report.moved_keys, report.settings.restored) = (survey.moved_keys, survey.settings);
-    if survey.is_empty() && (revert.is_exact || is_confirmed) {
+    if survey.is_empty() {
         return console::print_result(as_json, &report, || "nothing differs from that point");
     }
     let undo = if waives_undo { Err("--no-undo is set".to_owned()) } else { revert.undo_point(&survey).await? };
@@ -101,13 +101,15 @@ async fn preview_or_apply(
     let (counts, result) = revert.apply(&survey).await?;
     (report.counts, report.failed_keys, report.settings) = (counts, result.failed_keys, result.settings);
     report.undo = undo.ok();
-    console::print_result(as_json, &report, || report.text() + &report.settings.suffix()).map(|_| result.status)
+    let status = report.settings.exit_status(result.status);
+    console::print_result(as_json, &report, || report.text() + &report.settings.suffix()).map(|_| status)
 }
 
 fn command(revert: &TreeRevert<'_>, name: &Name, point: &str, waives_undo: bool) -> String {
     let option = if waives_undo { "--no-undo " } else { "" };
     let moves = if revert.ignores_moves { "--ignore-moves " } else { "" };
-    format!("cairn revert -r --at {point} --yes {option}{moves}{}", name.operand(revert.prefix))
+    let inexact = if !revert.is_exact && point == revert.target_point() { "--inexact " } else { "" };
+    format!("cairn revert -r --at {point} --yes {option}{moves}{inexact}{}", name.operand(revert.prefix))
 }
 
 fn add_to_preview(preview: &mut Preview, name: &Name, change: PlannedChange<'_>) {

@@ -142,7 +142,7 @@ async fn verify_versions(client: &Client, key: &Key, report: &mut Report) -> Res
 async fn look_up_version(client: &Client, key: &Key, point: &Point) -> Result<Option<FoundBlob>, Failure> {
     let view = match client.view_at(point).await {
         Err(HistoryError::Off) => return Ok(None),
-        view => view?,
+        view => view?.accepting_inexact(),
     };
     match view.look_up(key).await {
         Err(ClientError::Refused { .. }) => Ok(None),
