@@ -1,5 +1,6 @@
 //! The names of a mount: the keys that they stand for, directories, listings, and renames by other clients.
 
+mod added_names;
 mod directories;
 mod directory_path;
 mod directory_table;
@@ -24,6 +25,7 @@ use crate::filesystem::kernel::KernelCache;
 use crate::filesystem::options::FileSystemOptions;
 use crate::filesystem::store::{DirectoryAttributes, Store};
 use crate::filesystem::writing::SessionTable;
+use added_names::AddedNames;
 use directory_table::DirectoryTable;
 use guards::{NameLocks, SubtreeLocks};
 use listed_ranges::ListedRanges;
@@ -31,6 +33,7 @@ use remote_renames::MoveSuspects;
 use touch_sender::TouchSender;
 use unseen_markers::UnseenMarkers;
 
+pub(crate) use added_names::NameChange;
 pub(crate) use directories::NamedObject;
 pub(crate) use directory_path::{DirectoryPath, split_key};
 pub(crate) use directory_table::{DirectoryState, ExpectedName};
@@ -57,6 +60,7 @@ pub(crate) struct Namespace {
     subtrees: SubtreeLocks,
     suspects: MoveSuspects,
     listed: ListedRanges,
+    pub(crate) added: Arc<AddedNames>,
     /// The attributes of a directory that has none stored.
     defaults: Attributes,
     /// The root's own attributes, which its marker restricts.
@@ -91,6 +95,7 @@ impl Namespace {
             subtrees: SubtreeLocks::default(),
             suspects: MoveSuspects::default(),
             listed: ListedRanges::default(),
+            added: Arc::default(),
             defaults,
             root: Mutex::default(),
             shows_root_owner: AtomicBool::new(true),

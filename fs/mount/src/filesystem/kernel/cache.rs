@@ -13,6 +13,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use super::listed_keys::{LISTED_KEYS_LIMIT_BYTES, ListedKeys};
 use crate::filesystem::posix::Inode;
 
 /// Lifetime of a listing in the kernel's cache. This is shorter than the cache timeout of the entries, because a
@@ -141,12 +142,15 @@ struct DirectoryState {
     generation: u64,
     /// The listings of this generation, by directory. There are at most as many as the inode limit.
     kept: HashMap<Inode, CachedListing>,
+    /// The memory of their keys.
+    kept_bytes: usize,
     /// The number of handles whose listing may be cached, by directory and the generation in which they were opened.
     readers: BTreeMap<(Inode, u64), usize>,
 }
 
 /// A listing in the kernel's cache. It is only reused if it was read to its end.
 struct CachedListing {
+    keys: Option<Arc<ListedKeys>>,
     since: Instant,
     is_worth_keeping: bool,
     /// Whether the directory was opened before in this generation.
@@ -224,9 +228,12 @@ impl KernelCache {
             *state.readers.entry((directory, generation)).or_default() += 1;
         }
         if !keeps {
-            let is_repeated = state.kept.remove(&directory).is_some();
+            let former = state.kept.remove(&directory);
+            let is_repeated = former.is_some();
+            state.kept_bytes -= former.and_then(|former| former.keys).map_or(0, |keys| keys.used_bytes());
             if caches && state.kept.len() <= self.inode_limit {
-                state.kept.insert(directory, CachedListing { since: now, is_worth_keeping: false, is_repeated });
+                let listing = CachedListing { keys: None, since: now, is_worth_keeping: false, is_repeated };
+                state.kept.insert(directory, listing);
             }
         }
         ListingCachePolicy { caches, keeps, directory, generation }
@@ -240,6 +247,34 @@ impl KernelCache {
             kept.is_worth_keeping = is_worth_keeping(read, self.inode_limit)
                 || (kept.is_repeated && read.without_attributes > 0 && read.entries <= REPEATED_ENTRIES_LIMIT);
         }
+    }
+
+    /// Stores the keys of a listing after [`Self::listing_read`], if the kernel may keep it. Forgets all other listings
+    /// if the memory does not suffice.
+    pub(crate) fn keep_keys(&self, listing: ListingCachePolicy, keys: ListedKeys) {
+        let mut state = self.state.lock();
+        let needs_keys = |kept: &CachedListing| kept.is_worth_keeping && kept.keys.is_none();
+        let is_current = listing.caches && state.generation == listing.generation;
+        if !is_current || !state.kept.get(&listing.directory).is_some_and(needs_keys) {
+            return;
+        }
+        if state.kept_bytes + keys.used_bytes() > LISTED_KEYS_LIMIT_BYTES {
+            state.kept.retain(|directory, _| *directory == listing.directory);
+            state.kept_bytes = 0;
+        }
+        state.kept_bytes += keys.used_bytes();
+        state.kept.entry(listing.directory).and_modify(|kept| kept.keys = Some(Arc::new(keys)));
+    }
+
+    /// Returns the keys of the listing that the kernel may keep for a new handle.
+    pub(crate) fn kept_keys(&self, listing: ListingCachePolicy) -> Option<Arc<ListedKeys>> {
+        let state = self.state.lock();
+        state
+            .kept
+            .get(&listing.directory)
+            .filter(|_| listing.keeps && state.generation == listing.generation)?
+            .keys
+            .clone()
     }
 
     /// Unregisters a directory handle.
@@ -322,7 +357,7 @@ impl DirectoryState {
         self.stamp += 1;
         self.generation += 1;
         if !self.kept.is_empty() {
-            self.kept = HashMap::new();
+            (self.kept, self.kept_bytes) = (HashMap::new(), 0);
         }
     }
 }

@@ -11,12 +11,13 @@ use tokio::sync::Mutex as AsyncMutex;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::Namespace;
+use super::added_names::AddedSince;
 use super::directory_path::DirectoryPath;
 use super::directory_table::DirectoryStamp;
 use super::guards::Turn;
 use super::listed_ranges::ListedRange;
 use crate::filesystem::inodes::InodeFile;
-use crate::filesystem::kernel::{ChangeStamp, ListingCachePolicy, ListingStats};
+use crate::filesystem::kernel::{ChangeStamp, ListedKeys, ListingCachePolicy, ListingStats};
 use crate::filesystem::posix::{FileAttributes, FsError, Inode};
 use scope::ListingScope;
 
@@ -129,11 +130,17 @@ struct Listing {
     starts: Vec<(u64, Option<Cursor>)>,
     page: Option<EntryPage>,
     prefetched: Option<(PrefetchedPage, DirectoryStamp)>,
+    /// The names to omit. Present from the start of the listing until the end of the directory is returned.
+    added: Option<AddedSince>,
+    /// The keys of the listing that the kernel had when the handle was opened.
+    cached: Option<Arc<ListedKeys>>,
+    /// The keys fetched so far, if the kernel may cache them.
+    fetched: Option<ListedKeys>,
 }
 
 impl Listing {
     const fn new(usage: ListingUse) -> Self {
-        Self { usage, starts: Vec::new(), page: None, prefetched: None }
+        Self { usage, starts: Vec::new(), page: None, prefetched: None, added: None, cached: None, fetched: None }
     }
 
     /// Returns the entries from `position` to the end of their page, or none at the end of the directory. If they must
@@ -145,10 +152,6 @@ impl Listing {
         with_attributes: bool,
     ) -> Result<Vec<Arc<DirectoryEntry>>, FsError> {
         let position = position.max(DOT_ENTRIES);
-        if position == DOT_ENTRIES {
-            // A rewind starts a fresh listing.
-            *self = Self::new(self.usage);
-        }
         let mut page = match self.page.take() {
             Some(page) if page.first_position <= position => page,
             _ => self.fetch_around(scope, position, with_attributes).await?,
@@ -172,7 +175,7 @@ impl Listing {
                 let end = page.first_position + page.entries.len() as u64;
                 self.fetch(scope, end, Some(after), self.detail(scope, with_attributes)).await?
             } else {
-                self.page = Some(page);
+                (self.page, self.added) = (Some(page), None);
                 return Ok(Vec::new());
             };
         }
@@ -203,13 +206,19 @@ impl Listing {
     ) -> Result<EntryPage, FsError> {
         let behind = self.starts.partition_point(|(start, _)| *start <= position);
         self.starts.truncate(behind);
-        let (start, after) = self.starts.pop().unwrap_or((DOT_ENTRIES, None));
+        let (start, after) = self.starts.pop().or_else(|| self.cached_start(position)).unwrap_or((DOT_ENTRIES, None));
         // The kernel requests attributes at the start of every listing.
         let detail = match self.detail(scope, with_attributes && after.is_some()) {
             PageDetail::NamesAfter(_) if after.is_none() => PageDetail::NamesAfter(SAMPLE_ENTRIES),
             detail => detail,
         };
         self.fetch(scope, start, after, detail).await
+    }
+
+    /// Returns the start of a page that continues the kernel's listing at `position`.
+    fn cached_start(&self, position: u64) -> Option<(u64, Option<Cursor>)> {
+        let previous = self.cached.as_ref()?.get(index_of(position).checked_sub(1)?)?;
+        Some((position, Some(Cursor(previous.to_owned()))))
     }
 
     async fn fetch(
@@ -220,6 +229,7 @@ impl Listing {
         detail: PageDetail,
     ) -> Result<EntryPage, FsError> {
         let after = start.as_ref().map(|start| start.key(&scope.path)).transpose()?;
+        self.added.get_or_insert_with(|| scope.names.added.begin(scope.inode));
         let written = scope.written_keys(after.as_ref());
         let (mut listed, mut stamps) = self.list(scope, after.as_ref(), detail).await?;
         if scope.has_many_escaped(&listed) {
@@ -227,8 +237,11 @@ impl Listing {
             (listed, stamps) = self.list(scope, after.as_ref(), PageDetail::Entries).await?;
         }
         let continue_after = listed.entries.continue_after.as_ref().map(|last| Cursor::new(last, &scope.path));
-        let (keys, entries) = scope.entries(listed, written, after.as_ref(), first_position, stamps).await?;
+        let added = self.added.as_ref().filter(|added| !added.is_empty());
+        let (keys, entries) = scope.entries(listed, written, added, after.as_ref(), first_position, stamps).await?;
         self.starts.push((first_position, start.clone()));
+        let rests = keys.iter().map(|key| &key.as_str()[scope.path.as_str().len()..]);
+        self.fetched = self.fetched.take().and_then(|fetched| fetched.continued(index_of(first_position), rests));
         Ok(EntryPage { first_position, start, entries, keys, continue_after, is_read_plainly: false })
     }
 
@@ -278,8 +291,17 @@ pub(crate) struct DirectoryReader {
 }
 
 impl DirectoryReader {
-    pub(crate) fn new(directory: Inode, listing: ListingCachePolicy, usage: ListingUse) -> Self {
-        Self { directory, listing, state: AsyncMutex::new((Listing::new(usage), ListingStats::default())) }
+    /// Creates the state. With `cached` keys, the program may read any part of the listing without a request.
+    pub(crate) fn new(
+        names: &Namespace,
+        directory: Inode,
+        listing: ListingCachePolicy,
+        usage: ListingUse,
+        cached: Option<Arc<ListedKeys>>,
+    ) -> Self {
+        let state =
+            Listing { added: cached.is_some().then(|| names.added.begin(directory)), cached, ..Listing::new(usage) };
+        Self { directory, listing, state: AsyncMutex::new((state, ListingStats::default())) }
     }
 
     /// Returns the entries from `position` to the end of their page, or none at the end of the directory.
@@ -298,6 +320,11 @@ impl DirectoryReader {
         let scope = ListingScope { names, directories: names.is_tree.then_some(&names.directories), inode, path };
         tracing::trace!(position, with_attributes, "reading directory entries");
         let (listing, stats) = &mut *self.state.lock().await;
+        if position <= DOT_ENTRIES {
+            // A rewind starts a fresh listing.
+            *listing =
+                Listing { fetched: self.listing.caches.then(ListedKeys::default), ..Listing::new(listing.usage) };
+        }
         let files = listing.read(&scope, position, with_attributes).await?;
         if position == 0 {
             *stats = ListingStats::default();
@@ -306,6 +333,9 @@ impl DirectoryReader {
         if files.is_empty() {
             let read = ListingStats { entries: position.saturating_sub(DOT_ENTRIES), ..*stats };
             names.kernel.listing_read(self.listing, read);
+            if let Some(keys) = listing.fetched.take() {
+                names.kernel.keep_keys(self.listing, keys);
+            }
         } else if with_attributes {
             stats.with_attributes += 1;
         } else {
@@ -360,6 +390,11 @@ impl PrefetchedPage {
             Err(panic) => std::panic::resume_unwind(panic.into_panic()),
         }
     }
+}
+
+/// Returns the number of files and subdirectories before `position`.
+fn index_of(position: u64) -> usize {
+    usize::try_from(position.saturating_sub(DOT_ENTRIES)).unwrap_or(usize::MAX)
 }
 
 /// Returns the entries `.` and `..` that are at or after `position`.

@@ -14,7 +14,7 @@ use nix::libc::S_ISGID;
 
 use super::FileSystem;
 use crate::filesystem::inodes::InodeFile;
-use crate::filesystem::names::{DirectoryPath, Turn};
+use crate::filesystem::names::{DirectoryPath, NameChange, Turn};
 use crate::filesystem::posix::{
     FileAttributes, FsError, Inode, calling_command, check_caller, new_attributes, stale_if_key_changed,
     while_caller_waits,
@@ -108,6 +108,7 @@ impl FileSystem {
         // Also after a failure: the response may have been lost.
         self.kernel.names_changed();
         let entry = committed.map_err(stale_if_key_changed)?;
+        self.names.added.record((parent, name), NameChange::Added);
         self.names.touch(parent);
         check_caller()?;
         // A reader that has found the file under a later name may already have opened it.
@@ -149,6 +150,7 @@ impl FileSystem {
         self.kernel.names_changed();
         let (inode, record) = self.names.directories.count_created(&DirectoryPath::of_marker(&marker), written?, stamp);
         self.names.directories.set_creator(inode, calling_command());
+        self.names.added.record((parent, name), NameChange::Added);
         self.names.touch(parent);
         self.names.limit_directories();
         Ok(self.names.shown(inode, &record))

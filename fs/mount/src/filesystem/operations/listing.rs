@@ -23,11 +23,13 @@ impl FileSystem {
     /// Opens a directory. Unless `may_cache`, the kernel neither uses nor fills its copy of the listing.
     pub(crate) fn open_listing(&self, inode: Inode, may_cache: bool, usage: ListingUse) -> OpenedDirectory {
         let listing = self.kernel.begin_listing(inode, Instant::now(), !may_cache || self.sessions.has_live());
-        if listing.keeps {
+        let cached = self.kernel.kept_keys(listing);
+        let keeps = cached.is_some();
+        if keeps {
             self.names.record_listing(inode);
         }
-        let handle = self.handles.add(Handle::Directory(Box::new(DirectoryReader::new(inode, listing, usage))));
-        OpenedDirectory { handle, caches: listing.caches, keeps: listing.keeps }
+        let reader = DirectoryReader::new(&self.names, inode, listing, usage, cached);
+        OpenedDirectory { handle: self.handles.add(Handle::Directory(Box::new(reader))), caches: listing.caches, keeps }
     }
 
     /// Returns the next entries from `position` on, in key order, or none at the end of the directory.

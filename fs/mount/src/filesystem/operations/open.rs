@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::FileSystem;
 use crate::filesystem::inodes::{InodeFile, Pages, Reader, VersionSwitch};
 use crate::filesystem::kernel::Attempt;
-use crate::filesystem::names::Turn;
+use crate::filesystem::names::{NameChange, Turn};
 use crate::filesystem::open_files::{Handle, InitialContents, ReadOpen, Writer};
 use crate::filesystem::posix::{
     FileAttributes, FsError, Inode, OpenMode, check_caller, new_attributes, stale_if_key_changed, while_caller_waits,
@@ -138,6 +138,7 @@ impl FileSystem {
         self.names.suspect_if_missed(&session, removals);
         let file = self.inodes.count_session(&session)?;
         self.inodes.give_entry(file.inode);
+        self.names.added.record((parent, name), NameChange::Added);
         self.names.touch(parent);
         self.names.limit_inodes();
         Ok(CreatedFile { file, opened })

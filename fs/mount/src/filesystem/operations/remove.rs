@@ -7,7 +7,7 @@ use cairn_client::{ClientError, DirectoryChange};
 use cairn_proto::records::Key;
 
 use super::FileSystem;
-use crate::filesystem::names::{DirectoryPath, DirectoryState};
+use crate::filesystem::names::{DirectoryPath, DirectoryState, NameChange};
 use crate::filesystem::posix::{FsError, Inode, map_key_error, while_caller_waits};
 use crate::filesystem::writing::{SessionGuard, WriteSession};
 
@@ -22,6 +22,7 @@ impl FileSystem {
         let session = self.sessions.bound(&key);
         self.unlink_key(&key).await?;
         self.inodes.mark_nameless(&key);
+        self.names.added.record((parent, name), NameChange::Removed);
         if let Some(inode) = inode.filter(|_| session.is_none_or(|session| !session.has_writers())) {
             self.leave_group(inode);
         }
@@ -80,6 +81,7 @@ impl FileSystem {
         };
         if removed == DirectoryChange::Done {
             self.names.directories.unlink(&DirectoryPath::of_marker(&marker), DirectoryState::Removed);
+            self.names.added.record((parent, name), NameChange::Removed);
             self.names.touch(parent);
         }
         Ok(removed)

@@ -62,7 +62,10 @@ impl FileSystem {
         if from.0 != to.0 {
             self.names.keep_directory(from.0).await?;
         }
+        // The kernel has looked the target up, so an existing one has an inode.
+        let replaces = self.inodes.inode_for_key(&new).is_some() || self.sessions.bound(&new).is_some();
         self.rename_key(old, (to.0, new), no_replace).await?;
+        self.names.added.record_rename(from, to, replaces);
         self.names.touch(to.0);
         self.names.file_removed(from.0, &source).await
     }
@@ -241,8 +244,10 @@ impl FileSystem {
         if from.0 != to.0 {
             self.names.keep_directory(from.0).await?;
         }
+        let replaces = self.names.directories.inode_at(new.as_str()).is_some();
         let renamed = self.move_subtree(inode, &old, &new, no_replace).await?;
         if renamed == DirectoryChange::Done {
+            self.names.added.record_rename(from, to, replaces);
             self.names.touch(from.0);
             self.names.touch(to.0);
         }

@@ -8,6 +8,7 @@ use super::{DirectoryEntry, ListedObject};
 use crate::filesystem::inodes::InodeFile;
 use crate::filesystem::kernel::ChangeStamp;
 use crate::filesystem::names::Namespace;
+use crate::filesystem::names::added_names::AddedSince;
 use crate::filesystem::names::directory_path::DirectoryPath;
 use crate::filesystem::names::directory_table::{DirectoryStamp, DirectoryTable};
 use crate::filesystem::names::flat_names::{is_escaped, name_of};
@@ -68,11 +69,12 @@ impl ListingScope<'_> {
     }
 
     /// Returns the keys and the entries for a page that starts after `after`, and for the files that are being written
-    /// in its range. `written` has the [`Self::written_keys`] from before the request.
+    /// in its range. `written` has the [`Self::written_keys`] from before the request. Omits the `added` names.
     pub(super) async fn entries(
         &self,
         NamePage { entries: mut page, names }: NamePage,
         mut written: Vec<Key>,
+        added: Option<&AddedSince>,
         after: Option<&Key>,
         first_position: u64,
         (stamp, directory_stamp): (ChangeStamp, DirectoryStamp),
@@ -99,6 +101,9 @@ impl ListingScope<'_> {
         let (mut keys, mut entries) = (Vec::with_capacity(listed.len()), Vec::with_capacity(listed.len()));
         for (key, file, object) in listed {
             let Some((name, is_shadowed)) = self.name(&key, &file, &directories, last).await? else { continue };
+            if added.is_some_and(|added| added.contains(&name)) {
+                continue;
+            }
             let next_position = first_position + entries.len() as u64 + 1;
             let (parent, stamp) = ((self.inode, self.path.clone()), (!is_shadowed).then_some(stamp));
             entries.push(Arc::new(DirectoryEntry {
