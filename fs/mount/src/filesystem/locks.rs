@@ -51,6 +51,8 @@ pub(crate) struct Held {
     /// The file number and the lease. Present exactly if there are ranges.
     pub(crate) lease: Option<(u64, Arc<dyn Lease>)>,
     pub(crate) grant: Option<Grant>,
+    /// One of the ranges that no program holds in this mode. It is kept until the file's last lock is released.
+    pub(crate) reserved: Option<RangeLock>,
 }
 
 /// The lock state of a mount.
@@ -217,7 +219,7 @@ impl Held {
 
 impl FileTurn {
     /// Starts to release the ranges that no program holds any more. The turn ends when the masters have responded.
-    pub(crate) fn release_surplus(self) -> PendingRelease {
+    pub(crate) fn release_surplus(mut self) -> PendingRelease {
         if !self.locks.are_shared() {
             return PendingRelease(None);
         }
@@ -226,7 +228,9 @@ impl FileTurn {
         let still_outdated = outdated.remove(&self.id).map(|ranges| ranges.intersection(&used));
         outdated.extend(still_outdated.filter(|ranges| !ranges.is_empty()).map(|ranges| (self.id, ranges)));
         drop(outdated);
-        let keep = self.ranges.intersection(&used);
+        self.reserved = self.reserved.filter(|_| !used.is_empty());
+        let needed = self.reserved.into_iter().fold(used, |needed, reserved| needed.with(reserved));
+        let keep = self.ranges.intersection(&needed);
         PendingRelease((keep != self.ranges || self.check().is_err()).then(|| cairn_proto::spawn(self.reduce_to(keep))))
     }
 

@@ -103,6 +103,118 @@ for mount in (here, there):
     );
 }
 
+/// Definitions for SQLite in WAL mode. Each connection has its own process, because POSIX locks belong to processes.
+const WAL: &str = r#"
+CONNECTION = """
+import sqlite3, sys
+db = sqlite3.connect(sys.argv[1], timeout=float(sys.argv[2]), isolation_level=None)
+for line in sys.stdin:
+    try:
+        print(*(value for row in db.execute(line) for value in row), flush=True)
+    except sqlite3.Error as error:
+        print(error, flush=True)
+db.close()
+"""
+class Connection:
+    def __init__(self, mount, timeout=0):
+        command = [sys.executable, "-c", CONNECTION, f"{mount}/db", str(timeout)]
+        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+    def send(self, statement):
+        print(statement, file=self.process.stdin, flush=True)
+    def result(self):
+        return self.process.stdout.readline().strip()
+    def expect(self, statement, expected=""):
+        self.send(statement)
+        assert (result := self.result()) == expected, (statement, result)
+    def close(self):
+        self.process.stdin.close()
+        assert self.process.wait() == 0
+
+first = Connection(here)
+first.expect("pragma journal_mode = wal", "wal")
+first.expect("create table t(n)")
+"#;
+
+#[test]
+fn s53_sqlite_database_in_wal_mode_belongs_to_one_mount_at_a_time() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    let script = r#"
+LOCKED, SUM = "database is locked", "select count(*), sum(n) from t"
+neighbor, remote = Connection(here), Connection(there)
+for row in range(3):
+    first.expect(f"insert into t values ({row})")
+    neighbor.expect("insert into t values (10)")
+    remote.expect("insert into t values (1000)", LOCKED)
+remote.expect(SUM, LOCKED)
+assert os.uname().nodename in run("stat", "db")
+first.close()
+remote.expect(SUM, LOCKED)
+
+# Unsynced transactions survive the death of their process, as on a local disk.
+neighbor.expect("pragma synchronous = off")
+neighbor.expect("insert into t values (100)")
+patient = Connection(there, timeout=60)
+patient.send(SUM)
+neighbor.process.kill()
+assert (result := patient.result()) == "7 133", result
+remote.expect("insert into t values (1000)")
+late = Connection(here)
+late.expect(SUM, LOCKED)
+patient.close()
+
+# With a rollback journal, open connections share the database again.
+remote.expect("pragma journal_mode = delete", "delete")
+late.expect(SUM, "8 1133")
+late.expect("pragma integrity_check", "ok")
+remote.expect(SUM, "8 1133")
+"#;
+    mounts.run(&[WAL, script].concat());
+}
+
+#[test]
+fn s53_mounts_that_race_for_a_database_in_wal_mode_lose_no_row() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    let script = r#"
+first.close()
+from concurrent.futures import ThreadPoolExecutor
+def insert(mount):
+    stored_rows = 0
+    for _ in range(4):
+        connection = Connection(mount, timeout=60)
+        connection.send("insert into t values (1)")
+        result = connection.result()
+        assert result in ("", "locking protocol"), result
+        stored_rows += result == ""
+        connection.close()
+    return stored_rows
+with ThreadPoolExecutor(2) as pool:
+    counts = list(pool.map(insert, [here, there]))
+assert min(counts) > 0, counts
+last = Connection(there, timeout=60)
+last.expect("select count(*) from t", str(sum(counts)))
+last.expect("pragma integrity_check", "ok")
+last.close()
+
+# A connection that has its first lock on the database when another mount begins to use the index is stopped too.
+PENDING, IN_USE = 1 << 30, 128
+def lock(mount, name, start):
+    handle = os.open(f"{mount}/{name}", os.O_RDWR | os.O_CREAT)
+    fcntl.lockf(handle, fcntl.LOCK_SH | fcntl.LOCK_NB, 1, start)
+    return handle
+databases = [lock(mount, "db", PENDING + 2) for mount in (here, there)]
+log, remote_log = [os.open(f"{mount}/db-wal", os.O_RDWR | os.O_CREAT) for mount in (here, there)]
+index = lock(here, "db-shm", IN_USE)
+fails_with(errno.EAGAIN, lock, there, "db-shm", IN_USE)
+os.write(log, b"unsynced")
+os.close(databases[0])
+fails_with(errno.EAGAIN, lock, there, "db-shm", IN_USE)
+os.close(index)
+lock(there, "db-shm", IN_USE)
+assert os.read(remote_log, 100) == b"unsynced"
+"#;
+    mounts.run(&[WAL, script].concat());
+}
+
 #[test]
 fn s52_counter_on_two_mounts_is_exact_through_an_election() {
     const SCRIPT: &str = r#"

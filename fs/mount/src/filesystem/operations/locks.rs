@@ -1,11 +1,13 @@
 //! Acquires, tests and releases file locks. A lock belongs to the file and not to one of its inodes.
 
 mod catch_up;
+mod sqlite_wal;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_client::Acquired;
+use cairn_proto::wire::RangeLock;
 use futures_util::FutureExt;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -66,7 +68,16 @@ struct Attempt<'a> {
     inode: Inode,
     file: LockedFile,
     request: Lock,
+    /// The range that becomes the file's [`Held::reserved`].
+    reserved: Option<RangeLock>,
     waits: bool,
+}
+
+impl Attempt<'_> {
+    /// Returns the lock that the masters must hold before the grant.
+    fn wanted(&self) -> RangeLock {
+        self.reserved.unwrap_or_else(|| self.request.to_wire())
+    }
 }
 
 impl FileSystem {
@@ -107,7 +118,8 @@ impl FileSystem {
             // As on Linux. Otherwise two holders that both convert their locks would wait for each other.
             self.release_lock(request.handle, Unlock::Range(request.owner, LockRange::WHOLE_FILE)).await?;
         }
-        let attempt = Attempt { locks, handle: &handle, inode, file, request, waits };
+        let reserved = Box::pin(self.reserve_for_wal(&handle, request)).await?;
+        let attempt = Attempt { locks, handle: &handle, inode, file, request, reserved, waits };
         // A session that an outage has failed repeats that error permanently.
         let retries = || waits && self.session_of_handle(&handle).is_none_or(|session| !session.has_failed());
         persist(retries, || self.wait_and_grant(&attempt)).await
@@ -147,7 +159,7 @@ impl FileSystem {
             let granted = self.try_grant(attempt, &mut turn).await;
             let surplus = turn.release_surplus();
             let Some(target) = granted? else { return Ok(surplus) };
-            let released = while_caller_waits(locks.wait_for_other_mounts(&target, request.to_wire()));
+            let released = while_caller_waits(locks.wait_for_other_mounts(&target, attempt.wanted()));
             if waits {
                 released.await?;
             } else if std::mem::take(&mut may_wait_briefly) {
@@ -198,15 +210,16 @@ impl FileSystem {
         let Attempt { locks, handle, file, request, .. } = *attempt;
         held.check()?;
         let own = locks.select(file.id, |held| held.owner == request.owner);
-        let gained = file.number.filter(|_| !held.ranges.covers(request.to_wire()));
+        let wanted = attempt.wanted();
+        let gained = file.number.filter(|_| !held.ranges.covers(wanted));
         if let Some(number) = gained {
             check_caller()?;
             let (target, watched) = (self.lock_target(handle, number)?, locks.progress.position());
-            let acquired = locks.service()?.acquire(&target, &held.ranges, request.to_wire(), watched).await;
+            let acquired = locks.service()?.acquire(&target, &held.ranges, wanted, watched).await;
             match acquired.map_err(FsError::from)? {
                 Acquired::Granted { lease, watch_index } => {
-                    let grant = Some(Grant { inode: attempt.inode, key: target.key, pid: request.pid });
-                    *held = Held { ranges: held.ranges.with(request.to_wire()), lease: Some((number, lease)), grant };
+                    held.grant = Some(Grant { inode: attempt.inode, key: target.key, pid: request.pid });
+                    (held.ranges, held.lease) = (held.ranges.with(wanted), Some((number, lease)));
                     self.catch_up_names(watch_index).await?;
                 }
                 Acquired::Conflict => return Ok(Some(target)),
@@ -232,6 +245,7 @@ impl FileSystem {
         held.check()?;
         check_caller()?;
         locks.grant(file.id, request)?;
+        held.reserved = attempt.reserved.or(held.reserved);
         Ok(None)
     }
 
@@ -244,17 +258,22 @@ impl FileSystem {
         if let Some(session) =
             self.session_of_handle(handle).filter(|open| self.locks.are_shared() && open.stored().is_none())
         {
-            let mut state = session.lock().await;
-            check_caller()?;
-            let established = state.establish().await;
-            self.files.unlock(&session, state, None).await;
-            established?;
+            self.establish(&session).await?;
         }
         let file = self.current_file(handle)?;
         // The kernel releases the handle only after the caller has returned.
         check_caller()?;
         self.locks.by_handle.lock().insert(number, file);
         Ok(file)
+    }
+
+    /// Commits a new file, or continues with the one that another mount has created under its name.
+    async fn establish(&self, session: &Arc<WriteSession>) -> Result<(), FsError> {
+        let mut state = session.lock().await;
+        check_caller()?;
+        let established = state.establish().await;
+        self.files.unlock(session, state, None).await;
+        established
     }
 
     /// Returns the number of a file that was first locked before the store had it, once it does.
@@ -357,11 +376,13 @@ impl FileSystem {
             return Ok(());
         }
         let turn = locks.turn(id).await;
-        let is_exclusive = affected().iter().any(|held| held.kind == LockKind::Exclusive);
+        let affected = affected();
+        let is_exclusive = affected.iter().any(|held| held.kind == LockKind::Exclusive);
         // A reader's shared lock protects no change, and must not publish another program's unfinished file.
         let may_have_written = is_exclusive || matches!(handle, Handle::Writer(_));
         let committed =
             if turn.lease.is_some() && may_have_written { self.commit_locked_file(handle).await } else { Ok(()) };
+        let committed = committed.and(Box::pin(self.commit_wal(handle, &affected)).await);
         match unlock {
             Unlock::Range(owner, range) => locks.table.lock().unlock(id, owner, range)?,
             Unlock::Handle => drop(locks.table.lock().release_handle(id, number)),
@@ -371,9 +392,14 @@ impl FileSystem {
         Ok(released.and(committed)?)
     }
 
-    /// Commits what this mount has written to the file of `handle`. A session without writers commits itself.
+    /// Commits what this mount has written to the file of `handle`.
     async fn commit_locked_file(&self, handle: &Handle) -> Result<(), FsError> {
-        let session = self.session_of_handle(handle).filter(|session| session.has_writers() && session.was_opened());
+        self.commit_for_next_holder(self.session_of_handle(handle)).await
+    }
+
+    /// Commits `session`, unless it has no writers and so commits itself.
+    async fn commit_for_next_holder(&self, session: Option<Arc<WriteSession>>) -> Result<(), FsError> {
+        let session = session.filter(|session| session.has_writers() && session.was_opened());
         let Some(session) = session else { return Ok(()) };
         let mut state = session.lock().await;
         let committed = state.commit(0).await;

@@ -135,6 +135,10 @@ impl FileSystem {
             }
         };
         let opened = self.open_session(&session, None, OpenMode { writes: true, ..mode }).await?;
+        if let Err(error) = self.establish_wal_file(&session).await {
+            Box::pin(self.release(opened.handle)).await?;
+            return Err(error);
+        }
         self.names.suspect_if_missed(&session, removals);
         let file = self.inodes.count_session(&session)?;
         self.inodes.give_entry(file.inode);
