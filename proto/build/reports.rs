@@ -27,7 +27,8 @@ const MESSAGES: [&str; 19] = [
 ];
 
 /// The fields that differ in JSON, each with its serde attribute.
-const FIELDS: [(&str, &str); 14] = [
+const FIELDS: [(&str, &str); 15] = [
+    ("Device.file_system", "skip"),
     ("Device.lacks_inodes", r#"skip_serializing_if = "std::ops::Not::not""#),
     ("Device.write_error", r#"skip_serializing_if = "String::is_empty""#),
     ("DomainLevel.label", r#"rename = "level""#),

@@ -32,6 +32,7 @@ pub struct ClientOptions {
     pub layout: Option<Layout>,
     /// Maximum size of inline data. A segment up to this size that is written in one piece is stored in the masters'
     /// metadata instead of on nodes. 0 disables inlining. The default and upper limit is [`INLINE_DATA_LIMIT_BYTES`].
+    /// Nothing is inlined in a cluster with one master and further disks.
     pub kept_contents_bytes: usize,
     /// Locality labels of this client, widest failure domain first. Reads prefer nearby nodes.
     pub locality: Vec<Label>,

@@ -61,6 +61,7 @@ pub(crate) fn settings() -> Settings {
         repair: RepairSettings { bytes_per_second: 0, score: Score::Hybrid },
         orphan_sweep_period: Duration::from_hours(24),
         nodes_require_tokens: false,
+        file_system: None,
     }
 }
 

@@ -302,6 +302,7 @@ impl Config {
             },
             orphan_sweep_period: timing.orphan_sweep_period,
             nodes_require_tokens: self.credentials.is_some(),
+            file_system: None,
         })
     }
 }

@@ -240,9 +240,13 @@ impl Master {
         options.connector = Protection::over(protection.as_ref(), options.connector, Peer::Master);
         let prober = LinkProber::new(Arc::clone(&options.connector), Arc::clone(&connector));
         let (store, raft) = open_with(options, limits).await.map_err(|error| match error {
-            OpenError::Removed { .. } | OpenError::Interrupted { .. } => RunError::Marked { dir, error },
-            _ => RunError::Open { dir, error },
+            OpenError::Removed { .. } | OpenError::Interrupted { .. } => RunError::Marked { dir: dir.clone(), error },
+            _ => RunError::Open { dir: dir.clone(), error },
         })?;
+        let file_system = cairn_disk::file_system_id(&dir).inspect_err(
+            |error| tracing::info!(%error, "cannot identify the file system; it counts as a separate disk"),
+        );
+        let settings = Settings { file_system: file_system.ok(), ..settings };
         store.set_cache_bytes(memory.cache_bytes());
         let probe = NodeProbe { store: Arc::clone(&store), connector: Arc::clone(&connector) };
         let dependencies = Dependencies {

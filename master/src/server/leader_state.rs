@@ -86,6 +86,8 @@ pub struct Settings {
     pub orphan_sweep_period: Duration,
     /// Whether storage nodes require a segment token from readers.
     pub nodes_require_tokens: bool,
+    /// The id of the file system that has this master's data. `None` until its directory is open, or if it is unknown.
+    pub file_system: Option<String>,
 }
 
 /// The external dependencies of the elected master.
@@ -399,7 +401,9 @@ impl LeaderState {
         &self,
         request: OpenRequest,
     ) -> Result<wire::OpenTransactionResponse, Failure> {
-        self.opener.open(request).await
+        let opened = self.opener.open(request).await?;
+        // After the placement, by which its nodes have reported their devices.
+        Ok(wire::OpenTransactionResponse { forbids_inline_data: self.forbids_inline_data(), ..opened })
     }
 
     /// Chooses a replacement for a node that an open transaction lost.

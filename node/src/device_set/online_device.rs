@@ -34,6 +34,8 @@ pub(crate) struct DeviceThreads {
 pub(crate) struct OnlineDevice {
     pub(crate) name: String,
     pub(crate) encryption: wire::Encryption,
+    /// The id of the store's file system, or empty if that is unknown.
+    pub(crate) file_system: String,
     /// Cancelled once the device has left its `DeviceSet`.
     pub(crate) offline: CancellationToken,
     /// Limits the device's share of the node's read streams.
@@ -66,6 +68,7 @@ impl OnlineDevice {
         Self {
             name: name.to_owned(),
             encryption: wire::Encryption::Unspecified,
+            file_system: String::new(),
             offline: CancellationToken::new(),
             reads: Arc::new(Semaphore::new(read_streams)),
             system_record_lock: tokio::sync::Mutex::default(),
@@ -141,7 +144,8 @@ impl OnlineDevice {
         let reserved_bytes = self.in_memory(Store::reserved_bytes);
         let mut write_error = self.in_memory(Store::write_error).unwrap_or_default();
         write_error.truncate(write_error.floor_char_boundary(MAX_CAUSE_BYTES));
-        wire::Device { name: self.name.clone(), limit_bytes, used_bytes, reserved_bytes, lacks_inodes, write_error }
+        let (name, file_system) = (self.name.clone(), self.file_system.clone());
+        wire::Device { name, limit_bytes, used_bytes, reserved_bytes, lacks_inodes, write_error, file_system }
     }
 
     pub(crate) fn refuses_writes(&self) -> Option<String> {

@@ -135,6 +135,10 @@ impl DeviceLifecycle {
         let read_streams = if *device_count > 1 { shares.read_streams * 3 / 4 } else { shares.read_streams };
         let mut handle = OnlineDevice::new(&self.name, &store, Some(threads), read_streams);
         handle.encryption = Encryption::weakest([&*options.database, &*options.staging].map(Encryption::of_directory));
+        match cairn_disk::file_system_id(&options.database) {
+            Ok(id) => handle.file_system = id,
+            Err(error) => tracing::info!(%error, "cannot identify the file system; it counts as a separate disk"),
+        }
         handle.measure_space(&store)?;
         handle.set_may_sleep(self.shared.sleep.as_ref().is_some_and(DiskSleep::applies));
         Ok(OpenDevice { store, handle: Arc::new(handle), probe, fatal, runtime })

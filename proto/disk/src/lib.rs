@@ -2,6 +2,7 @@
 //! files, and detection of truncated RocksDB manifests.
 
 mod atomic_file;
+mod file_system_id;
 mod inodes;
 mod manifest_mark;
 mod manifest_watcher;
@@ -10,6 +11,7 @@ mod sparse_file;
 mod torn_record;
 
 pub use atomic_file::AtomicFile;
+pub use file_system_id::file_system_id;
 #[doc(hidden)]
 pub use inodes::Inodes;
 pub use manifest_mark::{ManifestError, check_manifest, remove_manifest_mark};

@@ -71,6 +71,7 @@ fn settings() -> Settings {
         nodes: NodeTiming { heartbeat: timing.node_heartbeat, suspect: timing.node_suspect, dead: timing.node_dead },
         orphan_sweep_period: timing.orphan_sweep_period,
         nodes_require_tokens: false,
+        file_system: None,
         repair: RepairSettings { bytes_per_second: 0, score: Score::default() },
     }
 }

@@ -22,6 +22,8 @@ pub(crate) struct PreparedWrite {
     pub(crate) layout: Layout,
     /// File number to use if the key is new; 0 if the masters assigned none.
     pub(crate) file: u64,
+    /// True if even the smallest segment must be stored on the nodes.
+    pub(crate) forbids_inline_data: bool,
     /// Target nodes in chunk order; `None` if a chunk has no node.
     pub(crate) targets: Vec<Option<PlannedTarget>>,
 }
@@ -102,6 +104,7 @@ mod tests {
 
     fn opened(count: usize) -> Vec<PreparedWrite> {
         let one = |sequence| PreparedWrite {
+            forbids_inline_data: false,
             id: TransactionId { session: SessionId(1), sequence },
             segment: SegmentId::generate(),
             layout: Layout::default(),

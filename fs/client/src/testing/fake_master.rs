@@ -346,7 +346,14 @@ impl Metadata for Service {
         let wire::OpenedSegment { segment, targets, relayed, .. } = opened();
         let further = (0..request.further).map(|_| opened()).collect();
         let layout = Some(layout);
-        Ok(Response::new(wire::OpenTransactionResponse { segment, layout, targets, further, relayed, file: 0 }))
+        Ok(Response::new(wire::OpenTransactionResponse {
+            segment,
+            layout,
+            targets,
+            further,
+            relayed,
+            ..Default::default()
+        }))
     }
 
     async fn replace_target(

@@ -107,11 +107,10 @@ impl SegmentWriter {
             }
             response => response.map_err(|error| error.into_client_error(OPERATION))?,
         };
-        let opened = connection.check_opened(layout, &first_opened(response).0, id)?;
-        let mut unsealed = connection.start_segment(&self.session, opened, key, Precondition::None);
         // Adoption needs all segments of a file on the nodes.
-        unsealed.inline_limit_bytes = 0;
-        Ok(Some(Self::new(unsealed)))
+        let forbids_inline_data = true;
+        let opened = connection.check_opened(layout, forbids_inline_data, &first_opened(response).0, id)?;
+        Ok(Some(Self::new(connection.start_segment(&self.session, opened, key, Precondition::None))))
     }
 }
 
@@ -124,7 +123,7 @@ impl Connection {
         key: &Key,
         precondition: Precondition,
     ) -> UnsealedSegment {
-        let PreparedWrite { id, segment, layout, file, targets } = opened;
+        let PreparedWrite { id, segment, layout, file, forbids_inline_data, targets } = opened;
         let transaction = Arc::new(OpenTransaction {
             id,
             segment,
@@ -140,7 +139,11 @@ impl Connection {
             degraded: watch::Sender::default(),
         });
         let (connection, coder) = (Arc::clone(self), self.coder(layout));
-        let unsealed = UnsealedSegment::new(connection, Arc::clone(session), Arc::clone(&transaction), coder, targets);
+        let mut unsealed =
+            UnsealedSegment::new(connection, Arc::clone(session), Arc::clone(&transaction), coder, targets);
+        if forbids_inline_data {
+            unsealed.inline_limit_bytes = 0;
+        }
         // After the segment has filled in the report, so that no heartbeat omits the nodes.
         session.add(transaction);
         unsealed
@@ -236,8 +239,12 @@ impl Connection {
             let request = self.open_request(id, key, precondition, layout.or(self.options.layout), 0);
             match self.request_transaction(call, request).await {
                 Ok(response) => {
-                    let layout = checked_layout(response.layout.as_ref())?;
-                    return Ok((session, self.check_opened(layout, &first_opened(response).0, id)?));
+                    let (layout, forbids_inline_data) =
+                        (checked_layout(response.layout.as_ref())?, response.forbids_inline_data);
+                    return Ok((
+                        session,
+                        self.check_opened(layout, forbids_inline_data, &first_opened(response).0, id)?,
+                    ));
                 }
                 Err(CallError::Refused { refusal: Refusal::SessionExpired { .. }, .. })
                     if Instant::now() < call.deadline =>
@@ -287,19 +294,19 @@ impl Connection {
         response: wire::OpenTransactionResponse,
         first: TransactionId,
     ) -> Result<Vec<PreparedWrite>, ClientError> {
-        let layout = checked_layout(response.layout.as_ref())?;
+        let (layout, forbids_inline_data) = (checked_layout(response.layout.as_ref())?, response.forbids_inline_data);
         let (opened, further) = first_opened(response);
         let sequences = first.sequence..;
-        let checked = std::iter::once(opened)
-            .chain(further)
-            .zip(sequences)
-            .map(|(opened, sequence)| self.check_opened(layout, &opened, TransactionId { sequence, ..first }));
+        let checked = std::iter::once(opened).chain(further).zip(sequences).map(|(opened, sequence)| {
+            self.check_opened(layout, forbids_inline_data, &opened, TransactionId { sequence, ..first })
+        });
         checked.collect()
     }
 
     fn check_opened(
         &self,
         layout: Layout,
+        forbids_inline_data: bool,
         opened: &wire::OpenedSegment,
         id: TransactionId,
     ) -> Result<PreparedWrite, ClientError> {
@@ -323,7 +330,7 @@ impl Connection {
             return Err(ClientError::invalid_response(why));
         }
         let targets = with_transfer_plan(&layout, targets, relayed).map_err(ClientError::invalid_response)?;
-        Ok(PreparedWrite { id, segment, layout, file: *file, targets })
+        Ok(PreparedWrite { id, segment, layout, file: *file, forbids_inline_data, targets })
     }
 }
 

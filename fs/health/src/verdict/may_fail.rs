@@ -99,7 +99,9 @@ fn notes(status: &GetStatusResponse, tolerance: &Tolerance, disks: &DiskToleranc
         notes.push(format!("{host} has most of the masters; if it is lost, run cairn server recover on another host"));
     }
     if status.masters.len() == 1 {
-        notes.push("if the master's disk is lost, the metadata must be restored from a backup".to_owned());
+        let note = "if the master's disk is lost, the metadata must be restored from a backup, which lacks later \
+                    renames, deletions and attributes";
+        notes.push(note.to_owned());
     }
     if !disks.unidentified_hosts.is_empty() {
         let hosts = disks.unidentified_hosts.join(", ");

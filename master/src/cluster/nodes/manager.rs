@@ -229,6 +229,12 @@ impl Nodes {
         low
     }
 
+    /// Returns true if a node has reported a device that is not known to be on `file_system`.
+    pub(crate) fn has_device_outside(&self, file_system: &str) -> bool {
+        let is_outside = |member: &Member| member.devices().iter().any(|device| device.file_system != file_system);
+        self.pick_registered::<_, Vec<bool>>(is_outside).contains(&true)
+    }
+
     /// Marks a node as slow with the given evidence, or clears the mark.
     pub(crate) fn set_slow(&self, id: NodeId, evidence: Option<String>) {
         self.table.update(id, |member| member.slow = evidence);

@@ -85,8 +85,15 @@ impl TransactionOpener {
         let further = self.open_in_advance(&request, &layout).await;
         let wire::OpenedSegment { segment, targets, relayed, file } = placed.clone();
         let layout_answer = Some(wire_layout(&layout));
-        let response =
-            wire::OpenTransactionResponse { segment, layout: layout_answer, targets, further, relayed, file };
+        let response = wire::OpenTransactionResponse {
+            segment,
+            layout: layout_answer,
+            targets,
+            further,
+            relayed,
+            file,
+            forbids_inline_data: false,
+        };
         claim.finish(OpenTransaction {
             exclusive,
             response: Some(response.clone()),

@@ -33,6 +33,13 @@ impl LeaderState {
         })
     }
 
+    /// Returns true if the metadata has a single copy, whose loss chunks could survive. Adoption can then recover only
+    /// the files that have reached the nodes.
+    pub(super) fn forbids_inline_data(&self) -> bool {
+        self.context.ledger.voter_ids().len() == 1
+            && self.settings.file_system.as_ref().is_none_or(|own| self.nodes.has_device_outside(own))
+    }
+
     /// Returns the log index up to which all responsive mounts know the quotas.
     pub(crate) fn limits_index_of_mounts(&self) -> Option<u64> {
         self.sessions

@@ -113,6 +113,31 @@ fn host_that_is_replaced_before_the_recovery_waits_for_it() {
 }
 
 #[test]
+fn small_files_survive_the_disk_of_the_only_master() {
+    const INLINE: &str = "inline() { cairn stat $1 | grep -i inline; }";
+    Hosts::with(1, |hosts| {
+        hosts.set_masters(1, "127.0.0.1:7001");
+        hosts.run(1, "for disk in /mnt/disk{1,2}; do mount -t tmpfs disk $disk; done; start /mnt/disk1");
+        // Chunks on the master's own disk would protect nothing.
+        hosts.wait_until(1, &format!("{INLINE}; echo earlier | cairn put - earlier && inline earlier"));
+        hosts.run(1, "stop; start /mnt/disk{1,2}");
+        hosts.wait_until(1, "ls /mnt/disk2/backups/*.backup && cairn status --json | grep -F '\"layout\":\"1+1\"'");
+        hosts.run(
+            1,
+            "echo put | cairn put - put; mkdir /srv/m; cairn mount /srv/m --daemon
+            echo one >/srv/m/log; echo two >>/srv/m/log; ln -s log /srv/m/link; cairn umount /srv/m
+            stop KILL; find /mnt/disk1 -mindepth 1 -delete
+            cairn server recover --yes /mnt/disk{1,2}; start /mnt/disk{1,2}",
+        );
+        hosts.wait_until(1, "active 1");
+        hosts.run(
+            1,
+            &format!("{ACCEPT}; [ \"$(cairn cat earlier put log link | xargs)\" = 'earlier put one two log' ]"),
+        );
+    });
+}
+
+#[test]
 fn second_recovery_replaces_the_masters_of_an_unaccepted_one() {
     const TRIO: &str = "--hosts h1,h2,h3 --insecure /mnt/disk1";
     Hosts::with(3, |hosts| {
