@@ -105,8 +105,8 @@ groups:
         expr: max by (job) (last_over_time(cairn_mounts_with_lost_writes[2m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "Mounts that have lost a write within the last day: {{ $value }}"
-          description: "`cairn status` names each mount, its latest lost file and the cause. The mount's log has all files."
+          summary: "Mounts that have lost a write: {{ $value }}"
+          description: "`cairn status` names each mount, its latest lost file and the cause. The mount's log has all files. `cairn client acknowledge` ends this alert."
 
       - alert: CairnOlderState
         expr: max by (job) (last_over_time(cairn_older_state[2m])) == 1

@@ -178,7 +178,12 @@ impl From<GetStatusResponse> for ClusterStatus {
             file_backups: status.file_backups,
             metadata_backups,
             failing_jobs: status.failing_jobs,
-            lost_writes: status.lost_writes.into_iter().map(LostWritesLine::from).collect(),
+            lost_writes: status
+                .lost_writes
+                .into_iter()
+                .filter(|mount| !mount.is_acknowledged)
+                .map(LostWritesLine::from)
+                .collect(),
             unfinished_versions: UnfinishedVersions::new(status.abandoned_version_count, status.abandoned_versions),
             failure_domains: status.domain_levels,
             pending_repairs: status.pending_repairs,

@@ -7,6 +7,7 @@ mod hosts;
 mod inodes;
 mod lag;
 mod links;
+mod lost_writes;
 mod machines;
 mod may_fail;
 mod operator_step;
@@ -58,6 +59,7 @@ impl Health {
             backups::problems,
             inodes::problems,
             links::problems,
+            lost_writes::problems,
             queues::problems,
             rights::problems,
             unknown_facts::problems,

@@ -36,8 +36,9 @@ pub(crate) fn add_cluster_metrics(
     snapshot.gauges("cairn_masters", "Number of masters by state", "state", of_masters.chain(masters));
     snapshot.gauge("cairn_sessions", "Number of client sessions", status.sessions);
     snapshot.gauge("cairn_open_transactions", "Number of files open for writing", status.open_transactions);
-    let losing = "Number of mounts that have lost an acknowledged write within the last day";
-    snapshot.gauge("cairn_mounts_with_lost_writes", losing, status.lost_writes.len() as u64);
+    let losing = "Number of mounts with a lost write that no administrator has acknowledged";
+    let unacknowledged = status.lost_writes.iter().filter(|mount| !mount.is_acknowledged).count();
+    snapshot.gauge("cairn_mounts_with_lost_writes", losing, unacknowledged as u64);
     let is_short = u64::from(!status.shortage.is_empty());
     snapshot.gauge("cairn_masters_full", "1 while the masters refuse new data because their disks are full", is_short);
     let is_older = u64::from(status.older_state.is_some());

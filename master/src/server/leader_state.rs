@@ -23,7 +23,7 @@ use crate::cluster::file_backups::FileBackups;
 use crate::cluster::nodes::{NodeClient, NodeCommands, NodeTiming, Nodes, SegmentTokens};
 use crate::cluster::plan::Planner;
 use crate::cluster::scheduler::Score;
-use crate::cluster::sessions::{ReadReport, Sessions};
+use crate::cluster::sessions::{LossTable, ReadReport, Sessions};
 use crate::cluster::status::FigureReader;
 use crate::cluster::transactions::{
     AbortRequest, OpenRequest, PlacementPolicy, RedundancyCheck, ReplaceRequest, TransactionAborter, TransactionOpener,
@@ -163,13 +163,13 @@ impl LeaderState {
         let tokens = Arc::new(SegmentTokens::load(ledger.clone(), settings.nodes_require_tokens)?);
         let orders = NodeCommands::new(Arc::clone(&dependencies.node_client), cluster, &ledger, guard, tokens);
         let found_nodes = state.nodes()?.into_iter().map(|found| found.record).collect();
-        let found_sessions = state.sessions()?;
+        let (found_sessions, losses) = (state.sessions()?, LossTable::load(state)?);
         drop(view);
         let transactions = Arc::new(TransactionTable::default());
         let timing = settings.nodes;
         let nodes = Nodes::new(ledger.clone(), clock.clone(), timing, orders, Arc::clone(&transactions), found_nodes);
         nodes.load_disks()?;
-        let sessions = Sessions::new(ledger.clone(), clock.clone(), found_sessions, settings.session_timeout);
+        let sessions = Sessions::new(ledger.clone(), clock.clone(), found_sessions, losses, settings.session_timeout);
         let serials = Arc::new(Serials::new(ledger.clone()));
         let context = Context { ledger, clock, nodes: Arc::new(nodes), serials };
         Self::assemble(context, settings, cluster, Arc::new(sessions), transactions)
@@ -336,7 +336,9 @@ impl LeaderState {
         self.sessions.record_heartbeat(session, report)?;
         self.sessions.table().set_limits_index(session, request.limits_index);
         self.sessions.table().set_open_writes(session, open_writes);
-        self.record_losses(session, request.lost_writes.as_ref())?;
+        if let Some(report) = &request.lost_writes {
+            self.sessions.record_losses(session, report)?;
+        }
         self.tracker.apply_heartbeat(session, &named)?;
         let wants_reservations = self.context.ledger.reserved_keys().wants_reports(session);
         let view = self.context.ledger.view()?;
@@ -380,10 +382,11 @@ impl LeaderState {
         Ok(())
     }
 
-    /// Ends the sessions that have timed out, and records the silence of overdue mounts.
+    /// Ends the sessions that have timed out, and stores the silence of overdue mounts and new lost writes.
     pub(crate) async fn expire_sessions(&self) -> Result<(), Failure> {
         self.sessions.expire(|session| self.release_session(session)).await?;
-        self.sessions.record_silences().await
+        self.sessions.record_silences().await?;
+        self.sessions.store_losses().await
     }
 
     fn release_session(&self, session: SessionId) {

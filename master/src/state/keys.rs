@@ -44,6 +44,8 @@ pub const NODE_EVENTS: &[u8] = b"node-events/";
 const NODE_DISKS: &[u8] = b"node-disk/";
 /// `host-faults`: the faults that the servers have last reported.
 pub(crate) const HOST_FAULTS: &[u8] = b"host-faults";
+/// `lost-writes/<reporter><holder>`: the lost writes of a mount. A master that does not know it only omits the report.
+pub(crate) const LOST_WRITES: &[u8] = b"lost-writes/";
 /// `accepted-drains`: the drains that may lower the tolerance of unlocked data.
 pub(crate) const ACCEPTED_DRAINS: &[u8] = b"accepted-drains";
 /// `deleted/<index>`: the blobs that the command at this index marked deleted, in order of deletion.

@@ -19,6 +19,9 @@ use crate::wire::{
     WatchRequest,
 };
 use crate::wire::{
+    AcknowledgeLostWritesRequest, EvictClientRequest, ListClientsRequest, ReportBackupsRequest, ReportHostRequest,
+};
+use crate::wire::{
     AcquireLockRequest, ChangeWideLockRequest, ListLocksRequest, LockTarget, RangeLock, ReleaseLocksRequest,
     TestLockRequest,
 };
@@ -40,7 +43,6 @@ use crate::wire::{
     RestoreVersionRequest, SetQuotaRequest,
 };
 use crate::wire::{DeleteObjectsRequest, ImportDeleteMarkerRequest, ListObjectVersionsRequest, SetObjectLockRequest};
-use crate::wire::{EvictClientRequest, ListClientsRequest, ReportBackupsRequest, ReportHostRequest};
 use crate::wire::{FileBackupEvent, ProbeLinksRequest, ReportFileBackupRequest};
 use crate::wire::{FollowKeyRequest, GetS3SecretRequest, ProbeNodesRequest, SetS3SecretRequest, SupplyBlobRequest};
 use crate::wire::{GetChunksRequest, ListKeyChangesRequest, ListLostSettingsRequest, RebuildChunksRequest};
@@ -168,7 +170,7 @@ require_role!(Administrator:
     GetHealStatusRequest, StartHealingRequest, FsckRequest, GetScrubStatusRequest, StartScrubsRequest,
     ListAccessKeysRequest, PutAccessKeyRequest, SetS3SecretRequest, GetS3SecretRequest,
     ImportS3KeyRequest, GetKeyAgesRequest, ListLifecyclePassesRequest, ListClientsRequest, EvictClientRequest,
-    ListSnapshotSchedulesRequest,
+    ListSnapshotSchedulesRequest, AcknowledgeLostWritesRequest,
 );
 require_role!(Master: RecodePartRequest, ProbeLinksRequest);
 require_role!(Administrator: ListFormerBlobsRequest, RetireRequest);

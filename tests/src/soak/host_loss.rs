@@ -41,8 +41,10 @@ struct Health {
 /// The versions that were committed before a status that said `healthy`.
 pub(super) struct HealthyFiles(BTreeSet<Version>);
 
-/// Returns the cluster's problems as an error, unless it is `healthy`.
+/// Returns the cluster's problems as an error, unless it is `healthy`. First acknowledges the lost writes, which the
+/// workers' conflicts cause on purpose.
 pub(super) fn check_health(testbed: &Testbed) -> Result<(), String> {
+    testbed.command(&["client", "acknowledge"]);
     let Health { level, problems } = testbed.query::<Status>(&["status"]).health;
     if level == "healthy" { Ok(()) } else { Err(format!("health is {level}: {problems}")) }
 }

@@ -4,6 +4,7 @@
 
 mod daemons;
 mod lost_files;
+mod lost_writes;
 mod masters;
 mod message;
 mod nodes;

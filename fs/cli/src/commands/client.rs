@@ -1,8 +1,9 @@
-//! `cairn client`: lists the sessions of mounts, gateways and commands, and ends them.
+//! `cairn client`: lists the sessions of mounts, gateways and commands, ends them, and acknowledges lost writes.
 
 use cairn_client::Client;
+use cairn_health::LostWritesLine;
 use cairn_proto::ids::SessionId;
-use cairn_proto::wire::{ClientStatus, KeySample};
+use cairn_proto::wire::{ClientStatus, KeySample, MountLosses};
 use cairn_report::{ExitStatus, Failure, duration, escape, plural, precise_time, quote};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
@@ -32,6 +33,11 @@ enum ClientCommand {
     /// use `cairn access-key disable`.
     #[command(after_help = "Examples:\n  cairn client evict web-3\n  cairn client evict 1042 --yes")]
     Evict(EvictArguments),
+    /// Acknowledge the lost writes that `cairn status` lists, so that they no longer degrade the health
+    ///
+    /// This restores and deletes nothing. A mount that loses another write is listed again.
+    #[command(after_help = "Example:\n  cairn client acknowledge")]
+    Acknowledge(QueryArguments),
 }
 
 #[derive(Debug, Args)]
@@ -59,6 +65,12 @@ struct ClientList {
 struct EvictionReport {
     clients: Vec<ClientLine>,
     evicted: bool,
+}
+
+/// The JSON output of `client acknowledge`.
+#[derive(Debug, Serialize)]
+struct Acknowledgement {
+    acknowledged: Vec<LostWritesLine>,
 }
 
 /// A client in JSON output.
@@ -89,6 +101,9 @@ impl ClientArguments {
     pub(crate) fn invocation(self) -> Invocation {
         match self.command {
             ClientCommand::List(query) => query.invocation("client list", Client::clients, ClientList::text),
+            ClientCommand::Acknowledge(query) => {
+                query.invocation("client acknowledge", Client::acknowledge_lost_writes, Acknowledgement::text)
+            }
             ClientCommand::Evict(evict) => {
                 Invocation::new(format!("client evict {}", console::name_in_message(&evict.client)), evict.run())
             }
@@ -219,6 +234,21 @@ impl ClientList {
 impl EvictionReport {
     fn text(&self) -> String {
         self.clients.iter().map(|line| line.impact(self.evicted)).collect::<Vec<_>>().join("\n")
+    }
+}
+
+impl From<Vec<MountLosses>> for Acknowledgement {
+    fn from(mounts: Vec<MountLosses>) -> Self {
+        Self { acknowledged: mounts.into_iter().map(LostWritesLine::from).collect() }
+    }
+}
+
+impl Acknowledgement {
+    fn text(&self) -> String {
+        if self.acknowledged.is_empty() {
+            return "No lost write awaits an acknowledgement".to_owned();
+        }
+        self.acknowledged.iter().map(|line| format!("Acknowledged: {}", line.text())).collect::<Vec<_>>().join("\n")
     }
 }
 

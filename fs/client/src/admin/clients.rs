@@ -1,4 +1,4 @@
-//! Listing and evicting clients.
+//! Listing and evicting clients, and acknowledging their lost writes.
 
 use cairn_proto::ids::SessionId;
 use cairn_proto::wire;
@@ -34,5 +34,17 @@ impl Client {
             .send_as(CallKind::Mutation, "evict the client", ClientAdminClient::EVICT_CLIENT, request)
             .await
             .map(drop)
+    }
+
+    /// Acknowledges the lost writes that degrade the health, and returns their mounts. Needs an administrator.
+    pub async fn acknowledge_lost_writes(&self) -> Result<Vec<wire::MountLosses>, ClientError> {
+        const OPERATION: &str = "acknowledge the lost writes";
+        let mut mounts = self.status_for(wire::StatusScope::Health).await?.lost_writes;
+        mounts.retain(|mount| !mount.is_acknowledged);
+        let counts = mounts.iter().map(|mount| (mount.reporter, mount.count)).collect();
+        let (call, request) =
+            (ClientAdminClient::ACKNOWLEDGE_LOST_WRITES, wire::AcknowledgeLostWritesRequest { counts });
+        self.connection.send_as(CallKind::Idempotent, OPERATION, call, request).await?;
+        Ok(mounts)
     }
 }

@@ -250,7 +250,7 @@ fn kind_name(event: &NodeEvent) -> String {
     name.trim_start_matches("NODE_EVENT_KIND_").to_lowercase().replace('_', "-")
 }
 
-/// A mount that has lost a write within the last day. All texts but the time are empty for a non-administrator.
+/// A mount with an unacknowledged lost write. All texts but the time are empty for a non-administrator.
 #[derive(Debug, Default, Serialize)]
 pub struct LostWritesLine {
     host: String,
@@ -264,7 +264,7 @@ pub struct LostWritesLine {
 
 impl From<MountLosses> for LostWritesLine {
     fn from(losses: MountLosses) -> Self {
-        let MountLosses { host, purpose, count, key, cause, at_ms } = losses;
+        let MountLosses { host, purpose, count, key, cause, at_ms, .. } = losses;
         let mount = purpose.strip_prefix("mount ").unwrap_or(&purpose).to_owned();
         Self { host, mount, count, last_at: precise_time(at_ms), last_key: key, last_cause: cause }
     }
@@ -279,9 +279,9 @@ impl LostWritesLine {
         let Self { host, mount, count, last_at, last_key, last_cause } = self;
         let lost = format!("has lost {}, the last at {last_at}", plural(*count, "write"));
         if last_key.is_empty() {
-            return format!("Attention: a mount {lost}");
+            return format!("a mount {lost}");
         }
-        escape(&format!("Attention: the mount {host}:{mount} {lost} to {last_key:?}: {last_cause}"), &[]).into_owned()
+        escape(&format!("the mount {host}:{mount} {lost} to {last_key:?}: {last_cause}"), &[]).into_owned()
     }
 }
 

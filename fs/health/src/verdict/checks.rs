@@ -79,7 +79,7 @@ fn unencrypted_daemons(status: &GetStatusResponse) -> Option<Problem> {
 }
 
 /// Returns a problem whose message states `count`, or `None` if `count` is zero.
-fn problem_with_count(kind: ProblemKind, count: u64, subject: &str, advice: &str) -> Option<Problem> {
+pub(super) fn problem_with_count(kind: ProblemKind, count: u64, subject: &str, advice: &str) -> Option<Problem> {
     (count > 0).then(|| Problem::new(kind, format!("{subject}: {count}; {advice}")))
 }
 

@@ -89,6 +89,8 @@ pub enum ProblemKind {
     FactsUnknown,
     LinksDown,
     LinksSlow,
+    /// A mount has lost a write, and no administrator has acknowledged that.
+    WritesLost,
     /// A queue has not recorded some removals, and no `cairn queue retry` has acknowledged that.
     RemovalsDropped,
     /// A right on `site` also reaches keys such as `site-private/a`.
@@ -96,7 +98,7 @@ pub enum ProblemKind {
 }
 
 impl ProblemKind {
-    pub const ALL: [Self; 51] = [
+    pub const ALL: [Self; 52] = [
         Self::NoMaster,
         Self::OlderState,
         Self::MastersFull,
@@ -146,6 +148,7 @@ impl ProblemKind {
         Self::FactsUnknown,
         Self::LinksDown,
         Self::LinksSlow,
+        Self::WritesLost,
         Self::RemovalsDropped,
         Self::RightsReachSiblings,
     ];
@@ -202,6 +205,7 @@ impl ProblemKind {
             Self::BackupDamaged => ("backup_damaged", Degraded, None),
             Self::BackupProofOverdue => ("backup_proof_overdue", Degraded, None),
             Self::BackupPruneFailing => ("backup_prune_failing", Degraded, None),
+            Self::WritesLost => ("writes_lost", Degraded, None),
             Self::RemovalsDropped => ("removals_dropped", Degraded, None),
             Self::RightsReachSiblings => ("rights_reach_siblings", Degraded, None),
             Self::FactsUnknown => ("facts_unknown", Degraded, Some(FullRedundancy)),

@@ -43,6 +43,7 @@ impl Sessions {
         ledger: Ledger,
         clock: Arc<dyn Clock>,
         found: Vec<(SessionId, SessionRecord)>,
+        losses: LossTable,
         timeout: Duration,
     ) -> Self {
         let recorded_timeout = |record: &SessionRecord| match record.timeout_ms {
@@ -55,7 +56,7 @@ impl Sessions {
             (id, loaded.with_open_file_timeout(open_file_timeout).with_silence(record.silence, ledger.epoch()))
         };
         let table = SessionTable::new(found.into_iter().map(session));
-        Self { ledger, clock, table, losses: LossTable::default(), timeout }
+        Self { ledger, clock, table, losses, timeout }
     }
 
     /// Returns the table of live sessions.
@@ -117,9 +118,20 @@ impl Sessions {
         Ok(())
     }
 
-    /// Lists the mounts that have recently lost a write.
-    pub(crate) fn recent_losses(&self) -> Vec<wire::MountLosses> {
-        self.losses.recent(self.clock.unix_ms())
+    /// Lists the mounts with a lost write that is unacknowledged or recent.
+    pub(crate) fn losses(&self) -> Vec<wire::MountLosses> {
+        self.losses.list(self.clock.unix_ms())
+    }
+
+    /// Stores the lost writes that were reported since the last call, so that they outlast an election.
+    pub(crate) async fn store_losses(&self) -> Result<(), Failure> {
+        self.losses.store(&self.ledger).await
+    }
+
+    /// Acknowledges lost writes. That is durable on success.
+    pub(crate) async fn acknowledge_losses(&self, request: &wire::AcknowledgeLostWritesRequest) -> Result<(), Failure> {
+        self.losses.acknowledge(request);
+        self.store_losses().await
     }
 
     /// Closes a session at its client's request. Succeeds if the session has already ended.

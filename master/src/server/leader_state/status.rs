@@ -171,7 +171,7 @@ impl LeaderState {
             comparing_nodes: review.comparing,
             unreviewed_nodes: review.unreviewed,
             counting_repairs,
-            lost_writes: self.sessions.recent_losses(),
+            lost_writes: self.sessions.losses(),
             history: Some(history),
             snapshots: Some(self.snapshot_retention.status(&state)?),
             poorly_spread_segments: backlog.poorly_spread,

@@ -1,6 +1,6 @@
-//! The limits that writers receive with their sessions, and the losses that they report.
+//! The limits that writers receive with their sessions.
 
-use cairn_proto::ids::{NodeId, SessionId};
+use cairn_proto::ids::NodeId;
 use cairn_proto::wire;
 
 use super::LeaderState;
@@ -45,11 +45,6 @@ impl LeaderState {
         self.sessions
             .table()
             .lowest_limits_index(self.context.clock.now(), self.settings.session_heartbeat * AWAITED_HEARTBEATS)
-    }
-
-    /// Records the lost writes that a session reports.
-    pub(crate) fn record_losses(&self, session: SessionId, report: Option<&wire::LostWrites>) -> Result<(), Failure> {
-        report.map_or(Ok(()), |report| self.sessions.record_losses(session, report))
     }
 }
 

@@ -9,7 +9,7 @@ use super::sender::Sender;
 use super::{LeaderService, RpcResult};
 use crate::server::leader_state::LeaderState;
 
-/// The gRPC service that lists and evicts clients.
+/// The gRPC service that lists and evicts clients, and acknowledges their lost writes.
 #[async_trait]
 impl ClientAdmin for LeaderService {
     async fn list_clients(&self, request: Request<wire::ListClientsRequest>) -> RpcResult<wire::ListClientsResponse> {
@@ -28,5 +28,17 @@ impl ClientAdmin for LeaderService {
             Ok(wire::EvictClientResponse {})
         };
         self.gate.change(evict).await
+    }
+
+    async fn acknowledge_lost_writes(
+        &self,
+        request: Request<wire::AcknowledgeLostWritesRequest>,
+    ) -> RpcResult<wire::AcknowledgeLostWritesResponse> {
+        let acknowledge = move |leader: Arc<LeaderState>| async move {
+            Sender::of(&request).log_command("acknowledge lost writes", "cluster");
+            leader.sessions.acknowledge_losses(request.get_ref()).await?;
+            Ok(wire::AcknowledgeLostWritesResponse {})
+        };
+        self.gate.change(acknowledge).await
     }
 }

@@ -83,7 +83,11 @@ impl Metadata for LeaderService {
     ) -> RpcResult<wire::CloseSessionResponse> {
         let session = SessionId(request.get_ref().session);
         let close = move |leader: Arc<LeaderState>| async move {
-            leader.record_losses(session, request.get_ref().lost_writes.as_ref())?;
+            if let Some(report) = &request.get_ref().lost_writes {
+                // No heartbeat will repeat this report to the next master.
+                leader.sessions.record_losses(session, report)?;
+                leader.sessions.store_losses().await?;
+            }
             leader.close_session(session).await?;
             Ok(wire::CloseSessionResponse {})
         };
@@ -232,7 +236,8 @@ impl Metadata for LeaderService {
                 }
                 status.failing_jobs.iter_mut().for_each(|job| job.cause.clear());
                 for mount in &mut status.lost_writes {
-                    *mount = wire::MountLosses { count: mount.count, at_ms: mount.at_ms, ..Default::default() };
+                    let wire::MountLosses { count, at_ms, is_acknowledged, .. } = *mount;
+                    *mount = wire::MountLosses { count, at_ms, is_acknowledged, ..Default::default() };
                 }
             }
             Ok(status)

@@ -57,7 +57,10 @@ const EXEMPT: [(&str, &str); 16] = [
         "PutBucketNotificationConfiguration",
     ),
     ("stores nothing", "PutBucketEncryption, DeleteBucketEncryption"),
-    ("lists or ends client sessions, and changes no key; see `mount/eviction.rs`", "client list, client evict"),
+    (
+        "concerns client sessions, and changes no key; see `mount/eviction.rs` and `advice/lost_writes.rs`",
+        "client list, client evict, client acknowledge",
+    ),
     (
         "decides when snapshots are created and deleted, and changes no key; see `history/snapshots.rs`",
         "snapshot schedule, snapshot schedules, snapshot unschedule",

@@ -151,6 +151,7 @@ const CALLS: [(Audience, &[&str]); 8] = [
             "Admin/Backup",
             "ClientAdmin/ListClients",
             "ClientAdmin/EvictClient",
+            "ClientAdmin/AcknowledgeLostWrites",
             "Recoding/Recode",
             "Recoding/ListFormerBlobs",
             "NodeAdmin/ListNodes",

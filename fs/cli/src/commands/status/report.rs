@@ -2,8 +2,8 @@
 
 use cairn_client::{Client, ClientError};
 use cairn_health::{
-    BackupLine, ClusterStatus, DiskLine, HistoryLine, LostWritesLine, NodeLine, ProblemKind, PublicAccess, SpaceLine,
-    VersioningLine, file_backup_text, older_state_text, settled_status, unreachable_daemons,
+    BackupLine, ClusterStatus, DiskLine, HistoryLine, NodeLine, ProblemKind, PublicAccess, SpaceLine, VersioningLine,
+    file_backup_text, older_state_text, settled_status, unreachable_daemons,
 };
 use cairn_proto::wire::{SettingContradiction, SiblingRight, StatusScope};
 use cairn_report::{duration, escape, plural, setting_value, size};
@@ -59,7 +59,8 @@ fn status_text(status: &ClusterStatus) -> String {
     let problems = problems.chain(status.sibling_rights.iter().map(sibling_line));
     let drains = status.drain_advice.iter().filter(|advice| !status.health.messages().any(|it| it.contains(*advice)));
     let problems = problems.chain(drains.map(|advice| format!("Attention: {advice}"))).chain(unreachable_line(status));
-    let problems = problems.chain(status.lost_writes.iter().map(LostWritesLine::text)).chain(queue_warnings(status));
+    let losses = status.lost_writes.iter().map(|line| format!("Attention: {}", line.text()));
+    let problems = problems.chain(losses).chain(queue_warnings(status));
     let problems = problems.chain(status.versioning.as_ref().and_then(|line| line.warning(console::name)));
     let problems = problems.chain(status.unfinished_versions.text());
     let tolerance = domain_lines(status).chain(status.host_limitation.clone());
