@@ -89,20 +89,19 @@ impl User {
         if let At::Past(point) = at {
             check_version(&self.client, key, Some(point)).await?;
         }
-        let found = match at {
-            At::Object(id) => match self.client.look_up_object_version(key, Some(*id)).await? {
+        let found = if let At::Object(id) = at {
+            match self.client.look_up_object_version(key, Some(*id)).await? {
                 VersionLookup::Found(found, _) => Some(found),
                 VersionLookup::DeleteMarker(_) | VersionLookup::Missing => None,
-            },
-            _ => {
-                let view = self.view(key.as_str(), at).await?;
-                let found = view.look_up(key).await?;
-                // A version number names one version, whose existence is checked above.
-                if !matches!(at, At::Past(Point::Index(_))) {
-                    Exactness::Required.check(&view, Scope::Key(key), &Messages::default()).await?;
-                }
-                found
             }
+        } else {
+            let view = self.view(key.as_str(), at).await?;
+            let found = view.look_up(key).await?;
+            // A version number names one version, whose existence is checked above.
+            if !matches!(at, At::Past(Point::Index(_))) {
+                Exactness::Required.check(&view, Scope::Key(key), &Messages::default()).await?;
+            }
+            found
         };
         let why = if *at == At::Now { "the file does not exist" } else { "the file did not exist at that point" };
         found.map(Arc::new).ok_or_else(|| Code::NotFound.because(format!("{why}; see its versions")))

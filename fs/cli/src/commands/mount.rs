@@ -225,12 +225,7 @@ impl MountArguments {
         }
         let (prefix, directories) = (prefix.to_owned(), MountOption::features(&self.options).directories);
         let description = MountDescription { masters, access_key, prefix, directories, is_past, cluster: cluster_id };
-        if !serde_json::to_vec(&description).is_ok_and(|json| mount.describe(json)) {
-            tracing::warn!("the mount's description is too long; commands in a container need keys instead of paths");
-        }
-        if let Err(error) = control.describe(path, &description) {
-            tracing::warn!(%error, "cannot publish the mount's description; commands inside it need --masters");
-        }
+        publish(&description, &mount, &mut control, path);
         if let Some(http) = &http {
             http.started(client.clone());
         }
@@ -263,6 +258,16 @@ impl MountArguments {
             return Ok(ExitStatus::Done);
         }
         Err(MountFailure::DataNotStored(outcome.failures).into())
+    }
+}
+
+/// Lets the commands on this host and in its containers find the mount's cluster.
+fn publish(description: &MountDescription, mount: &Mount, control: &mut ControlSocket, path: &Path) {
+    if !serde_json::to_vec(description).is_ok_and(|json| mount.describe(json)) {
+        tracing::warn!("the mount's description is too long; commands in a container need keys instead of paths");
+    }
+    if let Err(error) = control.describe(path, description) {
+        tracing::warn!(%error, "cannot publish the mount's description; commands inside it need --masters");
     }
 }
 

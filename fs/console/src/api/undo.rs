@@ -197,7 +197,7 @@ pub(crate) async fn restore(Call { user, mut input, .. }: Call) -> Reply {
     let messages = Messages::default();
     match At::parse(Some(&at))? {
         At::Past(point) => {
-            drop(Box::pin(revert_file(&user.client, &messages, &key, &point, Exactness::Required, true)).await?)
+            drop(Box::pin(revert_file(&user.client, &messages, &key, &point, Exactness::Required, true)).await?);
         }
         At::Object(id) => drop(Box::pin(revert_to_version(&user.client, &messages, &key, id, true)).await?),
         At::Now => {}

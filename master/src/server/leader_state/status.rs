@@ -93,7 +93,8 @@ impl LeaderState {
         scope: wire::StatusScope,
         masters: Vec<wire::MasterStatus>,
     ) -> Result<wire::GetStatusResponse, Failure> {
-        if scope == wire::StatusScope::Capacity {
+        let is_brief = scope == wire::StatusScope::Capacity;
+        if is_brief {
             // Until the nodes have reported, the free space is zero, and mounts would refuse `fallocate`.
             self.nodes.wait_for_first_round().await;
         }
@@ -103,7 +104,7 @@ impl LeaderState {
         let (figures, goal) = self.figures.read(scope, &hardware, &masters).await?;
         let (counting, counts_age_s, space) = (figures.counting(), figures.age_s(), figures.space.unwrap_or_default());
         let (totals, redundancy) = (figures.totals.unwrap_or_default(), figures.redundancy.unwrap_or_default());
-        let queues = if scope == wire::StatusScope::Capacity { Vec::new() } else { self.queues.status().await? };
+        let queues = if is_brief { Vec::new() } else { self.queues.status().await? };
         let view = self.context.ledger.view()?;
         let state = State(view.as_ref());
         let cluster = state.cluster_settings()?;
@@ -125,15 +126,13 @@ impl LeaderState {
         let unreported = sessions.count_awaited(now, self.settings.session_heartbeat * REPORT_WAIT_HEARTBEATS);
         let writes = RedundancyCheck::new(&self.nodes, &self.transactions)
             .count(|id| sessions.is_silent(id, now), |chunks, code| goal.exposes_write(chunks, code));
-        let abandoned_versions = match scope {
-            wire::StatusScope::Capacity => Vec::new(),
-            _ => abandoned_versions(&state, |id| sessions.is_silent(id, now))?,
-        };
+        let abandoned = (!is_brief).then(|| abandoned_versions(&state, |id| sessions.is_silent(id, now)));
+        let abandoned_versions = abandoned.transpose()?.unwrap_or_default();
         // Read this flag before the backlog: if it is false, the backlog is complete.
         let is_provisional = self.repair.is_backlog_provisional();
-        let counting_repairs = is_provisional || !figures.is_redundancy_current;
         let backlog = self.repair.report();
         let review = self.nodes.review_status(&State(self.context.ledger.view()?.as_ref()))?;
+        let spares = redundancy.by_spare_chunks.into_iter();
         Ok(wire::GetStatusResponse {
             cluster: self.cluster.to_wire(),
             clocks: Some(self.context.clock.status(&time, &masters)),
@@ -142,11 +141,7 @@ impl LeaderState {
             expected_masters: 0,
             file_backups: self.file_backups.status(state)?,
             nodes,
-            redundancy: redundancy
-                .by_spare_chunks
-                .into_iter()
-                .map(|(spare_chunks, blobs)| wire::RedundancyCount { spare_chunks, blobs })
-                .collect(),
+            redundancy: spares.map(|(spare_chunks, blobs)| wire::RedundancyCount { spare_chunks, blobs }).collect(),
             lost_blobs: redundancy.lost_blobs,
             lost_keys: redundancy.lost_keys,
             domain_levels: figures.domain_levels.unwrap_or_default(),
@@ -154,7 +149,7 @@ impl LeaderState {
             stored_bytes: totals.bytes(Counter::Blobs),
             free_bytes: free.bytes,
             limiting_domains: free.domains,
-            tolerance: (scope != wire::StatusScope::Capacity).then_some(figures.tolerance),
+            tolerance: (!is_brief).then_some(figures.tolerance),
             total_bytes,
             pending_repairs: totals.get(Counter::Repairs).max(backlog.pending),
             sessions: self.sessions.table().len() as u64,
@@ -170,7 +165,7 @@ impl LeaderState {
             unreported_sessions: unreported as u64,
             comparing_nodes: review.comparing,
             unreviewed_nodes: review.unreviewed,
-            counting_repairs,
+            counting_repairs: is_provisional || !figures.is_redundancy_current,
             lost_writes: self.sessions.losses(),
             history: Some(history),
             snapshots: Some(self.snapshot_retention.status(&state)?),
