@@ -41,7 +41,7 @@ pub use extent_page::{
 pub use file_kind::FileKind;
 pub use key::{
     Attributes, CLOSED_MODE, DEFAULT_OWNER, InvalidKey, KEY_LIMIT_BYTES, Key, KeyEntry, LINK_TARGET_LIMIT_BYTES,
-    OPEN_BITS, common_directory, escape_pattern, literal_start, parent_markers, prefix_pattern,
+    OPEN_BITS, SHARED_BITS, common_directory, escape_pattern, literal_start, parent_markers, prefix_pattern,
 };
 pub use key_change::{KeyChange, KeyEvent};
 #[doc(hidden)]

@@ -88,6 +88,11 @@ async fn restore_unfinished(
 ) -> Result<RevertReport, Failure> {
     let (key, number) = (&saved.key, saved.since_index);
     let current = client.versions(key).await?.into_iter().find(|version| version.end == VersionEnd::Current);
+    if !is_confirmed && current.as_ref().is_some_and(|current| current.since_index > number) {
+        let why = "the file has changed since this version was saved, and cairn get --at reads the version without a \
+                   change; this would replace the newer contents";
+        return Err(Failure::Unconfirmed(why.to_owned()));
+    }
     let replaced = check_replaceable(client, current.as_ref(), is_confirmed).await?;
     ParentRestorer::new(client, reporter).restore_above(key, number).await?;
     let precondition = current.map_or(Precondition::Absent, |current| Precondition::Blob(current.entry.entry.blob));

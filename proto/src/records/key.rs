@@ -293,6 +293,8 @@ pub fn parent_markers(key: &str) -> impl Iterator<Item = &str> {
 pub const CLOSED_MODE: u32 = 0o700;
 /// The permission bits with which the group and other users list and enter a directory. One without a marker has all.
 pub const OPEN_BITS: u32 = 0o055;
+/// The permissions of all users except the owner.
+pub const SHARED_BITS: u32 = 0o077;
 
 #[cfg(test)]
 mod tests {

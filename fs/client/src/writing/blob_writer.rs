@@ -143,6 +143,12 @@ impl BlobWriter {
         self.options.attribute_merge = Some(merge);
     }
 
+    /// Makes the commit fail with [`ClientError::KeyNotFound`] unless `key` exists.
+    #[doc(hidden)]
+    pub fn require_key(&mut self, key: Key) {
+        self.options.required_keys.push(key);
+    }
+
     /// Makes the commit store the ETag that S3 clients see. It must identify the written contents.
     pub fn set_etag(&mut self, etag: ETag) {
         self.options.etag = Some(etag);

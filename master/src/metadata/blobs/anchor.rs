@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use cairn_proto::Refusal;
 use cairn_proto::ids::SessionId;
-use cairn_proto::records::{DELIMITER, Key};
+use cairn_proto::records::{DELIMITER, Key, SHARED_BITS, parent_markers};
 use cairn_proto::security::Right;
 use cairn_proto::wire::key_anchor::Number;
 use cairn_proto::wire::{self, Rights};
@@ -28,20 +28,26 @@ impl<'a> Anchor<'a> {
         Self { number: anchor.and_then(|anchor| anchor.number), rights }
     }
 
-    /// Returns the commit for the current key. On a store session, the command becomes conditional on that key.
+    /// Returns the commit for the current key. On a store session, the command becomes conditional on that key. A new
+    /// file becomes private if its private directory was deleted meanwhile.
     pub(super) fn redirect<'r>(
         self,
         state: &State<'_>,
         request: &'r CommitRequest,
         context: &'r CommitContext,
     ) -> Result<(Cow<'r, CommitRequest>, Cow<'r, CommitContext>), Failure> {
-        let (Some(key), _) = self.resolve(state, &request.key)? else {
-            return Ok((Cow::Borrowed(request), Cow::Borrowed(context)));
-        };
-        self.check_may_follow(&request.key, &key)?;
-        let mut context = context.clone();
-        context.origin.may_replace = self.may(Right::Delete, &key);
-        Ok((Cow::Owned(CommitRequest { key, ..request.clone() }), Cow::Owned(context)))
+        let (moved, exists) = self.resolve(state, &request.key)?;
+        let (mut request, mut context) = (Cow::Borrowed(request), Cow::Borrowed(context));
+        if let Some(key) = moved {
+            self.check_may_follow(&request.key, &key)?;
+            context.to_mut().origin.may_replace = self.may(Right::Delete, &key);
+            request.to_mut().key = key;
+        }
+        let is_orphaned = !exists && matches!(self.number, Some(Number::Directory(_)));
+        if is_orphaned && request.attributes.is_regular() && may_have_been_private(state, &request.key)? {
+            request.to_mut().attributes.mode &= !SHARED_BITS;
+        }
+        Ok((request, context))
     }
 
     /// Returns the response to a commit of `client` if its blob is already committed, under whichever key.
@@ -133,6 +139,19 @@ pub(super) fn check_directory_exists(session: &StoreSession, marker: &Key) -> Re
         Some((at, _)) if State(session).exists(at)? => Ok(()),
         _ => Err(Refusal::KeyNotFound { key: marker.to_string() }.into()),
     }
+}
+
+/// Returns whether a deleted directory above `key` was private, or the history does not know that of its parent.
+fn may_have_been_private(state: &State<'_>, key: &Key) -> Result<bool, Failure> {
+    for marker in parent_markers(key.as_str()) {
+        if !state.exists(&keys::named(keys::KEYS, marker))? {
+            let last = state.versions(marker, u64::MAX, 1)?.pop();
+            if last.map_or(marker == split_parent(key).0, |version| version.is_private()) {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
 }
 
 fn has_number(state: &State<'_>, key: &str, number: u64) -> Result<bool, Failure> {

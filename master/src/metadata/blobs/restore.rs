@@ -1,5 +1,7 @@
 use cairn_proto::ids::{BlobId, SessionId};
-use cairn_proto::records::{AttributeMask, AttributeMerge, Key, Precondition, StampedEntry, parent_markers};
+use cairn_proto::records::{
+    AttributeMask, AttributeMerge, Key, Precondition, SHARED_BITS, StampedEntry, parent_markers,
+};
 use cairn_proto::security::Right;
 use cairn_proto::{Refusal, wire};
 
@@ -11,9 +13,6 @@ use crate::state::history::Version;
 use crate::state::overwrite::Overwrite;
 use crate::state::{State, damaged, keys};
 use crate::store::StoreSession;
-
-/// The permission bits of the group and of other users.
-const SHARED_BITS: u32 = 0o077;
 
 /// A request to make a former or unfinished version of a key current again.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -115,12 +114,14 @@ pub(super) fn plan_restore(
     plan_commit(session, &commit, &CommitContext { client: SessionId(0), ..context.clone() }, key_changes)
 }
 
-/// Keeps the `commit` of an unfinished version from opening the file to more users. An existing file keeps its mode,
-/// owner and extended attributes. A new one becomes private if a private directory no longer protects it.
+/// Keeps the `commit` of an unfinished version from opening the file to more users. An existing file keeps its owner
+/// and extended attributes, and the permissions that both have. A new one becomes private if a private directory no longer protects it.
 fn keep_protection(state: &State<'_>, saved: &Version, commit: &mut CommitRequest) -> Result<(), Failure> {
     if let Some(current) = state.stamped_entry(&saved.key)?.filter(|found| found.entry.attributes.is_regular()) {
-        commit.attribute_merge =
-            Some(AttributeMerge::new(current.entry.file, AttributeMask::MTIME.with(AttributeMask::PRIVILEGES), None));
+        let mask = AttributeMask::MTIME.with(AttributeMask::PRIVILEGES);
+        let mut merge = AttributeMerge::new(current.entry.file, mask, None);
+        merge.narrows_mode = true;
+        commit.attribute_merge = Some(merge);
         commit.user_attributes = None;
         return Ok(());
     }

@@ -68,7 +68,7 @@ run("versions", "private/unwanted", "--discard", left["private/unwanted"]["at"],
 follow(left["new file"]["restore"])
 
 os.chmod("out", 0o600), shell("sync .")
-assert "would be lost" in run("revert", "out", "--at", left["out"]["at"], code=2)
+assert "--yes" in run("revert", "out", "--at", left["out"]["at"], code=2)
 follow(left["out"]["restore"] + " --yes")
 assert (stored("out"), stored("new file")) == (data, b"new") and os.stat("out").st_mode & 0o777 == 0o600
 
@@ -137,5 +137,58 @@ assert "report: " in run("umount", "--force", mount, code=1) and process.wait() 
 assert [stored(key) for key in ("report", "waiting", "log")] == [b"good", b"good", b"line"]
 assert unfinished("report") == [part]
 assert status()["unfinished_versions"]["count"] == 1 and not status()["lost_writes"]
+"#);
+}
+
+#[test]
+fn s113_restore_opens_no_file_and_asks_before_it_replaces_newer_contents() {
+    run(r#"
+mount, process = start()
+put("secret", b"public"), put("rotated", b"old")
+os.fchmod(opened(f"{mount}/secret", b"secret"), 0o600), opened(f"{mount}/rotated", b"saved")
+os.write(opened(f"{mount}/last", b""), b"last")
+until(lambda: all(map(unfinished, ("secret", "rotated", "last"))))
+process.kill()
+until(lambda: status()["unfinished_versions"]["count"] == 3)
+left = {it["key"]: it for it in status()["unfinished_versions"]["first"]}
+follow(left["secret"]["restore"])
+assert stored("secret") == b"secret" and run("ls", "-l", "s3://secret").startswith("-rw-------")
+put("rotated", b"newer")
+assert "has changed since" in run("revert", "rotated", "--at", left["rotated"]["at"], code=2)
+assert stored("rotated") == b"newer"
+"#);
+}
+
+#[test]
+fn s82_write_that_outlasts_its_private_directory_is_not_opened() {
+    run(r#"
+mount, _ = start("commit=0")
+for name, mode in ("private", 0o700), ("open", 0o755), ("renamed", 0o700):
+    os.mkdir(f"{mount}/{name}", mode)
+shell(f"sync {mount}")
+for name, shown in ("private", "-rw-------"), ("open", "-rw-r--r--"):
+    handle = opened(f"{mount}/{name}/new", b"text")
+    run("rm", "-r", f"s3://{name}/"), os.close(handle)
+    assert run("ls", "-l", f"s3://{name}/new").startswith(shown), name
+
+upload = subprocess.Popen([cairn, "put", "-", "s3://renamed/new"], stdin=subprocess.PIPE, stderr=subprocess.PIPE)
+# This exceeds the pipe's buffer, so the upload has begun.
+upload.stdin.write(bytes(1 << 20)), upload.stdin.flush()
+run("mv", "-r", "s3://renamed", "s3://moved")
+assert b"was renamed" in upload.communicate()[1] and upload.returncode == 3 and stored("renamed/new") is None
+"#);
+}
+
+#[test]
+fn s43_stopped_mount_loses_nothing_of_an_idle_database() {
+    run(r#"
+import sqlite3
+mount, process = start("commit=0")
+database = sqlite3.connect(f"{mount}/db", isolation_level=None)
+database.executescript("pragma journal_mode=wal; create table t(x); insert into t values (1)")
+output("umount", "--force", mount), process.wait()
+assert not status()["lost_writes"]
+assert sqlite3.connect("db").execute("select x from t").fetchall() == [(1,)]
+os._exit(0)
 "#);
 }

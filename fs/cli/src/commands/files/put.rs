@@ -97,7 +97,8 @@ impl PutArguments {
             let mut progress = Progress::new(key.as_str(), source.size_bytes());
             let creates_directory = is_marker(&key) && !target.is_explicit();
             let (layout, merge) = (self.layout, AttributeMerge::KEEP_ACCESS);
-            let to = Destination { client, key: &key, layout, creates_directory, merge };
+            let directory = destination::private_directory(client, &key).await?;
+            let to = Destination { client, key: &key, layout, creates_directory, merge, directory: directory.as_ref() };
             let entry = to.store(&mut source, &mut progress).await?;
             Ok::<_, Failure>((key, entry))
         };

@@ -169,7 +169,7 @@ impl FileSystem {
         // An ended session reports no failure of its own.
         session.end();
         let saves = !self.is_in_transaction(session, &state);
-        if let Some(error) = state.stop(saves).await {
+        if let Some(error) = state.stop(saves, self.is_wal_index(session)).await {
             self.files.record_uncommitted_file(session.key(), error);
         }
     }

@@ -6,7 +6,9 @@
 
 use std::collections::BTreeSet;
 
-use cairn_proto::records::{AttributeMask, Attributes, ChangeTime, Key, Precondition, parent_markers};
+use cairn_proto::records::{
+    AttributeMask, Attributes, ChangeTime, Key, KeyEntry, OPEN_BITS, Precondition, parent_markers,
+};
 use prost::Message;
 
 use crate::metadata::blobs::{
@@ -44,7 +46,8 @@ impl DeferredRemoval {
     ) -> Result<bool, Failure> {
         let Some(current) = State(session).stamped_entry(key)? else { return Ok(false) };
         // Without a bucket above it, the key is a bucket, which S3 deletes only when it is empty.
-        if parent_markers(key.as_str()).next().is_none() || !marker_guard::protects_files(session, key, &current.entry)?
+        if parent_markers(key.as_str()).next().is_none()
+            || !(marker_guard::protects_files(session, key, &current.entry)? || protects_versions(session, key)?)
         {
             return Ok(false);
         }
@@ -71,7 +74,7 @@ pub(super) fn plan_due_removals(
     while let Some(marker) = markers.pop_last() {
         let field = State(session).message::<RemovalField>(&keys::key(&marker))?;
         let Some(removal) = field.and_then(|found| found.record.removal) else { continue };
-        if marker_guard::has_files(session, &marker)? {
+        if marker_guard::has_files(session, &marker)? || protects_versions(session, &marker)? {
             continue;
         }
         let version = if removal.destroys_version { State(session).find_object_version(&marker, None)? } else { None };
@@ -90,6 +93,19 @@ pub(super) fn plan_due_removals(
         }
     }
     Ok(())
+}
+
+/// Returns whether `marker` is private, and a key below it has object versions, of which an undelete can make one current.
+fn protects_versions(session: &StoreSession, marker: &Key) -> Result<bool, StateError> {
+    let (state, below) = (State(session), keys::named(keys::OBJECTS, marker.as_str()));
+    let is_private =
+        |entry: KeyEntry| marker_guard::is_marker(marker, &entry) && entry.attributes.mode & OPEN_BITS != OPEN_BITS;
+    if !state.entry(marker)?.is_some_and(|found| is_private(found.record)) {
+        return Ok(false);
+    }
+    // The condition on a version makes one of two concurrent deletions see that the other has removed the last one.
+    let first = state.page(&below, &keys::end_of(&keys::object_versions(marker.as_str())), 1)?.pop();
+    first.map_or(Ok(false), |(witness, _)| state.exists(&witness))
 }
 
 /// Returns the innermost marker above `key`, unless that is the bucket.

@@ -67,6 +67,15 @@ class Modes(BucketTest):
             self.s3.delete_object(**self.at(version["Key"]), VersionId=version["VersionId"])
         self.s3.delete_bucket(Bucket=self.bucket)
 
+    def test_undeleted_object_is_still_in_its_private_directory(self) -> None:
+        self.s3.put_bucket_versioning(Bucket=self.bucket, VersioningConfiguration={"Status": "Enabled"})
+        self.make_private("d/f")
+        directory = self.access("d/")
+        self.s3.delete_object(**self.at("d/"))
+        marker = self.s3.delete_object(**self.at("d/f"))["VersionId"]
+        self.s3.delete_object(**self.at("d/f"), VersionId=marker)
+        self.assertEqual((self.keys(), self.access("d/")), (["d/", "d/f"], directory))
+
     def test_bucket_with_settings_is_not_renamed(self) -> None:
         self.put("f")
         self.s3.put_bucket_tagging(Bucket=self.bucket, Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})

@@ -1,8 +1,10 @@
 use cairn_client::{BlobWriter, Client, ClientError, Precondition};
 use cairn_codec::Layout;
 use cairn_disk::Piece;
-use cairn_proto::records::{AttributeMerge, Key, KeyEntry};
+use cairn_proto::records::{AttributeMerge, Key, KeyEntry, OPEN_BITS, parent_markers};
+use cairn_proto::security::Right;
 use cairn_report::Failure;
+use futures_util::future::try_join_all;
 
 use super::source::PutSource;
 use crate::output::{Progress, console};
@@ -24,6 +26,8 @@ pub(super) struct Destination<'a> {
     pub(super) creates_directory: bool,
     /// The attributes that a replaced file keeps.
     pub(super) merge: AttributeMerge,
+    /// The result of [`private_directory`], which must still exist at the commit.
+    pub(super) directory: Option<&'a Key>,
 }
 
 impl Destination<'_> {
@@ -49,14 +53,38 @@ impl Destination<'_> {
         let precondition = if self.creates_directory { Precondition::Absent } else { Precondition::None };
         let mut writer = self.client.writer(self.key.clone(), precondition, self.layout);
         writer.set_attribute_merge(self.merge.clone());
+        if let Some(marker) = self.directory {
+            writer.require_key(marker.clone());
+        }
         match copy(source, &mut writer, progress).await {
-            Ok(()) => Ok(writer.commit(source.attributes()).await?),
+            Ok(()) => writer.commit(source.attributes()).await.map_err(|error| match error {
+                ClientError::KeyNotFound { key } if self.directory.is_some() => Failure::NotFound(format!(
+                    "the directory {key:?} was renamed or deleted during the upload; nothing was stored; repeat the \
+                     command with its current name"
+                )),
+                error => error.into(),
+            }),
             Err(failure) => {
                 writer.abort().await;
                 Err(failure)
             }
         }
     }
+}
+
+/// Returns the marker of the innermost private directory above `key` that the client may list. An upload that outlasts
+/// it would create it again without its mode.
+pub(super) async fn private_directory(client: &Client, key: &Key) -> Result<Option<Key>, Failure> {
+    let examine = async |marker: &str| {
+        let marker = Key::try_from(marker)?;
+        match client.check_rights(&marker, &[Right::List]).await {
+            Err(ClientError::AccessDenied { .. }) => return Ok(None),
+            checked => checked?,
+        }
+        let found = client.view().entry(&marker).await?;
+        Ok::<_, Failure>(found.filter(|it| it.entry.attributes.mode & OPEN_BITS != OPEN_BITS).map(|_| marker))
+    };
+    Ok(try_join_all(parent_markers(key.as_str()).map(examine)).await?.into_iter().flatten().next_back())
 }
 
 /// Returns true if restarting the upload may succeed: the data sent so far is lost, but a retry selects new nodes.

@@ -132,7 +132,14 @@ impl Uploader<'_> {
             (self.write_marker(&key, file_attributes(&metadata)).await?, Copied::Directory)
         } else {
             let (layout, merge) = (self.layout, AttributeMerge::NARROW_ACCESS);
-            let to = Destination { client: self.client, key: &key, layout, creates_directory: false, merge };
+            let to = Destination {
+                client: self.client,
+                key: &key,
+                layout,
+                creates_directory: false,
+                merge,
+                directory: None,
+            };
             let entry = to.store(&mut PutSource::open(path).await?, &mut progress).await?;
             (entry, Copied::File { size_bytes: entry.size_bytes })
         };

@@ -45,6 +45,15 @@ impl FileSystem {
         Ok(())
     }
 
+    /// Returns whether `session` writes the index of a database that is in use. SQLite rebuilds it from the log.
+    pub(in crate::filesystem::operations) fn is_wal_index(&self, session: &WriteSession) -> bool {
+        session
+            .key()
+            .as_str()
+            .strip_suffix(INDEX_SUFFIX)
+            .is_some_and(|database| !self.locking_handles(database).is_empty())
+    }
+
     /// Reserves the database if `request` begins the use of its index, and returns the range to reserve in the index.
     /// Fails with a conflict if another mount uses the database.
     pub(super) async fn reserve_for_wal(

@@ -212,13 +212,14 @@ impl SessionState {
     }
 
     /// Fails the session of a file that is still open when the mount stops, so that no `close` commits a part. With
-    /// `saves`, first stores its changes beside the file. Returns the error to report if it had any data to commit.
-    pub(crate) async fn stop(&mut self, saves: bool) -> Option<FsError> {
+    /// `saves`, first stores its changes beside the file. Returns the error to report if it had any data to commit,
+    /// unless the file `is_scratch`.
+    pub(crate) async fn stop(&mut self, saves: bool, is_scratch: bool) -> Option<FsError> {
         let stopped = |outcome: &str| {
             let why = format!("it was still open when the mount stopped; {outcome}");
             FsError::from(ClientError::Refused { what: "commit the file", why })
         };
-        let has_data = self.has_uncommitted_data();
+        let has_data = self.has_uncommitted_data() && !is_scratch;
         let kept = if has_data && saves { Some(OnOutage::Wait.apply_to(self.save_finally()).await) } else { None };
         self.pending.are_acknowledged &= has_data && !matches!(kept, Some(Ok(_)));
         self.saves.is_superseded |= kept.is_none();
