@@ -38,9 +38,10 @@ pub fn clusters_directory() -> PathBuf {
     directory
 }
 
+/// Cargo puts a program in the profile directory, and a test in `build/PACKAGE/HASH/out` below it.
 fn profile_directory_of(program: &Path) -> Option<PathBuf> {
     let directory = program.parent()?;
-    let directory = if directory.file_name()? == "deps" { directory.parent()? } else { directory };
+    let directory = if directory.file_name()? == "out" { directory.ancestors().nth(4)? } else { directory };
     Some(directory.to_path_buf())
 }
 
@@ -94,7 +95,7 @@ mod tests {
     #[test]
     fn tests_and_binaries_share_the_profile_directory() {
         let expected = Some(PathBuf::from("/t/release"));
-        assert_eq!(profile_directory_of(Path::new("/t/release/deps/cluster-0123")), expected);
+        assert_eq!(profile_directory_of(Path::new("/t/release/build/cairn-tests/0123/out/cluster-0123")), expected);
         assert_eq!(profile_directory_of(Path::new("/t/release/cairn-bench")), expected);
     }
 }

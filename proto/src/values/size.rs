@@ -9,7 +9,7 @@ const SMALLEST_BARE_BANDWIDTH: u64 = 10_000;
 
 /// Parses a number of bytes. `KiB`, `MiB` and so on are powers of 1024; `kB`, `MB`, `K` and `M` are powers of 1000.
 pub fn size(text: &str) -> Result<ByteSize, InvalidValue> {
-    match text.trim().parse() {
+    match text.trim().replace(char::is_whitespace, " ").parse() {
         // `ByteSize` saturates on overflow.
         Ok(ByteSize(u64::MAX)) if text.trim().parse::<u64>().is_err() => {
             Err(InvalidValue::new(text, "is too large; write less than 16EiB"))

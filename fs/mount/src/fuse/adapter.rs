@@ -21,10 +21,11 @@ use std::time::{Duration, SystemTime};
 
 use cairn_proto::records::FileKind;
 use fuser::{
-    BsdFileFlags, CopyFileRangeFlags, Errno, FileHandle, Filesystem, Generation, INodeNo, IoctlFlags, KernelConfig,
-    LockOwner, OpenFlags, Owner, PollEvents, PollFlags, PollNotifier, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
-    ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen,
-    ReplyPoll, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request, RequestId, StatxMask, TimeOrNow, WriteFlags,
+    CopyFileRangeFlags, Errno, FallocateFlags, FileHandle, FileType, Filesystem, Generation, INodeNo, IoctlFlags,
+    KernelConfig, LockOwner, LockType, Mode, OpenFlags, Owner, PollEvents, PollNotifier, RenameFlags, ReplyAttr,
+    ReplyCopyFileRange, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl,
+    ReplyLock, ReplyLseek, ReplyOpen, ReplyPoll, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request, RequestId,
+    SecurityContext, SetAttr, StatxMask, TimeOrNow, Whence, WriteFlags, XattrFlags,
 };
 use tokio::sync::watch;
 
@@ -177,12 +178,23 @@ impl Filesystem for Adapter {
             .run(Self::on_inode("getattr", inode).by(caller), operation, move |found| reply_attributes(found, reply));
     }
 
-    fn statx(&self, _: &Request, _: INodeNo, _: Option<FileHandle>, _: u32, _: StatxMask, reply: ReplyStatx) {
+    fn statx(&self, _: &Request, _: INodeNo, _: Option<FileHandle>, _: StatxMask, reply: ReplyStatx) {
         // The kernel falls back to GETATTR. The library's default does the same, but logs a warning.
         reply.error(Errno::ENOSYS);
     }
 
-    fn tmpfile(&self, _: &Request, _: INodeNo, _: u32, _: u32, _: i32, _: bool, _: Owner, reply: ReplyCreate) {
+    fn tmpfile(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        _: Mode,
+        _: Mode,
+        _: OpenFlags,
+        _: bool,
+        _: Owner,
+        _: &[SecurityContext<'_>],
+        reply: ReplyCreate,
+    ) {
         reply.error(Errno::ENOSYS);
     }
 
@@ -190,24 +202,16 @@ impl Filesystem for Adapter {
         &self,
         request: &Request,
         inode: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        size: Option<u64>,
-        _atime: Option<TimeOrNow>,
-        mtime: Option<TimeOrNow>,
-        _ctime: Option<SystemTime>,
+        changes: SetAttr,
         handle: Option<FileHandle>,
-        _crtime: Option<SystemTime>,
-        _chgtime: Option<SystemTime>,
-        _bkuptime: Option<SystemTime>,
-        _flags: Option<BsdFileFlags>,
         _drops_privileges: bool,
         reply: ReplyAttr,
     ) {
         if let Some(handle) = handle {
             self.files.callers.record_write(handle.0, request.pid());
         }
+        let SetAttr { mode, uid, gid, size, mtime, .. } = changes;
+        let mode = mode.map(permissions);
         let mtime = mtime.map(|time| match time {
             TimeOrNow::SpecificTime(time) => time,
             TimeOrNow::Now => SystemTime::now(),
@@ -238,19 +242,23 @@ impl Filesystem for Adapter {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _umask: u32,
+        kind: FileType,
+        mode: Mode,
+        _umask: Mode,
         _rdev: u32,
         owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let owner = self.files.owner_in(self.nodes.inode(parent), owner.uid, owner.gid);
         self.run_for_entry(("mknod", request), (parent, name), reply, |files, parent, name| async move {
-            let kind = FileKind::of_mode(mode);
-            if !kind.is_special() && mode & nix::libc::S_IFMT != nix::libc::S_IFREG {
-                return Err(FsError::NotPermitted { what: "a device file" });
-            }
-            files.make_node((parent, &name), kind, mode, owner).await
+            let kind = match kind {
+                FileType::RegularFile => FileKind::Regular,
+                FileType::NamedPipe => FileKind::Fifo,
+                FileType::Socket => FileKind::Socket,
+                _ => return Err(FsError::NotPermitted { what: "a device file" }),
+            };
+            files.make_node((parent, &name), kind, permissions(mode), owner).await
         });
     }
 
@@ -259,14 +267,15 @@ impl Filesystem for Adapter {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
+        mode: Mode,
+        _umask: Mode,
         owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let owner = self.files.owner_in(self.nodes.inode(parent), owner.uid, owner.gid);
         self.run_for_entry(("mkdir", request), (parent, name), reply, |files, parent, name| async move {
-            files.make_directory(parent, &name, mode, owner).await
+            files.make_directory(parent, &name, permissions(mode), owner).await
         });
     }
 
@@ -277,6 +286,7 @@ impl Filesystem for Adapter {
         name: &OsStr,
         target: &Path,
         owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let owner = self.files.owner_in(self.nodes.inode(parent), owner.uid, owner.gid);
@@ -363,20 +373,21 @@ impl Filesystem for Adapter {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _umask: u32,
-        flags: i32,
+        mode: Mode,
+        _umask: Mode,
+        flags: OpenFlags,
         _drops_privileges: bool,
         owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let owner = self.files.owner_in(self.nodes.inode(parent), owner.uid, owner.gid);
-        let mode_of_open = open_mode(OpenFlags(flags), self.supports_direct_mmap, request.pid());
+        let mode_of_open = open_mode(flags, self.supports_direct_mmap, request.pid());
         let (files, parent, name) = (self.files.clone(), self.nodes.inode(parent), name.to_owned());
         let (subject, shown) =
             (Self::on_name("create", &name).by(request.pid()).opening(request.pid(), request.uid()), self.shown);
         let is_guarded = self.guards_name(&name);
-        let operation = async move { files.create_in((parent, &name), mode, owner, mode_of_open).await };
+        let operation = async move { files.create_in((parent, &name), permissions(mode), owner, mode_of_open).await };
         let callers = self.files.callers.clone();
         self.runner.run(subject, operation, move |created| match created {
             Ok(created) => {
@@ -533,11 +544,12 @@ impl Filesystem for Adapter {
         inode: INodeNo,
         name: &OsStr,
         value: &[u8],
-        flags: i32,
-        _: u32,
+        flags: XattrFlags,
+        _position: u32,
+        _drops_privileges: bool,
         reply: ReplyEmpty,
     ) {
-        self.set_extended_attribute((inode, request.pid()), name, value, flags, reply);
+        self.set_extended_attribute((inode, request.pid()), name, value, flags.bits(), reply);
     }
 
     fn getxattr(&self, _: &Request, inode: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
@@ -559,10 +571,10 @@ impl Filesystem for Adapter {
         handle: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
-        self.allocate((inode, handle), request.pid(), offset..offset.saturating_add(length), mode, reply);
+        self.allocate((inode, handle), request.pid(), offset..offset.saturating_add(length), mode.bits(), reply);
     }
 
     fn getlk(
@@ -573,12 +585,11 @@ impl Filesystem for Adapter {
         owner: LockOwner,
         first: u64,
         last: u64,
-        operation: i32,
-        pid: u32,
+        operation: LockType,
         reply: ReplyLock,
     ) {
         let (owner, range) = (lock_owner(LockFamily::Fcntl, owner), LockRange { first, last });
-        self.get_lock(LockRequest { inode, handle: handle.0, owner, range, operation, pid }, reply);
+        self.get_lock(LockRequest { inode, handle: handle.0, owner, range, operation, pid: 0 }, reply);
     }
 
     fn setlk(
@@ -589,7 +600,7 @@ impl Filesystem for Adapter {
         owner: LockOwner,
         first: u64,
         last: u64,
-        operation: i32,
+        operation: LockType,
         pid: u32,
         waits: bool,
         reply: ReplyEmpty,
@@ -605,7 +616,7 @@ impl Filesystem for Adapter {
         inode: INodeNo,
         handle: FileHandle,
         owner: LockOwner,
-        operation: i32,
+        operation: LockType,
         pid: u32,
         waits: bool,
         reply: ReplyEmpty,
@@ -615,7 +626,7 @@ impl Filesystem for Adapter {
         self.set_lock(request, lock, waits, reply);
     }
 
-    fn lseek(&self, _: &Request, inode: INodeNo, handle: FileHandle, offset: i64, whence: i32, reply: ReplyLseek) {
+    fn lseek(&self, _: &Request, inode: INodeNo, handle: FileHandle, offset: u64, whence: Whence, reply: ReplyLseek) {
         self.seek((inode, handle), offset, whence, reply);
     }
 
@@ -630,7 +641,7 @@ impl Filesystem for Adapter {
         offset_out: u64,
         length: u64,
         _flags: CopyFileRangeFlags,
-        reply: ReplyWrite,
+        reply: ReplyCopyFileRange,
     ) {
         self.files.callers.record_write(handle_out.0, request.pid());
         let range =
@@ -656,16 +667,7 @@ impl Filesystem for Adapter {
         }
     }
 
-    fn poll(
-        &self,
-        _: &Request,
-        _: INodeNo,
-        _: FileHandle,
-        _: PollNotifier,
-        _: PollEvents,
-        _: PollFlags,
-        reply: ReplyPoll,
-    ) {
+    fn poll(&self, _: &Request, _: INodeNo, _: FileHandle, _: PollEvents, _: Option<PollNotifier>, reply: ReplyPoll) {
         reply.error(Errno::ENOSYS);
     }
 }
@@ -677,4 +679,8 @@ const fn lock_owner(family: LockFamily, owner: LockOwner) -> filesystem::LockOwn
 /// Converts the node id of a file. [`DirectoryNodes::inode`] also converts that of a directory.
 const fn inode_of(number: INodeNo) -> Inode {
     Inode::from_raw(number.0)
+}
+
+fn permissions(mode: Mode) -> u32 {
+    mode.bits().into()
 }

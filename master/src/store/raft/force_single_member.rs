@@ -12,18 +12,19 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use openraft::storage::RaftLogStorage;
-use openraft::{ChangeMembers, OptionalSend, Snapshot};
+use openraft::{ChangeMembers, OptionalSend};
 use tokio::time::{Instant, timeout_at};
 
 use super::convert::vote_from_wire;
 use super::group::Group;
 use super::membership::ChangeError;
-use super::network::{AppendResult, CommittedLeader};
-use super::snapshot::SnapshotFiles;
+use super::network::AppendOutcome;
+use super::rpc_convert::last_log_id;
+use super::snapshot::{RaftSnapshot, SnapshotFiles};
 use super::{LogStore, Peer, Types, Vote};
 
 /// Maximum wait for the survivor to be elected by the simulated peers.
@@ -85,17 +86,17 @@ impl RaftNetworkV2<Types> for SimulatedPeers {
 
     async fn append_entries(
         &mut self,
-        _request: AppendEntriesRequest<Types>,
+        request: AppendEntriesRequest<Types>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        Ok(AppendEntriesResponse::Success)
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        Ok(Ok(last_log_id(&request)))
     }
 
     fn stream_append<S>(
         &mut self,
         requests: S,
         option: RPCOption,
-    ) -> BoxFuture<'_, Result<BoxStream<'_, AppendResult>, RPCError<Types>>>
+    ) -> BoxFuture<'_, Result<BoxStream<'_, AppendOutcome>, RPCError<Types>>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
@@ -121,7 +122,7 @@ impl RaftNetworkV2<Types> for SimulatedPeers {
     async fn full_snapshot(
         &mut self,
         vote: Vote,
-        _snapshot: Snapshot<CommittedLeader, u64, Peer, Arc<SnapshotFiles>>,
+        _snapshot: RaftSnapshot,
         _cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {

@@ -6,7 +6,7 @@ use cairn_proto::{build_version, wire};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{Fatal, InitializeError, RaftError};
 use openraft::network::{NetSnapshot, RaftNetworkFactory};
-use openraft::raft::{AppendEntriesResponse, ReadPolicy};
+use openraft::raft::{AppendError, ReadPolicy};
 use openraft::{Config, Instant, ServerState, Snapshot};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -17,8 +17,8 @@ use super::convert::{vote_from_wire, vote_to_wire};
 use super::pacer::{self, LeaderContact};
 use super::peers::REPORT_LIFETIME;
 use super::rpc_convert::{
-    append_from_wire, append_response_to_wire, snapshot_meta_from_wire, transfer_from_wire, vote_request_from_wire,
-    vote_response_to_wire,
+    append_from_wire, append_response_to_wire, last_log_id, snapshot_meta_from_wire, transfer_from_wire,
+    vote_request_from_wire, vote_response_to_wire,
 };
 use super::settings::{LogLimits, config};
 use super::snapshot::SnapshotFiles;
@@ -369,8 +369,10 @@ impl Group {
             request.entries.is_empty() && self.peers.report_age(self.me).is_some_and(|age| age < REPORT_LIFETIME);
         let room = if reports { self.peers.disk_space_of(self.me) } else { None };
         let received = tokio::time::Instant::now();
-        let response = self.raft.append_entries(append_from_wire(request)?).await.map_err(stopped)?;
-        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+        let request = append_from_wire(request)?;
+        let last = last_log_id(&request);
+        let response = self.raft.append_entries(request).await.map_err(stopped)?;
+        if !matches!(response, Err(AppendError::HigherVote(_))) {
             self.leader_contact.record(received);
         }
         let program = if room.is_some() { build_version().to_owned() } else { String::new() };
@@ -383,12 +385,13 @@ impl Group {
             state_format,
             damaged,
             encryption,
-            ..append_response_to_wire(&response)
+            ..append_response_to_wire(&response, last)
         })
     }
 
     pub(crate) async fn vote(&self, request: wire::VoteRequest) -> Result<wire::VoteResponse, RequestError> {
-        let checked = vote_request_from_wire(&request)?;
+        let own = self.raft.metrics().borrow_watched().vote;
+        let checked = vote_request_from_wire(&request, own)?;
         let response = if request.pre_vote { self.raft.pre_vote(checked).await } else { self.raft.vote(checked).await };
         Ok(vote_response_to_wire(&response.map_err(stopped)?))
     }

@@ -7,14 +7,14 @@ use cairn_proto::transport::{InvalidAddress, MessageStream};
 use cairn_proto::wire::raft_client::RaftClient;
 use cairn_proto::{Refusal, older_release, wire};
 use futures_util::Stream;
+use openraft::OptionalSend;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
-use openraft::{OptionalSend, Snapshot};
 use prost::Message as _;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -29,7 +29,7 @@ use super::rpc_convert::{
     vote_request_to_wire, vote_response_from_wire,
 };
 use super::settings::HEARTBEAT_TIMEOUT;
-use super::snapshot::SnapshotFiles;
+use super::snapshot::{RaftSnapshot, SnapshotFiles};
 use super::snapshot_sender::{STALL_TIMEOUT, pieces, verify_and_list_files, wait_for_stall};
 use super::{Peer, QuorumLossGate, Types, Vote};
 use crate::store::OLDEST_STATE_FORMAT;
@@ -42,8 +42,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Extra timeout per byte sent, equivalent to 100 KB/s. After a timeout, the whole request is resent.
 const APPEND_TIME_PER_BYTE: Duration = Duration::from_micros(10);
 
-pub(super) type AppendResult = Result<StreamAppendResult<Types>, RPCError<Types>>;
-pub(super) type CommittedLeader = openraft::type_config::alias::CommittedLeaderIdOf<Types>;
+pub(super) type AppendOutcome = Result<AppendResult<Types>, RPCError<Types>>;
 
 /// The openraft network factory, which creates one [`PeerClient`] per peer.
 pub(crate) struct Network {
@@ -151,10 +150,10 @@ impl PeerClient {
     }
 
     /// Detects a follower that has lost entries which it acknowledged earlier.
-    fn detect_log_rollback(&mut self, previous: u64, entries: usize, response: &AppendEntriesResponse<Types>) {
+    fn detect_log_rollback(&mut self, previous: u64, response: &AppendResult<Types>) {
         match response {
-            AppendEntriesResponse::Success => self.confirmed = self.confirmed.max(previous + entries as u64),
-            AppendEntriesResponse::Conflict if previous > 0 && previous <= self.confirmed => {
+            Ok(Some(accepted)) => self.confirmed = self.confirmed.max(accepted.index),
+            Err(AppendError::Conflict { .. }) if previous > 0 && previous <= self.confirmed => {
                 self.peers.record_log_rollback(self.target, self.confirmed);
                 self.confirmed = 0;
             }
@@ -165,8 +164,9 @@ impl PeerClient {
     /// Sends entries over the append stream, opening it if necessary.
     async fn append_by_stream(
         &mut self,
+        request: &AppendEntriesRequest<Types>,
         message: wire::AppendEntriesRequest,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let (open, deadline) = (self.appends.take(), append_deadline(message.encoded_len()));
         let exchange = async {
             let stream = if let Some(stream) = open {
@@ -177,7 +177,7 @@ impl PeerClient {
             };
             let (response, stream) = stream.exchange(message).await?;
             self.check_release(&response)?;
-            Ok((append_response_from_wire(&response)?, stream))
+            Ok((append_response_from_wire(&response, request)?, stream))
         };
         let (response, stream) =
             self.call((RPCTypes::AppendEntries, TrafficClass::Replication), deadline, exchange).await?;
@@ -215,7 +215,7 @@ impl PeerClient {
     async fn send_snapshot(
         &self,
         vote: &Vote,
-        snapshot: Snapshot<CommittedLeader, u64, Peer, Arc<SnapshotFiles>>,
+        snapshot: RaftSnapshot,
     ) -> Result<SnapshotResponse<Types>, RPCError<Types>> {
         let (action, class) = (RPCTypes::InstallSnapshot, TrafficClass::Snapshot);
         let failed = |error: &CallError| self.failed(action, class, STALL_TIMEOUT, error);
@@ -267,15 +267,15 @@ impl RaftNetworkV2<Types> for PeerClient {
         &mut self,
         request: AppendEntriesRequest<Types>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         if !self.quorum_gate.may_send() {
             return Err(RPCError::Unreachable(Unreachable::new(&CallError::Paused)));
         }
         let message = append_to_wire(&request, self.header());
-        let (previous, entries) = (request.prev_log_id.map_or(0, |previous| previous.index), request.entries.len());
-        if entries > 0 {
-            let response = self.append_by_stream(message).await?;
-            self.detect_log_rollback(previous, entries, &response);
+        let previous = request.prev_log_id.map_or(0, |previous| previous.index);
+        if !request.entries.is_empty() {
+            let response = self.append_by_stream(&request, message).await?;
+            self.detect_log_rollback(previous, &response);
             let committed = request.leader_commit.map_or(0, |committed| committed.index);
             self.peers.catch_ups.record_progress(self.target, committed.saturating_sub(self.confirmed));
             return Ok(response);
@@ -291,10 +291,10 @@ impl RaftNetworkV2<Types> for PeerClient {
                 self.peers.record_encryption(self.target, response.encryption());
                 self.peers.record_version(self.target, std::mem::take(&mut response.program));
             }
-            Ok(append_response_from_wire(&response)?)
+            Ok(append_response_from_wire(&response, &request)?)
         });
         let response = asking.await?;
-        self.detect_log_rollback(previous, 0, &response);
+        self.detect_log_rollback(previous, &response);
         Ok(response)
     }
 
@@ -302,7 +302,7 @@ impl RaftNetworkV2<Types> for PeerClient {
         &mut self,
         requests: S,
         option: RPCOption,
-    ) -> BoxFuture<'_, Result<BoxStream<'_, AppendResult>, RPCError<Types>>>
+    ) -> BoxFuture<'_, Result<BoxStream<'_, AppendOutcome>, RPCError<Types>>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
@@ -328,7 +328,7 @@ impl RaftNetworkV2<Types> for PeerClient {
     async fn full_snapshot(
         &mut self,
         vote: Vote,
-        snapshot: Snapshot<CommittedLeader, u64, Peer, Arc<SnapshotFiles>>,
+        snapshot: RaftSnapshot,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {

@@ -3,12 +3,12 @@
 use cairn_proto::wire;
 use cairn_proto::wire::append_entries_response::Outcome as WireOutcome;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 
 use super::convert::{InvalidMessage, log_id_from_wire, log_id_to_wire, vote_from_wire, vote_to_wire};
 use super::entry_convert::{entry_from_wire, entry_to_wire, membership_from_wire, membership_to_wire};
-use super::{SnapshotMeta, StoredMembership, Types, Vote};
+use super::{LogId, SnapshotMeta, StoredMembership, Types, Vote};
 
 fn required_vote(vote: Option<wire::RaftVote>) -> Result<Vote, InvalidMessage> {
     vote.as_ref().map(vote_from_wire).ok_or_else(|| InvalidMessage::missing("vote"))
@@ -47,27 +47,37 @@ pub(crate) fn append_from_wire(
     })
 }
 
-pub(crate) fn append_response_to_wire(response: &AppendEntriesResponse<Types>) -> wire::AppendEntriesResponse {
+/// Returns the id up to which a follower's log matches once it has accepted all of `request`.
+pub(crate) fn last_log_id(request: &AppendEntriesRequest<Types>) -> Option<LogId> {
+    request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)
+}
+
+/// Converts the response to a request whose [`last_log_id`] is `last`.
+pub(crate) fn append_response_to_wire(
+    response: &AppendResult<Types>,
+    last: Option<LogId>,
+) -> wire::AppendEntriesResponse {
     let outcome = match response {
-        AppendEntriesResponse::Success => WireOutcome::Success(true),
-        AppendEntriesResponse::PartialSuccess(Some(log_id)) => WireOutcome::PartialSuccess(log_id_to_wire(log_id)),
+        Ok(accepted) if *accepted == last => WireOutcome::Success(true),
+        Ok(Some(log_id)) => WireOutcome::PartialSuccess(log_id_to_wire(log_id)),
         // Report "nothing accepted" as a conflict, so that the leader retries from an earlier index.
-        AppendEntriesResponse::PartialSuccess(None) | AppendEntriesResponse::Conflict => WireOutcome::Conflict(true),
-        AppendEntriesResponse::HigherVote(vote) => WireOutcome::HigherVote(vote_to_wire(vote)),
+        Ok(None) | Err(AppendError::Conflict { .. }) => WireOutcome::Conflict(true),
+        Err(AppendError::HigherVote(vote)) => WireOutcome::HigherVote(vote_to_wire(vote)),
     };
     wire::AppendEntriesResponse { outcome: Some(outcome), ..wire::AppendEntriesResponse::default() }
 }
 
 pub(crate) fn append_response_from_wire(
     response: &wire::AppendEntriesResponse,
-) -> Result<AppendEntriesResponse<Types>, InvalidMessage> {
+    request: &AppendEntriesRequest<Types>,
+) -> Result<AppendResult<Types>, InvalidMessage> {
     match &response.outcome {
-        Some(WireOutcome::Success(true)) => Ok(AppendEntriesResponse::Success),
-        Some(WireOutcome::PartialSuccess(log_id)) => {
-            Ok(AppendEntriesResponse::PartialSuccess(Some(log_id_from_wire(log_id))))
+        Some(WireOutcome::Success(true)) => Ok(Ok(last_log_id(request))),
+        Some(WireOutcome::PartialSuccess(log_id)) => Ok(Ok(Some(log_id_from_wire(log_id)))),
+        Some(WireOutcome::Conflict(true)) => {
+            Ok(request.prev_log_id.map_or(Ok(None), |log_id| Err(AppendError::Conflict { log_id, hint: None })))
         }
-        Some(WireOutcome::Conflict(true)) => Ok(AppendEntriesResponse::Conflict),
-        Some(WireOutcome::HigherVote(vote)) => Ok(AppendEntriesResponse::HigherVote(vote_from_wire(vote))),
+        Some(WireOutcome::HigherVote(vote)) => Ok(Err(AppendError::HigherVote(vote_from_wire(vote)))),
         Some(WireOutcome::Success(false) | WireOutcome::Conflict(false)) | None => {
             Err(InvalidMessage::missing("outcome"))
         }
@@ -84,14 +94,20 @@ pub(crate) fn vote_request_to_wire(
         vote: Some(vote_to_wire(&request.vote)),
         last_log_id: request.last_log_id.as_ref().map(log_id_to_wire),
         pre_vote,
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
     }
 }
 
-pub(crate) fn vote_request_from_wire(request: &wire::VoteRequest) -> Result<VoteRequest<Types>, InvalidMessage> {
+/// Converts a vote request to a voter whose vote is `own`. Only the leader of the previous term can have transferred
+/// its leadership to the candidate.
+pub(crate) fn vote_request_from_wire(
+    request: &wire::VoteRequest,
+    own: Vote,
+) -> Result<VoteRequest<Types>, InvalidMessage> {
     let last_log_id = request.last_log_id.as_ref().map(log_id_from_wire);
-    let mut checked = VoteRequest::new(required_vote(request.vote)?, last_log_id);
-    checked.leadership_transfer = request.leadership_transfer;
+    let mut checked = VoteRequest::<Types>::new(required_vote(request.vote)?, last_log_id);
+    let is_successor = checked.vote.leader_id.term.checked_sub(1) == Some(own.leader_id.term);
+    checked.leadership_transfer_from = (request.leadership_transfer && is_successor).then_some(own);
     Ok(checked)
 }
 

@@ -78,7 +78,7 @@ pub(crate) fn config(limits: LogLimits) -> Result<Config, ConfigError> {
         max_append_entries: Some(APPEND_BATCH_ENTRIES),
         api_channel_size: Some(REQUEST_QUEUE),
         state_machine_channel_size: Some(STATE_MACHINE_QUEUE),
-        backoff: RETRY_BACKOFF.to_owned(),
+        backoff: Some(RETRY_BACKOFF.to_owned()),
         ..Config::default()
     }
     .validate()

@@ -11,6 +11,8 @@ use tokio_util::sync::CancellationToken;
 use crate::store::ReadError;
 use crate::store::state::verification::{VerifiedState, verify_checkpoint};
 
+pub(super) type RaftSnapshot = openraft::type_config::alias::SnapshotOf<super::Types, Arc<SnapshotFiles>>;
+
 /// Maximum file data in one message.
 pub(super) const PIECE_BYTES: usize = 1 << 20;
 

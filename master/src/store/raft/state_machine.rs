@@ -15,7 +15,7 @@ use uuid::Uuid;
 use super::super::apply::{Applied, Overlay, Write, apply};
 use super::super::{Change, KnownMasters, Operation, Outcome, Proposal, ReadError, RecentCommands};
 use super::rpc_convert::{snapshot_meta_from_wire, snapshot_meta_to_wire};
-use super::snapshot::SnapshotFiles;
+use super::snapshot::{RaftSnapshot, SnapshotFiles};
 use super::{DiskFullRetry, Entry, LogId, SnapshotMeta, StoredMembership, Types};
 use crate::store::disk::damage::is_bad_block;
 use crate::store::disk::durable_files::free_bytes;
@@ -29,8 +29,6 @@ const ENTRY_BYTES: u64 = 1 << 10;
 /// Number of entries for which the next snapshot may be deferred, however small the state is.
 const BASE_DEFERRAL_ENTRIES: u64 = 1_000_000;
 
-type RaftSnapshot =
-    Snapshot<openraft::type_config::alias::CommittedLeaderIdOf<Types>, u64, super::Peer, Arc<SnapshotFiles>>;
 type CurrentSnapshot = Arc<Mutex<Option<RaftSnapshot>>>;
 type ApplyItem = (Entry, Option<ApplyResponder<Types>>);
 

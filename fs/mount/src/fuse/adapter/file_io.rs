@@ -2,11 +2,11 @@
 
 use std::ops::Range;
 
-use fuser::{Errno, FileHandle, INodeNo, OpenFlags, ReplyEmpty, ReplyLseek, ReplyWrite, WriteFlags};
-use futures_util::FutureExt;
-use nix::libc::{
-    FALLOC_FL_KEEP_SIZE, FALLOC_FL_PUNCH_HOLE, FALLOC_FL_ZERO_RANGE, O_APPEND, O_DSYNC, SEEK_DATA, SEEK_HOLE,
+use fuser::{
+    Errno, FileHandle, INodeNo, OpenFlags, ReplyCopyFileRange, ReplyEmpty, ReplyLseek, ReplyWrite, Whence, WriteFlags,
 };
+use futures_util::FutureExt;
+use nix::libc::{FALLOC_FL_KEEP_SIZE, FALLOC_FL_PUNCH_HOLE, FALLOC_FL_ZERO_RANGE, O_APPEND, O_DSYNC};
 
 use super::replies::errno;
 use super::{Adapter, inode_of};
@@ -90,14 +90,14 @@ impl Adapter {
         pid: u32,
         range: CopyRange,
         drops_privileges: bool,
-        reply: ReplyWrite,
+        reply: ReplyCopyFileRange,
     ) {
         if self.files.is_guest(range.from) {
             // The kernel would end the copy at the length of another version. Programs fall back to `read`.
             return reply.error(Errno::EINVAL);
         }
         let files = self.files.clone();
-        // The reply has only 32 bits for the length.
+        // The reply to an older kernel has only 32 bits for the length.
         let range = CopyRange { length: range.length.min(u64::from(u32::MAX)), ..range };
         let operation = Box::pin(async move { files.copy(range, drops_privileges).await });
         let operation = self.with_file_locked(FileHandle(range.to), operation);
@@ -105,9 +105,7 @@ impl Adapter {
             (Self::on_inode("copy_file_range", inode).by_writer(pid).changing(pid, None), FileHandle(range.to)),
             operation,
             move |copied| match copied {
-                Ok(Some(copied)) => {
-                    reply.written(u32::try_from(copied).expect("the requested length was capped at u32::MAX"));
-                }
+                Ok(Some(copied)) => reply.copied(copied),
                 Ok(None) => reply.error(Errno::EOPNOTSUPP),
                 Err(error) => reply.error(errno(&error)),
             },
@@ -150,17 +148,15 @@ impl Adapter {
     }
 
     /// Searches for data or a hole. The kernel handles the other kinds of `whence` itself.
-    pub(super) fn seek(&self, (inode, handle): (INodeNo, FileHandle), offset: i64, whence: i32, reply: ReplyLseek) {
+    pub(super) fn seek(&self, (inode, handle): (INodeNo, FileHandle), offset: u64, whence: Whence, reply: ReplyLseek) {
         let target = match whence {
-            SEEK_DATA => SeekTarget::Data,
-            SEEK_HOLE => SeekTarget::Hole,
-            _ => return reply.error(Errno::EINVAL),
+            Whence::Data => SeekTarget::Data,
+            Whence::Hole => SeekTarget::Hole,
         };
-        let Ok(offset) = u64::try_from(offset) else { return reply.error(Errno::ENXIO) };
         let files = self.files.clone();
         let operation = async move { files.seek(handle.0, offset, target).await };
         self.runner.run(Self::on_inode("lseek", inode), operation, move |found| match found {
-            Ok(Some(position)) => reply.offset(position.cast_signed()),
+            Ok(Some(position)) => reply.offset(position),
             Ok(None) => reply.error(Errno::ENXIO),
             Err(error) => reply.error(errno(&error)),
         });

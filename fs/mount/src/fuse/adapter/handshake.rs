@@ -39,6 +39,8 @@ pub(super) fn negotiate(config: &mut KernelConfig, timeout: KernelTimeout) -> bo
             tracing::info!(missing = %capability_names(missing), "the kernel does not support an optional FUSE capability");
         }
     }
+    // The parts of a large direct write must arrive in order, and a short write must not become EIO.
+    config.remove_capabilities(InitFlags::FUSE_ASYNC_DIO);
     let refused = [
         config.set_max_write(WRITE_LIMIT_BYTES).err(),
         config.set_max_background(BACKGROUND_REQUESTS).err().map(u32::from),

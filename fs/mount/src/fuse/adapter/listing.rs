@@ -92,7 +92,7 @@ impl Adapter {
                         |added| (added.name_ttl, added.attributes),
                     );
                     let ttl = if adapter.guards_name(entry.name.as_ref()) { Duration::ZERO } else { ttl };
-                    let is_full = reply.add(attr.ino, entry.next_position, &entry.name, &ttl, &attr, Generation(0));
+                    let is_full = reply.add(entry.next_position, &entry.name, &ttl, &attr, Generation(0));
                     if is_full && added.is_some() {
                         adapter.files.forget(adapter.nodes.forget(attr.ino, 1), 1);
                     }

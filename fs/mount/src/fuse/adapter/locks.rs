@@ -5,10 +5,9 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fuser::{Errno, INodeNo, ReplyEmpty, ReplyLock, Request, RequestId};
+use fuser::{Errno, INodeNo, LockType, ReplyEmpty, ReplyLock, Request, RequestId};
 use futures_util::future::OptionFuture;
 use futures_util::poll;
-use nix::libc::{F_RDLCK, F_UNLCK, F_WRLCK};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -26,8 +25,7 @@ pub(super) struct LockRequest {
     pub(super) handle: u64,
     pub(super) owner: LockOwner,
     pub(super) range: LockRange,
-    /// `F_RDLCK`, `F_WRLCK` or `F_UNLCK`.
-    pub(super) operation: i32,
+    pub(super) operation: LockType,
     pub(super) pid: u32,
 }
 
@@ -39,9 +37,9 @@ impl LockRequest {
     /// Returns the requested lock, or `None` for an unlock request.
     fn lock(self) -> Option<Lock> {
         let kind = match self.operation {
-            F_RDLCK => LockKind::Shared,
-            F_WRLCK => LockKind::Exclusive,
-            _ => return None,
+            LockType::Read => LockKind::Shared,
+            LockType::Write => LockKind::Exclusive,
+            LockType::Unlock => return None,
         };
         Some(Lock { owner: self.owner, kind, range: self.range, pid: self.pid, handle: self.handle })
     }
@@ -162,10 +160,10 @@ pub(super) async fn split<T>(
 fn reply_conflict(request: LockRequest, conflict: Option<Lock>, reply: ReplyLock) {
     match conflict {
         Some(held) => {
-            let operation = if held.kind == LockKind::Shared { F_RDLCK } else { F_WRLCK };
+            let operation = if held.kind == LockKind::Shared { LockType::Read } else { LockType::Write };
             reply.locked(held.range.first, held.range.last, operation, held.pid);
         }
-        None => reply.locked(request.range.first, request.range.last, F_UNLCK, 0),
+        None => reply.locked(request.range.first, request.range.last, LockType::Unlock, 0),
     }
 }
 

@@ -87,7 +87,7 @@ impl StructureCheck {
     }
 
     fn enter(&mut self, element: &BytesStart<'_>) -> Result<(), String> {
-        let name = String::from_utf8_lossy(element.name().into_inner());
+        let name = element.name().into_inner();
         if self.has_text {
             return Err(format!("the text before {name} must be inside an element of its own"));
         }
@@ -95,20 +95,20 @@ impl StructureCheck {
             return Err(format!("at most {DEPTH_LIMIT} elements may be nested"));
         }
         // Only a grantee has an attribute of its own. Those with a colon concern namespaces and schemas.
-        let is_neutral = |key: &[u8]| name == "Grantee" || key == b"xmlns" || key.contains(&b':');
+        let is_neutral = |key: &str| name == "Grantee" || key == "xmlns" || key.contains(':');
         if !element.attributes().with_checks(false).all(|found| found.is_ok_and(|one| is_neutral(one.key.as_ref()))) {
             return Err(format!("{name} may have no attributes; write them as elements"));
         }
         self.parents.push(match self.current {
-            Contents::Only(names) if names.contains(&&*name) => self.current,
+            Contents::Only(names) if names.contains(&name) => self.current,
             Contents::Only(names) => return Err(format!("expected {}, but found {name}", names.join(" or "))),
             Contents::Redundant => return Err(format!("expected text, but found {name}")),
             Contents::Part => Contents::Part,
             _ => Contents::Elements,
         });
-        self.current = match (self.current, &*name) {
+        self.current = match (self.current, name) {
             (Contents::Part, "Size" | "LastModified") => Contents::Redundant,
-            _ => Contents::of(&name),
+            _ => Contents::of(name),
         };
         Ok(())
     }
@@ -117,15 +117,15 @@ impl StructureCheck {
         (self.current, self.has_text) = (self.parents.pop().unwrap_or_default(), false);
     }
 
-    fn add_text(&mut self, text: &[u8]) -> Result<(), String> {
-        let unsigned = text.strip_prefix(b"-").filter(|_| !self.has_text).unwrap_or(text);
-        self.has_text |= !text.trim_ascii().is_empty();
+    fn add_text(&mut self, text: &str) -> Result<(), String> {
+        let unsigned = text.strip_prefix('-').filter(|_| !self.has_text).unwrap_or(text);
+        self.has_text |= !(text.trim_ascii().is_empty() || text == "&#13;");
         match self.current {
-            Contents::Number if !unsigned.iter().all(u8::is_ascii_digit) => {
+            Contents::Number if !unsigned.bytes().all(|byte| byte.is_ascii_digit()) => {
                 Err("a number may contain only digits".to_owned())
             }
             Contents::Elements | Contents::Only(_) | Contents::Part if self.has_text => {
-                Err(format!("expected an element, but found the text {:.40}", String::from_utf8_lossy(text).trim()))
+                Err(format!("expected an element, but found the text {:.40}", text.trim()))
             }
             _ => Ok(()),
         }
