@@ -157,7 +157,7 @@ impl Node {
             open_segments: self.devices.open_segments() as u64,
             scrub: Some(self.scrubbers.status()),
             damaged,
-            damaged_after: damaged_after.map(SegmentId::to_wire).unwrap_or_default(),
+            damaged_after: damaged_after.map_or_default(SegmentId::to_wire),
             more_damaged,
             refusing_writes: self.devices.refuses_writes().unwrap_or_default(),
             traffic: Some(self.traffic.sum()),

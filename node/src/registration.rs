@@ -203,7 +203,7 @@ impl Registration {
             Ok(info) => info,
             Err(error) => return Ok(JoinOutcome::Failed(error.to_string())),
         };
-        let cluster = self.node.cluster().map(ClusterId::to_wire).unwrap_or_default();
+        let cluster = self.node.cluster().map_or_default(ClusterId::to_wire);
         let request = wire::JoinRequest { cluster, node: Some(node), seen: self.node.last_seen_state.latest().await };
         let join = async { Ok(channels.connect(&self.ring).await?.join(request).await?) };
         match timeout(JOIN_TIMEOUT, join).await {

@@ -31,7 +31,7 @@ impl StatsVersions {
 
     fn version_of(&self, answer: &GetStatsResponse) -> u64 {
         let mut hasher = self.0.build_hasher();
-        hasher.write(&answer.node.as_ref().map(Message::encode_to_vec).unwrap_or_default());
+        hasher.write(&answer.node.as_ref().map_or_default(Message::encode_to_vec));
         hasher.write(answer.refusing_writes.as_bytes());
         hasher.write_usize(answer.refusing_writes.len());
         for damaged in &answer.damaged {

@@ -84,7 +84,7 @@ impl HostCluster {
     #[track_caller]
     pub fn wait_ready(&self) {
         wait::until_true("every node is active", COMMAND_DEADLINE, || {
-            let nodes = self.try_status().map(|status| status.nodes).unwrap_or_default();
+            let nodes = self.try_status().map_or_default(|status| status.nodes);
             nodes.iter().filter(|node| node.state == "active").count() == self.nodes().count()
         });
         self.run(&["ready", "--wait"]).expect_success();

@@ -58,6 +58,9 @@ mod options;
 mod stop_on_drop;
 mod two_mounts;
 
+// Cargo.toml gives the reason for this dependency.
+use criterion as _;
+
 pub use command_output::CommandOutput;
 pub use dev_cluster::{COMMAND_DEADLINE, DevCluster};
 pub use foreground_daemon::ForegroundDaemon;

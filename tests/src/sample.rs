@@ -17,7 +17,6 @@ const SEED: &str = "CAIRN_SEED";
 /// # Panics
 /// Panics if `CAIRN_SEED` is set and is not a number.
 #[must_use]
-#[expect(clippy::print_stdout, reason = "the seed is needed to reproduce a failure")]
 pub fn sample_cases<T: Clone>(count: usize, cases: &[T]) -> Vec<T> {
     if Scale::from_environment() == FULL {
         return cases.to_vec();

@@ -201,7 +201,7 @@ impl Client {
             Some(sealed) => self.connection.sessions.of(sealed.transaction).await?,
             None => self.connection.session().await?,
         };
-        let also_sealed = sealed.map(|sealed| session.also_sealed(sealed.transaction)).unwrap_or_default();
+        let also_sealed = sealed.map_or_default(|sealed| session.also_sealed(sealed.transaction));
         let data = commit.map(|commit| wire::CommitBlobRequest {
             pages: commit.pages().iter().map(Into::into).collect(),
             also_sealed: also_sealed.iter().map(Into::into).collect(),
@@ -425,7 +425,7 @@ fn commit_request(commit: &BlobCommit, file: FileChange) -> wire::CommitBlobRequ
         writer_killed_by_signal: commit.writer_killed_by_signal,
         file: file.number,
         appends: file.appends,
-        source: file.source.map(BlobId::to_wire).unwrap_or_default(),
+        source: file.source.map_or_default(BlobId::to_wire),
         ..wire::CommitBlobRequest::default()
     }
 }

@@ -34,7 +34,7 @@ impl Client {
         let mut queues: Vec<wire::QueueStatus> = Vec::new();
         loop {
             let last = queues.last().and_then(|status| status.queue.as_ref());
-            let start_after = last.map(|queue| queue.name.clone()).unwrap_or_default();
+            let start_after = last.map_or_default(|queue| queue.name.clone());
             let request = wire::ListQueuesRequest { name: String::new(), start_after };
             let page = self.connection.send_idempotent(READ, QueuesClient::LIST_QUEUES, request).await?;
             queues.extend(page.queues);

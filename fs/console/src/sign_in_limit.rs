@@ -58,7 +58,7 @@ impl SignInLimit {
             IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
             address @ IpAddr::V4(_) => address,
         };
-        Some(network).filter(|_| self.addresses.len() < ADDRESSES_LIMIT || self.addresses.contains_key(&Some(network)))
+        (self.addresses.len() < ADDRESSES_LIMIT || self.addresses.contains_key(&Some(network))).then_some(network)
     }
 }
 

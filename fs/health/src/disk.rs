@@ -23,8 +23,8 @@ impl DiskLine {
     /// Returns a text such as `/mnt/disk2 on /dev/sdb, serial ZA1234`.
     pub fn text(&self) -> String {
         let path = self.path.as_deref().unwrap_or("no longer listed");
-        let device = self.device.as_ref().map(|device| format!(" on {device}")).unwrap_or_default();
-        let serial = self.serial.as_ref().map(|serial| format!(", serial {serial}")).unwrap_or_default();
+        let device = self.device.as_ref().map_or_default(|device| format!(" on {device}"));
+        let serial = self.serial.as_ref().map_or_default(|serial| format!(", serial {serial}"));
         escape(&format!("{path}{device}{serial}"), &[]).into_owned()
     }
 }

@@ -89,13 +89,13 @@ async fn serve(
     on_ready: impl FnOnce(Gateway, String),
     stop: impl Future<Output = ()>,
 ) -> Result<(), GatewayError> {
-    let webhooks = declared.as_mut().map(Declared::take_webhooks).unwrap_or_default();
+    let webhooks = declared.as_mut().map_or_default(Declared::take_webhooks);
     let names = webhooks.iter().map(|webhook| webhook.name.clone()).collect();
     let gateway = Gateway::new(client.clone(), config.gateway_options(names));
     // After its result, a fused future stays pending.
     let mut checked = pin!(check_credentials(&gateway, config).fuse());
     let mut stop = pin!(stop);
-    let declared_ids = declared.as_ref().map(Declared::key_ids).unwrap_or_default();
+    let declared_ids = declared.as_ref().map_or_default(Declared::key_ids);
     if let Some(declared) = declared.filter(Declared::changes_cluster) {
         // An application that finds the port open must also find its bucket and access key.
         let applied = async {

@@ -73,7 +73,7 @@ impl Exchange {
         let requester = Requester::over_http(peer, self.0.remote, self.0.agent.clone());
         // The rest of the header can name the client's arguments.
         let program = requester.agent().split(['/', ' ']).next().unwrap_or_default().to_owned();
-        let user = self.caller().map(|caller| caller.name().to_owned()).unwrap_or_default();
+        let user = self.caller().map_or_default(|caller| caller.name().to_owned());
         let host = self.0.remote.ip().to_canonical().to_string();
         requester.with_origin(Origin::new(wire::Origin { host, user, program, ..wire::Origin::default() }))
     }

@@ -50,7 +50,7 @@ pub fn upload_attributes(
     content_type: Option<HeaderValue>,
     replaced: Option<&(StampedEntry, UserAttributes)>,
 ) -> Option<UserAttributes> {
-    let old = replaced.map(|(file, attributes)| object::properties_of(file, attributes)).unwrap_or_default();
+    let old = replaced.map_or_default(|(file, attributes)| object::properties_of(file, attributes));
     let new =
         Properties { headers: old.headers.for_new_contents(content_type), tags: old.tags, ..Properties::default() };
     new.encode_into(replaced.map_or(&UserAttributes::default(), |(_, attributes)| attributes)).ok()

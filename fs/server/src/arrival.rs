@@ -66,7 +66,7 @@ impl<'a> HeldNodes<'a> {
         if !self.0.values().any(|(number, _)| stopped.contains(number)) {
             return Ok(());
         }
-        let nodes = confirmed_status(client).await.map(|status| status.nodes).unwrap_or_default();
+        let nodes = confirmed_status(client).await.map_or_default(|status| status.nodes);
         for node in nodes.iter().filter(|node| !matches!(node.state(), NodeState::Suspect | NodeState::Dead)) {
             if let Some((number, disk)) = self.disk_of(node).filter(|(number, _)| stopped.contains(number)) {
                 let cause = ServerFailure::Settings(format!(

@@ -129,7 +129,7 @@ impl Runner<'_> {
         let (output, failure) = self.run_command("backup", arguments).await?;
         Ok(match serde_json::from_slice::<Outcome>(&output.stdout) {
             Ok(Outcome { complete: true, backup, not_pruned, .. }) if output.status.success() => {
-                let error = not_pruned.map(|why| format!("old backups were not pruned: {why}")).unwrap_or_default();
+                let error = not_pruned.map_or_default(|why| format!("old backups were not pruned: {why}"));
                 ReportFileBackupRequest { backup, error: shortened(error), ..self.report(FileBackupEvent::Completed) }
             }
             Ok(Outcome { unsaved_files, .. }) => self.failure(format!(

@@ -35,7 +35,7 @@ pub(crate) async fn collect(state: &ServerState, certificate: Option<HostFault>)
         disks,
         faults: certificate.into_iter().chain(state.faults().into_iter().map(fault)).collect(),
         has_fixed_layout: config.layout.is_some(),
-        chosen_layout: state.record.borrow().chosen_layout.map(String::from).unwrap_or_default(),
+        chosen_layout: state.record.borrow().chosen_layout.map_or_default(String::from),
     }
 }
 
@@ -59,7 +59,7 @@ async fn describe(state: &ServerState, number: u16, disk: &Disk) -> ListedDisk {
     }
     ListedDisk {
         node_name: state.record.borrow().node_name(number),
-        node: node.map(NodeId::to_wire).unwrap_or_default(),
+        node: node.map_or_default(NodeId::to_wire),
         disk: Some(info),
     }
 }

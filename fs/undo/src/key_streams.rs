@@ -129,7 +129,7 @@ fn pages_with_delay<'a, T: Send + 'a>(keys: Keys<'a, T>, waits: fn(&Key) -> bool
     let mut pending: Vec<(Key, T)> = Vec::new();
     let delayed = pages(keys).chain(stream::iter([Ok(Vec::new())])).map_ok(move |page| {
         // Only the starts of a page's last key can continue on the next page.
-        let last = page.last().map(|(key, _)| key.to_string()).unwrap_or_default();
+        let last = page.last().map_or_default(|(key, _)| key.to_string());
         pending.extend(page);
         let is_open = |key: &Key| waits(key) && last.starts_with(key.as_str());
         pending.extract_if(.., |(key, _)| !is_open(key)).collect()

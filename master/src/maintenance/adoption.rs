@@ -114,7 +114,7 @@ impl Adoption {
         let is_new = |node: &&Node| previous.as_ref().is_some_and(|previous| !previous.contains(&node.id));
         Ok(wire::ListOrphansResponse {
             orphans,
-            continue_after: page.continue_after.map(SegmentId::to_wire).unwrap_or_default(),
+            continue_after: page.continue_after.map_or_default(SegmentId::to_wire),
             listed_nodes: page.listed.iter().map(|node| node.id.to_wire()).collect(),
             silent_nodes,
             new_nodes: page.listed.iter().filter(is_new).map(|node| node.name.clone()).collect(),

@@ -131,7 +131,7 @@ impl BucketManager {
                 ..decode(&at, &found.record).map_err(StateError::from)?
             });
         }
-        let continue_after = passes.get(PASSES_LIMIT - 1).map(|last| last.marker.clone()).unwrap_or_default();
+        let continue_after = passes.get(PASSES_LIMIT - 1).map_or_default(|last| last.marker.clone());
         let view = self.context.ledger.view()?;
         let is_outdated = State(view.as_ref()).exists(keys::OLDER_STATE)?;
         passes.retain(|pass| !is_outdated && pass.finished_day != now_ms / DAY_MS);

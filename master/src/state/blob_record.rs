@@ -134,7 +134,7 @@ impl From<&BlobRecord> for wire::Blob {
             object_versions: record.object_versions,
             recoded_from: record.recoded_from.iter().map(|id| id.to_wire()).collect(),
             file: record.file,
-            last_key: record.renamed_to.as_ref().map(Key::to_string).unwrap_or_default(),
+            last_key: record.renamed_to.as_ref().map_or_default(Key::to_string),
             ends_file: record.ends_file,
             is_supplied: record.is_supplied,
             is_unfinished: record.is_unfinished,

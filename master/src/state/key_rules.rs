@@ -62,7 +62,7 @@ impl KeyRules {
 
     /// Reads the rules.
     pub(crate) fn read(state: &State<'_>) -> Result<Self, StateError> {
-        Ok(state.message(keys::KEY_RULES)?.map(|found| found.record).unwrap_or_default())
+        Ok(state.message(keys::KEY_RULES)?.map_or_default(|found| found.record))
     }
 
     /// Writes the rules, even if they are unchanged.

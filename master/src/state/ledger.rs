@@ -200,7 +200,7 @@ impl Ledger {
         match State(view.as_ref()).lease()? {
             Some(lease) if lease.epoch == self.epoch.0 => Ok(view),
             lease => {
-                let elected = lease.map(|lease| lease.address).unwrap_or_default();
+                let elected = lease.map_or_default(|lease| lease.address);
                 Err(Refusal::NotElected { elected }.into())
             }
         }

@@ -71,7 +71,7 @@ impl FileLocks {
 impl State<'_> {
     /// Returns the record of a file's locks, which may include holders that are no longer valid.
     pub(crate) fn stored_locks(&self, file: u64) -> Result<FileLocks, StateError> {
-        Ok(self.message(&keys::locks(file))?.map(|found| found.record).unwrap_or_default())
+        Ok(self.message(&keys::locks(file))?.map_or_default(|found| found.record))
     }
 
     /// Returns the `stored` locks of `file` without the holders that are void or whose session or cluster epoch ended.

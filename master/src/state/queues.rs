@@ -128,7 +128,7 @@ impl State<'_> {
     /// Returns the names of the queues whose patterns have exactly this literal prefix.
     pub(crate) fn queues_at(&self, prefix: &str) -> Result<Vec<String>, StateError> {
         let found = self.message::<QueueNames>(&keys::named(keys::QUEUE_PREFIXES, prefix))?;
-        Ok(found.map(|found| found.record.names).unwrap_or_default())
+        Ok(found.map_or_default(|found| found.record.names))
     }
 
     /// Returns a file of a queue, with its revision and the log index of its change filled in.

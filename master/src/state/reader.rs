@@ -267,14 +267,14 @@ impl State<'_> {
     /// Returns the extended attributes of the entry that [`State::entry_at`] finds.
     pub(crate) fn user_attributes_at(&self, key: &Key, index: u64) -> Result<UserAttributes, StateError> {
         if let Some(point) = VersionedPoint::of_index(index) {
-            return Ok(self.object_at(key, point)?.version.map(|found| found.user_attributes).unwrap_or_default());
+            return Ok(self.object_at(key, point)?.version.map_or_default(|found| found.user_attributes));
         }
         let at = keys::key(key);
         match self.entry_current_at(&at, index)? {
             Some(current) => {
                 Ok(UserAttributes::take_from(&mut decode(&at, &current)?).map_err(|error| damaged(&at, &error))?)
             }
-            None => Ok(self.version_at(key.as_str(), index)?.map(|found| found.user_attributes).unwrap_or_default()),
+            None => Ok(self.version_at(key.as_str(), index)?.map_or_default(|found| found.user_attributes)),
         }
     }
 }

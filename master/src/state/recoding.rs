@@ -41,7 +41,7 @@ pub(crate) struct AcceptedDrains {
 impl AcceptedDrains {
     /// Reads the record, without the nodes whose drains have ended.
     pub(crate) fn read(state: State<'_>) -> Result<Self, StateError> {
-        let mut accepted = state.message::<Self>(keys::ACCEPTED_DRAINS)?.map(|found| found.record).unwrap_or_default();
+        let mut accepted = state.message::<Self>(keys::ACCEPTED_DRAINS)?.map_or_default(|found| found.record);
         for node in std::mem::take(&mut accepted.nodes) {
             let id = NodeId::from_wire(&node).map_err(|error| damaged(keys::ACCEPTED_DRAINS, &error))?;
             if state.node(id)?.is_some_and(|found| found.record.intended_state == NodeState::Draining) {

@@ -74,7 +74,7 @@ impl State<'_> {
 
     /// Returns the segment with the sizes that its chunks have on the nodes. The result must not be stored.
     pub(crate) fn with_held_sizes(&self, mut segment: Segment) -> Result<Segment, StateError> {
-        let kept = self.trim(&segment)?.map(|trim| trim.chunks).unwrap_or_default();
+        let kept = self.trim(&segment)?.map_or_default(|trim| trim.chunks);
         for (chunk, kept) in segment.chunks.iter_mut().zip(kept) {
             chunk.length_bytes = kept.length_bytes;
         }
@@ -87,7 +87,7 @@ impl State<'_> {
         if self.exists(&keys::page_extents(page))? {
             return Ok(self.extent_page(page)?.extents().to_vec());
         }
-        Ok(self.blob(BlobId::from_bytes(user))?.map(|found| found.record.blob.extents).unwrap_or_default())
+        Ok(self.blob(BlobId::from_bytes(user))?.map_or_default(|found| found.record.blob.extents))
     }
 }
 

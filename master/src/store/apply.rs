@@ -114,7 +114,7 @@ fn apply_operation(overlay: &mut Overlay<'_>, operation: &Operation, index: u64)
         Operation::If { key, expected } => return condition_holds(overlay, key, expected),
         Operation::Delete { key } => overlay.delete(key.clone()),
         Operation::Append { key, suffix } => {
-            let before = overlay.get(key)?.map(|stored| stored.value).unwrap_or_default();
+            let before = overlay.get(key)?.map_or_default(|stored| stored.value);
             overlay.put(key.clone(), concat(&before, suffix), index);
         }
         Operation::PutAtIndex { prefix, value } => {

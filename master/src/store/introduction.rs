@@ -72,7 +72,7 @@ impl Introduction {
             disk: self.disk.to_wire(),
             name: self.member.name.clone(),
             address: self.member.address.clone(),
-            cluster: self.cluster.map(ClusterId::to_wire).unwrap_or_default(),
+            cluster: self.cluster.map_or_default(ClusterId::to_wire),
             founders: self.founders.clone(),
             grouped: self.grouped,
             encryption: self.encryption.into(),

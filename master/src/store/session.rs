@@ -269,5 +269,5 @@ fn uncommitted(value: Bytes) -> Versioned {
 }
 
 fn appended(before: Option<Versioned>, suffix: &[u8]) -> Versioned {
-    uncommitted(concat(&before.map(|before| before.value).unwrap_or_default(), suffix))
+    uncommitted(concat(&before.map_or_default(|before| before.value), suffix))
 }

@@ -125,7 +125,7 @@ impl OnlineDevice {
 
     /// Calls a store method that never waits for the disk. Returns the default if the store is closed.
     pub(crate) fn in_memory<T: Default>(&self, call: impl FnOnce(&Store) -> T) -> T {
-        self.store.upgrade().map(|store| call(&store)).unwrap_or_default()
+        self.store.upgrade().map_or_default(|store| call(&store))
     }
 
     /// Updates the results of `usage` and `refuses_writes`. Blocks on disk I/O.

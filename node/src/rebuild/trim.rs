@@ -18,7 +18,7 @@ impl Rebuild {
         progress: watch::Sender<RebuildProgress>,
     ) -> Result<Tally, RebuildError> {
         let (segment, index, whole) = (self.segment, self.chunk_index, self.expected());
-        let wanted = self.trim.take().map(|trim| trim.rows).unwrap_or_default();
+        let wanted = self.trim.take().map_or_default(|trim| trim.rows);
         let cells =
             device.run_blocking(move |store| store.sealed_cells(segment, index, whole.digest.as_bytes())).await?;
         self.trim = device.run_blocking(move |store| store.kept_cells(segment)).await?.map(|own| own.trim);

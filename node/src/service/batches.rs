@@ -116,7 +116,7 @@ async fn stream_rebuilds(
         let chunk = sealed_chunk(&node, &tally);
         wire::RebuildChunkResponse { cells: chunk.cells, read_bytes, chunk: Some(chunk) }
     };
-    let results = sealed.into_iter().map(|sealed| sealed.map(result).unwrap_or_default()).collect();
+    let results = sealed.into_iter().map(|sealed| sealed.map_or_default(result)).collect();
     // If the master has disconnected, its retry finds the finished chunks.
     let _ = responses.send(Ok(wire::RebuildChunksResponse { results })).await;
 }

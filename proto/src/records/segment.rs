@@ -89,8 +89,8 @@ impl TryFrom<wire::Chunk> for Chunk {
 impl From<&Chunk> for wire::Chunk {
     fn from(chunk: &Chunk) -> Self {
         Self {
-            node: chunk.place.map(|place| place.node.to_wire()).unwrap_or_default(),
-            incarnation: chunk.place.map(|place| place.incarnation.to_wire()).unwrap_or_default(),
+            node: chunk.place.map_or_default(|place| place.node.to_wire()),
+            incarnation: chunk.place.map_or_default(|place| place.incarnation.to_wire()),
             cells: chunk.cells,
             length_bytes: chunk.length_bytes,
             digest: if chunk.cells == 0 { Bytes::new() } else { Bytes::copy_from_slice(&chunk.digest) },

@@ -207,7 +207,7 @@ needs! {
     CloseSessionRequest: |it| Needs::of(Role::Client).in_session(it.session);
     // Transactions opened in advance have no key yet. Their key is checked at the commit.
     OpenTransactionRequest: |it| {
-        let keys: Vec<_> = Some((Right::Write, it.key.as_str())).filter(|_| !it.key.is_empty()).into_iter().collect();
+        let keys: Vec<_> = (!it.key.is_empty()).then_some((Right::Write, it.key.as_str())).into_iter().collect();
         Needs::keys(keys).in_transaction_session(it.transaction.as_ref())
     };
     ReplaceTargetRequest: |it| {

@@ -53,7 +53,7 @@ impl Report {
         let is_recent =
             |fault: &&Fault| Span { end: fault.span.end + RECENT_FAULT_WINDOW, ..fault.span }.overlaps(*span);
         let faults: Vec<String> = self.faults.iter().filter(is_recent).map(Fault::to_string).collect();
-        let place = place.map(|place| format!(" on {place}")).unwrap_or_default();
+        let place = place.map_or_default(|place| format!(" on {place}"));
         writeln!(out, "\nFINDING {kind:?}: {subject}{place} at {span}")?;
         writeln!(out, "  expected: {expected}\n  seen:     {seen}\n  faults:   [{}]", faults.join("; "))
     }

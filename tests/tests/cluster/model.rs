@@ -85,7 +85,7 @@ fn check(subject: &mut Subject, step: &Step, before: &Model, model: &Model) {
     // The mount may still have to send the step's changes.
     subject.synchronize_mount();
     queue::check(subject, model);
-    versions::check(subject, Some(before).filter(|_| !matches!(step, Step::Verify | Step::LoseMasters)), model);
+    versions::check(subject, (!matches!(step, Step::Verify | Step::LoseMasters)).then_some(before), model);
     match step {
         Step::Verify | Step::LoseMasters => {
             views::check_everything(subject, model);

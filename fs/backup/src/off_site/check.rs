@@ -48,8 +48,8 @@ impl Target {
         BackupCheck {
             sectors: if checked.is_ok() { sectors } else { 0 },
             damaged: BackupNumbers::union(losses.iter().map(|(numbers, _)| *numbers)),
-            cause: losses.into_iter().max_by_key(|(numbers, _)| numbers.last).map(|it| it.1).unwrap_or_default(),
-            error: checked.err().map(|error| error.to_string()).unwrap_or_default(),
+            cause: losses.into_iter().max_by_key(|(numbers, _)| numbers.last).map_or_default(|it| it.1),
+            error: checked.err().map_or_default(|error| error.to_string()),
         }
     }
 

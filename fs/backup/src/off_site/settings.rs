@@ -73,7 +73,7 @@ impl SavedSettings {
             let has_secret = listing.ids_with_s3_secret.contains(&key.id);
             let secret = if has_secret { client.s3_secret(id).await?.secret } else { String::new() };
             let imported = listing.imported_ids.iter().find(|imported| imported.id == key.id);
-            let imported_id = imported.map(|imported| imported.imported_id.clone()).unwrap_or_default();
+            let imported_id = imported.map_or_default(|imported| imported.imported_id.clone());
             // An absent expiry would keep the stored one.
             let key = Some(AccessKey { expires_at_ms: key.expires_at_ms.or(Some(0)), ..key });
             settings.insert(
@@ -189,7 +189,7 @@ fn as_of(kind: Kind, message: &[u8], now_ms: u64) -> Vec<u8> {
 /// disable that of a cluster with new credentials, and its S3 secret may have been revoked.
 fn first_administrator_warnings(message: &[u8], current: Option<&Vec<u8>>) -> Vec<&'static str> {
     let decode = |message: &[u8]| ImportS3KeyRequest::decode(message).unwrap_or_default();
-    let (saved, current) = (decode(message), current.map(|current| decode(current)).unwrap_or_default());
+    let (saved, current) = (decode(message), current.map_or_default(|current| decode(current)));
     let is_limited = saved.key.as_ref().is_some_and(|key| key.disabled || key.expires_at_ms() > 0);
     let limit = (is_limited && saved.key != current.key).then_some(FIRST_ADMINISTRATOR_MESSAGE);
     let secret = (!saved.secret.is_empty() && saved.secret != current.secret).then_some(FIRST_SECRET_MESSAGE);

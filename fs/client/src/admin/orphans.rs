@@ -11,7 +11,7 @@ use crate::master_calls::CallKind;
 impl Client {
     /// Lists one page of orphans after `start_after`, with the nodes that it covers and those that did not respond.
     pub async fn orphans_page(&self, start_after: Option<SegmentId>) -> Result<wire::ListOrphansResponse, ClientError> {
-        let request = wire::ListOrphansRequest { start_after: start_after.map(SegmentId::to_wire).unwrap_or_default() };
+        let request = wire::ListOrphansRequest { start_after: start_after.map_or_default(SegmentId::to_wire) };
         self.connection.send_idempotent("list orphans", NodeAdminClient::LIST_ORPHANS, request).await
     }
 

@@ -28,7 +28,7 @@ pub(super) fn pages_for_nodes(pages: &[ExtentPage], sealed: SegmentId) -> Vec<wi
         if index + 1 == pages.len() || is_written[near].contains(&true) {
             return page.into();
         }
-        let newest_segment = page.segments().pop().map(SegmentId::to_wire).unwrap_or_default();
+        let newest_segment = page.segments().pop().map_or_default(SegmentId::to_wire);
         wire::ExtentPage { newest_segment, ..reference(page) }
     };
     pages.iter().enumerate().map(page_for_nodes).collect()

@@ -135,7 +135,7 @@ impl KeyView {
             dates_versions,
             names_after: detail.names_after(),
             prefix: prefix.to_owned(),
-            start_after: start_after.map(Key::to_string).unwrap_or_default(),
+            start_after: start_after.map_or_default(Key::to_string),
             limit,
             min_applied_index: self.client().observed_index(),
             at_index: self.index().unwrap_or(0),

@@ -70,7 +70,7 @@ impl KeyView {
             return Ok(());
         }
         let is_in_page = |key: &str| last.is_none_or(|last| key <= last.as_str());
-        let mut after = after.map(Key::to_string).unwrap_or_default();
+        let mut after = after.map_or_default(Key::to_string);
         loop {
             let page = Box::pin(self.gaps(scope, &after)).await?;
             if let Some(wire::KeyGap { key, .. }) = page.gaps.first().filter(|gap| is_in_page(&gap.key)) {

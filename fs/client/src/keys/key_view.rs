@@ -266,7 +266,7 @@ impl Connection {
     pub(crate) fn list_request(&self, pattern: &str, start_after: Option<&Key>, limit: u32) -> wire::ListRequest {
         wire::ListRequest {
             pattern: pattern.to_owned(),
-            start_after: start_after.map(|key| key.as_str().to_owned()).unwrap_or_default(),
+            start_after: start_after.map_or_default(|key| key.as_str().to_owned()),
             limit,
             min_applied_index: self.open_segments.applied_index(),
             ..wire::ListRequest::default()

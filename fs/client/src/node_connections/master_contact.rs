@@ -32,7 +32,7 @@ impl MasterContact {
     /// Records a new session. An `open_file_timeout` of zero means that the masters do not protect its open files.
     pub(crate) fn start_session(&self, heartbeat_interval: Duration, open_file_timeout: Duration, now: Instant) {
         let contact = Contact { last_response: now, interrupted_until: None, heartbeat_interval, open_file_timeout };
-        self.contact.send_replace(Some(contact).filter(|_| !open_file_timeout.is_zero()));
+        self.contact.send_replace((!open_file_timeout.is_zero()).then_some(contact));
     }
 
     pub(crate) fn record_response(&self, now: Instant) {

@@ -145,7 +145,7 @@ impl ClientSession {
     /// Returns the segments that are committed together with that of `transaction`.
     pub(crate) fn also_sealed(&self, transaction: TransactionId) -> Vec<Segment> {
         let transactions = self.transactions.lock();
-        transactions.get(&transaction.sequence).map(|open| open.also_sealed.lock().clone()).unwrap_or_default()
+        transactions.get(&transaction.sequence).map_or_default(|open| open.also_sealed.lock().clone())
     }
 
     /// Returns the state of every open transaction for the heartbeat.

@@ -192,7 +192,7 @@ impl UnsealedSegment {
     pub(crate) fn mark_failed_relays(&mut self) {
         let lost_entry = |via_chunk: usize| {
             let entry = &self.targets[via_chunk];
-            entry.failure().map(|_| entry.target().map(|target| target.name.clone()).unwrap_or_default())
+            entry.failure().map(|_| entry.target().map_or_default(|target| target.name.clone()))
         };
         let entry_of = |state: &TargetState| match state {
             TargetState::Relayed { via_chunk, .. } => lost_entry(*via_chunk),
@@ -381,7 +381,7 @@ impl UnsealedSegment {
         let segment =
             |chunks| Segment { id, layout, length_bytes, chunks, contents: None, uses: 0, version: 0, transaction };
         let unplaced = self.tallies.iter().map(|tally| chunk_record(tally, None)).collect();
-        let encoded_commit = commit.map(|commit| commit.encode_with(&segment(unplaced))).unwrap_or_default();
+        let encoded_commit = commit.map_or_default(|commit| commit.encode_with(&segment(unplaced)));
         let mut attempts = ReplacementAttempts::default();
         loop {
             self.seal_targets(&encoded_commit).await;

@@ -139,7 +139,7 @@ impl Restore {
         let has_work = current.is_none_or(|current| !only_missing && current != wanted);
         if has_work {
             steps.add(if current.is_some() { "change" } else { "restore" }, &self.key);
-            steps.hash.update(current.map(|file| file.entry.blob.to_string()).unwrap_or_default().as_bytes());
+            steps.hash.update(current.map_or_default(|file| file.entry.blob.to_string()).as_bytes());
         }
         let has_gaps = has_gaps(&self.past, Scope::Key(&self.key)).await?;
         if let Some(preview) = steps.preview(self.plan.as_deref(), has_work, has_gaps)? {

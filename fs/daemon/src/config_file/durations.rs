@@ -17,7 +17,7 @@ pub fn of_master(settings: &Table) -> Vec<String> {
     let line = |(table, name): (Option<&str>, &str)| {
         let value = table.map_or(settings.get(name), |table| settings.get(table)?.get(name))?;
         let words = duration_in_words(values::duration(value.as_str()?).ok()?);
-        Some(format!("the masters' {}{name} is {words}", table.map(|table| format!("{table}.")).unwrap_or_default()))
+        Some(format!("the masters' {}{name} is {words}", table.map_or_default(|table| format!("{table}."))))
     };
     MASTER_SETTINGS.into_iter().filter_map(line).collect()
 }

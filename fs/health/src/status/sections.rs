@@ -62,7 +62,7 @@ impl BackupLine {
 /// Returns the line of a target of scheduled file backups.
 pub fn file_backup_text(backups: &FileBackupStatus) -> String {
     let FileBackupStatus { target, interval_s, age_s, running_on, error, check_error, acknowledged, .. } = backups;
-    let at = backups.at_s.map(|at_s| format!(" at {:02}:{:02} UTC", at_s / 3600, at_s / 60 % 60)).unwrap_or_default();
+    let at = backups.at_s.map_or_default(|at_s| format!(" at {:02}:{:02} UTC", at_s / 3600, at_s / 60 % 60));
     let proof = match (backups.verify_within_s, backups.proof_age_s) {
         _ if !backups.damaged.is_empty() => format!("damaged: {}", BackupNumbers::text(&backups.damaged)),
         (0, _) => "unverified".to_owned(),

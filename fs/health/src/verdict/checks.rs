@@ -125,7 +125,7 @@ fn exposed_files(status: &GetStatusResponse) -> Option<Problem> {
 fn repair_advice(status: &GetStatusResponse) -> String {
     let is_last_loss = |history: &HistoryStatus| status.lost_blobs + history.lost_snapshot_blobs == 0;
     let Some(history) = status.history.filter(|history| history.lost_versions > 0 && is_last_loss(history)) else {
-        let drains = drain_advice(status).map(|advice| format!("; {advice}")).unwrap_or_default();
+        let drains = drain_advice(status).map_or_default(|advice| format!("; {advice}"));
         return format!("see cairn heal status{drains}");
     };
     format!(
@@ -259,7 +259,7 @@ fn capacity_problems(status: &GetStatusResponse) -> Vec<Problem> {
         let (free, total) = (size(status.free_bytes.saturating_sub(aged_bytes)), size(status.total_bytes));
         let more =
             if aged_bytes > 0 { format!(", and perhaps {} of history", size(aged_bytes)) } else { String::new() };
-        let place = space_limit(status).map(|domains| format!(" to {domains}")).unwrap_or_default();
+        let place = space_limit(status).map_or_default(|domains| format!(" to {domains}"));
         let message = format!(
             "the cluster is nearly full: {free} of {total} free{more}; delete files or add nodes{place}{versions}"
         );

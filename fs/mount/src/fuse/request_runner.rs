@@ -297,7 +297,10 @@ mod tests {
     async fn panic_becomes_internal_error() {
         let (runner, _permit) = RequestRunner::new(Handle::current(), deadline(Duration::from_secs(1)));
         let (sender, mut receiver) = oneshot::channel();
-        let operation = async { if std::hint::black_box(true) { panic!("broken") } else { Ok(()) } };
+        let operation = async {
+            assert!(std::hint::black_box(false), "broken");
+            Ok(())
+        };
         runner.run(subject(), operation, |result| sender.send(result).unwrap());
         assert_eq!(receiver.try_recv(), Ok(Err(FsError::Internal { why: "broken".to_owned() })));
     }

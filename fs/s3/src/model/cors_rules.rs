@@ -59,7 +59,7 @@ pub(crate) fn permission(rules: &[CORSRule], origin: &str, method: &str, headers
         (ACCESS_CONTROL_ALLOW_METHODS, rule.allowed_methods.join(", ")),
         (ACCESS_CONTROL_ALLOW_HEADERS, headers.to_owned()),
         (ACCESS_CONTROL_EXPOSE_HEADERS, rule.expose_headers.as_deref().unwrap_or_default().join(", ")),
-        (ACCESS_CONTROL_MAX_AGE, rule.max_age_seconds.map(|seconds| seconds.to_string()).unwrap_or_default()),
+        (ACCESS_CONTROL_MAX_AGE, rule.max_age_seconds.map_or_default(|seconds| seconds.to_string())),
     ];
     let values = values.into_iter().filter(|(_, value)| !value.is_empty());
     values.map(|(name, value)| Some((name, value.try_into().ok()?))).collect()

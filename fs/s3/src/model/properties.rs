@@ -75,8 +75,8 @@ impl Properties {
         let values = [
             (HEADERS, self.headers.encode()),
             (TAGS, self.tags.encode()),
-            (CHECKSUM, self.checksum.as_ref().map(Checksum::encode).unwrap_or_default().into()),
-            (UPLOAD, self.upload.map(|id| id.to_string()).unwrap_or_default().into()),
+            (CHECKSUM, self.checksum.as_ref().map_or_default(Checksum::encode).into()),
+            (UPLOAD, self.upload.map_or_default(|id| id.to_string()).into()),
             (PART_SIZES, self.part_sizes.to_string().into()),
         ];
         let required = write(others.clone(), [(PART_CHECKSUMS, Vec::new())].into_iter().chain(values))?;

@@ -65,7 +65,7 @@ impl Head {
                 s3_error!(KeyTooLongError, "the bucket and the key together may have at most 1023 bytes")
             }
         })?;
-        let full_path = bucket.map(|bucket| format!("/{bucket}")).unwrap_or_default() + uri.path();
+        let full_path = bucket.map_or_default(|bucket| format!("/{bucket}")) + uri.path();
         Ok(Self { parameters: Parameters::of(&uri), method, uri, headers, target, decoded_path, full_path })
     }
 
@@ -150,7 +150,7 @@ pub(crate) fn object_url(options: &GatewayOptions, headers: &HeaderMap, bucket: 
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
     let is_https = text("x-forwarded-proto").map_or(options.is_https, |schemes| schemes.starts_with("https"));
     let scheme = if is_https { "https" } else { "http" };
-    let origin = text("host").map(|host| format!("{scheme}://{host}")).unwrap_or_default();
+    let origin = text("host").map_or_default(|host| format!("{scheme}://{host}"));
     match hosted_bucket(headers, &options.domains) {
         Some(_) => format!("{origin}/{}", encode_path(key)),
         None => format!("{origin}/{bucket}/{}", encode_path(key)),

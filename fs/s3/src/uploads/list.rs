@@ -117,7 +117,7 @@ pub(crate) async fn uploads(
         max_uploads: Some(format.limit.into()),
         is_truncated: Some(next.is_some()),
         next_key_marker: next.map(|(name, _)| format.encode(name)),
-        next_upload_id_marker: next.map(|(_, id)| id.map(|id| id.to_string()).unwrap_or_default()),
+        next_upload_id_marker: next.map(|(_, id)| id.map_or_default(|id| id.to_string())),
         upload_id_marker: Some(input.upload_id_marker.unwrap_or_default()),
         bucket: Some(input.bucket),
         encoding_type: input.encoding_type,

@@ -31,7 +31,7 @@ impl PartRecord {
     pub(crate) fn encode(&self) -> S3Result<UserAttributes> {
         let entries =
             self.digests.0.iter().map(|(offset, digest)| [&offset.to_be_bytes()[..], digest.as_bytes()].concat());
-        let checksum = self.checksum.as_ref().map(Checksum::encode).unwrap_or_default();
+        let checksum = self.checksum.as_ref().map_or_default(Checksum::encode);
         write(UserAttributes::default(), [(CHECKSUM, checksum.into()), (DIGESTS, entries.flatten().collect())])
     }
 

@@ -49,7 +49,7 @@ impl Search {
             None => Vantage::of_caller(self.caller.ancestry.as_ref(), &events.all),
             Some((depth, start)) => {
                 let first = events.all.iter().find(|event| (event.index, u64::from(event.part)) == start);
-                first.and_then(ancestry_of).map(|ancestry| Vantage::above(ancestry, depth)).unwrap_or_default()
+                first.and_then(ancestry_of).map_or_default(|ancestry| Vantage::above(ancestry, depth))
             }
         };
         group(events, &vantage, self.pause_ms, self.includes_all)

@@ -136,7 +136,7 @@ impl NodeCommands {
         deadline: Duration,
     ) -> Result<wire::GetStatsResponse, NodeCommandError> {
         let order = self.heartbeat_order(node, known_version);
-        let damaged_after = damaged_after.map(SegmentId::to_wire).unwrap_or_default();
+        let damaged_after = damaged_after.map_or_default(SegmentId::to_wire);
         let request = wire::GetStatsRequest { known_version, damaged_after, ..wire::GetStatsRequest::default() };
         self.request_stats(node, order, request, deadline).await
     }
@@ -265,7 +265,7 @@ impl NodeCommands {
         let request = wire::ListBlobsRequest {
             order: Some(self.order(node)),
             session: session.0,
-            start_after: start_after.map(SegmentId::to_wire).unwrap_or_default(),
+            start_after: start_after.map_or_default(SegmentId::to_wire),
             limit,
             with_commits,
             segments: segments.iter().map(|segment| segment.to_wire()).collect(),

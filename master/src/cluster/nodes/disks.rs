@@ -20,7 +20,7 @@ struct DiskRecord {
 
 impl DiskRecord {
     fn read(state: State<'_>, node: &Node) -> Result<Self, StateError> {
-        Ok(state.message::<Self>(&keys::node_disk(node.id))?.map(|found| found.record).unwrap_or_default())
+        Ok(state.message::<Self>(&keys::node_disk(node.id))?.map_or_default(|found| found.record))
     }
 }
 
@@ -74,7 +74,7 @@ fn disk_of(node: &Node, former: Option<&DiskInfo>, listed: &[ListedDisk]) -> Opt
     }
     let expected = listed.iter().find(|listed| listed.node.is_empty() && listed.node_name == node.name);
     let expected = expected.and_then(|listed| listed.disk.as_ref());
-    let path = expected.map(|disk| disk.path.clone()).unwrap_or_default();
+    let path = expected.map_or_default(|disk| disk.path.clone());
     let (device, machine, storage) = Default::default();
     Some(DiskInfo { path, device, machine, storage, ..former.or(expected)?.clone() })
 }

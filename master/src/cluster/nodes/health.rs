@@ -107,7 +107,7 @@ impl Health {
 
     /// Returns the encryption in the node's latest stats.
     pub(crate) fn encryption(&self) -> wire::Encryption {
-        self.stats.as_ref().map(|stats| stats.encryption).unwrap_or_default()
+        self.stats.as_ref().map_or_default(|stats| stats.encryption)
     }
 
     /// Returns the offline devices in the node's latest stats.

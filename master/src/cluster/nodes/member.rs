@@ -74,7 +74,7 @@ impl Member {
             node.devices = self.devices().into_owned();
         }
         reserve(&mut node.devices, reserved_bytes);
-        let program = self.health.stats().map(|stats| stats.program.clone()).unwrap_or_default();
+        let program = self.health.stats().map_or_default(|stats| stats.program.clone());
         let scrub = self.health.stats().map(|stats| &stats.volatile.scrub);
         let probe_age_s = self.health.stats().and_then(|stats| stats.volatile.disk_probe_age_s);
         wire::NodeInfo {

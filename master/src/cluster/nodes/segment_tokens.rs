@@ -128,7 +128,7 @@ impl Job for KeyRotation {
 }
 
 fn recorded(state: &State<'_>) -> Result<TokenKeys, StateError> {
-    Ok(state.message(keys::TOKEN_KEYS)?.map(|found| found.record).unwrap_or_default())
+    Ok(state.message(keys::TOKEN_KEYS)?.map_or_default(|found| found.record))
 }
 
 #[cfg(test)]

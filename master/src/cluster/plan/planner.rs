@@ -32,7 +32,7 @@ struct FaultsRecord {
 
 impl FaultsRecord {
     fn read(state: State<'_>) -> Result<Self, StateError> {
-        Ok(state.message::<Self>(keys::HOST_FAULTS)?.map(|found| found.record).unwrap_or_default())
+        Ok(state.message::<Self>(keys::HOST_FAULTS)?.map_or_default(|found| found.record))
     }
 }
 

@@ -79,7 +79,7 @@ impl TransactionAborter {
             self.table.remove(request.transaction);
             return Ok(());
         }
-        let mut places = open.map(|open| open.places).unwrap_or_default();
+        let mut places = open.map_or_default(|open| open.places);
         for place in
             request.nodes.iter().filter_map(|node| self.context.nodes.table().get(*node)).map(|member| member.place())
         {

@@ -50,7 +50,7 @@ impl<'a> RedundancyCheck<'a> {
                 ended_boots: to_wire(deficit.ended_boots),
                 dead_boots: to_wire(deficit.dead_boots),
                 has_free_node: deficit.has_free_node,
-                crowded_node: deficit.crowded_node.map(NodeId::to_wire).unwrap_or_default(),
+                crowded_node: deficit.crowded_node.map_or_default(NodeId::to_wire),
             })
         });
         degraded.collect()

@@ -442,7 +442,7 @@ impl NodeAdministration {
             free_bytes: plan.free_bytes,
             targets: targets.map(target).collect(),
             recoded_chunks: plan.recoded_chunks,
-            hindrance: plan.blocker.map(|blocker| blocker.explain(self.stopped_beside(&[id]))).unwrap_or_default(),
+            hindrance: plan.blocker.map_or_default(|blocker| blocker.explain(self.stopped_beside(&[id]))),
         })
     }
 
@@ -455,7 +455,7 @@ impl NodeAdministration {
             lost_blobs: cost.lost_blobs,
             uncounted: cost.is_uncounted,
             can_be_forced: blocker.as_ref().is_some_and(RemovalBlocker::can_be_forced),
-            hindrance: blocker.map(|blocker| blocker.to_string()).unwrap_or_default(),
+            hindrance: blocker.map_or_default(|blocker| blocker.to_string()),
         })
     }
 }

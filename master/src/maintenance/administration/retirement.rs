@@ -61,7 +61,7 @@ pub(super) enum RetirementBlocker {
     #[error(
         "{left} working disk{} would remain, too few for the layout {layout}; add disks first{}",
         if *.left == 1 { "" } else { "s" },
-        .suggestion.map(|it| format!(", or run cairn settings set --layout {it}")).unwrap_or_default()
+        .suggestion.map_or_default(|it| format!(", or run cairn settings set --layout {it}"))
     )]
     TooFewDisks { left: usize, layout: Layout, suggestion: Option<ChunkCounts> },
     #[error(

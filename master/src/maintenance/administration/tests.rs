@@ -202,7 +202,7 @@ async fn drain_is_refused_without_a_spare_node() {
 async fn concurrent_drains_cannot_share_one_spare_node() {
     let world = TestCluster::new(7).await;
     let both = tokio::join!(set_intent(&world, 1, NodeState::Draining), set_intent(&world, 2, NodeState::Draining));
-    assert!(both.0.is_ok() != both.1.is_ok());
+    assert_ne!(both.0.is_ok(), both.1.is_ok());
 }
 
 #[tokio::test(start_paused = true)]

@@ -182,7 +182,7 @@ fn each_term(
         }
         keys::PAGES => {
             let page = PageId::from_bytes(id()?);
-            for segment in unless_damaged(state.extent_page(page))?.map(|page| page.segments()).unwrap_or_default() {
+            for segment in unless_damaged(state.extent_page(page))?.map_or_default(|page| page.segments()) {
                 add(Subject::PagesOfSegment(segment), Term::Reference);
             }
             add(Subject::BlobsOfPage(page), Term::Count(decode::<PageRecord>(at, &found.record)?.uses));

@@ -123,13 +123,13 @@ impl From<Problem> for wire::FsckProblem {
         Self {
             kind: problem.kind.into(),
             key: problem.key.unwrap_or_default(),
-            blob: problem.blob.map(BlobId::to_wire).unwrap_or_default(),
-            segment: problem.segment.map(SegmentId::to_wire).unwrap_or_default(),
+            blob: problem.blob.map_or_default(BlobId::to_wire),
+            segment: problem.segment.map_or_default(SegmentId::to_wire),
             chunk_index: problem.chunk.map(|chunk| u32::try_from(chunk).expect("a layout has at most 255 chunks")),
             node: problem.node.unwrap_or_default(),
             detail: problem.detail,
             former_version: problem.is_former_version,
-            version_id: problem.version.map(|id| id.to_string()).unwrap_or_default(),
+            version_id: problem.version.map_or_default(|id| id.to_string()),
         }
     }
 }

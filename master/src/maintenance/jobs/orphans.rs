@@ -137,7 +137,7 @@ impl OrphanSweep {
         let swept = state.message::<SweptNodes>(keys::SWEPT_NODES)?;
         // A master that did not maintain the totals did not maintain the results either.
         let has_results = swept.is_some() && state.has_totals()?;
-        self.recorded = swept.map(|found| found.record).unwrap_or_default();
+        self.recorded = swept.map_or_default(|found| found.record);
         if has_results {
             self.resume_swept();
         }
@@ -324,7 +324,7 @@ impl OrphanSweep {
         let next = self.next_pass().filter(|_| self.context.nodes.absent_chunks().is_empty() && !self.was_older);
         let record = next.and_then(|SweepPass { nodes, after }| {
             let mut ids = nodes.iter().map(|node| node.id.to_wire());
-            let after = after.map(SegmentId::to_wire).unwrap_or_default();
+            let after = after.map_or_default(SegmentId::to_wire);
             Some(SweepRecord { node: ids.next()?, after, further_nodes: ids.collect() })
         });
         let mut command = Command::new();

@@ -89,7 +89,7 @@ impl Floor {
 fn holders_of(state: State<'_>, segment: &Segment) -> Result<Vec<Locality>, StateError> {
     let mut holders = Vec::new();
     for place in segment.chunks.iter().filter(|chunk| chunk.cells > 0).filter_map(|chunk| chunk.place) {
-        holders.push(state.node(place.node)?.map(|found| locality_of(&found.record)).unwrap_or_default());
+        holders.push(state.node(place.node)?.map_or_default(|found| locality_of(&found.record)));
     }
     holders.sort_unstable();
     Ok(holders)

@@ -30,7 +30,7 @@ pub(crate) async fn list_former_blobs(
             return Ok(wire::ListFormerBlobsResponse::default());
         }
         for _ in 0..EMPTY_BATCHES_LIMIT {
-            let start = after.take().map(|id| keys::successor(&keys::blob(id))).unwrap_or_default();
+            let start = after.take().map_or_default(|id| keys::successor(&keys::blob(id)));
             let page = state.page(keys::BLOBS, &start, RECORDS_PER_PAGE)?;
             for (at, found) in &page {
                 let record = decode_blob(at, &found.record).map_err(StateError::from)?;
@@ -52,7 +52,7 @@ pub(crate) async fn list_former_blobs(
                 break;
             }
         }
-        Ok(wire::ListFormerBlobsResponse { blobs, continue_after: after.map(BlobId::to_wire).unwrap_or_default() })
+        Ok(wire::ListFormerBlobsResponse { blobs, continue_after: after.map_or_default(BlobId::to_wire) })
     };
     context.ledger.scan(0, list).await
 }

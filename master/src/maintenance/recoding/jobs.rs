@@ -181,7 +181,7 @@ impl Job for StagingCleanup {
             Ok(state.page(keys::STAGED_SEGMENTS, &start, SEGMENTS_PER_PAGE)?)
         };
         let page = self.recoder.context.ledger.scan(0, list).await?;
-        self.next = page.get(SEGMENTS_PER_PAGE - 1).map(|(last, _)| keys::successor(last)).unwrap_or_default();
+        self.next = page.get(SEGMENTS_PER_PAGE - 1).map_or_default(|(last, _)| keys::successor(last));
         let ids =
             page.iter().filter_map(|(at, _)| keys::parse_id(keys::STAGED_SEGMENTS, at)).map(SegmentId::from_bytes);
         let abandoned: Vec<SegmentId> = ids.filter(|id| !self.recoder.claims.contains(*id)).collect();

@@ -240,7 +240,7 @@ fn plan_expiry(session: &mut StoreSession, id: AccessKeyId, now_ms: u64) -> Resu
 /// Returns the grants of `peer`, or `None` if its access is unrestricted.
 pub(crate) fn rights(state: &State<'_>, peer: Peer) -> Result<Option<wire::Rights>, StateError> {
     let Peer::Key(id) = peer else { return Ok(None) };
-    let key = state.message::<wire::AccessKey>(&keys::access_key(id))?.map(|found| found.record).unwrap_or_default();
+    let key = state.message::<wire::AccessKey>(&keys::access_key(id))?.map_or_default(|found| found.record);
     Ok((!key.administrator).then_some(wire::Rights { grants: key.grants }))
 }
 

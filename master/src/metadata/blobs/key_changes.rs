@@ -309,7 +309,7 @@ impl KeyChanges {
             }
         }
         for (quota, change) in affected.values_mut() {
-            let earlier = self.quotas.get(&quota.prefix).map(|(_, earlier)| *earlier).unwrap_or_default();
+            let earlier = self.quotas.get(&quota.prefix).map_or_default(|(_, earlier)| *earlier);
             let total = earlier.plus(*change);
             let if_growing = |own: i64, total: i64| if own > 0 { total } else { 0 };
             quota.check(Usage {

@@ -148,7 +148,7 @@ impl Blobs {
                 write_public(session, &current.key, true);
             }
             reply.moved_to = moved_to(&request, &current);
-            Ok(wire::CommitBlobResponse { before: Some(made).filter(|_| !before.is_empty()), ..reply })
+            Ok(wire::CommitBlobResponse { before: (!before.is_empty()).then_some(made), ..reply })
         };
         let committed = self.change_keys(id, plan).await;
         // A commit that timed out may have applied too.
@@ -199,7 +199,7 @@ impl Blobs {
             return Vec::new();
         }
         let open = self.transactions.get(sealed.transaction).filter(|open| open.segment == sealed.id);
-        open.map(|open| open.written_places(sealed)).unwrap_or_default()
+        open.map_or_default(|open| open.written_places(sealed))
     }
 
     pub(super) fn close_transactions(&self, client: SessionId, request: &CommitRequest) {

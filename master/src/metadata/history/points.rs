@@ -105,7 +105,7 @@ pub(super) fn list_versions(
         wire::KeyVersion { snapshots, ..version }
     };
     let with_target = |version: Version| {
-        let renamed_to = renamed_to(state, &version)?.as_ref().map(Key::to_string).unwrap_or_default();
+        let renamed_to = renamed_to(state, &version)?.as_ref().map_or_default(Key::to_string);
         Ok(wire::KeyVersion { renamed_to, ..version.into() })
     };
     let former = former.into_iter().map(with_target).collect::<Result<Vec<_>, StateError>>()?;

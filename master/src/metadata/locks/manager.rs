@@ -231,7 +231,7 @@ impl LockManager {
             let held = self.wide.lock().in_use(entry.record.file, &recorded);
             for holder in held.holders {
                 let found = state.message::<SessionRecord>(&keys::session(SessionId(holder.session)))?;
-                let SessionRecord { host, purpose, .. } = found.map(|found| found.record).unwrap_or_default();
+                let SessionRecord { host, purpose, .. } = found.map_or_default(|found| found.record);
                 holders.push(wire::LockHolder { session: holder.session, host, purpose, locks: holder.locks });
             }
             Ok(wire::ListLocksResponse { holders })

@@ -245,7 +245,7 @@ fn status_of(
         running: in_memory.running.min(waiting),
         failed: state.queue_count(id, QueueCounter::Failed)?,
         dropped: state.queue_count(id, QueueCounter::Dropped)?,
-        oldest_key: oldest.map(|position| position.key.to_owned()).unwrap_or_default(),
+        oldest_key: oldest.map_or_default(|position| position.key.to_owned()),
         oldest_age_ms: oldest.map_or(0, |position| now_ms.saturating_sub(position.due_ms)),
         adds_existing: is_filling(state, id)?,
         ..in_memory

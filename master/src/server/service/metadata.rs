@@ -35,7 +35,7 @@ impl LeaderService {
     fn leader(&self) -> Result<wire::GetLeaderResponse, Failure> {
         let view = self.gate.leadership().dependencies().store.view()?;
         let lease = State(view.as_ref()).lease()?;
-        let address = lease.as_ref().map(|lease| lease.address.clone()).unwrap_or_default();
+        let address = lease.as_ref().map_or_default(|lease| lease.address.clone());
         Ok(wire::GetLeaderResponse { lease, address })
     }
 }

@@ -53,7 +53,7 @@ pub(super) struct ClockRecord {
 
 impl ClockRecord {
     pub(super) fn read(state: &State<'_>) -> Result<Self, StateError> {
-        Ok(state.message(keys::CLOCK)?.map(|found| found.record).unwrap_or_default())
+        Ok(state.message(keys::CLOCK)?.map_or_default(|found| found.record))
     }
 
     pub(super) fn write(&self, session: &mut StoreSession) {

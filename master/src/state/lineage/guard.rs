@@ -368,7 +368,7 @@ fn recorded_cluster_epoch(state: &State<'_>) -> Result<u64, StateError> {
 
 fn recorded_lineage(state: &State<'_>) -> Result<Lineage, StateError> {
     let found = state.message::<LineageRecord>(keys::LINEAGE)?;
-    Ok(found.map(|found| Lineage::from_record(found.record)).unwrap_or_default())
+    Ok(found.map_or_default(|found| Lineage::from_record(found.record)))
 }
 
 fn plan_election(session: &mut StoreSession, own: &ElectionRecord) -> Result<(), Failure> {

@@ -295,7 +295,7 @@ impl VersionEdit {
 
     /// Returns the change in the usage of the key's noncurrent versions.
     pub(crate) fn usage(&self) -> Usage {
-        let of = |version: Option<&ObjectVersion>| version.map(ObjectVersion::usage).unwrap_or_default();
+        let of = |version: Option<&ObjectVersion>| version.map_or_default(ObjectVersion::usage);
         let changes = self.records.values().map(|one| of(one.after.as_ref()).minus(of(one.before.as_ref())));
         changes.fold(Usage::default(), Usage::plus)
     }

@@ -188,7 +188,7 @@ impl<'a> Derivation<'a> {
 
     fn add_segment(&mut self, segment: &Segment) -> Result<(), StateError> {
         let (id, mut holders) = (segment.id.as_bytes(), Vec::new());
-        let kept = unless_damaged(self.state.trim(segment))?.flatten().map(|trim| trim.chunks).unwrap_or_default();
+        let kept = unless_damaged(self.state.trim(segment))?.flatten().map_or_default(|trim| trim.chunks);
         for (index, chunk) in segment.chunks.iter().enumerate() {
             let bytes = kept.get(index).map_or(chunk.length_bytes, |kept| kept.length_bytes);
             if let Some(place) = chunk.place {

@@ -112,7 +112,7 @@ impl<'a> State<'a> {
             SegmentSet::At(_) | SegmentSet::WithHoles => self.has_totals()?,
         };
         let prefix = if is_indexed { set.prefix() } else { SegmentSet::All.prefix() };
-        let start = after.map(|id| [&prefix[..], id.as_bytes(), &[0]].concat()).unwrap_or_default();
+        let start = after.map_or_default(|id| [&prefix[..], id.as_bytes(), &[0]].concat());
         let found = self.page(&prefix, &start, limit)?;
         let mut page = SegmentPage { segments: Vec::new(), next: None };
         for (at, stored) in &found {

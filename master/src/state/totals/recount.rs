@@ -93,7 +93,7 @@ impl Recount {
             }
         }
         self.records += page.len() as u64;
-        self.next = page.get(STEP_RECORDS - 1).map(|(last, _)| keys::successor(last)).unwrap_or_default();
+        self.next = page.get(STEP_RECORDS - 1).map_or_default(|(last, _)| keys::successor(last));
         self.phase += usize::from(self.next.is_empty());
         Ok(Some(wrong))
     }

@@ -62,7 +62,7 @@ impl Model {
             Operation::If { key, expected } => return self.is(key, expected),
             Operation::Delete { key } => drop(self.0.remove(key)),
             Operation::Append { key, suffix } => {
-                let mut value = self.0.get(key).map(|stored| stored.value.to_vec()).unwrap_or_default();
+                let mut value = self.0.get(key).map_or_default(|stored| stored.value.to_vec());
                 value.extend_from_slice(suffix);
                 self.set(key, value, index);
             }

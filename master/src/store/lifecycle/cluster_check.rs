@@ -83,7 +83,7 @@ fn decide(others: &[PeerCluster]) -> ClusterCheck {
 }
 
 fn mismatch_message(own: &Introduction, theirs: &str) -> String {
-    let (id, ours) = (own.member.id, own.cluster.as_ref().map(ClusterId::to_string).unwrap_or_default());
+    let (id, ours) = (own.member.id, own.cluster.as_ref().map_or_default(ClusterId::to_string));
     format!(
         "the directory of master {id} belongs to cluster {ours}, but the other masters belong to cluster \
          {theirs}: restore this master's own directory, or empty this one and add the master under a new id"

@@ -49,7 +49,7 @@ impl CatchUps {
         self.transfers.lock().get(&master).map_or_else(MasterLag::default, |transfer| {
             let sent_bytes = *transfer.position.borrow();
             let failure = transfer.failure.as_ref().filter(|(_, reached)| sent_bytes <= *reached);
-            let failure = failure.map(|(why, _)| why.clone()).unwrap_or_default();
+            let failure = failure.map_or_default(|(why, _)| why.clone());
             MasterLag { entries: 0, sent_bytes, snapshot_bytes: transfer.total_bytes, failure }
         })
     }

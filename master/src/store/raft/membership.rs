@@ -153,7 +153,7 @@ impl Group {
                 let is_settled = {
                     let metrics = metrics.borrow_and_update();
                     let membership = metrics.membership_config.membership();
-                    membership.get_joint_config().len() <= 1 && membership.learner_ids().next().is_none()
+                    membership.get_joint_config().len() <= 1 && membership.non_write_voter_ids().next().is_none()
                 };
                 if let Err(error) = group.reconcile_once().await {
                     tracing::warn!(%error, "cannot complete the membership change; retrying");
@@ -191,7 +191,7 @@ impl Group {
         }
         let last = metrics.last_log_index.unwrap_or(0);
         let matched = metrics.replication.unwrap_or_default();
-        let learners = membership.membership().learner_ids();
+        let learners = membership.membership().non_write_voter_ids();
         let received = metrics.heartbeat.unwrap_or_default();
         let caught_up = |id: &u64| {
             let matched = matched.get(id).and_then(|log_id| log_id.as_ref()).map(|log_id| log_id.index);

@@ -40,7 +40,7 @@ impl PartialSnapshot {
     /// Resumes the snapshot of `header`, or else replaces the kept one with a new directory in `incoming`.
     pub(crate) fn begin(self: &Arc<Self>, incoming: &Path, header: wire::SnapshotHeader) -> Result<(), ReceiveError> {
         let wire::SnapshotHeader { meta, files, omitted_bytes, .. } = header;
-        let snapshot_id = meta.map(|meta| meta.snapshot_id).unwrap_or_default();
+        let snapshot_id = meta.map_or_default(|meta| meta.snapshot_id);
         self.update(|kept| {
             let same = kept.filter(|kept| kept.progress.snapshot_id == snapshot_id && kept.files == files);
             let received_bytes = same.as_ref().map_or(0, |same| same.progress.received_bytes);

@@ -133,7 +133,7 @@ impl ChunkRecord {
                 family: bulk.family,
                 first_stripe: bulk.first.stripe,
                 first_row: bulk.first.row,
-                pack: bulk.packed.map(|member| member.pack.to_wire()).unwrap_or_default(),
+                pack: bulk.packed.map_or_default(|member| member.pack.to_wire()),
                 packed_bytes: bulk.packed.map_or(0, |member| member.bytes),
             }),
         };

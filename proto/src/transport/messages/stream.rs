@@ -138,7 +138,7 @@ mod tests {
         let body = response_body(stream::iter(sent.clone().map(Ok)), LIMIT_BYTES);
         let read =
             Streaming::new_response(ProstDecoder::<GetChunkResponse>::default(), body, StatusCode::OK, None, None);
-        assert!(read.try_collect::<Vec<_>>().await.unwrap() == sent);
+        assert_eq!(read.try_collect::<Vec<_>>().await.unwrap(), sent);
     }
 
     #[tokio::test]

@@ -134,7 +134,7 @@ impl Worker {
 
     async fn check_appends(&mut self, slot: u64) -> Result<Tally, KvError> {
         let found = self.client.get(&self.append_key(slot)).await?;
-        let value = found.map(|entry| entry.value).unwrap_or_default();
+        let value = found.map_or_default(|entry| entry.value);
         let appended: Range<u64> = slot * APPENDS_PER_KEY..self.appends.min((slot + 1) * APPENDS_PER_KEY);
         tally(self.id, appended, &value)
             .ok_or_else(|| KvError::wrong("get", "the value contains bytes that were never appended"))

@@ -185,6 +185,6 @@ fn finding(versions: &[Version], permitted: &[usize], read: &Read) -> Finding {
     };
     let newest = permitted.iter().rev().take(MAX_PRINTED_VERSIONS);
     let expected: Vec<String> = newest.map(|index| versions[*index].change.to_string()).collect();
-    let origin = origin.map(|origin| format!(", from {}", origin.change)).unwrap_or_default();
+    let origin = origin.map_or_default(|origin| format!(", from {}", origin.change));
     read_finding(kind, read, &expected.join(" or "), format!("{}{origin}", read.seen))
 }

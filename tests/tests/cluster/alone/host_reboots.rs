@@ -70,7 +70,7 @@ fn open_files_survive_a_power_cut_or_clean_stop_of_each_host() {
 /// Waits until a host is dead and every open file has all its chunks on the other hosts.
 fn wait_until_restored(cluster: &HostCluster) {
     wait::until_true_polling_slowly("the open files are restored", COMMAND_DEADLINE, || {
-        let nodes = cluster.try_status().map(|status| status.nodes).unwrap_or_default();
+        let nodes = cluster.try_status().map_or_default(|status| status.nodes);
         nodes.iter().filter(|node| node.state == "dead").count() == NODES_PER_HOST
             && !cluster.run(&["status", "--json"]).expect_success().text().contains("open_files_")
     });

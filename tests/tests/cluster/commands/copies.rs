@@ -233,14 +233,14 @@ fn interrupted_copy_is_completed_by_the_same_command() {
     let done = keys("first").lines().count() as u64;
     let report: Value = run(&cluster, "cp -r tree first --json").expect_success().json();
     assert!(report["files"] == 1_u64 << doublings && report["unchanged"].as_u64() >= Some(done), "{report}");
-    assert!(keys("first") == all);
+    assert_eq!(keys("first"), all);
 
     // The copy has the state at its start, although no history keeps that. The removed key is the last to be copied.
     run_all(&cluster, &["settings set --history off"]);
     let mut running = start("second");
     run_all(&cluster, &["rm tree/f"]);
     assert!(running.wait_for_exit(DEADLINE).success(), "{}", running.read_log());
-    assert!(keys("second") == all);
+    assert_eq!(keys("second"), all);
     assert_eq!(run(&cluster, "cat second/f").expect_success().stdout, fs::read("/etc/passwd").unwrap());
     assert!(cluster.fsck(&[]).ok);
 }

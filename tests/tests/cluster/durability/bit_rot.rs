@@ -111,8 +111,8 @@ fn flip_bits(cluster: &DevCluster, nodes: &[&str], count: u32) {
         .collect();
     let bits: u64 = tables.iter().map(|(_, bits)| bits).sum();
     let numbers = workload::random_bytes(7, (FLIPS_BY_TABLE + count as usize) * 8);
-    for (flipped, number) in numbers.chunks_exact(8).enumerate() {
-        let number = u64::from_le_bytes(number.try_into().unwrap());
+    for (flipped, number) in numbers.as_chunks::<8>().0.iter().enumerate() {
+        let number = u64::from_le_bytes(*number);
         if flipped < FLIPS_BY_TABLE {
             let (path, bits) = &tables[(number >> 48) as usize % tables.len()];
             flip(path, number % bits);

@@ -124,7 +124,7 @@ pub(super) fn check(subject: &mut Subject, before: Option<&Model>, model: &Model
         return;
     }
     check_listing(subject, model, if before.is_some() { ONE_PAGE } else { 1 });
-    let known = before.map(|before| before.versions_in("")).unwrap_or_default();
+    let known = before.map_or_default(|before| before.versions_in(""));
     for (key, version, is_latest) in model.versions_in("").into_iter().filter(|listed| !known.contains(listed)) {
         let Some(file) = &version.file else { continue };
         check_version(subject, key, version, file);

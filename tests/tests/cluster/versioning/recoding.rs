@@ -60,7 +60,7 @@ fn locked_versions_without_redundancy_degrade_the_cluster_until_they_are_recoded
     assert!(refused.text().contains("2 cannot get this layout while locked"), "{refused}");
     cluster.wait_clean(DEADLINE);
     cluster.kill("node-1");
-    assert!(versions(&cluster) == before);
+    assert_eq!(versions(&cluster), before);
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn drain_recodes_the_versions_that_do_not_fit_the_remaining_nodes() {
     wait::until_true("the node is empty", DEADLINE, || cluster.run(&["node", "remove", "node-1", "--yes"]).succeeded());
     cluster.wait_clean(DEADLINE);
     cluster.kill("node-2");
-    assert!(versions(&cluster) == before);
+    assert_eq!(versions(&cluster), before);
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn retirement_lowers_the_tolerance_only_on_request_and_never_for_locked_data() {
     s3.set_legal_hold("vault/a", &held, false).unwrap();
     assert_refused(&["node-1"], "again with --accept-lower-tolerance");
     cluster.run(&["server", "retire", "node-1", "--yes", "--accept-lower-tolerance"]).expect_success();
-    assert!(versions(&cluster) == before);
+    assert_eq!(versions(&cluster), before);
 
     cluster.run(&["snapshot", "create", "kept", "--lock", "1d", "--yes"]).expect_success();
     cluster.run(&["settings", "set", "--layout", "1+0"]).expect_success();
@@ -158,7 +158,7 @@ fn recoding_is_adopted_after_a_restore_of_older_metadata() {
     cluster.run(&["orphans", "adopt", "--all"]).expect_success();
     cluster.run(&["orphans", "delete", "--yes"]).expect_success();
     cluster.wait_clean(DEADLINE);
-    assert!(versions(&cluster) == before);
+    assert_eq!(versions(&cluster), before);
 }
 
 #[test]
@@ -226,7 +226,7 @@ fn interrupted_recoding_leaves_no_chunks_and_decodes_missing_cells() {
     cluster.run(&["recode", "vault/a", "--layout", "1+1"]).expect_success();
     cluster.dev_start("node-1").expect_success();
     cluster.wait_clean(DEADLINE);
-    assert!(versions(&cluster) == before);
+    assert_eq!(versions(&cluster), before);
     wait::until_true("only the new chunks remain", DEADLINE, || cluster.stored_chunks() == 4);
 }
 

@@ -37,7 +37,7 @@ impl Fault {
     }
 
     pub(super) fn of_connection(error: &reqwest::Error) -> Self {
-        let cause = quote(&causes(error).last().map(ToString::to_string).unwrap_or_default());
+        let cause = quote(&causes(error).last().map_or_default(ToString::to_string));
         if cause.contains("certificate") { Self::Certificate(cause) } else { Self::Network(cause) }
     }
 

@@ -217,7 +217,7 @@ pub(super) fn restore_text(report: &RestoreReport, versions: VersionCounts) -> S
 /// Returns a further line for a result, which repeats `--keep-for` in words.
 pub(super) fn keep_for_text(keep_for: Option<&KeepFor>) -> String {
     let time = keep_for.and_then(|keep_for| keep_for.time().ok());
-    time.map(|time| format!("\nbackups are kept for {}", duration_in_words(time))).unwrap_or_default()
+    time.map_or_default(|time| format!("\nbackups are kept for {}", duration_in_words(time)))
 }
 
 /// Reports why `create` has deleted no old backup.

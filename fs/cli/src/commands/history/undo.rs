@@ -261,7 +261,7 @@ impl UndoArguments {
     fn command(&self, place: &Place<'_>, number: u64) -> String {
         let flags = [(self.all, "--all "), (self.overwrite, "--overwrite "), (self.no_undo, "--no-undo ")];
         let flags: String = flags.into_iter().filter_map(|(is_set, flag)| is_set.then_some(flag)).collect();
-        let pause = self.pause.map(|pause| format!("--pause {}ms ", pause.as_millis())).unwrap_or_default();
+        let pause = self.pause.map_or_default(|pause| format!("--pause {}ms ", pause.as_millis()));
         format!("cairn undo --change {number} --yes {flags}{pause}{}", place.operand())
     }
 

@@ -212,7 +212,7 @@ fn table(lines: impl Iterator<Item = VersionLine>, name: &Name) -> String {
     let mut table = plain_table(&["AT", "SIZE", "MODIFIED", "WRITTEN BY", "END", "ENDED AT", "ENDED BY", "SNAPSHOTS"]);
     for line in lines {
         let modified = line.mtime.split_once('.').map_or(line.mtime.clone(), |(seconds, _)| format!("{seconds}Z"));
-        let target = line.renamed_to.map(|key| format!(" to {}", name.name(&key))).unwrap_or_default();
+        let target = line.renamed_to.map_or_default(|key| format!(" to {}", name.name(&key)));
         table.add_row([
             Cell::new(line.at),
             number(line.size),

@@ -59,7 +59,7 @@ pub(super) async fn run(
 /// Logs a warning in each period in which the automatic backups may be stored in this cluster. One check at startup
 /// would precede the mount.
 async fn watch_backup_target(config: &Config, store: Weak<ReplicatedStore>) -> Infallible {
-    let Some(dir) = &config.backup.dir else { return std::future::pending().await };
+    let Some(dir) = &config.backup.dir else { match std::future::pending::<Infallible>().await {} };
     loop {
         if let Some(target) = MountedTarget::find(dir).await
             && let Some(warning) = store.upgrade().and_then(|store| target.warning(store.cluster()?))

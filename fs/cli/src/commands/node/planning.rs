@@ -42,5 +42,5 @@ pub(super) fn describe(plan: &PlanProgress) -> String {
 
 /// Returns the clause for a remaining time, if that is known.
 pub(super) fn time_left(eta_s: Option<u64>) -> String {
-    eta_s.map(|seconds| format!(", {} left", duration(seconds))).unwrap_or_default()
+    eta_s.map_or_default(|seconds| format!(", {} left", duration(seconds)))
 }

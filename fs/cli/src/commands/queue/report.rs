@@ -159,7 +159,7 @@ impl QueueDetails {
 fn file_table(title: &str, files: &[FileLine], count: u64) -> Option<String> {
     let mut table = plain_table(&[title, "EVENT", "CHANGED", "FAILURES", "LAST ERROR"]);
     for file in files {
-        let version = file.version_id.as_ref().map(|id| format!(" ({id})")).unwrap_or_default();
+        let version = file.version_id.as_ref().map_or_default(|id| format!(" ({id})"));
         table.add_row([
             Cell::new(format!("{}{version}", console::name(&file.key))),
             Cell::new(if file.running { format!("{}, running", file.event) } else { file.event.to_owned() }),

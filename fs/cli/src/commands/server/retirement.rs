@@ -101,7 +101,7 @@ impl RetirementReport {
             );
         }
         let masters = plural(self.masters.len() as u64, "master");
-        let layout = self.layout.map(|layout| format!(", and give new files the layout {layout}")).unwrap_or_default();
+        let layout = self.layout.map_or_default(|layout| format!(", and give new files the layout {layout}"));
         let recoded = (self.recoded_chunks > 0).then(|| {
             format!(
                 "the files of {} do not fit the remaining disks, and are recoded",

@@ -30,7 +30,7 @@ fn check_example(line: &str, path: &[&str]) -> Result<(), String> {
 
 /// Checks the heading and every example line at the end of a command's help.
 fn check_help(command: &Command, path: &[&str]) -> Result<(), String> {
-    let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+    let help = command.get_after_help().map_or_default(ToString::to_string);
     let mut lines = help.lines().skip_while(|line| !line.starts_with("Example"));
     let heading = lines.next();
     let examples: Vec<&str> = lines.collect();

@@ -248,7 +248,7 @@ impl Namespace {
 
     /// Returns the inodes through which `file` is in use although `key` does not refer to them.
     fn used_elsewhere(&self, key: &Key, file: u64) -> Vec<(Inode, InodeFile)> {
-        let mut used = Inode::of_file(file).map(|home| self.inodes.in_use(home)).unwrap_or_default();
+        let mut used = Inode::of_file(file).map_or_default(|home| self.inodes.in_use(home));
         used.retain(|(_, node)| match node {
             InodeFile::Session(session) if session.has_ended() || session.has_failed() => false,
             InodeFile::Session(session) if session.name().is_displaced => true,

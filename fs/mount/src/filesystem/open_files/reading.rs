@@ -74,7 +74,7 @@ impl OpenFiles {
                 self.names.expire_name(&session.key());
                 Ok(None)
             }
-            read => Ok(Some(read?).filter(|_| is_still_shown)),
+            read => Ok(is_still_shown.then_some(read?)),
         }
     }
 

@@ -100,7 +100,7 @@ impl FileSystem {
     pub(crate) fn computed_attribute_names(&self, inode: Inode) -> Vec<&'static str> {
         // The kernel allows no attribute in the namespace `user` on a link or a special file.
         let file = self.inodes.attributes(inode).ok().filter(|file| file.attributes.is_regular());
-        file.map(|file| computed_names(file.size_bytes > file.hole_bytes)).unwrap_or_default()
+        file.map_or_default(|file| computed_names(file.size_bytes > file.hole_bytes))
     }
 
     async fn attribute_owner(&self, inode: Inode) -> Result<AttributeOwner, FsError> {

@@ -174,7 +174,8 @@ impl FileSystem {
         let guest = match handle {
             Some(Handle::Reader { inode: read, reader, .. }) if reader.is_guest() => *read,
             Some(Handle::Writer(writer)) if !writer.role.appends() && !self.inodes.shows(inode, &writer.session) => {
-                return Ok(Some(writer.session.file_attributes()).filter(|_| !writer.session.has_failed()));
+                let file = writer.session.file_attributes();
+                return Ok((!writer.session.has_failed()).then_some(file));
             }
             Some(_) => return Ok(None),
             None => {

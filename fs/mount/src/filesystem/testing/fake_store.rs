@@ -195,7 +195,7 @@ impl FakeStore {
     }
 
     pub(crate) fn extents(&self, key: &str) -> Vec<Extent> {
-        self.0.lock().keys.get(&key_of(key)).map(|(_, stored)| stored.extents.clone()).unwrap_or_default()
+        self.0.lock().keys.get(&key_of(key)).map_or_default(|(_, stored)| stored.extents.clone())
     }
 
     pub(crate) fn killed_by(&self, key: &str) -> Option<u32> {

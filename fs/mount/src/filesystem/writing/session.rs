@@ -220,7 +220,7 @@ impl WriteSession {
     pub(crate) fn new(number: u64, inode: Inode, opening: SessionParams, claim: QuotaClaim) -> Self {
         let SessionParams { contents, key, precondition, attributes, shown_inode, new_file, reservation, .. } = opening;
         let stored = opening.stored.map(|stored| stored.entry);
-        let stored_changed = opening.stored.map(|stored| stored.changed).unwrap_or_default();
+        let stored_changed = opening.stored.map_or_default(|stored| stored.changed);
         let committed = if let Precondition::Blob(blob) = precondition { Some(blob) } else { None };
         let only_appends = precondition != Precondition::Absent && (stored.is_none() || committed.is_some());
         let failure = Arc::new(OnceLock::new());

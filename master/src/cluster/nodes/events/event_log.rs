@@ -22,7 +22,7 @@ impl EventLog {
     /// log being unchanged.
     pub(in crate::cluster::nodes) fn read(state: State<'_>, node: NodeId) -> Result<Self, StateError> {
         let found = state.message::<NodeEventsRecord>(&keys::node_events(node))?;
-        Ok(Self(found.map(|found| found.record).unwrap_or_default()))
+        Ok(Self(found.map_or_default(|found| found.record)))
     }
 
     /// Appends events to a node's log, with the timestamp `at_ms`.

@@ -45,7 +45,7 @@ impl SlownessMonitor {
             if matches!(self.nodes.state_of(member), NodeState::Dead | NodeState::Removed) {
                 return None;
             }
-            let traffic = member.health.stats().map(|stats| stats.volatile.traffic).unwrap_or_default();
+            let traffic = member.health.stats().map_or_default(|stats| stats.volatile.traffic);
             Some((member.locality(), member.node.id, traffic.read_bytes.saturating_add(traffic.written_bytes)))
         });
         let mut members: HashMap<Datacenter, Vec<(NodeId, u64)>> = HashMap::new();

@@ -52,7 +52,7 @@ impl KeyChanges {
         let (key, edits) = (edit.key(), std::slice::from_ref(edit));
         let (old, new) = (State(session).stamped_entry(key)?, edit.latest().and_then(|latest| latest.entry));
         if old != new {
-            let user_attributes = edit.latest().map(|latest| latest.user_attributes.clone()).unwrap_or_default();
+            let user_attributes = edit.latest().map_or_default(|latest| latest.user_attributes.clone());
             return self.apply_with_edits(session, &[KeyUpdate { key, old, new }], &[user_attributes], edits, cause);
         }
         self.apply_with_edits(session, &[], &[], edits, cause)

@@ -13,7 +13,7 @@ impl Cluster {
     pub(in crate::store::cluster_tests) fn header(&self, from: usize, to: usize) -> wire::RaftHeader {
         let (sender, target) = (self.store(from), self.store(to));
         wire::RaftHeader {
-            cluster: sender.cluster().map(ClusterId::to_wire).unwrap_or_default(),
+            cluster: sender.cluster().map_or_default(ClusterId::to_wire),
             target: self.members[to].id,
             target_disk: target.master_id().to_wire(),
             sender: self.members[from].id,

@@ -36,7 +36,7 @@ fn copies_and_finished_backups_survive_a_power_cut() {
     fixture.backup("create", &["--keep", "1"]).expect_success();
     disk.cut(&[], ProcessState::Stopped);
     fixture.backup("verify", &[]).expect_success();
-    assert!(fixture.saved_contents() == files);
+    assert_eq!(fixture.saved_contents(), files);
 }
 
 #[test]

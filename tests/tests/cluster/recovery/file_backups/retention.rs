@@ -24,7 +24,7 @@ fn unreadable_file_is_reported_and_its_earlier_version_is_kept() {
     let partial = fixture.backup("create", &["--keep", "1", "--json"]).expect_code(5);
     assert_stderr_contains(&partial, "\"a-scratch\" was not saved");
     assert_eq!(partial.json::<Value>()["unsaved"], json!(["a-scratch"]));
-    assert!(fixture.saved_contents() == good);
+    assert_eq!(fixture.saved_contents(), good);
     fixture.backup("prune", &["--keep", "1", "--yes"]).expect_success();
     assert_eq!(fixture.lists().len(), 2);
     assert_stderr_contains(&fixture.backup("verify", &[]).expect_code(5), "a-scratch");

@@ -21,7 +21,7 @@ struct LeakDetector(Vec<String>);
 
 impl LeakDetector {
     fn new(body: &str, encoded: &str) -> Self {
-        let parts = |text: &str| text.as_bytes().chunks_exact(PART).map(<[u8]>::to_vec).collect::<Vec<_>>();
+        let parts = |text: &str| text.as_bytes().as_chunks::<PART>().0.iter().map(Vec::from).collect::<Vec<_>>();
         let parts = [parts(&body.replace('\n', "")[PUBLIC_START..]), parts(encoded)].concat();
         let forms = |part: Vec<u8>| [format!("{part:?}").replace(['[', ']'], ""), String::from_utf8(part).unwrap()];
         Self(parts.into_iter().flat_map(forms).collect())

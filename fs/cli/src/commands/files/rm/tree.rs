@@ -94,7 +94,7 @@ impl TreeRemoval<'_> {
         let deletion = format!("this would permanently delete {} ({})", plural(current, "key"), size(bytes));
         Ok(if self.purges {
             let objects = count_versions(VersionsOf::Prefix(prefix).recorded(self.client)).await?;
-            let noncurrent = objects.text().map(|text| format!(" ({text})")).unwrap_or_default();
+            let noncurrent = objects.text().map_or_default(|text| format!(" ({text})"));
             let locked = locked_suffix(objects);
             format!("{deletion} and {}, with all their versions{noncurrent}{locked}", plural(former, "former key"))
         } else {

@@ -33,7 +33,7 @@ impl TreeReport {
         let Counts { created, changed, deleted } = self.counts;
         let moved = if self.moved_keys == 0 { String::new() } else { format!(", {} moved back", self.moved_keys) };
         let failed = if self.failed_keys == 0 { String::new() } else { format!(", {} failed", self.failed_keys) };
-        let undo = self.undo.as_ref().map(|undo| format!("; the previous state is {undo}")).unwrap_or_default();
+        let undo = self.undo.as_ref().map_or_default(|undo| format!("; the previous state is {undo}"));
         format!("{} restored, {changed} changed, {deleted} deleted{moved}{failed}{undo}", plural(created, "key"))
     }
 }
@@ -85,7 +85,7 @@ async fn preview_or_apply(
             format!("to apply: {}", command(revert, name, &report.at, waives_undo))
         })?;
         let Counts { created, changed, deleted } = report.counts;
-        let (created, risk) = (plural(created, "key"), undo.err().map(|risk| format!("; {risk}")).unwrap_or_default());
+        let (created, risk) = (plural(created, "key"), undo.err().map_or_default(|risk| format!("; {risk}")));
         let moved =
             if report.moved_keys == 0 { String::new() } else { format!(", and move {} back", report.moved_keys) };
         return Err(Failure::Unconfirmed(format!(

@@ -60,7 +60,7 @@ pub(super) fn print_preview(report: &Report<'_>, settings: &[ReturningSetting], 
     console::line("")?;
     let mut preview = Preview::default();
     for ListedAction { action, key, from, .. } in &report.actions {
-        let source = from.map(|from| format!("{} -> ", given.printed(from))).unwrap_or_default();
+        let source = from.map_or_default(|from| format!("{} -> ", given.printed(from)));
         preview.add(action, format!("{source}{}", given.printed(key)));
     }
     for setting in settings {

@@ -140,8 +140,8 @@ impl Report {
         let mut rows = plain_table(&["PROBLEM", "OBJECT", "CHUNK", "NODE", "DETAIL", "NEXT STEP"]);
         for problem in self.problems.iter().take(MAX_PRINTED_PROBLEMS) {
             let ids = [&problem.key, &problem.blob, &problem.segment];
-            let subject = ids.into_iter().flatten().next().map(|subject| console::name(subject)).unwrap_or_default();
-            let version = problem.version_id.as_ref().map(|id| format!(" (version {id})")).unwrap_or_default();
+            let subject = ids.into_iter().flatten().next().map_or_default(|subject| console::name(subject));
+            let version = problem.version_id.as_ref().map_or_default(|id| format!(" (version {id})"));
             rows.add_row(vec![
                 Cell::new(problem.kind),
                 Cell::new(format!("{subject}{version}")),

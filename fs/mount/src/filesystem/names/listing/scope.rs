@@ -37,7 +37,7 @@ type Listed = (Key, FileAttributes, ListedObject);
 impl ListingScope<'_> {
     /// Returns the current change counters of files and directories.
     pub(super) fn stamps(&self) -> (ChangeStamp, DirectoryStamp) {
-        (self.names.kernel.stamp(), self.directories.map(DirectoryTable::stamp).unwrap_or_default())
+        (self.names.kernel.stamp(), self.directories.map_or_default(DirectoryTable::stamp))
     }
 
     /// Returns the request for the page after `after`.

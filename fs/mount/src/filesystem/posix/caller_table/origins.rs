@@ -131,7 +131,7 @@ impl KnownOrigin {
             command: command_number(lineage.hash()),
             works_in_bursts: typed.as_ref().map_or_else(|| lineage.is_server(), |job| job.was_interactive),
             has_terminal: lineage.process().terminal != 0,
-            invoker: lineage.invoker().map(|invoker| users.name_of(invoker)).unwrap_or_default(),
+            invoker: lineage.invoker().map_or_default(|invoker| users.name_of(invoker)),
             ancestry: Some(ancestry),
         });
         Some(Self { user, runs_commands: lineage.runs_commands(), job: typed, origin })

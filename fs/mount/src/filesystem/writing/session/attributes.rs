@@ -90,7 +90,7 @@ impl SessionState {
     pub(super) fn commit_attributes(&self) -> CommitAttributes {
         let (base, user_attributes) = self.user_attributes.clone().map(|pending| (pending.base, pending.new)).unzip();
         let merge = self.stored.map(|stored| AttributeMerge::new(stored.file, self.own_attributes, base));
-        let mut attributes = user_attributes.map(CommitAttributes::from).unwrap_or_default();
+        let mut attributes = user_attributes.map_or_default(CommitAttributes::from);
         (attributes.merge, attributes.replaces_unfinished) = (merge, self.saves.version());
         attributes
     }

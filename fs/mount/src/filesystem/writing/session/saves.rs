@@ -68,7 +68,7 @@ impl Saves {
 
     /// Returns the share of the quotas that the next save or commit frees.
     pub(super) fn usage(&self) -> Usage {
-        self.latest.as_ref().map(|save| save.usage).unwrap_or_default()
+        self.latest.as_ref().map_or_default(|save| save.usage)
     }
 }
 
@@ -228,7 +228,8 @@ impl SessionState {
             Some(Err(error)) => stopped(&format!("saving it failed: {error}")),
             None => stopped("it keeps its last commit"),
         };
-        Some(self.fail(error).await).filter(|_| has_data)
+        let error = self.fail(error).await;
+        has_data.then_some(error)
     }
 
     /// Saves the contents, or else stores them as a refused version, which needs neither state format 11 nor a quota
