@@ -61,7 +61,7 @@ enum Command {
     Master(master::MasterArguments),
     /// Run a storage node, or manage the cluster's nodes
     Node(node::NodeArguments),
-    /// List the sessions of clients, evict a client, or acknowledge lost writes
+    /// List or evict clients, or acknowledge their lost writes
     Client(client::ClientArguments),
     /// Run an S3 gateway
     ///

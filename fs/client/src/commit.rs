@@ -14,6 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_proto::ids::{BlobId, TransactionId};
 use cairn_proto::records::{Attributes, Key, KeyEntry, Precondition, Segment, StampedEntry, UserAttributes, VersionId};
+use cairn_proto::security::Right;
 use cairn_proto::transport::Method;
 use cairn_proto::wire::metadata_client::MetadataClient;
 use cairn_proto::wire::node_admin_client::NodeAdminClient;
@@ -227,6 +228,10 @@ impl Client {
         let Some(merge) = options.attribute_merge.as_ref().filter(|_| precondition != Precondition::Absent) else {
             return Ok(attributes);
         };
+        // A request that is refused would appear in the audit log.
+        if !self.connection.session().await?.may(Right::List, key) {
+            return Ok(attributes);
+        }
         match self.entry(key).await {
             Ok(Some(old)) if merge.applies_to(old.file) && old.attributes.is_regular() => {
                 Ok(merge.apply(old.attributes, attributes))

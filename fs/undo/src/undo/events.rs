@@ -86,7 +86,9 @@ impl Events {
                     _ = if event.after.is_some() { journals.insert(&event.key) } else { journals.remove(&event.key) };
                     true
                 };
-                marks[position] = is_protected && changes_in_place(event) && users.contains(&actor_of(event));
+                // SQLite gives a new journal the owner of its database.
+                let is_write = changes_in_place(event) || (event.key != *database && is_in_place(event));
+                marks[position] = is_protected && is_write && users.contains(&actor_of(event));
             }
         }
         marks
@@ -96,7 +98,11 @@ impl Events {
 /// Returns whether an event creates, writes or deletes a file, and is neither a rename nor a restore.
 fn changes_in_place(event: &ChangedKey) -> bool {
     let [old, new] = [event.before, event.after].map(|file| Some(file?.entry.blob));
-    old != new && event.moved_from.is_none() && event.moved_to.is_none() && !is_restore(event)
+    old != new && is_in_place(event)
+}
+
+fn is_in_place(event: &ChangedKey) -> bool {
+    event.moved_from.is_none() && event.moved_to.is_none() && !is_restore(event)
 }
 
 pub(super) fn actor_of(event: &ChangedKey) -> Actor<'_> {

@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
-use super::step::{Edit, Point, Setting, Step, Via, bucket_of, is_directory, parents};
+use super::step::{Edit, Point, Setting, Step, Via, is_directory, parents};
 use queue::Queue;
 pub(super) use queue::regular_contents;
 pub(super) use versions::Version;
@@ -194,9 +194,8 @@ impl Model {
             Step::Configure { key, setting, is_set } => self.configure(key, *setting, *is_set),
             Step::Remove { via: Via::S3, key } => self.remove_object(key),
             Step::Remove { key, .. } | Step::Expire(key) => self.remove(key),
-            Step::RemoveTree { via, directory } => {
-                self.remove_where(directory, |key| *via != Via::S3 || key != bucket_of(key));
-            }
+            Step::RemoveTree { via: Via::S3, directory } => self.remove_objects(directory),
+            Step::RemoveTree { directory, .. } => self.remove_where(directory, |_| true),
             Step::Purge(scope) => self.purge(scope),
             Step::Undelete { scope, at } => self.undelete(scope, *at),
             Step::Revert { scope, at } => {

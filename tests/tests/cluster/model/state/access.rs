@@ -35,16 +35,37 @@ impl Model {
         is_directory(key) && within(&self.files, key).keys().any(|other| other != key)
     }
 
-    /// Deletes `key` through S3, where a marker goes with the last key of its directory.
+    /// Returns whether `key` is a private directory in a bucket, and a file in it has versions.
+    fn protects_versions(&self, key: &str) -> bool {
+        let is_private = self.files.get(key).is_some_and(|marker| marker.mode & 0o055 != 0o055);
+        is_directory(key) && key != bucket_of(key) && is_private && !self.versions_in(key).is_empty()
+    }
+
+    /// Deletes `key` through S3, where a marker goes with the last key of its directory, or with its last version.
     pub(super) fn remove_object(&mut self, key: &str) {
-        if self.has_files(key) {
+        if self.has_files(key) || self.protects_versions(key) {
             self.set(key, self.files[key].clone());
             self.deferred.insert(key.to_owned());
             return;
         }
         self.remove(key);
-        if let Some(parent) = parents(key).last().filter(|it| self.deferred.contains(*it) && !self.has_files(it)) {
+        self.remove_deferred_parent(key);
+    }
+
+    pub(super) fn remove_deferred_parent(&mut self, key: &str) {
+        let is_due = |it: &&str| self.deferred.contains(*it) && !self.has_files(it) && !self.protects_versions(it);
+        if let Some(parent) = parents(key).last().filter(is_due) {
             self.remove(parent);
+        }
+    }
+
+    /// Deletes all keys of `directory` through S3, except a bucket's marker.
+    pub(super) fn remove_objects(&mut self, directory: &str) {
+        let kept: Vec<String> =
+            within(&self.files, directory).into_keys().filter(|it| self.protects_versions(it)).collect();
+        self.remove_where(directory, |key| key != bucket_of(key) && !kept.iter().any(|marker| marker == key));
+        for marker in &kept {
+            self.remove_object(marker);
         }
     }
 

@@ -146,6 +146,9 @@ impl Model {
                 None => self.remove(key),
             }
         }
+        if matches!(change, VersionChange::Destroy { .. }) {
+            self.remove_deferred_parent(key);
+        }
     }
 
     pub(super) fn destroy_versions(&mut self) {
