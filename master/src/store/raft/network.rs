@@ -1,3 +1,4 @@
+use std::collections::HashMap;
 use std::future::Future;
 use std::io;
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
     VoteRequest, VoteResponse,
 };
+use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -49,7 +51,12 @@ pub(crate) struct Network {
     me: u64,
     peers: Arc<Peers>,
     quorum_gate: Arc<QuorumLossGate>,
+    confirmed: Arc<Confirmations>,
 }
+
+/// For each peer, the highest log index that it has acknowledged to the leader with this vote. The clients share it,
+/// because the one for heartbeats can meet the loss of entries that the one for replication has sent.
+type Confirmations = Mutex<HashMap<u64, (Vote, u64)>>;
 
 /// The Raft RPC client for one peer.
 pub(crate) struct PeerClient {
@@ -60,8 +67,7 @@ pub(crate) struct PeerClient {
     quorum_gate: Arc<QuorumLossGate>,
     /// The open append stream. Dropped after any failed request.
     appends: Option<AppendStream>,
-    /// Highest log index that the peer has acknowledged to this client.
-    confirmed: u64,
+    confirmed: Arc<Confirmations>,
 }
 
 /// Error from an RPC to another master.
@@ -83,7 +89,7 @@ enum CallError {
 
 impl Network {
     pub(crate) fn new(me: u64, peers: Arc<Peers>, quorum_gate: Arc<QuorumLossGate>) -> Self {
-        Self { me, peers, quorum_gate }
+        Self { me, peers, quorum_gate, confirmed: Arc::default() }
     }
 }
 
@@ -98,7 +104,7 @@ impl RaftNetworkFactory<Types> for Network {
             peers: Arc::clone(&self.peers),
             quorum_gate: Arc::clone(&self.quorum_gate),
             appends: None,
-            confirmed: 0,
+            confirmed: Arc::clone(&self.confirmed),
         }
     }
 }
@@ -149,13 +155,30 @@ impl PeerClient {
         Err(older_release(format_args!("master {}", self.peer.name), &response.program))
     }
 
-    /// Detects a follower that has lost entries which it acknowledged earlier.
-    fn detect_log_rollback(&mut self, previous: u64, response: &AppendResult<Types>) {
+    fn confirmed_index(&self, vote: Vote) -> u64 {
+        self.confirmed.lock().get(&self.target).filter(|(leader, _)| *leader == vote).map_or(0, |(_, index)| *index)
+    }
+
+    /// Detects a follower that has lost entries which it had `confirmed` before `request` was sent.
+    fn detect_log_rollback(
+        &self,
+        request: &AppendEntriesRequest<Types>,
+        confirmed: u64,
+        response: &AppendResult<Types>,
+    ) {
+        let mut all = self.confirmed.lock();
         match response {
-            Ok(Some(accepted)) => self.confirmed = self.confirmed.max(accepted.index),
-            Err(AppendError::Conflict { .. }) if previous > 0 && previous <= self.confirmed => {
-                self.peers.record_log_rollback(self.target, self.confirmed);
-                self.confirmed = 0;
+            Ok(Some(accepted)) => {
+                let (vote, index) = all.entry(self.target).or_insert((request.vote, 0));
+                if *vote == request.vote {
+                    *index = accepted.index.max(*index);
+                } else if *vote < request.vote {
+                    (*vote, *index) = (request.vote, accepted.index);
+                }
+            }
+            Err(AppendError::Conflict { log_id, .. }) if (1..=confirmed).contains(&log_id.index) => {
+                self.peers.record_log_rollback(self.target, confirmed);
+                all.remove(&self.target);
             }
             _ => {}
         }
@@ -272,12 +295,14 @@ impl RaftNetworkV2<Types> for PeerClient {
             return Err(RPCError::Unreachable(Unreachable::new(&CallError::Paused)));
         }
         let message = append_to_wire(&request, self.header());
-        let previous = request.prev_log_id.map_or(0, |previous| previous.index);
+        let confirmed = self.confirmed_index(request.vote);
         if !request.entries.is_empty() {
             let response = self.append_by_stream(&request, message).await?;
-            self.detect_log_rollback(previous, &response);
+            self.detect_log_rollback(&request, confirmed, &response);
             let committed = request.leader_commit.map_or(0, |committed| committed.index);
-            self.peers.catch_ups.record_progress(self.target, committed.saturating_sub(self.confirmed));
+            self.peers
+                .catch_ups
+                .record_progress(self.target, committed.saturating_sub(self.confirmed_index(request.vote)));
             return Ok(response);
         }
         let asking = self.call((RPCTypes::AppendEntries, TrafficClass::Control), HEARTBEAT_TIMEOUT, async {
@@ -294,7 +319,7 @@ impl RaftNetworkV2<Types> for PeerClient {
             Ok(append_response_from_wire(&response, &request)?)
         });
         let response = asking.await?;
-        self.detect_log_rollback(previous, &response);
+        self.detect_log_rollback(&request, confirmed, &response);
         Ok(response)
     }
 
