@@ -102,6 +102,9 @@ pub(super) fn read(host: &dyn Host, argument: Option<&str>, role: Role) -> Resul
     if role == Role::Changed && walked.ends_in_link {
         return Err(format!("{subject} is a symbolic link; name its target, or change the link with rm or mv"));
     }
+    if role.creates() && walked.ends_in_link && walked.local == Local::Missing {
+        return Err(format!("{subject} is a symbolic link whose target is missing; name that target"));
+    }
     let is_top_level = walked.real == root && mount.bound == Path::new("") && mount.description.prefix.is_empty();
     if argument == Some("") && !is_top_level {
         return Err(format!("'' is ambiguous here; write . for this directory, or {KEY_SCHEME} for all keys"));

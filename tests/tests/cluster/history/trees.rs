@@ -90,7 +90,7 @@ preview = run("revert", "-r", "t[1]", "--at", good, code=2)
 assert "restore 2 keys, change 5 and delete 2" in preview and "t[1]/same" in preview, preview
 assert change("true") == bad
 put("secret/key", b"1"), run("revert", "-r", "secret", "--at", bad, "--yes"), run("rm", "--purge", "--yes", "secret/key")
-assert "''" in run("revert", "-r", "t", "--at", good, code=3)
+assert "s3://" in run("revert", "-r", "t", "--at", good, code=3)
 
 # Both states fill the quota. The first attempt lacks one byte.
 run("quota", "set", "t[1]/", "--keys", "7", "--bytes", "9B")

@@ -8,7 +8,7 @@ use clap::Args;
 use crate::arguments::history_point::SourceArguments;
 use crate::connection::ClusterArguments;
 use crate::keys::directory_note::suggest_recursive;
-use crate::names::{Name, Role, resolve_pair};
+use crate::names::{Name, Role, resolve, resolve_pair};
 use crate::output::console;
 
 /// Arguments of `cairn cp`.
@@ -48,7 +48,9 @@ impl CpArguments {
         let roles = if follows { [Role::Contents, Role::FileTarget] } else { [Role::Source, Role::Target] };
         let pair = [(self.source.as_str(), roles[0]), (self.target.as_str(), roles[1])];
         let (source, target) = resolve_pair(&mut self.cluster, pair).await?;
-        let copy = async |client: &Client| Box::pin(self.copy(client, &source, &target)).await;
+        // In a directory, the copy of a link has the name of the link.
+        let named = resolve(&mut self.cluster, &self.source, Role::Source).await?;
+        let copy = async |client: &Client| Box::pin(self.copy(client, (&source, named.text()), &target)).await;
         let (report, status) = self.cluster.with_client("cp", copy).await?;
         if report.failed > 0 {
             let (failed, copied) = (plural(report.failed, "key"), report.copied());
@@ -60,7 +62,12 @@ impl CpArguments {
         Ok(status)
     }
 
-    async fn copy(&self, client: &Client, source: &Name, target: &Name) -> Result<(CopyReport, ExitStatus), Failure> {
+    async fn copy(
+        &self,
+        client: &Client,
+        (source, named): (&Name, &str),
+        target: &Name,
+    ) -> Result<(CopyReport, ExitStatus), Failure> {
         if self.recursive && (source.may_be_directory() || self.version.at.point().is_some()) {
             let view = self.version.at.view(client, source.prefix()).await?;
             let exactness = self.version.at.exactness();
@@ -76,7 +83,7 @@ impl CpArguments {
         }
         let from = self.version.key_of(source)?;
         let is_exact = self.recursive && !target.has_directory_form();
-        let to = if is_exact { target.key()? } else { target.key_for(client, from.as_str()).await? };
+        let to = if is_exact { target.key()? } else { target.key_for(client, named).await? };
         if from == to {
             let why = "cannot copy a file onto itself; choose another target, or restore it with cairn revert";
             return Err(Failure::usage(why));

@@ -61,7 +61,7 @@ for seed in range(sized(3, 30)):
             if is_directory:
                 ours, theirs = [verb, "-r"], dict(mv=["mv", "-T"], cp=["cp", "-aT"])[verb]
             elif verb == "cp":
-                theirs = ["cp", "-a", "--remove-destination"]
+                theirs = ["cp", "-p"]
             # Cairn accepts a rename to the same name, and refuses more copies between a directory and its contents.
             ends = [os.path.realpath(f"{copy}/{path}") + "/" for path in (source, target)]
             is_nested = ends[0].startswith(ends[1]) or ends[1].startswith(ends[0])
