@@ -344,7 +344,7 @@ impl From<cairn_proto::records::InvalidKey> for ClientError {
     }
 }
 
-/// Wraps the error with the closest [`io::ErrorKind`]. [`io::Error::downcast`] returns the original.
+/// Wraps the error with the closest [`io::ErrorKind`]. `io::Error::downcast` returns the original.
 impl From<ClientError> for io::Error {
     fn from(error: ClientError) -> Self {
         let kind = match &error {

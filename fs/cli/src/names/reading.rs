@@ -93,7 +93,7 @@ pub(super) fn read(host: &dyn Host, argument: Option<&str>, role: Role) -> Resul
     })?;
     if mount.description.is_past {
         return Err(format!(
-            "{subject} is in a mount of a past state; use cat or cp, or write {KEY_SCHEME}KEY and --at"
+            "{subject} is in a mount of a past state; use the system's cat or cp, or write {KEY_SCHEME}KEY and --at"
         ));
     }
     if mount.is_read_only && (role.creates() || role == Role::Changed) {

@@ -18,7 +18,7 @@ const BUFFER_BYTES: usize = 256 << 10;
 ///
 /// It implements [`AsyncRead`], [`AsyncBufRead`] and [`AsyncSeek`], and keeps reading the same version if the key is
 /// overwritten or deleted. A failed read can be repeated. Each [`io::Error`] of a read wraps a
-/// [`ClientError`](crate::ClientError), which [`io::Error::downcast`] returns.
+/// [`ClientError`](crate::ClientError), which `io::Error::downcast` returns.
 #[non_exhaustive]
 pub struct AsyncBlobReader {
     reader: Arc<BlobReader>,

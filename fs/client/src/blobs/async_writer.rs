@@ -21,7 +21,7 @@ const BUFFER_BYTES: usize = 256 << 10;
 /// the key unchanged. Dropping it during the commit leaves the outcome unknown.
 ///
 /// A write error may be reported by a later call. From then on every call fails with that error, so a partial blob is
-/// never committed. Each [`io::Error`] wraps a [`ClientError`], which [`io::Error::downcast`] returns.
+/// never committed. Each [`io::Error`] wraps a [`ClientError`], which `io::Error::downcast` returns.
 #[non_exhaustive]
 #[must_use = "nothing is stored until the writer is committed"]
 pub struct AsyncBlobWriter {

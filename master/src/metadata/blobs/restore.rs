@@ -114,11 +114,12 @@ pub(super) fn plan_restore(
     plan_commit(session, &commit, &CommitContext { client: SessionId(0), ..context.clone() }, key_changes)
 }
 
-/// Keeps the `commit` of an unfinished version from opening the file to more users. An existing file keeps its owner
-/// and extended attributes, and the permissions that both have. A new one becomes private if a private directory no longer protects it.
+/// Keeps the `commit` of an unfinished version from opening the file to more users. An existing file gets the saved
+/// owner and the permissions that both have, and keeps its extended attributes. A new one becomes private if a private directory no longer protects it.
 fn keep_protection(state: &State<'_>, saved: &Version, commit: &mut CommitRequest) -> Result<(), Failure> {
     if let Some(current) = state.stamped_entry(&saved.key)?.filter(|found| found.entry.attributes.is_regular()) {
-        let mask = AttributeMask::MTIME.with(AttributeMask::PRIVILEGES);
+        let mask =
+            AttributeMask::MTIME.with(AttributeMask::PRIVILEGES).with(AttributeMask::UID).with(AttributeMask::GID);
         let mut merge = AttributeMerge::new(current.entry.file, mask, None);
         merge.narrows_mode = true;
         commit.attribute_merge = Some(merge);

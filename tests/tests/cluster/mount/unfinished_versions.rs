@@ -145,7 +145,9 @@ fn s113_restore_opens_no_file_and_asks_before_it_replaces_newer_contents() {
     run(r#"
 mount, process = start()
 put("secret", b"public"), put("rotated", b"old")
-os.fchmod(opened(f"{mount}/secret", b"secret"), 0o600), opened(f"{mount}/rotated", b"saved")
+secret = opened(f"{mount}/secret", b"secret")
+owner = 4321 if os.geteuid() == 0 else os.geteuid()
+os.fchown(secret, owner, -1), os.fchmod(secret, 0o600), opened(f"{mount}/rotated", b"saved")
 os.write(opened(f"{mount}/last", b""), b"last")
 until(lambda: all(map(unfinished, ("secret", "rotated", "last"))))
 process.kill()
@@ -153,6 +155,7 @@ until(lambda: status()["unfinished_versions"]["count"] == 3)
 left = {it["key"]: it for it in status()["unfinished_versions"]["first"]}
 follow(left["secret"]["restore"])
 assert stored("secret") == b"secret" and run("ls", "-l", "s3://secret").startswith("-rw-------")
+until(lambda: os.stat("secret").st_uid == owner)
 put("rotated", b"newer")
 assert "has changed since" in run("revert", "rotated", "--at", left["rotated"]["at"], code=2)
 assert stored("rotated") == b"newer"
@@ -174,7 +177,7 @@ for name, shown in ("private", "-rw-------"), ("open", "-rw-r--r--"):
 upload = subprocess.Popen([cairn, "put", "-", "s3://renamed/new"], stdin=subprocess.PIPE, stderr=subprocess.PIPE)
 # This exceeds the pipe's buffer, so the upload has begun.
 upload.stdin.write(bytes(1 << 20)), upload.stdin.flush()
-run("mv", "-r", "s3://renamed", "s3://moved")
+run("mv", "-r", "s3://renamed", "s3://moved"), put("renamed/", b"")
 assert b"was renamed" in upload.communicate()[1] and upload.returncode == 3 and stored("renamed/new") is None
 "#);
 }
@@ -185,9 +188,9 @@ fn s43_stopped_mount_loses_nothing_of_an_idle_database() {
 import sqlite3
 mount, process = start("commit=0")
 database = sqlite3.connect(f"{mount}/db", isolation_level=None)
-database.executescript("pragma journal_mode=wal; create table t(x); insert into t values (1)")
+database.executescript("pragma journal_mode=wal; pragma synchronous=normal; create table t(x); insert into t values (1)")
 output("umount", "--force", mount), process.wait()
-assert not status()["lost_writes"]
+assert not status()["lost_writes"] and not unfinished("db-wal")
 assert sqlite3.connect("db").execute("select x from t").fetchall() == [(1,)]
 os._exit(0)
 "#);

@@ -223,8 +223,10 @@ impl FileSystem {
     /// Commits the appends to open files, saves their other changes as unfinished versions, and lists everything that
     /// was not committed. `is_unused` means that all programs have closed their files. No operation may follow.
     pub(crate) async fn drain(&self, is_unused: bool) -> Drained {
-        let sessions = self.sessions.live().into_iter();
-        let draining: Vec<_> = sessions.map(|session| self.drain_session(session, is_unused)).collect();
+        // Decide for every log before its database is stopped, which would hide that database's changes.
+        let sessions = self.sessions.live().into_iter().map(|session| (self.is_committable_wal(&session), session));
+        let draining: Vec<_> =
+            sessions.map(|(is_wal, session)| self.drain_session(session, is_unused, is_wal)).collect();
         let outcomes: Vec<bool> = stream::iter(draining).buffer_unordered(CONCURRENT_COMMITS_LIMIT).collect().await;
         let committed = outcomes.into_iter().filter(|is_committed| *is_committed).count();
         let lost = self.losses().await;
@@ -232,8 +234,10 @@ impl FileSystem {
         Drained { committed, lost }
     }
 
-    async fn drain_session(&self, session: Arc<WriteSession>, is_unused: bool) -> bool {
-        Box::pin(self.stop_writers(&session, is_unused)).await;
+    async fn drain_session(&self, session: Arc<WriteSession>, is_unused: bool, is_wal: bool) -> bool {
+        if !is_wal {
+            Box::pin(self.stop_writers(&session, is_unused)).await;
+        }
         // The data of an unlinked file ends with its session.
         let is_copied = session.file_attributes().has_name || self.commit_links(&session).await.is_ok();
         self.files.drain_session(Arc::clone(&session)).await && is_copied && self.commit_links(&session).await.is_ok()

@@ -137,7 +137,7 @@ impl FileSystem {
 
     fn treatment(&self, session: &WriteSession, state: &SessionState, terms: &SaveTerms) -> Treatment {
         let is_usable = state.check().is_ok() && !state.is_unlinked() && session.was_opened();
-        let is_log = state.has_log_changes(session);
+        let is_log = state.has_log_changes(session) || self.is_committable_wal(session);
         // `job >result` keeps the old result until the job writes something.
         let is_requested = self.options.commits_all && (is_log || state.has_uncommitted_data());
         if !is_usable {

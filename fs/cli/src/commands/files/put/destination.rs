@@ -27,7 +27,7 @@ pub(super) struct Destination<'a> {
     /// The attributes that a replaced file keeps.
     pub(super) merge: AttributeMerge,
     /// The result of [`private_directory`], which must still exist at the commit.
-    pub(super) directory: Option<&'a Key>,
+    pub(super) directory: Option<&'a (Key, u64)>,
 }
 
 impl Destination<'_> {
@@ -53,15 +53,23 @@ impl Destination<'_> {
         let precondition = if self.creates_directory { Precondition::Absent } else { Precondition::None };
         let mut writer = self.client.writer(self.key.clone(), precondition, self.layout);
         writer.set_attribute_merge(self.merge.clone());
-        if let Some(marker) = self.directory {
+        if let Some((marker, _)) = self.directory {
             writer.require_key(marker.clone());
         }
-        match copy(source, &mut writer, progress).await {
+        let sent = async {
+            copy(source, &mut writer, progress).await?;
+            match self.directory {
+                Some((marker, file))
+                    if self.client.view().entry(marker).await?.is_none_or(|it| it.entry.file != *file) =>
+                {
+                    Err(directory_is_gone(marker.as_str()))
+                }
+                _ => Ok(()),
+            }
+        };
+        match sent.await {
             Ok(()) => writer.commit(source.attributes()).await.map_err(|error| match error {
-                ClientError::KeyNotFound { key } if self.directory.is_some() => Failure::NotFound(format!(
-                    "the directory {key:?} was renamed or deleted during the upload; nothing was stored; repeat the \
-                     command with its current name"
-                )),
+                ClientError::KeyNotFound { key } if self.directory.is_some() => directory_is_gone(&key),
                 error => error.into(),
             }),
             Err(failure) => {
@@ -72,9 +80,9 @@ impl Destination<'_> {
     }
 }
 
-/// Returns the marker of the innermost private directory above `key` that the client may list. An upload that outlasts
-/// it would create it again without its mode.
-pub(super) async fn private_directory(client: &Client, key: &Key) -> Result<Option<Key>, Failure> {
+/// Returns the marker and the file number of the innermost private directory above `key` that the client may list. An
+/// upload that outlasts it would create it again without its mode.
+pub(super) async fn private_directory(client: &Client, key: &Key) -> Result<Option<(Key, u64)>, Failure> {
     let examine = async |marker: &str| {
         let marker = Key::try_from(marker)?;
         match client.check_rights(&marker, &[Right::List]).await {
@@ -82,9 +90,18 @@ pub(super) async fn private_directory(client: &Client, key: &Key) -> Result<Opti
             checked => checked?,
         }
         let found = client.view().entry(&marker).await?;
-        Ok::<_, Failure>(found.filter(|it| it.entry.attributes.mode & OPEN_BITS != OPEN_BITS).map(|_| marker))
+        Ok::<_, Failure>(
+            found.filter(|it| it.entry.attributes.mode & OPEN_BITS != OPEN_BITS).map(|it| (marker, it.entry.file)),
+        )
     };
     Ok(try_join_all(parent_markers(key.as_str()).map(examine)).await?.into_iter().flatten().next_back())
+}
+
+fn directory_is_gone(marker: &str) -> Failure {
+    Failure::NotFound(format!(
+        "the directory {marker:?} was renamed or deleted during the upload; nothing was stored; repeat the command \
+         with its current name"
+    ))
 }
 
 /// Returns true if restarting the upload may succeed: the data sent so far is lost, but a retry selects new nodes.

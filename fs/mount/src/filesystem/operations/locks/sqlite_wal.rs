@@ -54,6 +54,17 @@ impl FileSystem {
             .is_some_and(|database| !self.locking_handles(database).is_empty())
     }
 
+    /// Returns whether `session` has changed the log of a database in use that has no uncommitted changes itself. Any
+    /// state of that log is then valid, because SQLite ignores a last transaction that is incomplete.
+    pub(in crate::filesystem::operations) fn is_committable_wal(&self, session: &WriteSession) -> bool {
+        let database = session.key().as_str().strip_suffix(LOG_SUFFIX).and_then(|name| Key::try_from(name).ok());
+        session.clean_commit().is_none()
+            && database.is_some_and(|database| {
+                !self.locking_handles(database.as_str()).is_empty()
+                    && self.sessions.bound(&database).is_none_or(|writer| writer.clean_commit().is_some())
+            })
+    }
+
     /// Reserves the database if `request` begins the use of its index, and returns the range to reserve in the index.
     /// Fails with a conflict if another mount uses the database.
     pub(super) async fn reserve_for_wal(
