@@ -6,7 +6,7 @@ use cairn_proto::{build_version, wire};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{Fatal, InitializeError, RaftError};
 use openraft::network::{NetSnapshot, RaftNetworkFactory};
-use openraft::raft::{AppendError, ReadPolicy};
+use openraft::raft::ReadPolicy;
 use openraft::{Config, Instant, ServerState, Snapshot};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use super::super::{Member, MemberRole, MemberState, MemberStatus, STATE_FORMAT};
 use super::catch_up::CAUGHT_UP_LAG_ENTRIES;
 use super::convert::{vote_from_wire, vote_to_wire};
-use super::pacer::{self, LeaderContact};
+use super::pacer;
 use super::peers::REPORT_LIFETIME;
 use super::rpc_convert::{
     append_from_wire, append_response_to_wire, last_log_id, snapshot_meta_from_wire, transfer_from_wire,
@@ -39,7 +39,6 @@ pub(crate) struct Group {
     pub(super) peers: Arc<Peers>,
     pub(super) change_lock: Arc<tokio::sync::Mutex<()>>,
     leader_watch: LeaderWatch,
-    leader_contact: LeaderContact,
     pub(super) log_write: WriteTimer,
 }
 
@@ -146,9 +145,8 @@ impl Group {
         if let Some(upto) = snapshot.and_then(|last| last.index.checked_sub(limits.kept_log)) {
             raft.trigger().purge_log(upto).await.map_err(|error| StartError::storage(&error))?;
         }
-        let leader_contact = LeaderContact::default();
-        let (leader_watch, watching) = LeaderWatch::watch(&raft, leader_contact.clone());
-        Ok((Self { raft, me, peers, change_lock: Arc::default(), leader_watch, leader_contact, log_write }, watching))
+        let (leader_watch, watching) = LeaderWatch::watch(&raft);
+        Ok((Self { raft, me, peers, change_lock: Arc::default(), leader_watch, log_write }, watching))
     }
 
     /// Returns true if this master's log or vote shows that it has belonged to a group.
@@ -339,7 +337,10 @@ impl Group {
 
     /// Enables or disables the election timeout. Leadership transfers work either way.
     pub(crate) fn set_election_enabled(&self, stands: bool) {
-        self.raft.runtime_config().elect(stands);
+        // Every call of `elect` wakes the Raft core.
+        if self.raft.runtime_config().is_elect_enabled() != stands {
+            self.raft.runtime_config().elect(stands);
+        }
     }
 
     /// Returns the current Raft term.
@@ -368,13 +369,9 @@ impl Group {
         let reports =
             request.entries.is_empty() && self.peers.report_age(self.me).is_some_and(|age| age < REPORT_LIFETIME);
         let room = if reports { self.peers.disk_space_of(self.me) } else { None };
-        let received = tokio::time::Instant::now();
         let request = append_from_wire(request)?;
         let last = last_log_id(&request);
         let response = self.raft.append_entries(request).await.map_err(stopped)?;
-        if !matches!(response, Err(AppendError::HigherVote(_))) {
-            self.leader_contact.record(received);
-        }
         let program = if room.is_some() { build_version().to_owned() } else { String::new() };
         let encryption = if room.is_some() { self.peers.encryption_of(self.me).into() } else { 0 };
         let state_format = STATE_FORMAT.into();
@@ -420,11 +417,11 @@ impl Group {
 }
 
 impl LeaderWatch {
-    fn watch(raft: &Raft, contact: LeaderContact) -> (Self, JoinHandle<()>) {
+    fn watch(raft: &Raft) -> (Self, JoinHandle<()>) {
         let mut metrics = raft.server_metrics();
         let (leads_sender, leads) = watch::channel(false);
         let (leader_sender, leader) = watch::channel(None);
-        let pacing = pacer::run(raft.clone(), leads.clone(), contact);
+        let pacing = pacer::run(raft.clone(), leads.clone());
         let watching = async move {
             loop {
                 let (now_leads, now_leader) = {

@@ -67,6 +67,7 @@ pub(crate) fn config(limits: LogLimits) -> Result<Config, ConfigError> {
         election_timeout_min: ELECTION_TIMEOUT_MIN_MS,
         election_timeout_max: ELECTION_TIMEOUT_MAX_MS,
         quorum_loss_probe_interval: Some(QUORUM_LOSS_PROBE_INTERVAL_MS),
+        enable_tick: false,
         enable_pre_vote: Some(true),
         enable_leader_restore: Some(false),
         // A reverted follower must catch up, or a reverted majority would stall the intact leader.
