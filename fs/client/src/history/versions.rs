@@ -193,7 +193,8 @@ impl Client {
     }
 
     /// Commits the unfinished version `number` of `key` if `precondition` holds, and drops that version. An existing
-    /// file keeps its mode and owner. Fails with [`ClientError::KeyNotFound`] if there is no such version.
+    /// file gets the saved owner, and the permissions that both have. Fails with [`ClientError::KeyNotFound`] if there
+    /// is no such version.
     pub async fn restore_unfinished(
         &self,
         key: &Key,

@@ -30,7 +30,7 @@ impl FileSystem {
         Some(self.inodes.attributes(self.inodes.inode_for_key(key)?).ok()?.attributes)
     }
 
-    /// Makes the root belong to the mount's user, whoever owns its marker.
+    /// Shows the mount's user as the owner of the root, regardless of the owner of its marker.
     pub(crate) fn ignore_root_owner(&self) {
         self.names.ignore_root_owner();
     }
