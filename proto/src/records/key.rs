@@ -140,6 +140,12 @@ impl Attributes {
         Self { mode: self.mode & (mode | !0o777), ..self }
     }
 
+    /// Returns whether a directory with this mode keeps some users from listing or entering it.
+    #[must_use]
+    pub const fn is_private(self) -> bool {
+        self.mode & OPEN_BITS != OPEN_BITS
+    }
+
     /// Returns these attributes with the mode and owner of a directory that has no marker.
     #[must_use]
     #[doc(hidden)]

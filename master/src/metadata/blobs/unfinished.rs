@@ -7,7 +7,7 @@
 mod tests;
 
 use cairn_proto::ids::SessionId;
-use cairn_proto::records::{Key, OPEN_BITS, UploadKey, Usage, parent_markers};
+use cairn_proto::records::{Key, UploadKey, Usage, parent_markers};
 use cairn_proto::security::Right;
 use cairn_proto::{Refusal, wire};
 
@@ -125,7 +125,7 @@ pub(super) fn private_parents(state: &State<'_>, key: &Key) -> Result<u64, Failu
     let mut count = 0;
     for marker in parent_markers(key.as_str()) {
         let found = state.stamped_entry(&Key::try_from(marker).map_err(Refusal::from)?)?;
-        count += u64::from(found.is_some_and(|found| found.entry.attributes.mode & OPEN_BITS != OPEN_BITS));
+        count += u64::from(found.is_some_and(|found| found.entry.attributes.is_private()));
     }
     Ok(count)
 }

@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use cairn_proto::records::{BlobState, Key, KeyEntry, OPEN_BITS, StampedEntry, UserAttributes, VersionedPoint};
+use cairn_proto::records::{BlobState, Key, KeyEntry, StampedEntry, UserAttributes, VersionedPoint};
 use cairn_proto::wire::{self, VersionEnd};
 
 use super::former_key::FormerKey;
@@ -124,7 +124,7 @@ impl Version {
 
     /// Returns whether the mode excludes users who can read a directory without a marker.
     pub(crate) fn is_private(&self) -> bool {
-        self.entry.entry.attributes.mode & OPEN_BITS != OPEN_BITS
+        self.entry.entry.attributes.is_private()
     }
 
     /// Returns the key of the version's record.

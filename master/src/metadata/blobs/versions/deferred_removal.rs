@@ -6,9 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use cairn_proto::records::{
-    AttributeMask, Attributes, ChangeTime, Key, KeyEntry, OPEN_BITS, Precondition, parent_markers,
-};
+use cairn_proto::records::{AttributeMask, Attributes, ChangeTime, Key, KeyEntry, Precondition, parent_markers};
 use prost::Message;
 
 use crate::metadata::blobs::{
@@ -98,8 +96,7 @@ pub(super) fn plan_due_removals(
 /// Returns whether `marker` is private, and a key below it has object versions, of which an undelete can make one current.
 fn protects_versions(session: &StoreSession, marker: &Key) -> Result<bool, StateError> {
     let (state, below) = (State(session), keys::named(keys::OBJECTS, marker.as_str()));
-    let is_private =
-        |entry: KeyEntry| marker_guard::is_marker(marker, &entry) && entry.attributes.mode & OPEN_BITS != OPEN_BITS;
+    let is_private = |entry: KeyEntry| marker_guard::is_marker(marker, &entry) && entry.attributes.is_private();
     if !state.entry(marker)?.is_some_and(|found| is_private(found.record)) {
         return Ok(false);
     }

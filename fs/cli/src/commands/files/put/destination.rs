@@ -1,7 +1,7 @@
 use cairn_client::{BlobWriter, Client, ClientError, Precondition};
 use cairn_codec::Layout;
 use cairn_disk::Piece;
-use cairn_proto::records::{AttributeMerge, Key, KeyEntry, OPEN_BITS, parent_markers};
+use cairn_proto::records::{AttributeMerge, Key, KeyEntry, parent_markers};
 use cairn_proto::security::Right;
 use cairn_report::Failure;
 use futures_util::future::try_join_all;
@@ -90,9 +90,7 @@ pub(super) async fn private_directory(client: &Client, key: &Key) -> Result<Opti
             checked => checked?,
         }
         let found = client.view().entry(&marker).await?;
-        Ok::<_, Failure>(
-            found.filter(|it| it.entry.attributes.mode & OPEN_BITS != OPEN_BITS).map(|it| (marker, it.entry.file)),
-        )
+        Ok::<_, Failure>(found.filter(|it| it.entry.attributes.is_private()).map(|it| (marker, it.entry.file)))
     };
     Ok(try_join_all(parent_markers(key.as_str()).map(examine)).await?.into_iter().flatten().next_back())
 }
