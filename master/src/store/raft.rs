@@ -21,6 +21,8 @@ mod log_tests;
 mod log_writer;
 mod logged_command;
 mod membership;
+#[cfg(test)]
+mod membership_tests;
 mod network;
 mod pacer;
 mod partial_snapshot;

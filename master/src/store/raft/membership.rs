@@ -7,7 +7,7 @@ use std::time::Duration;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::raft::Precondition;
-use openraft::{ChangeMembers, Instant, ServerState};
+use openraft::{ChangeMembers, Instant, RaftMetrics, ServerState};
 use tokio::task::JoinHandle;
 use tokio::time::{timeout, timeout_at};
 
@@ -243,7 +243,10 @@ impl Group {
     ) -> Result<(), ChangeError> {
         let unchanged: Precondition<Types> =
             Precondition::LastMembershipLogId { last_membership_log_id: *seen.log_id() };
-        let request = self.raft.change_membership_if(change, retain, [unchanged]);
+        let request = async {
+            self.wait_for_first_commit().await;
+            self.raft.change_membership_if(change, retain, [unchanged]).await
+        };
         match timeout(CHANGE_TIMEOUT, request).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => {
@@ -253,6 +256,21 @@ impl Group {
             Err(_) => {
                 Err(ChangeError::Unfinished { why: "a majority of the masters did not respond in time".to_owned() })
             }
+        }
+    }
+
+    /// Waits until this leader has committed an entry of its own term, before which Raft refuses a membership change.
+    /// Also returns if this master is not the leader, or Raft has stopped.
+    async fn wait_for_first_commit(&self) {
+        let leading = self.raft.with_raft_state(|state| {
+            (state.server_state == ServerState::Leader).then(|| state.vote_ref().leader_id.term)
+        });
+        let Ok(Some(term)) = leading.await else { return };
+        let is_settled = |metrics: &RaftMetrics<Types>| {
+            metrics.current_term > term || metrics.cluster_committed.is_some_and(|last| last.leader_id.term == term)
+        };
+        if let Err(error) = self.raft.wait(None).metrics(is_settled, "the leader's first commit").await {
+            tracing::debug!(%error, "Raft stopped before a membership change");
         }
     }
 }
