@@ -51,6 +51,22 @@ impl Origin {
 }
 
 impl wire::Origin {
+    /// Returns the users whose change this is, first the one who started the command. What a user does as root is not
+    /// root's.
+    #[doc(hidden)]
+    pub fn owners(&self) -> impl Iterator<Item = &str> {
+        let is_borrowed = self.user == "root" && !self.invoker.is_empty();
+        let names = [self.invoker.as_str(), if is_borrowed { "" } else { &self.user }];
+        names.into_iter().filter(|name| !name.is_empty())
+    }
+
+    /// Returns whether one of `users` is among the [`Self::owners`], or `users` is empty.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_by(&self, users: &[String]) -> bool {
+        users.is_empty() || self.owners().any(|owner| users.iter().any(|user| user == owner))
+    }
+
     /// Fills in the `host` and the `program` of the client, where the origin has none.
     #[doc(hidden)]
     #[must_use]

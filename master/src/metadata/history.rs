@@ -6,6 +6,7 @@ mod cost_tests;
 mod key_changes;
 mod lost_settings;
 mod manager;
+mod owner_filters;
 mod points;
 mod prefix_walk;
 mod snapshots;

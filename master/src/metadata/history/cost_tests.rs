@@ -10,6 +10,7 @@ use cairn_proto::{Origin, wire};
 
 use super::changes::list_changes;
 use super::key_changes::list_key_changes;
+use super::owner_filters::OwnerFilters;
 use crate::fakes::KeyClient;
 use crate::state::history::{TimelineRecord, backdated};
 use crate::state::{State, encode, keys};
@@ -66,7 +67,7 @@ fn key_changes(view: &dyn View, prefix: &str) -> Vec<wire::ChangedKey> {
 fn only_page(view: &dyn View, prefix: &str) -> wire::ListKeyChangesResponse {
     let (prefix, through_index) = (prefix.into(), u64::MAX);
     let request = wire::ListKeyChangesRequest { prefix, through_index, with_appends: true, ..Default::default() };
-    let page = list_key_changes(&State(view), &request, None).unwrap();
+    let page = list_key_changes(&State(view), &request, None, &OwnerFilters::default()).unwrap();
     assert_eq!(page.continue_through, 0);
     page
 }
@@ -140,6 +141,37 @@ async fn cost_of_finding_a_change_does_not_grow_with_the_changes_elsewhere() {
         view.read.into_inner()
     });
     assert!(costs[0] == costs[1] && costs[0] < 2000, "records read: {costs:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn commands_of_other_users_are_read_only_once() {
+    let client = KeyClient::new(DAY).await;
+    let entry = encode(&client.put("outside").await.unwrap());
+    for (key, user, invoker) in [("d/own", "ann", ""), ("d/sudo", "root", "ann"), ("d/other", "bob", "")] {
+        let origin = Origin::new(wire::Origin { user: user.into(), invoker: invoker.into(), ..Default::default() });
+        let blobs = client.world.leader.blobs.on_behalf_of(Requester::default().with_origin(origin));
+        blobs.commit(client.written(key).await.unwrap()).await.unwrap();
+    }
+    for prefix in ["", "d/"] {
+        let costs = [40 * 256, 400 * 256].map(|others| {
+            let (mut view, filters) = (CountingView::of(&client), OwnerFilters::default());
+            (0..others).for_each(|number| view.create(format!("d/{number}"), &entry));
+            let costs = [(); 2].map(|()| {
+                let (owners, through_index, mut keys) = (vec!["ann".to_owned()], view.applied_index, Vec::new());
+                let mut request =
+                    wire::ListKeyChangesRequest { prefix: prefix.into(), owners, through_index, ..Default::default() };
+                while request.through_index != 0 {
+                    let page = list_key_changes(&State(&view), &request, None, &filters).unwrap();
+                    keys.extend(page.changes.into_iter().map(|change| change.key));
+                    request.through_index = page.continue_through;
+                }
+                assert_eq!(keys, ["d/sudo", "d/own"]);
+                view.read.swap(0, Ordering::Relaxed)
+            });
+            costs[1]
+        });
+        assert!(costs[0] == costs[1] && costs[0] < 2000, "records read: {costs:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -9,6 +9,7 @@ use cairn_proto::{Refusal, wire};
 use prost::Message;
 
 use super::changes::{EXAMINED_PER_PAGE, cost_of, is_directory_touch};
+use super::owner_filters::OwnerFilters;
 use super::prefix_walk::PrefixWalk;
 use crate::metadata::access::permits;
 use crate::state::State;
@@ -23,20 +24,29 @@ pub(super) fn list_key_changes(
     state: &State<'_>,
     request: &wire::ListKeyChangesRequest,
     rights: Option<&wire::Rights>,
+    filters: &OwnerFilters,
 ) -> Result<wire::ListKeyChangesResponse, Failure> {
     let is_visible = |key: &str| permits(rights, Right::List, key) && permits(rights, Right::Read, key);
     let horizon = Horizon::read(state)?;
     let dropped_ms = (horizon.has_moved || horizon.is_early).then_some(horizon.at_ms);
     let mut page = wire::ListKeyChangesResponse { oldest_index: horizon.index, dropped_ms, ..Default::default() };
     let oldest = page.oldest_index.max(request.after_index);
-    let mut walk = PrefixWalk::new(*state, &request.prefix, oldest, request.through_index);
+    let mut walk =
+        PrefixWalk::new(*state, &request.prefix, oldest, request.through_index).of_users(&request.owners, filters);
     let (mut examined, mut bytes) = (0, 0);
     while let Some((index, record)) = walk.next_command()? {
         if examined >= EXAMINED_PER_PAGE {
             return Ok(wire::ListKeyChangesResponse { continue_through: index, ..page });
         }
-        examined += cost_of(&record, &request.prefix);
         page.reached_ms = record.at_ms;
+        if !record.is_by(&request.owners) {
+            if walk.has_read_enough() {
+                return Ok(wire::ListKeyChangesResponse { continue_through: index - 1, ..page });
+            }
+            examined += 1;
+            continue;
+        }
+        examined += cost_of(&record, &request.prefix);
         for (key, mut change) in changes_of(state, index, &record, request)? {
             if !is_visible(&key) || (index == request.through_index && key < request.start_key) {
                 continue;

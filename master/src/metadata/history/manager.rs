@@ -1,9 +1,12 @@
+use std::sync::Arc;
+
 use cairn_proto::records::Key;
 use cairn_proto::{Refusal, wire};
 
 use super::changes::list_changes;
 use super::key_changes::list_key_changes;
 use super::lost_settings::list_lost_settings;
+use super::owner_filters::OwnerFilters;
 use super::points::{list_versions, resolve, resolve_in_versions};
 use super::snapshots::{plan_create, plan_delete, requested_snapshot};
 use crate::clock::WallClock;
@@ -18,12 +21,13 @@ use crate::store::StoreSession;
 /// Handles the requests on the history that change no key.
 pub(crate) struct HistoryManager {
     context: Context,
+    owner_filters: Arc<OwnerFilters>,
 }
 
 impl HistoryManager {
     /// Creates the history manager for one election.
     pub(crate) fn new(context: Context) -> Self {
-        Self { context }
+        Self { context, owner_filters: Arc::default() }
     }
 
     /// Returns the log index of a time or a snapshot.
@@ -78,9 +82,10 @@ impl HistoryManager {
         rights: Option<wire::Rights>,
         request: wire::ListKeyChangesRequest,
     ) -> Result<wire::ListKeyChangesResponse, Failure> {
+        let filters = Arc::clone(&self.owner_filters);
         self.context
             .ledger
-            .scan_keys(request.through_index, move |state| list_key_changes(state, &request, rights.as_ref()))
+            .scan_keys(request.through_index, move |state| list_key_changes(state, &request, rights.as_ref(), &filters))
             .await
     }
 

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use super::owner_filters::{BLOCK_INDEXES, OwnerFilters, filter_of};
 use crate::state::failure::StateError;
 use crate::state::history::{Gap, TimelineRecord, Version, since_of};
 use crate::state::{State, decode, keys};
@@ -13,6 +14,8 @@ use crate::state::{State, decode, keys};
 const MISSES_LIMIT: usize = 256;
 /// Maximum number of those records. The walk through a larger tree examines every command.
 const RECORDS_LIMIT: usize = 50_000;
+/// Maximum number of blocks that a walk reads to learn their users. After those, it reads the prefix's own records too.
+const BLOCKS_LIMIT: usize = 64;
 
 /// A walk through the commands after one log index and up to another.
 pub(super) struct PrefixWalk<'a> {
@@ -21,20 +24,61 @@ pub(super) struct PrefixWalk<'a> {
     after: u64,
     through: u64,
     misses: usize,
+    /// The filter of the wanted users, unless all are wanted.
+    users: Option<(u128, &'a OwnerFilters)>,
+    read_blocks: usize,
     /// The remaining log indexes at which keys under the prefix may have changed, once they are known.
     candidates: Option<BTreeSet<u64>>,
 }
 
 impl<'a> PrefixWalk<'a> {
     pub(super) fn new(state: State<'a>, prefix: &'a str, after: u64, through: u64) -> Self {
-        Self { state, prefix, after, through: through.min(state.0.applied_index()), misses: 0, candidates: None }
+        let through = through.min(state.0.applied_index());
+        Self { state, prefix, after, through, misses: 0, users: None, read_blocks: 0, candidates: None }
     }
 
-    /// Returns the next older command with its log index. It need not have changed a key under the prefix.
+    /// Lets the walk skip blocks without a command of `users`, unless that is empty.
+    pub(super) fn of_users(self, users: &[String], filters: &'a OwnerFilters) -> Self {
+        Self { users: (!users.is_empty()).then(|| (filter_of(users.iter().map(String::as_str)), filters)), ..self }
+    }
+
+    /// Returns true if only another walk can skip further blocks.
+    pub(super) const fn has_read_enough(&self) -> bool {
+        self.read_blocks == BLOCKS_LIMIT && self.candidates.is_none()
+    }
+
+    fn skip_other_users(&mut self) -> Result<(), StateError> {
+        let Some((wanted, filters)) = self.users else { return Ok(()) };
+        while self.after < self.through && self.candidates.is_none() {
+            let block = self.through / BLOCK_INDEXES;
+            let mut filter = filters.cached(block);
+            if filter.is_none() && self.read_blocks < BLOCKS_LIMIT {
+                filter = filters.read(&self.state, block)?;
+                self.read_blocks += usize::from(filter.is_some());
+                if self.read_blocks == BLOCKS_LIMIT && !self.prefix.is_empty() {
+                    self.candidates = self.read_candidates()?;
+                }
+            }
+            if filter.is_none_or(|filter| filter & wanted != 0) {
+                break;
+            }
+            self.through = (block * BLOCK_INDEXES).saturating_sub(1);
+        }
+        Ok(())
+    }
+
+    /// Returns the next older command with its log index. It need not have changed a key under the prefix, nor be by a
+    /// wanted user.
     pub(super) fn next_command(&mut self) -> Result<Option<(u64, TimelineRecord)>, StateError> {
+        self.skip_other_users()?;
         if let Some(candidates) = &mut self.candidates {
             while let Some(index) = candidates.pop_last() {
-                if let Some(found) = self.state.message(&keys::timeline(index))? {
+                let is_foreign = |(wanted, filters): (u128, &OwnerFilters)| {
+                    filters.cached(index / BLOCK_INDEXES).is_some_and(|filter| filter & wanted == 0)
+                };
+                if !self.users.is_some_and(is_foreign)
+                    && let Some(found) = self.state.message(&keys::timeline(index))?
+                {
                     return Ok(Some((index, found.record)));
                 }
             }

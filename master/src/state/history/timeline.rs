@@ -82,6 +82,16 @@ impl TimelineRecord {
         claimed.cloned().unwrap_or_default().or_client(&self.host, &self.program)
     }
 
+    /// Returns whether a part of the command is by one of `users`, or `users` is empty.
+    pub(crate) fn is_by(&self, users: &[String]) -> bool {
+        users.is_empty() || self.origins().any(|origin| origin.is_by(users))
+    }
+
+    /// Returns the origins that the parts of the command claimed.
+    pub(crate) fn origins(&self) -> impl Iterator<Item = &wire::Origin> {
+        self.origin.iter().chain(self.parts.iter().map(|part| &part.origin))
+    }
+
     /// Returns false if the command changed no key that begins with `prefix`.
     pub(crate) fn may_affect(&self, prefix: &str) -> bool {
         let may_enter = self.has_common_target && self.rename_targets.iter().any(|target| prefix.starts_with(target));
