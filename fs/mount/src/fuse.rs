@@ -42,6 +42,7 @@ mod metrics;
 mod mount_end;
 mod mount_point;
 mod mount_table;
+mod open_files;
 mod options;
 mod request_runner;
 mod session;
@@ -85,6 +86,8 @@ pub use mount_point::clear_stale;
 pub use mount_point::is_disconnected;
 #[doc(hidden)]
 pub use mount_table::{MountEntry, mount_points, mount_table, mounted_at};
+#[doc(hidden)]
+pub use open_files::read_open_files;
 pub use options::{MountOptions, ShownAttributes};
 
 /// Timeout for the watch of a new mount to connect. The mount also works without the watch, but the kernel then

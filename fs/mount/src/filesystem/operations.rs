@@ -19,6 +19,7 @@ mod remote_changes;
 mod remove;
 mod rename;
 mod space;
+mod uncommitted_files;
 mod unmount;
 mod unseen_directories;
 mod waiting_files;

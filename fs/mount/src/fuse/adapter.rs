@@ -34,6 +34,7 @@ use super::directory_nodes::{DirectoryNodes, Naming};
 use super::kernel_timeout::KernelTimeout;
 use super::last_requests::LastRequests;
 use super::metrics::READ_BYTES;
+use super::open_files::{self, LIST_OPEN_FILES};
 use super::options::ShownAttributes;
 use super::request_runner::{RequestLabel, RequestRunner};
 use crate::filesystem::{
@@ -651,8 +652,8 @@ impl Filesystem for Adapter {
 
     fn ioctl(
         &self,
-        _: &Request,
-        _: INodeNo,
+        request: &Request,
+        inode: INodeNo,
         _: FileHandle,
         _: IoctlFlags,
         code: u32,
@@ -660,6 +661,14 @@ impl Filesystem for Adapter {
         _: u32,
         reply: ReplyIoctl,
     ) {
+        if u32::try_from(LIST_OPEN_FILES) == Ok(code) {
+            let (files, directory, user) = (self.files.clone(), self.nodes.inode(inode), request.uid());
+            let operation = async move { files.uncommitted_files(directory, user).await.map(open_files::encode) };
+            return self.runner.run(Self::on_inode("ioctl", inode), operation, move |listed| match listed {
+                Ok(bytes) => reply.ioctl(i32::try_from(bytes.len()).unwrap_or(0), &bytes),
+                Err(error) => reply.error(errno(&error)),
+            });
+        }
         let description = self.description.get().filter(|_| u32::try_from(DESCRIBE) == Ok(code));
         match description.and_then(|bytes| Some((i32::try_from(bytes.len()).ok()?, bytes))) {
             Some((length, bytes)) => reply.ioctl(length, bytes),

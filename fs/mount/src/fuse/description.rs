@@ -15,10 +15,15 @@ pub(super) const DESCRIBE: libc::Ioctl = libc::_IOR::<[u8; LIMIT_BYTES]>(0xCA, 1
 /// Reads the description of the Cairn mount that contains `directory`. Fails if the mount has published none.
 #[doc(hidden)]
 pub fn read_description(directory: &Path) -> io::Result<Vec<u8>> {
+    read_with(directory, DESCRIBE)
+}
+
+/// Returns the response to the request `code`, which names a buffer of [`LIMIT_BYTES`].
+pub(super) fn read_with(directory: &Path, code: libc::Ioctl) -> io::Result<Vec<u8>> {
     let (directory, mut buffer) = (File::open(directory)?, vec![0_u8; LIMIT_BYTES]);
     #[allow(unsafe_code)]
     // SAFETY: the descriptor is open, and the buffer has the size that the request code names.
-    let length = unsafe { libc::ioctl(directory.as_raw_fd(), DESCRIBE, buffer.as_mut_ptr()) };
+    let length = unsafe { libc::ioctl(directory.as_raw_fd(), code, buffer.as_mut_ptr()) };
     buffer.truncate(usize::try_from(length).map_err(|_| io::Error::last_os_error())?);
     Ok(buffer)
 }

@@ -31,7 +31,9 @@ impl FileSystem {
     ) -> Result<(), FsError> {
         let is_written = session.was_opened() && !session.has_ended() && state.has_uncommitted_data();
         if is_written && !self.is_written_by_caller(session, state.last_writer()).await {
+            state.set_saving(true);
             let saved = Box::pin(self.save_or_record_loss(session, state)).await;
+            state.set_saving(false);
             self.files.publish(session, state, None);
             check_caller()?;
             if let Err(error) = saved {

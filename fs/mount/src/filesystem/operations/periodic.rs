@@ -102,10 +102,12 @@ impl FileSystem {
         if session.has_ended() || self.treatment(session, &state, &terms) != treatment {
             return Ok(());
         }
+        state.set_saving(true);
         let stored = match spare {
             Some(spare) => OnOutage::Wait.apply_to(state.save(&terms, spare)).await,
             None => OnOutage::Wait.apply_to(state.commit_or_postpone()).await,
         };
+        state.set_saving(false);
         self.files.unlock_after_commit(session, state).await;
         match stored {
             Err(error) if session.has_failed() => self.files.record_lost_file(session.key(), error),

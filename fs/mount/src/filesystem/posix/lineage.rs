@@ -74,7 +74,7 @@ pub(super) struct Lineage {
     members: Vec<Member>,
     /// Whether the first member is an interactive shell.
     is_typed: bool,
-    /// The nearest other user than root among all ancestors.
+    /// The nearest other user than root among all ancestors, or else another user whose interactive shell it has.
     other_user: Option<u32>,
 }
 
@@ -171,6 +171,8 @@ impl Lineage {
         // One place remains for a session whose leader has exited.
         let excess = members.len().saturating_sub(Origin::PROCESSES_LIMIT - 1);
         members.drain(members.len() - 1 - excess..members.len() - 1);
+        // A line that root has typed stays root's.
+        let other_user = other_user.or_else(|| Some(members[0].user).filter(|typist| is_typed && *typist != user));
         Some(Self { members, is_typed, other_user })
     }
 

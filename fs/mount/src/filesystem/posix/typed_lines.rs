@@ -2,7 +2,7 @@
 //!
 //! The kernel knows no lines, but it shows when a shell waits at its prompt. After the first change of a line, a thread
 //! samples the shell until then. If the thread misses a prompt, two lines get one number, and the shell's counts of
-//! reads and writes tell an undo that it must ask.
+//! reads and writes show an undo where to divide them.
 //!
 //! A shell also waits for the reply to a question, as in `read` or before zsh's `rm *`. So a line continues if the shell
 //! has read too little since, and counts that input as unclear.
@@ -91,7 +91,7 @@ impl TypedLines {
             let (shell, watched) = (shell.clone(), Arc::downgrade(&line));
             let thread = std::thread::Builder::new().name("prompt-watch".to_owned());
             if let Err(error) = thread.spawn(move || watch(&shell, &watched, &dropped)) {
-                tracing::warn!(%error, "cannot watch a shell, so cairn undo will ask where its lines end");
+                tracing::warn!(%error, "cannot watch a shell, so cairn undo may join its lines");
             }
         }
         line

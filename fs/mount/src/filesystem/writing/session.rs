@@ -14,8 +14,10 @@ mod losses;
 mod progress;
 mod recodings;
 mod saves;
+mod uncommitted;
 
 use std::sync::{Arc, OnceLock};
+use std::time::SystemTime;
 
 use cairn_client::{Anchor, KeyReservation, Precondition, RequestContext};
 use cairn_proto::Origin;
@@ -55,6 +57,8 @@ pub(crate) struct WriteSession {
     handles: Mutex<HandleCounts>,
     last_write: Arc<Mutex<LastWrite>>,
     progress: Progress,
+    /// The key and the time at which the session began.
+    opened: (Key, SystemTime),
     /// The mount's change counter before the last comparison with the store.
     compared_at: Mutex<Option<ChangeStamp>>,
 }
@@ -80,6 +84,7 @@ struct StatSnapshot {
     moves: Moves,
     uncommitted: UncommittedChanges,
     unsaved_since: Option<Instant>,
+    origin: Option<Origin>,
 }
 
 /// The number of times that a session has continued on another client's version.
@@ -266,6 +271,7 @@ impl WriteSession {
             shown_inode,
             failure,
             name,
+            opened: (state.opened_key.clone(), SystemTime::now()),
             snapshot: Mutex::new(state.snapshot()),
             state: AsyncMutex::new(state),
             handles: Mutex::new(HandleCounts::default()),
@@ -470,6 +476,7 @@ impl SessionState {
             has_appends_to_keep: self.has_appends_to_keep(),
             moves: self.moves,
             unsaved_since: self.unsaved_since(),
+            origin: self.origin.clone(),
             uncommitted: match (self.is_clean(), self.has_only_appended()) {
                 (true, _) => UncommittedChanges::Nothing,
                 (false, true) => UncommittedChanges::Appends,

@@ -133,6 +133,7 @@ impl KnownOrigin {
             has_terminal: lineage.process().terminal != 0,
             invoker: lineage.invoker().map_or_default(|invoker| users.name_of(invoker)),
             ancestry: Some(ancestry),
+            is_save: false,
         });
         Some(Self { user, runs_commands: lineage.runs_commands(), job: typed, origin })
     }
@@ -167,7 +168,7 @@ impl UserNames {
     }
 }
 
-/// Sets the upper 16 bits, by which an undo distinguishes the stored origins that have lost their ancestry.
+/// Sets the upper 16 bits, by which an undo of 0.7.0 recognizes the stored origins that have lost their ancestry.
 const fn command_number(hash: u64) -> u64 {
     hash | (u64::MAX << 48)
 }
