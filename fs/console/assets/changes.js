@@ -11,9 +11,9 @@ import {badge, button} from "./widgets.js";
 /** @typedef {{host: string, user: string, program: string}} Origin */
 /**
  * @typedef {{change: number, before: string, started_at: string, origin: Origin, path: string,
- *   counts: Record<string, number>, is_undone: boolean}} Change
+ *   counts: Record<string, number>, undone: boolean}} Change
  */
-/** @typedef {{prefix: string, all: boolean}} Scope A change's number is valid only with the scope that listed it. */
+/** @typedef {{prefix: string, all: boolean}} Scope A change's number is valid only with the prefix that listed it. */
 
 // The offer to undo looks for the change of its action among this many.
 const SEARCHED_CHANGES = 20;
@@ -22,9 +22,9 @@ const TONES = {deleted: "bad", overwritten: "warn", created: "good"};
 
 /** @type {(scope: Scope, limit: number, signal?: AbortSignal) => Promise<Change[] | null>} Null if the history is off. */
 export async function load_changes(scope, limit, signal) {
-  /** @type {{changes: Change[], undone: number[]} | null} */
+  /** @type {{changes: Change[]} | null} */
   const found = await call("GET", "changes", {...scope, limit}, {signal}).catch(null_if_missing);
-  return found?.changes.map(change => ({...change, is_undone: found.undone.includes(change.change)})) ?? null;
+  return found?.changes ?? null;
 }
 
 /** @type {(change: Change) => number} */
@@ -42,9 +42,9 @@ export const effects = ({counts}) => Object.entries(counts).filter(([, keys]) =>
 export const undo_url = ({prefix, all}, change) => url_of("undo", {path: prefix, all, change});
 
 /** @type {(scope: Scope, change: Change, link: (url: string) => Part) => Part} Returns `link` only if an undo can work. The preview checks each file. */
-export function undo_link(scope, {change, path, counts, is_undone}, link) {
+export function undo_link(scope, {change, path, counts, undone}, link) {
   const href = undo_url(scope, change), removes = counts.created > 0 || counts.overwritten > 0 || counts.moved > 0;
-  if (is_undone) return el("a.badge", {href}, "undone");
+  if (undone) return el("a.badge", {href}, "undone");
   return (removes ? may_somewhere("delete", path) : may_somewhere("write", path)) && link(href);
 }
 

@@ -43,7 +43,7 @@ export async function changes_view(query, signal) {
     title: "Changes",
     content: [
       view_head(title("Changes")),
-      el("p.lead", {}, "Each line is the work of one command or program. An undo reverses only that line, and keeps all later work."),
+      el("p.lead", {}, "Each line is the work of one typed line, command or program. An undo reverses only that line, and keeps all later work."),
       filters,
       rows.length === 0 ? empty_state("clock", "No changes", advice)
         : table("changes", {when: "When", by: "User and program", name: "Path", effects: "Files", actions: ""}, rows),

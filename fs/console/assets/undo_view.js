@@ -44,7 +44,7 @@ function conflict_list({conflicts, total_conflicts}) {
 /** @type {import("./routes.js").View} */
 export async function undo_view(query, signal) {
   const scope = {prefix: query.get("path") ?? "", all: query.has("all")};
-  const request = {...scope, change: Number(query.get("change")), overwrite: query.has("overwrite")};
+  const request = {prefix: scope.prefix, change: Number(query.get("change")), overwrite: query.has("overwrite")};
   /** @type {[Preview, import("./changes.js").Change[] | null]} */
   const [preview, changes] =
     await Promise.all([call("POST", "undo/preview", request, {signal}), load_changes(scope, SEARCHED_CHANGES, signal)]);

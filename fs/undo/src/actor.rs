@@ -10,7 +10,7 @@ pub(crate) const COMMAND_PAUSE_MS: u64 = 60_000;
 
 /// The author of changes: a command, or else one program of one user.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Actor<'a> {
+pub(crate) struct Actor<'a> {
     host: &'a str,
     user: &'a str,
     command: u64,
@@ -20,7 +20,7 @@ pub struct Actor<'a> {
 
 impl<'a> Actor<'a> {
     /// Returns the author of a change that a client with the purpose `client` sent.
-    pub fn of(origin: &'a Origin, client: &'a str) -> Self {
+    pub(crate) fn of(origin: &'a Origin, client: &'a str) -> Self {
         let program = match origin.command {
             _ if client.starts_with(UNDO_PROGRAM) => client,
             0 => &origin.program,
@@ -30,7 +30,7 @@ impl<'a> Actor<'a> {
     }
 
     /// Returns the author whose commands an explicit pause joins: one user of one client.
-    pub fn of_client(origin: &'a Origin, client: &'a str) -> Self {
+    pub(crate) fn of_client(origin: &'a Origin, client: &'a str) -> Self {
         Self { host: &origin.host, user: &origin.user, command: 0, program: client }
     }
 }
@@ -67,11 +67,6 @@ pub(crate) fn is_shell(ancestry: &Ancestry, position: usize) -> bool {
 /// Returns whether all work of `origin` has one purpose. A server works in bursts, and an unknown origin may too.
 pub(crate) const fn is_one_command(origin: &Origin) -> bool {
     origin.command != 0 && !origin.works_in_bursts
-}
-
-/// Returns the default pause that ends a change of `origin`, if `burst_ms` ends a server's.
-pub const fn default_pause_ms(origin: &Origin, burst_ms: u64) -> u64 {
-    if is_one_command(origin) { COMMAND_PAUSE_MS } else { burst_ms }
 }
 
 /// Returns the name of the program to show. That of an undo omits its number.

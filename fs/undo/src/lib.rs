@@ -35,7 +35,7 @@ mod states;
 mod undelete;
 mod undo;
 
-pub use actor::{Actor, OriginFields, default_pause_ms, program_of};
+pub use actor::{OriginFields, program_of};
 pub use copy::{CopyReport, TreeCopy, copy_file};
 pub use deleted_files::{DeletedFiles, SeparateDeletions};
 pub use exactness::Exactness;
@@ -49,6 +49,7 @@ pub use revert_version::revert_to_version;
 pub use settings::{ReturningSetting, SettingCounts};
 pub use states::HeldState;
 pub use undelete::{Undelete, UndeleteReport};
+pub use undo::activity::{Activity, ActivityLine};
 pub use undo::elsewhere::OtherKeys;
 pub use undo::outcome::{Outcome, Remainder};
 pub use undo::report::{ListedAction, ListedChange, ListedConflict, Report};
@@ -61,7 +62,7 @@ pub use undo::{CheckedUndo, Chosen, Consent, Preview, RecentChanges};
 fn futures_are_send(undelete: &Undelete<'_>, revert: &TreeRevert<'_>, chosen: &Chosen<'_>, key: &cairn_client::Key) {
     fn check(_: impl Send) {}
     let (client, reporter, point) = (undelete.client, undelete.reporter, cairn_client::Point::State(0));
-    check(RecentChanges::read(client, reporter, ("", ""), Search::default()));
+    check(RecentChanges::read(client, reporter, ("", ""), Vec::new(), Search::default()));
     check(async { chosen.preview(client, reporter, false).await?.check(Consent::default()).await?.apply().await });
     check(revert_file(client, reporter, key, &point, Exactness::Required, false));
     check(TreeRevert::new(&client.view(), client, "", false, Exactness::Required, reporter));

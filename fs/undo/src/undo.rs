@@ -1,9 +1,12 @@
 //! Reverses one recent change, and keeps all other work.
 //!
-//! `search` reads the events, `lanes` and `grouping` form changes of them, and `choice` selects one. `survey` and
-//! `plan` reverse exactly its events. This module upholds the rule: an undo succeeds only if everything that the chosen
-//! change did in the place is reversed, and nothing else.
+//! `reader` reads the events, `lanes` and `grouping` form changes of them, and `choice` selects one. `survey` and
+//! `plan` reverse exactly its events. This module upholds two rules. An undo succeeds only if everything that the chosen
+//! change did in the place is reversed, and nothing else. And it replaces or removes data only if the user has named the
+//! change or confirmed its preview.
 
+pub(crate) mod activity;
+mod change;
 mod choice;
 pub(crate) mod elsewhere;
 mod events;
@@ -13,6 +16,7 @@ mod moved_parents;
 pub(crate) mod outcome;
 mod own_files;
 mod plan;
+mod reader;
 pub(crate) mod report;
 pub(crate) mod search;
 mod survey;
@@ -20,20 +24,20 @@ mod survey;
 mod tests;
 pub(crate) mod uncommitted;
 
-use std::collections::HashSet;
-
-use cairn_client::{Client, Scope};
+use cairn_client::{ChangedKey, Client, Scope};
 use cairn_health::lacks_space_for_history;
 use cairn_proto::records::{Key, prefix_pattern};
 use cairn_proto::security::Right;
+use cairn_proto::wire::OpenFile;
 use cairn_report::{Failure, Reporter, plural};
 
-use self::choice::Doubt;
-use self::elsewhere::Elsewhere;
-use self::events::Events;
-use self::grouping::Change;
+use self::change::Change;
+use self::choice::counts;
+use self::elsewhere::{OtherKeys, find_other_keys};
+use self::events::{Events, open_event};
 use self::outcome::{Outcome, Remainder};
 use self::plan::Plan;
+use self::reader::{EVENTS_LIMIT, Source};
 use self::report::{ListedChange, Report};
 use self::search::Search;
 use self::survey::Survey;
@@ -46,6 +50,8 @@ use crate::states::HeldState;
 
 /// Number of actions whose directories are examined together.
 const BATCH_ACTIONS: usize = 1000;
+/// The time before a change from which its plan needs the events. They show the state of a database's journals.
+const PLAN_MARGIN_MS: u64 = 120_000;
 const NO_HISTORY: &str = "the cluster keeps no history, so no change can be undone; restore from a snapshot \
     (cairn snapshot list), a bucket's versions (cairn revert -r DIR --at TIME) or a backup; turning the history on \
     records only later changes";
@@ -53,84 +59,127 @@ const NO_HISTORY: &str = "the cluster keeps no history, so no change can be undo
 /// The recent changes of a file or a directory.
 pub struct RecentChanges {
     search: Search,
+    source: Source,
     events: Events,
-    /// Matches the keys of the place.
-    pattern: String,
-    /// The log index of the present.
-    now: u64,
+    /// Whether everyone's changes are listed only because the caller has none.
+    is_substitute: bool,
 }
 
 impl RecentChanges {
     /// Reads the changes of the key `name` and of the keys that begin with `prefix`, as far back as `search` needs.
+    /// They include the `open` files of the caller's mount, which have their whole keys.
     ///
     /// The session of `client` holds their present state, until that client is closed.
     pub async fn read(
         client: &Client,
         reporter: &dyn Reporter,
         (name, prefix): (&str, &str),
+        open: Vec<OpenFile>,
         search: Search,
     ) -> Result<Self, Failure> {
         if client.cluster_settings().await?.history_ms() == 0 {
             return Err(Failure::NotFound(NO_HISTORY.to_owned()));
         }
         let start = if may_be_file(client, name).await? { name } else { prefix };
-        let pattern = prefix_pattern(start);
-        let now = HeldState::new(&client.view(), &pattern).await?.index;
-        let events = search.read(client, reporter, (name, prefix), start, now).await?;
-        Ok(Self { search, events, pattern, now })
+        let now = HeldState::new(&client.view(), &prefix_pattern(start)).await?.index;
+        let mut open: Vec<ChangedKey> = open.into_iter().filter_map(open_event).collect();
+        open.sort_by_key(|file| file.at_ms);
+        let source = Source { name: name.to_owned(), prefix: prefix.to_owned(), start: start.to_owned(), now, open };
+        let mut recent = Self { search, source, events: Events::default(), is_substitute: false };
+        loop {
+            let (search, owners) = (&recent.search, recent.search.owners());
+            recent.events = recent.source.read(client, reporter, &owners, |read, _| search.is_satisfied(read)).await?;
+            if owners.is_empty() || recent.default_or_named(&search.changes(&recent.events)).is_some() {
+                return Ok(recent);
+            }
+            (recent.search.of_everyone, recent.is_substitute) = (true, search.number.is_none());
+        }
     }
 
-    /// Returns true if the history has no change there, not even a harmless one.
-    pub const fn is_empty(&self) -> bool {
-        self.events.all.is_empty()
+    /// Returns whether the list has the changes of other users only because the caller has none.
+    pub const fn is_substitute(&self) -> bool {
+        self.is_substitute
     }
 
     /// Lists the changes that can be chosen, newest first.
     pub fn list(&self) -> Vec<ListedChange<'_>> {
-        let changes = self.search.changes(&self.events);
-        self.search.listed(&changes, &self.events, None).iter().map(ListedChange::new).collect()
+        self.listed(&self.search.changes(&self.events), None).iter().map(|change| self.describe(change)).collect()
     }
 
     /// Returns the number of the newest listed change whose origin has `command`.
     pub fn number_of(&self, command: u64) -> Option<u64> {
-        let changes = self.search.changes(&self.events);
-        let mut listed = self.search.listed(&changes, &self.events, None).into_iter();
-        listed.find(|change| change.first().origin.command == command).as_ref().map(Change::number)
+        let listed = self.listed(&self.search.changes(&self.events), None);
+        listed.iter().find(|change| change.first().origin.command == command).map(Change::number)
     }
 
-    /// Returns the numbers of the listed changes whose keys have all returned to their former state.
-    pub fn undone(&self) -> Vec<u64> {
-        let changes = self.search.changes(&self.events);
-        let listed = self.search.listed(&changes, &self.events, None);
-        listed.iter().filter(|change| change.is_undone(&self.events)).map(Change::number).collect()
+    /// Selects the changes to show, newest first. They include `chosen`.
+    fn listed<'a>(&self, changes: &[Change<'a>], chosen: Option<&Change<'a>>) -> Vec<Change<'a>> {
+        let mut room = self.search.limit.saturating_sub(chosen.iter().len());
+        let is_listed = |change: &&Change<'a>| {
+            let is_chosen = chosen.is_some_and(|chosen| std::ptr::eq(chosen, *change));
+            let fits = !is_chosen && room > 0 && self.search.is_complete(&self.events, change);
+            room -= usize::from(fits);
+            is_chosen || fits
+        };
+        changes.iter().filter(is_listed).cloned().collect()
+    }
+
+    fn describe<'a>(&self, change: &Change<'a>) -> ListedChange<'a> {
+        ListedChange::new(change, &self.events, self.source.now)
     }
 
     /// Returns the number that the undo gets as a change.
     pub const fn undo_number(&self) -> u64 {
-        self.now
+        self.source.now
     }
 
     /// Returns the purpose with which the writer must connect. It marks the keys that the undo changes as one change.
     pub fn writer_purpose(&self) -> String {
-        format!("{UNDO_PROGRAM}{}", self.now)
+        format!("{UNDO_PROGRAM}{}", self.source.now)
     }
 
-    /// Returns the change that the search selects, if there is one.
-    pub fn choose(&self) -> Option<Chosen<'_>> {
-        let (search, changes) = (&self.search, self.search.changes(&self.events));
-        let choice = search.choose(&changes, &self.events)?;
-        Some(Chosen {
+    /// Returns the change that the search selects, if there is one. Fails if it is too large.
+    pub fn choose(&self) -> Result<Option<Chosen<'_>>, Failure> {
+        let Self { search, events, .. } = self;
+        let changes = search.changes(events);
+        let other =
+            || changes.iter().find(|change| search.number.is_none() && !change.is_undo() && change.has_effect());
+        let Some((change, is_safe)) = self.default_or_named(&changes).or_else(|| Some((other()?, false))) else {
+            return if events.all.len() >= EVENTS_LIMIT { Err(too_many_events()) } else { Ok(None) };
+        };
+        if !search.is_complete(events, change) {
+            return Err(too_many_events());
+        }
+        let listed = self.listed(&changes, Some(change));
+        let is_pending = |other: &&Change<'_>| !other.is_undo() && other.has_effect() && !other.is_undone(events);
+        let newer =
+            listed.iter().take_while(|other| search.number.is_none() && !std::ptr::eq(other.start, change.start));
+        let older = changes.iter().skip_while(|other| !std::ptr::eq(*other, change)).skip(1);
+        // Undoing the accident again would reverse what the user has just asked for.
+        let mut older = older.filter(|other| !change.is_undo() && counts(other, events, &search.caller));
+        Ok(Some(Chosen {
             recent: self,
-            doubt: choice.doubt,
-            alternatives: choice.alternatives.iter().map(Change::number).collect(),
-            listed: search.listed(&changes, &self.events, Some(&choice)),
-            parts: search.parts(&changes, &choice.change).into_iter().cloned().collect(),
-            neighbor: Search::neighbor(&changes, &choice.change).map(Change::number),
-            older: search.older(&changes, &self.events, &choice.change).cloned(),
-            elsewhere: Elsewhere::default(),
-            change: choice.change,
-        })
+            change: change.clone(),
+            is_safe: is_safe && !self.is_substitute,
+            passed_over: newer.filter(is_pending).map(Change::number).collect(),
+            older: older.find(is_pending).filter(|it| it.number() != 0 && search.is_complete(events, it)).cloned(),
+            listed,
+            elsewhere: None,
+        }))
     }
+
+    /// Like [`Search::choose`]. If all changes that count are undone, returns the newest.
+    fn default_or_named<'a, 'b>(&self, changes: &'b [Change<'a>]) -> Option<(&'b Change<'a>, bool)> {
+        let Self { search, events, .. } = self;
+        let newest = || changes.iter().find(|change| search.number.is_none() && counts(change, events, &search.caller));
+        search.choose(changes, events).or_else(|| newest().map(|change| (change, change.only_deletes())))
+    }
+}
+
+fn too_many_events() -> Failure {
+    Failure::Incomplete(format!(
+        "more than {EVENTS_LIMIT} keys have changed here; name a subdirectory, or use cairn changes and cairn revert -r"
+    ))
 }
 
 /// Returns whether a file has or had the key `name`. If not, the search can skip the siblings that begin with it.
@@ -147,29 +196,36 @@ async fn may_be_file(client: &Client, name: &str) -> Result<bool, Failure> {
 pub struct Chosen<'a> {
     recent: &'a RecentChanges,
     change: Change<'a>,
-    doubt: Option<Doubt>,
-    /// The numbers of the other changes that the user may mean.
-    alternatives: Vec<u64>,
+    /// Whether the user has named it, or it is their newest change and only deleted files.
+    is_safe: bool,
+    /// The numbers of the newer changes that do not count.
+    passed_over: Vec<u64>,
     listed: Vec<Change<'a>>,
-    /// The other changes that may belong to its command.
-    parts: Vec<Change<'a>>,
-    neighbor: Option<u64>,
     older: Option<Change<'a>>,
-    elsewhere: Elsewhere,
+    elsewhere: Option<OtherKeys>,
 }
 
 impl<'a> Chosen<'a> {
-    /// Examines the keys that begin with `scope` and are outside the place. If the user has not named the place, a
-    /// later change there makes it unclear whether data may be replaced here.
-    pub async fn look_around(&mut self, client: &Client, scope: &str, is_named: bool) -> Result<(), Failure> {
-        let RecentChanges { search, events, now, .. } = self.recent;
-        if events.prefix == scope || self.change.is_undo() {
-            return Ok(());
+    /// Finds what the change did to the keys that begin with `scope` and are outside the place.
+    pub async fn look_around(&mut self, client: &Client, reporter: &dyn Reporter, scope: &str) -> Result<(), Failure> {
+        let RecentChanges { search, source, .. } = self.recent;
+        if source.prefix != scope && !self.change.is_undo() && !self.change.events.is_empty() {
+            self.elsewhere = find_other_keys(client, reporter, (search, source), &self.change, scope).await?;
         }
-        let checks_later = !is_named && search.number.is_none() && !search.includes_all && !self.change.only_deletes();
-        self.elsewhere = Elsewhere::read(client, (search, events), &self.change, (scope, *now), checks_later).await?;
-        self.doubt = self.doubt.or(self.elsewhere.may_have_later.then_some(Doubt::Elsewhere));
         Ok(())
+    }
+
+    /// Reads what everyone has done to the keys of the change since shortly before it.
+    async fn read_context(&self, client: &Client, reporter: &dyn Reporter) -> Result<Events, Failure> {
+        let first = self.change.first();
+        if self.change.events.is_empty() {
+            return Ok(Events::default());
+        }
+        let is_early =
+            |(index, at_ms): (u64, u64)| index < first.index && at_ms.abs_diff(first.at_ms) >= PLAN_MARGIN_MS;
+        let source = self.recent.source.narrowed_to(&self.change);
+        let events = source.read(client, reporter, &[], |events, _| events.reached.is_some_and(is_early)).await?;
+        if events.reached.is_some_and(|(index, _)| index >= first.index) { Err(too_many_events()) } else { Ok(events) }
     }
 
     /// Plans the reversal. With `overwrites`, it also replaces later work.
@@ -181,22 +237,25 @@ impl<'a> Chosen<'a> {
         reporter: &'a dyn Reporter,
         overwrites: bool,
     ) -> Result<Preview<'a>, Failure> {
-        let (RecentChanges { events, pattern, now, .. }, change) = (self.recent, &self.change);
-        let past = HeldState::new(&writer.view_at_index(change.first().index - 1), pattern).await?;
+        let (Source { start, now, .. }, change) = (&self.recent.source, &self.change);
+        let (pattern, before) = (prefix_pattern(start), change.first().index.checked_sub(1).unwrap_or(*now));
+        let past = HeldState::new(&writer.view_at_index(before), &pattern).await?;
+        let events = Box::pin(self.read_context(writer, reporter)).await?;
         let changes_access = change
             .events
             .iter()
             .any(|event| event.before.zip(event.after).is_some_and(|(old, new)| access(&old) != access(&new)));
-        if changes_access && !Exactness::Waived.check(&past.view, Scope::Pattern(pattern), reporter).await? {
+        if changes_access && !Exactness::Waived.check(&past.view, Scope::Pattern(&pattern), reporter).await? {
             reporter.warning(&"check the modes and owners of these keys afterwards");
         }
-        let survey = Survey::take(writer, events, change, *now).await?;
-        let mut plan = Plan::new(&survey, events, overwrites);
+        let survey = Survey::take(writer, &events, change, *now).await?;
+        let mut plan = Plan::new(&survey, &events, overwrites);
         let needs_overwrite = !overwrites
             && !plan.conflicts.is_empty()
-            && Plan::new(&survey, events, true).conflicts.len() < plan.conflicts.len();
+            && Plan::new(&survey, &events, true).conflicts.len() < plan.conflicts.len();
         plan.settings = SettingsRestorer::new(writer, reporter).preview(&plan.returned).await?;
-        Ok(Preview { chosen: self, writer, reporter, past, plan, needs_overwrite })
+        let is_safe = self.is_safe && (!overwrites || self.recent.search.number.is_some());
+        Ok(Preview { chosen: self, writer, reporter, events, plan, needs_overwrite, is_safe })
     }
 }
 
@@ -214,26 +273,25 @@ pub struct Preview<'a> {
     chosen: &'a Chosen<'a>,
     writer: &'a Client,
     reporter: &'a dyn Reporter,
-    past: HeldState,
+    events: Events,
     plan: Plan,
     needs_overwrite: bool,
+    /// Whether it may be applied without a confirmation.
+    is_safe: bool,
 }
 
 impl Preview<'_> {
     pub fn report(&self) -> Report<'_> {
-        let Chosen { recent, change, doubt, alternatives, listed, older, elsewhere, .. } = self.chosen;
+        let Chosen { recent, change, passed_over, listed, older, elsewhere, .. } = self.chosen;
         Report {
-            ambiguous: doubt.is_some(),
-            alternatives: alternatives.clone(),
-            older: older.as_ref().map(ListedChange::new),
-            elsewhere: elsewhere.rest.clone(),
-            ..Report::new(listed, change, &self.plan, &recent.events)
+            position: listed.iter().take_while(|other| !std::ptr::eq(other.start, change.start)).count(),
+            ambiguous: !self.is_safe,
+            alternatives: passed_over.clone(),
+            changes: listed.iter().map(|change| recent.describe(change)).collect(),
+            older: older.as_ref().map(|change| recent.describe(change)),
+            elsewhere: elsewhere.clone(),
+            ..Report::new(change, &self.plan, &self.events)
         }
-    }
-
-    /// Returns the reason why the choice is unclear, if it is.
-    pub fn doubt(&self) -> Option<&'static str> {
-        self.chosen.doubt.map(Doubt::text)
     }
 
     /// Returns the keys that the steps change.
@@ -250,32 +308,25 @@ impl Preview<'_> {
         !self.plan.actions.is_empty() || !self.plan.settings.is_empty()
     }
 
-    /// Returns the number of the nearest change of the same program, which only a pause has separated.
-    pub const fn neighbor(&self) -> Option<u64> {
-        self.chosen.neighbor
-    }
-
-    /// Returns whether [`Self::check`] fails because the user must name a change.
+    /// Returns whether [`Self::check`] fails because the user must name the change.
     pub const fn needs_number(&self, consent: Consent) -> bool {
-        self.chosen.doubt.is_some() && !(consent.confirms_preview && self.has_work())
+        !self.is_safe && !consent.confirms_preview
     }
 
-    /// Fails if the choice is unclear, if a step is forbidden, or if the history would not keep the contents that the
-    /// steps remove.
+    /// Fails if the change must be named, if a step is forbidden, or if the history would not keep the contents that
+    /// the steps remove.
     pub async fn check(&self, consent: Consent) -> Result<CheckedUndo<'_>, Failure> {
-        if let Some(doubt) = self.chosen.doubt.filter(|_| self.needs_number(consent)) {
-            let former = self.chosen.recent.events.renaming().and_then(|renaming| renaming.moved_from.as_ref());
-            let former = former.map(|key| self.reporter.name(key.as_str()));
-            let hint = former.map(|key| format!("; the changes before the rename are under the former key {key}"));
-            let next_step = match doubt {
-                Doubt::Elsewhere => "name the path of the accident, or . for this directory",
-                _ => "choose a change with --change NUMBER",
+        if self.needs_number(consent) {
+            let next_step = match self.chosen.change.number() {
+                0 => "stop the program that still writes, and run cairn undo again".to_owned(),
+                number => format!("check the preview, and add --change {number}"),
             };
-            return Err(Failure::usage(format!(
-                "{}; nothing was changed; {next_step}{}",
-                doubt.text(),
-                hint.unwrap_or_default()
-            )));
+            let why = if self.chosen.is_safe {
+                "--overwrite needs the number of a change"
+            } else {
+                "--yes alone only reverses your newest change if that just deleted files"
+            };
+            return Err(Failure::usage(format!("nothing was changed, because {why}; {next_step}")));
         }
         for action in &self.plan.actions {
             action.check(self.writer, "undo the change").await?;
@@ -290,31 +341,6 @@ impl Preview<'_> {
             return Err(Failure::Incomplete(why.to_owned()));
         }
         Ok(CheckedUndo(self))
-    }
-
-    /// Returns the number of the newest other part of the command that is not undone. It examines the state after this
-    /// undo, which may have covered a part, as it does with the journals of a database.
-    async fn remaining_part(&self) -> Result<Option<u64>, Failure> {
-        let Chosen { recent: RecentChanges { search, events, pattern, .. }, change, parts, .. } = self.chosen;
-        if parts.is_empty() {
-            return Ok(None);
-        }
-        // The undo is over, so it does not matter whether the hold has lasted.
-        self.past.view.clone().release().await?;
-        let now = HeldState::new(&self.writer.view(), pattern).await?.index;
-        let own: HashSet<&Key> = change.events.iter().map(|event| &event.key).collect();
-        for part in parts {
-            if !search.is_complete(events, part) {
-                return Ok(Some(part.number()));
-            }
-            let plan = Plan::new(&Survey::take(self.writer, events, part, now).await?, events, false);
-            // This undo has returned its own keys to a state before all later parts.
-            let is_covered = |key| part.first().index > change.first().index && own.contains(key);
-            if !plan.actions.is_empty() || !plan.conflicts.keys().all(is_covered) {
-                return Ok(Some(part.number()));
-            }
-        }
-        Ok(None)
     }
 }
 
@@ -345,10 +371,8 @@ impl CheckedUndo<'_> {
                 needs_overwrite: *needs_overwrite,
             }),
             (applied.settings.unrestored > 0).then_some(Remainder::Settings),
-            self.0.remaining_part().await?.map(Remainder::Part),
             search.may_be_cut(events, &chosen.change).then_some(Remainder::DroppedStart),
         ];
-        let neighbor = chosen.neighbor.filter(|number| chosen.parts.iter().all(|part| part.number() != *number));
-        Ok(Outcome { applied, remainders: remainders.into_iter().flatten().collect(), neighbor })
+        Ok(Outcome { applied, remainders: remainders.into_iter().flatten().collect() })
     }
 }

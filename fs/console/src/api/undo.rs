@@ -51,21 +51,20 @@ async fn find<'a>(
     let turn = timeout(SEARCH_WAIT, shared.searches.acquire()).await.ok().and_then(std::result::Result::ok);
     let turn = turn.ok_or_else(|| Code::Unavailable.because("other searches of the changes are running; try again"))?;
     let reader = shared.clients.separate(user.delegation, None);
-    let recent = Box::pin(RecentChanges::read(&reader, messages, (name, &prefix), search)).await?;
+    let recent = Box::pin(RecentChanges::read(&reader, messages, (name, &prefix), Vec::new(), search)).await?;
     Ok(Found { recent, _reader: reader, _turn: turn })
 }
 
 pub(crate) async fn list(Call { shared, user, input, .. }: Call) -> Reply {
     let [prefix, all, limit, action] = input.parameters(["prefix", "all", "limit", "action"])?;
     let action = action.map(|number| input::parsed("action", &number)).transpose()?;
-    let includes_all = all.map_or(Ok(false), |all| input::parsed("all", &all))?;
+    let only_destructive = !all.map_or(Ok(false), |all| input::parsed("all", &all))?;
     let limit = input::limit(limit, DEFAULT_CHANGES, CHANGES_LIMIT)?.into();
     let (search, messages) =
-        (Search { includes_all, limit, only_lists: true, ..Search::default() }, Messages::default());
+        (Search { only_destructive, limit, only_lists: true, ..Search::default() }, Messages::default());
     let found = find(&shared, &user, &prefix.unwrap_or_default(), search, &messages).await?;
     let of_action = action.and_then(|command| found.recent.number_of(command));
-    let (changes, undone) = (found.recent.list(), found.recent.undone());
-    Ok(reply::json(&json!({"changes": changes, "undone": undone, "of_action": of_action, "warnings": messages.take()})))
+    Ok(reply::json(&json!({"changes": found.recent.list(), "of_action": of_action, "warnings": messages.take()})))
 }
 
 #[derive(Deserialize)]
@@ -73,7 +72,6 @@ pub(crate) async fn list(Call { shared, user, input, .. }: Call) -> Reply {
 struct Wanted {
     prefix: String,
     change: u64,
-    all: Option<bool>,
     overwrite: Option<bool>,
     /// The fingerprint of the preview that the user has confirmed.
     plan: Option<String>,
@@ -90,12 +88,12 @@ pub(crate) async fn apply(Call { shared, user, mut input, .. }: Call) -> Reply {
 }
 
 /// Plans an undo. Applies it if `plan` is its fingerprint, and describes it if `plan` is missing.
-async fn run(shared: &Shared, user: &User, Wanted { prefix, change, all, overwrite, plan }: Wanted) -> Reply {
-    let search = Search { number: Some(change), includes_all: all.unwrap_or(false), limit: 1, ..Search::default() };
+async fn run(shared: &Shared, user: &User, Wanted { prefix, change, overwrite, plan }: Wanted) -> Reply {
+    let search = Search { number: Some(change), limit: 1, ..Search::default() };
     let messages = Messages::default();
     let found = find(shared, user, &prefix, search, &messages).await?;
     let gone = || Code::NotFound.because("the history does not have this change here; reload the list");
-    let chosen = found.recent.choose().ok_or_else(gone)?;
+    let chosen = found.recent.choose()?.ok_or_else(gone)?;
     let writer = shared.clients.separate(user.delegation, Some(found.recent.writer_purpose()));
     let preview = Box::pin(chosen.preview(&writer, &messages, overwrite.unwrap_or(false))).await?;
     let consent = Consent { confirms_preview: true, waives_undo: false };
@@ -169,7 +167,6 @@ fn explain(remainder: Remainder) -> String {
             format!("skipped {}{}", plural(count, "conflict"), if needs_overwrite { " with later work" } else { "" })
         }
         Remainder::Settings => "some S3 settings are missing; an administrator can undo the change again".to_owned(),
-        Remainder::Part(other) => format!("change {other} may be another part of the same command; if so, undo it too"),
         Remainder::DroppedStart => {
             "the history may have dropped the start of the change; check the files, and restore missing ones from a \
              snapshot or a backup"

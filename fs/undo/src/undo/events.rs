@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use cairn_client::ChangedKey;
 use cairn_proto::records::{Attributes, Key, StampedEntry};
-use cairn_proto::wire::ThinnedChange;
+use cairn_proto::wire::{Ancestry, OpenFile, ThinnedChange};
 
 use crate::action::access;
 use crate::actor::{Actor, UNDO_PROGRAM};
@@ -19,8 +19,10 @@ pub(super) struct Events {
     pub(super) prefix: String,
     /// Oldest first.
     pub(super) all: Vec<ChangedKey>,
-    /// The time of the oldest command that was read, unless that is the start of the history.
-    pub(super) reached_ms: Option<u64>,
+    /// The files that are still open, oldest first. Each is an event without states and without a log index.
+    pub(super) open: Vec<ChangedKey>,
+    /// The log index and the time up to which the history was read, unless that is its start.
+    pub(super) reached: Option<(u64, u64)>,
     /// The time of the last command that the history has dropped.
     pub(super) dropped_ms: Option<u64>,
     /// The positions of each key's events in `all`.
@@ -48,13 +50,14 @@ impl Events {
         self.of_key(key).rfind(|event| event.index > index && is_restore(event))
     }
 
-    /// Returns the rename that gave the place its name. Its earlier events are under the former name, and were not read.
-    pub(super) fn renaming(&self) -> Option<&ChangedKey> {
-        let keys = [&self.name, &self.prefix].into_iter().filter_map(|key| Key::try_from(key.as_str()).ok());
-        let arrivals = keys.filter_map(|key| self.by_key.get(&key)).flatten().map(|position| &self.all[*position]);
-        let last =
-            arrivals.filter(|event| event.before.is_none() && !is_restore(event)).max_by_key(|event| event.index);
-        last.filter(|event| event.moved_from.is_some())
+    /// Returns all events, each open file at the time of its opening, and whether each is a part of a transaction.
+    pub(super) fn in_order(&self) -> impl Iterator<Item = (&ChangedKey, bool)> {
+        let (mut committed, mut open) =
+            (self.all.iter().zip(self.transactions()).peekable(), self.open.iter().peekable());
+        std::iter::from_fn(move || {
+            let is_next = |file: &&ChangedKey| committed.peek().is_none_or(|(event, _)| file.at_ms < event.at_ms);
+            open.next_if(is_next).map(|file| (file, false)).or_else(|| committed.next())
+        })
     }
 
     pub(super) fn is_journal(&self, key: &Key) -> bool {
@@ -63,7 +66,7 @@ impl Events {
 
     /// Returns whether each event is a part of a SQLite transaction. Only SQLite changes a journal repeatedly, and it
     /// writes its database in place while a journal exists.
-    pub(super) fn transactions(&self) -> Vec<bool> {
+    fn transactions(&self) -> Vec<bool> {
         let mut marks = vec![false; self.all.len()];
         for database in &self.databases {
             let keys = journals_of(database).chain([database.clone()]);
@@ -103,6 +106,43 @@ fn changes_in_place(event: &ChangedKey) -> bool {
 
 fn is_in_place(event: &ChangedKey) -> bool {
     event.moved_from.is_none() && event.moved_to.is_none() && !is_restore(event)
+}
+
+/// Returns the event of a file that a mount has not committed. `file` has the whole key.
+pub(super) fn open_event(file: OpenFile) -> Option<ChangedKey> {
+    let (client, client_host) = ("mount".to_owned(), cairn_proto::host_name());
+    Some(ChangedKey {
+        key: Key::try_from(file.key).ok()?,
+        index: 0,
+        at_ms: file.opened_ms,
+        origin: file.origin.unwrap_or_default().or_client(&client_host, &client),
+        client,
+        client_host,
+        part: 0,
+        before: None,
+        after: None,
+        moved_from: None,
+        moved_to: None,
+        has_hidden_source: false,
+        is_inexact: false,
+        thinned: if file.is_destructive { ThinnedChange::Destructive } else { ThinnedChange::Additive },
+    })
+}
+
+pub(super) const fn is_open(event: &ChangedKey) -> bool {
+    event.index == 0
+}
+
+pub(super) fn ancestry_of(event: &ChangedKey) -> Option<&Ancestry> {
+    event.origin.ancestry.as_ref().filter(|ancestry| !ancestry.processes.is_empty())
+}
+
+pub(super) fn exists_before(event: &ChangedKey) -> bool {
+    event.before.is_some() || is_thinned(event)
+}
+
+pub(super) fn is_deletion(event: &ChangedKey) -> bool {
+    event.after.is_none() && event.moved_to.is_none() && !is_thinned(event)
 }
 
 pub(super) fn actor_of(event: &ChangedKey) -> Actor<'_> {

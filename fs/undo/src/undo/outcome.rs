@@ -4,7 +4,7 @@ use cairn_report::ExitStatus;
 
 use crate::executor::Applied;
 
-/// A piece of the chosen command that an undo has not reversed.
+/// A piece of the chosen change that an undo has not reversed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Remainder {
     /// This many keys were skipped.
@@ -15,9 +15,7 @@ pub enum Remainder {
     },
     /// Some public ACLs or bucket settings did not return.
     Settings,
-    /// The change with this number may be another part of the command, and is not undone.
-    Part(u64),
-    /// The history may have dropped the start of the command.
+    /// The history may have dropped the start of the change.
     DroppedStart,
 }
 
@@ -25,12 +23,10 @@ pub enum Remainder {
 pub struct Outcome {
     pub applied: Applied,
     pub remainders: Vec<Remainder>,
-    /// A change of the same program that counts as other work, because of the pause between them.
-    pub neighbor: Option<u64>,
 }
 
 impl Outcome {
-    /// Returns the exit code. It is success only if the whole command is reversed.
+    /// Returns the exit code. It is success only if the whole change is reversed.
     pub const fn status(&self) -> ExitStatus {
         if self.remainders.is_empty() { self.applied.status } else { ExitStatus::NotReady }
     }

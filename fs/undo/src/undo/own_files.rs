@@ -1,4 +1,4 @@
-//! Recognizes the hidden files that programs keep for themselves. A mistake here only changes which change is offered.
+//! Recognizes the hidden files that programs keep for themselves. A mistake here only changes which change is previewed.
 
 use cairn_client::ChangedKey;
 use cairn_proto::records::DELIMITER;
@@ -10,7 +10,7 @@ pub(super) fn hidden_part<'a>(event: &'a ChangedKey, prefix: &str) -> Option<&'a
 }
 
 /// Returns whether an interactive shell made the change itself, and not one of its jobs.
-pub(super) fn is_by_shell(event: &ChangedKey) -> bool {
+fn is_by_shell(event: &ChangedKey) -> bool {
     event.origin.ancestry.as_ref().is_some_and(|ancestry| ancestry.line != 0 && ancestry.processes.len() == 1)
 }
 

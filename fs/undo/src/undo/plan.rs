@@ -16,6 +16,7 @@ use crate::parents::span_at;
 use crate::settings::ReturningSetting;
 
 const THINNED: Conflict = "is no longer known as it was then, because its versions were thinned out";
+const OPEN: Conflict = "is still open; stop the program that writes it, and run cairn undo again";
 const MISSING_DATA: Conflict = "was open, and lacks its uncommitted data; if its writer still runs on another mount, \
     let that close the file and repeat the undo";
 const DIVERGED_DATA: Conflict = "was open, and lacks its uncommitted data, which --overwrite restores from its refused \
@@ -42,12 +43,15 @@ impl Plan {
             plan.actions.push(Action::new(key, span_at(former.index), Phase::Move, operation));
         }
         plan.conflicts.extend(survey.thinned.iter().map(|key| (key.clone(), THINNED)));
+        plan.conflicts.extend(survey.open.iter().map(|key| (key.clone(), OPEN)));
         let unrecorded = survey
             .uncommitted
             .iter()
             .filter(|(key, data)| matches!(data, Uncommitted::Missing) && !survey.keys.contains_key(*key));
         let mut lacking: Vec<_> = unrecorded.map(|(key, _)| (key, MISSING_DATA)).collect();
-        for (key, states) in survey.keys.iter().filter(|(key, _)| !survey.thinned.contains(*key)) {
+        for (key, states) in
+            survey.keys.iter().filter(|(key, _)| !survey.thinned.contains(*key) && !survey.open.contains(*key))
+        {
             lacking.extend(plan.add_with_uncommitted(key, states, survey, events, overwrites).map(|why| (key, why)));
         }
         let moved_directories = if overwrites { HashSet::new() } else { survey.moved_parents.clone() };

@@ -6,9 +6,9 @@ use cairn_proto::records::{Key, common_directory};
 use cairn_report::precise_time;
 use serde::Serialize;
 
+use super::change::Change;
 use super::elsewhere::OtherKeys;
-use super::events::{Events, destroys, is_thinned};
-use super::grouping::Change;
+use super::events::{Events, destroys, is_open, is_thinned};
 use super::plan::Plan;
 use super::survey::number;
 use crate::action::Action;
@@ -26,12 +26,15 @@ pub struct Report<'a> {
     pub preview: bool,
     /// The number of the chosen change.
     pub change: u64,
-    /// True if another change may be the caller's last one.
+    /// Its position in `changes`.
+    #[serde(skip)]
+    pub position: usize,
+    /// True if `--yes` needs the number of this change.
     pub ambiguous: bool,
-    /// The numbers of the other changes that the caller may mean.
+    /// The numbers of the newer listed changes that the default has passed over, and that are not undone.
     pub alternatives: Vec<u64>,
     pub changes: Vec<ListedChange<'a>>,
-    /// The caller's destructive change before the chosen one.
+    /// The change before the chosen one that is not undone.
     pub older: Option<ListedChange<'a>>,
     /// The keys that the chosen change has affected outside the place. They stay as they are.
     pub elsewhere: Option<OtherKeys>,
@@ -48,6 +51,7 @@ pub struct Report<'a> {
 
 #[derive(Debug, Serialize)]
 pub struct ListedChange<'a> {
+    /// 0 while the change has only open files.
     pub change: u64,
     /// The value for `--at` that selects the state just before the change.
     pub before: String,
@@ -63,6 +67,7 @@ pub struct ListedChange<'a> {
     /// The only affected key, or the deepest directory that contains all.
     pub path: &'a str,
     pub counts: BTreeMap<&'static str, u64>,
+    pub undone: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -80,17 +85,19 @@ pub struct ListedConflict<'a> {
 }
 
 impl<'a> ListedChange<'a> {
-    pub(super) fn new(change: &Change<'a>) -> Self {
+    /// Describes `change`, which is among `events`. `now` is the log index of the present.
+    pub(super) fn new(change: &Change<'a>, events: &Events, now: u64) -> Self {
         let (first, mut counts, mut path) = (change.first(), BTreeMap::new(), None);
-        let origin = &change.events.iter().copied().find(|event| destroys(event)).unwrap_or(first).origin;
+        let origin = &change.with_open().find(|event| destroys(event)).unwrap_or(first).origin;
         // Only the first and the last state of a key count, so temporary files do not.
         let mut ends = BTreeMap::new();
-        for &event in &change.events {
+        for event in change.with_open() {
             ends.entry(event.key.as_str()).or_insert((event, event)).1 = event;
         }
         let old_files: HashSet<_> = ends.values().filter_map(|(first, _)| number(first.before)).collect();
         for (key, (first, last)) in ends {
             let kind = match (first.before, last.after) {
+                _ if is_open(last) => "open",
                 _ if last.has_hidden_source => "moved",
                 _ if is_thinned(first) || is_thinned(last) => "overwritten",
                 (Some(_), None) if last.moved_to.is_some() => "moved",
@@ -105,24 +112,25 @@ impl<'a> ListedChange<'a> {
             path = Some(path.filter(|path| *path != key).map_or(key, |path| common_directory(path, key)));
         }
         let mut seen = HashSet::new();
-        let programs = change.events.iter().map(|&event| program_of(&event.origin)).filter(|name| seen.insert(*name));
+        let programs = change.with_open().map(|event| program_of(&event.origin)).filter(|name| seen.insert(*name));
         Self {
             programs: programs.take(PROGRAMS_LIMIT).collect(),
             started_at_ms: first.at_ms,
             change: change.number(),
-            before: exact_point(first.index - 1),
+            before: exact_point(first.index.checked_sub(1).unwrap_or(now)),
             started_at: precise_time(first.at_ms),
             host: &first.client_host,
             program: if change.is_undo() { "undo" } else { &first.client },
             origin: origin.into(),
             path: path.unwrap_or_default(),
             counts,
+            undone: change.is_undone(events),
         }
     }
 }
 
 impl<'a> Report<'a> {
-    pub(super) fn new(listed: &[Change<'a>], chosen: &Change<'a>, plan: &'a Plan, events: &'a Events) -> Self {
+    pub(super) fn new(chosen: &Change<'a>, plan: &'a Plan, events: &'a Events) -> Self {
         let action = |action: &'a Action| ListedAction {
             action: action.verb(),
             key: action.key.as_str(),
@@ -141,11 +149,12 @@ impl<'a> Report<'a> {
         Self {
             preview: true,
             change: chosen.number(),
+            position: 0,
             ambiguous: false,
             alternatives: Vec::new(),
             older: None,
             elsewhere: None,
-            changes: listed.iter().map(ListedChange::new).collect(),
+            changes: Vec::new(),
             actions: plan.actions.iter().map(action).collect(),
             conflicts: plan
                 .conflicts

@@ -6,8 +6,8 @@ use cairn_client::{ChangedKey, Client, ClientError, FoundName, KeyView};
 use cairn_proto::records::{Key, StampedEntry, parent_markers};
 use futures_util::TryStreamExt;
 
+use super::change::Change;
 use super::events::{Events, is_thinned};
-use super::grouping::Change;
 use super::moved_parents::find_moved_parents;
 use super::uncommitted::{Uncommitted, find_uncommitted};
 use crate::action::access;
@@ -76,6 +76,8 @@ pub(super) struct Survey {
     pub(super) taken_names: HashSet<String>,
     /// The removed files that had uncommitted data.
     pub(super) uncommitted: BTreeMap<Key, Uncommitted>,
+    /// The files that the change has written, and still has open.
+    pub(super) open: HashSet<Key>,
 }
 
 impl Survey {
@@ -86,7 +88,10 @@ impl Survey {
         change: &Change<'_>,
         now: u64,
     ) -> Result<Self, ClientError> {
-        let mut survey = Self::default();
+        let mut survey = Self { open: change.open.iter().map(|file| file.key.clone()).collect(), ..Self::default() };
+        if change.events.is_empty() {
+            return Ok(survey);
+        }
         let whole = survey.find_directories(client, events, change, now).await?;
         for command in change.events.chunk_by(|one, next| one.index == next.index) {
             if whole.contains(&command[0].index) {

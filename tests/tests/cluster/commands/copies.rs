@@ -78,11 +78,11 @@ other = describe('other')
 cairn('put', '-r', 'other')
 assert cp('-r', 'src', 'other')['unchanged'] == 0
 assert fetched('other') == (source[0], source[1] | dict(own=other[1]['own']))
-cairn('undo', 'other', '--yes')
+number_of = lambda place: cairn('undo', place, '--yes', code=2).split('add --change ')[1].split()[0]
+cairn('undo', 'other', '--change', number_of('other'), '--yes')
 undone = fetched('other')
 assert undone[0][0] == other[0][0] and undone[1].keys() == other[1].keys() and undone[1]['big'] == other[1]['big']
-number = cairn('undo', 'copy', '--all', code=3).split('add --change ')[1].split(';')[0]
-changes = json.loads(cairn('undo', 'copy', '--all', '--change', number, '--yes', '--json'))['changes']
+changes = json.loads(cairn('undo', 'copy', '--change', number_of('copy'), '--yes', '--json'))['changes']
 assert [change['counts'] for change in changes] == [dict(created=80)], changes
 assert 'not found' in cairn('ls', 'copy/*', code=3)
 

@@ -72,7 +72,9 @@ impl Samples {
         // With origins, they are several commands, which only `--pause` joins.
         let pause: &[&str] = if self.0 >= FIRST_WITH_ORIGINS { &["--pause", "2s"] } else { &[] };
         // The disks of the sample are nearly full.
-        cluster.run(&[&["undo", "tree/past", "--yes", "--no-undo"], pause].concat()).expect_success();
+        let undo = [&["undo", "tree/past", "--all", "--no-undo"], pause].concat();
+        let preview: Vec<Value> = cluster.run(&[&undo[..], &["--json"]].concat()).json_lines();
+        cluster.run(&[&undo[..], &["--change", &preview[0]["change"].to_string(), "--yes"]].concat()).expect_success();
         assert_eq!(cluster.run(&listing).expect_success().text(), expected.expect_success().text());
     }
 

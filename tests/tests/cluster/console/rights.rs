@@ -34,8 +34,7 @@ fn requests(administrator: &Tab, upload: &Value, secret: &str) -> Vec<(&'static 
     let unfinished = administrator.ok("GET uploads", &json!({"prefix": "hidden/"}))["uploads"][0].clone();
     let blob = administrator.ok("GET file", &json!({"key": key}))["blob"].clone();
     let change = administrator.ok("GET changes", &json!({"prefix": key, "all": true}))["changes"][0]["change"].clone();
-    let plan =
-        administrator.ok("POST undo/preview", &json!({"prefix": key, "change": change, "all": true}))["plan"].clone();
+    let plan = administrator.ok("POST undo/preview", &json!({"prefix": key, "change": change}))["plan"].clone();
     vec![
         ("POST session", json!({"id": id, "secret": secret}), Open),
         ("GET content", json!({}), Open),
@@ -50,8 +49,8 @@ fn requests(administrator: &Tab, upload: &Value, secret: &str) -> Vec<(&'static 
         ("GET preview", json!({"key": key}), Denied),
         ("GET versions", json!({"key": key}), Denied),
         ("GET changes", json!({"prefix": "hidden/", "all": true}), Denied),
-        ("POST undo/preview", json!({"prefix": "hidden/", "change": change, "all": true}), Denied),
-        ("POST undo", json!({"prefix": "hidden/", "change": change, "all": true, "plan": plan}), Denied),
+        ("POST undo/preview", json!({"prefix": "hidden/", "change": change}), Denied),
+        ("POST undo", json!({"prefix": "hidden/", "change": change, "plan": plan}), Denied),
         ("POST restore", json!({"key": key, "at": "snapshot:all", "blob": blob}), Denied),
         ("POST download", json!({"key": key}), Denied),
         ("POST download", json!({"key": key, "at": "object:null"}), Denied),

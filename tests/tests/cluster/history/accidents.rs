@@ -82,7 +82,7 @@ for project, accident in zip(projects, accidents):
         write(f"{project.root}/notes.txt", b"wanted")
         expected |= files(f"{project.root}/notes.txt")
         shell(f"cd {project.root}; {accident}"), advance()
-        number = re.search(r"to resume: .*--change (\d+)", undo(project.root))[1]
+        number = re.search(r"to resume: .*--change (\d+)", confirm(project.root))[1]
         shell(f"echo later > {project.root}/later"), advance()
         assert "already undone" in undo(project.root, "--change", number)
     assert shell(f"cat {project.root}/later; rm {project.root}/later") == b"later\n"
@@ -171,14 +171,15 @@ fn undo_keeps_later_work_resumes_and_can_be_undone() {
     run(r#"
 change("mkdir -m 700 d d/sub d2; echo old | tee d/a d/b d/c d/sub/e d2/f")
 os.chdir("d/sub"), shell(f"rm -r {tree}/d {tree}/d2/f"), shell(f"mkdir {tree}/d; echo new > {tree}/d/a")
-preview = subprocess.run([cairn, "undo", ".."], env={}, capture_output=True, text=True)
+number = str(output("changes", f"{tree}/d", "--program", "rm")[0]["change"])
+preview = subprocess.run([cairn, "undo", "..", "--change", number], env={}, capture_output=True, text=True)
 assert preview.returncode == 2 and "../a (conflict" in preview.stdout and "d2" not in preview.stdout, preview
 os.chdir("/")
 assert keys("d/?*") == ["d/a"]
 
 def at_the_question(act: Callable[[], None]) -> int:
     keyboard, terminal = pty.openpty()
-    process, shown = subprocess.Popen([cairn, "undo", "d"], stdin=terminal, stderr=terminal), b""
+    process, shown = subprocess.Popen([cairn, "undo", "d", "--change", number], stdin=terminal, stderr=terminal), b""
     os.close(terminal)
     while b"[y/N]" not in shown:
         shown += os.read(keyboard, 4096)
@@ -234,8 +235,8 @@ for place in ["project", "thesis"]:
 assert stored("thesis/1") == b"thesis/1\nmore\nmore\n"
 
 change("mv a/f b/f")
-done = undo("a")
-assert (stored("a/f"), stored("b/f")) == (b"a/f\n", b"b/f\n") and "already undone" in undo("a")
+done = confirm("a")
+assert (stored("a/f"), stored("b/f")) == (b"a/f\n", b"b/f\n") and "already undone" in run(*printed(done, "to resume:"))
 run(*printed(done, "to undo:"))
 assert (stored("a/f"), stored("b/f")) == (None, b"a/f\n")
 put("a/f", b"taken"), undo("a", code=2), run(*printed(done, "to resume:"), code=5)
@@ -243,7 +244,7 @@ assert (stored("a/f"), stored("b/f")) == (b"taken", b"a/f\n")
 
 for place, accident in [("s", "mv 1 t; mv 2 1; mv t 2"), ("x", "for f in *; do echo ruined > $f; mv $f $f.locked; done")]:
     expected = files(place)
-    change(f"cd {place}; echo | xargs bash -c '{accident}'"), undo(place), until(lambda: files(place) == expected)
+    change(f"cd {place}; echo | xargs bash -c '{accident}'"), confirm(place), until(lambda: files(place) == expected)
 "#);
 }
 

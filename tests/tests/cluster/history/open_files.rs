@@ -67,6 +67,22 @@ run("fsck", "--deep")
 }
 
 #[test]
+fn undo_lists_a_file_that_is_still_open_and_leaves_it() {
+    run(r#"
+change("mkdir d; echo old | tee d/a d/b d/results"), change("rm d/a")
+job = subprocess.Popen(["sh", "-c", "rm d/b; exec >d/results; echo started; read line"], stdin=subprocess.PIPE)
+stack.callback(job.kill), until(lambda: read("d/results") == b"started\n")
+preview = undo(f"{tree}/d", code=2)
+assert "still writes 1 file" in preview and "results (conflict: it is still open" in preview, preview
+assert keys("d/*") == ["d/", "d/results"]
+confirm(f"{tree}/d", code=5)
+assert keys("d/?") == ["d/b"] and read("d/results") == b"started\n"
+job.communicate(b"\n"), confirm(f"{tree}/d")
+assert keys("d/?") == ["d/b"] and stored("d/results") == b"old\n"
+"#);
+}
+
+#[test]
 fn s29_undo_brings_back_an_open_file_that_a_rename_replaced() {
     run(r#"
 change("mkdir new old; echo other | tee new/other old/other; echo start > old/log")
@@ -74,7 +90,7 @@ for place, start in [("new", b""), ("old", b"start\n")]:
     job = Job({f"{place}/log": "ab"})
     shell(f"mv {place}/other {place}/log"), job.each("file.write(b'later'); file.close()"), job.end()
     assert stored(f"{place}/log") == b"other\n"
-    undo(place)
+    confirm(place)
     assert (stored(f"{place}/log"), stored(f"{place}/other")) == (start + LINES, b"other\n")
 "#);
 }
@@ -176,8 +192,10 @@ assert stored("synced/result") == LINES + b"more and later" and "already undone"
 
 job = Job({f"{other}/patched/table": "r+b"}, b"S")
 shell("rm -r patched"), job.end()
-assert "--overwrite restores" in undo("patched", code=5) and stored("patched/table") == b"start\n"
-undo("patched", "--overwrite")
+text = undo("patched", code=5)
+assert "--overwrite restores" in text and stored("patched/table") == b"start\n"
+assert "needs the number" in undo("patched", "--overwrite", code=2)
+undo("patched", *text.split("repeat with ")[1].split()[:3])
 assert stored("patched/table") == b"Start\n" and "already undone" in undo("patched")
 run("fsck", "--deep")
 "#);

@@ -104,14 +104,14 @@ project.check(expected, project.rows)
 }
 
 #[test]
-fn default_is_the_last_destructive_command_of_the_caller() {
+fn default_is_the_newest_change_of_the_caller() {
     let script = r#"
 os.chdir(mounts[0])
 shell("mkdir -p p/src p/one p/two; mkdir -m 777 q; for f in p/{src,one,two}/{1,2,3} p/report; do echo old > $f; done")
 give(1, "p/report"), shell("sync ."), act(1, mounts[1], "echo old > q/f")
 everything = keys("*")
 
-shell("rm -r p/src"), shell("echo new > p/added")
+shell("echo new > p/added"), shell("rm -r p/src")
 [line] = output("changes", "p/", "--program", "rm")
 assert (line["origin"]["user"], line["program"], line["deleted"]) == (pwd.getpwuid(os.geteuid()).pw_name, "mount", 4), line
 [version] = output("versions", "p/src/1", "--program", "rm")
@@ -120,13 +120,17 @@ assert "rm (" in run("versions", "p/src/1") and not output("versions", "p/src/1"
 if is_root:
     act(1, mounts[1], "echo saved > p/report; echo first > q/f")
     assert [line["overwritten"] for line in output("changes", "p/", "--user", names[1])] == [1]
+    users_of = lambda *options: {one["origin"]["user"] for one in report("p", *options)[1]["changes"]}
+    assert (users_of(), users_of("--all")) == ({"root"}, {"root", names[1]})
+assert {line["change"] for line in output("changes", "p/")} == {one["change"] for one in report("p", "--all")[1]["changes"]}
 undo("p")
 assert keys("*") == sorted([*everything, "p/added"]) and "already undone" in undo("p")
 
 if is_root:
     assert stored("p/report") == b"saved\n"
-    act(1, mounts[1], "echo second > q/f")
-    assert "--change" in undo("q", code=2) and stored("q/f") == b"second\n"
+    act(1, mounts[1], "rm q/f")
+    assert "includes other users" in undo("q/f", code=2) and stored("q/f") is None
+    undo("q/f", "--all")
     bound = tempfile.mkdtemp(dir=local)
     inside = f"mount --bind p/one {bound}; cd {bound}; rm 1; rm {mounts[0]}/p/added; {cairn} undo --yes"
     shell(f"unshare --mount sh -ec '{inside}'")
@@ -144,7 +148,7 @@ undo("p/one"), undo("p/two"), until(lambda: os.path.exists("p/one/2") and os.pat
 write(f"{local}/clean", b'#!/bin/bash\nrm -v p/one/1\necho new > p/one/3\nrm -v p/one/2\n"$@"\n')
 shell(f"chmod +x {local}/clean; {local}/clean {cairn} undo p --yes | cat")
 assert [stored(f"p/one/{name}") for name in "123"] == [None, b"old\n", b"new\n"]
-undo("p")
+undo("p", code=2), confirm("p")
 assert [stored(f"p/one/{name}") for name in "123"] == [b"old\n"] * 3
 shell(f"ls p/two/* | xargs -n1 {cairn} rm"), undo("p")
 assert len(keys("p/two/?")) == 3
@@ -159,13 +163,13 @@ assert "snapshot list" in undo("p", code=3)
 }
 
 #[test]
-fn success_means_that_no_part_of_the_command_remains() {
+fn success_means_that_no_part_of_the_change_remains() {
     let script = r#"
 change("mkdir d; echo old | tee d/a d/b d/open 'd/r[1]' d/r1")
 os.unlink("d/a"), time.sleep(1.5), os.unlink("d/b")
-partial = undo("d", code=5)
+partial = undo("d")
 assert (stored("d/a"), stored("d/b")) == (None, b"old\n")
-run(*printed(partial, "if so, run:"))
+run(*printed(partial, "to undo that too:"))
 assert stored("d/a") == b"old\n" and "already undone" in undo("d")
 
 with open("d/open", "r+b", 0) as file:
@@ -177,7 +181,7 @@ undo("d", "--change", str(found["change"])), has_mode("d/open", 0o644)
 assert stored("d/open") == b"new\n"
 
 change("mkdir loop; echo old | tee loop/a loop/b"), change("rm loop/a"), change("rm loop/b")
-assert [line["deleted"] for line in output("changes", "loop/", "--pause", "1h")] == [2]
+assert [line["deleted"] for line in output("changes", "loop/", "--pause", "1h")] == [2, 0]
 undo("loop", "--pause", "1h")
 assert [stored("loop/a"), stored("loop/b")] == [b"old\n"] * 2
 
@@ -196,7 +200,8 @@ change("mkdir -p d/src d/dir; echo old | tee d/src/a d/top d/dir/f")
 for command in ["chmod 600 d/top", "mv d/top d/other", "mv d/dir d/moved", "rm -r d/src"]:
     before = files("d")
     change(command)
-    number = str(report("d", "--yes")[1]["change"])
+    number = str(report("d")[1]["change"])
+    undo("d", "--change", number)
     until(lambda: files("d") == before), change(command)
     repeated = keys("d/*")
     assert "already undone" in undo("d", "--change", number) and keys("d/*") == repeated, command
@@ -207,17 +212,15 @@ change("mv t/p t/q")
 for place in ["t", "t/p/src"]:
     assert "directory that was moved later" in undo(place, "--change", number, code=5)
     run("ls", "t/p/*", code=3)
-undo("t/q"), undo("t", "--change", number)
+confirm("t/q"), undo("t", "--change", number)
 assert stored("t/p/src/a") == b"old\n"
 
 if is_root:
     os.chdir(mounts[0]), shell("mkdir -m 777 s s/p; echo old | tee s/p/a s/b s/c; rm s/p/a")
     give(1, "s/p"), shell("sync ."), act(1, mounts[1], "mv s/p s/q")
-    assert "former key s/p/" in undo("s/q", code=2) and keys("s/q/*") == ["s/q/"]
-    shell("rm s/b"), shell("runuser -u nobody -- rm -f s/c; true")
-    assert "before that, rm deleted s/b" in undo("s") and (stored("s/b"), stored("s/c")) == (None, b"old\n")
-    shell("rm s/c")
-    assert "before that, rm deleted s/b" in (text := undo("s")) and stored("s/c") == b"old\n", text
+    assert "s/q/ -> s/p/" in undo("s/q", code=2) and keys("s/q/*") == ["s/q/"]
+    shell("rm s/b"), shell("rm s/c"), shell("runuser -u nobody -- touch s/later; true")
+    assert "before that, rm deleted s/b" in undo("s") and keys("s/[bcl]*") == ["s/c", "s/later"]
 "#;
     accidents::run(&format!("{USERS}{script}"));
 }
@@ -238,7 +241,7 @@ for name in "abc":
 for command in [f"python3 {local}/pool.py", "find d -type f | while read f; do rm $f; done",
                 "ls d/* | while read f; do echo new > $f; done", "for f in d/*; do rm -v $f; done | cat",
                 "sort d/c >d/a 2>d/b"]:
-    change(command), undo("d")
+    change(command), confirm("d")
     assert [stored(f"d/{name}") for name in "abc"] == [b"old\n"] * 3, command
     until(lambda: files("d") == expected)
 "#,
@@ -360,7 +363,7 @@ added = served() - before
 assert len(names) <= added["Delete"] <= sum(added.values()) < 1.5 * len(names), added
 lines = [json.loads(line) for line in run("changes", "--program", "rm", "--limit", "100", "--json").splitlines()]
 commands = int(lines[0]["after"][6:]) - int(lines[-1]["before"][6:])
-assert len(lines) == len(names) and commands < 2 * len(names) - 1, (commands, lines)
+assert [line["deleted"] for line in lines] == [len(names)] and commands < 2 * len(names) - 1, (commands, lines)
 "#;
     mounts.run(&format!("master = {:?}{script}", master.http));
 }

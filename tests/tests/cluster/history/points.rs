@@ -46,7 +46,7 @@ for number in range(80):
     write(f"tree/{number:0250}", b"x")
 os.rename("tree", "moved")
 assert objects("changes", "--pause", "0s")[0]["renamed"] == 84
-assert objects("changes", "moved/")[0]["renamed"] == objects("changes", "moved/c")[0]["renamed"] == 1
+assert [objects("changes", place)[0]["renamed"] for place in ["moved/", "moved/c"]] == [84, 1]
 "#;
     mounts.run(&format!("{SETUP}{script}"));
 }

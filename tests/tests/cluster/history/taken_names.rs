@@ -31,10 +31,10 @@ good = change("mkdir tree; echo old | tee marked plain moved bucket/file")
 [version] = output("versions", "bucket/file", "--ids")
 change("rm marked plain bucket/file; mv moved tree/"), change("mkdir marked moved bucket/file")
 put("plain/new", b"new")
-names = keys("*")
+names, number = keys("*"), lambda name: run("undo", name, code=2).split(" rm ")[0].splitlines()[-1].split()[0]
 for command in [f"revert bucket/file --version-id {version['version_id']}", f"revert -r tree --at {good} --yes",
                 *(command for name in ["marked", "plain"] for command in
-                  [f"undelete {name}", f"revert {name} --at {good}", f"undo {name} --yes"])]:
+                  [f"undelete {name}", f"revert {name} --at {good}", f"undo {name} --change {number(name)} --yes"])]:
     assert "rename that" in run(*command.split(), code=5), command
     assert keys("*") == names, command
 

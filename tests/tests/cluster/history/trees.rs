@@ -31,6 +31,11 @@ def change(script):
     shell(f"{script}\nsync {tree}")
     return output("changes", "--limit", "1")[0]["after"]
 
+def confirm(*arguments: str, code: int = 0) -> str:
+    """Applies the preview of `cairn undo`."""
+    preview = subprocess.run([cairn, "undo", *arguments, "--json"], stdout=subprocess.PIPE).stdout.splitlines()[0]
+    return run("undo", *arguments, "--change", str(json.loads(preview)["change"]), "--yes", code=code)
+
 def keys(pattern):
     return [line["key"] for line in output("ls", pattern)]
 

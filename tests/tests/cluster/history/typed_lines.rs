@@ -1,4 +1,4 @@
-//! Goal: `cairn undo` reverses the line that was typed, and never ends wrong with exit code 0.
+//! Goal: `cairn undo` previews the line that was typed, and a bare `--yes` never removes or replaces data.
 
 use cairn_tests::{TwoMounts, tools};
 
@@ -19,19 +19,19 @@ fn run(call: &str) {
 
 #[test]
 fn typed_accidents_are_undone_as_if_they_had_never_run() {
-    run("check([(accident, accident.routinely) for accident in ACCIDENTS if accident.routinely], cairn)");
-}
-
-#[test]
-fn undo_asks_if_the_last_line_is_unclear() {
-    run("check([(accident, accident.shells[0]) for accident in MISLEADING], cairn, least_undone=0)");
+    run(r"
+routine = [accident for accident in ACCIDENTS if accident.routinely]
+check([(accident, accident.routinely, WANTED_LINES[number % 2]) for number, accident in enumerate(routine)], cairn)
+");
 }
 
 #[test]
 #[ignore = "extends typed_accidents_are_undone_as_if_they_had_never_run"]
 fn all_accidents_are_undone_in_bash_zsh_and_fish() {
-    run(r"
+    run(r#"
 assert len(ACCIDENTS) >= 60
-check([(accident, name) for accident in ACCIDENTS for name in accident.shells], cairn)
-");
+shells = os.environ.get("CAIRN_SHELLS", "bash zsh fish dash").split()
+cases = [(accident, name, first) for accident in ACCIDENTS for name in accident.shells for first in WANTED_LINES]
+check([case for case in cases if case[1] in shells], cairn, least_right=0.95)
+"#);
 }

@@ -103,7 +103,7 @@ pub(super) fn perform(subject: &mut Subject, step: &Step, before: &Model, after:
         Step::LockSnapshot(point) => lock_snapshot(subject, *point),
         Step::ShiftClock { daemon, seconds } => faults::shift_clock(subject, *daemon, *seconds),
         Step::RunShortOfSpace(daemon) => faults::run_short_of_space(subject, daemon),
-        Step::Undo { key, .. } => command(subject, &["undo", key, "--all", "--pause", "0s", "--yes"])?,
+        Step::Undo { key, .. } => undo(subject, key)?,
         Step::SetHistory(false) => command(subject, &["settings", "set", "--history", "off"])?,
         Step::SetHistory(true) => {
             // Versions that the masters have not dropped yet would stay for the new period.
@@ -135,6 +135,13 @@ pub(super) fn perform(subject: &mut Subject, step: &Step, before: &Model, after:
 
 fn command(subject: &Subject, arguments: &[&str]) -> Outcome {
     subject.run_with_codes(arguments, &[0])
+}
+
+/// Reverses the newest step that changed `key`, whoever made it.
+fn undo(subject: &Subject, key: &str) -> Outcome {
+    let arguments = ["undo", key, "--all", "--pause", "0s"];
+    let preview: Vec<serde_json::Value> = subject.cluster.run(&[&arguments[..], &["--json"]].concat()).json_lines();
+    command(subject, &[&arguments[..], &["--change", &preview[0]["change"].to_string(), "--yes"]].concat())
 }
 
 /// Adds `-r` if `scope` is a directory.

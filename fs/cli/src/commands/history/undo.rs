@@ -20,12 +20,10 @@ use crate::connection::ClusterArguments;
 use crate::names::{Role, resolve_or_here};
 use crate::output::console;
 
-const SEPARATION_HINT: &str = "--pause 0s separates a deletion from an earlier creation";
-
 /// Arguments of `cairn undo`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  cairn undo\n  cairn undo /mnt/cairn/project --yes\n  cairn undo project --change 5211"
+    after_help = "Examples:\n  cairn undo\n  cairn undo /mnt/cairn/project --yes\n  cairn undo project --change 5211 --yes"
 )]
 #[expect(clippy::struct_excessive_bools, reason = "each is a command-line flag")]
 pub(crate) struct UndoArguments {
@@ -33,11 +31,11 @@ pub(crate) struct UndoArguments {
     /// a script, and all keys outside a mount]
     path: Option<String>,
 
-    /// Undo this change from the list [default: your last line, or in a script its last step]
+    /// Undo this change from the list [default: your newest change that is not undone]
     #[arg(long, value_name = "NUMBER")]
     change: Option<u64>,
 
-    /// Apply the preview without asking
+    /// Apply the preview without asking; without --change, only if your newest change just deleted files
     #[arg(long)]
     yes: bool,
 
@@ -45,7 +43,7 @@ pub(crate) struct UndoArguments {
     #[arg(long)]
     overwrite: bool,
 
-    /// Choose among the changes of all users, including SQLite's transactions; also list those that only created files
+    /// Include the changes of other users
     #[arg(long)]
     all: bool,
 
@@ -79,7 +77,8 @@ enum Decision {
 
 impl UndoArguments {
     pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
-        let caller = origin_of_this_process().fields().clone();
+        let mut caller = origin_of_this_process().fields().clone();
+        caller.invoker = sudo_user().unwrap_or(caller.invoker);
         let name = resolve_or_here(&mut self.cluster, self.path.as_deref(), Role::Entry).await?;
         let place = if self.path.is_none() && is_typed(&caller) { Place::around(&name) } else { Place::of(&name) };
         place.flush();
@@ -94,11 +93,14 @@ impl UndoArguments {
     }
 
     async fn undo(&self, client: &Client, place: &Place<'_>, caller: &Origin) -> Result<Decision, Failure> {
-        let search = self.search(caller);
-        let recent = RecentChanges::read(client, place.given, (place.name, place.prefix), search).await?;
-        let mut chosen = recent.choose().ok_or_else(|| self.explain_no_change(place, &recent))?;
+        let (search, open) = (self.search(caller), place.open_files());
+        let recent = RecentChanges::read(client, place.given, (place.name, place.prefix), open, search).await?;
+        let mut chosen = recent.choose()?.ok_or_else(|| self.explain_no_change(place))?;
+        if recent.is_substitute() && !self.json {
+            console::message(format_args!("you have no recent change here, so the list includes other users"));
+        }
         let whole = Place::around(place.given);
-        chosen.look_around(client, whole.prefix, self.path.is_some()).await?;
+        chosen.look_around(client, place.given, whole.prefix).await?;
         let reverse = async |writer: &Client| {
             let preview = chosen.preview(writer, place.given, self.overwrite).await?;
             Box::pin(self.confirm_and_apply((place, &whole), &preview, recent.undo_number())).await
@@ -110,13 +112,11 @@ impl UndoArguments {
         Search {
             number: self.change,
             pause_ms: self.pause.map(|pause| u64::try_from(pause.as_millis()).unwrap_or(u64::MAX)),
-            includes_all: self.all,
+            of_everyone: self.all,
             limit: self.limit,
-            only_lists: false,
-            host: cairn_proto::host_name(),
-            users: [caller.user.clone()].into_iter().chain(sudo_user()).collect(),
+            is_unasked: self.yes,
             caller: caller.clone(),
-            is_typed: is_typed(caller),
+            ..Search::default()
         }
     }
 
@@ -128,7 +128,7 @@ impl UndoArguments {
             _ if self.yes || self.json => return Ok(None),
             (true, true) => format!("Undo change {number} ({})? [y/N] or another number:", report.summary()),
             (true, false) => format!("Undo change {number} ({})? [y/N]", report.summary()),
-            (false, true) => format!("Nothing of change {number} can be undone. Another number, or Enter to stop:"),
+            (false, true) => "Nothing of this change can be undone. Another number, or Enter to stop:".to_owned(),
             (false, false) => return Ok(None),
         };
         loop {
@@ -142,13 +142,13 @@ impl UndoArguments {
         }
     }
 
-    /// Prints the preview's JSON, or the command that applies each reading.
+    /// Prints the preview's JSON, or the command that applies it.
     fn print_unapplied(&self, place: &Place<'_>, report: &Report<'_>) -> Result<(), Failure> {
-        console::print_result(self.json, report, || {
-            let others = report.alternatives.iter().map(|other| format!("\nor:       {}", self.command(place, *other)));
-            format!("to apply: {}{}", self.command(place, report.change), others.collect::<Vec<_>>().concat())
-        })
-        .map(drop)
+        if report.change == 0 && !self.json {
+            return Ok(());
+        }
+        console::print_result(self.json, report, || format!("to apply: {}", self.command(place, report.change)))
+            .map(drop)
     }
 
     /// Names what the undo leaves: the rest of its change in `whole`, and the next older change.
@@ -184,12 +184,9 @@ impl UndoArguments {
             print_preview(&report, preview.settings(), place.given)?;
         }
         let consent = Consent { confirms_preview: !self.yes, waives_undo: self.no_undo };
-        if let Some(doubt) = preview.doubt().filter(|_| !preview.needs_number(consent)) {
-            console::warning(format_args!("{doubt}"));
-        }
         let reply = self.ask(&report, preview.has_work()).await?.unwrap_or_default();
         if let Ok(other) = reply.parse::<u64>()
-            && (other != number || (!preview.has_work() && report.ambiguous))
+            && other != number
         {
             return Ok(Decision::Other(other));
         }
@@ -200,9 +197,13 @@ impl UndoArguments {
         if preview.has_work() && !self.yes && !is_yes(&reply) && reply.parse() != Ok(number) {
             report.settings.restored = preview.settings().len() as u64;
             self.print_unapplied(place, &report)?;
-            self.warn_of_neighbor(place, preview.neighbor());
             self.print_next_steps((place, whole), &report);
-            return Err(Failure::Unconfirmed(format!("this would undo change {number} ({})", report.summary())));
+            let what = format!("this would undo change {number} ({})", report.summary());
+            return Err(if report.ambiguous {
+                Failure::usage(format!("{what}; nothing was changed; to confirm, add --change {number} --yes"))
+            } else {
+                Failure::Unconfirmed(what)
+            });
         }
         if !report.actions.is_empty() {
             let wider = place.widened(preview.keys());
@@ -211,32 +212,19 @@ impl UndoArguments {
             report.undo = Some(own_number);
         }
         let outcome = checked.apply().await?;
-        let Outcome { applied, remainders, neighbor } = &outcome;
+        let Outcome { applied, remainders } = &outcome;
         (report.preview, report.failed_keys, report.settings) = (false, applied.failed_keys, applied.settings);
         console::print_result(self.json, &report, || result_text(&report, preview.has_work(), remainders))?;
-        self.warn_of_neighbor(
-            place,
-            neighbor.filter(|other| report.older.as_ref().is_none_or(|older| older.change != *other)),
-        );
         self.print_next_steps((place, whole), &report);
         if remainders.is_empty() {
             return Ok(Decision::Done(outcome.status()));
         }
-        let reasons: Vec<_> = remainders.iter().map(|remainder| self.explain(place, number, *remainder)).collect();
+        let reasons: Vec<_> = remainders.iter().map(|remainder| Self::explain(number, *remainder)).collect();
         Err(Failure::Incomplete(reasons.join("; also, ")))
     }
 
-    fn warn_of_neighbor(&self, place: &Place<'_>, neighbor: Option<u64>) {
-        if let Some(number) = neighbor {
-            console::warning(format_args!(
-                "the same line or program also made change {number}; if that belongs to the accident, run: {}",
-                self.command(place, number)
-            ));
-        }
-    }
-
     /// Describes a remainder of the change `number`, with the next step.
-    fn explain(&self, place: &Place<'_>, number: u64, remainder: Remainder) -> String {
+    fn explain(number: u64, remainder: Remainder) -> String {
         match remainder {
             Remainder::Conflicts { count, needs_overwrite: false } => format!("skipped {}", plural(count, "conflict")),
             Remainder::Conflicts { count, needs_overwrite: true } => format!(
@@ -246,10 +234,6 @@ impl UndoArguments {
             Remainder::Settings => {
                 "some S3 settings are missing; repeat the command when it may restore them".to_owned()
             }
-            Remainder::Part(other) => format!(
-                "change {other} may be another part of the same accident; if so, run: {}",
-                self.command(place, other)
-            ),
             Remainder::DroppedStart => format!(
                 "the history has dropped the changes just before change {number}, so its start may be lost; check \
                  the files, and restore missing ones from a snapshot or a backup"
@@ -265,24 +249,17 @@ impl UndoArguments {
         format!("cairn undo --change {number} --yes {flags}{pause}{}", place.operand())
     }
 
-    fn explain_no_change(&self, place: &Place<'_>, recent: &RecentChanges) -> Failure {
+    fn explain_no_change(&self, place: &Place<'_>) -> Failure {
         let subject = if place.name.is_empty() {
             "any key".to_owned()
         } else {
             format!("the key {} or below it", quote(place.name))
         };
-        let addition = recent.list().first().filter(|_| self.all).map(|listed| listed.change);
         let next_step = match self.change {
             Some(number) => {
                 return Failure::NotFound(format!(
                     "the history has no change {number} at {subject}; omit --change to list the changes"
                 ));
-            }
-            None if let Some(change) = addition => {
-                &format!("to remove what change {change} has added, add --change {change}; {SEPARATION_HINT}")
-            }
-            None if !recent.is_empty() => {
-                &format!("--all includes new files and SQLite's transactions; {SEPARATION_HINT}")
             }
             None if place.name.is_empty() => "cairn status shows how far back the history reaches",
             None if place.given.mount().is_none() && place.name.starts_with(['/', '.']) => "that is no path in a mount",
@@ -292,7 +269,7 @@ impl UndoArguments {
                 place.given.absolute_operand("")
             ),
         };
-        Failure::NotFound(format!("the history has no destructive change at {subject}; {next_step}"))
+        Failure::NotFound(format!("the history has no change to undo at {subject}; {next_step}"))
     }
 }
 
@@ -322,6 +299,7 @@ fn result_text(report: &Report<'_>, had_work: bool, remainders: &[Remainder]) ->
         ),
         0 if !had_work => format!("change {number} is already undone; choose another one with --change"),
         0 => format!("change {number} is undone{settings}"),
+        _ if number == 0 => "no file was changed".to_owned(),
         remaining if report.failed_keys >= report.actions.len() as u64 => {
             format!("no file was changed; {} of change {number} did not return", plural(remaining, "key"))
         }

@@ -8,7 +8,7 @@ FILES = r"""
 mkdir -p shared project/data/sub wrong/docs .local/share/fish/generated_completions .config/fish
 echo shared a > shared/a; echo shared z > shared/z; echo x > wrong/README; echo y > wrong/docs/index
 tar cf wrong.tar -C wrong README docs; rm -r wrong; cd project
-for name in 1.txt 2.txt 3.txt 4.txt data/a data/sub/b .env log; do echo text of $name > $name; done
+for name in 1.txt 2.txt 3.txt 4.txt data/a data/sub/b .env log spare; do echo text of $name > $name; done
 echo draft > notes; ls *.txt > list
 printf '#!/bin/sh\nrm 1.txt 2.txt\nrm -r data\ntrue\n' > clean.sh
 printf '#!/bin/sh\nmv 1.txt notes\nsleep 2\nrm -r data\ntrue\n' > slow.sh; chmod +x *.sh

@@ -3,6 +3,7 @@
 It follows accidents.py and fixture.py in one script.
 """
 
+import collections
 import contextlib
 import glob
 import os
@@ -112,9 +113,9 @@ def home_on_mount(program: str, directory: str, keys: str) -> Iterator[tuple[str
 
 
 def undo_typed(accident: Accident, name: str, terminal: Terminal, home: str, expected: Files) -> str:
-    """Returns `undone`, or `asked` if the undo has reported that it needs help. Fails if it has ended wrong."""
-    state = lambda: {path: file for path, file in files_in(home).items() if not path.endswith((".swp", "~"))}
-    terminal.await_prompt()
+    """Returns `undone` if a bare `--yes` was right, `confirmed` if its preview was, and otherwise `missed`. Fails if the
+    bare `--yes` has removed or replaced data."""
+    state = lambda: {path: file for path, file in files_in(home).items() if not path.endswith((".swp", "~", "/status"))}
     if accident.before:
         terminal.type(accident.before)
         # A background job reports that it is at work.
@@ -122,50 +123,51 @@ def undo_typed(accident: Accident, name: str, terminal: Terminal, home: str, exp
     code = terminal.type(name == "fish" and accident.fish or accident.line, accident.keys, state)
     if accident.awaits:
         assert terminal.wait(lambda: not subprocess.call(["bash", "-c", accident.awaits], cwd=f"{home}/project"))
-    if accident.after:
-        terminal.type(accident.after)
     if accident.undo:
+        for line in filter(None, [accident.after, IDLE_LINE]):
+            terminal.type(line)
         assert terminal.wait(lambda: files_in(home) != expected, 20), "the accident has no effect"
+        damaged = state()
         code = terminal.type(accident.undo)
-    assert code in (0, 2, 5), f"exit code {code}"
-    outcome = "asked" if code else "undone"
-    if accident.answer is not None:
-        assert code == 2, "it did not ask"
-        code = terminal.type(re.findall(r"(?:to apply|or): +(cairn undo .*?)\r", terminal.screen)[accident.answer])
-        assert code == 0, "the printed command failed"
-    if code == 0 and not terminal.wait(lambda: files_in(home) == expected, 20):
-        actual = files_in(home)
-        differing = sorted(path for path in actual.keys() | expected.keys() if actual.get(path) != expected.get(path))
-        raise AssertionError(f"exit code 0, but these differ: {differing}")
-    return outcome
+        assert damaged.items() <= state().items(), "a bare --yes has removed or replaced data"
+        assert code == 0 or damaged == state(), "a refused undo has changed files"
+    assert code in (0, 2), f"exit code {code}"
+    outcome = "confirmed" if code else "undone"
+    if accident.stop:
+        assert code == 2 and "still writes" in terminal.screen, "the open file is not listed"
+        terminal.type(accident.stop), terminal.type("cairn undo --yes")
+    if code:
+        [command] = re.findall(r"to apply: (cairn undo .*?)\r", terminal.screen)
+        assert terminal.type(command) == 0, "the printed command failed"
+    return outcome if terminal.wait(lambda: files_in(home) == expected, 0 if accident.misleads else 20) else "missed"
 
 
-def check(cases: list[tuple[Accident, str]], program: str, least_undone: float = 0.9) -> None:
-    """Runs each accident in its shell. None may end wrong, and the share `least_undone` must need no help."""
+def check(cases: list[tuple[Accident, str, str]], program: str, least_right: float = 0) -> None:
+    """Runs each accident in its shell, after its wanted line. Only one that misleads may be missed, and the share
+    `least_right` of all previews must be right."""
     def run_case(number: int) -> str:
-        (accident, name), keys = cases[number], f"case{number}"
+        (accident, name, first), keys = cases[number], f"case{number}"
         copy = f"{directory}/{keys}"
         subprocess.run(["cp", "-r", f"{directory}/home", copy], check=True)
         # Programs that need a terminal and background jobs leave at most what `wanted` repeats.
-        for line in [accident.before, accident.wanted, accident.after]:
+        for line in [first, accident.before, accident.wanted, accident.after]:
             if not line.startswith(("less", "vim")) and not line.endswith("&"):
                 subprocess.check_output(["bash", "-ec", line], cwd=f"{copy}/project", env=environment)
         with home_on_mount(program, directory, keys) as (home, mount):
             with contextlib.closing(Terminal(name, home, environment | {"KEYS": keys}, mount)) as terminal:
                 try:
+                    terminal.await_prompt(), terminal.type(first)
                     outcome = undo_typed(accident, name, terminal, home, files_in(copy))
-                except AssertionError as error:
-                    outcome = f"WRONG ({error})"
-                is_planned = outcome == ("undone" if accident.answer is None else "asked")
-                shown = re.sub(r"\x1b[][()][0-9;?>]*[a-zA-Z]|[\x00-\x09\x0b-\x1f]", "", terminal.screen)[-1500:]
-                if not is_planned:
-                    print(f"{outcome}: {name}: {accident.line!r}\n{shown}\n", file=sys.stderr, flush=True)
+                    assert outcome != "missed" or accident.misleads, "the preview was not the accident"
+                except (AssertionError, ValueError) as error:
+                    shown = re.sub(r"\x1b[][()][0-9;?>]*[a-zA-Z]|[\x00-\x09\x0b-\x1f]", "", terminal.screen)[-1500:]
+                    print(f"WRONG ({error}): {name}: {first}: {accident.line!r}\n{shown}\n", file=sys.stderr, flush=True)
+                    return "wrong"
                 return outcome
 
     os.umask(0o022)
     with tempfile.TemporaryDirectory() as directory, ThreadPoolExecutor(CONCURRENT_CASES) as pool:
         environment = prepare(directory, program)
-        outcomes = list(pool.map(run_case, range(len(cases))))
-    undone, asked = outcomes.count("undone"), outcomes.count("asked")
-    print(f"of {len(cases)} accidents, {undone} were undone, and {asked} needed a choice")
-    assert undone + asked == len(cases) and undone >= least_undone * len(cases)
+        outcomes = collections.Counter(pool.map(run_case, range(len(cases))))
+    print(f"of {len(cases)} accidents: {dict(outcomes)}", file=sys.stderr)
+    assert not outcomes["wrong"] and outcomes["undone"] + outcomes["confirmed"] >= least_right * len(cases)

@@ -100,6 +100,7 @@ class BucketSettings(RightsTest):
         undo, revert = ["undo", self.bucket, "--all", "--pause", "1m"], ["revert", "-r", site, "--at", point]
 
         cairn(*remove)
+        undo += ["--change", str(json.loads(run(program, *undo, "--json", exit_codes=[2]).splitlines()[0])["change"])]
         report = run(program, *undo, "--yes", "--json", "--access-key", self.scratch / "key.pem", exit_codes=[5])
         self.assertEqual((json.loads(report)["unrestored_settings"], self.public_keys()), (2, []))
         self.assertIn(f"publish {site}own", run(program, *undo, exit_codes=[2]))
@@ -113,7 +114,8 @@ class BucketSettings(RightsTest):
 
         cairn("rm", f"{site}own")
         self.put("own", b"secret")
-        run(program, *undo, "--yes", exit_codes=[5])
+        deletion = json.loads(cairn("changes", f"{site}own", "--program", "rm", "--limit", "1", "--json"))["change"]
+        run(program, "undo", f"{site}own", "--change", str(deletion), "--yes", exit_codes=[5])
         self.assertEqual(self.public_keys(), ["open"])
 
     def test_undo_neither_names_nor_deletes_what_came_from_beyond_its_rights(self) -> None:
@@ -121,7 +123,8 @@ class BucketSettings(RightsTest):
         self.create_key(all="own/")
         point = json.loads(cairn("changes", f"{self.bucket}/", "--limit", "1", "--json"))["after"]
         cairn("mv", f"{self.bucket}/secret", f"{self.bucket}/own/file")
-        for command in [["undo"], ["revert", "-r", "--at", point]]:
+        move = json.loads(cairn("changes", f"{self.bucket}/own/", "--limit", "1", "--json"))["change"]
+        for command in [["undo", "--change", str(move)], ["revert", "-r", "--at", point]]:
             options = [f"{self.bucket}/own", "--yes", "--access-key", self.scratch / "key.pem"]
             self.assertNotIn("secret", run(os.environ["TEST_CAIRN"], *command, *options, exit_codes=[5]))
         self.assertEqual(self.keys(), ["own/file"])
@@ -136,7 +139,7 @@ class BucketSettings(RightsTest):
         self.assertEqual((found["program"], found["origin"]["program"], found["deleted"]), ("s3", "Boto3", 2))
         undo = ["undo", self.bucket, "--yes", "--pause"]
         run(os.environ["TEST_CAIRN"], *undo, "0s", exit_codes=[2])
-        cairn(*undo, "1m", "--change", str(int(found["before"].removeprefix("point:")) + 1))
+        cairn(*undo, "1m", "--change", str(found["change"]))
         self.assertEqual(self.keys(), ["a", "c"])
 
     def test_policy_may_have_a_byte_order_mark(self) -> None:

@@ -91,9 +91,17 @@ impl Row {
             call_gateway(vault, request.leak(), target).map_err(|error| error.to_string())
         } else {
             let run = |line: &str| outcome_of(vault.cluster.run(&line.split(' ').collect::<Vec<_>>()));
-            request.split("; ").try_for_each(run)
+            request.split("; ").try_for_each(|line| run(&with_change(vault, line)))
         }]
     }
+}
+
+/// Replaces `$CHANGE` with the number of the change that the same undo previews.
+fn with_change(vault: &Vault, line: &str) -> String {
+    let Some((start, _)) = line.split_once(" --change $CHANGE") else { return line.to_owned() };
+    let arguments: Vec<&str> = start.split(' ').chain(["--json"]).collect();
+    let preview: Vec<serde_json::Value> = vault.cluster.run(&arguments).json_lines();
+    line.replace("$CHANGE", &preview[0]["change"].to_string())
 }
 
 fn expand(request: &str, vault: &Vault, target: &Target) -> String {

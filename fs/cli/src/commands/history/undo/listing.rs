@@ -14,7 +14,9 @@ pub(super) fn effect(change: &ListedChange<'_>, given: &Name) -> String {
     let counts = change.counts.iter().map(|(kind, count)| {
         format!(
             "{} {}",
-            kind.replace("attributes", "set attributes of").replace("overwritten", "changed"),
+            kind.replace("attributes", "set attributes of")
+                .replace("overwritten", "changed")
+                .replace("open", "still writes"),
             plural(*count, "file")
         )
     });
@@ -45,16 +47,13 @@ fn age(at_ms: u64) -> String {
 /// Prints the recent changes, and the steps that undo the chosen one.
 pub(super) fn print_preview(report: &Report<'_>, settings: &[ReturningSetting], given: &Name) -> Result<(), Failure> {
     let mut table = plain_table(&["CHANGE", "WHEN", "WHO", "PROGRAMS", "EFFECT"]);
-    for change in &report.changes {
-        let mark = match change.change {
-            number if number == report.change => " *",
-            number if report.alternatives.contains(&number) => " ?",
-            _ => "",
-        };
+    for (position, change) in report.changes.iter().enumerate() {
+        let mark = if position == report.position { " *" } else { "" };
         let OriginFields { host, user, .. } = &change.origin;
         let who = format!("{}@{}", name_or_dash(user), name_or_dash(host));
-        let number = format!("{}{mark}", change.change);
-        table.add_row([&number, &age(change.started_at_ms), &who, &programs(change), &effect(change, given)]);
+        let number = if change.change == 0 { format!("-{mark}") } else { format!("{}{mark}", change.change) };
+        let effect = effect(change, given) + if change.undone { " (undone)" } else { "" };
+        table.add_row([&number, &age(change.started_at_ms), &who, &programs(change), &effect]);
     }
     console::line(table.trim_fmt())?;
     console::line("")?;

@@ -2,7 +2,9 @@
 
 use std::fs::File;
 
+use cairn_mount::fuse::read_open_files;
 use cairn_proto::records::{DELIMITER, Key, common_directory};
+use cairn_proto::wire::OpenFile;
 
 use crate::names::Name;
 use crate::output::console;
@@ -47,6 +49,16 @@ impl<'a> Place<'a> {
         {
             console::warning(format_args!("cannot sync the mount {}: {error}", root.display()));
         }
+    }
+
+    /// Returns the caller's files that the mount has not committed, with their whole keys.
+    pub(super) fn open_files(&self) -> Vec<OpenFile> {
+        let Some((root, top)) = self.given.mount() else { return Vec::new() };
+        let files = read_open_files(root).unwrap_or_else(|error| {
+            console::warning(format_args!("cannot list the open files of the mount {}: {error}", root.display()));
+            Vec::new()
+        });
+        files.into_iter().map(|file| OpenFile { key: format!("{top}{}", file.key), ..file }).collect()
     }
 
     /// Like [`Self::operand`], for a place that also contains `keys`.
