@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use cairn_proto::records::{NODE_LIST_LIMIT, NODE_TEXT_LIMIT_BYTES};
 use cairn_proto::security::{CredentialsError, Peer, Protection};
+use cairn_proto::transport::LocalAdmission;
 use cairn_proto::values::field;
 use cairn_proto::wire;
 use schemars::JsonSchema;
@@ -56,7 +57,8 @@ pub struct Config {
     /// Allows a non-loopback address for `http`. The HTTP endpoint is never encrypted.
     #[serde(default)]
     pub public_http: bool,
-    /// Allows unencrypted connections on a non-loopback `listen` address. Implies `public_http`.
+    /// Allows unencrypted connections from every local user, and on a non-loopback `listen` address. Implies
+    /// `public_http`.
     #[serde(default)]
     pub insecure: bool,
     /// Path of the node credentials file created by `cairn security init`. If set, connections are encrypted and only
@@ -196,6 +198,11 @@ impl Config {
     /// Loads the TLS settings. Returns `None` if `credentials` is not set.
     pub fn protection(&self) -> Result<Option<Protection>, CredentialsError> {
         Protection::of_daemon(self.credentials.as_deref(), Peer::Node, self.plaintext)
+    }
+
+    /// Returns the rule for connections without credentials, unless the listener admits all or none of them.
+    pub fn local_admission(&self) -> Option<LocalAdmission> {
+        LocalAdmission::of_daemon(self.credentials.is_some(), self.plaintext, self.insecure)
     }
 
     /// Returns the locality labels in their wire format.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use cairn_proto::BULK_MESSAGE_LIMIT_BYTES;
 use cairn_proto::RateLimit;
 use cairn_proto::ids::BootId;
-use cairn_proto::security::{Acceptor, CredentialsError};
+use cairn_proto::security::CredentialsError;
 use cairn_proto::transport::{self, LinkProber, Services};
 use cairn_proto::wire::chunk_batches_server::ChunkBatchesServer;
 use cairn_proto::wire::chunk_recoding_server::ChunkRecodingServer;
@@ -191,12 +191,13 @@ impl Serving {
         let node = Arc::new(node);
         let (id, incarnation, boot) = (node.id(), node.incarnation(), node.admission.boot());
         tracing::info!(name = config.name, %id, %incarnation, %address, "node started");
-        let door = protection.map(|protection| {
+        let acceptor = protection.map(|protection| {
             let guard = NodeGuard::new(protection.takes_plaintext(), &node);
             protection.acceptor(Arc::new(guard))
         });
         let prober = LinkProber::new(Arc::clone(&connectors.masters), connectors.nodes);
-        let server = cairn_proto::spawn(serve(listener, Arc::clone(&node), prober, door, stop.clone()));
+        let admission = Services::default().with_acceptor(acceptor).with_local_admission(config.local_admission());
+        let server = cairn_proto::spawn(serve(listener, Arc::clone(&node), prober, admission, stop.clone()));
         let vitals = NodeMetricsHandle::new(Arc::clone(&node));
         let registration = Registration::new(node, connectors.masters, config.masters, config.planned_stop).await;
         let removal = AbortOnDropHandle::new(cairn_proto::spawn(removal));
@@ -243,20 +244,19 @@ async fn serve(
     listener: TcpListener,
     node: Arc<Node>,
     prober: LinkProber,
-    door: Option<Acceptor>,
+    admission: Services,
     stop: CancellationToken,
 ) {
     let chunks = ChunksServer::new(ChunkService::new(Arc::clone(&node))).message_limit(BULK_MESSAGE_LIMIT_BYTES);
     let batches = ChunkBatchesServer::new(BatchService::new(Arc::clone(&node))).message_limit(BULK_MESSAGE_LIMIT_BYTES);
     let recoding = ChunkRecodingServer::new(RecodingService::new(Arc::clone(&node)));
     let control = NodeControlServer::new(ControlService::new(node));
-    let services = Services::default()
+    let services = admission
         .with(chunks)
         .with(batches)
         .with(recoding)
         .with(control)
         .with(LinksServer::new(prober))
-        .with_acceptor(door)
         .with_liveness(transport::Liveness::NODE_CLIENTS);
     let incoming = transport::tcp_incoming(listener);
     transport::serve_tcp(services, STREAMS_PER_CONNECTION, incoming, stop, SHUTDOWN_TIMEOUT).await;

@@ -18,6 +18,7 @@ mod delegation;
 mod grants;
 #[doc(hidden)]
 pub mod key_file;
+mod local_users;
 mod needs;
 mod peer;
 mod pem_file;
@@ -29,8 +30,10 @@ mod rejection;
 mod requester;
 mod secured_connector;
 mod segment_tokens;
+mod socket_owner;
 
 pub use acceptor::Acceptor;
+pub(crate) use acceptor::TLS_HANDSHAKE;
 pub use authority::Authority;
 pub use authority_certificate::AuthorityCertificate;
 pub use authority_error::AuthorityError;
@@ -42,6 +45,8 @@ pub use delegation::Delegation;
 #[doc(hidden)]
 pub use grants::{MANAGE_VERSIONS, may_manage_versions};
 pub use grants::{Right, is_granted, may_publish};
+#[doc(hidden)]
+pub use local_users::admit_local_user;
 pub(crate) use needs::AuthorizedRequest;
 pub use needs::{Needs, Role};
 pub use peer::Peer;
@@ -53,3 +58,5 @@ pub use rejection::Rejection;
 pub use requester::{AUDIT_TARGET, Requester};
 pub(crate) use requester::{CALLER_HEADER, RemoteAddress, attributed_caller, truncate_for_log};
 use secured_connector::SecuredConnector;
+#[doc(hidden)]
+pub use socket_owner::connection_owner;

@@ -11,6 +11,7 @@ mod failure_detector;
 mod keepalive;
 mod link_prober;
 mod listen_advice;
+mod local_admission;
 mod master_ring;
 mod messages;
 mod method_metrics;
@@ -34,6 +35,8 @@ pub use failure_detector::{FailureDetector, PeerFailure};
 pub use link_prober::LinkProber;
 #[doc(hidden)]
 pub use listen_advice::listen_advice;
+#[doc(hidden)]
+pub use local_admission::LocalAdmission;
 #[doc(hidden)]
 pub use master_ring::MasterRing;
 #[doc(hidden)]

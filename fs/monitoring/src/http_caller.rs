@@ -7,16 +7,13 @@ use std::mem::take;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use cairn_proto::security::AUDIT_TARGET;
-use cairn_proto::spawn_blocking;
+use cairn_proto::security::{AUDIT_TARGET, connection_owner};
 use http::HeaderMap;
 use http::header::HOST;
 use http::uri::Authority;
 use nix::unistd::geteuid;
 use parking_lot::Mutex;
 use tokio::time::Instant;
-
-use crate::socket_owner::socket_owner;
 
 /// Headers that mark a request as relayed by a proxy.
 const PROXY_HEADERS: [&str; 4] = ["forwarded", "x-forwarded-for", "x-real-ip", "via"];
@@ -52,8 +49,7 @@ impl HttpCaller {
         if self.is_proxied || !is_local {
             return false;
         }
-        let owner = spawn_blocking(move || socket_owner(self.client, self.server)).await;
-        match owner.unwrap_or_else(|error| Err(error.into())) {
+        match connection_owner(self.client, self.server).await {
             Ok(owner) => owner.is_some_and(|user| user == 0 || user == geteuid().as_raw()),
             Err(error) => {
                 tracing::warn!(%error, "cannot read the socket table in /proc; treating a local HTTP client as anonymous");

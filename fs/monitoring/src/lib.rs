@@ -20,7 +20,6 @@ mod node;
 mod overview;
 mod readiness;
 mod server;
-mod socket_owner;
 mod throughput;
 
 #[cfg(feature = "s3")]

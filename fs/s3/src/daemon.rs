@@ -200,8 +200,8 @@ async fn check_credentials(gateway: &Gateway, config: &GatewayConfig) -> Result<
                 };
                 return Err(GatewayError::NotAdministrator(why));
             }
-            Err(ClientError::NotAuthenticated { .. }) if config.access_key.is_none() => {
-                return Err(GatewayError::NotAdministrator("access_key is not set".to_owned()));
+            Err(ClientError::NotAuthenticated { why, .. }) if config.access_key.is_none() => {
+                return Err(GatewayError::NotAdministrator(format!("access_key is not set ({why})")));
             }
             Err(error @ ClientError::NotAuthenticated { .. }) => return Err(error.into()),
             Err(error) => {

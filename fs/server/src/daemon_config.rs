@@ -3,8 +3,10 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
+use cairn_daemon::config_file::apply_variables;
 use cairn_daemon::startup_checks::{check_master_plaintext, check_node_plaintext};
 use cairn_master::plan::{ChunkCounts, DRIVE_LABEL, MASTERS};
+use cairn_proto::transport::LocalAdmission;
 use cairn_report::Failure;
 use serde::de::DeserializeOwned;
 use toml::{Table, Value};
@@ -13,8 +15,6 @@ use crate::disk::{MASTER_DIR, NODE_DIR};
 use crate::failure::ServerFailure;
 use crate::host::{Host, Port};
 
-#[cfg(feature = "s3")]
-use cairn_daemon::config_file::apply_variables;
 #[cfg(feature = "s3")]
 use cairn_daemon::config_file::gateway::GatewayFile;
 
@@ -162,6 +162,14 @@ pub(crate) fn check_credentials(host: &Host) -> Result<(), Failure> {
     master.protection()?;
     node.protection()?;
     Ok(())
+}
+
+/// Returns the masters' rule for connections without credentials.
+pub(crate) fn master_admission(host: &Host) -> Option<LocalAdmission> {
+    let mut table = base(host, &host.config.master, Port::MasterHttp(0));
+    apply_variables::<cairn_master::ConfigFile>(&mut table, "master");
+    let is_set = |key: &str| table.get(key) == Some(&Value::Boolean(true));
+    LocalAdmission::of_daemon(host.credentials().is_some(), is_set("plaintext"), is_set("insecure"))
 }
 
 /// Returns the configurations of a master and a node of this host.

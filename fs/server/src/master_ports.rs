@@ -12,6 +12,7 @@ use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use crate::daemon_config::master_admission;
 use crate::failure::ServerFailure;
 use crate::host::{Host, MASTER_SLOTS, Port};
 use crate::membership::Views;
@@ -131,6 +132,7 @@ impl<'a> MasterPorts<'a> {
         let (address, mut problems) = (self.host.listen(Port::Master(0)), ProblemLog::default());
         let listener = listen_when_free(address).await;
         let (mut retry, mut connections) = (AcceptRetry::new("master port"), JoinSet::new());
+        let admission = master_admission(self.host);
         // The view shows a master that hangs too late for a client that is already retrying.
         let mut silent = None;
         loop {
@@ -149,7 +151,7 @@ impl<'a> MasterPorts<'a> {
             }
             let mut targets = self.targets();
             targets.sort_by_key(|target| silent.as_ref() == Some(target));
-            connections.spawn(relay(client, targets));
+            connections.spawn(relay(client, targets, admission.clone()));
         }
     }
 }

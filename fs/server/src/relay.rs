@@ -3,6 +3,7 @@
 use std::io;
 use std::time::Duration;
 
+use cairn_proto::transport::LocalAdmission;
 use tokio::io::{AsyncWriteExt, copy};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{ReadHalf, WriteHalf};
@@ -23,8 +24,17 @@ pub(crate) enum RelayError {
     Io(#[from] io::Error),
 }
 
-/// Copies bytes between `client` and the first target that accepts a connection.
-pub(crate) async fn relay(client: TcpStream, targets: Vec<String>) -> Result<(), RelayError> {
+/// Copies bytes between `client` and the first target that accepts a connection. The masters' `admission` applies
+/// here, because they see the server as their client.
+pub(crate) async fn relay(
+    mut client: TcpStream,
+    targets: Vec<String>,
+    admission: Option<LocalAdmission>,
+) -> Result<(), RelayError> {
+    if let Some(admission) = admission {
+        let Some(admitted) = admission.admit_forwarded(client).await? else { return Ok(()) };
+        client = admitted;
+    }
     for target in targets {
         if let Ok(Ok(master)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(&target)).await {
             return exchange(client, master, target).await;

@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use cairn_codec::{InvalidLayout, Layout};
 use cairn_proto::security::{CredentialsError, Peer, Protection};
+use cairn_proto::transport::LocalAdmission;
 use cairn_proto::values::field;
 use cairn_proto::wire;
 use schemars::JsonSchema;
@@ -59,8 +60,8 @@ pub struct Config {
     /// Allow `http` to listen on a non-loopback address. HTTP is never encrypted.
     #[serde(default)]
     pub public_http: bool,
-    /// Allow listening on a non-loopback address without `credentials`. Anyone who can reach the port can then read and
-    /// delete all data. Implies `public_http`.
+    /// Serve every local user without `credentials`, and allow a non-loopback address. Anyone who can reach the port
+    /// can then read and delete all data. Implies `public_http`.
     #[serde(default)]
     pub insecure: bool,
     /// Path of the masters' credentials file from `cairn security init`. If set, connections use TLS and clients need
@@ -196,6 +197,11 @@ impl Config {
     /// Loads the TLS credentials. Returns `None` if none are configured.
     pub fn protection(&self) -> Result<Option<Protection>, CredentialsError> {
         Protection::of_daemon(self.credentials.as_deref(), Peer::Master, self.plaintext)
+    }
+
+    /// Returns the rule for connections without credentials, unless the listener admits all or none of them.
+    pub fn local_admission(&self) -> Option<LocalAdmission> {
+        LocalAdmission::of_daemon(self.credentials.is_some(), self.plaintext, self.insecure)
     }
 
     /// Validates and returns the cluster settings that the configuration specifies.

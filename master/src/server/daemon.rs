@@ -137,7 +137,8 @@ impl ListeningMaster {
         listener: TcpListener,
     ) -> Result<Self, RunError> {
         config.backup.check(&config.dir)?;
-        let master = Master::open_within(environment, config, memory).await?;
+        let mut master = Master::open_within(environment, config, memory).await?;
+        master.services = master.services.with_local_admission(config.local_admission());
         let backups = config.backup.dir.clone().map(|dir| BackupSchedule {
             dir,
             config: config.backup.clone(),

@@ -13,7 +13,7 @@ use super::{Caller, Guard, Peer, RefusalLog, Rejection, Requester};
 use crate::dial::ByteStream;
 
 /// First byte of a TLS connection. Plaintext HTTP/2 starts with `P`.
-const TLS_HANDSHAKE: u8 = 0x16;
+pub(crate) const TLS_HANDSHAKE: u8 = 0x16;
 
 /// Accepts incoming connections and authenticates their peers. A [`Guard`] then authorizes each request.
 #[derive(Clone)]

@@ -17,8 +17,16 @@ use tonic::transport::server::TcpIncoming;
 use super::server_connection::{HANDSHAKE_TIMEOUT, serve_connection_with};
 use super::{AcceptRetry, ByteStream, Services};
 use crate::dial::limit_unsent_bytes;
+use crate::security::admit_local_user;
 
 type ConnectionResult = Result<Result<(), h2::Error>, JoinError>;
+
+/// The addresses of a TCP connection.
+#[derive(Clone, Copy)]
+struct Ends {
+    client: SocketAddr,
+    server: SocketAddr,
+}
 
 /// Returns the stream of connections that `listener` accepts.
 pub fn tcp_incoming(listener: TcpListener) -> TcpIncoming {
@@ -59,15 +67,18 @@ pub async fn serve_tcp<I, T>(
     T: AsyncRead + AsyncWrite + AsFd + Unpin + Send + 'static,
 {
     // A socket that was reset already has no peer.
-    let address_of = |socket: &T| SockRef::from(socket).peer_addr().ok()?.as_socket();
-    serve_from(services, streams_limit, incoming, address_of, stop, drain_limit).await;
+    let ends_of = |socket: &T| {
+        let socket = SockRef::from(socket);
+        Some(Ends { client: socket.peer_addr().ok()?.as_socket()?, server: socket.local_addr().ok()?.as_socket()? })
+    };
+    serve_from(services, streams_limit, incoming, ends_of, stop, drain_limit).await;
 }
 
 async fn serve_from<I, T>(
     services: Services,
     streams_limit: u32,
     incoming: I,
-    address_of: fn(&T) -> Option<SocketAddr>,
+    ends_of: fn(&T) -> Option<Ends>,
     stop: CancellationToken,
     drain_limit: Duration,
 ) where
@@ -90,8 +101,9 @@ async fn serve_from<I, T>(
             };
             match accepted {
                 Some(Ok(stream)) => {
-                    let services = services.clone().for_address(address_of(&stream));
-                    connections.spawn(serve_stream(services, Box::new(stream), streams_limit, closing.clone()));
+                    let ends = ends_of(&stream);
+                    let services = services.clone().for_address(ends.map(|ends| ends.client));
+                    connections.spawn(serve_stream(services, Box::new(stream), ends, streams_limit, closing.clone()));
                 }
                 Some(Err(error)) => retry.wait_after(error).await,
                 None => break,
@@ -116,12 +128,12 @@ async fn serve_from<I, T>(
 async fn serve_stream(
     services: Services,
     stream: Box<dyn ByteStream>,
+    ends: Option<Ends>,
     streams_limit: u32,
     stop: CancellationToken,
 ) -> Result<(), h2::Error> {
-    let liveness = services.liveness();
     let Some(acceptor) = services.acceptor().cloned() else {
-        return serve_connection_with(services, stream, streams_limit, liveness, stop).await;
+        return serve_if_admitted(services, stream, ends, streams_limit, stop).await;
     };
     let entered = tokio::select! {
         entered = timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)) => entered,
@@ -129,7 +141,7 @@ async fn serve_stream(
     };
     match entered {
         Ok(Ok((stream, caller))) => {
-            serve_connection_with(services.for_caller(caller), stream, streams_limit, liveness, stop).await
+            serve_if_admitted(services.for_caller(caller), stream, ends, streams_limit, stop).await
         }
         Ok(Err(error)) => {
             acceptor.log_failed_handshake(services.address(), error);
@@ -137,6 +149,23 @@ async fn serve_stream(
         }
         Err(_) => Ok(()),
     }
+}
+
+async fn serve_if_admitted(
+    services: Services,
+    stream: Box<dyn ByteStream>,
+    ends: Option<Ends>,
+    streams_limit: u32,
+    stop: CancellationToken,
+) -> Result<(), h2::Error> {
+    if let Some(admission) = services.local_admission() {
+        let Some(Ends { client, server }) = ends else { return Ok(()) };
+        if let Err(refusal) = admit_local_user(client, server).await {
+            return admission.refuse(stream, client, refusal, stop).await;
+        }
+    }
+    let liveness = services.liveness();
+    serve_connection_with(services, stream, streams_limit, liveness, stop).await
 }
 
 fn log_connection_end(ended: ConnectionResult) {

@@ -13,7 +13,7 @@ use tonic::server::NamedService;
 
 use super::dispatch::{self, ResponseFuture};
 use super::seen_state::{self, STATE_HEADER, StateCheck};
-use super::{Liveness, user_agent};
+use super::{Liveness, LocalAdmission, user_agent};
 use crate::Refusal;
 use crate::security::{Acceptor, Caller, Delegation, Guard, Peer, RefusalLog, RemoteAddress};
 
@@ -24,6 +24,7 @@ use crate::security::{Acceptor, Caller, Delegation, Guard, Peer, RefusalLog, Rem
 pub struct Services {
     named: Vec<(&'static str, Arc<dyn Serve>)>,
     acceptor: Option<Acceptor>,
+    local_admission: Option<LocalAdmission>,
     liveness: Option<Liveness>,
     state_check: Option<Arc<dyn StateCheck>>,
     /// Stands for the sender of a delegated request if there is no acceptor. `None` if such requests are not served.
@@ -73,6 +74,13 @@ impl Services {
         Self { acceptor, ..self }
     }
 
+    /// Limits the TCP connections without credentials to some local users. `None` admits all of them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_local_admission(self, local_admission: Option<LocalAdmission>) -> Self {
+        Self { local_admission, ..self }
+    }
+
     /// Serves delegated requests. Without an acceptor, `guard` authorizes them, and must admit an unauthenticated peer.
     #[doc(hidden)]
     #[must_use]
@@ -99,6 +107,11 @@ impl Services {
 
     pub(super) fn acceptor(&self) -> Option<&Acceptor> {
         self.acceptor.as_ref()
+    }
+
+    /// Returns the rule for local users, unless the peer of the connection has credentials.
+    pub(super) fn local_admission(&self) -> Option<&LocalAdmission> {
+        self.local_admission.as_ref().filter(|_| self.caller.as_ref().is_none_or(|it| it.peer() == Peer::Stranger))
     }
 
     /// Sets the authenticated peer of the connection.

@@ -46,7 +46,7 @@ pub(crate) struct MasterArguments {
     #[arg(long, value_name = "FILE", required = true)]
     config: Option<PathBuf>,
 
-    /// Allow listening on a non-loopback address without encryption or authentication
+    /// Serve every local user, and allow a non-loopback address, without encryption or authentication
     #[arg(long)]
     insecure: bool,
 

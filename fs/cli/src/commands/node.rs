@@ -47,7 +47,7 @@ pub(crate) struct NodeArguments {
     #[arg(long, value_name = "FILE", required = true)]
     config: Option<PathBuf>,
 
-    /// Allow listening on a non-loopback address without encryption or authentication
+    /// Serve every local user, and allow a non-loopback address, without encryption or authentication
     #[arg(long)]
     insecure: bool,
 

@@ -35,13 +35,16 @@ fn run_as_root_and_user(script: &str) -> Option<[String; 2]> {
         fuse::notice("skipped: only root can switch users");
         return None;
     }
-    let cluster = DevCluster::start(ClusterOptions::small());
+    let cluster = DevCluster::start(ClusterOptions::small().secure());
+    let key = cluster.credentials("administrator");
     Some(["root", "nobody"].map(|user| {
         // Outside the cluster's directory, which other users cannot traverse.
         let directory = tempfile::tempdir().unwrap();
         let script = format!(
-            "cp \"$PROGRAMS/cairn\" .; export PATH=\"$PWD:$PATH\"; mkdir m; chown -R {user} .; chmod 755 . cairn
+            "cp \"$PROGRAMS/cairn\" .; export PATH=\"$PWD:$PATH\"; mkdir m; install -m 600 '{}' key
+            export CAIRN_ACCESS_KEY_FILE=\"$PWD/key\"; chown -R {user} .; chmod 755 . cairn
             setpriv --reuid {user} --regid nogroup --clear-groups bash -e -o pipefail -c '{}'",
+            key.display(),
             script.replace('\'', "'\\''")
         );
         tools::shell_in_namespace(&script, directory.path(), &cluster).expect_success().text()

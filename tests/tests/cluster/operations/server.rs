@@ -11,6 +11,7 @@ mod inodes;
 mod layouts;
 mod life;
 mod links;
+mod local_users;
 mod machines;
 mod masters;
 mod newer_master;

@@ -27,7 +27,7 @@ pub(super) struct ConfigFlags {
     #[arg(long, value_name = "DIR")]
     security: Option<PathBuf>,
 
-    /// Allow listening on a non-loopback address without encryption or authentication
+    /// Serve every local user, and allow a non-loopback address, without encryption or authentication
     #[arg(long)]
     insecure: bool,
 
