@@ -64,13 +64,14 @@ impl Account {
 
 pub(crate) struct Accounts {
     gateway: Client,
+    declared_ids: Vec<String>,
     limit: Mutex<SignInLimit>,
     refusals: Arc<RefusalLog>,
 }
 
 impl Accounts {
-    pub(crate) fn new(gateway: Client) -> Self {
-        Self { gateway, limit: Mutex::default(), refusals: RefusalLog::new() }
+    pub(crate) fn new(gateway: Client, declared_ids: Vec<String>) -> Self {
+        Self { gateway, declared_ids, limit: Mutex::default(), refusals: RefusalLog::new() }
     }
 
     /// Returns the valid access key with `secret` whose S3 id or name is `user`. Failures are limited and audited.
@@ -158,6 +159,11 @@ impl Accounts {
         found.is_ok_and(|found| !found.is_valid || found.secret_version != account.secret_version)
     }
 
+    /// Returns whether the gateway's configuration declares the S3 id `id`.
+    pub(crate) fn is_declared(&self, id: &str) -> bool {
+        self.declared_ids.iter().any(|declared| declared == id)
+    }
+
     /// Returns whether `id` is the gateway's own access key.
     pub(crate) fn is_gateway(&self, id: AccessKeyId) -> bool {
         self.gateway.own_access_key() == Some(id)
@@ -179,6 +185,7 @@ impl Accounts {
     /// Nothing is cached, so that changes apply at once.
     async fn find(&self, id: &str) -> Result<Option<Account>> {
         let found = self.gateway.s3_secret_of_signer(id).await.map_err(|error| unavailable(&error))?;
+        let found = found.for_declarations(&self.declared_ids);
         let Some(key) = found.key else { return Ok(None) };
         let id = AccessKeyId::from_wire(&key.id).map_err(|error| Code::Internal.because(error))?;
         Ok(Some(Account {

@@ -23,8 +23,6 @@ pub(crate) struct Shared {
     pub(crate) clients: Clients,
     pub(crate) lookups: Lookups,
     pub(crate) s3: S3Address,
-    /// The S3 ids of the access keys whose secrets the gateway sets at each start.
-    pub(crate) declared_ids: Vec<String>,
     pub(crate) client_timeout: Duration,
     /// One permit for each running search of the changes.
     pub(crate) searches: Semaphore,

@@ -61,11 +61,10 @@ pub fn start(host: ConsoleHost<'_>) -> Arc<dyn ConsoleHandler> {
     let ConsoleHost { client, config, s3_port, public_url, declared_ids } = host;
     let is_https = config.tls_certificate.is_some();
     let shared = Arc::new(Shared {
-        accounts: Accounts::new(client.clone()),
+        accounts: Accounts::new(client.clone(), declared_ids),
         clients: Clients::new(client.clone()),
         lookups: Lookups::new(client.clone()),
         s3: S3Address { public_url, is_https, port: s3_port, region: config.region.clone() },
-        declared_ids,
         client_timeout: config.client_timeout,
         searches: Semaphore::new(SEARCHES_LIMIT),
         archive_memory: Arc::new(Semaphore::new(ARCHIVE_MEMORY_BYTES)),

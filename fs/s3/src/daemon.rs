@@ -91,12 +91,12 @@ async fn serve(
 ) -> Result<(), GatewayError> {
     let webhooks = declared.as_mut().map_or_default(Declared::take_webhooks);
     let names = webhooks.iter().map(|webhook| webhook.name.clone()).collect();
-    let gateway = Gateway::new(client.clone(), config.gateway_options(names));
+    let declared_ids = declared.as_ref().map_or_default(Declared::key_ids);
+    let gateway = Gateway::new(client.clone(), config.gateway_options(names, declared_ids.clone()));
     // After its result, a fused future stays pending.
     let mut checked = pin!(check_credentials(&gateway, config).fuse());
     let mut stop = pin!(stop);
-    let declared_ids = declared.as_ref().map_or_default(Declared::key_ids);
-    if let Some(declared) = declared.filter(Declared::changes_cluster) {
+    if let Some(declared) = declared.as_ref().filter(|declared| declared.changes_cluster()) {
         // An application that finds the port open must also find its bucket and access key.
         let applied = async {
             (&mut checked).await?;
@@ -133,8 +133,9 @@ async fn serve(
     on_ready(gateway.clone(), endpoint);
 
     let certificate = OptionFuture::from(tls.clone().map(ServerTls::watch_validity));
+    let recorded = OptionFuture::from(declared.as_ref().map(|declared| Box::pin(declared.record(client))));
     let expiry = async {
-        tokio::join!(Box::pin(gateway.clone().expire()), Box::pin(keep_session_open(client)), certificate);
+        tokio::join!(Box::pin(gateway.clone().expire()), Box::pin(keep_session_open(client)), certificate, recorded);
         pending().await
     };
     let end = async {

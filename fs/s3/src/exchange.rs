@@ -139,7 +139,9 @@ impl Exchange {
     /// Verifies the signature, if the request has one, and returns the encoding of the body.
     async fn authenticate(&self, head: &Head) -> S3Result<Encoding> {
         let Some(signature) = Signature::of(head, Utc::now())? else { return Ok(Encoding::default()) };
-        let (caller, secret) = Caller::find(&self.0.store.client, signature.credential.id, self.0.remote).await?;
+        let store = &self.0.store;
+        let (caller, secret) =
+            Caller::find(&store.client, &store.options.declared_ids, signature.credential.id, self.0.remote).await?;
         let encoding = signature.verify(&secret)?;
         self.0.caller.get_or_init(|| caller);
         Ok(encoding)

@@ -62,7 +62,7 @@ pub(super) async fn authenticate(
         return Err(s3_error!(AccessDenied, "a form needs a policy and its signature before the file"));
     };
     let policy = field(fields, "policy")?;
-    let (caller, secret) = Caller::find(&store.client, credential.id, remote).await?;
+    let (caller, secret) = Caller::find(&store.client, &store.options.declared_ids, credential.id, remote).await?;
     SigningKey::new(credential, &secret).verify([policy], signature)?;
     Ok((caller, form))
 }

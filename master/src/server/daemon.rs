@@ -17,6 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::clock::{Clock, WallClock};
 use crate::cluster::nodes::GrpcNodeClient;
+use crate::metadata::access::suspend_access_keys;
 use crate::server::access_guard::AccessGuard;
 use crate::server::backups::{BackupContents, BackupSchedule, BackupStatus, backup_time, inspect};
 use crate::server::clock_probe::ClockProbe;
@@ -29,6 +30,8 @@ use crate::server::leadership::Leadership;
 use crate::server::link_monitor::LinkProbing;
 use crate::server::node_probe::NodeProbe;
 use crate::server::service::{AdminService, ConnectivityService, services};
+use crate::state::State;
+use crate::state::failure::StateError;
 use crate::state::keys;
 use crate::state::lineage::mark_state_older;
 use crate::store::{
@@ -329,7 +332,20 @@ pub async fn recover(config: &Config) -> Result<RecoveryPlan, RunError> {
     let environment = Environment::default();
     let options = recovery_options(config, &environment)?;
     let unix_ms = environment.clock.unix_ms();
-    Ok(store::recover(&options, |view| mark_state_older(view, recovery_cause(config), None, unix_ms)).await?)
+    Ok(store::recover(&options, |view| recovery_commands(view, recovery_cause(config), None, unix_ms)).await?)
+}
+
+/// Builds the commands with which a restored or recovered state begins.
+fn recovery_commands(
+    view: &dyn store::View,
+    cause: String,
+    backup_ms: Option<u64>,
+    unix_ms: u64,
+) -> Result<Vec<store::Command>, store::ReadError> {
+    let damaged = |error: StateError| store::ReadError::Damaged { what: error.to_string() };
+    let mut commands = vec![mark_state_older(view, cause, backup_ms, unix_ms)?];
+    commands.extend(suspend_access_keys(&State(view)).map_err(damaged)?);
+    Ok(commands)
 }
 
 fn recovery_cause(config: &Config) -> String {
@@ -347,7 +363,7 @@ pub async fn recover_survivor(config: &Config, survivor: &Survivor) -> Result<()
     let environment = Environment::default();
     let options = store_options(config, &environment)?;
     let (cause, unix_ms) = (recovery_cause(config), environment.clock.unix_ms());
-    Ok(store::recover_survivor(&options, survivor, |view| mark_state_older(view, cause, None, unix_ms)).await?)
+    Ok(store::recover_survivor(&options, survivor, |view| recovery_commands(view, cause, None, unix_ms)).await?)
 }
 
 /// Verifies a backup and installs it in a master's empty directory. That master becomes the only member of its group.
@@ -367,7 +383,7 @@ pub async fn restore_and_list_s3_keys(
     let made_at = backup_time(made_at_ms).map_err(RecoverError::from)?;
     let cause = format!("it was restored from a backup of {made_at}");
     let (files, records) = store::restore_backup(&options, backup, inspect, |view| {
-        mark_state_older(view, cause, Some(made_at_ms), unix_ms)
+        recovery_commands(view, cause, Some(made_at_ms), unix_ms)
     })
     .await?;
     let s3_keys = records.ids_with_s3_secret.clone();

@@ -89,6 +89,8 @@ pub const TOKEN_KEYS: &[u8] = b"token-keys";
 pub const ACCESS_KEYS: &[u8] = b"access-key/";
 /// `s3-secret/<id>`: the S3 secret of an access key.
 pub const S3_SECRETS: &[u8] = b"s3-secret/";
+/// The ids under which gateways declare S3 secrets, by access key. A master of 0.7.0 ignores them.
+pub(crate) const DECLARED_SECRETS: &[u8] = b"s3-declared/";
 /// `s3-id/<imported id>`: the access key that S3 clients name by this id.
 pub(crate) const IMPORTED_IDS: &[u8] = b"s3-id/";
 /// `bucket/<kind>/<marker>`: a setting of a bucket.
@@ -443,6 +445,11 @@ pub fn access_key(id: AccessKeyId) -> Bytes {
 /// Returns the store key of an access key's S3 secret.
 pub fn s3_secret(id: AccessKeyId) -> Bytes {
     with_prefix(S3_SECRETS, id.as_bytes())
+}
+
+/// Returns the store key of the id under which an access key's S3 secret is declared.
+pub(crate) fn declared_secret(id: AccessKeyId) -> Bytes {
+    with_prefix(DECLARED_SECRETS, id.as_bytes())
 }
 
 /// Returns the store key of a node's event log.

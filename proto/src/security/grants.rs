@@ -1,6 +1,6 @@
 use super::Peer;
 use super::peer::ADMINISTRATOR;
-use crate::wire::{AccessKey, Grant};
+use crate::wire::{AccessKey, GetS3SecretResponse, Grant};
 
 /// The name of the right to destroy object versions and to change what protects them.
 pub const MANAGE_VERSIONS: &str = "manage-versions";
@@ -66,6 +66,19 @@ impl Grant {
         let names = rights.filter(|right| right.is_in(self)).map(Right::name);
         let names = names.chain(self.publish.then_some("publish"));
         names.chain(self.manage_versions.then_some(MANAGE_VERSIONS)).collect::<Vec<_>>().join(",")
+    }
+}
+
+impl GetS3SecretResponse {
+    /// Returns the response for a gateway that declares `ids`. The secret of another declaration does not exist there.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_declarations(self, ids: &[String]) -> Self {
+        if self.declared_id.as_ref().is_none_or(|id| id.is_empty() || ids.contains(id)) {
+            self
+        } else {
+            Self::default()
+        }
     }
 }
 

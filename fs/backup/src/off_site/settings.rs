@@ -71,14 +71,15 @@ impl SavedSettings {
         for key in listing.keys {
             let id = AccessKeyId::from_wire(&key.id).map_err(|error| ClientError::protocol("master", error))?;
             let has_secret = listing.ids_with_s3_secret.contains(&key.id);
-            let secret = if has_secret { client.s3_secret(id).await?.secret } else { String::new() };
+            let stored = if has_secret { Some(client.s3_secret(id).await?) } else { None };
+            let (secret, declared_id) = stored.map_or_default(|it| (it.secret, it.declared_id.unwrap_or_default()));
             let imported = listing.imported_ids.iter().find(|imported| imported.id == key.id);
             let imported_id = imported.map_or_default(|imported| imported.imported_id.clone());
             // An absent expiry would keep the stored one.
-            let key = Some(AccessKey { expires_at_ms: key.expires_at_ms.or(Some(0)), ..key });
+            let key = Some(AccessKey { expires_at_ms: key.expires_at_ms.or(Some(0)), is_suspended: false, ..key });
             settings.insert(
                 (Kind::AccessKey, id.to_string()),
-                ImportS3KeyRequest { key, imported_id, secret }.encode_to_vec(),
+                ImportS3KeyRequest { key, imported_id, secret, declared_id }.encode_to_vec(),
             );
         }
         for quota in client.quotas().await? {
@@ -139,7 +140,7 @@ impl SavedSettings {
                 Kind::Queue => format!("queue {name}"),
             };
             let problem = match existing.get(setting) {
-                Some(current) if current == message => {
+                Some(current) if is_same(*kind, current, message) => {
                     counts.present += 1;
                     continue;
                 }
@@ -176,13 +177,18 @@ fn access_key(kind: Kind, message: &[u8]) -> Option<AccessKey> {
 /// Disables an access key that has expired by `now_ms`, as the masters do. They refuse to store it otherwise.
 fn as_of(kind: Kind, message: &[u8], now_ms: u64) -> Vec<u8> {
     match ImportS3KeyRequest::decode(message) {
-        Ok(ImportS3KeyRequest { key: Some(key), imported_id, secret })
-            if kind == Kind::AccessKey && key.is_expired(now_ms) =>
-        {
-            ImportS3KeyRequest { key: Some(AccessKey { disabled: true, ..key }), imported_id, secret }.encode_to_vec()
+        Ok(saved) if kind == Kind::AccessKey && saved.key.as_ref().is_some_and(|key| key.is_expired(now_ms)) => {
+            ImportS3KeyRequest { key: saved.key.map(|key| AccessKey { disabled: true, ..key }), ..saved }
+                .encode_to_vec()
         }
         _ => message.to_vec(),
     }
+}
+
+/// Compares two settings. Backups of 0.7.0 do not record which secrets are declared, so that is no difference.
+fn is_same(kind: Kind, one: &[u8], other: &[u8]) -> bool {
+    let key = |message| Some(ImportS3KeyRequest { declared_id: String::new(), ..Message::decode(message).ok()? });
+    one == other || kind == Kind::AccessKey && key(one).is_some() && key(one) == key(other)
 }
 
 /// Returns the warnings about the saved `message` of the first administrator, which is never restored: its record would
@@ -214,7 +220,11 @@ async fn store(client: &Client, kind: Kind, name: &str, message: &[u8], exists: 
             let id = AccessKeyId::from_wire(&key.id).map_err(|error| ClientError::protocol("backup", error))?;
             client.put_access_key(key).await?;
             let secret = Some(saved.secret.as_str()).filter(|secret| !secret.is_empty());
-            if exists || secret.is_some() { client.set_s3_secret(id, secret).await } else { Ok(()) }
+            if exists || secret.is_some() {
+                client.set_declared_s3_secret(id, secret, &saved.declared_id).await
+            } else {
+                Ok(())
+            }
         }
     }
 }

@@ -31,6 +31,7 @@ use restore::RestoreArguments;
 use verify::VerifyArguments;
 
 pub(crate) use restore::RestoredBackup;
+pub(crate) use verify::SUSPENDED_KEYS;
 
 /// Arguments of `cairn master`.
 #[derive(Debug, Args)]

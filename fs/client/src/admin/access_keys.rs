@@ -36,10 +36,22 @@ impl Client {
     /// Gives an access key an S3 secret of 16 to 128 printable ASCII characters, or removes its secret. Gateways apply
     /// the change to their next request.
     pub async fn set_s3_secret(&self, id: AccessKeyId, secret: Option<&str>) -> Result<(), ClientError> {
+        self.set_declared_s3_secret(id, secret, "").await
+    }
+
+    /// Like [`Self::set_s3_secret`]. Unless `declared_id` is empty, only gateways that declare it accept the secret.
+    #[doc(hidden)]
+    pub async fn set_declared_s3_secret(
+        &self,
+        id: AccessKeyId,
+        secret: Option<&str>,
+        declared_id: &str,
+    ) -> Result<(), ClientError> {
         if secret == Some("") {
             return Err(ClientError::InvalidRequest { why: "an S3 secret must not be empty".to_owned() });
         }
-        let request = wire::SetS3SecretRequest { id: id.to_wire(), secret: secret.unwrap_or_default().to_owned() };
+        let (secret, declared_id) = (secret.unwrap_or_default().to_owned(), declared_id.to_owned());
+        let request = wire::SetS3SecretRequest { id: id.to_wire(), secret, declared_id };
         self.connection.send_idempotent("change the S3 secret", AccessClient::SET_S3_SECRET, request).await?;
         Ok(())
     }

@@ -91,7 +91,7 @@ pub(crate) async fn create(mut call: Call) -> Reply {
     if !administrator && grants.iter().all(|grant| grant.rights_text().is_empty()) {
         return Err(Code::Invalid.because("the access key would have no rights; add some"));
     }
-    let key = AccessKey { id: id.to_wire(), name, grants, administrator, expires_at_ms, disabled: false };
+    let key = AccessKey { id: id.to_wire(), name, grants, administrator, expires_at_ms, ..AccessKey::default() };
     call.user.client.put_access_key(key).await?;
     issue_secret(&call.user, id, &id.to_string()).await.map_err(|error| {
         let done = "the access key was created, but has no usable secret yet; add or rotate one in its menu";
@@ -112,7 +112,7 @@ pub(crate) async fn rotate(mut call: Call) -> Reply {
     let (id, listing) = (input::parsed("id", &id)?, call.user.client.access_key_listing().await?);
     find(&listing, id)?;
     let s3_id = s3_id(&listing, id);
-    if call.shared.declared_ids.contains(&s3_id) {
+    if call.shared.accounts.is_declared(&s3_id) {
         return Err(Code::Refused.because(
             "the gateway's configuration declares this access key, and would restore the old secret at its next \
              start; change its secret_file and restart the gateways, or disable the key",

@@ -189,10 +189,16 @@ impl GatewayConfig {
     }
 
     /// Returns the options of the connection to the cluster. Fails if `access_key` is unusable.
+    /// Loads the access key. Returns `None` if none is configured.
+    #[doc(hidden)]
+    pub fn protection(&self) -> Result<Option<Protection>, GatewayError> {
+        self.access_key.as_deref().map(protection).transpose()
+    }
+
     pub(super) fn client_options(&self) -> Result<ClientOptions, GatewayError> {
         let bytes = |size: ByteSize| usize::try_from(size.as_u64()).unwrap_or(usize::MAX);
         Ok(ClientOptions {
-            protection: self.access_key.as_deref().map(protection).transpose()?,
+            protection: self.protection()?,
             locality: self.locality.clone(),
             write_memory_bytes: bytes(self.write_memory),
             read_memory_bytes: bytes(self.read_memory),
@@ -201,7 +207,7 @@ impl GatewayConfig {
         })
     }
 
-    pub(super) fn gateway_options(&self, webhooks: Vec<String>) -> GatewayOptions {
+    pub(super) fn gateway_options(&self, webhooks: Vec<String>, declared_ids: Vec<String>) -> GatewayOptions {
         GatewayOptions {
             region: self.region.clone(),
             domains: self.domains.clone(),
@@ -210,6 +216,7 @@ impl GatewayConfig {
             upload_expiry: self.upload_expiry,
             client_timeout: self.client_timeout,
             webhooks,
+            declared_ids,
         }
     }
 }
@@ -330,7 +337,7 @@ mod tests {
         let config = with("");
         assert_eq!(config.check(), Ok(()));
         assert_eq!((config.listen.to_string().as_str(), config.max_connections), ("127.0.0.1:9000", 1024));
-        let options = config.gateway_options(Vec::new());
+        let options = config.gateway_options(Vec::new(), Vec::new());
         assert_eq!((options.region.as_str(), options.domains), ("us-east-1", vec!["localhost".to_owned()]));
         assert_eq!((options.client_timeout.as_secs(), options.upload_expiry.as_secs()), (30, 7 * 24 * 3600));
     }

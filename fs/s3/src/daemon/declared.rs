@@ -19,6 +19,8 @@ use crate::model::object::new_attributes;
 use crate::webhooks::Webhook;
 
 const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// Interval between the attempts to record the declarations while a master of 0.7.0 is elected.
+const RECORD_INTERVAL: Duration = Duration::from_secs(5);
 /// Number of failures that are not logged. Another gateway may win a race, and the masters of a new cluster need a
 /// moment to learn that all of them support S3.
 const QUIET_FAILURES: usize = 4;
@@ -33,7 +35,7 @@ pub struct Declarations {
     /// S3 access keys that the gateway creates or updates before it listens, such as
     /// `[{ id = "app", secret_file = "app.secret", all = ["photos/"] }]`. The other rights are `read`, `write`,
     /// `delete`, `list`, `publish` and `manage_versions`; `administrator = true` gives all, also in the console. The
-    /// path is relative to the configuration file.
+    /// path is relative to the configuration file. Only the gateways that list such an access key accept it.
     #[serde(default)]
     keys: Vec<DeclaredKey>,
     /// Receivers of S3 event notifications, such as `[{ name = "thumbnails", url = "https://example.com/events" }]`.
@@ -133,8 +135,20 @@ impl Declared {
         for (key, secret) in &self.keys {
             let failed = |error| format!("cannot store the declared access key {:?}: {error}", key.id);
             store_key(client, key, secret).await.map_err(failed)?;
+            record_declaration(client, &key.id, secret).await.map_err(failed)?;
         }
         Ok(())
+    }
+
+    /// Returns once the masters have recorded that the access keys are declared. Those of 0.7.0 cannot, so this lasts
+    /// until an upgrade has replaced the elected master.
+    pub(super) async fn record(&self, client: &Client) {
+        for (key, secret) in &self.keys {
+            let log = |error: &ClientError| tracing::debug!(%error, "cannot record a declared access key; retrying");
+            while !record_declaration(client, &key.id, secret).await.inspect_err(log).unwrap_or(false) {
+                sleep(RECORD_INTERVAL).await;
+            }
+        }
     }
 }
 
@@ -163,19 +177,23 @@ async fn store_key(client: &Client, declared: &DeclaredKey, secret: &str) -> Res
             administrator,
             ..Default::default()
         };
-        let request = ImportS3KeyRequest { key: Some(key), imported_id: name.clone(), secret: secret.to_owned() };
+        let (imported_id, declared_id) = (name.clone(), name.clone());
+        let request = ImportS3KeyRequest { key: Some(key), imported_id, secret: secret.to_owned(), declared_id };
         client.import_s3_key(request).await?;
         tracing::info!(name, "created a declared access key");
         return Ok(());
     };
     let stored = client.s3_secret(id).await?;
     let Some(key) = stored.key.filter(|_| stored.is_valid) else {
-        tracing::warn!(name, "a declared access key is disabled or its secret was removed; declare another id");
+        tracing::warn!(
+            name,
+            "a declared access key is disabled or its secret was removed; enable it, or declare another id"
+        );
         return Ok(());
     };
     // The secret changes first, so that the old one never has the new rights.
     if stored.secret != secret {
-        client.set_s3_secret(id, Some(secret)).await?;
+        client.set_declared_s3_secret(id, Some(secret), name).await?;
         tracing::info!(name, "changed the secret of a declared access key");
     }
     if key.grants != grants || key.administrator != administrator {
@@ -183,6 +201,20 @@ async fn store_key(client: &Client, declared: &DeclaredKey, secret: &str) -> Res
         tracing::info!(name, "changed the rights of a declared access key");
     }
     Ok(())
+}
+
+/// Marks the secret of an existing access key as declared, if it is `secret`. Returns false if the elected master cannot.
+async fn record_declaration(client: &Client, name: &str, secret: &str) -> Result<bool, ClientError> {
+    let stored = client.s3_secret_of_signer(name).await?;
+    let Some(key) = stored.key.filter(|_| stored.secret == secret) else { return Ok(true) };
+    match stored.declared_id {
+        None => Ok(false),
+        Some(recorded) if recorded == name => Ok(true),
+        Some(_) => {
+            let id = AccessKeyId::from_wire(&key.id).map_err(|error| ClientError::protocol("master", error))?;
+            client.set_declared_s3_secret(id, Some(secret), name).await.map(|()| true)
+        }
+    }
 }
 
 /// Returns the access key that S3 clients name `s3_id`, even if it has no secret.

@@ -27,8 +27,15 @@ pub(crate) struct Caller {
 
 impl Caller {
     /// Looks up the access key that a request from `remote` names. Nothing is cached, so that changes apply at once.
-    pub(crate) async fn find(client: &Client, id: &str, remote: SocketAddr) -> S3Result<(Self, SecretKey)> {
-        let unknown = || s3_error!(InvalidAccessKeyId, "the access key does not exist, or has no S3 secret");
+    pub(crate) async fn find(
+        client: &Client,
+        declared_ids: &[String],
+        id: &str,
+        remote: SocketAddr,
+    ) -> S3Result<(Self, SecretKey)> {
+        let unknown = || {
+            s3_error!(InvalidAccessKeyId, "the access key does not exist, has no S3 secret, or is not declared here")
+        };
         // The sender is not authenticated yet, so only the log gets the cause, which names the masters.
         let unavailable = |error: ClientError| {
             tracing::debug!(%error, %remote, "cannot look up an access key");
@@ -39,7 +46,7 @@ impl Caller {
                 _ => no_elected_master(),
             }
         };
-        let found = client.s3_secret_of_signer(id).await.map_err(unavailable)?;
+        let found = client.s3_secret_of_signer(id).await.map_err(unavailable)?.for_declarations(declared_ids);
         let key = Arc::new(found.key.ok_or_else(unknown)?);
         let id = Some(AccessKeyId::from_wire(&key.id).map_err(S3Error::internal_error)?);
         let (secret_version, has_encryption) = (found.secret_version, found.is_encrypted_at_rest);

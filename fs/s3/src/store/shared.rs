@@ -28,6 +28,8 @@ pub(crate) struct GatewayOptions {
     /// The origins that may use the buckets without CORS rules.
     pub cors_origins: Vec<String>,
     pub is_https: bool,
+    /// The ids in the setting `keys`.
+    pub declared_ids: Vec<String>,
     /// The time after which an upload without new parts is deleted.
     pub upload_expiry: Duration,
     /// The longest pause in a request's body.

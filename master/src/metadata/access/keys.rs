@@ -13,7 +13,9 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tonic::async_trait;
 
-use super::s3_secrets::{find_imported, find_secret, ids_with_secret, imported_ids, plan_import, plan_set_secret};
+use super::s3_secrets::{
+    find_imported, find_secret, ids_under, imported_ids, plan_declaration, plan_import, plan_set_secret,
+};
 use super::sibling_rights;
 use super::validity::{access_key_record, is_permanent_administrator};
 use crate::clock::Clock;
@@ -63,7 +65,8 @@ impl AccessKeys {
             keys: all_access_keys(&State(view.as_ref()))?,
             now_ms: self.clock.unix_ms().max(1),
             imported_ids: imported_ids(&State(view.as_ref()))?,
-            ids_with_s3_secret: ids_with_secret(&State(view.as_ref()))?,
+            ids_with_s3_secret: ids_under(&State(view.as_ref()), keys::S3_SECRETS)?,
+            ids_with_declared_secret: ids_under(&State(view.as_ref()), keys::DECLARED_SECRETS)?,
         })
     }
 
@@ -73,7 +76,7 @@ impl AccessKeys {
         request: wire::SetS3SecretRequest,
     ) -> Result<wire::SetS3SecretResponse, Failure> {
         let id = AccessKeyId::from_wire(&request.id).map_err(Refusal::from)?;
-        self.ledger.transact(|session| plan_set_secret(session, id, &request.secret)).await?;
+        self.ledger.transact(|session| plan_set_secret(session, id, &request)).await?;
         Ok(wire::SetS3SecretResponse {})
     }
 
@@ -86,18 +89,15 @@ impl AccessKeys {
     }
 
     /// Stores a new access key together with an imported S3 id and secret. Does nothing if the access key exists.
-    pub(crate) async fn import(
-        &self,
-        key: wire::AccessKey,
-        imported_id: &str,
-        secret: &str,
-    ) -> Result<wire::ImportS3KeyResponse, Failure> {
+    pub(crate) async fn import(&self, request: wire::ImportS3KeyRequest) -> Result<wire::ImportS3KeyResponse, Failure> {
+        let key = request.key.unwrap_or_default();
         let id = AccessKeyId::from_wire(&key.id).map_err(Refusal::from)?;
         check(id, &key)?;
         let plan = |session: &mut StoreSession| {
             if access_key_record(&State(session), id)?.is_none() {
                 plan_put(session, id, key.clone(), self.clock.unix_ms())?;
-                plan_import(session, id, imported_id, secret)?;
+                plan_import(session, id, &request.imported_id, &request.secret)?;
+                plan_declaration(session, id, &request.declared_id)?;
             }
             Ok(())
         };
@@ -193,6 +193,7 @@ fn plan_put(
     }
     key.expires_at_ms = key.expires_at_ms.or(before.as_ref().and_then(wire::AccessKey::expiry_ms));
     key.expires_at_ms = key.expiry_ms();
+    key.is_suspended = false;
     if !key.disabled && key.is_expired(now_ms) {
         let (name, at) = (&key.name, format_time(key.expires_at_ms()));
         return Err(

@@ -20,10 +20,15 @@ const IMPORTED_ID_BYTES: RangeInclusive<usize> = 3..=128;
 const IMPORTED_SECRET_BYTES: RangeInclusive<usize> = 8..=128;
 
 /// Stores the secret of an access key, or removes it if `secret` is empty.
-pub(super) fn plan_set_secret(session: &mut StoreSession, id: AccessKeyId, secret: &str) -> Result<(), Failure> {
+pub(super) fn plan_set_secret(
+    session: &mut StoreSession,
+    id: AccessKeyId,
+    wire::SetS3SecretRequest { secret, declared_id, .. }: &wire::SetS3SecretRequest,
+) -> Result<(), Failure> {
     if access_key_record(&State(session), id)?.is_none() {
         return Err(Refusal::invalid(format!("unknown access key {id}")).into());
     }
+    plan_declaration(session, id, declared_id)?;
     if secret.is_empty() {
         session.delete(keys::s3_secret(id));
         return Ok(());
@@ -33,7 +38,25 @@ pub(super) fn plan_set_secret(session: &mut StoreSession, id: AccessKeyId, secre
         let why = format!("an S3 secret must have {least} to {most} printable ASCII characters");
         return Err(Refusal::InvalidRequest { why }.into());
     }
-    session.put(keys::s3_secret(id), encode(&S3SecretRecord { secret: secret.to_owned() }));
+    // A new version would end the sessions and the running requests of the access key.
+    let stored = State(session).message::<S3SecretRecord>(&keys::s3_secret(id))?;
+    if declared_id.is_empty() || stored.is_none_or(|stored| stored.record.secret != *secret) {
+        session.put(keys::s3_secret(id), encode(&S3SecretRecord { secret: secret.to_owned() }));
+    }
+    Ok(())
+}
+
+/// Records the id under which gateways declare the secret of the access key `id`. An empty one means that none does.
+pub(super) fn plan_declaration(session: &mut StoreSession, id: AccessKeyId, declared_id: &str) -> Result<(), Failure> {
+    if declared_id.is_empty() {
+        session.delete(keys::declared_secret(id));
+    } else if IMPORTED_ID_BYTES.contains(&declared_id.len()) {
+        let record = wire::ImportedId { imported_id: declared_id.to_owned(), id: id.to_wire() };
+        session.put(keys::declared_secret(id), encode(&record));
+    } else {
+        let (least, most) = IMPORTED_ID_BYTES.into_inner();
+        return Err(Refusal::invalid(format!("a declared id must have {least} to {most} characters")).into());
+    }
     Ok(())
 }
 
@@ -95,7 +118,9 @@ pub(super) fn find_secret(
         return Ok(wire::GetS3SecretResponse::default());
     };
     let is_valid = check_valid(id, &key, now_ms).is_ok();
+    let declaration = state.message::<wire::ImportedId>(&keys::declared_secret(id))?;
     Ok(wire::GetS3SecretResponse {
+        declared_id: Some(declaration.map_or_default(|found| found.record.imported_id)),
         key: Some(key),
         secret: stored.record.secret,
         is_valid,
@@ -105,11 +130,11 @@ pub(super) fn find_secret(
     })
 }
 
-/// Returns the ids of the access keys that have a secret.
-pub(super) fn ids_with_secret(state: &State<'_>) -> Result<Vec<bytes::Bytes>, StateError> {
+/// Returns the ids of the access keys that have a record under `prefix`.
+pub(super) fn ids_under(state: &State<'_>, prefix: &[u8]) -> Result<Vec<bytes::Bytes>, StateError> {
     let mut ids = Vec::new();
-    state.each(keys::S3_SECRETS, |at, _| {
-        ids.push(bytes::Bytes::copy_from_slice(&at[keys::S3_SECRETS.len()..]));
+    state.each(prefix, |at, _| {
+        ids.push(bytes::Bytes::copy_from_slice(&at[prefix.len()..]));
         Ok(())
     })?;
     Ok(ids)

@@ -24,6 +24,11 @@ pub(crate) fn check_valid(id: AccessKeyId, key: &AccessKey, now_ms: u64) -> Resu
                 format_time(at_ms)
             )
         }
+        _ if key.is_suspended => {
+            format!(
+                "is suspended since a recovery of the masters; an administrator can run: cairn access-key enable {id}"
+            )
+        }
         _ if key.disabled => "is disabled; an administrator can enable it".to_owned(),
         _ => return Ok(()),
     };

@@ -25,7 +25,7 @@ pub struct BackupContents {
     pub cluster: Option<ClusterId>,
     /// Number of files in the backup.
     pub files: u64,
-    /// The access keys that a restore enables, oldest first.
+    /// The access keys that are enabled in the backup, oldest first.
     pub enabled_access_keys: Vec<wire::AccessKey>,
 }
 

@@ -65,11 +65,10 @@ impl Buckets for LeaderService {
 
     async fn import_s3_key(&self, request: Request<wire::ImportS3KeyRequest>) -> RpcResult<wire::ImportS3KeyResponse> {
         let sender = Sender::of(&request);
-        let wire::ImportS3KeyRequest { key, imported_id, secret } = request.into_inner();
+        let request = request.into_inner();
         let import = |leader: Arc<LeaderState>| async move {
-            let key = key.unwrap_or_default();
-            sender.log_command("import access key", describe(&key));
-            leader.access_keys.import(key, &imported_id, &secret).await
+            sender.log_command("import access key", describe(&request.key.clone().unwrap_or_default()));
+            leader.access_keys.import(request).await
         };
         self.gate.change(import).await
     }

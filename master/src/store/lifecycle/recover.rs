@@ -30,12 +30,12 @@ pub async fn plan_recovery(options: &StoreOptions) -> Result<RecoveryPlan, Recov
 
 /// Makes a stopped master the only member of its group.
 ///
-/// Every entry in its log is applied, even if it never reached a quorum. The command from `build_command` is committed
+/// Every entry in its log is applied, even if it never reached a quorum. The commands from `build_commands` are committed
 /// next. All changes are durable on return. After an interruption, the master refuses to start until `recover` has been
 /// run again.
 pub async fn recover(
     options: &StoreOptions,
-    build_command: impl FnOnce(&dyn View) -> Result<Command, ReadError>,
+    build_commands: impl FnOnce(&dyn View) -> Result<Vec<Command>, ReadError>,
 ) -> Result<RecoveryPlan, RecoverError> {
     let mut stored = open_survivor(options).await?;
     let plan = match plan_for(options, &mut stored).await {
@@ -47,7 +47,7 @@ pub async fn recover(
     };
     let marked = Marker::Recovering.set(stored.directory.root(), "cairn master recover has not finished");
     marked.map_err(|source| stored.directory.unusable(source))?;
-    let directory = run_as_sole_member(options, stored, build_command).await?;
+    let directory = run_as_sole_member(options, stored, build_commands).await?;
     Marker::Recovering.clear(directory.root()).map_err(|source| directory.unusable(source))?;
     Ok(plan)
 }
@@ -90,12 +90,12 @@ pub(super) async fn wait_closed(databases: impl IntoIterator<Item = watch::Recei
     }
 }
 
-/// Removes all other members, commits the command from `build_command` and closes the databases. Returns the directory,
+/// Removes all other members, commits the commands from `build_commands` and closes the databases. Returns the directory,
 /// still locked.
 pub(super) async fn run_as_sole_member(
     options: &StoreOptions,
     stored: OpenedStore,
-    build_command: impl FnOnce(&dyn View) -> Result<Command, ReadError>,
+    build_commands: impl FnOnce(&dyn View) -> Result<Vec<Command>, ReadError>,
 ) -> Result<StoreDirectory, RecoverError> {
     let peers = Arc::new(peers(options, &stored));
     let OpenedStore { directory, log, state, state_machine, .. } = stored;
@@ -104,7 +104,7 @@ pub(super) async fn run_as_sole_member(
     let starting =
         Group::start_with_network(SimulatedPeers, options.master, options.log.into(), true, peers, log, state_machine);
     let (group, watching) = starting.await?;
-    let alone = remove_peers_and_commit(&group, &state, build_command).await;
+    let alone = remove_peers_and_commit(&group, &state, build_commands).await;
     group.stop().await;
     watching.abort();
     drop((group, state));
@@ -118,16 +118,18 @@ pub(super) async fn run_as_sole_member(
 async fn remove_peers_and_commit(
     group: &Group,
     state: &crate::store::state::state_store::StateStore,
-    build_command: impl FnOnce(&dyn View) -> Result<Command, ReadError>,
+    build_commands: impl FnOnce(&dyn View) -> Result<Vec<Command>, ReadError>,
 ) -> Result<(), RecoverError> {
     group.remove_other_members().await?;
-    let (epoch, command) = {
+    let (epoch, commands) = {
         let view = state.view()?;
-        (epoch(view.as_ref())?, build_command(view.as_ref())?)
+        (epoch(view.as_ref())?, build_commands(view.as_ref())?)
     };
     // Without a lease, no master was ever elected, so no change can have been lost.
     if let Some(epoch) = epoch {
-        group.propose(epoch, command).await?;
+        for command in commands {
+            group.propose(epoch, command).await?;
+        }
     }
     Ok(())
 }

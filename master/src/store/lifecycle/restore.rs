@@ -29,7 +29,7 @@ pub(crate) async fn restore_backup<T: Send + 'static>(
     options: &StoreOptions,
     backup: BackupReader,
     inspect: impl FnOnce(&dyn View) -> Result<T, ReadError> + Send + 'static,
-    build_command: impl FnOnce(&dyn View) -> Result<Command, ReadError>,
+    build_commands: impl FnOnce(&dyn View) -> Result<Vec<Command>, ReadError>,
 ) -> Result<(u64, T), RecoverError> {
     validate_options(options)?;
     let installing = {
@@ -40,7 +40,7 @@ pub(crate) async fn restore_backup<T: Send + 'static>(
     group.finish(directory).await?;
     let stored = OpenedStore::load(options, Some(Marker::Restoring)).await?;
     Identity { cluster: *stored.state.cluster().borrow(), ..stored.identity }.write(stored.directory.root())?;
-    let directory = run_as_sole_member(options, stored, build_command).await?;
+    let directory = run_as_sole_member(options, stored, build_commands).await?;
     Marker::Restoring.clear(directory.root()).map_err(|source| directory.unusable(source))?;
     Ok(contents)
 }

@@ -97,21 +97,21 @@ pub(crate) async fn inspect_survivor(
     Ok(Survivor { id: identity.master, disk: identity.id, last_term, last_index, is_older, history, group })
 }
 
-/// Makes `survivor` the only member of a group, under the id `options.master`, and commits the command from
-/// `build_command`. Applies the whole log of a voter.
+/// Makes `survivor` the only member of a group, under the id `options.master`, and commits the commands from
+/// `build_commands`. Applies the whole log of a voter.
 pub(crate) async fn recover_survivor(
     options: &StoreOptions,
     survivor: &Survivor,
-    build_command: impl FnOnce(&dyn View) -> Result<Command, ReadError>,
+    build_commands: impl FnOnce(&dyn View) -> Result<Vec<Command>, ReadError>,
 ) -> Result<(), RecoverError> {
     if survivor.group.is_voter(survivor.id) {
         let former = StoreOptions { master: survivor.id, ..options.clone() };
-        let directory = run_as_sole_member(&former, OpenedStore::load(&former, None).await?, build_command).await?;
+        let directory = run_as_sole_member(&former, OpenedStore::load(&former, None).await?, build_commands).await?;
         return change_id(options, directory).await;
     }
     // A learner cannot be elected in its former group, so it keeps only the entries that it has applied.
     change_id(options, StoreDirectory::lock(&options.dir)?).await?;
-    run_as_sole_member(options, OpenedStore::load(options, None).await?, build_command).await.map(drop)
+    run_as_sole_member(options, OpenedStore::load(options, None).await?, build_commands).await.map(drop)
 }
 
 /// Replaces the identity, the membership and the log, and keeps the records.

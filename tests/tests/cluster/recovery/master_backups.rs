@@ -1,5 +1,5 @@
-//! Goal: a successful master backup can be restored, masters rotate their periodic backups, and a restore lists the
-//! access keys that it enables.
+//! Goal: a successful master backup can be restored, masters rotate their periodic backups, and a restore revives
+//! no access key.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -88,7 +88,7 @@ fn a_backup_waits_for_a_slow_disk_and_needs_no_temporary_directory() {
 }
 
 #[test]
-fn a_restore_lists_the_access_keys_that_it_enables() {
+fn a_restore_revives_no_access_key() {
     let cluster = DevCluster::start(ClusterOptions::small().secure());
     let dir = cluster.scratch_dir("backup");
     let authority = cluster.credentials("authority");
@@ -112,16 +112,24 @@ fn a_restore_lists_the_access_keys_that_it_enables() {
     };
     let output = restore(&[]).text();
     assert!(
-        output.contains("enabled again") && output.contains("revoked-since") && !output.contains("revoked-before"),
+        output.contains("suspends every") && output.contains("revoked-since") && !output.contains("revoked-before"),
         "{output}"
     );
     let restored = restore(&["--json"]);
-    assert!(restored.stderr.contains("enabled again"), "{restored}");
+    assert!(restored.stderr.contains("suspends every"), "{restored}");
     let keys = restored.json::<Value>()["enabled_access_keys"].take();
     assert_eq!((keys.as_array().unwrap().len(), &keys[0]["name"]), (1, &Value::from("revoked-since")));
 
     cluster.dev_start("master-1").expect_success();
-    cluster.run(&["key", "disable", keys[0]["id"].as_str().unwrap()]).expect_success();
+    cluster.wait_nodes(DEADLINE, "active", &cluster.node_names());
+    let stat = |name: &str| cluster.run(&["stat", "a/missing", "--access-key", text(&dir.join(name))]);
+    assert!(stat("revoked-before").expect_failure().stderr.contains("is disabled"));
+    let listed = cluster.run(&["key", "list"]).expect_success().text();
+    assert_eq!(listed.matches("suspended").count(), 1, "{listed}");
+    let refusal = stat("revoked-since").expect_failure().stderr;
+    let advice = refusal.split_once("can run: cairn ").expect(&refusal).1.lines().next().unwrap();
+    cluster.run(&advice.split(' ').collect::<Vec<_>>()).expect_success();
+    assert!(stat("revoked-since").expect_code(3).stderr.contains("a/missing"));
 }
 
 #[test]

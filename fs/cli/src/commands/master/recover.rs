@@ -7,6 +7,7 @@ use cairn_report::{ExitStatus, Failure};
 use clap::Args;
 use serde::Serialize;
 
+use super::verify::SUSPENDED_KEYS;
 use crate::commands::repair::LOST_CHANGES;
 use crate::output::{ConsoleReporter, console};
 
@@ -88,8 +89,7 @@ impl RecoveryReport {
                  --yes.\n\
                  Then replace the lost masters with cairn master add; cairn server does that itself.\n\n\
                  {LOST_CHANGES}\n\
-                 Recently revoked access keys and S3 secrets may be valid again. Check cairn access-key list, and \
-                 repeat the latest cairn access-key disable and cairn access-key s3-secret commands."
+                 {SUSPENDED_KEYS}"
             );
         }
         format!(

@@ -76,9 +76,9 @@ impl RestoredBackup {
         let mut warnings = vec![LOST_CHANGES.to_owned(), self.backup.access_key_warning()];
         if !self.access_keys_with_s3_secret.is_empty() {
             warnings.push(format!(
-                "S3 secrets that were replaced or removed since the backup are valid again, and newer ones are not.\n\
+                "S3 secrets have their values of the backup, also those that were replaced or removed since.\n\
                  Access keys with an S3 secret in the backup:\n  {}\n\
-                 Stop the gateways until you have replaced the revoked secrets: \
+                 Replace a revoked secret before you enable its access key: \
                  cairn access-key s3-secret ID [--remove].\n\
                  Removed bucket policies, public ACLs and lifecycle rules apply again, also to newer objects, and \
                  public_access has its old value.\n\

@@ -104,6 +104,12 @@ pub(super) async fn verify(
     }
 }
 
+/// The effect of a restore or a recovery on the access keys.
+pub(crate) const SUSPENDED_KEYS: &str = "The latest revocations may be lost, so a recovery suspends every access key. \
+    Review cairn access-key list, and run cairn access-key enable NAME for each one that is still wanted.\n\
+    Only administrator.pem keeps its state; if you had revoked it recently, disable it again. If it is disabled, pass \
+    master.pem as --access-key.";
+
 /// Summary of a backup, printed by `master verify` and `master restore`.
 #[derive(Debug, Serialize)]
 pub(super) struct BackupSummary {
@@ -147,20 +153,14 @@ impl BackupSummary {
         format!("backup of {} (cluster {cluster}, files: {})", self.made_at, self.files)
     }
 
-    /// Returns a warning that lists the access keys that restoring this backup enables.
+    /// Returns the rule for the access keys, and those that were enabled in the backup.
     pub(super) fn access_key_warning(&self) -> String {
-        if self.enabled_access_keys.is_empty() {
-            return "No access key is enabled in the backup. Recreate any newer access keys.".to_owned();
-        }
         let lines = self.enabled_access_keys.iter().map(|key| {
-            format!("  {}  {}{}", key.id, key.name, if key.administrator { " (administrator)" } else { "" })
+            format!("\n  {}  {}{}", key.id, key.name, if key.administrator { " (administrator)" } else { "" })
         });
+        let enabled = if self.enabled_access_keys.is_empty() { " none".to_owned() } else { lines.collect() };
         format!(
-            "Access keys that were disabled since the backup are enabled again, with the rights they had then.\n\
-             Access keys enabled in the backup:\n{}\n\
-             Disable the revoked ones as soon as the master runs: cairn access-key disable ID. Access keys \
-             created since must be created again.",
-            lines.collect::<Vec<_>>().join("\n")
+            "{SUSPENDED_KEYS}\nAccess keys created since the backup must be created again. Enabled in the backup:{enabled}"
         )
     }
 }

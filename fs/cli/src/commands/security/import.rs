@@ -45,7 +45,8 @@ impl ImportArguments {
             if let Some(expiry) = self.expires {
                 key.expires_at_ms = Some(expiry.resolve(client).await?);
             }
-            let request = ImportS3KeyRequest { key: Some(key), imported_id: imported_id.clone(), secret };
+            let request =
+                ImportS3KeyRequest { key: Some(key), imported_id: imported_id.clone(), secret, ..Default::default() };
             Ok(once_supported(|| client.import_s3_key(request.clone())).await?)
         };
         self.query.cluster.with_client("access-key import", import).await?;

@@ -66,6 +66,12 @@ struct KeyLine {
     /// The further id by which S3 clients name an imported access key.
     #[serde(skip_serializing_if = "Option::is_none")]
     imported_id: Option<String>,
+    /// A recovery of the masters has disabled the access key.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    suspended: bool,
+    /// Only the gateways that declare the access key accept its S3 secret.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    declared: bool,
 }
 
 impl KeyLine {
@@ -76,6 +82,8 @@ impl KeyLine {
             grants: key.grants.iter().map(grant_text).collect(),
             administrator: key.administrator,
             disabled: key.disabled,
+            suspended: key.is_suspended,
+            declared: listing.ids_with_declared_secret.contains(&key.id),
             expires_at_ms: key.expiry_ms(),
             expired: key.is_expired(listing.now_ms),
             has_s3_secret: listing.ids_with_s3_secret.contains(&key.id),
@@ -119,11 +127,13 @@ impl ListArguments {
             };
             let state = match (line.expired, line.disabled) {
                 (true, _) => "expired",
+                (false, true) if line.suspended => "suspended",
                 (false, true) => "disabled",
                 (false, false) => "enabled",
             };
             let expires = line.expires_at_ms.map_or_else(|| "never".to_owned(), format_time);
-            let s3 = if line.has_s3_secret { line.imported_id.as_deref().unwrap_or("yes") } else { "no" }.to_owned();
+            let s3 = if line.has_s3_secret { line.imported_id.as_deref().unwrap_or("yes") } else { "no" };
+            let s3 = if line.declared { format!("{s3} (where declared)") } else { s3.to_owned() };
             table.add_row([console::name(&line.name).into_owned(), may, state.to_owned(), line.id, expires, s3]);
         }
         console::line(table.trim_fmt())?;
@@ -179,7 +189,7 @@ impl EnableArguments {
     }
 }
 
-/// Finds an access key by name or id, preferring enabled access keys if several share the name. Fails unless exactly
+/// Finds an access key by name or id, preferring enabled or suspended access keys if several share the name. Fails unless exactly
 /// one matches.
 pub(crate) async fn find(client: &Client, name: &str) -> Result<AccessKey, Failure> {
     let mut named = client.access_keys().await?;
@@ -188,8 +198,9 @@ pub(crate) async fn find(client: &Client, name: &str) -> Result<AccessKey, Failu
         named.push(initial);
     }
     named.retain(|key| key.name == name || key_id(key) == name);
-    if named.iter().any(|key| !key.disabled) {
-        named.retain(|key| !key.disabled);
+    let is_current = |key: &AccessKey| !key.disabled || key.is_suspended;
+    if named.iter().any(is_current) {
+        named.retain(is_current);
     }
     let unknown = |why| Failure::new(ExitStatus::NotFound, why);
     match named.len() {

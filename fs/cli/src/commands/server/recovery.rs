@@ -9,7 +9,7 @@ use clap::Args;
 use serde::Serialize;
 
 use super::flags::ConfigFlags;
-use crate::commands::master::RestoredBackup;
+use crate::commands::master::{RestoredBackup, SUSPENDED_KEYS};
 use crate::commands::repair::LOST_CHANGES;
 use crate::output::{ConsoleReporter, console};
 
@@ -100,7 +100,7 @@ impl Report {
                 let names = if excluded.is_empty() { String::new() } else { format!(" ({})", excluded.join(", ")) };
                 format!(
                     "It lacks any changes that only the other masters{names} had received. {LOST_CHANGES}\n\
-                     Recently revoked access keys and S3 secrets may be valid again; check cairn access-key list."
+                     {SUSPENDED_KEYS}"
                 )
             }
             Origin::Backup { contents, .. } => format!("It lacks all later changes. {}", contents.warnings()),

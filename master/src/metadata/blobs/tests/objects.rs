@@ -34,7 +34,7 @@ async fn new_key(client: &KeyClient) -> wire::AccessKey {
 }
 
 async fn set_secret(client: &KeyClient, key: &wire::AccessKey, secret: &str) -> Result<(), Failure> {
-    let request = wire::SetS3SecretRequest { id: key.id.clone(), secret: secret.to_owned() };
+    let request = wire::SetS3SecretRequest { id: key.id.clone(), secret: secret.to_owned(), ..Default::default() };
     client.world.leader.access_keys.set_s3_secret(request).await.map(drop)
 }
 

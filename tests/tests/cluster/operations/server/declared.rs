@@ -46,6 +46,29 @@ fn declarations_are_applied_but_delete_and_enable_nothing() {
 }
 
 #[test]
+fn key_works_only_while_it_is_declared() {
+    Hosts::with(1, |hosts| {
+        let sign_in =
+            r#"curl -sf --noproxy '*' -d '{"id": "app", "secret": "0123456789abcdef"}' 127.0.0.1:9001/api/session"#;
+        let declare =
+            r#"CAIRN_S3_BUCKETS=photos CAIRN_S3_KEYS='[{ id = "app", secret_file = "/srv/secret", all = [""] }]'"#;
+        let run = |script: &str| hosts.run(1, &format!("{FUNCTIONS}{script}"));
+        hosts.set_masters(1, "127.0.0.1:7001");
+        // The access key is older than its declaration, like one that 0.7.0 has created.
+        run("echo 0123456789abcdef >/srv/secret; serve; cairn ready --wait");
+        run(
+            "printf 'AWS_%s\\n' ACCESS_KEY_ID=app SECRET_ACCESS_KEY=$(</srv/secret) | cairn access-key import app --all photos/; stop",
+        );
+        run(&format!("{declare} serve --console; s3 200 app PUT photos/a; {sign_in}; stop"));
+
+        run("serve --console; cairn ready --wait; s3 403 app GET photos/a; s3 403 app DELETE photos/a");
+        run(r#"s3 403 $(cairn access-key list --json | sed 's/^{"id":"\([^"]*\).*/\1/') GET photos/a"#);
+        run(&format!("cairn access-key list | grep 'where declared'; ! {sign_in}"));
+        run(&format!("stop; {declare} serve; s3 200 app GET photos/a"));
+    });
+}
+
+#[test]
 fn declared_administrator_sees_the_disks_and_backups_but_cannot_rotate_its_secret() {
     Hosts::with(1, |hosts| {
         let key = r#"[{ id = "ann", secret_file = "/srv/secret", administrator = true }]"#;

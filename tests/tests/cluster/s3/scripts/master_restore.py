@@ -65,6 +65,10 @@ class MasterRestore(BucketTest):
         adopted = json.loads(cairn("orphans", "adopt", "--all", "--json"))
         cairn("orphans", "delete", "--yes")
         cairn("ready", "--wait")
+        with self.assertRaises(ClientError) as suspended:
+            self.s3.list_objects_v2(Bucket=self.bucket)
+        self.assertIn(suspended.exception.response["ResponseMetadata"]["HTTPStatusCode"], (403, 503))
+        cairn("access-key", "enable", DEV_KEY.id)
         wait_until("the gateway writes", self.gateway_writes)
 
         self.assertEqual([self.describe(target) for target in targets], expected)
