@@ -1,6 +1,7 @@
 # Prometheus alert rules for conditions that need an operator. Routine repairs, elections and restarts do not alert.
 # Scrape the `http` address of every master, node, mount and S3 gateway as one job per cluster, and list this file
-# under `rule_files`.
+# under `rule_files`. In a cluster with credentials, the job needs `authorization: {credentials_file: FILE}`, with the
+# file from `cairn security monitoring-token`.
 #
 # Only the elected master exports the cluster's metrics, so their `instance` changes at each election. The rules
 # aggregate by job and look back two minutes, so that an election does not reset their timers.
@@ -57,7 +58,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot be scraped"
-          description: "Start the daemon, or remove it from the targets of Prometheus."
+          description: "Start the daemon, renew the monitoring token, or remove the target from Prometheus."
 
       - alert: CairnFilesLost
         expr: max by (job) (last_over_time(cairn_lost_blobs[2m])) > 0

@@ -19,6 +19,7 @@ mod grants;
 #[doc(hidden)]
 pub mod key_file;
 mod local_users;
+mod monitoring_token;
 mod needs;
 mod peer;
 mod pem_file;
@@ -47,6 +48,8 @@ pub use grants::{MANAGE_VERSIONS, may_manage_versions};
 pub use grants::{Right, is_granted, may_publish};
 #[doc(hidden)]
 pub use local_users::admit_local_user;
+#[doc(hidden)]
+pub use monitoring_token::InvalidToken;
 pub(crate) use needs::AuthorizedRequest;
 pub use needs::{Needs, Role};
 pub use peer::Peer;

@@ -6,6 +6,14 @@ use std::net::SocketAddr;
 use cairn_report::{ExitStatus, Failure};
 use tokio::net::lookup_host;
 
+/// The header that marks a request which a server forwards. Its connection does not identify the caller's user.
+pub const RELAY_HEADER: &str = "cairn-relay";
+
+/// Returns whether a connection from `client` to `server` stays within this host.
+pub fn is_from_this_host(client: SocketAddr, server: SocketAddr) -> bool {
+    client.ip() == server.ip() || client.ip().to_canonical().is_loopback()
+}
+
 /// An error from starting the HTTP server.
 #[derive(Debug, thiserror::Error)]
 pub enum HttpError {

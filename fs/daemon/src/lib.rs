@@ -17,4 +17,4 @@ pub use credentials_directory::CredentialsDirectory;
 #[cfg(feature = "s3")]
 pub use failures::gateway_failure;
 pub use failures::open_failure;
-pub use http_address::{HttpError, http_addresses};
+pub use http_address::{HttpError, RELAY_HEADER, http_addresses, is_from_this_host};

@@ -1,6 +1,6 @@
 use bytes::Bytes;
 use cairn_daemon::log_filter::{change_log_levels, log_levels};
-use http::header::{ALLOW, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE};
+use http::header::{ALLOW, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, WWW_AUTHENTICATE};
 use http::{HeaderValue, Method, Response, StatusCode, Uri};
 use http_body::Body;
 use http_body_util::{BodyExt, Full, Limited};
@@ -9,7 +9,7 @@ use prometheus::{Encoder, TextEncoder};
 use tracing::level_filters::LevelFilter;
 
 use crate::daemon::{HttpPage, MonitoredDaemon};
-use crate::http_caller::HttpCaller;
+use crate::http_caller::{HttpCaller, NotSignedIn};
 use crate::metrics_snapshot::{MetricsSnapshot, add_process_metrics};
 use crate::readiness::readiness;
 
@@ -68,14 +68,22 @@ pub(crate) async fn handle_request<D: MonitoredDaemon>(
         return refused;
     }
     let path = uri.path();
+    let refusal = caller.check_signed_in().err();
     match (path, daemon) {
         ("/livez", _) => text(StatusCode::OK, "alive"),
-        (LOG_PATH, _) => text(StatusCode::OK, &log_levels().unwrap_or_default()),
         ("/readyz", None) => text(StatusCode::SERVICE_UNAVAILABLE, "starting: opening the data directory"),
         ("/readyz", Some(daemon)) => {
-            let (status, lines) = readiness(daemon, uri.query()).await;
-            text(status, &lines)
+            match readiness(daemon, uri.query()).await {
+                // The explanations name hosts, disks and queues.
+                (StatusCode::OK, _) if refusal.is_some() => text(StatusCode::OK, "ready"),
+                (status @ StatusCode::SERVICE_UNAVAILABLE, _) if refusal.is_some() => {
+                    text(status, "not ready; for the cause, run cairn status or send a monitoring token")
+                }
+                (status, lines) => text(status, &lines),
+            }
         }
+        _ if let Some(refusal) = refusal => sign_in_response(refusal),
+        (LOG_PATH, _) => text(StatusCode::OK, &log_levels().unwrap_or_default()),
         ("/metrics", None) => metrics(Vec::new()),
         ("/metrics", Some(daemon)) => metrics(daemon.collect_metrics().await.into_families()),
         (_, daemon) => {
@@ -89,6 +97,15 @@ pub(crate) async fn handle_request<D: MonitoredDaemon>(
             }
         }
     }
+}
+
+/// Makes a browser prompt for the token.
+fn sign_in_response(refusal: NotSignedIn) -> Response<Full<Bytes>> {
+    let next_step = "create one with `cairn security monitoring-token`, and send it as a bearer token, or as the \
+                     password of any user name";
+    let mut response = text(StatusCode::UNAUTHORIZED, &format!("{refusal}; {next_step}"));
+    response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"Cairn monitoring token\""));
+    response
 }
 
 async fn page_response(page: HttpPage, caller: HttpCaller) -> Response<Full<Bytes>> {
@@ -133,6 +150,7 @@ mod tests {
     use http_body_util::{BodyExt, Full};
 
     use super::{HttpCaller, MetricsSnapshot, MonitoredDaemon, handle_put_log, handle_request};
+    use crate::HttpAccess;
 
     #[test]
     fn empty_or_misspelled_log_filter_is_invalid() {
@@ -140,9 +158,9 @@ mod tests {
         assert!(!["", " ,", "garbage", "info,debgu"].into_iter().any(super::is_valid_log_filter));
     }
 
-    fn remote_caller(has_credentials: bool) -> HttpCaller {
+    fn remote_caller(access: HttpAccess) -> HttpCaller {
         let [client, server] = ["192.0.2.2:5000", "192.0.2.1:7091"].map(|address| address.parse().unwrap());
-        HttpCaller::new(client, server, has_credentials, &http::HeaderMap::new())
+        HttpCaller::new(client, server, access, &http::HeaderMap::new())
     }
 
     struct Daemon(Result<&'static str, &'static str>);
@@ -160,7 +178,8 @@ mod tests {
     }
 
     async fn request(daemon: Option<&Daemon>, method: Method, path: &str) -> (StatusCode, String) {
-        let response = handle_request(daemon, remote_caller(true), &method, &path.parse().unwrap()).await;
+        let response =
+            handle_request(daemon, remote_caller(HttpAccess::Unsecured), &method, &path.parse().unwrap()).await;
         let status = response.status();
         let body = response.into_body().collect().await.unwrap().to_bytes();
         (status, String::from_utf8(body.to_vec()).unwrap())
@@ -194,7 +213,7 @@ mod tests {
     #[tokio::test]
     async fn invalid_log_levels_are_rejected() {
         let put = async |levels: &str| {
-            handle_put_log(remote_caller(false), Full::<Bytes>::from(levels.to_owned())).await.status()
+            handle_put_log(remote_caller(HttpAccess::Open), Full::<Bytes>::from(levels.to_owned())).await.status()
         };
         assert_eq!(put("info,cairn_node=debug\n").await, StatusCode::OK);
         assert_eq!(put("cairn_node=loud").await, StatusCode::BAD_REQUEST);
@@ -202,8 +221,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn remote_caller_cannot_change_log_levels_of_secured_daemon() {
-        let response = handle_put_log(remote_caller(true), Full::<Bytes>::from("off")).await;
+    async fn remote_caller_cannot_change_log_levels_unless_insecure() {
+        let response = handle_put_log(remote_caller(HttpAccess::Unsecured), Full::<Bytes>::from("off")).await;
         assert_eq!(response.status(), StatusCode::FORBIDDEN);
     }
 

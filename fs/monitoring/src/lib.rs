@@ -24,6 +24,7 @@ mod throughput;
 
 #[cfg(feature = "s3")]
 pub use gateway::GatewayMonitor;
+pub use http_caller::HttpAccess;
 pub use master::MasterMonitor;
 pub use overview::{STATUS_PAGE_SCRIPT, STATUS_PAGE_STYLE, overview};
 pub use server::HttpServer;

@@ -16,7 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::daemon::MonitoredDaemon;
 use crate::handlers::{LOG_PATH, handle_put_log, handle_request};
-use crate::http_caller::HttpCaller;
+use crate::http_caller::{HttpAccess, HttpCaller};
 
 /// Maximum number of concurrent connections. Further connections wait.
 const MAX_CONNECTIONS: usize = 64;
@@ -31,16 +31,14 @@ pub struct HttpServer<D> {
 
 impl<D: MonitoredDaemon> HttpServer<D> {
     /// Starts the server without a daemon attached. Returns `None` if no address is configured.
-    ///
-    /// If the daemon `has_credentials`, only administrators may change the log levels and see key names.
-    pub async fn start(http: Option<&str>, is_public: bool, has_credentials: bool) -> Result<Option<Self>, HttpError> {
+    pub async fn start(http: Option<&str>, is_public: bool, access: HttpAccess) -> Result<Option<Self>, HttpError> {
         let Some(http) = http else { return Ok(None) };
         let failed = |source| HttpError::Listen { http: http.to_owned(), source };
         let addresses = http_addresses(http, is_public).await?;
         let listener = TcpListener::bind(addresses.as_slice()).await.map_err(failed)?;
         tracing::info!(http, "serving metrics and health checks");
         let daemon = Arc::new(OnceLock::new());
-        let serving = cairn_proto::spawn(serve(listener, Arc::clone(&daemon), has_credentials));
+        let serving = cairn_proto::spawn(serve(listener, Arc::clone(&daemon), access));
         Ok(Some(Self { daemon, _serving: AbortOnDropHandle::new(serving) }))
     }
 
@@ -50,7 +48,7 @@ impl<D: MonitoredDaemon> HttpServer<D> {
     }
 }
 
-async fn serve<D: MonitoredDaemon>(listener: TcpListener, daemon: Arc<OnceLock<D>>, has_credentials: bool) {
+async fn serve<D: MonitoredDaemon>(listener: TcpListener, daemon: Arc<OnceLock<D>>, access: HttpAccess) {
     let (mut connections, mut retry) = (JoinSet::new(), AcceptRetry::new("HTTP"));
     loop {
         // The set includes finished connections, so this waits only while all are open.
@@ -58,7 +56,7 @@ async fn serve<D: MonitoredDaemon>(listener: TcpListener, daemon: Arc<OnceLock<D
             connections.join_next().await;
         }
         let (stream, _) = retry.accept(|| listener.accept()).await;
-        let served = serve_connection(stream, Arc::clone(&daemon), has_credentials);
+        let served = serve_connection(stream, Arc::clone(&daemon), access.clone());
         connections.spawn(served.unwrap_or_else(|error| tracing::debug!(%error, "HTTP connection failed")));
     }
 }
@@ -66,12 +64,12 @@ async fn serve<D: MonitoredDaemon>(listener: TcpListener, daemon: Arc<OnceLock<D
 async fn serve_connection<D: MonitoredDaemon>(
     stream: TcpStream,
     daemon: Arc<OnceLock<D>>,
-    has_credentials: bool,
+    access: HttpAccess,
 ) -> io::Result<()> {
     let (client, server) = (stream.peer_addr()?, stream.local_addr()?);
     let service = service_fn(|request: http::Request<hyper::body::Incoming>| {
         let daemon = Arc::clone(&daemon);
-        let caller = HttpCaller::new(client, server, has_credentials, request.headers());
+        let caller = HttpCaller::new(client, server, access.clone(), request.headers());
         async move {
             if (request.method(), request.uri().path()) == (&Method::PUT, LOG_PATH) {
                 return Ok(handle_put_log(caller, request.into_body()).await);
@@ -86,7 +84,7 @@ async fn serve_connection<D: MonitoredDaemon>(
 
 #[cfg(test)]
 mod tests {
-    use super::{HttpError, HttpServer};
+    use super::{HttpAccess, HttpError, HttpServer};
     use crate::daemon::MonitoredDaemon;
     use crate::metrics_snapshot::MetricsSnapshot;
 
@@ -104,9 +102,9 @@ mod tests {
 
     #[tokio::test]
     async fn non_loopback_address_requires_public_http() {
-        let refused = HttpServer::<StubDaemon>::start(Some("0.0.0.0:0"), false, false).await;
+        let refused = HttpServer::<StubDaemon>::start(Some("0.0.0.0:0"), false, HttpAccess::Open).await;
         assert!(matches!(refused, Err(HttpError::NotLoopback(_))));
-        assert!(HttpServer::<StubDaemon>::start(Some("127.0.0.1:0"), false, false).await.unwrap().is_some());
-        assert!(HttpServer::<StubDaemon>::start(None, false, false).await.unwrap().is_none());
+        assert!(HttpServer::<StubDaemon>::start(Some("127.0.0.1:0"), false, HttpAccess::Open).await.unwrap().is_some());
+        assert!(HttpServer::<StubDaemon>::start(None, false, HttpAccess::Open).await.unwrap().is_none());
     }
 }

@@ -69,7 +69,7 @@ pub struct ServerConfig {
     /// Serves the web console on port 9001, under the same rules. It needs `s3`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) console: bool,
-    /// Serves the status page and the metrics, which need no authentication, only on loopback.
+    /// Serves the status page and the metrics only on loopback.
     #[serde(default)]
     pub(crate) private_http: bool,
     /// First port of a block of 200. It must be the same on all hosts, and cannot be changed later.

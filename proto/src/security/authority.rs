@@ -9,7 +9,7 @@ use rcgen::{
 use super::authority_certificate::distinct_name;
 use super::pem_file::read_secret;
 use super::pem_sections::PemSections;
-use super::{AuthorityCertificate, AuthorityError, Peer};
+use super::{AuthorityCertificate, AuthorityError, Peer, monitoring_token};
 
 const YEAR: Duration = Duration::from_hours(365 * 24);
 /// Validity period of issued credentials. It is long so that no cluster stops because of a forgotten expiry date. To
@@ -74,6 +74,12 @@ impl Authority {
     /// Issues new credentials for `peer` and returns them as PEM.
     pub fn issue(&self, peer: Peer) -> Result<String, AuthorityError> {
         self.issue_at(peer, SystemTime::now())
+    }
+
+    /// Issues a token for the metrics and the status page. It expires at `expires_at_ms`, or never if that is 0.
+    #[doc(hidden)]
+    pub fn issue_monitoring_token(&self, expires_at_ms: u64) -> Result<String, AuthorityError> {
+        Ok(monitoring_token::issue(&self.key, expires_at_ms)?)
     }
 
     fn issue_at(&self, peer: Peer, now: SystemTime) -> Result<String, AuthorityError> {

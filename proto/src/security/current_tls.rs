@@ -8,7 +8,7 @@ use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
 use rustls::server::WebPkiClientVerifier;
 use rustls::version::TLS13;
-use rustls::{ClientConfig, ServerConfig};
+use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::{Credentials, CredentialsError, Peer, ciphers};
@@ -20,6 +20,7 @@ pub(super) struct Tls {
     pub(super) acceptor: TlsAcceptor,
     /// Configuration for outgoing connections.
     pub(super) connector: TlsConnector,
+    pub(super) authorities: Arc<RootCertStore>,
 }
 
 /// The TLS configuration for new connections, reloaded when the credentials file changes. If the new credentials are
@@ -53,7 +54,9 @@ impl TryFrom<&Credentials> for Tls {
     type Error = CredentialsError;
 
     fn try_from(credentials: &Credentials) -> Result<Self, CredentialsError> {
-        let made = acceptor(credentials).and_then(|acceptor| Ok(Self { acceptor, connector: connector(credentials)? }));
+        let made = acceptor(credentials).and_then(|acceptor| {
+            Ok(Self { acceptor, connector: connector(credentials)?, authorities: credentials.authorities() })
+        });
         made.map_err(|why| CredentialsError::Invalid { place: "the file".to_owned(), why })
     }
 }

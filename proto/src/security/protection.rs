@@ -3,7 +3,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::current_tls::CurrentTls;
-use super::{Acceptor, Credentials, CredentialsError, Guard, Peer, SecuredConnector};
+use super::{Acceptor, Credentials, CredentialsError, Guard, InvalidToken, Peer, SecuredConnector, monitoring_token};
 use crate::dial::Connector;
 
 /// The TLS settings of a process: its credentials, and whether it also allows plaintext connections.
@@ -41,6 +41,12 @@ impl Protection {
     #[must_use]
     pub fn takes_plaintext(&self) -> bool {
         self.takes_plaintext
+    }
+
+    /// Fails unless a trusted authority has issued the monitoring token `token`, and it is valid at `now_ms`.
+    #[doc(hidden)]
+    pub fn verify_monitoring_token(&self, token: &str, now_ms: u64) -> Result<(), InvalidToken> {
+        monitoring_token::verify(&self.tls.get().authorities, token, now_ms)
     }
 
     /// Returns an acceptor for incoming connections whose requests `guard` authorizes.

@@ -53,7 +53,7 @@ fn query_kernel(client: SocketAddr, server: SocketAddr) -> io::Result<Option<u32
 }
 
 /// Encodes `nlmsghdr` and `inet_diag_req_v2`.
-#[expect(clippy::cast_possible_truncation, reason = "the constants of libc fit their fields")]
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the constants of libc fit their fields")]
 fn request(client: SocketAddr, server: SocketAddr) -> Vec<u8> {
     let octets = |end: SocketAddr| match end.ip().to_canonical() {
         IpAddr::V4(ip) => (u128::from(ip.to_bits()) << 96).to_be_bytes(),

@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 
 use cairn_client::{Client, Point, Scope, WritePath};
 use cairn_daemon::process::{StopSignals, notify_ready, prepare_process};
-use cairn_monitoring::HttpServer;
+use cairn_monitoring::{HttpAccess, HttpServer};
 use cairn_mount::filesystem::ClientStore;
 use cairn_mount::fuse::{Mount, MountOptions};
 use cairn_proto::records::prefix_pattern;
@@ -191,7 +191,7 @@ impl MountArguments {
         }
         self.options.iter().for_each(|option| option.apply(&mut client, &mut options));
         let is_public = self.options.contains(&MountOption::PublicHttp);
-        let http = HttpServer::start(http, is_public, client.protection.is_some()).await?;
+        let http = HttpServer::start(http, is_public, HttpAccess::of(client.protection.clone(), false)).await?;
         let (masters, access_key) = (client.masters.clone(), cluster.access_key.clone());
         // Only the masters can resolve a point in the past.
         connects_later &= point.is_none();

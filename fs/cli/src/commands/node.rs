@@ -17,7 +17,7 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use cairn_daemon::process::{StopSignals, become_directory_owner, notify_ready, prepare_process};
 use cairn_daemon::{config_file, startup_checks};
-use cairn_monitoring::HttpServer;
+use cairn_monitoring::{HttpAccess, HttpServer};
 use cairn_node::{DeviceConfig, DiskSleep};
 use cairn_proto::values;
 use cairn_report::{ExitStatus, Failure};
@@ -148,7 +148,8 @@ impl NodeArguments {
         let signals = StopSignals::listen()?;
         startup_checks::node(&config).await?;
         let is_public = config.public_http || config.insecure;
-        let http = HttpServer::start(config.http.as_deref(), is_public, config.credentials.is_some()).await?;
+        let access = HttpAccess::of(config.protection()?, config.insecure);
+        let http = HttpServer::start(config.http.as_deref(), is_public, access).await?;
         let probe_interval = self.disk_probe_interval.unwrap_or(DiskSleep::PROBE_INTERVAL);
         let sleep = self.disk_sleep.then_some(DiskSleep { probe_interval, unless_exists: self.awake_with });
         let node = cairn_node::RunningNode::start_with_disk_sleep(config, sleep).await.map_err(Failure::other)?;

@@ -53,7 +53,7 @@ impl S3Arguments {
         use cairn_daemon::config_file::gateway::GatewayFile;
         use cairn_daemon::process::{StopSignals, is_supervised, notify_ready, prepare_process};
         use cairn_daemon::startup_checks;
-        use cairn_monitoring::{GatewayMonitor, HttpServer};
+        use cairn_monitoring::{GatewayMonitor, HttpAccess, HttpServer};
 
         prepare_process()?;
         let GatewayFile { mut config, write_path, declarations, mut console } = GatewayFile::load(&self.config)?;
@@ -69,7 +69,8 @@ impl S3Arguments {
         let signals = StopSignals::listen()?;
         startup_checks::gateway(&config).await?;
         let is_public = config.public_http || config.insecure;
-        let http = HttpServer::start(config.http.as_deref(), is_public, config.access_key.is_some()).await?;
+        let access = HttpAccess::of(config.protection().map_err(cairn_daemon::gateway_failure)?, config.insecure);
+        let http = HttpServer::start(config.http.as_deref(), is_public, access).await?;
         let on_ready = |gateway, endpoint| {
             if let Some(http) = &http {
                 http.started(GatewayMonitor { gateway, endpoint });

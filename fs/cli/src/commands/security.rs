@@ -4,6 +4,7 @@ mod create;
 mod expiry;
 mod import;
 mod keys;
+mod monitoring_token;
 mod s3_secret;
 mod trust;
 
@@ -18,6 +19,7 @@ use crate::output::console;
 use create::{CreateArguments, RotateArguments};
 use import::ImportArguments;
 use keys::{ChangeArguments, EnableArguments, ListArguments};
+use monitoring_token::TokenArguments;
 use s3_secret::S3SecretArguments;
 use trust::{CertificateArguments, TrustArguments};
 
@@ -38,6 +40,8 @@ enum SecurityCommand {
     Init(InitArguments),
     /// Print an authority's certificate, without its private key
     Certificate(CertificateArguments),
+    /// Create a token with which Prometheus and browsers read the metrics and the status page
+    MonitoringToken(TokenArguments),
     /// Add a certificate authority to the trusted authorities in credentials files
     #[command(after_help = "Example:\n  \
         cairn security trust --authority new/authority.pem /etc/cairn/credentials.pem")]
@@ -63,6 +67,9 @@ impl SecurityArguments {
                 Invocation::new(format!("security init {}", init.directory.display()), async { init.run() })
             }
             SecurityCommand::Certificate(print) => Invocation::new("security certificate", async { print.run() }),
+            SecurityCommand::MonitoringToken(token) => {
+                Invocation::new("security monitoring-token", async { token.run() })
+            }
             SecurityCommand::Trust(trust) => Invocation::new("security trust", async { trust.run(true) }),
             SecurityCommand::Distrust(distrust) => Invocation::new("security distrust", async { distrust.run(false) }),
         }

@@ -69,7 +69,8 @@ const EXEMPT: [(&str, &str); 16] = [
     ("changes only a digest that release 48d3273 recorded wrongly, which no step can produce", "fsck"),
     (
         "changes credentials, and no key; see `security/`",
-        "security init, security certificate, security trust, security distrust, access-key create, \
+        "security init, security certificate, security monitoring-token, \
+         security trust, security distrust, access-key create, \
          access-key rotate, access-key import, access-key s3-secret, access-key disable, access-key enable",
     ),
 ];

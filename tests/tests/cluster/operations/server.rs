@@ -14,6 +14,7 @@ mod links;
 mod local_users;
 mod machines;
 mod masters;
+mod monitoring_token;
 mod newer_master;
 mod random_life;
 mod recovery;

@@ -1,5 +1,5 @@
-//! Goal: key names cannot inject terminal escapes. In a secured cluster, only administrators can see key names or
-//! change log levels over HTTP.
+//! Goal: key names cannot inject terminal escapes. Only administrators can see key names or change
+//! log levels over HTTP.
 
 use std::os::unix::process::CommandExt;
 use std::process::Command;
@@ -79,10 +79,13 @@ fn names_are_quoted_on_terminals_and_unchanged_elsewhere() {
     let listed: serde_json::Value = serde_json::from_str(&on_terminal(&cluster, "ls --json")).unwrap();
     assert_eq!(listed["key"], KEY);
 
-    // Without credentials, HTTP is open to everyone.
+    // Without credentials, everyone may read, but only the users whom the masters serve are administrators.
+    assert!(curl(&cluster, "master-1", "/status", &[], None).contains("private"));
+    assert_eq!(put_log(&cluster, "master-1", "info", &[], None), "info\n200");
     for (options, user) in unprivileged_callers() {
-        assert!(curl(&cluster, "master-1", "/status", options, user).contains("private"));
-        assert_eq!(put_log(&cluster, "master-1", "info", options, user), "info\n200");
+        let shown = curl(&cluster, "master-1", "/status", options, user);
+        assert!(shown.ends_with("200") && !shown.contains("private"), "{shown}");
+        assert!(put_log(&cluster, "master-1", "info", options, user).ends_with("403"));
     }
 }
 
@@ -95,9 +98,13 @@ fn with_credentials_only_administrators_change_logs_and_see_names_over_http() {
     let shown = curl(&cluster, "master-1", "/status", &[], None);
     assert!(shown.contains("private-tenant/") && shown.contains("private-snapshot"), "{shown}");
     assert!(shown.contains(&serde_json::to_string(KEY).unwrap()), "{shown}");
+    let (authority, file) = (cluster.credentials("authority"), cluster.scratch_dir("token").join("token"));
+    let files = ["--authority", authority.to_str().unwrap(), "--output", file.to_str().unwrap()];
+    cluster.run(&[&["security", "monitoring-token"][..], &files].concat()).expect_success();
+    let token = std::fs::read_to_string(file).unwrap();
     for (options, user) in unprivileged_callers() {
         for path in ["/status", "/readyz", "/metrics"] {
-            let shown = curl(&cluster, "master-1", path, options, user);
+            let shown = curl(&cluster, "master-1", path, &[options, &["--oauth2-bearer", token.trim()]].concat(), user);
             assert!(shown.ends_with("200") && !shown.contains("private"), "{path}: {shown}");
         }
     }

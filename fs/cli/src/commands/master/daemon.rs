@@ -7,7 +7,7 @@ use std::time::Duration;
 use cairn_daemon::process::{StopSignals, notify_ready};
 use cairn_master::store::ReplicatedStore;
 use cairn_master::{Config, ListeningMaster, MemoryBudget, RunError};
-use cairn_monitoring::{HttpServer, MasterMonitor};
+use cairn_monitoring::{HttpAccess, HttpServer, MasterMonitor};
 use cairn_report::Failure;
 use futures_util::FutureExt;
 use tokio::time::sleep;
@@ -28,8 +28,9 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let (stop, ready) = (signals.first().shared(), Once::new());
     let is_public = config.public_http || config.insecure;
+    let access = HttpAccess::of(config.protection()?, config.insecure);
     loop {
-        let http = HttpServer::start(config.http.as_deref(), is_public, config.credentials.is_some()).await?;
+        let http = HttpServer::start(config.http.as_deref(), is_public, access.clone()).await?;
         let master = tokio::select! {
             started = Box::pin(ListeningMaster::start_within(config, memory)) => started.map_err(Failure::other)?,
             () = stop.clone().then(|()| sleep(START_GRACE)) => return Ok(()),

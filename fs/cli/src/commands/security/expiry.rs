@@ -45,7 +45,7 @@ impl Expiry {
         Ok(self.unix_ms(now_ms))
     }
 
-    fn unix_ms(self, now_ms: u64) -> u64 {
+    pub(super) fn unix_ms(self, now_ms: u64) -> u64 {
         let whole_ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         match self {
             Self::Never => 0,

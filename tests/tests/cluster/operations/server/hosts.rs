@@ -30,7 +30,7 @@ fn installed_cluster_serves_a_tree_with_each_host_powered_off() {
         hosts.wait_for_log(1, "3 hosts, 12 disks, 3 masters");
         hosts.wait_for_log(1, "May fail   any one host");
         hosts.run(1, "grep 'Layout     4+2' $LOG; [ ! -e /etc/cairn/security/authority.pem ]");
-        hosts.run(4, "curl -sf --noproxy '*' http://h2:7091/ >/dev/null");
+        hosts.run(4, "curl -sf --noproxy '*' http://h2:7091/readyz >/dev/null");
         hosts.0.share(&workspace_root().join(TREE));
         hosts.run(4, "cp -r /srv/codec /tmp/tree; cp /bin/bash /tmp/tree; cp -r /tmp/tree /mnt/disk1");
         for host in 1..=3 {

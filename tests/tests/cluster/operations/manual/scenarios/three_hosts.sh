@@ -69,6 +69,10 @@ settle
 # Expect c-disk4
 # Expect No chunks are missing
 
+# Run fs/docs/monitoring.md: Prometheus and Grafana
+fails curl --silent --fail http://a:7101/metrics
+curl --silent --fail --oauth2-bearer "$(<cairn.token)" http://a:7101/metrics
+
 # Run fs/docs/monitoring.md: Logs
 # Expect cairn_master=debug
 curl --silent --fail --request PUT --data info "http://$(hostname -i):7091/log"

@@ -1,0 +1,46 @@
+use std::path::PathBuf;
+use std::time::SystemTime;
+
+use cairn_proto::security::{Authority, write_secret};
+use cairn_report::{ExitStatus, Failure};
+use clap::Args;
+
+use super::expiry::Expiry;
+use crate::output::console;
+
+/// Arguments of `cairn security monitoring-token`.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  \
+    cairn security monitoring-token --authority cairn-security/authority.pem -o cairn.token")]
+pub(super) struct TokenArguments {
+    /// Certificate authority file of the cluster
+    #[arg(long, value_name = "FILE", default_value = "./cairn-security/authority.pem")]
+    authority: PathBuf,
+
+    /// File for the token, which must not exist
+    #[arg(long, short, value_name = "FILE", default_value = "cairn.token")]
+    output: PathBuf,
+
+    /// Expiry of the token, which cannot be revoked: a duration (90d), a date in UTC (2031-05-01), or never
+    #[arg(long, value_name = "WHEN", default_value = "never")]
+    expires: Expiry,
+}
+
+impl TokenArguments {
+    pub(super) fn run(self) -> Result<ExitStatus, Failure> {
+        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let now_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
+        let expires_at_ms = self.expires.unix_ms(now_ms);
+        if (1..=now_ms).contains(&expires_at_ms) {
+            return Err(Failure::usage("the expiry is in the past; choose a later one"));
+        }
+        let token = Authority::read(&self.authority)?.issue_monitoring_token(expires_at_ms)?;
+        write_secret(&self.output, &format!("{token}\n")).map_err(Failure::file("write", &self.output))?;
+        console::message(format_args!(
+            "wrote {}; give it to Prometheus as authorization.credentials_file, or enter its text as the password of \
+             the status page",
+            self.output.display()
+        ));
+        Ok(ExitStatus::Done)
+    }
+}
