@@ -27,8 +27,11 @@ s3:
   keys: []
   # An existing Secret with the secret of each key.
   keysSecret: ""
-  # An existing Secret of the type kubernetes.io/tls. Without it, the gateways speak plain HTTP.
+  # An existing Secret of the type kubernetes.io/tls, for HTTPS. Required unless `insecure` is set.
   tlsSecret: ""
+  # Serves S3 and the console over plain HTTP if there is no `tlsSecret`. The network then sees all data, and the secrets
+  # of the console's users.
+  insecure: false
   serviceType: ClusterIP
 
 # The web console, on port 9001 of a Service of its own. It uses `s3.tlsSecret`, and its users sign in with `s3.keys`.

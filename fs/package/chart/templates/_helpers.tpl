@@ -58,8 +58,10 @@ CAIRN_S3_PUBLIC_URL: {{ quote . }}
 {{- if .Values.s3.tlsSecret }}
 CAIRN_S3_TLS_CERTIFICATE: /etc/cairn/tls/tls.crt
 CAIRN_S3_TLS_KEY: /etc/cairn/tls/tls.key
-{{- else }}
+{{- else if .Values.s3.insecure }}
 CAIRN_S3_INSECURE: "true"
+{{- else }}
+  {{- fail "s3.tlsSecret is not set; name a Secret of the type kubernetes.io/tls, or allow plain HTTP with s3.insecure=true" }}
 {{- end }}
 # For commands under `kubectl exec`.
 CAIRN_MASTERS: {{ join ":7001," $hosts }}:7001
