@@ -56,6 +56,7 @@ fn restore_master(subject: &Subject, has_newer_lock: bool) {
         }
     });
     subject.run(&["ready", "--wait"]);
+    subject.run(&["access-key", "enable", &cluster.s3_environment()["AWS_ACCESS_KEY_ID"]]);
 }
 
 /// Checks the entries that are unchanged since the backup, or whose last change reached the nodes.

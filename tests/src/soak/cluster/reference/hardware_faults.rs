@@ -71,7 +71,7 @@ impl Reference {
     pub(in crate::soak) fn is_relaying(&self, node: &str) -> bool {
         let daemon = self.daemon(node);
         let address = format!("{}:{}", self.hosts.address(daemon.host), daemon.http_port);
-        http::metric(&address, "cairn_node_used_relay_slots") > Some(0)
+        self.hosts.enter(daemon.host, || http::metric(&address, "cairn_node_used_relay_slots")) > Some(0)
     }
 
     /// Limits the bandwidth to and from each of `nodes` for `duration`.
