@@ -28,6 +28,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             "raft",
             "recoding",
             "registry",
+            "relay",
             "reservation",
             "settings",
             "types",

@@ -30,6 +30,8 @@ pub mod prefix_spelling;
 mod queues;
 mod quotas;
 mod reading;
+#[doc(hidden)]
+pub mod relay;
 mod request_context;
 mod responses;
 mod retry;

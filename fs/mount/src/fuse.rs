@@ -44,6 +44,7 @@ mod mount_point;
 mod mount_table;
 mod open_files;
 mod options;
+mod relay;
 mod request_runner;
 mod session;
 #[cfg(test)]
@@ -73,6 +74,7 @@ use kernel_timeout::KernelTimeout;
 use lazy_task::PollingPermit;
 use mount_end::WaitingCommits;
 use mount_point::MountPoint;
+use relay::Connections;
 use request_runner::RequestRunner;
 
 #[doc(hidden)]
@@ -89,6 +91,8 @@ pub use mount_table::{MountEntry, mount_points, mount_table, mounted_at};
 #[doc(hidden)]
 pub use open_files::read_open_files;
 pub use options::{MountOptions, ShownAttributes};
+#[doc(hidden)]
+pub use relay::MountRelay;
 
 /// Timeout for the watch of a new mount to connect. The mount also works without the watch, but the kernel then
 /// caches names for only one second.
@@ -230,11 +234,13 @@ impl Mount {
         path: &Path,
         connection: FirstConnection,
     ) -> BoxFuture<'_, Result<Self, MountError>> {
-        Box::pin(Self::attach(Arc::new(store), options, path, connection))
+        let commands = store.present().map(|(client, prefix)| Arc::new(Connections::new(client, prefix)));
+        Box::pin(Self::attach(Arc::new(store), commands, options, path, connection))
     }
 
     async fn attach(
         store: Arc<dyn BlobStore>,
+        commands: Option<Arc<Connections>>,
         options: MountOptions,
         path: &Path,
         connection: FirstConnection,
@@ -270,6 +276,7 @@ impl Mount {
             allows_others: options.allow_other,
             last_requests: Arc::default(),
             description: Arc::clone(&description),
+            commands,
             lock_waits: Arc::default(),
             payloads: Arc::new(PayloadBuffer::open()),
             kernel_timeout,

@@ -22,6 +22,7 @@ use super::outage::Outage;
 use super::rename_progress::RenameProgress;
 use crate::error::{ClientError, UNKNOWN_CALL};
 use crate::outage_wait::OutageWaits;
+use crate::relay::{Relay, send_through};
 use crate::request_context::{RequestContext, waits_for_outages};
 use crate::responses::{describe_status, never_sent};
 
@@ -68,6 +69,8 @@ pub(crate) struct MasterClient {
     /// The origin of the changes for which the caller claims none.
     pub(crate) origin: OnceLock<Origin>,
     delegation: Option<Delegation>,
+    /// The mount that sends the unary calls in place of this client.
+    pub(crate) relay: OnceLock<Arc<dyn Relay>>,
 }
 
 impl MasterClient {
@@ -97,6 +100,7 @@ impl MasterClient {
             rename,
             origin,
             delegation: None,
+            relay: OnceLock::new(),
         })
     }
 
@@ -117,6 +121,7 @@ impl MasterClient {
             rename,
             origin,
             delegation: Some(delegation),
+            relay: OnceLock::new(),
         }
     }
 
@@ -154,6 +159,9 @@ impl MasterClient {
         path: &'static str,
         request: AnyMessage,
     ) -> BoxFuture<'_, Result<Bytes, CallError>> {
+        if let Some(relay) = self.relay.get() {
+            return Box::pin(send_through(&**relay, call, path, request));
+        }
         let origin =
             RequestContext::origin().or_else(|| self.origin.get().cloned()).filter(|_| call.kind == CallKind::Mutation);
         let attempt =

@@ -1,6 +1,7 @@
 //! Translates FUSE requests into file system operations.
 
 mod busy_files;
+mod commands;
 mod directory_guard;
 mod entries;
 mod extended_attributes;
@@ -29,13 +30,12 @@ use fuser::{
 };
 use tokio::sync::watch;
 
-use super::description::DESCRIBE;
 use super::directory_nodes::{DirectoryNodes, Naming};
 use super::kernel_timeout::KernelTimeout;
 use super::last_requests::LastRequests;
 use super::metrics::READ_BYTES;
-use super::open_files::{self, LIST_OPEN_FILES};
 use super::options::ShownAttributes;
+use super::relay::Connections;
 use super::request_runner::{RequestLabel, RequestRunner};
 use crate::filesystem::{
     self, AttributeChange, CopyRange, FileAttributes, FileSystem, FsError, Inode, LockFamily, LockRange, PayloadBuffer,
@@ -68,8 +68,10 @@ pub(super) struct Adapter {
     /// Whether the mount has `allow_other`.
     pub(super) allows_others: bool,
     pub(super) last_requests: Arc<LastRequests>,
-    /// The response to [`DESCRIBE`].
+    /// The response to [`DESCRIBE`](super::description::DESCRIBE).
     pub(super) description: Arc<OnceLock<Vec<u8>>>,
+    /// The commands that use the cluster through this mount. `None` if it shows a past state.
+    pub(super) commands: Option<Arc<Connections>>,
     pub(super) lock_waits: Arc<LockWaits>,
     pub(super) payloads: Arc<PayloadBuffer>,
     pub(super) kernel_timeout: KernelTimeout,
@@ -525,6 +527,7 @@ impl Filesystem for Adapter {
     }
 
     fn releasedir(&self, _: &Request, _inode: INodeNo, handle: FileHandle, _: OpenFlags, reply: ReplyEmpty) {
+        self.disconnect_command(handle);
         reply_empty(self.files.release_directory(handle.0), reply);
     }
 
@@ -562,6 +565,9 @@ impl Filesystem for Adapter {
     }
 
     fn removexattr(&self, request: &Request, inode: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        if self.admits_changes_of_command(request, inode, name) {
+            return reply.ok();
+        }
         self.remove_extended_attribute((inode, request.pid()), name, reply);
     }
 
@@ -654,26 +660,14 @@ impl Filesystem for Adapter {
         &self,
         request: &Request,
         inode: INodeNo,
-        _: FileHandle,
+        handle: FileHandle,
         _: IoctlFlags,
         code: u32,
-        _: &[u8],
+        input: &[u8],
         _: u32,
         reply: ReplyIoctl,
     ) {
-        if u32::try_from(LIST_OPEN_FILES) == Ok(code) {
-            let (files, directory, user) = (self.files.clone(), self.nodes.inode(inode), request.uid());
-            let operation = async move { files.uncommitted_files(directory, user).await.map(open_files::encode) };
-            return self.runner.run(Self::on_inode("ioctl", inode), operation, move |listed| match listed {
-                Ok(bytes) => reply.ioctl(i32::try_from(bytes.len()).unwrap_or(0), &bytes),
-                Err(error) => reply.error(errno(&error)),
-            });
-        }
-        let description = self.description.get().filter(|_| u32::try_from(DESCRIBE) == Ok(code));
-        match description.and_then(|bytes| Some((i32::try_from(bytes.len()).ok()?, bytes))) {
-            Some((length, bytes)) => reply.ioctl(length, bytes),
-            None => reply.error(Errno::ENOTTY),
-        }
+        self.serve_command(request, (inode, handle), code, input, reply);
     }
 
     fn poll(&self, _: &Request, _: INodeNo, _: FileHandle, _: PollEvents, _: Option<PollNotifier>, reply: ReplyPoll) {

@@ -33,8 +33,9 @@ async fn mounted_with(options: MountOptions) -> Option<TestMount> {
     }
     let store = FakeStore::new(Layout::new(2, 1, 4096, 1 << 20).unwrap());
     let directory = tempfile::tempdir().unwrap();
-    let mount =
-        Mount::attach(Arc::new(store.clone()), options, directory.path(), FirstConnection::default()).await.unwrap();
+    let mount = Mount::attach(Arc::new(store.clone()), None, options, directory.path(), FirstConnection::default())
+        .await
+        .unwrap();
     Some(TestMount { mount, store, directory })
 }
 

@@ -21,6 +21,9 @@ pub trait WireMessage: Send + Sync + 'static {
     /// Appends the protobuf encoding of the message to `buffer`.
     fn write_to(&self, buffer: &mut EncodeBuf<'_>) -> Result<(), Status>;
 
+    /// Returns the protobuf encoding of the message.
+    fn to_bytes(&self) -> Bytes;
+
     /// Decodes a message from its protobuf encoding.
     fn read_from(message: Bytes) -> Result<Self, Status>
     where
@@ -37,6 +40,10 @@ macro_rules! wire_message {
             fn write_to(&self, buffer: &mut tonic::codec::EncodeBuf<'_>) -> Result<(), tonic::Status> {
                 buffer.reserve(prost::Message::encoded_len(self));
                 prost::Message::encode(self, buffer).map_err(|error| tonic::Status::internal(error.to_string()))
+            }
+
+            fn to_bytes(&self) -> bytes::Bytes {
+                prost::Message::encode_to_vec(self).into()
             }
 
             fn read_from(message: bytes::Bytes) -> Result<Self, tonic::Status> {

@@ -5,8 +5,9 @@ use std::ffi::OsStr;
 use cairn_proto::records::{Attributes, DELIMITER, Key};
 
 use super::FileSystem;
+use crate::filesystem::names::DirectoryState;
 use crate::filesystem::names::flat_names::key_of;
-use crate::filesystem::posix::FsError;
+use crate::filesystem::posix::{FsError, Inode};
 
 impl FileSystem {
     /// Returns the key that a flat mount shows as `name`, if that key is in a directory.
@@ -28,6 +29,16 @@ impl FileSystem {
     /// Returns the attributes of the file that the kernel knows under `key`.
     pub(crate) fn known_attributes(&self, key: &Key) -> Option<Attributes> {
         Some(self.inodes.attributes(self.inodes.inode_for_key(key)?).ok()?.attributes)
+    }
+
+    /// Returns the start of the keys in `directory`, without the mount's prefix. Fails for a removed directory, whose
+    /// keys may belong to another one.
+    pub(crate) async fn keys_below(&self, directory: Inode) -> Result<String, FsError> {
+        let record = self.names.current_directory(directory).await?;
+        if record.state == DirectoryState::Removed {
+            return Err(FsError::NotFound);
+        }
+        Ok(record.path.as_str().to_owned())
     }
 
     /// Shows the mount's user as the owner of the root, regardless of the owner of its marker.

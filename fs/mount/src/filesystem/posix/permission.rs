@@ -1,4 +1,4 @@
-//! The permission check of POSIX, for the directories that the kernel does not see.
+//! The permission check of POSIX, for the files and directories that the kernel does not see.
 
 use cairn_proto::records::Attributes;
 
@@ -32,21 +32,37 @@ impl User {
         self.uid == 0
     }
 
-    /// Returns whether the user has all `wanted` permissions on `directory`.
+    /// Returns whether the user has all `wanted` permissions on `directory`. Reads the groups if they decide.
     pub(crate) async fn may(&mut self, wanted: u32, directory: &Attributes) -> bool {
-        let [owner, group, others] = [6, 3, 0].map(|shift| (directory.mode >> shift) & wanted == wanted);
-        if self.is_root() || self.uid == directory.uid {
-            return self.is_root() || owner;
+        if self.decide(wanted, directory).is_none() {
+            self.read_groups().await;
         }
-        if group == others || self.gid == directory.gid {
-            return group;
+        self.has(wanted, directory)
+    }
+
+    /// Reads the supplementary groups. The thread must be waiting for its request, so that its id is not reused.
+    pub(crate) async fn read_groups(&mut self) {
+        let thread = self.thread;
+        self.groups = cairn_proto::spawn_blocking(move || groups_of(thread)).await.ok().flatten();
+    }
+
+    /// Like [`Self::may`], with the groups that are known. Unknown groups grant nothing.
+    pub(crate) fn has(&self, wanted: u32, file: &Attributes) -> bool {
+        self.decide(wanted, file) == Some(true)
+    }
+
+    /// Returns whether the user is known to be a member of `group`.
+    pub(crate) fn is_in(&self, group: u32) -> bool {
+        self.gid == group || self.groups.as_ref().is_some_and(|groups| groups.contains(&group))
+    }
+
+    /// Returns `None` if the result depends on groups that are unknown.
+    fn decide(&self, wanted: u32, file: &Attributes) -> Option<bool> {
+        let [owner, group, others] = [6, 3, 0].map(|shift| (file.mode >> shift) & wanted == wanted);
+        if self.is_root() || self.uid == file.uid {
+            return Some(self.is_root() || owner);
         }
-        if self.groups.is_none() {
-            let thread = self.thread;
-            self.groups = cairn_proto::spawn_blocking(move || groups_of(thread)).await.ok().flatten();
-        }
-        // Unknown groups grant nothing.
-        self.groups.as_ref().is_some_and(|groups| if groups.contains(&directory.gid) { group } else { others })
+        if group == others || self.is_in(file.gid) { Some(group) } else { self.groups.as_ref().map(|_| others) }
     }
 }
 

@@ -63,6 +63,11 @@ impl ClientStore {
         Self { view, ..present }
     }
 
+    /// Returns the client and the prefix, unless the store shows a past state.
+    pub(crate) fn present(&self) -> Option<(Client, String)> {
+        self.view.index().is_none().then(|| (self.client.clone(), self.prefix.0.to_string()))
+    }
+
     /// Returns the name of a listed key, or `None` if it is not shown.
     fn listed_name(&self, key: &Key) -> Option<Key> {
         // An ordinary file under `.s3/` leads `rm -r` into directories whose listings have the keys of uploads.

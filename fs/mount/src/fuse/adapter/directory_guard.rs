@@ -39,7 +39,7 @@ pub(super) struct DirectoryGuard {
 
 impl Adapter {
     pub(super) fn guard(&self, request: &Request) -> DirectoryGuard {
-        let user = User::new(request.uid().unwrap_or(NOBODY), request.gid().unwrap_or(NOBODY), request.pid());
+        let user = user_of(request);
         DirectoryGuard { files: self.files.clone(), shown: self.shown, user: self.allows_others.then_some(user) }
     }
 
@@ -91,6 +91,10 @@ impl DirectoryGuard {
         let is_owner = [parent.uid, self.shown.of(file).uid].contains(&user.uid);
         Ok((parent.mode & STICKY_BIT == 0 || is_owner) && user.may(WRITE, parent).await)
     }
+}
+
+pub(super) fn user_of(request: &Request) -> User {
+    User::new(request.uid().unwrap_or(NOBODY), request.gid().unwrap_or(NOBODY), request.pid())
 }
 
 fn denied() -> FsError {
