@@ -3,6 +3,7 @@
 mod client_config;
 pub(crate) mod dev_section;
 pub(crate) mod owned_file;
+mod through_mount;
 
 use std::ffi::OsString;
 use std::fmt::Display;
@@ -29,6 +30,7 @@ use crate::mount_description::MountDescription;
 use crate::output::console;
 
 pub(crate) use client_config::ClientConfigFile;
+use through_mount::Route;
 
 /// Heading that separates the shared options from a command's own.
 const HELP_HEADING: &str = "Connection options";
@@ -76,6 +78,9 @@ pub(crate) struct ClusterArguments {
     /// Whether a path has selected another cluster than the configured one.
     #[arg(skip)]
     is_from_path: bool,
+
+    #[arg(skip)]
+    route: Route,
 }
 
 /// Options shared by commands that upload or download files.
@@ -299,6 +304,9 @@ impl ClusterArguments {
 
     /// Connects to the elected master, with the shorter timeout of a one-off command.
     pub(crate) async fn connect(&self, purpose: &str) -> Result<Client, Failure> {
+        if let Some(client) = self.connect_through_mount(purpose).await? {
+            return Ok(client);
+        }
         Self::connect_with(self.client_options(purpose)?, purpose).await
     }
 

@@ -34,6 +34,23 @@ pub(crate) struct MountDescription {
     pub(crate) is_past: bool,
     /// The id that the cluster at `masters` must have. In another network namespace, they may lead to another one.
     pub(crate) cluster: Option<String>,
+    /// Whether the mount passes on the calls of its users' commands. One of 0.7.0 does not.
+    #[serde(default)]
+    pub(crate) relays: bool,
+    #[serde(skip)]
+    pub(crate) owner: MountOwner,
+}
+
+/// The user who runs a mount, as the process that reads its description sees them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum MountOwner {
+    /// The same user, on the same host and outside a container.
+    #[default]
+    ThisUser,
+    /// Root, or the same user outside this container.
+    Trusted,
+    /// A user who could name any masters, so no command may connect to those.
+    Other,
 }
 
 /// The abstract Unix socket on which a mount sends its description.
@@ -62,13 +79,13 @@ impl DescriptionSocket {
 }
 
 impl MountDescription {
-    /// Like [`Self::of`], for the mount that contains the canonical `path`, if there is one.
+    /// Like [`Self::of`], for the mount that contains the canonical `path`, if there is one and it is trusted.
     pub(crate) fn containing(path: &Path) -> Option<Self> {
         Self::of(&path.ancestors().find_map(|root| mounted_at(root).ok()?).filter(MountEntry::is_cairn)?)
+            .filter(|description| description.owner != MountOwner::Other)
     }
 
-    /// Describes a mount or a bind mount. Returns `None` if it does not respond, or belongs to neither this user nor
-    /// root.
+    /// Describes a mount or a bind mount. Returns `None` if it does not respond.
     pub(crate) fn of(mount: &MountEntry) -> Option<Self> {
         // The socket is named after the mount point that the mount was started with.
         let description = mount.whole_mount_points().ok()?.iter().find_map(|original| Self::request(original));
@@ -77,9 +94,10 @@ impl MountDescription {
 
     /// Asks the file system itself. A container sees neither the mount's socket nor its access key.
     fn of_volume(mount: &MountEntry) -> Option<Self> {
-        mount.owner().filter(|owner| [0, geteuid().as_raw()].contains(owner))?;
+        let is_trusted = mount.owner().is_some_and(|owner| [0, geteuid().as_raw()].contains(&owner));
+        let owner = if is_trusted { MountOwner::Trusted } else { MountOwner::Other };
         let description: Self = serde_json::from_slice(&read_description(mount.path()).ok()?).ok()?;
-        Some(Self { access_key: None, ..description })
+        Some(Self { access_key: None, owner, ..description })
     }
 
     fn request(mount_point: &Path) -> Option<Self> {
@@ -92,8 +110,9 @@ impl MountDescription {
         stream.set_read_timeout(Some(TIMEOUT)).ok()?;
         let mut description: Self = serde_json::from_reader(stream.take(LIMIT_BYTES)).ok()?;
         description.access_key.take_if(|_| !is_own);
+        let owner = if is_own { MountOwner::ThisUser } else { MountOwner::Trusted };
         // The socket is in the mount's network namespace.
-        Some(Self { cluster: None, ..description })
+        Some(Self { cluster: None, owner, ..description })
     }
 }
 

@@ -24,6 +24,7 @@ use self::meaning::{Meaning, Style};
 use self::reading::{MountedPath, Reading};
 use self::spelling::Spelling;
 use crate::connection::ClusterArguments;
+use crate::mount_description::MountOwner;
 
 pub(crate) use meaning::{KEY_SCHEME, Role, prefix_text};
 pub(crate) use name::{Name, PathStyle};
@@ -87,7 +88,7 @@ async fn resolve_each(
             }
             Reading::Path(mut path) => {
                 if !mounts.iter().any(|known| Arc::ptr_eq(known, &path.mount)) {
-                    cluster.select_mount(&path.mount.description, has_key || !mounts.is_empty()).await?;
+                    select_cluster(cluster, &path, has_key || !mounts.is_empty()).await?;
                     mounts.push(Arc::clone(&path.mount));
                 }
                 let components = find_components(cluster, &mut path, role).await?;
@@ -99,6 +100,19 @@ async fn resolve_each(
         names.push(Name::new(given, meaning, spelling));
     }
     Ok(names)
+}
+
+/// Selects the cluster of the mount that has `path`. `is_fixed` says that another argument has selected one.
+async fn select_cluster(cluster: &mut ClusterArguments, path: &MountedPath, is_fixed: bool) -> Result<(), Failure> {
+    let Mount { root, description, .. } = &*path.mount;
+    if cluster.route_through(description, root, &path.real)? {
+        return Ok(());
+    }
+    if description.owner == MountOwner::Other {
+        let root = root.display();
+        return Err(Failure::usage(format!("the mount {root} belongs to another user; write {KEY_SCHEME}KEY")));
+    }
+    cluster.select_mount(description, is_fixed).await
 }
 
 /// Returns the part of the key for each name of `path`. On a flat mount, replaces an escaped name with its key.

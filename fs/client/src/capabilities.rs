@@ -2,7 +2,8 @@
 
 use cairn_codec::Layout;
 use cairn_proto::records::Key;
-use cairn_proto::security::Right;
+use cairn_proto::security::{Right, is_granted};
+use cairn_proto::wire::Grant;
 
 use crate::client::Client;
 use crate::error::ClientError;
@@ -39,6 +40,14 @@ impl Client {
         Err(ClientError::AccessDenied { what: "change the file", why })
     }
 
+    /// Returns the widest prefix within `top` whose keys this client may list and read: the one that contains `near`, or
+    /// else the only one. Returns `top` if there is no such prefix.
+    #[doc(hidden)]
+    pub async fn widest_readable(&self, top: &str, near: &str) -> Result<String, ClientError> {
+        let rights = self.connection.session().await?.rights();
+        Ok(rights.as_ref().and_then(|rights| widest_readable(&rights.grants, top, near)).unwrap_or(top).to_owned())
+    }
+
     /// Fails if this client may not replace the file under `key`, with the reason why it cannot do `what`. The masters
     /// would only answer that the key exists.
     #[doc(hidden)]
@@ -50,4 +59,25 @@ impl Client {
         }
         Ok(())
     }
+}
+
+fn widest_readable<'a>(grants: &'a [Grant], top: &'a str, near: &str) -> Option<&'a str> {
+    let is_readable = |start: &&str| [Right::List, Right::Read].iter().all(|right| is_granted(grants, *right, start));
+    let inside = grants.iter().map(|grant| grant.prefix.as_str()).filter(|prefix| prefix.starts_with(top));
+    let mut readable: Vec<&str> = inside.chain([top]).filter(is_readable).collect();
+    readable.sort_unstable();
+    readable.dedup_by(|inner, outer| inner.starts_with(*outer));
+    match readable.as_slice() {
+        [only] => Some(only),
+        several => several.iter().copied().find(|prefix| near.starts_with(prefix)),
+    }
+}
+
+#[test]
+fn readable_prefix_is_the_near_one_or_the_only_one() {
+    let grant = |prefix: &str, read| Grant { prefix: prefix.to_owned(), list: true, read, ..Grant::default() };
+    let grants = [grant("", false), grant("home/ann/", true), grant("home/ann/mail/", true), grant("team/", true)];
+    let widest = |(top, near)| widest_readable(&grants, top, near);
+    assert_eq!([("", "home/ann/mail/x"), ("home/", "home/")].map(widest), [Some("home/ann/"); 2]);
+    assert_eq!([("", ""), ("other/", "other/"), ("team/a/", "")].map(widest), [None, None, Some("team/a/")]);
 }

@@ -6,11 +6,12 @@ use cairn_client::{
     Client, ClientError, CommitOptions, CommitTarget, Composition, DirectoryChange, NameChange, NameChangeKind,
     StampedChange,
 };
-use cairn_proto::RefusalCause;
 use cairn_proto::records::{
     AttributeMask, Attributes, CLOSED_MODE, ChangeTime, Key, KeyEntry, Precondition, StampedEntry, parent_markers,
 };
 use cairn_proto::security::Right;
+use cairn_proto::wire::change_query::Change;
+use cairn_proto::{RefusalCause, wire};
 use cairn_report::Reporter;
 
 use crate::journals::database_of;
@@ -184,6 +185,22 @@ impl Action {
             _ if self.deletes() => client.check_rights(&self.key, &[Right::Delete]).await,
             _ => client.check_rights(&self.key, &[Right::Write]).await,
         }
+    }
+
+    /// Fails if the mount through which `client` works forbids the action to its user.
+    pub(crate) async fn check_modes(&self, client: &Client, what: &'static str) -> Result<(), ClientError> {
+        let sets = |attributes: Attributes, mask: AttributeMask| {
+            let (attributes, mask) = (Some(attributes.into()), Some(mask.to_wire()));
+            Change::Attributes(wire::SetAttributesRequest { attributes, mask, ..Default::default() })
+        };
+        let change = match &self.operation {
+            Operation::Restore(_) => Some(Change::RestoredIndex(self.span.start)),
+            Operation::Move(source) => Some(Change::MovedFrom(source.to_string())),
+            Operation::Attributes(_, attributes, mask) => Some(sets(*attributes, *mask)),
+            Operation::AllAttributes(_, attributes) => Some(sets(*attributes, AttributeMask::ALL)),
+            Operation::Delete(_) | Operation::RemoveDirectory => None,
+        };
+        client.check_modes(what, wire::ChangeQuery { key: self.key.to_string(), change }).await
     }
 
     /// Runs an action whose operation is a restore, and returns the new entry.

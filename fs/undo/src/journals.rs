@@ -1,8 +1,6 @@
 //! The journals of SQLite databases. SQLite applies any journal that it finds beside a database, so one from another
 //! moment destroys data.
 
-use std::sync::Arc;
-
 use cairn_client::{Client, ClientError, KeyVersion};
 use cairn_proto::records::Key;
 use cairn_proto::wire::VersionEnd;
@@ -13,7 +11,8 @@ use crate::states::Comparison;
 /// The rollback journal. Its deletion commits a transaction.
 pub(crate) const ROLLBACK_SUFFIX: &str = "-journal";
 const SUFFIXES: [&str; 3] = [ROLLBACK_SUFFIX, "-wal", "-shm"];
-const MAGIC: &[u8] = b"SQLite format 3\0";
+const MAGIC: &[u8; MAGIC_BYTES as usize] = b"SQLite format 3\0";
+const MAGIC_BYTES: u32 = 16;
 /// The smallest page size, of which the size of each database is a multiple.
 const PAGE_BYTES: u64 = 512;
 
@@ -38,10 +37,9 @@ pub(crate) async fn database_versions(client: &Client, key: &Key) -> Result<Vec<
     let Some(sample) = versions.iter().find(|version| has_pages(version.entry.entry.size_bytes)) else {
         return Ok(Vec::new());
     };
-    let Some(blob) = client.look_up_version(sample).await? else { return Ok(versions) };
-    let start = client.reader_until(Arc::new(blob), PAGE_BYTES).read(0, MAGIC.len()).await;
+    let start = client.read_version((key, sample.entry.entry), 0, MAGIC_BYTES).await;
     // An unreadable file may be a database, and must not prevent the return of the others.
-    Ok(if start.is_ok_and(|start| start != MAGIC) { Vec::new() } else { versions })
+    Ok(if start.is_ok_and(|start| *start != *MAGIC) { Vec::new() } else { versions })
 }
 
 /// Returns whether `key`, as it was during `span`, is a journal that does not fit its database. With `is_one_state`, a

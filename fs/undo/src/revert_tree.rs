@@ -231,6 +231,7 @@ impl<'a> TreeRevert<'a> {
         while let Some((key, difference)) = differences.try_next().await? {
             let Some(action) = self.action(&key, &difference, Pass::default())? else { continue };
             action.check(self.client, "revert the tree").await?;
+            action.check_modes(self.client, "revert the tree").await?;
             survey.phases.insert(action.phase);
             if !difference.is_in_attributes {
                 let [wanted, current] = [difference.wanted, difference.current].map(|file| Usage::of(file.as_ref()));

@@ -109,7 +109,11 @@ pub(crate) async fn have_same_contents(
     if has_same_bytes && !wanted.has_user_attributes {
         return Ok(true);
     }
-    let found = future::try_join(past.look_up(former_key), present.look_up(key)).await?;
+    let found = match future::try_join(past.look_up(former_key), present.look_up(key)).await {
+        // Another user's unreadable file must not prevent the return of the others.
+        Err(ClientError::AccessDenied { .. }) => return Ok(false),
+        found => found?,
+    };
     let (Some(one), Some(other)) = found else { return Ok(false) };
     Ok(one.user_attributes() == other.user_attributes()
         && (has_same_bytes || one.blob().extents == other.blob().extents))

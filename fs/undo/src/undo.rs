@@ -30,6 +30,7 @@ use cairn_proto::records::{Key, prefix_pattern};
 use cairn_proto::security::Right;
 use cairn_proto::wire::OpenFile;
 use cairn_report::{Failure, Reporter, plural};
+use futures_util::TryStreamExt;
 
 use self::change::Change;
 use self::choice::counts;
@@ -41,10 +42,11 @@ use self::reader::{EVENTS_LIMIT, Source};
 use self::report::{ListedChange, Report};
 use self::search::Search;
 use self::survey::Survey;
-use crate::action::{Action, access};
+use crate::action::{Action, Operation, access};
 use crate::actor::UNDO_PROGRAM;
 use crate::exactness::Exactness;
 use crate::executor::Executor;
+use crate::key_streams::concurrently;
 use crate::settings::{ReturningSetting, SettingsRestorer};
 use crate::states::HeldState;
 
@@ -330,6 +332,11 @@ impl Preview<'_> {
         }
         for action in &self.plan.actions {
             action.check(self.writer, "undo the change").await?;
+        }
+        // One unreadable file of a colleague must not prevent the return of a deleted tree.
+        if !self.plan.actions.iter().all(|action| matches!(action.operation, Operation::Restore(None))) {
+            let checks = self.plan.actions.iter().map(|action| action.check_modes(self.writer, "undo the change"));
+            concurrently(checks.collect::<Vec<_>>()).try_collect::<()>().await?;
         }
         if !consent.waives_undo
             && self.plan.actions.iter().any(Action::removes_contents)

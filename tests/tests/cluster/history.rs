@@ -10,6 +10,7 @@ mod quotas;
 mod recode;
 mod refused;
 mod rights;
+mod shared_mount;
 mod shortening;
 mod snapshots;
 mod space;

@@ -224,7 +224,8 @@ impl MountArguments {
             detach::release_descriptors(access_key.as_deref(), self.detach_without_log).map_err(MountFailure::Start)?;
         }
         let (prefix, directories) = (prefix.to_owned(), MountOption::features(&self.options).directories);
-        let description = MountDescription { masters, access_key, prefix, directories, is_past, cluster: cluster_id };
+        let description = MountDescription { masters, access_key, prefix, directories, ..MountDescription::default() };
+        let description = MountDescription { is_past, cluster: cluster_id, relays: true, ..description };
         publish(&description, &mount, &mut control, path);
         if let Some(http) = &http {
             http.started(client.clone());

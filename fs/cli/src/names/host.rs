@@ -54,7 +54,7 @@ pub(super) trait Host: Send + Sync {
     /// Returns the mount point of the Cairn mount that has `path`.
     fn root_of(&self, path: &Path) -> Option<&Path>;
 
-    /// Returns the mount at `root`, unless it does not respond or belongs to neither this user nor root.
+    /// Returns the mount at `root`, unless it does not respond.
     fn mount_at(&self, root: &Path) -> Option<Arc<Mount>>;
 
     fn local(&self, path: &Path) -> io::Result<Local>;

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::HashSet;
 use std::fmt::Display;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use cairn_client::prefix_spelling::both_spellings;
 use cairn_client::{Client, ClientError, KeyView};
@@ -113,10 +113,32 @@ impl Name {
         let Spelling::Path(path) = &self.spelling else { return None };
         Some((&path.mount.root, &path.top))
     }
+
+    /// Returns the absolute path of `key`, if the argument is a path in a mount that shows it.
+    pub(crate) fn local_path(&self, key: &str) -> Option<PathBuf> {
+        let Spelling::Path(path) = &self.spelling else { return None };
+        path.absolute(key, false)
+    }
+
+    /// Fails if the argument is a path in a read-only mount.
+    pub(crate) fn check_writable(&self) -> Result<(), Failure> {
+        match &self.spelling {
+            Spelling::Path(path) if path.mount.is_read_only => {
+                Err(Failure::usage(format!("{} is a read-only mount; use a writable one", path.mount.root.display())))
+            }
+            _ => Ok(()),
+        }
+    }
 }
 
 /// The decisions that need the cluster.
 impl Name {
+    /// Returns the start of the keys of this name's mount or volume, or of the cluster. If `client` may read only a part
+    /// of them, returns the part that has this name, or the only one.
+    pub(crate) async fn widest_readable(&self, client: &Client) -> Result<String, ClientError> {
+        client.widest_readable(self.mount().map_or("", |(_, top)| top), self.prefix()).await
+    }
+
     /// Drops the wildcards of a path if the history has a file or a directory of that name.
     pub(crate) async fn or_former_path(mut self, client: &Client) -> Result<Self, ClientError> {
         if self.has_wildcard() && self.mount().is_some() && self.key().is_ok() {
@@ -245,6 +267,13 @@ impl Name {
     /// Like [`Self::show`], for a key of a listing. `hidden` is the result of [`Self::hidden`].
     pub(crate) fn show_listed<'a>(&self, key: &'a Key, hidden: &HashSet<Key>) -> Cow<'a, str> {
         self.spelling.text(key.as_str(), hidden.contains(key))
+    }
+
+    /// Says that a command examines only `part`, if that is less than the mount or the cluster.
+    pub(crate) fn note_limit(&self, part: &str) {
+        if part != self.mount().map_or("", |(_, top)| top) {
+            self.note(&format_args!("searching only {}, as far as your rights reach from here", self.name(part)));
+        }
     }
 
     pub(crate) fn path_style(&self) -> PathStyle {

@@ -28,6 +28,8 @@ pub struct ChangedKey {
     pub moved_to: Option<Key>,
     /// Whether `after` came from a key that this client may not read.
     pub has_hidden_source: bool,
+    /// Whether `before` went to such a key.
+    pub has_hidden_target: bool,
     pub is_inexact: bool,
     pub thinned: wire::ThinnedChange,
 }
@@ -58,6 +60,7 @@ impl TryFrom<wire::ChangedKey> for ChangedKey {
             after: after.map(checked).transpose()?,
             key: Key::try_from(key).map_err(ClientError::invalid_response)?,
             has_hidden_source: moved_from.as_deref() == Some(""),
+            has_hidden_target: moved_to.as_deref() == Some(""),
             moved_from: optional_key(moved_from.unwrap_or_default())?,
             moved_to: optional_key(moved_to.unwrap_or_default())?,
             index,

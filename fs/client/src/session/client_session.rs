@@ -98,6 +98,11 @@ impl ClientSession {
         self.rights.lock().as_ref().is_none_or(|rights| is_granted(&rights.grants, right, key.as_str()))
     }
 
+    /// Returns the grants that the masters reported, or `None` if the client is unrestricted.
+    pub(crate) fn rights(&self) -> Option<wire::Rights> {
+        self.rights.lock().clone()
+    }
+
     /// Updates the cluster's settings from a heartbeat response.
     pub(crate) fn follow(&self, response: &wire::HeartbeatResponse) -> Result<(), ClientError> {
         let mut cluster = self.cluster.lock();

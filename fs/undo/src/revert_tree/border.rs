@@ -224,7 +224,7 @@ impl BorderMoves {
                 reporter.name(key.as_str())
             ))
         };
-        let former = origin.key.as_ref().ok_or_else(|| stop("a key that this access key may not read".to_owned()))?;
+        let former = origin.key.as_ref().ok_or_else(|| stop("a place that you may not read".to_owned()))?;
         let name = reporter.name(former.as_str());
         if !is_first || client.view().entry(former).await?.is_some() {
             return if is_marker(&key) { Ok(()) } else { Err(stop(format!("{name}, which another file has now"))) };

@@ -124,6 +124,7 @@ pub(super) fn open_event(file: OpenFile) -> Option<ChangedKey> {
         moved_from: None,
         moved_to: None,
         has_hidden_source: false,
+        has_hidden_target: false,
         is_inexact: false,
         thinned: if file.is_destructive { ThinnedChange::Destructive } else { ThinnedChange::Additive },
     })
@@ -142,7 +143,7 @@ pub(super) fn exists_before(event: &ChangedKey) -> bool {
 }
 
 pub(super) fn is_deletion(event: &ChangedKey) -> bool {
-    event.after.is_none() && event.moved_to.is_none() && !is_thinned(event)
+    event.after.is_none() && event.moved_to.is_none() && !event.has_hidden_target && !is_thinned(event)
 }
 
 pub(super) fn actor_of(event: &ChangedKey) -> Actor<'_> {

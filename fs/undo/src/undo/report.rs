@@ -100,7 +100,7 @@ impl<'a> ListedChange<'a> {
                 _ if is_open(last) => "open",
                 _ if last.has_hidden_source => "moved",
                 _ if is_thinned(first) || is_thinned(last) => "overwritten",
-                (Some(_), None) if last.moved_to.is_some() => "moved",
+                (Some(_), None) if last.moved_to.is_some() || last.has_hidden_target => "moved",
                 (None, None) => continue,
                 (None, Some(new)) if old_files.contains(&new.entry.file) => continue,
                 (None, _) => "created",

@@ -208,7 +208,10 @@ impl Survey {
             }
             states.left = at(event.index, event.after);
             if event.has_hidden_source {
-                states.doubt = Some("came from a key that this access key may not read");
+                states.doubt = Some("came from a place that you may not read");
+            }
+            if event.has_hidden_target {
+                states.doubt = Some("was moved to a place that you may not read");
             }
             let [old, new] = [event.before, event.after].map(|file| Some(file?.entry.blob));
             self.damaged.extend(number(event.before).filter(|_| event.moved_to.is_none() && old != new));

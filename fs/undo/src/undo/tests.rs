@@ -69,6 +69,7 @@ fn events(script: &str) -> Events {
             moved_from: None,
             moved_to: None,
             has_hidden_source: false,
+            has_hidden_target: false,
             is_inexact: false,
             thinned: if words[0] == "thinned" { ThinnedChange::Destructive } else { ThinnedChange::None },
         });

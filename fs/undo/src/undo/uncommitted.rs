@@ -5,8 +5,8 @@
 //! when it closes.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
 
+use cairn_client::relay::READ_LIMIT_BYTES;
 use cairn_client::{ChangedKey, Client, ClientError, FormerKeys, KeyVersion};
 use cairn_proto::records::{Key, KeyEntry, StampedEntry, prefix_pattern};
 use cairn_proto::wire::{StatusScope, VersionEnd};
@@ -18,7 +18,6 @@ use crate::key_streams::{former_keys, is_marker};
 
 /// The size of the largest deleted file that is compared with its refused version.
 const COMPARED_LIMIT_BYTES: u64 = 64 << 20;
-const PIECE_BYTES: usize = 1 << 20;
 /// The longest time between a mount's report of a loss and the change that caused it. It exceeds a deletion's deadline.
 const REPORT_MARGIN_MS: u64 = 60_000;
 
@@ -105,7 +104,7 @@ async fn examine(client: &Client, events: &Events, removal: &ChangedKey) -> Resu
         return Ok(Some(Uncommitted::Missing));
     };
     let entry = version.entry.entry;
-    let is_appended = begins_with(client, entry, removed.entry).await?;
+    let is_appended = begins_with(client, key, entry, removed.entry).await;
     Ok(Some(if is_appended { Uncommitted::Appended(entry) } else { Uncommitted::Diverged(entry) }))
 }
 
@@ -114,22 +113,19 @@ pub fn is_loss_record(version: &KeyVersion) -> bool {
     version.end == VersionEnd::Refused && version.entry.entry.size_bytes == 0
 }
 
-/// Returns true only if the blob of `new` is known to begin with all bytes of `old`.
-async fn begins_with(client: &Client, new: KeyEntry, old: KeyEntry) -> Result<bool, ClientError> {
+/// Returns true only if the version `new` of `key` is known to begin with all bytes of `old`.
+async fn begins_with(client: &Client, key: &Key, new: KeyEntry, old: KeyEntry) -> bool {
     if old.size_bytes > new.size_bytes.min(COMPARED_LIMIT_BYTES) {
-        return Ok(false);
+        return false;
     }
-    let (Some(one), Some(other)) = (client.look_up_blob(new).await?, client.look_up_blob(old).await?) else {
-        return Ok(false);
-    };
-    let [one, other] = [one, other].map(|blob| client.reader_until(Arc::new(blob), old.size_bytes));
-    for offset in (0..old.size_bytes).step_by(PIECE_BYTES) {
-        let length = usize::try_from(old.size_bytes - offset).map_or(PIECE_BYTES, |rest| rest.min(PIECE_BYTES));
-        match (one.read(offset, length).await, other.read(offset, length).await) {
+    for offset in (0..old.size_bytes).step_by(READ_LIMIT_BYTES as usize) {
+        let length = u32::try_from(old.size_bytes - offset).map_or(READ_LIMIT_BYTES, |rest| rest.min(READ_LIMIT_BYTES));
+        let [one, other] = [new, old].map(|entry| client.read_version((key, entry), offset, length));
+        match (one.await, other.await) {
             (Ok(piece), Ok(former)) if piece == former => {}
             // An unreadable version must not prevent the return of the other files.
-            _ => return Ok(false),
+            _ => return false,
         }
     }
-    Ok(true)
+    true
 }

@@ -39,7 +39,7 @@ fn history_needs_the_rights_of_the_key_and_destroying_it_an_administrator() {
         (&owner, &["find", "find b/", "du --depth 1"]),
         (&owner, &["versions b/gone", "ls --deleted", "ls --at s", "cat b/gone --at s", "revert b/gone --at s"]),
         (&owner, &["rm --purge --yes a/kept", "snapshot create t", "snapshot delete s --yes", "quota remove a/"]),
-        (&owner, &["quota set a/ --keys 99", "settings set --history off", "du b/", "changes", "changes b/"]),
+        (&owner, &["quota set a/ --keys 99", "settings set --history off", "du b/", "changes s3://", "changes b/"]),
         (&lister, &["changes a/"]),
     ];
     for (key, lines) in denied {
@@ -50,7 +50,7 @@ fn history_needs_the_rights_of_the_key_and_destroying_it_an_administrator() {
     }
     let refused = run(&adder, "revert a/kept --at s").expect_code(1);
     assert!(refused.stderr.contains("may not delete"), "{refused}");
-    let changes = run(&owner, "changes a/").expect_success().text();
+    let changes = run(&owner, "changes").expect_success().text();
     assert!(changes.contains("1 deleted") && !changes.contains("b/"), "{changes}");
     run(&create("reader", "--read a/"), "cat a/gone --at s").expect_success();
     let refused = run(&adder, "revert -r a --at s --yes").expect_code(1);

@@ -103,6 +103,9 @@ impl LsArguments {
 
     pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
         let role = if self.directory { Role::Prefix } else { Role::Pattern };
+        if self.deleted {
+            self.cluster.allow_route_through_mount();
+        }
         let name = resolve_or_here(&mut self.cluster, self.pattern.as_deref(), role).await?;
         self.cluster.with_client("ls", async |client| Box::pin(self.list(client, name)).await).await?;
         Ok(ExitStatus::Done)

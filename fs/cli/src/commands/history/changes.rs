@@ -55,6 +55,7 @@ pub(crate) struct ChangesArguments {
 
 impl ChangesArguments {
     pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
+        self.cluster.allow_route_through_mount();
         let name = resolve_or_here(&mut self.cluster, self.prefix.as_deref(), Role::Prefix).await?;
         let found =
             self.cluster.with_client("changes", async |client| Box::pin(self.collect(client, &name)).await).await?;
@@ -84,8 +85,14 @@ impl ChangesArguments {
         if client.cluster_settings().await?.history_ms() == 0 {
             return Err(HistoryError::Off.into());
         }
+        // The working directory may be above all that the user can list.
+        let top = if self.prefix.is_none() { name.widest_readable(client).await? } else { String::new() };
+        let directory = if top.len() > name.prefix().len() { top.as_str() } else { name.prefix() };
+        if directory != name.prefix() {
+            name.note_limit(directory);
+        }
         // A listing reports the log index of the present.
-        client.list(&prefix_pattern(if is_file { name.text() } else { name.prefix() }), None, 1).await?;
+        client.list(&prefix_pattern(if is_file { name.text() } else { directory }), None, 1).await?;
         let now = match (&self.before, client.observed_index()) {
             (Some(point), now) => client.view_at(point).await?.index().map_or(now, |index| index.min(now)),
             (None, now) => now,
@@ -96,7 +103,7 @@ impl ChangesArguments {
             caller: origin_of_this_process().fields().clone(),
             ..Search::default()
         };
-        let prefix = if is_file { format!("{}/", name.text()) } else { name.prefix().to_owned() };
+        let prefix = if is_file { format!("{}/", name.text()) } else { directory.to_owned() };
         let place = (if is_file { name.text() } else { "" }, prefix.as_str(), now);
         let found = Activity::read(client, name, place, &search, |origin| self.filter.accepts(origin)).await?;
         if found.lines.is_empty() && !is_file && !self.filter.is_set() {

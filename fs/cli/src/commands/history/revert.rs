@@ -65,6 +65,9 @@ impl RevertArguments {
     }
 
     pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
+        if !matches!(self.at, None | Some(Point::Versioned(_))) {
+            self.cluster.allow_route_through_mount();
+        }
         let name = &resolve(&mut self.cluster, &self.key, Role::Changed).await?;
         let Some(at) = &self.at else { return Box::pin(self.run_with_id(name)).await };
         if self.recursive {

@@ -55,7 +55,11 @@ impl UndeleteArguments {
     }
 
     pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
+        if !matches!(self.at, Some(Point::Versioned(_))) {
+            self.cluster.allow_route_through_mount();
+        }
         let name = resolve(&mut self.cluster, &self.pattern, Role::Pattern).await?;
+        name.check_writable()?;
         self.cluster.with_client("undelete", async |client| Box::pin(self.undelete(client, name)).await).await
     }
 

@@ -17,7 +17,7 @@ use self::listing::{effect, print_preview, programs};
 use self::place::Place;
 use super::preview::{is_yes, read_reply};
 use crate::connection::ClusterArguments;
-use crate::names::{Role, resolve_or_here};
+use crate::names::{Name, Role, resolve_or_here};
 use crate::output::console;
 
 /// Arguments of `cairn undo`.
@@ -79,11 +79,11 @@ impl UndoArguments {
     pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
         let mut caller = origin_of_this_process().fields().clone();
         caller.invoker = sudo_user().unwrap_or(caller.invoker);
+        self.cluster.allow_route_through_mount();
         let name = resolve_or_here(&mut self.cluster, self.path.as_deref(), Role::Entry).await?;
-        let place = if self.path.is_none() && is_typed(&caller) { Place::around(&name) } else { Place::of(&name) };
-        place.flush();
+        name.check_writable()?;
         loop {
-            let undo = async |client: &Client| Box::pin(self.undo(client, &place, &caller)).await;
+            let undo = async |client: &Client| Box::pin(self.undo(client, &name, caller.clone())).await;
             let decision = self.cluster.with_client("undo", undo).await?;
             match decision {
                 Decision::Done(status) => return Ok(status),
@@ -92,14 +92,25 @@ impl UndoArguments {
         }
     }
 
-    async fn undo(&self, client: &Client, place: &Place<'_>, caller: &Origin) -> Result<Decision, Failure> {
-        let (search, open) = (self.search(caller), place.open_files());
+    async fn undo(&self, client: &Client, name: &Name, mut caller: Origin) -> Result<Decision, Failure> {
+        if let Some(known) = client.relayed_origin().await? {
+            caller.user = known.user;
+        }
+        let top = name.widest_readable(client).await?;
+        let whole = Place::directory(&top, name);
+        // The working directory may be above all that the user can list.
+        let is_whole = self.path.is_none() && (is_typed(&caller) || top.starts_with(name.prefix()));
+        let place = &if is_whole { whole } else { Place::of(name) };
+        if is_whole && !self.json {
+            name.note_limit(&top);
+        }
+        whole.flush();
+        let (search, open) = (self.search(&caller), whole.open_files());
         let recent = RecentChanges::read(client, place.given, (place.name, place.prefix), open, search).await?;
         let mut chosen = recent.choose()?.ok_or_else(|| self.explain_no_change(place))?;
         if recent.is_substitute() && !self.json {
             console::message(format_args!("you have no recent change here, so the list includes other users"));
         }
-        let whole = Place::around(place.given);
         chosen.look_around(client, place.given, whole.prefix).await?;
         let reverse = async |writer: &Client| {
             let preview = chosen.preview(writer, place.given, self.overwrite).await?;

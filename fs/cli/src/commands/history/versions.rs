@@ -98,8 +98,12 @@ impl VersionsArguments {
     }
 
     pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
+        if !self.ids && !self.recursive {
+            self.cluster.allow_route_through_mount();
+        }
         let name = resolve(&mut self.cluster, &self.key, Role::Entry).await?;
         if let Some(point) = &self.discard {
+            name.check_writable()?;
             let key = name.key()?;
             self.cluster.with_client("versions", async |client| discard(client, &key, point, self.yes).await).await?;
             return Ok(ExitStatus::Done);

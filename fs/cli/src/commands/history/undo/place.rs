@@ -1,16 +1,18 @@
 //! The part of the cluster in which `cairn undo` looks for a change.
 
 use std::fs::File;
+use std::path::PathBuf;
 
 use cairn_mount::fuse::read_open_files;
 use cairn_proto::records::{DELIMITER, Key, common_directory};
 use cairn_proto::wire::OpenFile;
+use nix::unistd::{AccessFlags, eaccess};
 
 use crate::names::Name;
 use crate::output::console;
 
 /// A file or a directory, which need not exist.
-#[derive(Debug)]
+#[derive(Debug, Clone, Copy)]
 pub(super) struct Place<'a> {
     /// The key if the place is a file.
     pub(super) name: &'a str,
@@ -27,10 +29,9 @@ impl<'a> Place<'a> {
         Self { name: file.unwrap_or(given.text()), prefix: given.prefix(), given }
     }
 
-    /// Returns the whole mount or volume that contains `given`, or else all keys.
-    pub(super) fn around(given: &'a Name) -> Self {
-        let top = given.mount().map_or("", |(_, top)| top);
-        Self { name: top, prefix: top, given }
+    /// Returns the keys that begin with `prefix`.
+    pub(super) const fn directory(prefix: &'a str, given: &'a Name) -> Self {
+        Self { name: prefix, prefix, given }
     }
 
     /// Returns the end of a command that names this place.
@@ -44,8 +45,8 @@ impl<'a> Place<'a> {
 
     /// Waits until the mount has sent its deferred attribute changes, which may be the end of the accident.
     pub(super) fn flush(&self) {
-        if let Some((root, _)) = self.given.mount()
-            && let Err(error) = File::open(root).and_then(|directory| directory.sync_all())
+        if let Some((root, _)) = self.in_mount()
+            && let Err(error) = File::open(&root).and_then(|directory| directory.sync_all())
         {
             console::warning(format_args!("cannot sync the mount {}: {error}", root.display()));
         }
@@ -53,12 +54,19 @@ impl<'a> Place<'a> {
 
     /// Returns the caller's files that the mount has not committed, with their whole keys.
     pub(super) fn open_files(&self) -> Vec<OpenFile> {
-        let Some((root, top)) = self.given.mount() else { return Vec::new() };
-        let files = read_open_files(root).unwrap_or_else(|error| {
+        let Some((root, top)) = self.in_mount() else { return Vec::new() };
+        let files = read_open_files(&root).unwrap_or_else(|error| {
             console::warning(format_args!("cannot list the open files of the mount {}: {error}", root.display()));
             Vec::new()
         });
         files.into_iter().map(|file| OpenFile { key: format!("{top}{}", file.key), ..file }).collect()
+    }
+
+    /// Returns a directory of the mount that contains this place and that the user may open, with the start of its keys.
+    fn in_mount(&self) -> Option<(PathBuf, &str)> {
+        let (root, top) = self.given.mount()?;
+        let below = self.given.local_path(self.prefix).filter(|_| eaccess(root, AccessFlags::R_OK).is_err());
+        Some(below.map_or((root.to_owned(), top), |path| (path, self.prefix)))
     }
 
     /// Like [`Self::operand`], for a place that also contains `keys`.
