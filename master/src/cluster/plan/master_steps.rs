@@ -7,7 +7,7 @@ mod tests;
 
 use std::cmp::Reverse;
 
-use cairn_proto::wire::{GetStatusResponse, MasterState, MasterStatus};
+use cairn_proto::wire::{GetStatusResponse, Label, MasterState, MasterStatus};
 
 use super::server_disks::{ServerDisk, host_in, is_server_master};
 
@@ -25,8 +25,22 @@ pub(super) enum Step {
     RemoveFailed(u64),
 }
 
-/// A host, and one of its drives if that is known.
-type Place<'a> = (&'a str, Option<u16>);
+/// A host, with its site and one of its drives if those are known.
+#[derive(Clone, Copy)]
+struct Place<'a> {
+    site: &'a [Label],
+    host: &'a str,
+    drive: Option<u16>,
+}
+
+/// The numbers of masters that share each failure domain of a place. The widest domain decides a comparison.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Crowding {
+    first_label: usize,
+    all_labels: usize,
+    host: usize,
+    drive: usize,
+}
 
 struct Member<'a> {
     status: &'a MasterStatus,
@@ -35,7 +49,7 @@ struct Member<'a> {
 
 impl<'a> Member<'a> {
     fn place(&self) -> Place<'a> {
-        self.disk.as_ref().map_or((host_in(&self.status.address), None), place_of)
+        self.disk.as_ref().map_or(Place { site: &[], host: host_in(&self.status.address), drive: None }, place_of)
     }
 
     fn is_misplaced(&self) -> bool {
@@ -89,7 +103,7 @@ impl Group<'_> {
         }
         let is_dispensable = |member: &Member<'_>| {
             // The master of a host that is down must not give another host the majority.
-            let hosts_shared = |place| self.crowding(place, Some(member)).0;
+            let hosts_shared = |place| self.crowding(place, Some(member)).host;
             let has_successor =
                 self.free.iter().any(|disk| hosts_shared(place_of(disk)) <= hosts_shared(member.place()));
             has_successor || member.disk.is_none() || !member.status.voter || self.staying.len() > MASTERS
@@ -142,17 +156,24 @@ impl Group<'_> {
         self.staying.iter().find_map(better).map(add)
     }
 
-    /// Returns the numbers of members other than `except` on the host and on the drive of `place`.
-    fn crowding(&self, place: Place<'_>, except: Option<&Member<'_>>) -> (usize, usize) {
+    /// Counts the members other than `except` near `place`.
+    fn crowding(&self, place: Place<'_>, except: Option<&Member<'_>>) -> Crowding {
         let others = self.staying.iter().filter(|member| except.is_none_or(|it| it.status.id != member.status.id));
-        let neighbours = others.map(Member::place).filter(|other| other.0 == place.0);
-        (neighbours.clone().count(), neighbours.filter(|other| other.1.is_some() && other.1 == place.1).count())
+        let count = |is_near: &dyn Fn(Place<'_>) -> bool| {
+            others.clone().map(Member::place).filter(|other| is_near(*other)).count()
+        };
+        Crowding {
+            first_label: count(&|other| other.host == place.host || other.site.first() == place.site.first()),
+            all_labels: count(&|other| other.host == place.host || other.site == place.site),
+            host: count(&|other| other.host == place.host),
+            drive: count(&|other| other.host == place.host && other.drive.is_some() && other.drive == place.drive),
+        }
     }
 
     /// Returns the least crowded free disk, if possible one that is meant for masters. Of two hosts, the one with the
     /// oldest master gets the majority.
     fn best_free(&self, replaced: Option<&Member<'_>>) -> Option<&ServerDisk<'_>> {
-        let senior = self.staying.iter().min_by_key(|member| member.status.id).map(|member| member.place().0);
+        let senior = self.staying.iter().min_by_key(|member| member.status.id).map(|member| member.place().host);
         self.free.iter().min_by_key(|disk| {
             (
                 self.crowding(place_of(disk), replaced),
@@ -166,7 +187,7 @@ impl Group<'_> {
 }
 
 fn place_of<'a>(disk: &ServerDisk<'a>) -> Place<'a> {
-    (disk.host, Some(disk.drive))
+    Place { site: disk.site(), host: disk.host, drive: Some(disk.drive) }
 }
 
 fn add(disk: &ServerDisk<'_>) -> Step {

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cairn_proto::wire::{GetStatusResponse, MasterStatus, NodeInfo, NodeState};
+use cairn_proto::wire::{GetStatusResponse, Label, MasterStatus, NodeInfo, NodeState};
 
 /// The key of the locality label that is equal for a host's directories on one physical disk. Its value is `disk<N>`.
 pub const DRIVE_LABEL: &str = "drive";
@@ -60,6 +60,11 @@ impl<'a> ServerDisk<'a> {
         let number = label("host").and(number_in(&node.name))?;
         let drive = label(DRIVE_LABEL).and_then(|label| number_in(&label.value)).unwrap_or(number);
         Some(Self { node, host: host_of(node), number, drive })
+    }
+
+    /// Returns the operator's locality labels, widest first. The server appends those of the host and the drive.
+    pub(super) fn site(&self) -> &'a [Label] {
+        self.node.locality.split(|label| label.key == "host").next().unwrap_or_default()
     }
 
     pub fn holds(&self, master: &MasterStatus) -> bool {

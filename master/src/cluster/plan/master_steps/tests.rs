@@ -72,6 +72,24 @@ fn masters_move_to_the_disks_that_are_meant_for_them() {
 }
 
 #[test]
+fn masters_spread_over_sites_and_then_over_racks() {
+    for (disks, sites, steps) in [
+        ("a1* b1* c1* d1", "dc=x dc=x dc=x dc=y", "+d1 -c1"),
+        ("a1* b1* c1* d1 e1", "dc=x dc=x dc=x dc=y dc=z", "+d1 -c1 +e1 -b1"),
+        ("a1* b1* c1* d1", "dc=x dc=y dc=y dc=x", ""),
+        ("a1* a2 b1 c1", "dc=x dc=x dc=y dc=y", "+b1 +c1"),
+        ("a1* b1* c1* d1", "dc=x,rack=1 dc=x,rack=1 dc=y,rack=1 dc=x,rack=2", "+d1 -b1"),
+        ("a1* b1* c1*! d1", "dc=x dc=y dc=z dc=x", "-c1 +d1"),
+    ] {
+        let mut status = cluster(disks);
+        for (node, site) in status.nodes.iter_mut().zip(sites.split(' ')) {
+            node.locality.splice(..0, cairn_proto::values::labels(site).unwrap());
+        }
+        assert_eq!(settle(&mut status), steps, "{disks} at {sites}");
+    }
+}
+
+#[test]
 fn predecessor_stays_until_its_successor_votes() {
     let mut status = cluster("a1*- b1* c1* d1*");
     status.masters[3].voter = false;
