@@ -16,6 +16,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             "client_admin",
             "directories",
             "history",
+            "invitation",
             "kv",
             "links",
             "lock",

@@ -16,6 +16,8 @@ mod credentials_file;
 mod current_tls;
 mod delegation;
 mod grants;
+mod guest;
+mod invitation_token;
 #[doc(hidden)]
 pub mod key_file;
 mod local_users;
@@ -46,6 +48,8 @@ pub use delegation::Delegation;
 #[doc(hidden)]
 pub use grants::{MANAGE_VERSIONS, may_manage_versions};
 pub use grants::{Right, is_granted, may_publish};
+#[doc(hidden)]
+pub use invitation_token::{InvitationToken, TokenError};
 #[doc(hidden)]
 pub use local_users::admit_local_user;
 #[doc(hidden)]

@@ -1,4 +1,4 @@
-"""A machine with a real systemd: a container without a network, whose disk outlasts a reboot."""
+"""A machine with a real systemd: a container with a network of its own, whose disk outlasts a reboot."""
 
 import os
 import signal
@@ -16,7 +16,7 @@ class Machine:
 
     def __init__(self, scratch: Path) -> None:
         self.root, self.console = scratch / "root", scratch / "console"
-        self.name = f"cairn-check-{os.getpid()}"
+        self.name = scratch.name.replace("_", "-") + "-check"
         self.spawner: subprocess.Popen[bytes] | None = None
         # With control groups of its own, systemd-nspawn needs no systemd on the host.
         mounts = (line.split() for line in run("findmnt", "-nro", "TARGET,FSTYPE,OPTIONS").splitlines())
@@ -44,6 +44,13 @@ class Machine:
             return self._init() is not None and self.succeeds("systemctl is-active basic.target")
 
         wait_until("the machine has booted", has_booted)
+
+    def connect(self, bridge: str, address: str) -> None:
+        """Gives the running machine a link to `bridge`."""
+        link = f"v{self._init()}"
+        run("ip", "link", "add", link, "type", "veth", "peer", "name", "eth0", "netns", str(self._init()))
+        run("ip", "link", "set", link, "master", bridge, "up")
+        self.run(f"ip address add {address} dev eth0; ip link set eth0 up")
 
     def run(self, script: str) -> str:
         return run(*self._shell(script))

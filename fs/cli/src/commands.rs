@@ -172,6 +172,11 @@ enum Command {
     /// command.
     #[command(visible_alias = "key")]
     AccessKey(security::AccessKeyArguments),
+    /// Print the command with which a host or a person joins
+    ///
+    /// The command has a token, which works once and for a limited time. Run `cairn invite` where the cluster's
+    /// authority is, which is at first the host that created the cluster.
+    Invite(Box<security::InviteArguments>),
     /// Show the status of the cluster
     #[command(after_help = "Examples:\n  cairn status\n  cairn status --json --masters 10.0.0.1:7001")]
     Status(QueryArguments),
@@ -250,6 +255,7 @@ impl Command {
             Self::Settings(settings) => Invocation::new(settings.subject(), settings.run()),
             Self::Security(security) => security.invocation(),
             Self::AccessKey(access_key) => access_key.invocation(),
+            Self::Invite(invite) => invite.invocation(),
             Self::Status(query) => status::status(query),
             Self::Ready(ready) => Invocation::new("ready", ready.run()),
             Self::Config(config) => Invocation::new(config.subject(), config.run()),

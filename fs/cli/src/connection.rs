@@ -2,7 +2,11 @@
 
 mod client_config;
 pub(crate) mod dev_section;
+pub(crate) mod invitation_section;
+pub(crate) mod joined;
+mod known_masters;
 pub(crate) mod owned_file;
+pub(crate) mod redemption;
 mod through_mount;
 
 use std::ffi::OsString;
@@ -21,6 +25,7 @@ use cairn_proto::security::{Credentials, CredentialsError, Protection};
 use cairn_proto::wire::{Label, StatusScope};
 use cairn_proto::{RateLimit, values};
 use cairn_report::{ExitStatus, Failure, exact_duration, quote};
+use cairn_server::LocalCluster;
 use clap::Args;
 use serde::Serialize;
 use tokio::time::timeout;
@@ -30,6 +35,8 @@ use crate::mount_description::MountDescription;
 use crate::output::console;
 
 pub(crate) use client_config::ClientConfigFile;
+use invitation_section::InvitedMount;
+use known_masters::KnownMasters;
 use through_mount::Route;
 
 /// Heading that separates the shared options from a command's own.
@@ -50,13 +57,13 @@ type Labels = Vec<Label>;
 /// Options shared by all commands that connect to a cluster.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct ClusterArguments {
-    /// Comma-separated master addresses (host:port); a DNS name expands to all its addresses
+    /// Comma-separated master addresses (HOST:PORT, or HOST for port 7001); a DNS name expands to all its addresses
     #[arg(long, env = "CAIRN_MASTERS", value_name = "LIST", value_parser = values::addresses)]
     #[arg(help_heading = HELP_HEADING)]
     masters: Vec<Addresses>,
 
     /// Configuration file that lists the masters [default: the first that lists any of ~/.config/cairn/cairn.toml,
-    /// /etc/cairn/cairn.toml, ./cairn-dev/cairn.toml and ./cairn.toml]
+    /// those from invitations, /etc/cairn/cairn.toml, ./cairn-dev/cairn.toml and ./cairn.toml]
     #[arg(long, env = "CAIRN_CONFIG", value_name = "FILE")]
     #[arg(help_heading = HELP_HEADING)]
     pub(super) config: Option<PathBuf>,
@@ -78,6 +85,10 @@ pub(crate) struct ClusterArguments {
     /// Whether a path has selected another cluster than the configured one.
     #[arg(skip)]
     is_from_path: bool,
+
+    /// Whether learned masters are kept even if `--masters` names some, as the source of an fstab line does.
+    #[arg(skip)]
+    is_mount: bool,
 
     #[arg(skip)]
     route: Route,
@@ -131,7 +142,50 @@ impl ClusterArguments {
         let locality = if named.is_empty() { found.locality.iter().map(Label::from).collect() } else { named };
         let bandwidth = self.bandwidth.and_then(|limit| RateLimit::unless_zero(limit.as_u64()));
         let protection = self.protection(found.access_key.as_deref())?;
-        Ok(ClientOptions { protection, locality, bandwidth, ..ClientOptions::new(found.masters, purpose) })
+        let learned = self.known_masters()?.map_or_default(|known| known.read());
+        Ok(ClientOptions {
+            protection,
+            locality,
+            bandwidth,
+            ..ClientOptions::new([found.masters, learned].concat(), purpose)
+        })
+    }
+
+    /// Returns the store of the masters that this client learns, if it keeps any.
+    pub(crate) fn known_masters(&self) -> Result<Option<KnownMasters>, Failure> {
+        if !self.is_mount && !self.named_masters().is_empty() {
+            return Ok(None);
+        }
+        let found = self.resolve_config()?;
+        let is_secured = self.has_named_key() || found.access_key.is_some();
+        Ok(KnownMasters::of(found.masters).filter(|_| is_secured && found.dev.is_none()))
+    }
+
+    /// Keeps the present masters of `client` for later commands.
+    async fn keep_masters(&self, client: &Client) -> Result<(), Failure> {
+        if let Some(known) = self.known_masters()? {
+            Box::pin(known.refresh(client)).await;
+        }
+        Ok(())
+    }
+
+    /// Returns whether an option or a variable names the cluster or the access key.
+    pub(crate) fn is_named(&self) -> bool {
+        self.config.is_some() || !self.named_masters().is_empty() || self.has_named_key()
+    }
+
+    fn has_named_key(&self) -> bool {
+        self.access_key.is_some() || access_key_text().is_some()
+    }
+
+    /// Prepares for a mount at `path`, and returns its defaults if its access key is from an invitation.
+    pub(crate) fn select_for_mount(&mut self, path: &Path) -> Option<InvitedMount> {
+        self.is_mount = true;
+        if !self.is_named() {
+            self.config = joined::file_for(path);
+        }
+        // The connection reports an invalid file.
+        self.resolve_config().ok()?.invitation.filter(|_| !self.has_named_key())
     }
 
     /// Returns command-line arguments that let a child process with the same environment connect to the same cluster
@@ -178,17 +232,29 @@ impl ClusterArguments {
     }
 
     /// Resolves the client configuration. The masters come from the command line, else the environment, else the first
-    /// configuration file that lists any, else the mount that contains the working directory.
+    /// configuration file that lists any, else the mount that contains the working directory, else this host's
+    /// service. The service's credentials apply to its masters if nothing names others.
     fn resolve_config(&self) -> Result<ClientConfigFile, Failure> {
+        let mut found = self.find_config()?;
+        if self.config.is_none() && found.access_key.is_none() && found.dev.is_none() {
+            let local = LocalCluster::find().filter(|local| found.masters.iter().any(|master| local.has(master)));
+            found.access_key = local.and_then(|local| local.access_key());
+        }
+        Ok(found)
+    }
+
+    fn find_config(&self) -> Result<ClientConfigFile, Failure> {
         let files = match &self.config {
             Some(path) => vec![path.clone()],
-            None => default_files(|name| std::env::var_os(name).map(PathBuf::from)),
+            None => default_files(|name| std::env::var_os(name).map(PathBuf::from), default_invitations()),
         };
         let required = self.config.is_some();
         let masters = self.named_masters();
         if masters.is_empty() {
             return match find_masters(&files, |path| read(path, required)) {
-                Err(none @ Failure::NoMasters(_)) if !required => config_of_current_mount().ok_or(none),
+                Err(none @ Failure::NoMasters(_)) if !required => {
+                    config_of_current_mount().or_else(config_of_service).ok_or(none)
+                }
                 found => found,
             };
         }
@@ -242,20 +308,28 @@ impl ClusterArguments {
     }
 
     async fn select_addresses(&mut self, mount: &MountDescription, is_fixed: bool) -> Result<(), Failure> {
+        let mut is_invited = false;
         let configured = match self.resolve_config() {
-            Ok(found) => found.masters,
+            Ok(found) => {
+                is_invited = found.invitation.is_some();
+                found.masters
+            }
             Err(Failure::NoMasters(_)) => Vec::new(),
             Err(failure) if is_fixed || self.config.is_some() => return Err(failure),
             // The mount replaces the default files, so their faults do not matter.
             Err(_) => Vec::new(),
         };
         if configured.iter().any(|address| mount.masters.contains(address)) {
+            // A person may have several invitations to one cluster, each with its own mount.
+            if is_invited && !self.is_named() {
+                self.access_key.clone_from(&mount.access_key);
+            }
             return Ok(());
         }
         let is_named = !self.is_from_path && (self.config.is_some() || !self.named_masters().is_empty());
         let mut of_mount = Self { masters: vec![mount.masters.clone()], is_from_path: true, ..self.clone() };
         if configured.is_empty() || !(is_named || is_fixed) {
-            if self.access_key.is_none() && access_key_text().is_none() {
+            if !self.has_named_key() {
                 of_mount.access_key.clone_from(&mount.access_key);
             }
             *self = of_mount;
@@ -307,7 +381,8 @@ impl ClusterArguments {
         if let Some(client) = self.connect_through_mount(purpose).await? {
             return Ok(client);
         }
-        Self::connect_with(self.client_options(purpose)?, purpose).await
+        let client = Self::connect_with(self.client_options(purpose)?, purpose).await?;
+        self.keep_masters(&client).await.map(|()| client)
     }
 
     /// Connects like [`Self::connect`], but with the given options.
@@ -354,7 +429,8 @@ impl ClusterArguments {
     pub(crate) async fn connect_within(&self, purpose: &str, deadline: Duration) -> Result<Client, Failure> {
         let mut options = self.client_options(purpose)?;
         options.deadline = deadline;
-        Ok(Client::connect(options).await?)
+        let client = Client::connect(options).await?;
+        self.keep_masters(&client).await.map(|()| client)
     }
 }
 
@@ -399,12 +475,27 @@ pub(crate) async fn cluster_of(client: &Client) -> Result<ClusterId, ClientError
 }
 
 /// Returns the default configuration file paths, in search order.
-fn default_files(variable: impl Fn(&str) -> Option<PathBuf>) -> Vec<PathBuf> {
+fn default_files(variable: impl Fn(&str) -> Option<PathBuf>, invitations: Vec<PathBuf>) -> Vec<PathBuf> {
     let user = variable("XDG_CONFIG_HOME").or_else(|| variable("HOME").map(|home| home.join(".config")));
     user.map(|directory| directory.join("cairn/cairn.toml"))
         .into_iter()
+        .chain(invitations)
         .chain(["/etc/cairn/cairn.toml", "cairn-dev/cairn.toml", "cairn.toml"].map(PathBuf::from))
         .collect()
+}
+
+/// Returns the files from this user's invitations, unless the user administers this host's cluster.
+fn default_invitations() -> Vec<PathBuf> {
+    let files = joined::files();
+    if files.is_empty() || LocalCluster::find().and_then(|local| local.access_key()).is_none() {
+        files
+    } else {
+        Vec::new()
+    }
+}
+
+fn config_of_service() -> Option<ClientConfigFile> {
+    Some(ClientConfigFile { masters: LocalCluster::find()?.masters(), ..ClientConfigFile::default() })
 }
 
 /// Reads a configuration file. Returns `None` if the file is missing and not `required`.
@@ -468,7 +559,7 @@ mod tests {
     use std::path::{Path, PathBuf};
 
     fn files() -> Vec<PathBuf> {
-        default_files(|name| (name == "HOME").then(|| PathBuf::from("/h/me")))
+        default_files(|name| (name == "HOME").then(|| PathBuf::from("/h/me")), Vec::new())
     }
 
     #[test]
@@ -503,9 +594,9 @@ mod tests {
 
     #[test]
     fn user_configuration_precedes_system_configuration() {
-        let files = default_files(|name| (name == "XDG_CONFIG_HOME").then(|| PathBuf::from("/x")));
+        let files = default_files(|name| (name == "XDG_CONFIG_HOME").then(|| PathBuf::from("/x")), vec!["/j".into()]);
         assert_eq!(files[0], Path::new("/x/cairn/cairn.toml"));
-        assert_eq!(files[1], Path::new("/etc/cairn/cairn.toml"));
+        assert_eq!(files[1..3], ["/j", "/etc/cairn/cairn.toml"].map(PathBuf::from));
     }
 
     #[test]

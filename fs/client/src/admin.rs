@@ -4,6 +4,7 @@ mod access_keys;
 mod chunk_check;
 mod clients;
 mod cluster;
+mod invitations;
 mod masters;
 mod metadata_scans;
 mod nodes;

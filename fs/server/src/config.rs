@@ -7,6 +7,7 @@ use std::time::Duration;
 use cairn_daemon::config_file;
 use cairn_master::plan::ChunkCounts;
 use cairn_node::DiskSleep;
+use cairn_proto::wire::Label;
 use cairn_report::Failure;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -17,6 +18,10 @@ use crate::failure::ServerFailure;
 use crate::host_list::HostList;
 use crate::stray_hosts;
 
+/// The configuration file of the installed service.
+pub const CONFIG_FILE: &str = "/etc/cairn/server.toml";
+/// The directory with the credentials of the installed service.
+pub const SECURITY_DIR: &str = "/etc/cairn/security";
 /// Maximum number of disks of one host, which the block of ports limits.
 pub(crate) const MAX_DISKS: u16 = 80;
 const MIN_PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -32,13 +37,16 @@ const GATEWAY_LIST_PATHS: [(&str, &str); 4] =
 #[serde(deny_unknown_fields)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent settings")]
 pub struct ServerConfig {
-    /// Names or IP addresses of all hosts, in the same order on each. By default, the
-    /// cluster has one host and listens only on loopback.
-    #[serde(default)]
+    /// Names or IP addresses of this host and others of the cluster; for a new cluster, all of them in the same order
+    /// on each. By default, the cluster has one host and listens only on loopback.
+    #[serde(default, skip_serializing_if = "HostList::is_default")]
     #[schemars(with = "Vec<String>")]
     pub(crate) hosts: HostList,
     /// This host's entry in `hosts`. By default, the entry that has an address of this host.
     pub(crate) host: Option<String>,
+    /// Without `hosts`, listens on all IPv4 addresses, and uses the one on the default route as this host's entry.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) detect_address: bool,
     /// One directory for each disk. The first directory of the first start also holds the master. Paths are relative
     /// to this file.
     #[serde(default)]
@@ -111,15 +119,24 @@ pub struct ConfigOverrides {
     pub disk_sleep: bool,
     pub master_disks: Vec<PathBuf>,
     pub base_port: Option<u16>,
+    pub locality: Vec<Label>,
 }
 
 impl ConfigOverrides {
     /// Returns `file` with these values in place of its settings.
-    pub fn apply(self, file: ServerConfig) -> Result<ServerConfig, Failure> {
+    pub fn apply(self, mut file: ServerConfig) -> Result<ServerConfig, Failure> {
         if let Some(hosts) = &self.hosts {
             stray_hosts::check(hosts, &self.disks, &file.disks)?;
         }
+        if !self.locality.is_empty() {
+            let labels: Vec<String> = self.locality.iter().map(|it| format!("{}={}", it.key, it.value)).collect();
+            file.node.insert("locality".to_owned(), labels.into());
+        }
+        if let Some(own) = self.host.as_ref().filter(|_| self.hosts.is_none() && file.hosts.all().len() == 1) {
+            file.hosts = own.parse().map_err(ServerFailure::Settings)?;
+        }
         let config = ServerConfig {
+            detect_address: file.detect_address && self.hosts.is_none() && self.host.is_none(),
             disks: if self.disks.is_empty() { file.disks } else { self.disks },
             hosts: self.hosts.unwrap_or(file.hosts),
             host: self.host.or(file.host),
@@ -143,6 +160,10 @@ impl ServerConfig {
     pub fn load(path: Option<&Path>) -> Result<Self, Failure> {
         let config: Self = config_file::load_daemon(path.unwrap_or(Path::new("/dev/null")), "server")?;
         config.relative_to(path.and_then(Path::parent).unwrap_or(Path::new("")))
+    }
+
+    pub(crate) fn detects_address(&self) -> bool {
+        self.detect_address && self.hosts.is_default() && self.host.is_none()
     }
 
     /// Returns the time that any access to a disk may spend waiting for it to wake.

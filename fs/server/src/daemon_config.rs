@@ -88,7 +88,7 @@ pub(crate) fn master(host: &Host, disk: &Path, settings: &MasterSettings) -> Tab
     set(&mut table, "dir", text(&disk.join(MASTER_DIR)));
     set(&mut table, "listen", host.listen(Port::Master(settings.slot)).to_string());
     // The plan for the masters covers the registered disks. This covers hosts that have yet to start.
-    let masters = if host.config.hosts.all().len() < MASTERS { 1 } else { MASTERS };
+    let masters = if host.hosts().all().len() < MASTERS { 1 } else { MASTERS };
     set(&mut table, "expected_masters", i64::try_from(masters).expect("there are at most three"));
     if let Some(credentials) = host.credentials() {
         set(&mut table, "credentials", text(&credentials.master()));

@@ -16,9 +16,9 @@ use serde::de::DeserializeOwned;
 use tokio::sync::{Mutex, oneshot};
 use tokio::time::timeout;
 
-use crate::config::MAX_DISKS;
+use crate::config::{MAX_DISKS, ServerConfig};
 use crate::device::Drive;
-use crate::encryption::{self, ENCRYPTED_DIR, Keys, NEW_ENCRYPTED_DIR};
+use crate::encryption::{self, ENCRYPTED_DIR, KeyFile, Keys, NEW_ENCRYPTED_DIR};
 use crate::failure::ServerFailure;
 use crate::label::{DiskLabel, FORMAT};
 
@@ -156,6 +156,17 @@ impl Disk {
             contents => Ok(contents),
         };
         all.into_iter().map(check).collect()
+    }
+
+    /// Reads the encryption key, if any, and returns the listed disks without accessing them.
+    pub(crate) fn all_of(config: &ServerConfig) -> Result<Vec<Self>, ServerFailure> {
+        Ok(Self::all_with(config, config.encryption_key.as_deref().map(KeyFile::read).transpose()?))
+    }
+
+    pub(crate) fn all_with(config: &ServerConfig, key: Option<KeyFile>) -> Vec<Self> {
+        let keys = key.map_or(Keys::None, |file| Keys::File(file.into()));
+        let disks = config.disks.iter().map(|path| Self::with_keys(path.clone(), keys.clone()));
+        disks.map(|disk| disk.with_wake_time(config.wake_time())).collect()
     }
 
     /// Fails if the disk is to be encrypted but cannot be. Its directory need not exist yet.

@@ -7,8 +7,8 @@ use crate::disk::Contents;
 use crate::failure::ServerFailure;
 use crate::greeting::Greeting;
 use crate::host::Host;
-use crate::host_list::HostList;
 use crate::label::{DiskLabel, HostRecord, KnownDisk};
+use crate::members::Members;
 use crate::ownership::{common_cluster, own_record};
 
 /// The assignment of the listed directories to disk numbers.
@@ -75,13 +75,16 @@ fn next_record(host: &Host, stored: Option<&HostRecord>) -> HostRecord {
     let (name, hosts, base_port) = (host.name.clone(), host.config.hosts.clone(), host.config.base_port);
     let secured = host.config.security.is_some() && !host.allows_plaintext();
     let Some(stored) = stored else {
-        let node_prefix = if hosts == HostList::default() { "disk".to_owned() } else { format!("{name}-disk") };
+        // A detected address may change.
+        let node_prefix =
+            if hosts.is_default() || host.is_detected { "disk".to_owned() } else { format!("{name}-disk") };
         let (cluster, chosen_layout, disks) = (None, None, Vec::new());
         return HostRecord {
             version: 0,
             id: Some(format!("{:032x}", rand::random::<u128>())),
             name,
             hosts,
+            members: Members::default(),
             base_port,
             secured,
             node_prefix,
@@ -91,14 +94,16 @@ fn next_record(host: &Host, stored: Option<&HostRecord>) -> HostRecord {
             disks,
         };
     };
-    HostRecord { name, hosts, secured, ..stored.clone() }
+    let members = stored.members.carried_over(&stored.name, &stored.hosts, &hosts);
+    HostRecord { name, hosts, members, secured, ..stored.clone() }
 }
 
 /// Fails if the configuration would cut the disks off from their cluster, or drop its credentials.
 fn check_settings(host: &Host, stored: &HostRecord) -> Result<(), ServerFailure> {
     let (hosts, former) = (&host.config.hosts, &stored.hosts);
-    if former.all().len() > 1 && *hosts == HostList::default() {
-        let why = format!("the disks belong to a cluster of several hosts; pass --hosts, which was last {former}");
+    let current = stored.current_hosts();
+    if current.all().len() > 1 && hosts.is_default() && !former.is_default() {
+        let why = format!("the disks belong to a cluster of several hosts; pass --hosts, which was last {current}");
         return Err(ServerFailure::Settings(why));
     }
     if former.all().len() > 1 && stored.cluster.is_none() && (hosts, &host.name) != (former, &stored.name) {
@@ -112,8 +117,8 @@ fn check_settings(host: &Host, stored: &HostRecord) -> Result<(), ServerFailure>
         return Err(ServerFailure::Settings(why));
     }
     if stored.secured && host.config.security.is_none() {
-        let why = "the disks belong to a cluster with credentials; pass --security DIR. To remove the credentials, \
-                   first restart every host with `plaintext = true` in [master] and [node]";
+        let why = "the disks belong to a cluster with credentials; pass --security DIR, or install with --join. To \
+                   remove the credentials, first restart every host with `plaintext = true` in [master] and [node]";
         return Err(ServerFailure::Settings(why.to_owned()));
     }
     Ok(())
@@ -146,9 +151,14 @@ fn check_new_disk(
 mod tests {
     use super::{Contents, DiskPlan, Greeting, Host, HostRecord, ServerFailure, plan};
 
+    fn configured(name: &str, config: crate::ServerConfig) -> Host {
+        let (name, ip) = (name.to_owned(), [127, 0, 0, 1].into());
+        Host { config, name, ip, is_detected: false, members: std::sync::Arc::default() }
+    }
+
     fn host(name: &str, hosts: &str, paths: &[&str]) -> Host {
         let config = toml::from_str(&format!("hosts = '{hosts}'\ndisks = {paths:?}")).unwrap();
-        Host { config, name: name.to_owned(), ip: [127, 0, 0, 1].into() }
+        configured(name, config)
     }
 
     fn planned(paths: &[&str], contents: &[Contents]) -> Result<DiskPlan, ServerFailure> {
@@ -221,7 +231,7 @@ mod tests {
     fn credentials_are_removed_only_after_a_start_with_plaintext() {
         let start = |settings: &str, contents: Contents| {
             let config = toml::from_str(&format!("hosts = 'a'\ndisks = ['/1']\n{settings}")).unwrap();
-            let planned = plan(&Host { config, name: "a".to_owned(), ip: [127, 0, 0, 1].into() }, &[contents], &[]);
+            let planned = plan(&configured("a", config), &[contents], &[]);
             planned.map(|planned| Contents::Labelled(Box::new(planned.record.label(1))))
         };
         let secured = || start("security = '/s'", Contents::Empty).unwrap();

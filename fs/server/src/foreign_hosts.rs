@@ -1,5 +1,6 @@
-//! Reports the listed hosts that cannot be members of this cluster, or cannot find its masters.
+//! Reports the hosts that cannot be members of this cluster, or cannot find its masters.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cairn_master::plan::host_in;
@@ -18,31 +19,37 @@ const QUERY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Keeps the faults of the other hosts current. Never returns.
 pub(crate) async fn run(state: &ServerState, views: &Views) {
-    let others = state.host.config.hosts.all().iter().filter(|name| **name != state.host.name);
-    join_all(others.map(|name| watch(state, views, name))).await;
-    std::future::pending::<()>().await;
-}
-
-/// Keeps the fault of the host `name` current. Never returns.
-async fn watch(state: &ServerState, views: &Views, name: &str) {
-    let (fault, mut is_member) = (state.faults.of(name), false);
+    // Whether each host has proved to be a member.
+    let mut others: BTreeMap<String, bool> = BTreeMap::new();
     loop {
         sleep(QUERY_INTERVAL).await;
-        let troubled = views.borrow().clone().filter(|view| has_unreachable_daemon(name, &view.status));
-        if is_member && troubled.is_none() {
-            continue;
+        let hosts = state.host.hosts();
+        for (departed, _) in others.extract_if(.., |name, _| !hosts.all().contains(name)) {
+            state.faults.of(departed).clear();
         }
-        let peer = greeting::fetch_listed(&state.host, name).await.ok();
-        let record = state.record.borrow().clone();
-        let peer = peer.filter(|peer| peer.cluster.is_some() && record.cluster.is_some());
-        let cause = peer.as_ref().and_then(|peer| {
-            refusal(name, peer, &record).or_else(|| outdated_list(name, &peer.hosts, &troubled?.status))
-        });
-        is_member = peer.is_some() && cause.is_none();
-        match cause {
-            Some(cause) => fault.set(cause),
-            None => fault.clear(),
+        for name in hosts.all().iter().filter(|name| **name != state.host.name) {
+            others.entry(name.clone()).or_default();
         }
+        join_all(others.iter_mut().map(|(name, is_member)| check(state, views, name, is_member))).await;
+    }
+}
+
+/// Updates the fault of the host `name`.
+async fn check(state: &ServerState, views: &Views, name: &str, is_member: &mut bool) {
+    let troubled = views.borrow().clone().filter(|view| has_unreachable_daemon(name, &view.status));
+    if *is_member && troubled.is_none() {
+        return;
+    }
+    let peer = greeting::fetch_listed(&state.host, name).await.ok();
+    let record = state.record.borrow().clone();
+    let peer = peer.filter(|peer| peer.cluster.is_some() && record.cluster.is_some());
+    let cause = peer
+        .as_ref()
+        .and_then(|peer| refusal(name, peer, &record).or_else(|| outdated_list(name, &peer.hosts, &troubled?.status)));
+    *is_member = peer.is_some() && cause.is_none();
+    match cause {
+        Some(cause) => state.faults.of(name).set(cause),
+        None => state.faults.of(name).clear(),
     }
 }
 

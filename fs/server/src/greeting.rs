@@ -44,7 +44,7 @@ impl Greeting {
         Self {
             id: record.id().to_owned(),
             host: record.name.clone(),
-            hosts: record.hosts.clone(),
+            hosts: record.current_hosts(),
             cluster: record.cluster.clone(),
             disks,
             layout,
@@ -86,9 +86,11 @@ pub(crate) async fn serve(
     })))
 }
 
-/// Fetches the greetings of all other hosts. Returns them, and the error of each host that did not respond.
+/// Fetches the greetings of the other listed hosts that have not departed. Returns them, and the error of each host
+/// that did not respond.
 pub(crate) async fn fetch_all(host: &Host) -> (Vec<Greeting>, Vec<String>) {
-    let others = host.config.hosts.all().iter().filter(|name| **name != host.name);
+    let current = host.hosts();
+    let others = host.config.hosts.all().iter().filter(|name| **name != host.name && current.all().contains(name));
     let responses = others.map(|name| fetch_listed(host, name));
     let (mut greetings, mut errors) = (Vec::new(), Vec::new());
     for response in join_all(responses).await {

@@ -1,6 +1,7 @@
 //! This host's entry in the list, and the addresses of its daemons.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_client::{Client, ClientOptions};
@@ -8,14 +9,17 @@ use cairn_daemon::CredentialsDirectory;
 use cairn_proto::security::{Peer, Protection};
 use cairn_report::Failure;
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 
 use crate::config::ServerConfig;
-use crate::disk::Disk;
-use crate::encryption::{KeyFile, Keys};
+use crate::disk::{Contents, Disk};
 use crate::failure::ServerFailure;
-use crate::host_list::parse_host;
+use crate::host_list::{HostList, parse_host};
+use crate::label::HostRecord;
+use crate::members::Members;
+use crate::own_address;
 
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout of the server's own requests to the masters.
@@ -34,6 +38,21 @@ pub(crate) enum Port {
     NodeHttp(u16),
 }
 
+impl Port {
+    /// Returns the distance from the base port.
+    pub(crate) fn offset(self) -> u16 {
+        match self {
+            Self::Greeting => 0,
+            Self::Master(slot) => 1 + slot,
+            Self::Node(disk) => 10 + disk,
+            Self::MasterHttp(0) => 91,
+            Self::MasterHttp(slot) => 92 + slot,
+            Self::GatewayHttp => 92,
+            Self::NodeHttp(disk) => 100 + disk,
+        }
+    }
+}
+
 /// A valid configuration, with the entry of the host that this process runs on.
 #[derive(Debug, Clone)]
 pub(crate) struct Host {
@@ -41,12 +60,28 @@ pub(crate) struct Host {
     pub(crate) name: String,
     /// The address on which the daemons listen.
     pub(crate) ip: IpAddr,
+    /// Whether `name` was detected. It is then the only entry of the configuration's list.
+    pub(crate) is_detected: bool,
+    /// Shared by all clones.
+    pub(crate) members: Arc<Mutex<Members>>,
 }
 
 impl Host {
-    /// Validates `config` and finds this host in its list.
+    /// Validates `config` and finds this host in its list. Reads the labels only if it has to detect its address.
     pub(crate) async fn resolve(config: ServerConfig) -> Result<Self, ServerFailure> {
         config.check()?;
+        let disks = if config.detects_address() { Disk::all_of(&config)? } else { Vec::new() };
+        Self::resolve_with(config, &join_all(disks.iter().map(Disk::contents)).await).await
+    }
+
+    /// Like [`Self::resolve`], given the `contents` of the disks.
+    pub(crate) async fn resolve_with(mut config: ServerConfig, contents: &[Contents]) -> Result<Self, ServerFailure> {
+        config.check()?;
+        let is_detected = config.detects_address();
+        if is_detected {
+            let previous = records_in(contents).max_by_key(|it| (own_address::is_local(&it.name), it.version));
+            config.hosts = HostList::of_valid([&own_address::choose(previous)]);
+        }
         let hosts = &config.hosts;
         let (name, ip) = match &config.host {
             Some(name) => {
@@ -62,7 +97,7 @@ impl Host {
             }
             None => own_entry(hosts.all(), join_all(hosts.all().iter().map(|name| local_address(name))).await)?,
         };
-        let mut ip = listen_address(&name, ip);
+        let mut ip = if is_detected { Ipv4Addr::UNSPECIFIED.into() } else { listen_address(&name, ip) };
         if ip == Ipv4Addr::UNSPECIFIED && may_use_ipv6(hosts.all().iter().filter(|other| **other != name)).await {
             // This socket accepts both protocols.
             ip = Ipv6Addr::UNSPECIFIED.into();
@@ -73,20 +108,23 @@ impl Host {
                  `cairn security init DIR` and pass --security DIR, or allow it with --insecure"
             )));
         }
-        Ok(Self { config, name, ip })
+        Ok(Self { config, name, ip, is_detected, members: Arc::default() })
+    }
+
+    /// Returns the hosts of the cluster, as far as they are known.
+    pub(crate) fn hosts(&self) -> HostList {
+        self.members.lock().hosts(&self.config.hosts, &self.name)
+    }
+
+    /// Adopts the members in the latest label of this host among `contents`.
+    pub(crate) fn recall_members(&self, contents: &[Contents]) {
+        let latest = records_in(contents).max_by_key(|record| (record.name == self.name, record.version));
+        let carried = |it: &HostRecord| it.members.carried_over(&it.name, &it.hosts, &self.config.hosts);
+        *self.members.lock() = latest.map_or_default(carried);
     }
 
     fn port(&self, port: Port) -> u16 {
-        let offset = match port {
-            Port::Greeting => 0,
-            Port::Master(slot) => 1 + slot,
-            Port::Node(disk) => 10 + disk,
-            Port::MasterHttp(0) => 91,
-            Port::MasterHttp(slot) => 92 + slot,
-            Port::GatewayHttp => 92,
-            Port::NodeHttp(disk) => 100 + disk,
-        };
-        self.config.base_port + offset
+        self.config.base_port + port.offset()
     }
 
     /// Returns the socket address on which this host serves `port`.
@@ -103,28 +141,18 @@ impl Host {
 
     /// Returns the addresses from which nodes and gateways learn those of the masters.
     pub(crate) fn master_addresses(&self) -> Vec<String> {
-        self.config.hosts.all().iter().map(|name| self.address(name, Port::Master(0))).collect()
+        self.hosts().all().iter().map(|name| self.address(name, Port::Master(0))).collect()
     }
 
     /// Returns every address at which a master may listen.
     pub(crate) fn possible_master_addresses(&self) -> Vec<String> {
-        let of_slot = |slot| self.config.hosts.all().iter().map(move |name| self.address(name, Port::Master(slot)));
+        let hosts = &self.hosts();
+        let of_slot = |slot| hosts.all().iter().map(move |name| self.address(name, Port::Master(slot)));
         (0..MASTER_SLOTS).flat_map(of_slot).collect()
     }
 
     pub(crate) fn credentials(&self) -> Option<CredentialsDirectory> {
         self.config.security.as_ref().map(CredentialsDirectory::at)
-    }
-
-    /// Reads the encryption key, if any, and returns the listed disks without accessing them.
-    pub(crate) fn disks(&self) -> Result<Vec<Disk>, ServerFailure> {
-        Ok(self.disks_with(self.config.encryption_key.as_deref().map(KeyFile::read).transpose()?))
-    }
-
-    pub(crate) fn disks_with(&self, key: Option<KeyFile>) -> Vec<Disk> {
-        let keys = key.map_or(Keys::None, |file| Keys::File(file.into()));
-        let disks = self.config.disks.iter().map(|path| Disk::with_keys(path.clone(), keys.clone()));
-        disks.map(|disk| disk.with_wake_time(self.config.wake_time())).collect()
     }
 
     /// Returns true if the masters also accept connections without credentials.
@@ -145,6 +173,12 @@ impl Host {
         };
         Ok(Client::open(options).await?)
     }
+}
+
+fn records_in(contents: &[Contents]) -> impl Iterator<Item = &HostRecord> {
+    contents
+        .iter()
+        .filter_map(|contents| if let Contents::Labelled(label) = contents { Some(&label.host) } else { None })
 }
 
 /// Returns an address of `name` that belongs to this host, preferably IPv4, or the reason why there is none.

@@ -27,6 +27,15 @@ impl HostList {
         &self.0
     }
 
+    /// Collects hosts that are distinct and were parsed before. The first `MAX_HOSTS` must include at least one.
+    pub(crate) fn of_valid<'a>(hosts: impl IntoIterator<Item = &'a String>) -> Self {
+        Self(hosts.into_iter().take(MAX_HOSTS).cloned().collect())
+    }
+
+    pub(crate) fn is_default(&self) -> bool {
+        self.0 == [LOOPBACK_HOST]
+    }
+
     /// Returns true if both lists have the same hosts, in any order.
     pub(crate) fn has_same_hosts(&self, other: &Self) -> bool {
         self.0.len() == other.0.len() && self.0.iter().all(|host| other.0.contains(host))

@@ -31,7 +31,7 @@ pub(crate) async fn collect(state: &ServerState, certificate: Option<HostFault>)
     let config = &state.host.config;
     ReportHostRequest {
         host: state.host.name.clone(),
-        hosts: config.hosts.all().to_vec(),
+        hosts: state.host.hosts().all().to_vec(),
         disks,
         faults: certificate.into_iter().chain(state.faults().into_iter().map(fault)).collect(),
         has_fixed_layout: config.layout.is_some(),

@@ -1,28 +1,32 @@
 //! `cairn server install`: configures and restarts the systemd service.
 
-use std::fs::{self, Permissions};
-use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
+mod credentials;
+mod files;
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 
 use cairn_daemon::CredentialsDirectory;
-use cairn_disk::{if_exists, parent_of, sync_dir};
+use cairn_disk::{if_exists, parent_of};
 use cairn_report::Failure;
 use nix::unistd::{Uid, User};
 use tokio::process::Command;
 
-use crate::config::{ConfigOverrides, ServerConfig};
+use crate::config::{CONFIG_FILE, ConfigOverrides, SECURITY_DIR, ServerConfig};
 use crate::device::device_of;
 use crate::disk::{Contents, Disk};
+use crate::disk_plan::label_in;
 use crate::encryption::KeyFile;
 use crate::failure::ServerFailure;
 use crate::host::Host;
+use crate::host_list::HostList;
+use crate::joining::{self, Admission};
 use crate::{daemon_config, startup};
+use credentials::NewCredentials;
+use files::{Readers, create_public_dir, write};
 
-/// The configuration file of the installed service.
-pub const CONFIG_FILE: &str = "/etc/cairn/server.toml";
-const SECURITY_DIR: &str = "/etc/cairn/security";
 const KEY_FILE: &str = "/etc/cairn/encryption.key";
 const UNIT: &str = "cairn-server";
 const USER: &str = "cairn";
@@ -31,25 +35,103 @@ const PROTECTED_DIRS: [&str; 7] = ["/home", "/root", "/tmp", "/var/tmp", "/usr",
 /// Directories in which the service cannot read a key.
 const HIDDEN_DIRS: [&str; 5] = ["/home", "/root", "/run/user", "/tmp", "/var/tmp"];
 
-/// Installs and restarts the service, and returns a message that says so.
-///
-/// Runs the server's startup checks first, so that a mistake does not stop a running service.
-pub async fn install(overrides: ConfigOverrides) -> Result<String, Failure> {
-    let user = service_user()?;
-    let file = Path::new(CONFIG_FILE);
-    let previous = if_exists(fs::read(file)).map_err(Failure::file("read", file))?;
-    let mut host = Host::resolve(overrides.apply(ServerConfig::load(previous.as_ref().map(|_| file))?)?).await?;
-    daemon_config::check(&host)?;
-    let key = host.config.encryption_key.as_deref().map(|path| service_key(path, &user)).transpose()?;
-    let disks = host.disks_with(key.clone());
-    if let Some(disk) = disks.iter().find(|disk| PROTECTED_DIRS.iter().any(|dir| disk.path.starts_with(dir))) {
-        let why = format!("the service may not write to {disk}; mount the disk below /mnt, /srv or /var/lib");
-        return Err(ServerFailure::Settings(why).into());
-    }
-    let contents = Disk::contents_of_all(&disks).await?;
-    let plan = startup::rehearse(&host, &disks, &contents).await?;
+/// An installation that has changed nothing yet.
+#[derive(Debug)]
+pub struct Installer {
+    user: User,
+    config: ServerConfig,
+    /// The contents of the configuration file.
+    previous: Option<Vec<u8>>,
+}
 
-    for ((disk, contents), known) in disks.iter().zip(&contents).zip(&plan.record.disks) {
+impl Installer {
+    /// Fails unless the caller may install the service, and the server's own settings are valid.
+    pub fn new(overrides: ConfigOverrides) -> Result<Self, Failure> {
+        let (user, file) = (service_user()?, Path::new(CONFIG_FILE));
+        let previous = if_exists(fs::read(file)).map_err(Failure::file("read", file))?;
+        let config = overrides.apply(ServerConfig::load(previous.as_ref().map(|_| file))?)?;
+        config.check()?;
+        Ok(Self { user, config, previous })
+    }
+
+    /// Installs and restarts the service, and returns a message that says so. With an `admission`, the host joins that
+    /// cluster. The only host of a new cluster gets new credentials, unless it has some or is `insecure`.
+    ///
+    /// Runs the server's startup checks first, so that a mistake does not stop a running service.
+    pub async fn run(self, admission: Option<Admission>) -> Result<String, Failure> {
+        let Self { user, mut config, previous } = self;
+        let key = config.encryption_key.as_deref().map(|path| service_key(path, &user)).transpose()?;
+        let disks = Disk::all_with(&config, key.clone());
+        if let Some(disk) = disks.iter().find(|disk| PROTECTED_DIRS.iter().any(|dir| disk.path.starts_with(dir))) {
+            let why = format!("the service may not write to {disk}; mount the disk below /mnt, /srv or /var/lib");
+            return Err(ServerFailure::Settings(why).into());
+        }
+        let contents = Disk::contents_of_all(&disks).await?;
+        let is_founded = admission.is_none() && needs_authority(&config, &contents, previous.is_some());
+        let mut cluster = None;
+        match &admission {
+            Some(admission) => cluster = Some(admission.configure(&mut config).await?),
+            None => config.detect_address |= is_founded && config.hosts.is_default() && config.host.is_none(),
+        }
+        let invited = admission.as_ref().map(|admission| &admission.credentials);
+        let staged =
+            (is_founded || invited.is_some()).then(|| NewCredentials::stage(invited, &mut config)).transpose()?;
+        let mut host = Host::resolve_with(config, &contents).await?;
+        daemon_config::check(&host)?;
+        if let Some(cluster) = &cluster {
+            joining::check(&host, &contents, cluster).await?;
+        }
+        prepare_disks(&host, &disks, &contents, &user).await?;
+
+        let file = Path::new(CONFIG_FILE);
+        create_public_dir(parent_of(file))?;
+        if let Some(key) = key.filter(|key| key.path == Path::new(KEY_FILE)) {
+            write(&key.path, &key.contents, Readers::Service(&user))?;
+            host.config.encryption_key = Some(key.path);
+        }
+        credentials::install(&mut host.config, staged.is_some(), &user)?;
+        drop(staged);
+        if host.is_detected {
+            host.config.hosts = HostList::default();
+        }
+        let text = host.config.to_toml();
+        if let Some(previous) = previous.filter(|previous| previous != text.as_bytes()) {
+            write(&file.with_added_extension("old"), &previous, Readers::All)?;
+        }
+        write(file, text.as_bytes(), Readers::All)?;
+        let log = format!("see its log with: journalctl -u {UNIT}");
+        run_program("systemctl", &["enable", UNIT], "check that the package is installed and systemd is running")
+            .await?;
+        run_program("systemctl", &["restart", UNIT], &log).await?;
+        let mut lines = host.config.durations_in_words();
+        lines.push(format!("{UNIT} is running with {CONFIG_FILE}; {log}"));
+        lines.extend(cluster.map(|_| format!("this host has joined as {}; see cairn status", host.name)));
+        lines.extend(is_founded.then(|| founding_note(&host.name)));
+        Ok(lines.join("\n"))
+    }
+}
+
+/// Returns whether the installation creates a cluster of one host, for which the operator has decided nothing else.
+fn needs_authority(config: &ServerConfig, contents: &[Contents], was_installed: bool) -> bool {
+    // A missing or unreadable disk of an installed host may belong to a cluster without credentials.
+    let is_new = |contents| label_in(contents).is_none() && (!was_installed || *contents == Contents::Empty);
+    config.security.is_none() && !config.insecure && config.hosts.all().len() == 1 && contents.iter().all(is_new)
+}
+
+fn founding_note(name: &str) -> String {
+    let authority = CredentialsDirectory::at(SECURITY_DIR).authority();
+    format!(
+        "created a secured cluster at {name}; see cairn status\n\
+         add a host with `cairn invite host`, or a person with `cairn invite NAME --all PREFIX`\n\
+         {} signs these invitations; back it up, or move it off this host and name it with --authority",
+        authority.display()
+    )
+}
+
+/// Rehearses the start, and gives the disks to the service.
+async fn prepare_disks(host: &Host, disks: &[Disk], contents: &[Contents], user: &User) -> Result<(), Failure> {
+    let plan = startup::rehearse(host, disks, contents).await?;
+    for ((disk, contents), known) in disks.iter().zip(contents).zip(&plan.record.disks) {
         // The empty mount point of a missing disk keeps its owner.
         if plan.new.contains(&known.number) || matches!(contents, Contents::Labelled(_) | Contents::Replacement) {
             if !matches!(contents, Contents::Labelled(_)) {
@@ -62,22 +144,7 @@ pub async fn install(overrides: ConfigOverrides) -> Result<String, Failure> {
             }
         }
     }
-    create_public_dir(parent_of(file))?;
-    if let Some(key) = key.filter(|key| key.path == Path::new(KEY_FILE)) {
-        write(&key.path, &key.contents, Some(&user))?;
-        host.config.encryption_key = Some(key.path);
-    }
-    copy_credentials(&mut host, &user)?;
-    let text = host.config.to_toml();
-    if let Some(previous) = previous.filter(|previous| previous != text.as_bytes()) {
-        write(&file.with_added_extension("old"), &previous, None)?;
-    }
-    write(file, text.as_bytes(), None)?;
-    let log = format!("see its log with: journalctl -u {UNIT}");
-    run_program("systemctl", &["enable", UNIT], "check that the package is installed and systemd is running").await?;
-    run_program("systemctl", &["restart", UNIT], &log).await?;
-    let running = format!("{UNIT} is running with {CONFIG_FILE}; {log}");
-    Ok([host.config.durations_in_words(), vec![running]].concat().join("\n"))
+    Ok(())
 }
 
 fn service_user() -> Result<User, Failure> {
@@ -112,49 +179,6 @@ fn service_key(path: &Path, user: &User) -> Result<KeyFile, Failure> {
     create_public_dir(parent_of(copy))?;
     let device = device_of(parent_of(copy)).map_err(Failure::file("read", parent_of(copy)))?;
     Ok(key.stored_at(copy, device))
-}
-
-/// Copies the credentials that the daemons need, and never the authority. Points the configuration at the copies.
-fn copy_credentials(host: &mut Host, user: &User) -> Result<(), Failure> {
-    let Some(source) = host.credentials() else { return Ok(()) };
-    let target = CredentialsDirectory::at(SECURITY_DIR);
-    let mut files = vec![(source.master(), target.master()), (source.node(), target.node())];
-    let has_administrators_backup = host.config.backup.as_ref().is_some_and(|backup| backup.access_key.is_none());
-    if has_administrators_backup || (host.config.s3 && !host.config.gateway.contains_key("access_key")) {
-        files.push((source.administrator(), target.administrator()));
-    }
-    create_public_dir(Path::new(SECURITY_DIR))?;
-    for (from, to) in files {
-        write(&to, &fs::read(&from).map_err(Failure::file("read", &from))?, Some(user))?;
-    }
-    host.config.security = Some(SECURITY_DIR.into());
-    Ok(())
-}
-
-/// Creates a directory that the service can enter, regardless of root's umask.
-fn create_public_dir(path: &Path) -> Result<(), Failure> {
-    let create = || {
-        fs::create_dir_all(path)?;
-        fs::set_permissions(path, Permissions::from_mode(fs::metadata(path)?.mode() | 0o111))?;
-        sync_dir(parent_of(path))
-    };
-    create().map_err(Failure::file("create", path))
-}
-
-/// Replaces a file atomically and durably. With an `owner`, no other user can read it.
-fn write(path: &Path, contents: &[u8], owner: Option<&User>) -> Result<(), Failure> {
-    let replace = || -> io::Result<()> {
-        let mut file = tempfile::NamedTempFile::new_in(parent_of(path))?;
-        file.write_all(contents)?;
-        match owner {
-            Some(user) => fchown(&file, Some(user.uid.as_raw()), Some(user.gid.as_raw()))?,
-            None => file.as_file().set_permissions(Permissions::from_mode(0o644))?,
-        }
-        file.as_file().sync_all()?;
-        file.persist(path)?;
-        sync_dir(parent_of(path))
-    };
-    replace().map_err(Failure::file("write", path))
 }
 
 async fn run_program(program: &str, arguments: &[&str], next_step: &str) -> Result<(), ServerFailure> {

@@ -6,6 +6,7 @@ use cairn_master::plan::ChunkCounts;
 use serde::{Deserialize, Serialize};
 
 use crate::host_list::HostList;
+use crate::members::Members;
 
 /// Version of the label. Increase it whenever an earlier release could misread the contents.
 pub(crate) const FORMAT: u32 = 1;
@@ -29,6 +30,8 @@ pub(crate) struct HostRecord {
     /// The host's entry in `hosts` at its last start. Both are only addresses.
     pub(crate) name: String,
     pub(crate) hosts: HostList,
+    #[serde(default)]
+    pub(crate) members: Members,
     pub(crate) base_port: u16,
     /// Whether the host required credentials of its peers at its last start.
     #[serde(default)]
@@ -55,6 +58,11 @@ impl HostRecord {
     /// Returns the host's permanent id. The fallback is equal on all its disks, even those that missed the upgrade.
     pub(crate) fn id(&self) -> &str {
         self.id.as_ref().unwrap_or(&self.node_prefix)
+    }
+
+    /// Returns the hosts of the cluster, as far as this host knows them.
+    pub(crate) fn current_hosts(&self) -> HostList {
+        self.members.hosts(&self.hosts, &self.name)
     }
 
     pub(crate) fn node_name(&self, disk: u16) -> String {

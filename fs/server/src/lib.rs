@@ -1,7 +1,7 @@
 //! The supervisor behind `cairn server`, which runs all daemons of one host of a production cluster.
 //!
 //! [`serve`] labels the disks, starts and restarts the daemons, moves the masters and backs up the metadata.
-//! [`install()`], [`recover`] and [`replace_disk`] are the administrative operations on the same disks.
+//! [`Installer`], [`recover`] and [`replace_disk`] are the administrative operations on the same disks.
 
 #![allow(missing_docs, reason = "the crate is not part of the public API")]
 
@@ -28,12 +28,16 @@ mod host;
 mod host_list;
 mod host_report;
 mod install;
+mod joining;
 mod label;
+mod local_cluster;
 mod machine;
 mod master;
 mod master_directory;
 mod master_ports;
+mod members;
 mod membership;
+mod own_address;
 mod ownership;
 mod recovery;
 mod relay;
@@ -52,16 +56,19 @@ use cairn_daemon::process::StopSignals;
 use cairn_report::Failure;
 
 use daemon::Launcher;
+use disk::Disk;
 use host::Host;
 
 #[doc(hidden)]
 pub use backup_schedule::DEFAULT_VERIFICATION_PERIOD;
 #[doc(hidden)]
 pub use backup_store::backup_store;
-pub use config::{ConfigOverrides, ServerConfig};
+pub use config::{CONFIG_FILE, ConfigOverrides, SECURITY_DIR, ServerConfig};
 pub use daemon::ServerOutput;
 pub use host_list::{HostList, parse_host};
-pub use install::{CONFIG_FILE, install};
+pub use install::Installer;
+pub use joining::{Admission, base_port, lasting_addresses};
+pub use local_cluster::LocalCluster;
 pub use recovery::{MetadataOrigin, Recovery, recover};
 pub use replacement::replace_disk;
 
@@ -81,7 +88,7 @@ pub async fn serve(config: ServerConfig, output: ServerOutput) -> Result<(), Fai
 
 /// Fails if a server cannot start with `config` on this host. Does not access the disks or the other hosts.
 pub async fn check(config: ServerConfig) -> Result<(), Failure> {
-    let host = Host::resolve(config).await?;
-    host.disks()?;
+    let host = Host::resolve_with(config, &[]).await?;
+    Disk::all_of(&host.config)?;
     daemon_config::check(&host)
 }

@@ -51,9 +51,9 @@ pub async fn recover(
     let host = &Host::resolve(config).await?;
     daemon_config::check_settings(host)?;
     // The credentials, the key and the backup may be readable only by root.
-    let client = host.client().await?;
     let named = backup.map(Source::named).transpose()?;
     let (disks, cluster) = labelled_disks(host, reporter).await?;
+    let client = host.client().await?;
     become_directory_owner(&disks[0].root.join(MASTER_DIR), reporter)?;
 
     let running =
@@ -65,7 +65,7 @@ pub async fn recover(
     let workspace = Workspace::create(host, &disks, reporter)?;
     let mut sources = Sources::find(&workspace, &disks, cluster).await?;
     if sources.members().is_empty() {
-        quorum::check_hosts(&sources.fenced, &host.config.hosts)?;
+        quorum::check_hosts(&sources.fenced, &host.hosts())?;
     }
     quorum::check(&sources.members(), &running, named.is_some())?;
     for master in running.iter().filter(|_| named.is_some()) {
@@ -94,9 +94,11 @@ pub async fn recover(
 
 /// Returns the readable disks, of which there is at least one, and their cluster. Warns about the other disks.
 async fn labelled_disks(host: &Host, reporter: &dyn Reporter) -> Result<(Vec<LabelledDisk>, ClusterId), Failure> {
-    let listed = host.disks()?;
+    let listed = Disk::all_of(&host.config)?;
     let (mut disks, mut clusters) = (Vec::new(), Vec::new());
-    for (contents, disk) in Disk::contents_of_all(&listed).await?.into_iter().zip(listed) {
+    let contents = Disk::contents_of_all(&listed).await?;
+    host.recall_members(&contents);
+    for (contents, disk) in contents.into_iter().zip(listed) {
         match contents {
             Contents::Labelled(label) => {
                 let name = master_name(&host.name, label.number, &label.host.node_name(label.number)).to_owned();

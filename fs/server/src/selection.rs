@@ -47,7 +47,7 @@ pub(crate) struct Selection {
 
 impl Selection {
     pub(crate) fn of_all(host: Host) -> Result<Self, ServerFailure> {
-        Ok(Self { disks: host.disks()?, host, dropped: Vec::new(), first_refusal: None })
+        Ok(Self { disks: Disk::all_of(&host.config)?, host, dropped: Vec::new(), first_refusal: None })
     }
 
     /// Leaves out the disks of `setback`, given the `contents` that the attempt has read. Fails if none remains.

@@ -76,9 +76,6 @@ async fn attempt(
         (peers, errors) = greeting::fetch_all(&host).await;
         step = decide(&own, None, &peers)?;
     }
-    for Greeting { host, hosts, .. } in peers.iter().filter(|peer| !peer.hosts.has_same_hosts(&own.hosts)) {
-        tracing::warn!("host {host} lists the hosts {hosts} instead of {}; update the outdated list", own.hosts);
-    }
 
     // systemd would not retry after a usage error.
     let client = host.client().await.map_err(|failure| Failure::new(ExitStatus::Failed, failure))?;
@@ -132,10 +129,12 @@ struct Survey {
 
 async fn survey(host: &Host, contents: &[Contents]) -> Result<Survey, ServerFailure> {
     let records: Vec<&HostRecord> = contents.iter().filter_map(label_in).map(|label| &label.host).collect();
+    host.recall_members(contents);
     let ((mut peers, errors), unlisted) =
         tokio::join!(greeting::fetch_all(host), greeting::fetch_unlisted(host, &records));
     peers.extend(unlisted);
     let plan = plan(host, contents, &peers)?;
+    host.members.lock().clone_from(&plan.record.members);
     let former_name = plan.stored.as_ref().map(|stored| stored.name.as_str());
     if former_name.is_some_and(|name| name != host.name) {
         // `--host` may name another machine by mistake.

@@ -15,6 +15,7 @@ use crate::faults::{Fault, Faults};
 use crate::host::Host;
 use crate::label::HostRecord;
 use crate::machine::Machine;
+use crate::members::hosts_in;
 use crate::ownership::check_owner;
 
 /// The state that the tasks of a running server share.
@@ -47,6 +48,17 @@ impl ServerState {
             change(record);
             record.version += 1;
         });
+    }
+
+    /// Adopts the hosts that the masters report in `status`.
+    pub(crate) fn follow_members(&self, status: &GetStatusResponse) {
+        let known = self.host.members.lock().clone();
+        let members = known.after(hosts_in(status), &self.host.config.hosts);
+        if members != known {
+            self.host.members.lock().clone_from(&members);
+            self.change_record(|record| record.members = members);
+            self.client.learn_masters(self.host.master_addresses());
+        }
     }
 
     /// Returns the disk `number` if it is mounted at its path. Initializes a marked replacement.

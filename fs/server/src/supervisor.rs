@@ -22,12 +22,14 @@ use crate::master_ports::MasterPorts;
 use crate::membership::Views;
 use crate::retry::ProblemLog;
 use crate::state::ServerState;
-use crate::{backups, daemon_config, file_backups, foreign_hosts, upkeep};
+use crate::{backups, daemon_config, file_backups, foreign_hosts, own_address, upkeep};
 
 /// Maximum delay of the server's start notification. It is well below systemd's timeout, which would stop all daemons.
 const START_TIMEOUT: Duration = Duration::from_secs(40);
 /// Interval between checks of whether the nodes of new disks have registered.
 const REGISTRATION_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Interval between checks of a detected address.
+const ADDRESS_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Runs all daemons until `stop`. The gateway stops first, so that it can finish its writes. The nodes stop next, while
 /// they can still announce their planned stop to the master.
@@ -41,8 +43,10 @@ pub(crate) async fn run(
     let ports = MasterPorts::new(&state.host, &views);
     let background = async {
         let labels = join_all(state.disks.keys().map(|number| keep_label_current(state, *number)));
+        let mut errors = Vec::new();
         tokio::select! {
             () = stop => {}
+            change = wait_for_new_address(state) => errors.push(change),
             ((), ()) = Box::pin(join(upkeep::run(state, &views, &launcher.output), ports.forward())) => {}
             _ = labels => {}
             () = Box::pin(file_backups::run(state, &launcher.program)) => {}
@@ -51,6 +55,7 @@ pub(crate) async fn run(
         }
         tracing::info!("stopping the daemons");
         stop_gateway.cancel();
+        errors
     };
     let gateway = async {
         let daemon = state.host.config.s3.then_some(Gateway { state, started: &gateway_started });
@@ -66,10 +71,28 @@ pub(crate) async fn run(
         results
     };
     let masters = state.disks.keys().map(|number| Master::new(state, &views, &ports, *number));
-    let ((), gateway, nodes, master) =
+    let (background, gateway, nodes, master) =
         tokio::join!(background, gateway, nodes, supervise_all(launcher, masters, &stop_master));
-    let errors = [gateway, nodes, master].concat();
+    let errors = [background, gateway, nodes, master].concat();
     if errors.is_empty() { Ok(()) } else { Err(ServerFailure::Daemon(errors.join("; ")).into()) }
+}
+
+/// Returns once a single host has lost its detected address, or has gained its first. Even its own clients reach the
+/// nodes only at that address, so the service manager must start it again.
+async fn wait_for_new_address(state: &ServerState) -> String {
+    if !state.host.is_detected {
+        return std::future::pending().await;
+    }
+    loop {
+        sleep(ADDRESS_POLL_INTERVAL).await;
+        let address = own_address::choose(Some(&state.record.borrow()));
+        if address != state.host.name {
+            return format!(
+                "this host's address has changed from {} to {address}; restart the server",
+                state.host.name
+            );
+        }
+    }
 }
 
 /// Notifies the service manager once the gateway listens and the masters know the nodes of all new disks.

@@ -55,7 +55,7 @@ async fn follow(
                     tracing::warn!(
                         "waiting for the masters: {failure}; check that --hosts ({}) lists all hosts; if most \
                          masters are lost, see cairn server recover --help",
-                        state.host.config.hosts
+                        state.host.hosts()
                     );
                 }
                 views.send_replace(None);
@@ -64,6 +64,7 @@ async fn follow(
             }
         };
         is_reachable = true;
+        state.follow_members(&view.status);
         views.send_replace(Some(Arc::clone(&view)));
         let status = &view.status;
         let certificate = certificate.borrow().clone();

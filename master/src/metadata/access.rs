@@ -2,6 +2,8 @@
 
 mod deletion_log;
 mod file_rights;
+mod guess_limit;
+mod invitations;
 mod keys;
 mod s3_secrets;
 mod sibling_rights;
@@ -11,6 +13,7 @@ mod version_rights;
 
 pub(crate) use deletion_log::{RemovalCause, RemovedBlob, log_removals};
 pub(crate) use file_rights::{may_read_blob, permits};
+pub(crate) use invitations::Invitations;
 pub(crate) use keys::{AccessKeys, own_prefixes, rights};
 pub(crate) use s3_secrets::check_s3_signer;
 pub(crate) use suspension::suspend_access_keys;

@@ -37,7 +37,7 @@ use crate::maintenance::jobs::{BuildTarget, Builder, GarbageCollection, Rebalanc
 use crate::maintenance::recoding::{RecodeRequests, Recoder};
 use crate::maintenance::snapshot_retention::SnapshotRetention;
 use crate::maintenance::supply::Supplies;
-use crate::metadata::access::{AccessKeys, own_prefixes, rights};
+use crate::metadata::access::{AccessKeys, Invitations, own_prefixes, rights};
 use crate::metadata::blobs::Blobs;
 use crate::metadata::buckets::BucketManager;
 use crate::metadata::directories::Directories;
@@ -115,6 +115,7 @@ pub(crate) struct LeaderState {
     pub file_backups: FileBackups,
     pub cluster_settings: SettingsManager,
     pub access_keys: AccessKeys,
+    pub invitations: Invitations,
     pub blobs: Blobs,
     pub directories: Directories,
     pub history: HistoryManager,
@@ -204,6 +205,7 @@ impl LeaderState {
             links: Arc::default(),
             file_backups: FileBackups::new(context.clone()),
             cluster_settings: SettingsManager::new(context.clone()),
+            invitations: Invitations::new(ledger.clone(), clock.clone()),
             access_keys: AccessKeys::new(ledger.clone(), clock, Arc::clone(nodes.commands().tokens())),
             blobs: Blobs::new(context.clone(), Arc::clone(&transactions)),
             directories: Directories::new(context.clone()),

@@ -9,6 +9,7 @@ mod client_admin;
 mod connectivity;
 mod directories;
 mod history;
+mod invitations;
 mod kv;
 mod locks;
 mod lookups;
@@ -41,6 +42,9 @@ pub(crate) use connectivity::ConnectivityService;
 use plain_handlers::plain_handlers;
 use request_gate::RequestGate;
 
+/// Maximum size of a message about invitations, which peers without credentials can send.
+const INVITATION_LIMIT_BYTES: usize = 1 << 20;
+
 type RpcResult<T> = Result<Response<T>, Status>;
 
 /// Implements the gRPC services of the elected master, one in each module.
@@ -72,5 +76,6 @@ pub(crate) fn services(leadership: &Arc<Leadership>, group: Arc<dyn Group>, memo
         .with(wire::locks_server::LocksServer::new(service()))
         .with(wire::key_value_server::KeyValueServer::new(service()))
         .with(wire::settings_server::SettingsServer::new(service()))
+        .with(wire::invitations_server::InvitationsServer::new(service()).message_limit(INVITATION_LIMIT_BYTES))
         .with(wire::access_server::AccessServer::new(service()))
 }

@@ -93,6 +93,8 @@ pub const S3_SECRETS: &[u8] = b"s3-secret/";
 pub(crate) const DECLARED_SECRETS: &[u8] = b"s3-declared/";
 /// `s3-id/<imported id>`: the access key that S3 clients name by this id.
 pub(crate) const IMPORTED_IDS: &[u8] = b"s3-id/";
+/// `invitation/<id>`: an invitation, with its encrypted credentials.
+pub(crate) const INVITATIONS: &[u8] = b"invitation/";
 /// `bucket/<kind>/<marker>`: a setting of a bucket.
 pub(crate) const BUCKET_SETTINGS: &[u8] = b"bucket/";
 /// `job/lifecycle/<marker>`: the progress of a bucket's lifecycle rules.
@@ -450,6 +452,11 @@ pub fn s3_secret(id: AccessKeyId) -> Bytes {
 /// Returns the store key of the id under which an access key's S3 secret is declared.
 pub(crate) fn declared_secret(id: AccessKeyId) -> Bytes {
     with_prefix(DECLARED_SECRETS, id.as_bytes())
+}
+
+/// Returns the store key of an invitation.
+pub(crate) fn invitation(id: &[u8]) -> Bytes {
+    with_prefix(INVITATIONS, id)
 }
 
 /// Returns the store key of a node's event log.

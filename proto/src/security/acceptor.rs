@@ -9,6 +9,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
 use super::credentials::certificate_peer;
 use super::current_tls::CurrentTls;
+use super::guest::GuestGuard;
 use super::{Caller, Guard, Peer, RefusalLog, Rejection, Requester};
 use crate::dial::ByteStream;
 
@@ -55,8 +56,10 @@ impl Acceptor {
             return Ok((Box::new(stream), self.caller(Peer::Stranger)));
         }
         let stream = self.tls.get().acceptor.accept(stream).await?;
-        let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-        let peer = certificate.ok_or_else(|| "the peer presented no certificate".to_owned()).and_then(certificate_peer);
+        let Some(peer) = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).map(certificate_peer) else {
+            let guest = Caller::new(Peer::Stranger, Arc::new(GuestGuard), Arc::clone(&self.refusals));
+            return Ok((Box::new(stream), guest));
+        };
         let caller = self.caller(peer.map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))?);
         Ok((Box::new(stream), caller))
     }

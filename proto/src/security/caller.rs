@@ -94,6 +94,9 @@ impl Caller {
         call: &str,
         message: &dyn AuthorizedRequest,
     ) -> Result<(), Refusal> {
+        if message.is_open_to_guests() {
+            return Ok(());
+        }
         self.check(&message.needs()).inspect_err(|refusal| match refusal {
             Refusal::AccessDenied { .. } if message.is_connection_probe() => {}
             Refusal::AccessDenied { why } | Refusal::NotAuthenticated { why } => {

@@ -15,7 +15,8 @@ use super::pem_sections::PemSections;
 #[derive(Clone)]
 pub struct Credentials {
     peer: Peer,
-    certificate: CertificateDer<'static>,
+    /// The holder's certificate, and then those of the authorities.
+    chain: Vec<CertificateDer<'static>>,
     key: Arc<PrivateKeyDer<'static>>,
     has_extra_key: bool,
     authorities: Arc<RootCertStore>,
@@ -69,7 +70,7 @@ impl Credentials {
         }
         Ok(Self {
             peer: certificate_peer(&own.der)?,
-            certificate: own.der.clone(),
+            chain: sections.certificates.iter().map(|section| section.der.clone()).collect(),
             key: Arc::new(key.der.clone_key()),
             has_extra_key: sections.keys.iter().any(|other| other.pem != key.pem),
             authorities: Arc::new(authorities),
@@ -89,7 +90,11 @@ impl Credentials {
     }
 
     pub(super) fn certificate(&self) -> CertificateDer<'static> {
-        self.certificate.clone()
+        self.chain[0].clone()
+    }
+
+    pub(super) fn chain(&self) -> Vec<CertificateDer<'static>> {
+        self.chain.clone()
     }
 
     pub(super) fn key(&self) -> PrivateKeyDer<'static> {

@@ -115,17 +115,18 @@ fn read(file: &Path, wanted: Peer) -> Result<Tls, CredentialsError> {
     })
 }
 
-const HTTP_2: &[u8] = b"h2";
+pub(super) const HTTP_2: &[u8] = b"h2";
 
 pub(super) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ciphers::provider())
 }
 
-/// Builds the TLS acceptor, which requires a client certificate from a trusted authority.
+/// Builds the TLS acceptor. A client certificate must be from a trusted authority. A guest has none, and needs the
+/// authorities' certificates to check its pin.
 pub(super) fn acceptor(credentials: &Credentials) -> Result<TlsAcceptor, String> {
     let verifier = WebPkiClientVerifier::builder_with_provider(credentials.authorities(), provider());
-    let verifier = verifier.build().map_err(|error| error.to_string())?;
-    let certificate = vec![credentials.certificate()];
+    let verifier = verifier.allow_unauthenticated().build().map_err(|error| error.to_string())?;
+    let certificate = credentials.chain();
     let made = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]).and_then(|builder| {
         builder.with_client_cert_verifier(verifier).with_single_cert(certificate, credentials.key())
     });

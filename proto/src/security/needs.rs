@@ -37,6 +37,7 @@ use crate::wire::{
     ClaimFilesRequest, CreateQueueRequest, DeleteQueueRequest, FinishFilesRequest, ListQueuedFilesRequest,
     ListQueuesRequest, RetryFilesRequest,
 };
+use crate::wire::{CreateInvitationRequest, ListInvitationsRequest, RedeemInvitationRequest, RevokeInvitationRequest};
 use crate::wire::{
     CreateSnapshotRequest, DeleteSnapshotRequest, DiscardUnfinishedRequest, GetQuotasRequest, ListDeletedRequest,
     ListQuotasRequest, ListSnapshotsRequest, ListVersionsRequest, PurgeRequest, ResolvePointRequest,
@@ -127,6 +128,11 @@ pub(crate) trait AuthorizedRequest {
         self.needs().role == Role::Administrator
     }
 
+    /// Returns whether the request needs no credentials, because its service checks a secret in it.
+    fn is_open_to_guests(&self) -> bool {
+        false
+    }
+
     /// Returns whether every client sends this request when it connects, regardless of its rights.
     fn is_connection_probe(&self) -> bool {
         false
@@ -174,6 +180,7 @@ require_role!(Administrator:
 );
 require_role!(Master: RecodePartRequest, ProbeLinksRequest);
 require_role!(Administrator: ListFormerBlobsRequest, RetireRequest);
+require_role!(Administrator: CreateInvitationRequest, ListInvitationsRequest, RevokeInvitationRequest);
 require_role!(Node: JoinRequest, LeaveRequest, LocateRequest);
 require_role!(Master:
     AppendEntriesRequest, VoteRequest, SnapshotPiece, TransferLeaderRequest, ProposeRequest, IntroduceRequest,
@@ -347,6 +354,16 @@ needs! {
     ListValuesRequest: |it| Needs::keys([(Right::List, it.prefix.as_str()), (Right::Read, it.prefix.as_str())]);
     PutValueRequest: |it| Needs::keys([(Right::Write, it.key.as_str())]).in_request_session(it.request.as_ref());
     AppendValueRequest: |it| Needs::keys([(Right::Write, it.key.as_str())]).in_request_session(it.request.as_ref());
+}
+
+impl AuthorizedRequest for RedeemInvitationRequest {
+    fn needs(&self) -> Needs<'_> {
+        Needs::of(Role::Member)
+    }
+
+    fn is_open_to_guests(&self) -> bool {
+        true
+    }
 }
 
 impl AuthorizedRequest for ListRequest {

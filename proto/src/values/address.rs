@@ -2,6 +2,9 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use super::InvalidValue;
 
+/// The port of a master whose address has none.
+const MASTER_PORT: u16 = 7001;
+
 /// Parses a peer's address and returns it as `host:port`, without whitespace, `http://` or a trailing slash.
 pub fn address(text: &str) -> Result<String, InvalidValue> {
     let (host, port) = host_and_port(text)?;
@@ -14,9 +17,16 @@ pub fn address(text: &str) -> Result<String, InvalidValue> {
     Ok(format!("{host}:{port}"))
 }
 
-/// Parses a list of [`address`]es, separated by commas, semicolons or whitespace.
+/// Parses a list of the masters' [`address`]es, separated by commas, semicolons or whitespace. The port of each may be
+/// omitted.
 pub fn addresses(text: &str) -> Result<Vec<String>, InvalidValue> {
-    text.split(is_separator).filter(|entry| !entry.is_empty()).map(address).collect()
+    text.split(is_separator).filter(|entry| !entry.is_empty()).map(master_address).collect()
+}
+
+fn master_address(text: &str) -> Result<String, InvalidValue> {
+    // A number is a port without its host, and an IPv6 address without brackets may end in a port.
+    let is_only_host = is_host(text) && !is_ipv6(text) && !text.bytes().all(|byte| byte.is_ascii_digit());
+    if is_only_host { Ok(format!("{text}:{MASTER_PORT}")) } else { address(text) }
 }
 
 /// Parses a listen address. Unlike [`address`], it accepts port 0 and IPv6 addresses without brackets.
@@ -80,4 +90,12 @@ fn is_ipv6(host: &str) -> bool {
 
 fn is_name(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+}
+
+#[test]
+fn port_of_a_master_may_be_omitted() {
+    assert_eq!(addresses("a, 10.0.0.2 [::1] b:8001").unwrap(), ["a:7001", "10.0.0.2:7001", "[::1]:7001", "b:8001"]);
+    for text in ["7001", "a:", "fd00::1", "10.0.0.256"] {
+        assert!(addresses(text).is_err(), "{text}");
+    }
 }

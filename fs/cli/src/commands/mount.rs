@@ -5,6 +5,7 @@ mod control;
 mod detach;
 mod failure;
 mod guard;
+mod invited;
 mod mount_helper;
 mod mount_point;
 mod option_table;
@@ -15,7 +16,7 @@ mod umount;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
-use cairn_client::{Client, Point, Scope, WritePath};
+use cairn_client::{Client, ClientOptions, Point, Scope, WritePath};
 use cairn_daemon::process::{StopSignals, notify_ready, prepare_process};
 use cairn_monitoring::{HttpAccess, HttpServer};
 use cairn_mount::filesystem::ClientStore;
@@ -27,6 +28,7 @@ use clap::Args;
 
 use crate::arguments::cache::CacheArguments;
 use crate::arguments::history_point::AtArguments;
+use crate::connection::invitation_section::InvitedMount;
 use crate::connection::{ClusterArguments, cluster_of};
 use crate::logging::LogArguments;
 use crate::mount_description::MountDescription;
@@ -47,6 +49,7 @@ const CLAIM_ATTEMPTS: usize = 3;
 
 const EXAMPLES: &str = "Examples:\n  \
     cairn mount /mnt/blobs --daemon\n  \
+    cairn mount ~/seq --daemon --join TOKEN\n  \
     cairn mount /mnt/trees -o directories\n  \
     cairn mount /mnt/photos --prefix photos/ -o ro,allow_other\n  \
     cairn mount /mnt/data --cache-dir /var/cache/data --cache-dir-size 500GiB\n  \
@@ -68,6 +71,11 @@ pub(crate) struct MountArguments {
     /// the file `a.jpg`
     #[arg(long, value_name = "PREFIX")]
     prefix: Option<String>,
+
+    /// Accept an invitation from `cairn invite`: save its access key, and mount its directory; - reads the token from
+    /// standard input
+    #[arg(long, value_name = "TOKEN")]
+    join: Option<String>,
 
     #[command(flatten)]
     at: AtArguments,
@@ -116,6 +124,15 @@ impl MountArguments {
         {
             return Err(MountFailure::MountedByHelper.into());
         }
+        if let Some(token) = &self.join {
+            if self.cluster.is_named() {
+                return Err(Failure::usage(
+                    "the token names the cluster and the access key; omit --masters, --config and --access-key, and \
+                     unset their CAIRN_ variables",
+                ));
+            }
+            Box::pin(invited::join(token, &self.path)).await?;
+        }
         let path = mount_point(&self.path)?;
         let cache = self.disk_cache(&path)?;
         if self.daemon { self.start_in_background(&path).await } else { self.run_in_foreground(&path, cache).await }
@@ -143,6 +160,16 @@ impl MountArguments {
         Ok(Some((directory, size.map_or(Client::DISK_CACHE_BYTES, |size| size.as_u64()))))
     }
 
+    /// Adds the options of an invited person, unless an option names another access key.
+    fn add_defaults(&mut self, invited: Option<InvitedMount>, prefix: &str) {
+        if let Some(invited) =
+            invited.filter(|_| !self.options.iter().any(|it| matches!(it, MountOption::AccessKey(_))))
+        {
+            let defaults = invited::default_options(&invited, self.prefix.as_ref().map(|_| prefix), &self.options);
+            self.options.splice(..0, defaults);
+        }
+    }
+
     async fn start_in_background(self, path: &Path) -> Result<ExitStatus, Failure> {
         // Only mount(8) supplies a source.
         if self.source.is_some() && is_mounted(path)? && background::is_running(path) && !is_stale_mount(path) {
@@ -158,7 +185,9 @@ impl MountArguments {
         let mut control = claim(path).await?;
         self.log.install()?;
         let signals = StopSignals::listen()?;
+        let invited = self.cluster.select_for_mount(path);
         let scope = resolve(&mut self.cluster, self.prefix.as_deref().unwrap_or(KEY_SCHEME), Role::Rule).await?;
+        self.add_defaults(invited, scope.prefix());
         // Mount options override the other arguments.
         let (mut cluster, mut prefix, mut point, mut http) = (self.cluster, scope.prefix(), self.at.point(), None);
         let (mut connects_later, mut write_path, mut exactness) = (false, WritePath::default(), self.at.exactness());
@@ -183,11 +212,7 @@ impl MountArguments {
             (client.deadline, options.deadline) = (*deadline, *deadline);
         }
         if cairn_daemon::memory::is_small() {
-            let rows = &mut options.files.row_memory_bytes;
-            for bytes in [&mut client.write_memory_bytes, &mut client.read_memory_bytes, &mut client.cache_bytes, rows]
-            {
-                *bytes /= 2;
-            }
+            halve_memory(&mut client, &mut options);
         }
         self.options.iter().for_each(|option| option.apply(&mut client, &mut options));
         let is_public = self.options.contains(&MountOption::PublicHttp);
@@ -197,6 +222,7 @@ impl MountArguments {
         connects_later &= point.is_none();
         let client = if connects_later { Client::open(client).await? } else { Client::connect(client).await? };
         client.set_write_path(write_path);
+        cluster.known_masters()?.into_iter().for_each(|known| known.follow(&client));
         let (mut cluster_id, is_past) = (None, point.is_some());
         if !connects_later {
             scope.check_rule(&client).await?;
@@ -259,6 +285,13 @@ impl MountArguments {
             return Ok(ExitStatus::Done);
         }
         Err(MountFailure::DataNotStored(outcome.failures).into())
+    }
+}
+
+fn halve_memory(client: &mut ClientOptions, mount: &mut MountOptions) {
+    let rows = &mut mount.files.row_memory_bytes;
+    for bytes in [&mut client.write_memory_bytes, &mut client.read_memory_bytes, &mut client.cache_bytes, rows] {
+        *bytes /= 2;
     }
 }
 

@@ -3,6 +3,7 @@
 mod create;
 mod expiry;
 mod import;
+mod invite;
 mod keys;
 mod monitoring_token;
 mod s3_secret;
@@ -23,6 +24,7 @@ use monitoring_token::TokenArguments;
 use s3_secret::S3SecretArguments;
 use trust::{CertificateArguments, TrustArguments};
 
+pub(crate) use invite::InviteArguments;
 pub(crate) use keys::find as find_access_key;
 pub(crate) use s3_secret::S3Credentials;
 

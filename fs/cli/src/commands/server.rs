@@ -5,13 +5,15 @@ mod recovery;
 mod retirement;
 
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use cairn_daemon::process::prepare_process;
+use cairn_disk::parent_of;
 use cairn_report::{ExitStatus, Failure};
-use cairn_server::{ConfigOverrides, ServerConfig, ServerOutput};
+use cairn_server::{Admission, CONFIG_FILE, ConfigOverrides, Installer, ServerConfig, ServerOutput};
 use clap::{Args, Subcommand};
 
+use crate::connection::redemption::Redemption;
 use crate::invocation::Invocation;
 use crate::logging::{LogArguments, LogFormat};
 use crate::output::{LeveledStderr, console};
@@ -43,12 +45,23 @@ pub(crate) struct ServerArguments {
 enum ServerCommand {
     /// Run the server as the systemd service `cairn-server`, or change the service's settings and restart it
     ///
+    /// With empty disks and no other option, creates a secured cluster of one host, which `cairn invite` extends.
+    ///
     /// Saves the arguments in /etc/cairn/server.toml, whose other settings stay. Copies the daemons' credentials to
     /// /etc/cairn/security, and makes the user `cairn` the owner of the disks. Copies an encryption key to /etc/cairn,
     /// unless that user owns it. Needs root.
-    #[command(after_help = "Example:\n  \
+    #[command(after_help = "Examples:\n  \
+        cairn server install /mnt/disk{1..4}\n  \
+        cairn server install --join TOKEN /mnt/disk{1..4}\n  \
         cairn server install --hosts a,b,c --security ./cairn-security /mnt/disk{1..4}")]
-    Install(ConfigFlags),
+    Install {
+        /// Join the cluster of a token from `cairn invite host`; - reads the token from standard input
+        #[arg(long, value_name = "TOKEN", conflicts_with_all = ["hosts", "security", "insecure", "layout", "base_port"])]
+        join: Option<String>,
+
+        #[command(flatten)]
+        flags: ConfigFlags,
+    },
     /// Move all data and masters off hosts or disks, and permanently remove them from the cluster
     ///
     /// Runs on any client, and returns once the hardware can be switched off. It also retires failed hardware, and
@@ -81,7 +94,7 @@ impl ServerArguments {
     pub(crate) fn invocation(self) -> Invocation {
         match self.command {
             None => Invocation::new("server", self.serve()).daemon(),
-            Some(ServerCommand::Install(flags)) => Invocation::new("server install", install(flags)),
+            Some(ServerCommand::Install { join, flags }) => Invocation::new("server install", install(join, flags)),
             Some(ServerCommand::Retire(arguments)) => Invocation::new("server retire", arguments.run()),
             Some(ServerCommand::Recover(arguments)) => Invocation::new("server recover", arguments.run()),
             Some(ServerCommand::ReplaceDisk { disks, force }) => {
@@ -108,8 +121,16 @@ impl ServerArguments {
     }
 }
 
-async fn install(flags: ConfigFlags) -> Result<ExitStatus, Failure> {
-    console::line(cairn_server::install(flags.into()).await?).map(|()| ExitStatus::Done)
+async fn install(join: Option<String>, flags: ConfigFlags) -> Result<ExitStatus, Failure> {
+    let installer = Installer::new(flags.into())?;
+    let redemption = join.map(|token| Redemption::of(&token, true, parent_of(Path::new(CONFIG_FILE)))).transpose()?;
+    let admission = match &redemption {
+        Some(it) => Some(Admission { masters: it.token.masters.clone(), credentials: it.redeem().await?.0 }),
+        None => None,
+    };
+    let message = Box::pin(installer.run(admission)).await?;
+    redemption.iter().try_for_each(Redemption::finish)?;
+    console::line(message).map(|()| ExitStatus::Done)
 }
 
 async fn replace_disks(disks: Vec<PathBuf>, force: bool) -> Result<ExitStatus, Failure> {

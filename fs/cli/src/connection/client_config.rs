@@ -8,12 +8,13 @@ use cairn_proto::values::field;
 use serde::Deserialize;
 
 use super::dev_section::DevSettings;
+use super::invitation_section::InvitedMount;
 
 /// The client configuration file, `cairn.toml`.
 #[derive(Debug, Default, Deserialize, serde::Serialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ClientConfigFile {
-    /// Master addresses, as host:port.
+    /// Master addresses, as host:port; the port defaults to 7001.
     #[serde(default, deserialize_with = "field::addresses")]
     pub(crate) masters: Vec<String>,
     /// Locality labels of this machine, widest failure domain first. Reads prefer nodes that share more labels.
@@ -25,6 +26,9 @@ pub(crate) struct ClientConfigFile {
     /// Settings of a `cairn dev` cluster. `None` in all other configuration files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) dev: Option<DevSettings>,
+    /// Defaults for mounts, in a file that `cairn mount --join` has written.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) invitation: Option<InvitedMount>,
 }
 
 impl ClientConfigFile {

@@ -10,7 +10,7 @@ const GROUPS: [(&str, &[&str]); 11] = [
     ("Undo and back up", &["undo", "changes", "versions", "undelete", "revert", "snapshot", "backup"]),
     ("Keep and lock versions", &["versioning", "retain"]),
     ("Search and manage space", &["find", "du", "quota", "recode"]),
-    ("Control access", &["security", "access-key", "client"]),
+    ("Control access", &["invite", "security", "access-key", "client"]),
     ("Monitor", &["status", "ready", "debug"]),
     ("Check and repair", &["heal", "scrub", "fsck", "orphans"]),
     ("Configure", &["settings", "config", "completions"]),

@@ -7,6 +7,7 @@ use cairn_proto::wire::backups_client::BackupsClient;
 use cairn_proto::wire::metadata_client::MetadataClient;
 use cairn_proto::wire::raft_client::RaftClient;
 use cairn_proto::wire::servers_client::ServersClient;
+use tokio::sync::watch;
 
 use crate::client::Client;
 use crate::error::ClientError;
@@ -31,6 +32,26 @@ impl Client {
             }
         }
         Ok(seen)
+    }
+
+    /// Returns a receiver for the masters' addresses that this client has learned from its session or its caller.
+    #[doc(hidden)]
+    pub fn learned_masters(&self) -> watch::Receiver<Vec<String>> {
+        self.connection.masters.learned.subscribe()
+    }
+
+    /// Replaces the learned addresses, which are tried once the configured ones have failed.
+    #[doc(hidden)]
+    pub fn learn_masters(&self, addresses: Vec<String>) {
+        self.connection.masters.learn(addresses);
+    }
+
+    /// Requests the masters' addresses from the master that has responded last.
+    #[doc(hidden)]
+    pub async fn master_addresses(&self) -> Result<Vec<String>, ClientError> {
+        let listed =
+            self.connection.overview("list the masters", AdminClient::LIST_MASTERS, wire::ListMastersRequest {});
+        Ok(listed.await?.masters.into_iter().map(|master| master.address).collect())
     }
 
     /// Adds the master that waits at `address`, and returns its id. It becomes a voter once it has caught up.

@@ -12,6 +12,7 @@ use cairn_proto::transport::{
 use cairn_proto::{Backoff, Origin, Refusal, RefusalCause, WireRefusal};
 use futures_util::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::{Code, Response, Status};
 
@@ -61,7 +62,7 @@ pub(crate) struct MasterClient {
     pub(crate) waits: Arc<OutageWaits>,
     channels: Mutex<HashMap<String, DirectChannel>>,
     /// Master addresses from the last heartbeat response, used in addition to the configured ones.
-    learned: Mutex<Vec<String>>,
+    pub(crate) learned: watch::Sender<Vec<String>>,
     /// The latest state of the masters, which an older copy of them refuses.
     seen: Arc<SeenState>,
     release: Arc<MasterRelease>,
@@ -115,7 +116,7 @@ impl MasterClient {
             outage,
             waits,
             channels,
-            learned: Mutex::new(self.learned.lock().clone()),
+            learned: watch::Sender::new(self.learned.borrow().clone()),
             seen: Arc::clone(&self.seen),
             release: Arc::clone(&self.release),
             rename,
@@ -128,8 +129,8 @@ impl MasterClient {
     /// Replaces the learned master addresses. They keep the client connected after all configured masters have been
     /// replaced.
     pub(crate) fn learn(&self, masters: Vec<String>) {
-        if !masters.is_empty() {
-            *self.learned.lock() = masters;
+        if !masters.is_empty() && *self.learned.borrow() != masters {
+            self.learned.send_replace(masters);
         }
     }
 
@@ -365,7 +366,7 @@ impl MasterClient {
             return false;
         }
         let mut addresses = resolve(&self.configured).await;
-        for learned in self.learned.lock().iter() {
+        for learned in self.learned.borrow().iter() {
             if !addresses.contains(learned) {
                 addresses.push(learned.clone());
             }

@@ -48,6 +48,8 @@ pub struct FileSystemOptions {
     pub user_attributes: bool,
     /// Whether `link` creates a copy that shares the data. Otherwise it fails.
     pub copies_hard_links: bool,
+    /// Whether new entries get the owner and group of their directory instead of their creator's.
+    pub inherits_owner: bool,
     /// The scope of file locks.
     pub locks: LockScope,
     /// The age at which the changes of an open file are stored: appends by a commit, and others as an unfinished version.
@@ -75,6 +77,7 @@ impl Default for FileSystemOptions {
             directories: false,
             user_attributes: false,
             copies_hard_links: false,
+            inherits_owner: false,
             locks: LockScope::default(),
             commit_interval: Some(COMMIT_INTERVAL),
             commits_all: false,

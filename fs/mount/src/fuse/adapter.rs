@@ -214,6 +214,10 @@ impl Filesystem for Adapter {
             self.files.callers.record_write(handle.0, request.pid());
         }
         let SetAttr { mode, uid, gid, size, mtime, .. } = changes;
+        // Programs such as `cp -p` set the owner that they see, which would take the file from its stored owner.
+        let is_shown = |id, shown| self.files.options.inherits_owner && Some(id) == shown;
+        let uid = uid.filter(|uid| !is_shown(*uid, self.shown.uid));
+        let gid = gid.filter(|gid| !is_shown(*gid, self.shown.gid));
         let mode = mode.map(permissions);
         let mtime = mtime.map(|time| match time {
             TimeOrNow::SpecificTime(time) => time,

@@ -180,7 +180,7 @@ impl Job for AccessKeys {
 }
 
 /// Stores `key`. Returns true if the access key already existed.
-fn plan_put(
+pub(super) fn plan_put(
     session: &mut StoreSession,
     id: AccessKeyId,
     mut key: wire::AccessKey,
@@ -261,7 +261,7 @@ fn all_access_keys(state: &State<'_>) -> Result<Vec<wire::AccessKey>, StateError
     Ok(found)
 }
 
-fn check(id: AccessKeyId, key: &wire::AccessKey) -> Result<(), Refusal> {
+pub(super) fn check(id: AccessKeyId, key: &wire::AccessKey) -> Result<(), Refusal> {
     if id == Peer::ADMINISTRATOR_KEY && !key.administrator {
         return Err(Refusal::invalid("cannot limit the rights of administrator.cairn; disable it instead"));
     }

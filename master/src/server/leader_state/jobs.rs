@@ -33,6 +33,7 @@ impl LeaderState {
         jobs.start(Heartbeats::new(Arc::clone(nodes)));
         jobs.start(Arc::clone(nodes.commands().tokens()).key_rotation());
         jobs.start(self.access_keys.clone());
+        jobs.start(self.invitations.clone());
         jobs.start(RecordUpdates(Arc::clone(nodes)));
         jobs.start(SlownessMonitor::new(Arc::clone(nodes), self.settings.datacenter_labels.clone()));
         jobs.start(Arc::clone(&self.file_index));

@@ -63,7 +63,7 @@ fn check_and_start_refuse_the_same_files() {
     let node_cases = [
         ("credentials = 'security/master.pem'", "master.pem"),
         ("advertise = '127.0.0.1'", "host:port"),
-        ("masters = ['127.0.0.1']", "host:port"),
+        ("masters = ['7001']", "host:port"),
         ("limit = 500", "500GiB"),
         ("planned_stop = '10M'", "10m or 10months?"),
         ("scrub_period = '0s'", "without pause"),

@@ -32,7 +32,7 @@ fn flags_accept_common_value_formats() {
         (&["node", "maintenance", "node-1", "--for", "10M"], "10m or 10months?"),
         (&["ready", "--wait", "--timeout", "10M"], "10m or 10months?"),
         (&["scrub", "start", "--rate", "1Gb/s"], "bits"),
-        (&["ls", "--masters", "127.0.0.1"], "host:port"),
+        (&["ls", "--masters", "7001"], "host:port"),
         (&["ls", "--locality", "dc=a/rack=r1"], "commas"),
     ] {
         let refused = cluster.run(arguments).expect_code(2);

@@ -21,7 +21,7 @@ const EXEMPT: [(&str, &str); 16] = [
         "get, cat, ls, stat, versions, changes, du, watch, status, ready, settings, snapshot list, quota list, kv get, \
          backup verify, backup list, master leader, master list, master verify, node list, node events, heal status, \
          find, scrub status, orphans list, access-key list, dev status, config check, config reference, debug bundle, \
-         completions, queue list, queue show",
+         completions, queue list, queue show, invite list",
     ),
     (
         "only reads",
@@ -71,7 +71,8 @@ const EXEMPT: [(&str, &str); 16] = [
         "changes credentials, and no key; see `security/`",
         "security init, security certificate, security monitoring-token, \
          security trust, security distrust, access-key create, \
-         access-key rotate, access-key import, access-key s3-secret, access-key disable, access-key enable",
+         access-key rotate, access-key import, access-key s3-secret, access-key disable, access-key enable, \
+         invite, invite host, invite revoke",
     ),
 ];
 

@@ -94,7 +94,7 @@ fn address(machine: &str) -> String {
         ("m", number) => format!("10.0.0.{number}"),
         ("n", number) => format!("10.0.0.1{number}"),
         _ => {
-            let index = [CLIENT, "a", "b", "c", "d"].iter().position(|name| *name == machine);
+            let index = [CLIENT, "a", "b", "c", "d", "laptop"].iter().position(|name| *name == machine);
             format!("10.0.0.5{}", index.unwrap_or_else(|| panic!("no machine is named {machine}")))
         }
     }

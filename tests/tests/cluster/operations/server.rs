@@ -8,6 +8,7 @@ mod encryption;
 mod hosts;
 mod identity;
 mod inodes;
+mod invitations;
 mod layouts;
 mod life;
 mod links;
@@ -34,6 +35,7 @@ use crate::advice::Operator;
 const DEADLINE: Duration = Duration::from_mins(3);
 /// Shell definitions for all scripts. `start` runs a server without systemd, and `stop` signals it and waits.
 const PRELUDE: &str = r#"set -e; LOG=/var/lib/cairn-server.log
+export HOME=/tmp; unset "${!XDG_@}"
 start() {
     rm -f /tmp/exit; : >$LOG
     (set +e; cairn server "$@" & echo $! >/tmp/pid; wait $!; echo $? >/tmp/exit) >>$LOG 2>&1 </dev/null &

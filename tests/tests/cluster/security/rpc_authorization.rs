@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::Refusal;
-use cairn_proto::security::{Authority, Credentials, Peer, Protection};
+use cairn_proto::security::{Authority, Credentials, InvitationToken, Peer, Protection};
 use cairn_proto::transport::{Connector, Liveness, TcpConnector, channel};
 use cairn_proto::wire::chunk_batches_client::ChunkBatchesClient;
 use cairn_proto::wire::metadata_client::MetadataClient;
@@ -24,11 +24,18 @@ use tonic_prost::ProstCodec;
 /// An allowed streaming call counts as accepted if it is not refused within this time.
 const REFUSAL_DEADLINE: Duration = Duration::from_secs(2);
 
+/// The caller whose connection is refused.
+const FOREIGN: &str = "an administrator of another cluster";
+/// The caller that uses TLS without a certificate.
+const GUEST: &str = "a guest";
+
 /// The callers that may use an RPC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Audience {
     /// Any caller with credentials of the cluster.
     Members,
+    /// Any caller whose connection is accepted.
+    Guests,
     /// Callers that read and write files.
     Clients,
     /// Clients with a right on the requested key.
@@ -42,7 +49,8 @@ enum Audience {
     MastersOfNodes,
 }
 
-const CALLS: [(Audience, &[&str]); 8] = [
+const CALLS: [(Audience, &[&str]); 9] = [
+    (Audience::Guests, &["Invitations/RedeemInvitation"]),
     (Audience::Members, &["Metadata/GetLeader", "Admin/ListMasters", "Settings/GetSettings"]),
     (
         Audience::Clients,
@@ -125,6 +133,9 @@ const CALLS: [(Audience, &[&str]); 8] = [
     (
         Audience::Administrators,
         &[
+            "Invitations/CreateInvitation",
+            "Invitations/ListInvitations",
+            "Invitations/RevokeInvitation",
             "Metadata/GetHealStatus",
             "Metadata/StartHealing",
             "Metadata/Fsck",
@@ -243,7 +254,8 @@ fn callers(cluster: &DevCluster) -> Vec<Caller> {
     ];
     vec![
         Caller { name: "an anonymous caller", pem: None, allowed: &[] },
-        Caller { name: "an administrator of another cluster", pem: Some(foreign), allowed: &[] },
+        Caller { name: GUEST, pem: None, allowed: &[] },
+        Caller { name: FOREIGN, pem: Some(foreign), allowed: &[] },
         Caller { name: "a disabled access key", pem: disabled, allowed: &[Audience::ClientsOfNodes] },
         Caller {
             name: "an access key for another prefix",
@@ -310,12 +322,19 @@ fn every_rpc_accepts_only_its_intended_callers() {
     let [master, node] = ["master-1", "node-1"].map(|name| cluster.address(name));
     let runtime = Runtime::new().unwrap();
     for caller in callers(&cluster) {
-        let (to_master, to_node) =
+        let (mut to_master, to_node) =
             runtime.block_on(async { (caller.connect(&master, Peer::Master), caller.connect(&node, Peer::Node)) });
+        if caller.name == GUEST {
+            let authority = Authority::read(&cluster.credentials("authority")).unwrap();
+            let connector =
+                InvitationToken::generate(true, Vec::new(), authority.certificate()).connector(Arc::new(TcpConnector));
+            to_master = runtime.block_on(async { channel(&*connector, &master, Liveness::STANDARD).unwrap() });
+        }
         for (audience, calls) in CALLS {
             for path in PATHS.iter().filter(|path| calls.iter().any(|call| path.ends_with(&format!(".{call}")))) {
                 let channel = if audience.is_served_by_nodes() { &to_node } else { &to_master };
-                let is_allowed = caller.allowed.contains(&audience);
+                let is_allowed =
+                    caller.allowed.contains(&audience) || (audience == Audience::Guests && caller.name != FOREIGN);
                 let deadline = if is_allowed { REFUSAL_DEADLINE } else { COMMAND_DEADLINE };
                 let refused = runtime.block_on(is_refused(channel.clone(), path, deadline));
                 assert_eq!(refused, !is_allowed, "{} calls {path}, which is for {audience:?}", caller.name);

@@ -20,6 +20,7 @@ pub(crate) const READY_PREFIX: &str = "mounted at ";
 /// The hidden flags that replace `--daemon` in the background process.
 const DETACH: &str = "--detach";
 const DETACH_WITHOUT_LOG: &str = "--detach-without-log";
+const JOIN: &str = "--join";
 /// The volatile directory of a user without `XDG_RUNTIME_DIR`, such as root at boot.
 const SYSTEM_RUNTIME_DIR: &str = "/run/log";
 /// Maximum number of bytes of a new log that are searched for warnings.
@@ -119,7 +120,13 @@ fn spawn(log: Option<&Log>) -> std::io::Result<Child> {
 /// Returns the arguments of a command line that the caller's process and the background process share.
 fn common_arguments(line: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let is_shared = |word: &OsString| ["--daemon", DETACH, DETACH_WITHOUT_LOG].iter().all(|flag| word != flag);
-    line.into_iter().skip(1).filter(is_shared).collect()
+    let mut words: Vec<OsString> = line.into_iter().skip(1).filter(is_shared).collect();
+    // The caller has used the token, and the mount point leads to its access key.
+    if let Some(at) = words.iter().position(|word| word == JOIN) {
+        words.drain(at..words.len().min(at + 2));
+    }
+    words.retain(|word| !word.as_bytes().starts_with(format!("{JOIN}=").as_bytes()));
+    words
 }
 
 async fn read_ready_line(out: ChildStdout) -> std::io::Result<bool> {
@@ -144,9 +151,12 @@ mod tests {
     use std::path::{Path, PathBuf};
 
     #[test]
-    fn background_process_gets_all_arguments_but_daemon() {
+    fn background_process_gets_all_arguments_but_daemon_and_the_token() {
         let arguments = ["cairn", "mount", "/mnt", "--daemon", "-o", "allow_other"].map(OsString::from);
         assert_eq!(common_arguments(arguments), ["mount", "/mnt", "-o", "allow_other"]);
+        for line in ["cairn mount --join secret /mnt", "cairn mount /mnt --join=secret"] {
+            assert_eq!(common_arguments(line.split(' ').map(OsString::from)), ["mount", "/mnt"]);
+        }
     }
 
     #[test]

@@ -15,6 +15,7 @@ const OPTIONS: &[(&str, &str)] = &[
     ("nosymfollow, symfollow", "Refuse or allow following symbolic links\n[default: symfollow]"),
     ("allow_other", "Let other users access the mount"),
     ("uid=ID, gid=ID", "Show this numeric owner or group for all files"),
+    ("inherit_owner", "Give new files the owner and group of their\ndirectory"),
     ("umask=MODE", "Show all files with mode 777 minus these bits"),
     (
         "connect=first|later",

@@ -7,6 +7,7 @@ use cairn_client::{ClientOptions, Point, WritePath};
 use cairn_codec::Layout;
 use cairn_mount::filesystem::{FileSystemOptions, KilledWriter, LockScope};
 use cairn_mount::fuse::MountOptions;
+use cairn_proto::records::DEFAULT_OWNER;
 use cairn_proto::{RateLimit, values};
 
 use super::option_table;
@@ -114,6 +115,8 @@ pub(crate) enum MountOption {
     Uid(u32),
     /// Group reported for all files.
     Gid(u32),
+    /// Gives new files the owner and group of their directory.
+    InheritOwner,
     /// Permission bits to clear: all files are reported with every other permission.
     Umask(u32),
     /// Whether to attach the mount before a master responds.
@@ -184,6 +187,7 @@ impl MountOption {
             | Self::CopyHardLinks(_)
             | Self::Commit(_)
             | Self::CommitAll
+            | Self::InheritOwner
             | Self::WriteTimeout(_)
             | Self::WritePath(_)
             | Self::Locks(_) => {}
@@ -201,6 +205,10 @@ impl MountOption {
                 Self::CopyHardLinks(is_wanted) => features.copies_hard_links = *is_wanted,
                 Self::Commit(interval) => features.commit_interval = Some(*interval),
                 Self::CommitAll => features.commits_all = true,
+                // A directory without an owner passes none on, so its files belong to every user who mounts them.
+                Self::InheritOwner => {
+                    (features.inherits_owner, features.uid, features.gid) = (true, DEFAULT_OWNER, DEFAULT_OWNER);
+                }
                 Self::WriteTimeout(timeout) => features.write_timeout = (!timeout.is_zero()).then_some(*timeout),
                 Self::NoCloseToOpen(is_wanted) => features.trusts_watch = *is_wanted,
                 Self::Locks(scope) => features.locks = *scope,
@@ -227,6 +235,7 @@ impl FromStr for MountOption {
             None if word == "allow_other" => Ok(Self::AllowOther),
             None if ["public_http", "insecure"].contains(&word) => Ok(Self::PublicHttp),
             None if word == "commit_all" => Ok(Self::CommitAll),
+            None if word == "inherit_owner" => Ok(Self::InheritOwner),
             None if word == "inexact" => Ok(Self::Inexact),
             None if word == "xattrs" => Ok(Self::Xattrs),
             None if word == "directories" => Ok(Self::Directories),

@@ -3,6 +3,7 @@ use std::sync::Arc;
 
 use cairn_client::prefix_spelling::ends_inside_name;
 use cairn_client::{Client, ClientError, ClientOptions};
+use cairn_daemon::CredentialsDirectory;
 use cairn_proto::ids::AccessKeyId;
 use cairn_proto::security::{Authority, Credentials, Peer, Protection, Rejection, write_secret};
 use cairn_proto::wire::{AccessKey, Grant};
@@ -19,12 +20,25 @@ use crate::connection::{ClusterArguments, QueryArguments};
 use crate::names::{Name, Role, resolve_all};
 use crate::output::console;
 
-const DEFAULT_AUTHORITY: &str = "./cairn-security/authority.pem";
+const DEFAULT_DIRECTORIES: [&str; 2] = ["./cairn-security", cairn_server::SECURITY_DIR];
+
+/// Returns the `named` file of the authority, or else the first default one that exists.
+pub(super) fn authority_file(named: Option<&Path>) -> Result<PathBuf, Failure> {
+    let defaults = DEFAULT_DIRECTORIES.map(|directory| CredentialsDirectory::at(directory).authority());
+    let found = named.or_else(|| defaults.iter().map(PathBuf::as_path).find(|file| file.exists()));
+    found.map(Path::to_owned).ok_or_else(|| {
+        let [first, second] = defaults.each_ref().map(|file| file.display());
+        Failure::usage(format!(
+            "the authority that signs credentials is neither in {first} nor in {second}; run this command as root on \
+             the cluster's first host, or name the file with --authority"
+        ))
+    })
+}
 
 /// Options for signing and saving a new access key.
 #[derive(Debug, Args)]
 struct SecretArguments {
-    /// Certificate authority file, written by `cairn security init` [default: ./cairn-security/authority.pem]
+    /// The cluster's authority [default: ./cairn-security/authority.pem, or /etc/cairn/security/authority.pem]
     #[arg(long, value_name = "FILE")]
     authority: Option<PathBuf>,
 
@@ -252,7 +266,7 @@ impl SecretArguments {
         if self.s3 && self.authority.is_none() && self.output.is_none() {
             return Ok(None);
         }
-        let authority = self.authority.as_deref().unwrap_or(Path::new(DEFAULT_AUTHORITY));
+        let authority = &authority_file(self.authority.as_deref())?;
         let certificate = Authority::read(authority)?.issue(Peer::Key(id))?;
         check_accepted(options, &certificate, authority).await?;
         Ok(Some(certificate))

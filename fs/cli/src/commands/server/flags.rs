@@ -3,8 +3,13 @@
 use std::path::PathBuf;
 
 use cairn_master::plan::ChunkCounts;
+use cairn_proto::values;
+use cairn_proto::wire::Label;
 use cairn_server::{ConfigOverrides, HostList};
 use clap::Args;
+
+/// The value of one `--locality`. Without an alias, clap would read the inner `Vec` as a group of values.
+type Labels = Vec<Label>;
 
 /// The settings that can be given on the command line.
 #[derive(Debug, Args)]
@@ -14,12 +19,12 @@ pub(super) struct ConfigFlags {
     #[arg(value_name = "DISK")]
     disks: Vec<PathBuf>,
 
-    /// Comma-separated names or IP addresses of all hosts, in the same order on each [default: only this host, on
-    /// loopback]
+    /// Comma-separated names or IP addresses of the hosts; for a new cluster, all of them in the same order on each
+    /// [default: only this host]
     #[arg(long, value_name = "LIST")]
     hosts: Option<HostList>,
 
-    /// This host's entry in the list [default: the entry that has an address of this host]
+    /// The name or address at which others reach this host [default: its entry in the list]
     #[arg(long, value_name = "HOST")]
     host: Option<String>,
 
@@ -57,6 +62,10 @@ pub(super) struct ConfigFlags {
     #[arg(long = "master-disk", value_name = "DISK")]
     master_disks: Vec<PathBuf>,
 
+    /// The site or rack of this host (key=value, widest first); data and masters spread over them
+    #[arg(long, value_name = "LABELS", value_parser = values::labels)]
+    locality: Vec<Labels>,
+
     /// First port of a block of 200; the master listens on the next port [default: 7000]
     #[arg(long, value_name = "PORT")]
     base_port: Option<u16>,
@@ -77,6 +86,7 @@ impl From<ConfigFlags> for ConfigOverrides {
             disk_sleep: flags.disk_sleep,
             master_disks: flags.master_disks,
             base_port: flags.base_port,
+            locality: flags.locality.concat(),
         }
     }
 }

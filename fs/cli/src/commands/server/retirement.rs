@@ -26,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Arguments of `cairn server retire`.
 #[derive(Debug, Args)]
 pub(super) struct RetireArguments {
-    /// A host's entry in --hosts, or the name or id of a disk's node as shown by `cairn node list`
+    /// A host's name or address in the cluster, or the name or id of a disk's node as shown by `cairn node list`
     #[arg(value_name = "HOST_OR_NODE", required = true)]
     names: Vec<String>,
 
@@ -96,9 +96,7 @@ impl RetirementReport {
     fn text(&self) -> String {
         let (nodes, bytes) = (self.nodes.join(", "), size(self.bytes));
         if self.retired {
-            return format!(
-                "retired {nodes}; now drop the disks or hosts from the servers' lists, and stop retired hosts"
-            );
+            return format!("retired {nodes}; now drop the disks from their servers' lists, and stop retired hosts");
         }
         let masters = plural(self.masters.len() as u64, "master");
         let layout = self.layout.map_or_default(|layout| format!(", and give new files the layout {layout}"));

@@ -120,6 +120,9 @@ impl FileSystem {
     /// Returns the owner and group for an entry that `uid` and `gid` create in `parent`, which may be set-group-ID.
     pub(crate) fn owner_in(&self, parent: Inode, uid: u32, gid: u32) -> (u32, u32) {
         let directory = self.names.known_directory(parent).ok().map(|directory| directory.attributes);
+        if let Some(directory) = directory.filter(|_| self.options.inherits_owner) {
+            return (directory.uid, directory.gid);
+        }
         (uid, directory.filter(|directory| directory.mode & S_ISGID != 0).map_or(gid, |directory| directory.gid))
     }
 

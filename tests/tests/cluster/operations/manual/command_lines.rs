@@ -46,8 +46,12 @@ impl Help {
             if !has_commands || !word.starts_with(char::is_lowercase) || word == "help" {
                 break;
             }
-            let Some(next) = self.of(&arguments[..=index]) else { return Some(word.clone()) };
-            help = next;
+            match self.of(&arguments[..=index]) {
+                Some(next) => help = next,
+                // `cairn invite` takes a name in place of a subcommand.
+                None if help.contains("<NAME>\n") => break,
+                None => return Some(word.clone()),
+            }
         }
         let flags_of = |line| str::split_whitespace(line).take_while(|word| word.starts_with('-'));
         let known: Vec<&str> =

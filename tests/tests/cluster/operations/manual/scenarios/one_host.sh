@@ -1,4 +1,4 @@
-# A trial with `cairn dev`, and `cairn server` on a single host.
+# A trial with `cairn dev`, and `cairn server` on a single host that invites another.
 
 # Run fs/docs/start.md
 cairn cat numbers.txt | cmp - numbers.txt
@@ -37,10 +37,16 @@ cp "$SOURCE/fs/docs/images/status-page.png" scan.png
 # Expect degraded
 cairn dev stop
 
-# On a:
+# On a and b:
 mkdir /mnt/disk{1..4}
 for disk in /mnt/disk?; do mount -t tmpfs disk "$disk"; done
-# Run fs/docs/install.md: One host
-cairn put /usr/bin/env env
-is_intact env
+# Run fs/docs/install.md
+cp /usr/bin/env seq/env
+cairn umount seq
+# On b:
+is_intact projects/seq/env
+test "$(count . node_ids '[^"]*disk.')" = 8
+# Run fs/docs/install.md: Invitations
+# Expect is revoked
+# On a and b:
 systemctl stop cairn-server

@@ -6,6 +6,15 @@ unset "${!AWS_@}" "${!CAIRN_@}" "${!XDG_@}" {http,https,all}_proxy {HTTP,HTTPS,A
 export HOME=/tmp TMPDIR=/tmp AWS_EC2_METADATA_DISABLED=true
 cd
 
+# Passes the token of the latest invitation to the next command that has the placeholder TOKEN.
+cairn() {
+    case " $* " in
+        ' invite '*' --all '* | ' invite host '*) command cairn "$@" | tee /dev/stderr | grep -o '[^ ]*$' >/srv/token ;;
+        *' TOKEN '*) command cairn "${@/#TOKEN/$(</srv/token)}" ;;
+        *) command cairn "$@" ;;
+    esac
+}
+
 # fails COMMAND...: replaces `!`, which `set -e` ignores.
 fails() { ! "$@"; }
 

@@ -3,7 +3,7 @@
 # On a, b, c and d:
 mkdir /mnt/disk{1..5}
 
-# Run fs/docs/install.md
+# Run fs/docs/install.md: Install without invitations
 # A new cluster is redundant before its last empty disks have registered.
 until [ "$(count . node_ids '.-disk.')" = 12 ]; do sleep 0.2; done
 settle
