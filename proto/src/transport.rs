@@ -1,6 +1,7 @@
 //! The gRPC transport over HTTP/2: clients, servers, connection settings and failure detection.
 
 mod accept_retry;
+mod background_window;
 mod body_sender;
 mod connection_driver;
 mod cork;
@@ -16,6 +17,7 @@ mod master_ring;
 mod messages;
 mod method_metrics;
 mod reserved_address;
+mod round_trip;
 mod rpc_client;
 mod seen_state;
 mod server;
@@ -28,6 +30,8 @@ use std::time::Duration;
 
 #[doc(hidden)]
 pub use accept_retry::{AcceptRetry, WarningLimit};
+#[doc(hidden)]
+pub use background_window::BackgroundWindow;
 pub use direct_channel::{DirectChannel, ReceivedBody};
 pub use endpoint::{InvalidAddress, Liveness, channel, endpoint};
 pub use failure_detector::{FailureDetector, PeerFailure};
@@ -47,6 +51,8 @@ pub(crate) use messages::wire_message;
 pub use messages::{AnyMessage, MessageStream, WireMessage, buffer_settings};
 pub(crate) use method_metrics::MethodMetrics;
 pub use reserved_address::ReservedAddress;
+#[doc(hidden)]
+pub use round_trip::{CALL_TIMEOUT, RESPONSE_TIMEOUT, RecentDelay, SUPPORTED_ROUND_TRIP, round_trips};
 pub use rpc_client::{Method, Route, RpcClient};
 #[doc(hidden)]
 pub use seen_state::{SeenState, StateCheck};
@@ -59,10 +65,6 @@ pub use user_agent::responder_version;
 pub use crate::dial::{ByteStream, Connector, Dialling, TcpConnector, lazy_channel};
 #[doc(hidden)]
 pub use crate::dial::{LinkMeter, LinkUsage};
-
-/// The longest round trip between two hosts for which the timeouts are designed.
-#[doc(hidden)]
-pub const SUPPORTED_ROUND_TRIP: Duration = Duration::from_millis(150);
 
 /// HTTP/2 flow control window of one stream.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;

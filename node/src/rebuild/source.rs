@@ -4,18 +4,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_codec::Frame;
-use cairn_proto::transport::{Connector, DirectChannel, InvalidAddress, Liveness};
+use cairn_proto::transport::{Connector, DirectChannel, InvalidAddress, Liveness, round_trips};
 use cairn_proto::wire::chunk_batches_client::ChunkBatchesClient;
 use cairn_proto::wire::chunks_client::ChunksClient;
 use cairn_proto::wire::get_chunk_request::Version;
 use cairn_proto::{BULK_MESSAGE_LIMIT_BYTES, Refusal, WireRefusal, wire};
 use lru::LruCache;
 use parking_lot::Mutex;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::Rebuild;
 
-/// Time without data after which a source is considered failed.
-const STALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time without data after which a source is considered failed. It covers opening a connection.
+const STALL_TIMEOUT: Duration = round_trips(4);
 
 /// The reason a read from a source failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -87,36 +88,14 @@ impl Source {
     }
 
     async fn try_read(&self, rebuild: &Rebuild, rows: &[u64], row_length: usize) -> Result<Vec<Bytes>, ReadFailure> {
-        let request = self.request(rebuild, rows);
-        let refused = |status| match WireRefusal::from(status) {
-            refusal @ WireRefusal::Refused(Refusal::CellCorrupt { .. }) => ReadFailure::Cell(refusal.to_string()),
-            other => ReadFailure::Source(other.to_string()),
-        };
-        let mut client = ChunksClient::new(self.channel.clone()).message_limit(BULK_MESSAGE_LIMIT_BYTES);
-        let answer = self
-            .channel
-            .unless_stalled(STALL_TIMEOUT, client.get_chunk(request))
-            .await
-            .ok_or_else(stalled)?
-            .map_err(refused)?;
-        let (mut messages, mut cells) = (answer.into_inner(), Vec::with_capacity(rows.len()));
-        while let Some(message) = self
-            .channel
-            .unless_stalled(STALL_TIMEOUT, messages.message())
-            .await
-            .ok_or_else(stalled)?
-            .map_err(refused)?
-        {
-            for cell in message.cells {
-                let row = *rows.get(cells.len()).ok_or_else(|| "the node sent more cells than requested".to_owned())?;
-                cells.push(self.validate_cell(rebuild, row, row_length, cell).map_err(ReadFailure::Cell)?);
-            }
-        }
-        if cells.len() == rows.len() {
-            Ok(cells)
-        } else {
-            Err(ReadFailure::Source("the response ended before the last cell".to_owned()))
-        }
+        let (channel, request, count) = (self.channel.clone(), self.request(rebuild, rows), rows.len());
+        // A task keeps receiving while the rebuild waits, because unread cells would block the shared window.
+        let receiving = async move { channel.in_background(receive(&channel, request, count)).await };
+        let received = AbortOnDropHandle::new(cairn_proto::spawn(receiving)).await;
+        let cells = received.map_err(|error| error.to_string())??.into_iter().zip(rows);
+        cells
+            .map(|(cell, row)| self.validate_cell(rebuild, *row, row_length, cell).map_err(ReadFailure::Cell))
+            .collect()
     }
 
     fn request(&self, rebuild: &Rebuild, rows: &[u64]) -> wire::GetChunkRequest {
@@ -173,6 +152,33 @@ impl Source {
     }
 }
 
+/// Receives the `count` cells of `request`.
+async fn receive(
+    channel: &DirectChannel,
+    request: wire::GetChunkRequest,
+    count: usize,
+) -> Result<Vec<Bytes>, ReadFailure> {
+    let refused = |status| match WireRefusal::from(status) {
+        refusal @ WireRefusal::Refused(Refusal::CellCorrupt { .. }) => ReadFailure::Cell(refusal.to_string()),
+        other => ReadFailure::Source(other.to_string()),
+    };
+    let mut client = ChunksClient::new(channel.clone()).message_limit(BULK_MESSAGE_LIMIT_BYTES);
+    let response = channel.unless_stalled(STALL_TIMEOUT, client.get_chunk(request)).await.ok_or_else(stalled)?;
+    let (mut messages, mut cells) = (response.map_err(refused)?.into_inner(), Vec::with_capacity(count));
+    while let Some(message) =
+        channel.unless_stalled(STALL_TIMEOUT, messages.message()).await.ok_or_else(stalled)?.map_err(refused)?
+    {
+        cells.extend(message.cells);
+        if cells.len() > count {
+            return Err(ReadFailure::Source("the node sent more cells than requested".to_owned()));
+        }
+    }
+    if cells.len() < count {
+        return Err(ReadFailure::Source("the response ended before the last cell".to_owned()));
+    }
+    Ok(cells)
+}
+
 /// Reads `chunks` from the node of `source` in one call.
 pub(super) async fn fetch_chunks(
     source: &Source,
@@ -180,7 +186,8 @@ pub(super) async fn fetch_chunks(
 ) -> Result<Vec<wire::ChunkContents>, String> {
     let mut client = ChunkBatchesClient::new(source.channel.clone()).message_limit(BULK_MESSAGE_LIMIT_BYTES);
     let (count, call) = (chunks.len(), client.get_chunks(wire::GetChunksRequest { chunks }));
-    let response = source.channel.unless_stalled(STALL_TIMEOUT, call).await.ok_or_else(stalled)?;
+    let response = source.channel.in_background(source.channel.unless_stalled(STALL_TIMEOUT, call));
+    let response = response.await.ok_or_else(stalled)?;
     let chunks = response.map_err(|status| WireRefusal::from(status).to_string())?.into_inner().chunks;
     if chunks.len() == count { Ok(chunks) } else { Err(format!("the node sent {} of {count} chunks", chunks.len())) }
 }

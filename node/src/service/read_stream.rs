@@ -27,6 +27,8 @@ const MESSAGES_AHEAD: usize = 2;
 
 /// Time after which a stream is closed if the client accepts no data. This frees the stream's memory.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// The same for a rebuild, which accepts data slowly while it yields to other traffic.
+const BACKGROUND_STALL_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// The response stream of `GetChunk`.
 pub(super) type CellMessages = BoxStream<'static, Result<GetChunkResponse, Status>>;
@@ -143,7 +145,8 @@ impl ReadStream {
     /// Sends the batches after the first. Ends early if the client disconnects or stalls, and as soon as the device
     /// goes offline, so that its store can be closed.
     async fn send_rest(self, mut cursor: Box<ReadCursor>, batches: mpsc::Sender<CellBatch>) {
-        while let Some(slots) = self.device.offline.run_until_cancelled(reserve(&batches)).await {
+        let limit = if self.purpose == ReadPurpose::Client { STALL_TIMEOUT } else { BACKGROUND_STALL_TIMEOUT };
+        while let Some(slots) = self.device.offline.run_until_cancelled(reserve(&batches, limit)).await {
             let Some([first_slot, second_slot]) = slots else { return };
             let (batch, rest) = self.read(cursor).await;
             let (first, second) = batch.split();
@@ -167,8 +170,11 @@ impl ReadStream {
 }
 
 /// Waits until the connection has accepted all earlier messages. Returns `None` if the client disconnects or stalls.
-async fn reserve(batches: &mpsc::Sender<CellBatch>) -> Option<[mpsc::Permit<'_, CellBatch>; MESSAGES_AHEAD]> {
-    let slot = || timeout(STALL_TIMEOUT, batches.reserve());
+async fn reserve(
+    batches: &mpsc::Sender<CellBatch>,
+    limit: Duration,
+) -> Option<[mpsc::Permit<'_, CellBatch>; MESSAGES_AHEAD]> {
+    let slot = || timeout(limit, batches.reserve());
     Some([slot().await.ok()?.ok()?, slot().await.ok()?.ok()?])
 }
 

@@ -6,6 +6,7 @@ use std::fmt;
 use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -22,8 +23,8 @@ use http::{Request, Response, Uri};
 use http_body::{Body, Frame};
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::{Instant, sleep_until};
+use tokio::sync::{OwnedMutexGuard, mpsc, oneshot, watch};
+use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::codegen::Service;
 use tonic::{Code, ConnectError, Status};
@@ -37,8 +38,8 @@ use super::seen_state::{STATE_HEADER, SeenState};
 use super::traffic::{MeteredStream, Traffic, stalled};
 use super::user_agent::USER_AGENT_VALUE;
 use super::{
-    ByteStream, CONNECTION_WINDOW_BYTES, Connector, FRAME_BYTES, InvalidAddress, Liveness, MAX_RESET_STREAMS,
-    RESET_STREAM_DURATION, STREAM_WINDOW_BYTES,
+    BackgroundWindow, ByteStream, CONNECTION_WINDOW_BYTES, Connector, FRAME_BYTES, InvalidAddress, Liveness,
+    MAX_RESET_STREAMS, RESET_STREAM_DURATION, STREAM_WINDOW_BYTES,
 };
 use crate::Refusal;
 use crate::dial::{CONNECT_STAGGER, with_step_timeout};
@@ -54,6 +55,8 @@ type Outcome = Option<Result<ConnectionHandle, Arc<dyn Error + Send + Sync>>>;
 const PING_QUEUE_CAPACITY: usize = 16;
 /// Minimum interval between connection attempts for [`DirectChannel::resolve_again`].
 const RESOLVE_AGAIN_INTERVAL: Duration = Duration::from_secs(2);
+/// Pause between the pings that measure the queue of a link during a background transfer.
+const BACKGROUND_PING_PAUSE: Duration = Duration::from_millis(50);
 
 /// A low-overhead HTTP/2 channel to one peer, for calls whose request ends before the response begins.
 ///
@@ -77,6 +80,10 @@ struct ChannelState {
     attempted_at: Mutex<Option<Instant>>,
     /// The latest attempt to replace a working connection.
     replacement: Mutex<Option<AbortOnDropHandle<()>>>,
+    /// The size that the connection gives its receive window when it is next polled.
+    window_bytes: Arc<AtomicU32>,
+    /// Locked by the task that is measuring the link.
+    background: Arc<tokio::sync::Mutex<BackgroundWindow>>,
 }
 
 enum ConnectionState {
@@ -105,7 +112,18 @@ impl DirectChannel {
         let peer = endpoint.uri().authority().expect("an endpoint URI has an authority").clone();
         let (traffic, state) = (Arc::default(), Mutex::new(ConnectionState::Disconnected));
         let (attempted_at, replacement) = (Mutex::default(), Mutex::default());
-        let shared = ChannelState { peer, connector, liveness, traffic, state, attempted_at, replacement };
+        let (window_bytes, background) = (Arc::new(AtomicU32::new(CONNECTION_WINDOW_BYTES)), Arc::default());
+        let shared = ChannelState {
+            peer,
+            connector,
+            liveness,
+            traffic,
+            state,
+            attempted_at,
+            replacement,
+            window_bytes,
+            background,
+        };
         Ok(Self { shared: Arc::new(shared), seen: None, delegation: None })
     }
 
@@ -178,6 +196,37 @@ impl DirectChannel {
             done = work => Some(done),
             () = stalled(limit, || started.max(self.last_moved())) => None,
         }
+    }
+
+    /// Awaits `work`, which receives bulk data, and limits the connection's receive window so that the data yields to
+    /// other traffic. All calls on the channel share that window, so none may leave its response unread.
+    #[doc(hidden)]
+    pub async fn in_background<T>(&self, work: impl Future<Output = T>) -> T {
+        let mut work = pin!(work);
+        loop {
+            tokio::select! {
+                // The first ping precedes the request, and so measures the link without this transfer.
+                biased;
+                window = Arc::clone(&self.shared.background).lock_owned() => {
+                    // A task outlasts `work`. An abandoned ping would delay the next one, which would look like a queue.
+                    tokio::spawn(self.clone().adjust_window(window));
+                }
+                done = work.as_mut() => return done,
+            }
+        }
+    }
+
+    /// Measures one round trip. The transfer itself reports a connection that fails.
+    async fn adjust_window(self, mut window: OwnedMutexGuard<BackgroundWindow>) {
+        self.shared.window_bytes.store(window.bytes(), Ordering::Relaxed);
+        if self.shared.connection().await.is_ok() {
+            let sent = Instant::now();
+            if self.responds_to_ping().await {
+                window.record(sent.elapsed(), Instant::now());
+                self.shared.window_bytes.store(window.bytes(), Ordering::Relaxed);
+            }
+        }
+        sleep(BACKGROUND_PING_PAUSE).await;
     }
 
     /// Pings the peer and waits for the response. Returns false if the connection fails first.
@@ -292,6 +341,14 @@ impl ChannelState {
         *self.attempted_at.lock() = Some(Instant::now());
         let (sender, mut connection) = connected?;
         let pings = connection.ping_pong().expect("the ping handle is taken only once");
+        let (window_bytes, mut applied_bytes) = (Arc::clone(&self.window_bytes), CONNECTION_WINDOW_BYTES);
+        let connection = poll_fn(move |context| {
+            let wanted_bytes = window_bytes.load(Ordering::Relaxed);
+            if std::mem::replace(&mut applied_bytes, wanted_bytes) != wanted_bytes {
+                connection.set_target_window_size(wanted_bytes);
+            }
+            Pin::new(&mut connection).poll(context)
+        });
         let running = Arc::new(ConnectionDriver::new(Box::pin(async move {
             if let Err(error) = connection.await {
                 tracing::debug!(%error, "connection failed");

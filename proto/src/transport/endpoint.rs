@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use tonic::transport::{Channel, Endpoint};
 
-use super::{CONNECTION_WINDOW_BYTES, Connector, FRAME_BYTES, STREAM_WINDOW_BYTES};
+use super::{CONNECTION_WINDOW_BYTES, Connector, FRAME_BYTES, STREAM_WINDOW_BYTES, round_trips};
 
 /// Overall connect timeout for any connector. Name resolution, TCP and TLS have their own, shorter timeouts.
 pub(super) const CONNECT_DEADLINE: Duration = Duration::from_secs(30);
@@ -24,7 +24,7 @@ impl Liveness {
     /// connection must last as long as the default timeout of open files.
     pub const NODE_CLIENTS: Self = Self { interval: Duration::from_secs(10), deadline: Duration::from_mins(10) };
     /// Settings for connections between masters. A connection that a firewall dropped must fail within a few elections.
-    pub const MASTERS: Self = Self { interval: Duration::from_secs(2), deadline: Duration::from_secs(2) };
+    pub const MASTERS: Self = Self { interval: Duration::from_secs(2), deadline: round_trips(3) };
     /// Settings for log entries and snapshots. A ping queues behind them, so the sender must detect a stall itself.
     #[doc(hidden)]
     pub const TRANSFERS: Self = Self { interval: Duration::from_secs(10), deadline: Duration::from_mins(2) };
