@@ -10,13 +10,11 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cairn_proto::transport::LinkProber;
+use cairn_proto::transport::{LinkProber, RESPONSE_TIMEOUT};
 use cairn_proto::wire::{Evidence, Fact, LinkFault, LinkResult, UnknownFact};
 use tokio::time::Instant;
 
 pub(crate) use roster::{Daemon, Roster};
-
-use crate::store::ROUND_TRIP_LIMIT;
 
 /// Interval between the probes of a host whose links work.
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(30);
@@ -26,6 +24,8 @@ const FAULT_INTERVAL: Duration = Duration::from_secs(5);
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for which a link must fail to count as faulty. Heartbeats reveal a crashed target sooner.
 const CONFIRM_AFTER: Duration = Duration::from_secs(3);
+/// Number of round trips that a probe takes, with its request.
+const PROBE_ROUND_TRIPS: u32 = 8;
 /// Age at which a result counts as unknown.
 const MAX_AGE: Duration = Duration::from_mins(1);
 /// Number of daemons that a probe covers in turn, besides the masters and the faulty links.
@@ -55,6 +55,8 @@ struct LastProbe {
     started: Instant,
     ended: Instant,
     has_response: bool,
+    /// The longest round trip among the results.
+    round_trip: Duration,
 }
 
 #[derive(Debug, Default)]
@@ -123,11 +125,13 @@ impl LinkTable {
         let Some(links) = self.hosts.get_mut(&source.host) else { return false };
         let has_response = results.is_some();
         links.is_probing = false;
-        links.last = Some(LastProbe { generation, started, ended: now, has_response });
+        let longest_ms = results.iter().flatten().map(|result| result.round_trip_ms).max().unwrap_or(0);
+        let round_trip = Duration::from_millis(longest_ms).min(RESPONSE_TIMEOUT);
+        links.last = Some(LastProbe { generation, started, ended: now, has_response, round_trip });
         let mut former = std::mem::take(&mut links.faults);
         if let Some(results) = results {
             for (target, result) in targets.into_iter().zip(results) {
-                let is_slow = Duration::from_millis(result.round_trip_ms) > ROUND_TRIP_LIMIT;
+                let is_slow = Duration::from_millis(result.round_trip_ms) > RESPONSE_TIMEOUT;
                 let is_faulty = !result.error.is_empty() || (is_slow && source.is_master && target.is_master);
                 if is_faulty && self.roster.contains(&target) {
                     let since = former.remove(&target).map_or(now, |fault| fault.since);
@@ -141,6 +145,14 @@ impl LinkTable {
     /// Returns true if [`Self::request_current`] at `wanted_at` still lacks a result that is worth waiting for.
     pub(crate) fn awaits_results(&self, wanted_at: Instant) -> bool {
         self.hosts.values().any(|links| links.is_awaited(wanted_at))
+    }
+
+    /// Returns each host with the address of a node that it is confirmed not to reach.
+    pub(crate) fn cut_links(&self) -> impl Iterator<Item = (String, String)> {
+        self.hosts.iter().flat_map(|(host, links)| {
+            let cut = links.faults.iter().filter(|(target, fault)| fault.is_confirmed && !target.is_master);
+            cut.map(|(target, _)| (host.clone(), target.address.clone()))
+        })
     }
 
     /// Returns the faulty and the unknown links. With `wanted_at`, a result that is still awaited is unknown.
@@ -178,7 +190,8 @@ impl HostLinks {
         self.last.as_ref().is_none_or(|last| {
             // The last result of a host with a fault already fails the caller.
             let is_good = last.has_response && self.faults.is_empty();
-            is_good && last.ended + MIN_INTERVAL < wanted_at
+            // On a slow link, no new probe ends within the time that a caller waits.
+            is_good && last.ended + MIN_INTERVAL + PROBE_ROUND_TRIPS * last.round_trip < wanted_at
         })
     }
 

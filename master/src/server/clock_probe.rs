@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_proto::transport::RESPONSE_TIMEOUT;
 use cairn_proto::wire;
 use cairn_proto::wire::connectivity_client::ConnectivityClient;
 use futures_util::StreamExt;
@@ -18,8 +19,8 @@ use crate::store::{MemberRole, MemberStatus, ReplicatedStore};
 
 /// Interval between comparisons.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
-/// Timeout for a response. Half of it is the largest error of a sample.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout for a response on a fast network. Half of the actual timeout is the largest error of a sample.
+const SAMPLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The source of the other masters' clocks. Without a store, there are no other masters.
 #[derive(Clone, Default)]
@@ -70,8 +71,9 @@ async fn read_clock(store: &ReplicatedStore, other: &MemberStatus) -> Option<Clo
     let channel = store.channel_to(&other.member).ok()?;
     let (mut client, sent) = (ConnectivityClient::new(channel), Instant::now());
     let request = wire::ProbeNodesRequest { target_disk: other.disk.to_wire(), nodes: Vec::new() };
-    let wall_ms = timeout(RESPONSE_TIMEOUT, client.probe_nodes(request)).await.ok()?.ok()?.into_inner().wall_ms?;
+    let limit = store.extend_timeout(SAMPLE_TIMEOUT).min(RESPONSE_TIMEOUT);
+    let wall_ms = timeout(limit, client.probe_nodes(request)).await.ok()?.ok()?.into_inner().wall_ms?;
     // After a pause of this process, the response is ready although it is late.
-    let elapsed = Some(sent.elapsed()).filter(|elapsed| *elapsed <= RESPONSE_TIMEOUT)?;
+    let elapsed = Some(sent.elapsed()).filter(|elapsed| *elapsed <= limit)?;
     Some(ClockSample { master: other.member.id, at: sent + elapsed / 2, wall_ms })
 }

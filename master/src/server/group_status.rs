@@ -11,7 +11,7 @@ use tonic::async_trait;
 use crate::cluster::nodes::Nodes;
 use crate::store::{MemberRole, MemberState, MemberStatus, ReplicatedStore};
 
-/// Timeout for checking whether another master is running.
+/// Timeout for checking whether another master is running, on a fast network.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A source of the status of the Raft group's members.
@@ -78,7 +78,9 @@ impl Group for ReplicatedStore {
         let Ok(channel) = self.channel_to(&master.member) else { return false };
         let mut client = ConnectivityClient::new(channel);
         let request = wire::ProbeNodesRequest { target_disk: master.disk.to_wire(), nodes: Vec::new() };
-        timeout(CONTACT_TIMEOUT, client.probe_nodes(request)).await.is_ok_and(|result| result.is_ok())
+        timeout(self.extend_timeout(CONTACT_TIMEOUT), client.probe_nodes(request))
+            .await
+            .is_ok_and(|result| result.is_ok())
     }
 }
 

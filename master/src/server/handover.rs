@@ -100,7 +100,7 @@ impl Handover {
         };
         let other_probes = async {
             let probed = join_all(others.iter().map(|other| self.probe_from(other, &situation))).await;
-            stop.run_until_cancelled(sleep(OWN_PROBE_MARGIN)).await;
+            stop.run_until_cancelled(sleep(self.store.extend_timeout(OWN_PROBE_MARGIN))).await;
             stop.cancel();
             probed
         };
@@ -119,7 +119,7 @@ impl Handover {
         let mut client = ConnectivityClient::new(self.store.channel_to(&other.member).ok()?);
         let nodes = situation.nodes.iter().copied().map(NodeId::to_wire).collect();
         let request = wire::ProbeNodesRequest { target_disk: other.disk.to_wire(), nodes };
-        match timeout(2 * PROBE_TIMEOUT, client.probe_nodes(request)).await {
+        match timeout(2 * self.store.extend_timeout(PROBE_TIMEOUT), client.probe_nodes(request)).await {
             Ok(Ok(response)) => Some(situation.candidate(other, response.into_inner().reached as usize)),
             failure => {
                 tracing::debug!(master = other.member.id, ?failure, "another master did not probe the nodes");

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_proto::transport::LinkProber;
+use cairn_proto::transport::{CALL_TIMEOUT, LinkProber};
 use cairn_proto::wire::links_client::LinksClient;
 use cairn_proto::wire::{Evidence, GetStatusResponse, LinkResult, LinkTarget, ProbeLinksRequest};
 use parking_lot::Mutex;
@@ -21,7 +21,7 @@ use crate::state::job::{Job, JobSpec};
 /// Time for which a status waits for current results. A probe takes about eight round trips.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time for a host to receive a request and return the results, besides that of the probe.
-const REQUEST_MARGIN: Duration = Duration::from_secs(4);
+const REQUEST_MARGIN: Duration = CALL_TIMEOUT;
 /// Minimum pause between the job's rounds, each of which reads the whole roster.
 const MIN_PAUSE: Duration = Duration::from_millis(50);
 /// Maximum number of hosts that probe at once.
@@ -96,6 +96,7 @@ impl Job for LinkJob {
         let (probes, pause) = {
             let mut table = self.monitor.table.lock();
             table.set_roster(roster);
+            self.nodes.cut_links.replace(table.cut_links());
             table.start_due(Instant::now())
         };
         for probe in probes {
@@ -122,7 +123,12 @@ async fn run(probe: Probe, prober: LinkProber, monitor: Arc<LinkMonitor>, permit
             .inspect_err(|error| tracing::debug!(source = ?probe.source, %error, "a host did not probe its links"))
             .ok()
     };
-    if monitor.table.lock().record(probe, results, Instant::now()) {
+    let needs_round = {
+        let mut table = monitor.table.lock();
+        let was_cut = table.cut_links().next().is_some();
+        table.record(probe, results, Instant::now()) || was_cut
+    };
+    if needs_round {
         monitor.wanted.notify_one();
     }
     monitor.recorded.send_replace(());

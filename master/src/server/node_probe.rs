@@ -20,7 +20,7 @@ use crate::store::{ReplicatedStore, Store};
 
 /// Maximum number of nodes in one probe.
 pub(super) const PROBED_NODES_LIMIT: usize = 128;
-/// Time for a busy node to accept a connection and respond.
+/// Time for a busy node to accept a connection and respond, on a fast network.
 pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A prober of storage nodes. It contacts only addresses from the node records.
@@ -46,7 +46,8 @@ impl NodeProbe {
         let (nodes, client) = (self.records(ids)?, GrpcNodeClient::new(Arc::clone(&self.connector)));
         let probes: FuturesUnordered<_> =
             nodes.iter().map(|node| client.list(&node.address, request(cluster, node))).collect();
-        let mut responses = pin!(probes.take_until(stop.run_until_cancelled(sleep(PROBE_TIMEOUT))));
+        let mut responses =
+            pin!(probes.take_until(stop.run_until_cancelled(sleep(self.store.extend_timeout(PROBE_TIMEOUT)))));
         let mut reached = 0;
         while let Some(response) = responses.next().await {
             reached += usize::from(response.is_ok());

@@ -39,8 +39,8 @@ use crate::store::{
 
 /// Maximum time that a read waits for this master to apply a log index that the client has already seen.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
-/// Timeout for a majority to confirm a linearizable read. Shorter than a client's timeout for one attempt.
-const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout for a majority to confirm a linearizable read. The heartbeat for it may have to wait for the previous one.
+const READ_INDEX_TIMEOUT: Duration = cairn_proto::transport::round_trips(3);
 /// Maximum number of attempts to plan a command after conflicts. Each conflict means that another command succeeded.
 const MAX_PLAN_ATTEMPTS: usize = 64;
 

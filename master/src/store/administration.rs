@@ -171,7 +171,7 @@ impl ReplicatedStore {
         let given_up = lease.wait_for(|seen| {
             seen.as_ref().is_none_or(|seen| seen.record.is_released() || Some(seen.record.epoch) != epoch)
         });
-        match timeout(self.active_window(), given_up).await {
+        match timeout(self.extend_timeout(self.active_window()), given_up).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(unfinished("the lease was not released and must expire first; retry")),
         }

@@ -3,6 +3,7 @@
 //! [`state_machine`] implements the rules without I/O; [`keeper`] drives it with the store and the clock.
 
 pub(crate) mod keeper;
+mod period;
 mod record;
 pub(crate) mod state_machine;
 

@@ -22,7 +22,7 @@ pub struct Member {
 /// Timing of the leader lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LeaseOptions {
-    /// Duration of a lease that is not extended.
+    /// Duration of a lease that is not extended. Slow commits lengthen it.
     pub period: Duration,
     /// Interval at which the holder extends the lease.
     pub extension: Duration,

@@ -4,11 +4,13 @@ mod admission;
 mod catch_up;
 mod commit_notices;
 mod convert;
+mod election_timer;
 mod entry_convert;
 mod force_single_member;
 mod full_disk;
 mod group;
 mod journaled_database;
+mod leader_contact;
 mod link_states;
 mod log;
 mod log_reader;
@@ -24,7 +26,6 @@ mod membership;
 #[cfg(test)]
 mod membership_tests;
 mod network;
-mod pacer;
 mod partial_snapshot;
 mod peer;
 mod peer_gate;
@@ -34,6 +35,7 @@ mod quorum_gate;
 mod rpc_convert;
 mod settings;
 mod snapshot;
+mod snapshot_pacer;
 mod snapshot_receiver;
 mod snapshot_sender;
 mod state_machine;
@@ -44,10 +46,9 @@ mod write_timer;
 
 pub use group::{LogSize, RaftProgress, StartError};
 pub use membership::ChangeError;
-#[cfg(test)]
-pub(crate) use settings::ELECTION_TIMEOUT_MIN_MS;
 pub use settings::LogLimits;
-pub(crate) use settings::ROUND_TRIP_LIMIT;
+#[cfg(test)]
+pub(crate) use settings::PROBE_AFTER;
 
 pub(crate) use admission::Admission;
 use convert::InvalidMessage;

@@ -3,7 +3,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::ids::{ClusterId, MasterId};
-use cairn_proto::transport::InvalidAddress;
+use cairn_proto::transport::{InvalidAddress, round_trips};
 use cairn_proto::wire;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
@@ -21,7 +21,7 @@ use super::{
 };
 
 /// Commit timeout, after which the outcome is reported as unknown.
-const COMMIT_DEADLINE: Duration = Duration::from_secs(10);
+const COMMIT_DEADLINE: Duration = round_trips(5);
 /// Delay before retrying a command that did not enter the log.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// Maximum wait for the log database to close at shutdown.
@@ -208,6 +208,11 @@ impl ReplicatedStore {
         self.peers.control_channel(member)
     }
 
+    /// Returns the timeout for a wait on other hosts that is limited to `timeout` on a fast network.
+    pub(crate) fn extend_timeout(&self, timeout: Duration) -> Duration {
+        self.peers.extend_timeout(timeout)
+    }
+
     /// Resizes the cache of the state's tables.
     pub(crate) fn set_cache_bytes(&self, bytes: usize) {
         self.state.set_cache_bytes(bytes);
@@ -245,7 +250,8 @@ impl ReplicatedStore {
         let lease = self.state.lease();
         let lease = lease.borrow();
         let seen = lease.as_ref()?;
-        let alive = seen.seen_at.elapsed() < self.lease_options.period + self.lease_options.buffer;
+        let alive =
+            seen.seen_at.elapsed() < self.lease_options.period.max(seen.record.period) + self.lease_options.buffer;
         (alive && !seen.record.is_released()).then_some(seen.record.master)
     }
 }

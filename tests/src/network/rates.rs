@@ -24,6 +24,8 @@ impl FaultRates {
     /// 81 succeed and 9 are executed but appear to fail.
     pub const UNRELIABLE: Self =
         Self { delay: Duration::from_millis(26), request_loss: 0.1, response_loss: 0.1, ..Self::RELIABLE };
+    /// A network that delays requests by up to 3 s, which is more than a cluster supports.
+    pub const SLOW: Self = Self { delay: Duration::from_secs(3), ..Self::RELIABLE };
 
     pub(super) fn delay(&self, random: &mut StdRng) -> Duration {
         random_duration(self.delay, random)

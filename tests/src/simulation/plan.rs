@@ -16,6 +16,11 @@ const MAX_DOWN: u64 = 2;
 const BRIDGE_PROBABILITY: f64 = 0.3;
 /// The fraction of runs in which all masters crash at the end. This costs as much time as several other faults.
 const ALL_CRASH_PROBABILITY: f64 = 0.2;
+/// The fraction of runs in which the network becomes slow, and the time between the faults that follow.
+const SLOW_PROBABILITY: f64 = 0.3;
+const SLOW_PAUSES_MS: std::ops::Range<u64> = 2000..10_000;
+/// The rates of the masters' clocks. The default lease buffer allows this much drift.
+const CLOCK_RATES_PERCENT: std::ops::RangeInclusive<u32> = 95..=105;
 
 /// A fault, or the end of a fault, in a simulation run.
 #[derive(Debug, Clone, PartialEq)]
@@ -53,6 +58,8 @@ pub struct Plan {
     pub faults: Vec<(Duration, Fault)>,
     /// Whether all masters crash after the last response and before the final reads.
     pub all_crash: bool,
+    /// The rate of each master's clock, in percent.
+    pub clock_rates: Vec<u32>,
 }
 
 impl Plan {
@@ -68,10 +75,18 @@ impl Plan {
         };
         let (clients, keys, short_log) =
             (random.random_range(2..6), random.random_range(1..4), random.random_bool(0.5));
-        let faults = (0..count).map(|_| draw_fault(&mut random)).collect();
+        let mut faults: Vec<_> = (0..count).map(|_| draw_fault(&mut random)).collect();
         let short_timeout_clients = random.random_range(0..clients);
         let all_crash = random.random_bool(ALL_CRASH_PROBABILITY);
-        Self { seed, masters, clients, short_timeout_clients, keys, short_log, faults, all_crash }
+        if random.random_bool(SLOW_PROBABILITY) {
+            let start = random.random_range(0..count - 1);
+            for (pause, _) in &mut faults[start..] {
+                *pause = Duration::from_millis(random.random_range(SLOW_PAUSES_MS));
+            }
+            faults.insert(start, (Duration::from_millis(PAUSES_MS.end), Fault::FaultRates(FaultRates::SLOW)));
+        }
+        let clock_rates = (0..masters).map(|_| random.random_range(CLOCK_RATES_PERCENT)).collect();
+        Self { seed, masters, clients, short_timeout_clients, keys, short_log, faults, all_crash, clock_rates }
     }
 }
 
@@ -103,11 +118,12 @@ fn draw_fault(masters: u64, down: &mut Vec<u64>, random: &mut StdRng) -> Fault {
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { seed, masters, clients, short_timeout_clients, keys, short_log, faults, all_crash } = self;
+        let Self { seed, masters, clients, short_timeout_clients, keys, short_log, faults, all_crash, clock_rates } =
+            self;
         writeln!(
             f,
             "seed {seed}: {masters} masters, {clients} clients ({short_timeout_clients} with a short timeout), \
-             {keys} keys, short log: {short_log}"
+             {keys} keys, short log: {short_log}, clock rates: {clock_rates:?} %"
         )?;
         faults.iter().try_for_each(|(pause, fault)| writeln!(f, "  {pause:?} later {fault:?}"))?;
         if *all_crash { writeln!(f, "  all masters crash after the last response") } else { Ok(()) }

@@ -72,6 +72,14 @@ pub enum Failure {
         /// The ID of the second master.
         other: u64,
     },
+    /// Two masters served at the same time.
+    #[error("masters {one} and {other} were elected at the same time")]
+    TwoElected {
+        /// The ID of the first master.
+        one: u64,
+        /// The ID of the second master.
+        other: u64,
+    },
     /// A master's state could not be read.
     #[error("cannot read the state of a master: {0}")]
     Read(#[from] ReadError),
@@ -86,7 +94,8 @@ pub enum Failure {
 /// Runs `plan` against a group of masters that serve the given variant of the key-value service.
 pub fn run(plan: &Plan, service: ServiceVariant) -> Result<RunStats, Failure> {
     let limits = if plan.short_log { SHORT_LOG } else { LONG_LOG };
-    let mut world = World::new(&GroupOptions { size: plan.masters, limits, seed: plan.seed }, service);
+    let mut world =
+        World::new(&GroupOptions { size: plan.masters, limits, seed: plan.seed }, service, plan.clock_rates.clone());
     let history = History::default();
     let clients = start_clients(&mut world, plan, &history);
     if !world.run_until(STARTUP_TIMEOUT, |_| history.completed_count() > 0) {
@@ -114,6 +123,9 @@ pub fn run(plan: &Plan, service: ServiceVariant) -> Result<RunStats, Failure> {
     read_every_key(&mut world, plan, &history)?;
     check(&history.operations(), STEPS_LIMIT)?;
     converge(&mut world)?;
+    if let Some((one, other)) = world.rivals {
+        return Err(Failure::TwoElected { one, other });
+    }
     Ok(RunStats {
         operations: history.completed_count(),
         under_faults,

@@ -1,6 +1,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use cairn_master::store::{LeaderStatus, Store};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
@@ -16,21 +17,25 @@ const TICK: Duration = Duration::from_millis(1);
 /// The masters, their clients and the shared simulated clock.
 ///
 /// Each master has its own runtime, so that it can crash independently. The runtimes take turns on one thread, one tick
-/// each, in an order that is shuffled for every tick.
+/// each, in an order that is shuffled for every tick. Each master's clock runs at a rate of its own.
 pub(super) struct World {
     group: StoreGroup,
     clients: Runtime,
     now: Duration,
     /// For each runtime, its own clock and the shared clock at the time it started.
     start_times: BTreeMap<u64, (Instant, Duration)>,
+    /// The rate of each master's clock, in percent.
+    clock_rates: Vec<u32>,
     random: StdRng,
+    /// The first two masters that were elected at the same time.
+    pub(super) rivals: Option<(u64, u64)>,
 }
 
 /// The runtime ID of the clients. Masters use their Raft IDs, which start at 1.
 const CLIENTS: u64 = 0;
 
 impl World {
-    pub(super) fn new(options: &GroupOptions, service: ServiceVariant) -> Self {
+    pub(super) fn new(options: &GroupOptions, service: ServiceVariant, clock_rates: Vec<u32>) -> Self {
         let clients = GroupClock::Simulated.runtime();
         let mut world = Self {
             group: StoreGroup::new(options, GroupClock::Simulated, service),
@@ -38,6 +43,8 @@ impl World {
             clients,
             now: Duration::ZERO,
             random: StdRng::seed_from_u64(options.seed),
+            clock_rates,
+            rivals: None,
         };
         for id in world.group.ids() {
             world.restart(id);
@@ -108,9 +115,20 @@ impl World {
         places.shuffle(&mut self.random);
         for (place, runtime) in places {
             let (own, ours) = self.start_times[&place];
-            let until = own + self.now.saturating_sub(ours);
+            let index = usize::try_from(place).ok().and_then(|place| place.checked_sub(1));
+            let until = own + self.now.saturating_sub(ours) * index.map_or(100, |index| self.clock_rates[index]) / 100;
             runtime.block_on(async { sleep_until(until).await });
         }
+        let serves = |(id, runtime): &(u64, &Runtime)| {
+            let status = self.group.store(*id).map(|store| store.leader_status().borrow().clone());
+            status.is_some_and(|it| {
+                matches!(it, LeaderStatus::Elected { .. }) && it.epoch_at(runtime_now(runtime)).is_some()
+            })
+        };
+        let mut serving = self.group.runtimes().filter(serves).map(|(id, _)| id);
+        let rivals = serving.next().zip(serving.next());
+        drop(serving);
+        self.rivals = self.rivals.or(rivals);
     }
 }
 

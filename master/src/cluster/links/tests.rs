@@ -76,13 +76,14 @@ fn fault_is_unknown_until_it_is_confirmed_and_ends_with_its_target() {
     let cut = |host: &str, target: &str| LinkResult {
         error: if (host, target) == ("h1", "h3:7011") { "refused".to_owned() } else { String::new() },
         // Only masters need a quick link.
-        round_trip_ms: if host == "h2" && target.starts_with("h1") { 900 } else { 1 },
+        round_trip_ms: if host == "h2" && target.starts_with("h1") { 3000 } else { 1 },
     };
     let (mut table, start) = (table(4), Instant::now());
     probe(&mut table, start, cut);
     assert_eq!(summary(&table, start), "h1? h2?");
     let now = start + CONFIRM_AFTER;
     assert_eq!((probe(&mut table, now, cut), summary(&table, now).as_str()), (2, "h1>h3:7011 h2>h1:7001"));
+    assert_eq!(table.cut_links().collect::<Vec<_>>(), [("h1".to_owned(), "h3:7011".to_owned())]);
     table.set_roster(roster(3));
     assert_eq!(summary(&table, now), "h2>h1:7001");
     probe(&mut table, now + FAULT_INTERVAL, working);

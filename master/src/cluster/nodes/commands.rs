@@ -14,12 +14,10 @@ use crate::state::ledger::Ledger;
 use crate::state::lineage::RollbackGuard;
 use crate::store::Epoch;
 
-/// Timeout for admitting a session. It is short because a client is waiting to open a file.
-const ADMIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A reserved session id that selects the chunks of all sessions in a listing.
 pub(crate) const ALL_SESSIONS: SessionId = SessionId(0);
 /// Timeout for the commands of background jobs.
-const JOB_TIMEOUT: Duration = Duration::from_secs(10);
+const JOB_TIMEOUT: Duration = cairn_proto::transport::CALL_TIMEOUT;
 
 /// An error from a command to a node. Unless the node refused, the command may still have taken effect.
 #[derive(Debug, thiserror::Error)]
@@ -200,8 +198,13 @@ impl NodeCommands {
     }
 
     /// Allows a session to write to a node. Returns the boot id for which the admission is valid.
-    pub(crate) async fn admit(&self, node: &Node, session: SessionId) -> Result<BootId, NodeCommandError> {
-        with_timeout(ADMIT_TIMEOUT, self.client.admit(&node.address, self.order(node), session)).await
+    pub(crate) async fn admit(
+        &self,
+        node: &Node,
+        session: SessionId,
+        deadline: Duration,
+    ) -> Result<BootId, NodeCommandError> {
+        with_timeout(deadline, self.client.admit(&node.address, self.order(node), session)).await
     }
 
     /// Revokes a session on a node.

@@ -2,6 +2,7 @@ use std::time::Duration;
 
 use cairn_proto::ids::SegmentId;
 use cairn_proto::late_node;
+use cairn_proto::transport::{RecentDelay, round_trips};
 use cairn_proto::wire::{self, Device, NodeState};
 use tokio::time::Instant;
 
@@ -25,6 +26,8 @@ pub(crate) struct Health {
     last_response: Instant,
     /// Whether a request has failed since the last response. If so, no new chunks are placed on the node.
     failing: bool,
+    /// The duration of recent heartbeats, which extends every timeout of the node.
+    pub(super) delay: RecentDelay,
     /// Whether the node's current process has announced a clean shutdown.
     stopping: bool,
     /// The node's latest stats, or `None` before its first response.
@@ -82,6 +85,7 @@ impl Health {
         Self {
             last_response: now,
             failing: false,
+            delay: RecentDelay::default(),
             stopping: false,
             stats: None,
             device_offline_since: None,
@@ -135,6 +139,12 @@ impl Health {
     /// may have followed another master, and reports its state mark only with full stats.
     pub(crate) fn known_version(&self) -> u64 {
         self.stats.as_ref().filter(|_| !self.failing).map_or(0, |stats| stats.version)
+    }
+
+    /// Returns the timeout of the next heartbeat. After a failure it suits any supported link, so that a link that has
+    /// become slow is measured.
+    pub(super) fn heartbeat_timeout(&self, timing: &NodeTiming) -> Duration {
+        self.delay.extend(timing.suspect).max(if self.failing { round_trips(2) } else { Duration::ZERO })
     }
 
     /// Records a request that failed or timed out.
@@ -202,9 +212,9 @@ impl Health {
         let silent = self.silence(now);
         if intended == NodeState::Removed {
             NodeState::Removed
-        } else if silent >= timing.dead {
+        } else if silent >= self.delay.extend(timing.dead) {
             NodeState::Dead
-        } else if self.stopping || self.stats.is_none() || silent >= timing.suspect {
+        } else if self.stopping || self.stats.is_none() || silent >= self.delay.extend(timing.suspect) {
             NodeState::Suspect
         } else if intended == NodeState::Unspecified {
             NodeState::Active

@@ -12,6 +12,7 @@ use parking_lot::MutexGuard;
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 
+use super::cut_links::KnownCutLinks;
 use super::events::EventLog;
 use super::health::NodeTiming;
 use super::heartbeat_schedule::JoinedNodes;
@@ -33,6 +34,8 @@ const FIRST_ROUND_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The reason given for refusing all placements while the metadata is an older copy.
 const OLDER_STATE_REASON: &str = "all nodes, because the metadata is outdated; see cairn status";
+/// Timeout for admitting a session on a fast link. It is short because a client is waiting to open a file.
+const ADMIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for a request to start a scrub.
 const SCRUB_START_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of events in one response.
@@ -51,6 +54,7 @@ pub(crate) struct Nodes {
     /// Nodes that have just joined and must be polled ahead of schedule.
     pub(super) newly_joined: JoinedNodes,
     pub(super) transactions: Arc<TransactionTable>,
+    pub(crate) cut_links: KnownCutLinks,
     admissions: Admissions,
     absent_chunks: parking_lot::Mutex<AbsentChunks>,
     /// For each node, the boot whose inventory the orphan sweep has compared with the records, or failed to list.
@@ -111,6 +115,7 @@ impl Nodes {
             first_round_done,
             newly_joined: JoinedNodes::default(),
             transactions,
+            cut_links: KnownCutLinks::default(),
             admissions: Admissions::default(),
             absent_chunks: parking_lot::Mutex::default(),
             compared: parking_lot::Mutex::default(),
@@ -205,11 +210,12 @@ impl Nodes {
         if self.orders.guard().is_older() {
             return (Vec::new(), vec![OLDER_STATE_REASON.to_owned()]);
         }
-        let now = self.clock.now();
+        let (now, cut_links) = (self.clock.now(), self.cut_links.get());
         let (mut candidates, mut missing) = (Vec::new(), Vec::new());
         let sort = |member: &Member| {
             let reserved = self.transactions.reserved_bytes(member.node.id);
             match member.candidate(reserved, now, &self.timing) {
+                Ok(it) if cut_links.avoids(&member.node.address) => candidates.push(Candidate { avoided: true, ..it }),
                 Ok(candidate) => candidates.push(candidate),
                 Err(_) if is_late(member) => missing.push(member.format_unwritable(late_node::NOT_ANSWERING)),
                 Err(why) => missing.push(member.format_unwritable(&why)),
@@ -317,7 +323,7 @@ impl Nodes {
         if self.admissions.has(session, id, member.boot()) {
             return Ok(member.boot());
         }
-        let admitted = self.orders.admit(&member.node, session).await;
+        let admitted = self.orders.admit(&member.node, session, member.health.delay.extend(ADMIT_TIMEOUT)).await;
         match &admitted {
             Ok(boot) => {
                 self.admissions.add(session, id, *boot);

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use cairn_proto::ids::{BootId, ClusterId, NodeId};
 use cairn_proto::records::Node;
+use cairn_proto::transport::RecentDelay;
 use cairn_proto::wire::{NodeEventKind, NodeState};
 use cairn_proto::{Refusal, check_release, wire};
 use fail::fail_point;
@@ -14,7 +15,7 @@ use super::events::{Conditions, EventContext, EventLog, PendingEvent, events_for
 use super::health::{Stats, VolatileStats};
 use super::manager::Nodes;
 use super::reported_damage::DamagePage;
-use super::{Intent, JoinDecision, Member, decide_intent, decide_join};
+use super::{Intent, JoinDecision, Member, NodeCommandError, decide_intent, decide_join};
 use crate::state::failure::Failure;
 use crate::state::keys;
 use crate::state::{State, Stored, encode};
@@ -22,7 +23,7 @@ use crate::store::StoreSession;
 
 /// Maximum number of registered nodes.
 const NODES_LIMIT: usize = 4096;
-/// Timeout for checking whether a node still responds at its recorded address.
+/// Timeout for checking whether a node still responds at its recorded address, on a fast link.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Minimum interval between logged changes of a node's conditions. It limits the Raft commands caused by a node that
 /// keeps filling up and freeing space.
@@ -94,7 +95,9 @@ impl Nodes {
     /// Fails if the same node still responds at its recorded address, which means that its data was copied.
     async fn refuse_if_alive(&self, recorded: Option<&Node>, joining: &Node) -> Result<(), Failure> {
         let Some(recorded) = recorded else { return Ok(()) };
-        let Ok(response) = self.orders.get_stats(recorded, 0, PROBE_TIMEOUT).await else { return Ok(()) };
+        let limit =
+            self.table.look(recorded.id, |member| member.health.delay).unwrap_or_default().extend(PROBE_TIMEOUT);
+        let Ok(response) = self.orders.get_stats(recorded, 0, limit).await else { return Ok(()) };
         let found = response.node.unwrap_or_default();
         if found.id == recorded.id.as_bytes().as_slice() && found.boot != joining.boot.as_bytes().as_slice() {
             let why = format!(
@@ -125,8 +128,8 @@ impl Nodes {
 
     /// Returns the stats of the process at a node's address, or `None` if none responds.
     async fn fetch_stats(&self, id: &[u8], wakes_disks: bool) -> Option<wire::GetStatsResponse> {
-        let node = self.table.get(NodeId::from_wire(id).ok()?)?.node;
-        self.orders.confirm(&node, wakes_disks, PROBE_TIMEOUT).await.ok()
+        let Member { node, health, .. } = self.table.get(NodeId::from_wire(id).ok()?)?;
+        self.orders.confirm(&node, wakes_disks, health.delay.extend(PROBE_TIMEOUT)).await.ok()
     }
 
     /// Records that a node is shutting down, optionally for a planned maintenance. Does nothing if `boot` is not the
@@ -239,8 +242,15 @@ impl Nodes {
     /// that process has to join first.
     pub(super) async fn poll_node(&self, id: NodeId) {
         let Some(Member { node, health, .. }) = self.table.get(id) else { return };
-        let response =
-            self.orders.heartbeat(&node, health.known_version(), health.damage.cursor(), self.timing.suspect).await;
+        let (limit, sent) = (health.heartbeat_timeout(&self.timing), self.clock.now());
+        let response = self.orders.heartbeat(&node, health.known_version(), health.damage.cursor(), limit).await;
+        let now = self.clock.now();
+        self.table.update(id, |member| match &response {
+            Ok(_) => member.health.delay.record(now.saturating_duration_since(sent), now),
+            // A node that refuses the connection is not slow.
+            Err(NodeCommandError::Refused(_)) => member.health.delay = RecentDelay::default(),
+            Err(NodeCommandError::Timeout(_)) => {}
+        });
         if let Ok(response) = &response {
             let release = response.node.as_ref().map(|info| check_release(&node.name, &info.program));
             if let Some(Err(refusal)) = release {

@@ -15,7 +15,7 @@ pub(crate) struct Candidate {
     pub limit_bytes: u64,
     /// Locality labels, widest failure domain first.
     pub locality: Vec<(String, String)>,
-    /// Whether the node is slow, so that it is chosen only if the spread over failure domains needs it.
+    /// Whether the node is slow or behind a cut link. It is then chosen only if the spread needs it.
     pub avoided: bool,
 }
 

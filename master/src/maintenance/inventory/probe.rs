@@ -16,7 +16,7 @@ use crate::state::records::RepairRecord;
 use crate::state::{State, damaged, keys};
 
 /// Timeout for reading a commit from one node. It bounds the delay that each node adds to a repair.
-const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
+const COMMIT_TIMEOUT: Duration = cairn_proto::transport::RESPONSE_TIMEOUT;
 
 /// Maximum number of segments that one request names.
 const SEGMENTS_PER_REQUEST: usize = 256;

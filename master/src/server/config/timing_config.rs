@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct TimingConfig {
-    /// Time for which the elected master's lease stays valid without renewal.
+    /// Time for which the elected master's lease stays valid without renewal. Slow links and disks lengthen it.
     #[serde(deserialize_with = "field::duration", serialize_with = "humantime_serde::serialize")]
     #[schemars(with = "String")]
     pub lease_period: Duration,
@@ -39,11 +39,11 @@ pub struct TimingConfig {
     #[serde(deserialize_with = "field::duration", serialize_with = "humantime_serde::serialize")]
     #[schemars(with = "String")]
     pub node_heartbeat: Duration,
-    /// Time without a response after which a node is suspect and receives no new chunks.
+    /// Time without a response after which a node is suspect and receives no new chunks. A slow link lengthens it.
     #[serde(deserialize_with = "field::duration", serialize_with = "humantime_serde::serialize")]
     #[schemars(with = "String")]
     pub node_suspect: Duration,
-    /// Time without a response after which a node is dead and its chunks are considered missing.
+    /// Time without a response after which a node is dead and its chunks are considered missing. A slow link lengthens it.
     #[serde(deserialize_with = "field::duration", serialize_with = "humantime_serde::serialize")]
     #[schemars(with = "String")]
     pub node_dead: Duration,

@@ -7,7 +7,7 @@ use cairn_proto::{Erased, Refusal};
 use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tonic::{Response, Status};
 
 use crate::server::leader_state::LeaderState;
@@ -17,8 +17,10 @@ use crate::state::failure::Failure;
 /// Timeout for any request. A mutation that times out continues in the background.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// Interval at which a slow request checks that this master is still elected.
+const LEASE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Largest budget for one service's in-flight mutations; further mutations are refused. Roughly what a disk writes
-/// during a client's 2 s attempt timeout, after which the client resends the request anyway.
+/// in a few seconds, after which a client resends the request anyway.
 const CHANGES_LIMIT_BYTES: usize = 128 << 20;
 /// Estimated memory of one mutation, excluding its value: message, plan, command and task. Covers a commit with 4 KiB
 /// of inline data.
@@ -66,7 +68,7 @@ impl RequestGate {
         W: Future<Output = Result<T, Failure>> + Send,
     {
         let leader = self.leadership.leader()?;
-        let response = self.respond(erase(Arc::clone(&leader), work)).await?;
+        let response = self.respond(&leader, erase(Arc::clone(&leader), work)).await?;
         leader.require_leader()?;
         Ok(Response::new(response.restore()))
     }
@@ -94,16 +96,30 @@ impl RequestGate {
         T: Send + 'static,
         W: Future<Output = Result<T, Failure>> + Send + 'static,
     {
-        let work = erase(self.leadership.leader()?, work);
+        let leader = self.leadership.leader()?;
+        let work = erase(Arc::clone(&leader), work);
         let running = Mutation(Some((work, self.reserve_memory(value_bytes)?)));
-        Ok(Response::new(self.respond(running).await?.restore()))
+        Ok(Response::new(self.respond(&leader, running).await?.restore()))
     }
 
-    /// Awaits `work` under the request timeout, and converts its failure into a gRPC status.
-    async fn respond(&self, work: impl Future<Output = Result<Erased, Failure>>) -> Result<Erased, Status> {
-        match timeout(REQUEST_TIMEOUT, work).await {
-            Ok(response) => response.map_err(|failure| self.status(failure)),
-            Err(_) => Err(request_timed_out().into()),
+    /// Awaits `work` under the request timeout, and converts its failure into a gRPC status. A client waits as long as
+    /// this master responds to pings, so a slow request also ends with the lease.
+    async fn respond(
+        &self,
+        leader: &LeaderState,
+        work: impl Future<Output = Result<Erased, Failure>>,
+    ) -> Result<Erased, Status> {
+        let (mut work, deadline) = (std::pin::pin!(work), Instant::now() + REQUEST_TIMEOUT);
+        loop {
+            match timeout(LEASE_CHECK_INTERVAL, work.as_mut()).await {
+                Ok(response) => return response.map_err(|failure| self.status(failure)),
+                Err(_) if Instant::now() >= deadline => return Err(request_timed_out().into()),
+                Err(_) if leader.require_leader().is_ok() => {}
+                Err(_) => {
+                    let why = "the master lost its lease during the request; try again".to_owned();
+                    return Err(Refusal::NotReady { why }.into());
+                }
+            }
         }
     }
 

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::super::raft::ELECTION_TIMEOUT_MIN_MS;
+use super::super::raft::PROBE_AFTER;
 use super::super::{
     AdministrationError, ChangeError, Epoch, LeaderStatus, LogOptions, MemberState, ReplicatedStore, Store,
 };
@@ -17,7 +17,7 @@ use super::put;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// No follower starts an election before this timeout.
-const SHORTEST_ELECTION_TIMEOUT: Duration = Duration::from_millis(ELECTION_TIMEOUT_MIN_MS);
+const SHORTEST_ELECTION_TIMEOUT: Duration = PROBE_AFTER;
 
 /// A background task that commits commands on the elected master until it is stopped.
 struct Writer {

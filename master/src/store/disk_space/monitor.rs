@@ -104,7 +104,9 @@ impl DiskSpaceMonitor {
             latest.send_replace(room);
             let leads = *self.group.leads().borrow();
             leads_since = leads.then(|| leads_since.unwrap_or_else(Instant::now));
-            self.update_shortage(leads_since.is_some_and(|since| since.elapsed() > self.active_window));
+            self.update_shortage(
+                leads_since.is_some_and(|since| since.elapsed() > self.group.extend_timeout(self.active_window)),
+            );
             has_space &= self.shortage.borrow().is_none();
         }
     }

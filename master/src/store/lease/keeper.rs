@@ -2,6 +2,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::ids::ClusterId;
+use cairn_proto::transport::CALL_TIMEOUT;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 use tonic::async_trait;
@@ -100,7 +101,8 @@ impl<S: LeaseStore> LeaseKeeper<S> {
     /// leadership may change.
     async fn propose(&mut self, proposal: LeaseProposal) {
         let command = self.command(proposal);
-        let limit = self.holder.options.period;
+        // A slow commit must be measured. A release goes to another master, which may have failed.
+        let limit = if proposal.action == LeaseAction::Release { proposal.period } else { CALL_TIMEOUT };
         let result = {
             let response = self.store.write_lease(command, limit);
             tokio::pin!(response);
@@ -138,7 +140,7 @@ impl<S: LeaseStore> LeaseKeeper<S> {
         self.publish_status(self.lease.leader_status(Instant::now()));
         let Some(proposal) = proposal else { return };
         let command = self.command(proposal);
-        let result = match self.store.write_lease(command, self.holder.options.period).await {
+        let result = match self.store.write_lease(command, proposal.period).await {
             Ok(()) => {
                 tracing::info!(epoch = proposal.epoch.0, "released the leader lease");
                 ProposalResult::Applied
@@ -175,7 +177,7 @@ impl<S: LeaseStore> LeaseKeeper<S> {
             (LeaseAction::Extend | LeaseAction::Release, Some(record)) => record.start_at_ms,
             (LeaseAction::Acquire, _) | (_, None) => now_ms,
         };
-        let period_ms = u64::try_from(self.holder.options.period.as_millis()).unwrap_or(u64::MAX);
+        let period_ms = u64::try_from(proposal.period.as_millis()).unwrap_or(u64::MAX);
         let end_at_ms = match proposal.action {
             LeaseAction::Release => start_at_ms,
             // A wall clock that jumped back must not make a held lease look released.
@@ -190,7 +192,7 @@ impl<S: LeaseStore> LeaseKeeper<S> {
             version: seen.map_or(1, |record| record.version + 1),
             master: self.holder.master,
             address: self.holder.address.clone(),
-            period: self.holder.options.period,
+            period: proposal.period,
         }
     }
 }

@@ -34,7 +34,7 @@ pub(crate) struct LeaseRecord {
     pub(crate) master: u64,
     /// The holder's `host:port`.
     pub(crate) address: String,
-    /// The holder's configured lease period, or zero if the writer did not record it.
+    /// The period that the holder has chosen, or zero if the writer did not record it.
     pub(crate) period: Duration,
 }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::period::{CommitTimes, serving_time};
 use super::{AppliedLease, Incarnation};
 use crate::store::{Epoch, LeaderStatus, LeaseOptions};
 
@@ -23,6 +24,8 @@ pub(crate) struct LeaseStateMachine {
     /// Whether this master is the Raft leader. Only the Raft leader acquires and holds the lease.
     leads: bool,
     stopping: bool,
+    /// The durations of the writes since this master became the Raft leader.
+    commit_times: CommitTimes,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -58,6 +61,7 @@ pub(crate) struct LeaseProposal {
     pub(crate) replaces: Option<u64>,
     /// Time of the proposal. The lease period starts here.
     pub(crate) proposed_at: Instant,
+    pub(crate) period: Duration,
 }
 
 /// The kind of a lease write.
@@ -86,7 +90,8 @@ impl LeaseStateMachine {
     /// Creates the state for a process that starts at `now` and finds the lease `seen` in its store.
     pub(crate) fn new(me: Incarnation, options: LeaseOptions, seen: Option<AppliedLease>, now: Instant) -> Self {
         let seen = seen.map(|seen| AppliedLease { seen_at: now, ..seen });
-        Self { me, options, seen, held: None, attempt: None, next_proposal_at: now, leads: false, stopping: false }
+        let (held, attempt, commit_times) = Default::default();
+        Self { me, options, seen, held, attempt, next_proposal_at: now, leads: false, stopping: false, commit_times }
     }
 
     /// Records whether this master is the Raft leader. Losing Raft leadership ends the held lease immediately.
@@ -94,6 +99,7 @@ impl LeaseStateMachine {
         if self.leads && !leads {
             self.end(now);
             self.next_proposal_at = now;
+            self.commit_times = CommitTimes::default();
         }
         self.leads = leads;
     }
@@ -102,17 +108,17 @@ impl LeaseStateMachine {
     pub(crate) fn observe(&mut self, seen: Option<AppliedLease>) {
         let mine = seen.as_ref().filter(|seen| seen.record.is_held_by(self.me) && !seen.record.is_released());
         let epoch = mine.map(|seen| seen.record.epoch);
+        self.seen = seen;
         if let Some((attempted, proposed_at)) = self.attempt {
             if epoch == Some(attempted) {
                 self.hold(attempted, proposed_at);
-            } else if seen.as_ref().is_some_and(|seen| seen.record.epoch >= attempted) {
+            } else if self.seen.as_ref().is_some_and(|seen| seen.record.epoch >= attempted) {
                 self.attempt = None;
             }
         }
         if self.held.is_some_and(|held| epoch != Some(held.epoch)) {
             self.held = None;
         }
-        self.seen = seen;
     }
 
     /// Stops acquiring and extending the lease, for shutdown.
@@ -122,6 +128,9 @@ impl LeaseStateMachine {
 
     /// Records the outcome of a proposal. If the write applied, the caller must call `observe` first.
     pub(crate) fn record_result(&mut self, proposal: LeaseProposal, result: ProposalResult, now: Instant) {
+        if self.leads && proposal.action != LeaseAction::Release && result != ProposalResult::Refused {
+            self.commit_times.record(now.saturating_duration_since(proposal.proposed_at));
+        }
         match (proposal.action, result) {
             (LeaseAction::Acquire | LeaseAction::Extend, ProposalResult::Applied) => {
                 let in_time =
@@ -152,13 +161,16 @@ impl LeaseStateMachine {
         }
     }
 
-    /// Returns the actions due at `now`. Must not be called while a proposal is in flight.
-    pub(crate) fn step(&self, now: Instant) -> Step {
+    /// Returns the actions due at `now`. Must not be called while a proposal is in flight. The caller must publish
+    /// the status before it sends the proposal.
+    pub(crate) fn step(&mut self, now: Instant) -> Step {
         let leader_status = self.leader_status(now);
         match self.proposal_due(now) {
             Some((at, proposal)) if at <= now => {
-                let proposal = LeaseProposal { proposed_at: now, ..proposal };
-                Step { wake_at: self.next_change(now), leader_status, proposal: Some(proposal) }
+                // Contenders wait only for the period of the latest record, which may be shorter than the current one.
+                self.end(now + serving_time(self.options, proposal.period));
+                let proposal = Some(LeaseProposal { proposed_at: now, ..proposal });
+                Step { wake_at: self.next_change(now), leader_status: self.leader_status(now), proposal }
             }
             Some((at, _)) => {
                 let wake_at = self.next_change(now).map_or(at, |change| change.min(at));
@@ -173,7 +185,8 @@ impl LeaseStateMachine {
         self.end(now);
         let held = self.held?;
         let replaces = self.seen.as_ref().map(|seen| seen.version);
-        Some(LeaseProposal { action: LeaseAction::Release, epoch: held.epoch, replaces, proposed_at: now })
+        let (action, period) = (LeaseAction::Release, self.next_period());
+        Some(LeaseProposal { action, epoch: held.epoch, replaces, proposed_at: now, period })
     }
 
     /// Returns whether this master is elected at `now`.
@@ -193,16 +206,17 @@ impl LeaseStateMachine {
         })
     }
 
-    /// Expires the held lease at `now`.
-    fn end(&mut self, now: Instant) {
+    /// Expires the held lease no later than `at`.
+    fn end(&mut self, at: Instant) {
         if let Some(held) = &mut self.held {
-            held.until = held.until.min(now);
+            held.until = held.until.min(at);
         }
     }
 
-    /// Records an acquired or extended lease. The lease gains no time if Raft leadership was lost meanwhile.
+    /// Records that the observed lease was acquired or extended. It gains no time if Raft leadership was lost meanwhile.
     fn hold(&mut self, epoch: Epoch, proposed_at: Instant) {
-        let until = if self.leads { proposed_at + self.options.period } else { proposed_at };
+        let period = self.seen.as_ref().filter(|_| self.leads).map_or_default(|seen| self.period_of(seen));
+        let until = proposed_at + serving_time(self.options, period);
         let until = self.held.filter(|held| held.epoch == epoch).map_or(until, |held| held.until.max(until));
         self.held = Some(HeldLease { epoch, until });
         self.attempt = None;
@@ -215,9 +229,13 @@ impl LeaseStateMachine {
         (alive && other).then(|| seen.record.address.clone())
     }
 
-    /// Returns the period of an observed lease. The holder's configuration applies, not this master's.
+    /// Returns the period of an observed lease. The holder has chosen it.
     fn period_of(&self, seen: &AppliedLease) -> Duration {
         if seen.record.period.is_zero() { self.options.period } else { seen.record.period }
+    }
+
+    fn next_period(&self) -> Duration {
+        self.commit_times.period(self.options, self.seen.as_ref().map_or_default(|seen| seen.record.period))
     }
 
     fn contender_wait(&self, seen: &AppliedLease) -> Duration {
@@ -245,7 +263,7 @@ impl LeaseStateMachine {
             }
         };
         let replaces = self.seen.as_ref().map(|seen| seen.version);
-        Some((at, LeaseProposal { action, epoch, replaces, proposed_at: at }))
+        Some((at, LeaseProposal { action, epoch, replaces, proposed_at: at, period: self.next_period() }))
     }
 
     /// Returns the earliest time at which this process may acquire a lease that it does not hold.

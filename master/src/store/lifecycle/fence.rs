@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_proto::transport::CALL_TIMEOUT;
 use cairn_proto::wire::MemberStanding;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -24,7 +25,8 @@ use crate::store::{Group, Introduction, Rival};
 use connections::Connections;
 use verdict::{Exclusion, OwnFacts};
 
-/// Time for the other masters to respond. A host that is down delays this master's first vote by this much.
+/// Time for the other masters to respond on a fast network. A host that is down delays this master's first vote by this
+/// much.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval between rounds that nothing has asked for.
 const ROUND_INTERVAL: Duration = Duration::from_secs(5);
@@ -67,13 +69,13 @@ impl Fence {
                 }
             };
             let compared = tokio::select! {
-                compared = self.compare(&connections, start + ROUND_TIMEOUT) => compared,
+                compared = self.compare(&connections, start) => compared,
                 () = new_sender => continue,
             };
             if let Err((exclusion, witnesses)) = compared {
                 if matches!(exclusion, Exclusion::RevertedQuorum { .. }) {
                     // The other masters of that quorum need this one's response to reach the same verdict.
-                    sleep(ROUND_TIMEOUT).await;
+                    sleep(peers.extend_timeout(ROUND_TIMEOUT)).await;
                 }
                 return Expulsion { why: exclusion.to_string(), witnesses };
             }
@@ -95,7 +97,7 @@ impl Fence {
     }
 
     /// Queries all known addresses, and updates the gate after each response. An error has the responders' addresses.
-    async fn compare(&self, connections: &Connections, deadline: Instant) -> Result<(), (Exclusion, Vec<String>)> {
+    async fn compare(&self, connections: &Connections, start: Instant) -> Result<(), (Exclusion, Vec<String>)> {
         let members = self.group.members(Duration::ZERO);
         if members.is_empty() && self.state.cluster().borrow().is_none() {
             // The bootstrap task checks the id of a new master.
@@ -108,22 +110,28 @@ impl Fence {
         let own = &Introduction { cluster: *self.state.cluster().borrow(), grouped: true, ..self.own.clone() };
         let mut queries = FuturesUnordered::new();
         for address in &addresses {
-            let query = timeout_at(deadline, connections.introduce(&self.peers, address, own));
-            queries.push(async move { (address, query.await) });
+            queries.push(async move { (address, connections.introduce(&self.peers, address, own).await) });
         }
+        let usual_time = self.peers.extend_timeout(ROUND_TIMEOUT);
+        // A master that has just started has not measured its links. It needs another one for a quorum anyway, so it
+        // waits for the first response, and gives the others as long again.
+        let mut deadline = start + if self.group.voter_ids().len() > 1 { CALL_TIMEOUT } else { usual_time };
+        let mut pending: BTreeSet<&String> = addresses.iter().collect();
         let (mut responses, mut rivals) = (Vec::<PeerResponse>::new(), Vec::<Rival>::new());
-        while let Some((address, response)) = queries.next().await {
+        while let Ok(Some((address, response))) = timeout_at(deadline, queries.next()).await {
             // Most of the addresses are unused, and a forwarded port leads to a master that also responds elsewhere.
-            let Ok(Ok(response)) = response else {
-                self.peers.gate.forget_caller(address);
-                continue;
-            };
+            let Ok(response) = response else { continue };
+            pending.remove(address);
             let disk = response.introduction.disk;
             if disk != own.disk && responses.iter().all(|known| known.introduction.disk != disk) {
+                deadline = deadline.min(start + usual_time.max(2 * start.elapsed()));
                 responses.push(response);
                 let witnesses = || responses.iter().map(|peer| peer.introduction.member.address.clone()).collect();
                 rivals.extend(self.judge(&responses).await.map_err(|exclusion| (exclusion, witnesses()))?);
             }
+        }
+        for address in pending {
+            self.peers.gate.forget_caller(address);
         }
         rivals.sort_by_key(|rival| (Reverse(rival.applied_index), rival.member.id));
         self.peers.gate.rivals.send_if_modified(|known| std::mem::replace(known, rivals) != *known);

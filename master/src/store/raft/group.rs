@@ -8,13 +8,15 @@ use openraft::errors::{Fatal, InitializeError, RaftError};
 use openraft::network::{NetSnapshot, RaftNetworkFactory};
 use openraft::raft::ReadPolicy;
 use openraft::{Config, Instant, ServerState, Snapshot};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::super::{Member, MemberRole, MemberState, MemberStatus, STATE_FORMAT};
 use super::catch_up::CAUGHT_UP_LAG_ENTRIES;
 use super::convert::{vote_from_wire, vote_to_wire};
-use super::pacer;
+use super::election_timer::ElectionTimer;
+use super::leader_contact::LeaderContact;
 use super::peers::REPORT_LIFETIME;
 use super::rpc_convert::{
     append_from_wire, append_response_to_wire, last_log_id, snapshot_meta_from_wire, transfer_from_wire,
@@ -25,7 +27,7 @@ use super::snapshot::SnapshotFiles;
 use super::write_timer::WriteTimer;
 use super::{InvalidMessage, LogStore, Network, Peer, Peers, QuorumLossGate, Raft, StateMachine, Types};
 
-/// Maximum wait for the successor after a leadership transfer.
+/// Maximum wait for the successor after a leadership transfer, on a fast network.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Interval between checks for a fatal error of a Raft core that cannot finish stopping, because its disk hangs.
@@ -39,6 +41,7 @@ pub(crate) struct Group {
     pub(super) peers: Arc<Peers>,
     pub(super) change_lock: Arc<tokio::sync::Mutex<()>>,
     leader_watch: LeaderWatch,
+    leader_contact: Arc<Mutex<LeaderContact>>,
     pub(super) log_write: WriteTimer,
 }
 
@@ -104,7 +107,7 @@ pub(crate) enum RequestError {
 
 impl Group {
     /// Starts Raft, which calls no election unless it `campaigns`. Also returns the task that tracks leader changes
-    /// and runs the timers.
+    /// and runs the election timer.
     pub(crate) async fn start(
         me: u64,
         limits: LogLimits,
@@ -113,7 +116,7 @@ impl Group {
         log: LogStore,
         state: StateMachine,
     ) -> Result<(Self, JoinHandle<()>), StartError> {
-        let quorum_gate = Arc::new(QuorumLossGate::new(log.write_timer()));
+        let quorum_gate = Arc::new(QuorumLossGate::new(log.write_timer(), Arc::clone(&peers)));
         let network = Network::new(me, Arc::clone(&peers), Arc::clone(&quorum_gate));
         let (group, watching) = Self::start_with_network(network, me, limits, campaigns, peers, log, state).await?;
         quorum_gate.follow(&group.raft);
@@ -131,13 +134,14 @@ impl Group {
         state: StateMachine,
     ) -> Result<(Self, JoinHandle<()>), StartError>
     where
-        N: RaftNetworkFactory<Types, Network: NetSnapshot<Types, SnapshotData = Arc<SnapshotFiles>>>,
+        N: RaftNetworkFactory<Types, Network: NetSnapshot<Types, SnapshotData = Arc<SnapshotFiles>>> + Clone,
     {
         let config = config(limits).map_err(|error| StartError::storage(&error))?;
         let config = Config { enable_elect: campaigns, ..config };
         let log_write = log.write_timer();
-        let raft =
-            Raft::new(me, Arc::new(config), network, log, state).await.map_err(|error| StartError::storage(&error))?;
+        let raft = Raft::new(me, Arc::new(config), network.clone(), log, state)
+            .await
+            .map_err(|error| StartError::storage(&error))?;
         // openraft takes a snapshot at the start and counts the next interval from it, but does not purge the log. The
         // log of a master that restarts in every interval would grow without limit.
         let snapshot = raft.with_raft_state(|state| state.snapshot_meta.last_log_id).await;
@@ -145,8 +149,14 @@ impl Group {
         if let Some(upto) = snapshot.and_then(|last| last.index.checked_sub(limits.kept_log)) {
             raft.trigger().purge_log(upto).await.map_err(|error| StartError::storage(&error))?;
         }
-        let (leader_watch, watching) = LeaderWatch::watch(&raft);
-        Ok((Self { raft, me, peers, change_lock: Arc::default(), leader_watch, log_write }, watching))
+        let ((leader_watch, watching), leader_contact) = (LeaderWatch::watch(&raft), Arc::default());
+        let contact = Arc::clone(&leader_contact);
+        let timer = ElectionTimer { raft: raft.clone(), me, network, peers: Arc::clone(&peers), contact };
+        let timer = timer.run(leader_watch.leads.clone());
+        let task = cairn_proto::spawn(async move {
+            tokio::join!(watching, timer);
+        });
+        Ok((Self { raft, me, peers, change_lock: Arc::default(), leader_watch, leader_contact, log_write }, task))
     }
 
     /// Returns true if this master's log or vote shows that it has belonged to a group.
@@ -167,6 +177,11 @@ impl Group {
     /// Returns this master's Raft id.
     pub(crate) fn me(&self) -> u64 {
         self.me
+    }
+
+    /// Returns the timeout for a wait on other masters that is limited to `timeout` on a fast network.
+    pub(crate) fn extend_timeout(&self, timeout: Duration) -> Duration {
+        self.peers.extend_timeout(timeout)
     }
 
     /// Returns the index for a linearizable read, or `None` unless a quorum confirms this master's leadership. Does not
@@ -215,8 +230,10 @@ impl Group {
         }
     }
 
-    /// Returns the status of each member. A member is active if it responded within `active_window`.
+    /// Returns the status of each member. A member is active if it responded within `active_window`, which slow links
+    /// extend.
     pub(crate) fn members(&self, active_window: Duration) -> Vec<MemberStatus> {
+        let active_window = self.peers.extend_timeout(active_window);
         let metrics = self.raft.metrics().borrow_watched().clone();
         let leader = metrics.current_leader;
         let received = |id: u64| match &metrics.heartbeat {
@@ -318,7 +335,7 @@ impl Group {
             return false;
         }
         let me = self.me;
-        let taken = self.raft.wait(Some(TRANSFER_TIMEOUT));
+        let taken = self.raft.wait(Some(self.peers.extend_timeout(TRANSFER_TIMEOUT)));
         taken.metrics(|metrics| metrics.current_leader.is_some_and(|id| id != me), "leadership transfer").await.is_ok()
     }
 
@@ -371,6 +388,7 @@ impl Group {
         let room = if reports { self.peers.disk_space_of(self.me) } else { None };
         let request = append_from_wire(request)?;
         let last = last_log_id(&request);
+        self.leader_contact.lock().record_request(request.vote, tokio::time::Instant::now());
         let response = self.raft.append_entries(request).await.map_err(stopped)?;
         let program = if room.is_some() { build_version().to_owned() } else { String::new() };
         let encryption = if room.is_some() { self.peers.encryption_of(self.me).into() } else { 0 };
@@ -387,8 +405,18 @@ impl Group {
     }
 
     pub(crate) async fn vote(&self, request: wire::VoteRequest) -> Result<wire::VoteResponse, RequestError> {
+        if *self.leader_watch.leads.borrow() && self.log_write.is_overdue(std::time::Instant::now()) {
+            // The followers that probe this leader must replace it.
+            return Err(stopped("a write to its log hangs"));
+        }
         let own = self.raft.metrics().borrow_watched().vote;
         let checked = vote_request_from_wire(&request, own)?;
+        let silence = self.leader_contact.lock().silence(own, tokio::time::Instant::now());
+        if checked.leadership_transfer_from.is_none() && silence.has_leader(self.me) {
+            // openraft no longer protects a leader that this master has once given up on.
+            let unchanged = self.raft.pre_vote(checked).await.map_err(stopped)?;
+            return Ok(wire::VoteResponse { granted: false, ..vote_response_to_wire(&unchanged) });
+        }
         let response = if request.pre_vote { self.raft.pre_vote(checked).await } else { self.raft.vote(checked).await };
         Ok(vote_response_to_wire(&response.map_err(stopped)?))
     }
@@ -417,11 +445,11 @@ impl Group {
 }
 
 impl LeaderWatch {
-    fn watch(raft: &Raft) -> (Self, JoinHandle<()>) {
+    /// Also returns the future that updates the channels until Raft stops.
+    fn watch(raft: &Raft) -> (Self, impl Future<Output = ()> + use<>) {
         let mut metrics = raft.server_metrics();
         let (leads_sender, leads) = watch::channel(false);
         let (leader_sender, leader) = watch::channel(None);
-        let pacing = pacer::run(raft.clone(), leads.clone());
         let watching = async move {
             loop {
                 let (now_leads, now_leader) = {
@@ -437,10 +465,7 @@ impl LeaderWatch {
                 }
             }
         };
-        let task = cairn_proto::spawn(async move {
-            tokio::join!(watching, pacing);
-        });
-        (Self { leads, leader }, task)
+        (Self { leads, leader }, watching)
     }
 }
 

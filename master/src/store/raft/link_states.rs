@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Time for which calls must fail before that is logged. Single heartbeats time out on any busy machine.
+/// Time for which calls must fail before that is logged. A restart or a reconnect fails single calls.
 const REPORT_AFTER: Duration = Duration::from_secs(2);
 
 /// The class of traffic on a connection. Each class has its own connection, so that a snapshot cannot delay a

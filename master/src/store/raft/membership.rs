@@ -18,11 +18,11 @@ use super::group::Group;
 use super::stored_group::StoredGroup;
 use super::{Peer, StoredMembership, Types};
 
-/// A learner is promoted only if it responded within this time.
+/// A learner is promoted only if it responded within this time, which slow links extend.
 const PROMOTION_ACTIVE_WINDOW: Duration = Duration::from_secs(1);
 /// Pause between checks while the group has a learner or a joint membership.
 const RECONCILE_PAUSE: Duration = Duration::from_millis(100);
-/// Timeout after which a membership change is reported as unfinished.
+/// Timeout after which a membership change is reported as unfinished, on a fast network.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Error from a membership change.
@@ -127,7 +127,8 @@ impl Group {
         active_window: Duration,
         enough: impl Fn(&BTreeSet<u64>) -> bool,
     ) -> BTreeSet<u64> {
-        let (mut metrics, deadline) = (self.raft.metrics(), tokio::time::Instant::now() + active_window);
+        let deadline = tokio::time::Instant::now() + self.peers.extend_timeout(active_window);
+        let mut metrics = self.raft.metrics();
         loop {
             let active_members = self.active_members(active_window);
             if enough(&active_members) || !matches!(timeout_at(deadline, metrics.changed()).await, Ok(Ok(()))) {
@@ -193,11 +194,11 @@ impl Group {
         let matched = metrics.replication.unwrap_or_default();
         let learners = membership.membership().non_write_voter_ids();
         let received = metrics.heartbeat.unwrap_or_default();
+        let active_window = self.peers.extend_timeout(PROMOTION_ACTIVE_WINDOW);
         let caught_up = |id: &u64| {
             let matched = matched.get(id).and_then(|log_id| log_id.as_ref()).map(|log_id| log_id.index);
             let near = matched.is_some_and(|matched| last.saturating_sub(matched) <= CAUGHT_UP_LAG_ENTRIES);
-            let lives =
-                received.get(id).and_then(Option::as_ref).is_some_and(|at| at.elapsed() < PROMOTION_ACTIVE_WINDOW);
+            let lives = received.get(id).and_then(Option::as_ref).is_some_and(|at| at.elapsed() < active_window);
             near && lives
         };
         let ready: BTreeSet<u64> = learners.filter(caught_up).collect();
@@ -247,7 +248,7 @@ impl Group {
             self.wait_for_first_commit().await;
             self.raft.change_membership_if(change, retain, [unchanged]).await
         };
-        match timeout(CHANGE_TIMEOUT, request).await {
+        match timeout(self.peers.extend_timeout(CHANGE_TIMEOUT), request).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => {
                 Err(ChangeError::NotLeading { leader: self.leader_address() })

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_proto::transport::{InvalidAddress, MessageStream};
+use cairn_proto::transport::{CALL_TIMEOUT, InvalidAddress, MessageStream};
 use cairn_proto::wire::raft_client::RaftClient;
 use cairn_proto::{Refusal, older_release, wire};
 use futures_util::Stream;
@@ -19,6 +19,7 @@ use openraft::raft::{
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
 
@@ -30,23 +31,19 @@ use super::rpc_convert::{
     append_response_from_wire, append_to_wire, snapshot_meta_to_wire, snapshot_response_from_wire, transfer_to_wire,
     vote_request_to_wire, vote_response_from_wire,
 };
-use super::settings::HEARTBEAT_TIMEOUT;
 use super::snapshot::{RaftSnapshot, SnapshotFiles};
+use super::snapshot_pacer::paced;
 use super::snapshot_sender::{STALL_TIMEOUT, pieces, verify_and_list_files, wait_for_stall};
 use super::{Peer, QuorumLossGate, Types, Vote};
 use crate::store::OLDEST_STATE_FORMAT;
 
-/// Base timeout for a follower to persist entries. It exceeds the heartbeat interval, so that a slow disk does not
-/// cause repeated retransmission.
-const APPEND_DEADLINE: Duration = Duration::from_secs(2);
-/// Timeout for the request that precedes a snapshot.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Extra timeout per byte sent, equivalent to 100 KB/s. After a timeout, the whole request is resent.
+/// Extra timeout per byte of entries, equivalent to 100 KB/s. After a timeout, the whole request is resent.
 const APPEND_TIME_PER_BYTE: Duration = Duration::from_micros(10);
 
 pub(super) type AppendOutcome = Result<AppendResult<Types>, RPCError<Types>>;
 
 /// The openraft network factory, which creates one [`PeerClient`] per peer.
+#[derive(Clone)]
 pub(crate) struct Network {
     me: u64,
     peers: Arc<Peers>,
@@ -68,6 +65,13 @@ pub(crate) struct PeerClient {
     /// The open append stream. Dropped after any failed request.
     appends: Option<AppendStream>,
     confirmed: Arc<Confirmations>,
+}
+
+/// One call. Others may fail and change the peer's address while it runs, so it keeps the address that it has tried.
+struct Attempt {
+    action: RPCTypes,
+    class: TrafficClass,
+    address: String,
 }
 
 /// Error from an RPC to another master.
@@ -122,27 +126,34 @@ impl PeerClient {
         deadline: Duration,
         call: impl Future<Output = Result<T, CallError>>,
     ) -> Result<T, RPCError<Types>> {
-        let response =
-            tokio::time::timeout(deadline, call).await.map_err(|_| self.timed_out(action, class, deadline))?;
-        let response = response.map_err(|error| self.failed(action, class, deadline, &error))?;
+        let (attempt, started) = (self.attempt(action, class), Instant::now());
+        let response = tokio::time::timeout(deadline, call).await.map_err(|_| self.timed_out(&attempt, deadline))?;
+        let response = response.map_err(|error| self.failed(&attempt, deadline, &error))?;
         self.peers.record_success(self.target, class);
+        if class == TrafficClass::Control {
+            self.peers.record_round_trip(self.target, started.elapsed());
+        }
         Ok(response)
     }
 
-    fn timed_out(&self, action: RPCTypes, class: TrafficClass, timeout: Duration) -> RPCError<Types> {
-        self.peers.record_failure(self.target, class, &format_args!("no response within {timeout:?}"));
-        self.peers.drop_stalled_connection(self.target, class);
-        RPCError::Timeout(Timeout { action, id: self.me, target: self.target, timeout })
+    fn attempt(&self, action: RPCTypes, class: TrafficClass) -> Attempt {
+        Attempt { action, class, address: self.peers.address(self.target, &self.peer.address) }
     }
 
-    fn failed(&self, action: RPCTypes, class: TrafficClass, deadline: Duration, error: &CallError) -> RPCError<Types> {
+    fn timed_out(&self, Attempt { action, class, address }: &Attempt, timeout: Duration) -> RPCError<Types> {
+        self.peers.record_failure(self.target, address, *class, &format_args!("no response within {timeout:?}"));
+        self.peers.drop_stalled_connection(self.target, *class);
+        RPCError::Timeout(Timeout { action: *action, id: self.me, target: self.target, timeout })
+    }
+
+    fn failed(&self, attempt: &Attempt, deadline: Duration, error: &CallError) -> RPCError<Types> {
         if let CallError::Status(status) = error {
-            self.peers.check_refusal(self.target, class, status);
+            self.peers.check_refusal(self.target, attempt.class, status);
             if status.code() == Code::DeadlineExceeded {
-                return self.timed_out(action, class, deadline);
+                return self.timed_out(attempt, deadline);
             }
         }
-        self.peers.record_failure(self.target, class, error);
+        self.peers.record_failure(self.target, &attempt.address, attempt.class, error);
         RPCError::Unreachable(Unreachable::new(error))
     }
 
@@ -212,11 +223,9 @@ impl PeerClient {
         &self,
         request: VoteRequest<Types>,
         pre_vote: bool,
-        option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let deadline = option.soft_ttl();
         let message = vote_request_to_wire(&request, self.header(), pre_vote);
-        self.call((RPCTypes::Vote, TrafficClass::Control), deadline, async {
+        self.call((RPCTypes::Vote, TrafficClass::Control), CALL_TIMEOUT, async {
             let mut client = self.peers.client(self.target, &self.peer.address, TrafficClass::Control)?;
             let response = client.vote(message).await?;
             Ok(vote_response_from_wire(&response.into_inner())?)
@@ -240,12 +249,13 @@ impl PeerClient {
         vote: &Vote,
         snapshot: RaftSnapshot,
     ) -> Result<SnapshotResponse<Types>, RPCError<Types>> {
-        let (action, class) = (RPCTypes::InstallSnapshot, TrafficClass::Snapshot);
-        let failed = |error: &CallError| self.failed(action, class, STALL_TIMEOUT, error);
+        let class = TrafficClass::Snapshot;
+        let attempt = self.attempt(RPCTypes::InstallSnapshot, class);
+        let failed = |error: &CallError| self.failed(&attempt, STALL_TIMEOUT, error);
         let (meta, snapshot) = (snapshot.meta, snapshot.snapshot);
         // Verification reads the whole state and keeps the log, which an absent master must not cause.
-        let probed = tokio::time::timeout(PROBE_TIMEOUT, self.probe(vote, &snapshot)).await;
-        let kept = probed.map_err(|_| self.timed_out(action, class, PROBE_TIMEOUT))?.map_err(|error| failed(&error))?;
+        let probed = tokio::time::timeout(CALL_TIMEOUT, self.probe(vote, &snapshot)).await;
+        let kept = probed.map_err(|_| self.timed_out(&attempt, CALL_TIMEOUT))?.map_err(|error| failed(&error))?;
         let transfer = snapshot.send();
         let header = wire::SnapshotHeader {
             header: Some(self.header()),
@@ -261,21 +271,21 @@ impl PeerClient {
         catch_ups.record_transfer(self.target, progress.clone(), snapshot.total_bytes());
         let sending = async {
             let mut client = self.peers.client(self.target, &self.peer.address, class)?;
-            let response = client.install_snapshot(stream).await?;
+            let response = client.install_snapshot(paced(stream, self.peers.round_trips_to(self.target))).await?;
             self.peers.record_success(self.target, class);
             Ok(snapshot_response_from_wire(&response.into_inner())?)
         };
         let sent = tokio::select! {
             sent = sending => sent.map_err(|error: CallError| (error.to_string(), failed(&error))),
             limit = wait_for_stall(progress, &snapshot) => {
-                Err((format!("no progress for {limit:?}"), self.timed_out(action, class, limit)))
+                Err((format!("no progress for {limit:?}"), self.timed_out(&attempt, limit)))
             }
         };
         catch_ups.end_transfer(self.target, sent.as_ref().err().map(|(why, _)| why.clone()));
         // After a failure, the snapshot stays so that the next attempt can resume it. A peer that has refused it has
         // nothing to resume, and must not make this master keep its log.
         let has_nothing = sent.is_err()
-            && matches!(tokio::time::timeout(PROBE_TIMEOUT, self.probe(vote, &snapshot)).await, Ok(Ok(None)));
+            && matches!(tokio::time::timeout(CALL_TIMEOUT, self.probe(vote, &snapshot)).await, Ok(Ok(None)));
         if !has_nothing {
             catch_ups.begin(self.target, transfer);
         }
@@ -305,7 +315,7 @@ impl RaftNetworkV2<Types> for PeerClient {
                 .record_progress(self.target, committed.saturating_sub(self.confirmed_index(request.vote)));
             return Ok(response);
         }
-        let asking = self.call((RPCTypes::AppendEntries, TrafficClass::Control), HEARTBEAT_TIMEOUT, async {
+        let asking = self.call((RPCTypes::AppendEntries, TrafficClass::Control), CALL_TIMEOUT, async {
             let mut client = self.peers.client(self.target, &self.peer.address, TrafficClass::Control)?;
             let mut response = client.append_entries(message).await?.into_inner();
             self.check_release(&response)?;
@@ -337,17 +347,17 @@ impl RaftNetworkV2<Types> for PeerClient {
     async fn vote(
         &mut self,
         request: VoteRequest<Types>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.request_vote(request, false, option).await
+        self.request_vote(request, false).await
     }
 
     async fn pre_vote(
         &mut self,
         request: VoteRequest<Types>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.request_vote(request, true, option).await
+        self.request_vote(request, true).await
     }
 
     async fn full_snapshot(
@@ -367,12 +377,11 @@ impl RaftNetworkV2<Types> for PeerClient {
     async fn transfer_leader(
         &mut self,
         request: TransferLeaderRequest<Types>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
-        let deadline = option.soft_ttl();
         let message = transfer_to_wire(&request, self.header());
         let accepted = self
-            .call((RPCTypes::TransferLeader, TrafficClass::Control), deadline, async {
+            .call((RPCTypes::TransferLeader, TrafficClass::Control), CALL_TIMEOUT, async {
                 let mut client = self.peers.client(self.target, &self.peer.address, TrafficClass::Control)?;
                 let response = client.transfer_leader(message).await?;
                 Ok(response.into_inner().accepted)
@@ -388,7 +397,7 @@ impl RaftNetworkV2<Types> for PeerClient {
 
 /// Returns the timeout for an append request of the given size.
 fn append_deadline(bytes: usize) -> Duration {
-    APPEND_DEADLINE + APPEND_TIME_PER_BYTE * u32::try_from(bytes).unwrap_or(u32::MAX)
+    CALL_TIMEOUT + APPEND_TIME_PER_BYTE * u32::try_from(bytes).unwrap_or(u32::MAX)
 }
 
 /// Number of requests in flight. Each request waits for its response.
@@ -431,7 +440,7 @@ mod tests {
 
     #[test]
     fn append_deadline_grows_with_request_size() {
-        assert_eq!(append_deadline(0), Duration::from_secs(2));
+        assert_eq!(append_deadline(0), super::CALL_TIMEOUT);
         assert!(append_deadline(4 << 20) > Duration::from_secs(40));
     }
 }

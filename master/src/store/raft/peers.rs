@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::ids::{ClusterId, MasterId};
-use cairn_proto::transport::{Connector, DirectChannel, InvalidAddress, Liveness, channel};
+use cairn_proto::transport::{
+    Connector, DirectChannel, InvalidAddress, Liveness, RESPONSE_TIMEOUT, RecentDelay, channel, round_trips,
+};
 use cairn_proto::wire::raft_client::RaftClient;
 use cairn_proto::{Refusal, wire};
 use parking_lot::Mutex;
@@ -21,9 +23,9 @@ use super::link_states::{LinkStates, TrafficClass};
 use super::peer_gate::{NOT_COMPARED, PeerGate};
 
 /// Timeout of the `Introduce` RPC.
-const INTRODUCE_DEADLINE: Duration = Duration::from_secs(1);
+const INTRODUCE_DEADLINE: Duration = RESPONSE_TIMEOUT;
 /// Timeout for name resolution and the TCP and TLS handshakes before an `Introduce` RPC.
-const INTRODUCE_CONNECT_DEADLINE: Duration = Duration::from_secs(3);
+const INTRODUCE_CONNECT_DEADLINE: Duration = round_trips(3);
 /// Minimum age at which a connection to the wrong daemon is replaced.
 const REDIAL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -60,6 +62,10 @@ pub(crate) struct Peers {
     failed_addresses: Mutex<HashMap<u64, String>>,
     call_failed: Notify,
     links: Mutex<LinkStates>,
+    /// The round trip to the most distant master that responds.
+    delay: Mutex<RecentDelay>,
+    /// The latest round trip to each master.
+    round_trips: Mutex<HashMap<u64, watch::Sender<Duration>>>,
     pub(super) catch_ups: CatchUps,
 }
 
@@ -127,6 +133,8 @@ impl Peers {
             failed_addresses: Mutex::default(),
             call_failed: Notify::new(),
             links: Mutex::default(),
+            delay: Mutex::default(),
+            round_trips: Mutex::default(),
             catch_ups: CatchUps::default(),
         }
     }
@@ -303,7 +311,7 @@ impl Peers {
 
     /// Returns the address to try next. After a move, either the log or the configuration may be stale, so the
     /// addresses alternate on failure. A master without configured members searches for the right one instead.
-    fn address(&self, target: u64, logged: &str) -> String {
+    pub(super) fn address(&self, target: u64, logged: &str) -> String {
         let (moved, failed_addresses) =
             (self.moved.lock().get(&target).cloned(), self.failed_addresses.lock().get(&target).cloned());
         if self.configured.is_empty() {
@@ -313,13 +321,28 @@ impl Peers {
         known.find(|address| Some(address) != failed_addresses.as_ref()).unwrap_or_else(|| logged.to_owned())
     }
 
-    /// Records that `target` did not respond at the address of this connection. Logs a lasting failure once.
-    pub(super) fn record_failure(&self, target: u64, class: TrafficClass, error: &dyn Display) {
-        let address = self.channels.lock().get(&(target, class)).map(|tried| tried.current.address.clone());
+    /// Records the duration of a small call to `target`.
+    pub(super) fn record_round_trip(&self, target: u64, time: Duration) {
+        self.delay.lock().record(time, Instant::now());
+        self.round_trips.lock().entry(target).or_default().send_replace(time);
+    }
+
+    /// Subscribes to the durations of the small calls to `target`.
+    pub(super) fn round_trips_to(&self, target: u64) -> watch::Receiver<Duration> {
+        self.round_trips.lock().entry(target).or_default().subscribe()
+    }
+
+    /// Returns the timeout for a wait on other masters that is limited to `timeout` on a fast network.
+    pub(crate) fn extend_timeout(&self, timeout: Duration) -> Duration {
+        self.delay.lock().extend(timeout)
+    }
+
+    /// Records that `target` did not respond at `address`. Logs a lasting failure once.
+    pub(super) fn record_failure(&self, target: u64, address: &str, class: TrafficClass, error: &dyn Display) {
         if self.links.lock().record_failure(target, class, Instant::now()) {
             tracing::warn!(master = target, address, traffic = ?class, %error, "calls to a master fail; retrying");
         }
-        self.failed_addresses.lock().extend(address.map(|address| (target, address)));
+        self.failed_addresses.lock().insert(target, address.to_owned());
         self.call_failed.notify_one();
     }
 
@@ -408,8 +431,7 @@ mod tests {
         let peers = Peers::new(1, MasterId::generate(), &[configured], known, Arc::new(TcpConnector));
         for expected in ["configured:1", "logged:1", "configured:1"] {
             assert_eq!(peers.address(2, "logged:1"), expected);
-            peers.client(2, "logged:1", TrafficClass::Control).unwrap();
-            peers.record_failure(2, TrafficClass::Control, &"refused");
+            peers.record_failure(2, expected, TrafficClass::Control, &"refused");
         }
         assert_eq!(peers.address(3, "alone:1"), "alone:1");
     }

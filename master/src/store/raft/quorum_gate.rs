@@ -1,5 +1,5 @@
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use openraft::Instant;
@@ -7,24 +7,20 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::metrics::{RaftDataMetrics, RaftServerMetrics};
 use openraft::type_config::alias::WatchReceiverOf;
 
-use super::settings::{ELECTION_TIMEOUT_MAX_MS, QUORUM_LOSS_PROBE_INTERVAL_MS};
+use super::settings::SILENCE_LIMIT;
 use super::write_timer::WriteTimer;
-use super::{Raft, Types};
-
-/// Time after a leader's last message during which followers refuse to vote for another.
-const FOLLOWER_LEASE: Duration = Duration::from_millis(ELECTION_TIMEOUT_MAX_MS);
-/// Length of each alternating pause and probe phase after quorum loss.
-const PHASE: Duration = Duration::from_millis(QUORUM_LOSS_PROBE_INTERVAL_MS);
+use super::{Peers, Raft, Types};
 
 /// A gate that pauses replication while the leader gets no responses from a quorum, or while its own disk hangs.
 ///
 /// Followers that still receive the leader's messages do not elect another, so a leader that can send but not receive
-/// would block the group. openraft pauses heartbeats on the same schedule, but retransmits unacknowledged entries
-/// indefinitely. A leader whose disk hangs would block the group too, because heartbeats need no disk.
+/// would block the group. openraft's own pause derives from its election timeout, and so suits only the slowest link. A
+/// leader whose disk hangs would block the group too, because heartbeats need no disk.
 pub(crate) struct QuorumLossGate {
     metrics: OnceLock<Metrics>,
     log_write: WriteTimer,
     disk_hung: AtomicBool,
+    peers: Arc<Peers>,
 }
 
 struct Metrics {
@@ -33,8 +29,8 @@ struct Metrics {
 }
 
 impl QuorumLossGate {
-    pub(super) fn new(log_write: WriteTimer) -> Self {
-        Self { metrics: OnceLock::new(), log_write, disk_hung: AtomicBool::new(false) }
+    pub(super) fn new(log_write: WriteTimer, peers: Arc<Peers>) -> Self {
+        Self { metrics: OnceLock::new(), log_write, disk_hung: AtomicBool::new(false), peers }
     }
 
     /// Connects the gate to the metrics of a started Raft instance.
@@ -47,7 +43,8 @@ impl QuorumLossGate {
     pub(super) fn may_send(&self) -> bool {
         let Some(metrics) = self.metrics.get() else { return true };
         let acked_at = metrics.data.borrow_watched().last_quorum_acked;
-        let may_send = !self.disk_hangs() && acked_at.is_none_or(|acked_at| may_send_after(acked_at.elapsed()));
+        let limit = self.peers.extend_timeout(SILENCE_LIMIT);
+        let may_send = !self.disk_hangs() && acked_at.is_none_or(|acked_at| may_send_after(acked_at.elapsed(), limit));
         may_send || metrics.is_sole_voter()
     }
 
@@ -69,40 +66,20 @@ impl Metrics {
     }
 }
 
-/// Returns true if a leader may send, given the time since its last quorum acknowledgement.
-fn may_send_after(since: Duration) -> bool {
-    let Some(over) = since.checked_sub(FOLLOWER_LEASE) else { return true };
-    (over.as_nanos() / PHASE.as_nanos()) % 2 == 1
+/// Returns true if a leader may send, given the time since its last quorum acknowledgement. After the silence `limit`,
+/// it alternately pauses and sends. A pause covers the same limit at the followers, and as much for their election.
+fn may_send_after(since: Duration, limit: Duration) -> bool {
+    let Some(over) = since.checked_sub(limit) else { return true };
+    (over.as_nanos() / (2 * limit).as_nanos()) % 2 == 1
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
-    use super::{FOLLOWER_LEASE, PHASE, may_send_after};
-
-    const MILLISECOND: Duration = Duration::from_millis(1);
-    /// One millisecond before the first pause.
-    const BEFORE_PAUSE: Duration = Duration::from_millis(super::ELECTION_TIMEOUT_MAX_MS - 1);
-
-    #[test]
-    fn leader_with_a_recent_quorum_ack_may_send() {
-        assert!(may_send_after(Duration::ZERO));
-        assert!(may_send_after(BEFORE_PAUSE));
-    }
+    use super::{Duration, may_send_after};
 
     #[test]
     fn leader_without_quorum_alternates_between_silence_and_sending() {
-        assert!(!may_send_after(FOLLOWER_LEASE));
-        assert!(!may_send_after(BEFORE_PAUSE + PHASE));
-        assert!(may_send_after(BEFORE_PAUSE + MILLISECOND + PHASE));
-        assert!(!may_send_after(FOLLOWER_LEASE + 2 * PHASE));
-    }
-
-    #[test]
-    fn pause_is_long_enough_for_election() {
-        // The pause must cover the followers' leader lease, the longest election timeout, and the vote.
-        let votes = Duration::from_millis(200);
-        assert!(PHASE >= FOLLOWER_LEASE + FOLLOWER_LEASE + votes);
+        let may_send = |ms| may_send_after(Duration::from_millis(ms), Duration::from_secs(1));
+        assert_eq!([0, 999, 1000, 2999, 3000, 4999, 5000].map(may_send), [true, true, false, false, true, true, false]);
     }
 }

@@ -2,26 +2,22 @@
 
 use std::time::Duration;
 
-use cairn_proto::transport::SUPPORTED_ROUND_TRIP;
+use cairn_proto::transport::{RESPONSE_TIMEOUT, round_trips};
 use openraft::{Config, ConfigError, SnapshotPolicy};
 
 use super::super::LogOptions;
 
-/// openraft's `heartbeat_interval`, which only limits the duration of a heartbeat, because the pacer sends them. It
-/// must exceed the round trip to a distant master.
-const HEARTBEAT_LIMIT_MS: u64 = 250;
-/// Timeout for a request without entries. It ends just before openraft's, so that the failure is recorded.
-pub(super) const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(HEARTBEAT_LIMIT_MS - 10);
-/// The round trip between masters above which the status reports their link, because heartbeats are about to fail.
-pub(crate) const ROUND_TRIP_LIMIT: Duration = SUPPORTED_ROUND_TRIP.saturating_add(Duration::from_millis(50));
-const _: () = assert!(ROUND_TRIP_LIMIT.as_millis() < HEARTBEAT_TIMEOUT.as_millis());
-/// Bounds of the election timeout. They add to the failover time, because the new leader may apply the old leader's
-/// last lease extension only after the election, and must then wait for it to expire.
-pub(crate) const ELECTION_TIMEOUT_MIN_MS: u64 = 400;
-pub(super) const ELECTION_TIMEOUT_MAX_MS: u64 = 800;
-/// Time for which a leader without a quorum stops sending, so that the others can elect a new one. Covers the
-/// followers' leader lease, the longest election timeout, and the same again for voting.
-pub(super) const QUORUM_LOSS_PROBE_INTERVAL_MS: u64 = 3 * ELECTION_TIMEOUT_MAX_MS;
+/// Interval between the leader's heartbeats. Each follower has one in flight, so a longer round trip spaces them out.
+pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
+/// Silence after which a follower checks whether its leader still runs.
+pub(crate) const PROBE_AFTER: Duration = Duration::from_millis(400);
+/// Silence after which a follower gives up on its leader, or a leader on its quorum, on a fast network. An election
+/// then still ends before the lease does.
+pub(super) const SILENCE_LIMIT: Duration = Duration::from_millis(1500);
+/// Bounds of openraft's own election timeout, which is the last resort. A leader accepts commands only for the upper
+/// bound after it sent the last request that a quorum has acknowledged, which is up to two round trips ago.
+const ELECTION_TIMEOUT_MIN: Duration = RESPONSE_TIMEOUT;
+const ELECTION_TIMEOUT_MAX: Duration = round_trips(3);
 /// Upper bound for the log purge batch size.
 const PURGE_BATCH_ENTRIES: u64 = 4096;
 /// Number of purge batches per snapshot interval.
@@ -61,13 +57,12 @@ impl From<LogOptions> for LogLimits {
 
 /// Builds and validates the openraft configuration.
 pub(crate) fn config(limits: LogLimits) -> Result<Config, ConfigError> {
+    let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     Config {
         cluster_name: "cairn".to_owned(),
-        heartbeat_interval: HEARTBEAT_LIMIT_MS,
-        election_timeout_min: ELECTION_TIMEOUT_MIN_MS,
-        election_timeout_max: ELECTION_TIMEOUT_MAX_MS,
-        quorum_loss_probe_interval: Some(QUORUM_LOSS_PROBE_INTERVAL_MS),
-        enable_tick: false,
+        heartbeat_interval: ms(HEARTBEAT_INTERVAL),
+        election_timeout_min: ms(ELECTION_TIMEOUT_MIN),
+        election_timeout_max: ms(ELECTION_TIMEOUT_MAX),
         enable_pre_vote: Some(true),
         enable_leader_restore: Some(false),
         // A reverted follower must catch up, or a reverted majority would stall the intact leader.

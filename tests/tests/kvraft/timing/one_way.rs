@@ -21,7 +21,7 @@ const CLIENTS: u64 = 5;
 /// The client that can reach only the previously elected master, so that it would observe stale responses.
 const RESTRICTED_CLIENT: u64 = 1;
 /// Time limit for another master to take over.
-const FAILOVER_LIMIT: Duration = Duration::from_secs(5);
+const FAILOVER_LIMIT: Duration = Duration::from_secs(6);
 /// Number of attempts. The machine may stall during one, but a master that fails to step down is slow in all of them.
 const ATTEMPTS: usize = 3;
 

@@ -4,14 +4,15 @@ use std::cell::{OnceCell, RefCell};
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::ids::SegmentId;
-use cairn_proto::records::{ChunkPlace, Node, Segment};
+use cairn_proto::records::{Chunk, ChunkPlace, Node, Segment};
 use rand::seq::SliceRandom;
 
 use super::plan::Rebuild;
-use crate::cluster::nodes::{Member, Nodes, PlaceState};
+use crate::cluster::nodes::{CutLinks, Member, Nodes, PlaceState};
 use crate::cluster::scheduler::{Candidate, Remaining, Score, choose, improves_spread, ranked};
 use crate::state::State;
 use crate::state::failure::StateError;
@@ -33,11 +34,13 @@ pub(super) struct Places<'a> {
     /// The writable nodes, in order of preference.
     targets: OnceCell<RefCell<Vec<Candidate>>>,
     remaining: OnceCell<Remaining>,
+    cut_links: Arc<CutLinks>,
 }
 
 impl<'a> Places<'a> {
     pub(super) fn new(nodes: &'a Nodes, grace: Duration, score: Score) -> Self {
-        Self { nodes, grace, score, holders: RefCell::default(), targets: OnceCell::new(), remaining: OnceCell::new() }
+        let (holders, targets, remaining) = Default::default();
+        Self { nodes, grace, score, holders, targets, remaining, cut_links: nodes.cut_links.get() }
     }
 
     fn holder(&self, place: ChunkPlace) -> Option<Rc<Holder>> {
@@ -100,6 +103,10 @@ impl<'a> Places<'a> {
             let (from, kept) = (self.holder(place)?, kept.iter().copied().cloned().collect::<Vec<_>>());
             free.retain(|to| improves_spread(&kept, &from.domains, to, code));
         }
+        // If no node reaches the sources, any may try, because the link may work again.
+        if !self.cut_links.is_empty() && free.iter().any(|to| self.reaches_sources(to, segment, chunk)) {
+            free.retain(|to| self.reaches_sources(to, segment, chunk));
+        }
         if !shares_target {
             free = ranked(free, self.score, &mut rand::rng());
         }
@@ -108,8 +115,24 @@ impl<'a> Places<'a> {
         self.nodes.table().look(node, Member::place)
     }
 
+    /// Returns true if `target` reaches the chunk itself, or enough others to rebuild it.
+    fn reaches_sources(&self, target: &Candidate, segment: &Segment, chunk: usize) -> bool {
+        let Some(from) = self.nodes.table().look(target.node, |member| member.node.address.clone()) else {
+            return false;
+        };
+        let is_reached = |chunk: &Chunk| {
+            let place =
+                chunk.place.filter(|place| chunk.cells > 0 && !self.nodes.absent_chunks().has(segment.id, *place));
+            let holder = place.and_then(|place| self.holder(place));
+            holder.is_some_and(|it| it.state.is_readable() && self.cut_links.reaches(&from, &it.node.address))
+        };
+        let needed = segment.chunks.iter().take(segment.layout.data as usize).filter(|chunk| chunk.cells > 0).count();
+        is_reached(&segment.chunks[chunk]) || segment.chunks.iter().filter(|chunk| is_reached(chunk)).count() >= needed
+    }
+
     /// Returns the readable chunks and their nodes, in order of preference: the chunk itself if it is being moved, then
-    /// fast nodes near the target. Ties are broken randomly to spread the read load.
+    /// fast nodes near the target, and last those that the target cannot reach. Ties are broken randomly to spread the
+    /// read load.
     pub(super) fn sources(&self, rebuild: &Rebuild) -> Vec<(usize, Rc<Holder>)> {
         let mut sources: Vec<_> = (rebuild.segment.chunks.iter().enumerate())
             .filter(|(_, chunk)| chunk.cells > 0)
@@ -126,7 +149,14 @@ impl<'a> Places<'a> {
             let wanted = target.iter().flat_map(|target| &target.domains.locality);
             holder.domains.locality.iter().zip(wanted).take_while(|(own, wanted)| own == wanted).count()
         };
-        sources.sort_by_key(|(chunk, holder)| (*chunk != rebuild.chunk, holder.is_slow, Reverse(shared(holder))));
+        let is_cut = |holder: &Holder| {
+            target.as_ref().is_some_and(|target| !self.cut_links.reaches(&target.node.address, &holder.node.address))
+        };
+        // A node tries to copy a chunk before it rebuilds it, whatever the order.
+        if sources.iter().filter(|(_, holder)| !is_cut(holder)).count() >= rebuild.segment.layout.data as usize {
+            sources.retain(|(chunk, holder)| *chunk != rebuild.chunk || !is_cut(holder));
+        }
+        sources.sort_by_key(|(chunk, it)| (is_cut(it), *chunk != rebuild.chunk, it.is_slow, Reverse(shared(it))));
         sources
     }
 }

@@ -3,6 +3,7 @@
 mod absent;
 mod backlog;
 mod completion;
+mod cut_links;
 mod findings;
 mod grace_period;
 mod offline_devices;

@@ -4,6 +4,7 @@
 //! Invariants: at most one master is elected, and an epoch that has ended is never served again.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use cairn_proto::ids::BootId;
 use proptest::prelude::{Strategy, prop_oneof, proptest};
@@ -46,6 +47,7 @@ enum Event {
 fn events() -> impl Strategy<Value = Event> {
     prop_oneof![
         4 => (0_u64..900).prop_map(Event::Wait),
+        1 => (0_u64..5000).prop_map(Event::Wait),
         8 => (0_usize..2).prop_map(|master| Event::Step { master }),
         8 => (0_usize..4).prop_map(|proposal| Event::Log { proposal }),
         1 => (0_usize..4).prop_map(|proposal| Event::Lose { proposal }),
@@ -166,6 +168,7 @@ impl World {
             assert_eq!(proposal.epoch.0, current.map_or(0, |(_, epoch)| epoch) + taken);
             self.index += 1;
             let mut written = seen(incarnation, proposal.epoch.0, self.index, self.masters[number].now);
+            written.record.period = proposal.period;
             if proposal.action == LeaseAction::Release {
                 written.record.end_at_ms = written.record.start_at_ms;
             }
@@ -190,22 +193,42 @@ impl World {
     }
 }
 
-/// Lets master 0 acquire the lease and fall silent, and master 1 take over as early as its clock allows.
-fn take_over(rates: [u32; 2]) {
+/// Returns the events in which `master` takes a step, and any write takes `commit_ms` to apply.
+fn turn(master: usize, commit_ms: u64) -> [Event; 6] {
+    let (log, respond) = (Event::Log { proposal: 0 }, Event::Respond { master });
+    [Event::Apply { master }, Event::Step { master }, log, Event::Wait(commit_ms), respond, Event::Wait(1)]
+}
+
+/// Lets master 0 fall silent after `script`, and master 1 take over as early as its clock allows. Returns the period
+/// for which it had to wait.
+fn take_over_after(rates: [u32; 2], script: impl IntoIterator<Item = Event>) -> Duration {
     let mut world = World::new(rates);
-    let turn = |master| {
-        [
-            Event::Apply { master },
-            Event::Step { master },
-            Event::Log { proposal: 0 },
-            Event::Respond { master },
-            Event::Wait(1),
-        ]
-    };
-    for event in turn(0).into_iter().chain(turn(1).repeat(3000)) {
-        world.run(event);
-    }
-    assert_eq!(world.masters[1].serves, Some(Epoch(2)));
+    script.into_iter().for_each(|event| world.run(event));
+    assert!(world.masters[0].serves.is_some());
+    let period = world.committed.as_ref().unwrap().record.period;
+    turn(1, 0).repeat(20_000).into_iter().for_each(|event| world.run(event));
+    assert!(world.masters[1].serves.is_some());
+    period
+}
+
+fn take_over(rates: [u32; 2]) {
+    take_over_after(rates, turn(0, 0));
+}
+
+/// Returns the events in which one slow commit makes master 0 write the longest period.
+fn lengthen_lease() -> impl Iterator<Item = Event> {
+    turn(0, 4000).into_iter().chain(turn(0, 0))
+}
+
+#[test]
+fn longer_lease_tolerates_the_same_drift() {
+    assert!(take_over_after([95, 105], lengthen_lease()) > 4 * OPTIONS.period);
+}
+
+#[test]
+fn holder_obeys_a_shorter_period_whose_outcome_it_never_learns() {
+    let shorten = [Event::Wait(600), Event::Step { master: 0 }, Event::Log { proposal: 0 }];
+    assert_eq!(take_over_after([95, 105], lengthen_lease().chain(shorten)), OPTIONS.period);
 }
 
 #[test]

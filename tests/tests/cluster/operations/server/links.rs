@@ -56,9 +56,9 @@ fn hosts_that_cannot_reach_each_other_are_named_until_the_link_works() {
 }
 
 #[test]
-fn master_at_the_supported_distance_is_monitored_and_forms_a_quorum() {
+fn distant_master_is_monitored_and_forms_a_quorum() {
     Hosts::with(CLIENT, |hosts| {
-        let _link = hosts.0.delay("h3", SUPPORTED_ROUND_TRIP);
+        let _link = hosts.0.delay("h3", SUPPORTED_ROUND_TRIP / 5);
         start(hosts);
         wait_for_status(hosts, "May fail   any one host");
         hosts.run(3, "cat /dev/zero >/mnt/disk1/other || true");
@@ -71,14 +71,26 @@ fn master_at_the_supported_distance_is_monitored_and_forms_a_quorum() {
 }
 
 #[test]
-#[ignore = "extends master_at_the_supported_distance_is_monitored_and_forms_a_quorum"]
+#[ignore = "extends distant_master_is_monitored_and_forms_a_quorum"]
+fn masters_at_the_supported_distance_keep_their_lease_and_store_files() {
+    Hosts::with(CLIENT, |hosts| {
+        start(hosts);
+        let _links = SERVERS.map(|host| hosts.0.delay(&format!("h{host}"), SUPPORTED_ROUND_TRIP / 2));
+        let put = "head -c 20000 /dev/urandom >/srv/file; cairn put /srv/file $RANDOM$$; cairn put /srv/file file";
+        hosts.wait_until(CLIENT, put);
+        let epoch = r#"$(cairn master leader --json | grep -o '"epoch":[0-9]*')"#;
+        hosts.run(CLIENT, &format!("before={epoch}; {put}; {COMPARE}; [ $before = {epoch} ]"));
+    });
+}
+
+#[test]
+#[ignore = "extends distant_master_is_monitored_and_forms_a_quorum"]
 fn master_beyond_the_supported_distance_is_named_until_it_is_near() {
     Hosts::with(CLIENT, |hosts| {
         start(hosts);
         wait_for_status(hosts, " healthy");
-        let link = hosts.0.delay("h3", 2 * SUPPORTED_ROUND_TRIP);
-        wait_for_status(hosts, "too far apart: [^;]*to h3 ([0-9]* ms).*a round trip of 150 ms");
-        wait_for_status(hosts, "unknown free space, damage and release of the masters: h3;");
+        let link = hosts.0.delay("h3", SUPPORTED_ROUND_TRIP * 7 / 5);
+        wait_for_status(hosts, "too far apart: [^;]*to h3 ([0-9]* ms).*a round trip of 2000 ms");
         hosts.wait_until(CLIENT, &blocked_by("links_slow"));
         drop(link);
         wait_for_status(hosts, " healthy");

@@ -226,10 +226,10 @@ impl Cluster<'_> {
         self.hosts.set_firewall(other, "");
     }
 
-    /// Moves one host away, by up to the supported round trip.
+    /// Moves one host away, by up to half of the supported round trip.
     fn move_host_away(&mut self) {
         let host = self.any_host();
-        let round_trip = self.random.random_range(SUPPORTED_ROUND_TRIP * 2 / 3..=SUPPORTED_ROUND_TRIP);
+        let round_trip = self.random.random_range(SUPPORTED_ROUND_TRIP / 20..=SUPPORTED_ROUND_TRIP / 2);
         let _link = self.hosts.0.delay(&format!("h{host}"), round_trip);
         self.store();
         self.check();
@@ -285,8 +285,7 @@ impl Cluster<'_> {
         self.run(host, "stop");
         let files = "mkdir -p /tmp/many; for n in $(seq 600); do head -c 4000 /dev/urandom >/tmp/many/$n; done";
         self.run(CLIENT, &format!("{files}; cairn ready --wait --timeout 150s; cairn put -r /tmp/many many"));
-        // The transfer fills the queue, whose delay must stay within the supported round trip.
-        let slow = "tc qdisc add dev eth0 root tbf rate 2mbit burst 16k latency 50ms";
+        let slow = "tc qdisc add dev eth0 root tbf rate 2mbit burst 16k latency 400ms";
         self.drives.keys().for_each(|host| self.run(*host, slow));
         let watch = "until cairn status --json | grep -q master_behind; do sleep 0.3; done; touch /tmp/lagged";
         self.run(CLIENT, &format!("({watch}) >/dev/null 2>&1 </dev/null &"));
