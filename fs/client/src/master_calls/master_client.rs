@@ -7,13 +7,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_proto::security::{Delegation, Rejection};
 use cairn_proto::transport::{
-    AnyMessage, Connector, DirectChannel, Liveness, MasterRing, Method, RpcClient, SeenState, WireMessage,
+    AnyMessage, Connector, DirectChannel, Liveness, MasterRing, Method, RESPONSE_TIMEOUT, RpcClient, SeenState,
+    WireMessage, round_trips,
 };
 use cairn_proto::{Backoff, Origin, Refusal, RefusalCause, WireRefusal};
 use futures_util::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Code, Response, Status};
 
 use super::call::{AttemptFailure, Call, CallError, CallKind, RESERVED_KEY_TIMEOUT, UnansweredLimits};
@@ -27,9 +28,13 @@ use crate::relay::{Relay, send_through};
 use crate::request_context::{RequestContext, waits_for_outages};
 use crate::responses::{describe_status, never_sent};
 
-/// Time without progress after which an attempt moves to another master. It also limits the wait for a connection, and
-/// is the delay that a stopped master causes.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time for which an attempt waits before it pings the master, and the pause between its pings.
+const PING_AFTER: Duration = Duration::from_millis(250);
+/// Timeout for a connection, unless another master connects first.
+const CONNECT_TIMEOUT: Duration = RESPONSE_TIMEOUT.saturating_mul(2);
+/// Time without progress after which an attempt leaves a master that responds to pings. A change takes a round trip to
+/// the master, and two to commit.
+const ATTEMPT_TIMEOUT: Duration = round_trips(4);
 /// Like [`ATTEMPT_TIMEOUT`], for requests that scan every file. It equals the longest time that a master gives any
 /// request.
 const SCAN_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(20);
@@ -191,7 +196,7 @@ impl MasterClient {
         } else {
             (self.unanswered_limits.others, call.deadline)
         };
-        let mut call = Call { deadline, ..call };
+        let (latest, mut call) = (call.deadline, Call { deadline, ..call });
         let unanswered = deadline.min(start + limit);
         let mut backoff = Backoff::for_request();
         let mut reserved_until = None;
@@ -240,6 +245,8 @@ impl MasterClient {
                 }
                 Attempt::NotElected(elected) => {
                     history.not_elected(&address, &elected);
+                    // On a slow link, the elected master takes as long again to reach.
+                    call.deadline = call.deadline.max(latest.min(deadline + 2 * started.elapsed()));
                     if self.ring.lock().redirected(&address, &elected, Instant::now()) {
                         continue;
                     }
@@ -423,7 +430,7 @@ async fn attempt<T>(
     call: Call,
 ) -> Attempt<T> {
     let connecting = channel.race_connect(others);
-    let why = match timeout_at(call.deadline.min(Instant::now() + ATTEMPT_TIMEOUT), connecting).await {
+    let why = match timeout_at(call.deadline.min(Instant::now() + CONNECT_TIMEOUT), connecting).await {
         Ok(Ok(())) => return exchange(channel, request, call).await,
         Ok(Err(error)) => {
             if let Some(rejection) = Rejection::find(&error) {
@@ -444,7 +451,14 @@ async fn exchange<T>(
     call: Call,
 ) -> Attempt<T> {
     let limit = if call.kind == CallKind::Scan { SCAN_ATTEMPT_TIMEOUT } else { ATTEMPT_TIMEOUT };
-    let Ok(Some(result)) = timeout_at(call.deadline, channel.unless_stalled(limit, request)).await else {
+    let responding = async {
+        tokio::select! {
+            biased;
+            response = channel.unless_stalled(limit, request) => response,
+            () = falls_silent(channel), if call.kind != CallKind::Scan => None,
+        }
+    };
+    let Ok(Some(result)) = timeout_at(call.deadline, responding).await else {
         let why = "request timed out".to_owned();
         return Attempt::NoResponse { why, maybe_ran: true, failure: AttemptFailure::Unresponsive };
     };
@@ -467,6 +481,15 @@ async fn exchange<T>(
             let failure = if maybe_ran { AttemptFailure::Lost } else { AttemptFailure::Unresponsive };
             Attempt::NoResponse { why: describe_status(&status), maybe_ran, failure }
         }
+    }
+}
+
+/// Returns once the master has left a ping unanswered for longer than any supported link delays it.
+async fn falls_silent(channel: &DirectChannel) {
+    sleep(PING_AFTER).await;
+    // Boxed, because few requests wait this long.
+    while Box::pin(channel.unless_stalled(RESPONSE_TIMEOUT, channel.responds_to_ping())).await.is_some() {
+        sleep(PING_AFTER).await;
     }
 }
 

@@ -223,7 +223,7 @@ impl SessionManager {
             if current.as_ref().is_some_and(|session| !session.is_expired()) {
                 return None;
             }
-            match self.open(Instant::now() + HEARTBEAT_DEADLINE).await {
+            match self.open(Instant::now() + cairn_proto::transport::CALL_TIMEOUT).await {
                 Ok(session) => {
                     let session = Arc::new(session);
                     *current = Some(Arc::clone(&session));

@@ -10,8 +10,10 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout_at};
 use crate::connection::QueryArguments;
 use crate::output::console;
 
-/// Timeout for one status request.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for one status request, on any supported link.
+const CHECK_TIMEOUT: Duration = cairn_proto::transport::round_trips(10);
+/// The same for `--wait` until a request has failed, so that even a short wait ends with a cause.
+const FIRST_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Poll interval for `--wait`. The masters send no notification when the cluster becomes ready.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum time for which `--redundant` without `--wait` waits for disks to wake. A node reports a hang sooner.
@@ -143,12 +145,16 @@ impl ReadyArguments {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut last =
             Err(Failure::NotReady(format!("no response from the masters within {}", exact_duration(self.timeout))));
+        let mut limit = FIRST_CHECK_TIMEOUT;
         loop {
             let poll = async {
                 ticks.tick().await;
-                self.check().await
+                self.check(limit).await
             };
             let Ok(result) = timeout_at(deadline, poll).await else { return last };
+            if result.is_err() {
+                limit = CHECK_TIMEOUT;
+            }
             let (reason, step) = match &result {
                 Ok(check) => (check.health.blocker(self.requirement()), check.operator_step.as_ref()),
                 Err(failure) => (is_transient(failure).then(|| failure.to_string()), None),
@@ -170,7 +176,7 @@ impl ReadyArguments {
     async fn check_awake(&self) -> Result<Check, Failure> {
         let deadline = Instant::now() + WAKE_TIMEOUT;
         loop {
-            let check = self.check().await?;
+            let check = self.check(CHECK_TIMEOUT).await?;
             if !check.awaits_disks || Instant::now() >= deadline {
                 return Ok(check);
             }
@@ -178,8 +184,8 @@ impl ReadyArguments {
         }
     }
 
-    async fn check(&self) -> Result<Check, Failure> {
-        let client = self.query.cluster.connect_within("ready", CHECK_TIMEOUT).await?;
+    async fn check(&self, limit: Duration) -> Result<Check, Failure> {
+        let client = self.query.cluster.connect_within("ready", limit).await?;
         let scope = StatusScope::Health;
         let status = if self.wait { client.status_for(scope).await } else { settled_status(&client, scope).await };
         let check = async {

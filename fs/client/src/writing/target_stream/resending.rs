@@ -11,7 +11,7 @@ use crate::node_connections::{TargetFailure, WriteTarget};
 use crate::outage_wait::OutageWait;
 
 /// If the other nodes of a segment do not respond for this long, the failure was not that of one node.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = cairn_proto::transport::RESPONSE_TIMEOUT;
 
 /// The failures of one sender since its node last acknowledged cells.
 #[derive(Debug, Default)]

@@ -36,7 +36,7 @@ pub(crate) const ROWS_READ_BACK: usize = 4;
 const ROWS_PER_STEP: usize = 16;
 /// Timeout of the request for a replacement node. It is short because the writer waits for the segment's lock
 /// meanwhile.
-const REQUEST_DEADLINE: Duration = Duration::from_secs(2);
+const REQUEST_DEADLINE: Duration = cairn_proto::transport::RESPONSE_TIMEOUT;
 /// Time for which no chunk of a segment is moved after a replacement has failed.
 const MOVE_PAUSE: Duration = Duration::from_secs(5);
 const OPERATION: &str = "replace a lost node";

@@ -14,7 +14,7 @@ use super::target_state::TargetState;
 use crate::node_connections::{TargetFailure, WriteTarget};
 
 /// Timeout of the request to a restarted node. The writer waits for the segment's lock meanwhile.
-const CLAIM_TIMEOUT: Duration = Duration::from_secs(2);
+const CLAIM_TIMEOUT: Duration = cairn_proto::transport::RESPONSE_TIMEOUT;
 
 /// The state of an unsealed chunk after a restart.
 enum Survival {
