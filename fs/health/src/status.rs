@@ -17,6 +17,7 @@ use cairn_report::{id_text, locality, master_state, sort_by_name};
 use serde::Serialize;
 
 use crate::queue::QueueLine;
+use crate::sites::{EssentialDomain, essential_domains};
 use crate::verdict::{Health, MayFail, UnknownFactLine, drain_advice, space_limit};
 use crate::warnings::{host_limitation, recovery_warnings, shortage, warnings};
 use public::PublicAccess;
@@ -38,6 +39,9 @@ pub struct ClusterStatus {
     pub lost_keys: Vec<String>,
     /// Impact of losing one failure domain, for each locality level that has more than one domain.
     pub failure_domains: Vec<DomainLevel>,
+    /// The sites and racks whose loss stops the masters. Omitted if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub essential_domains: Vec<EssentialDomain>,
     pub pending_repairs: u64,
     pub keys: u64,
     pub stored_bytes: u64,
@@ -158,6 +162,7 @@ impl From<GetStatusResponse> for ClusterStatus {
             unreachable_from_here: None,
             free_space_limited_by: space_limit(&status),
             host_limitation: host_limitation(&status),
+            essential_domains: essential_domains(&status),
             drain_advice: drain_advice(&status),
             history: status.history.map(HistoryLine::from),
             encryption: EncryptionLine::from(&status),

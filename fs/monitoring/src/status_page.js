@@ -126,8 +126,11 @@ function verdict(view) {
     `${count(files)} `, el("span", {class: "soft"}, name(spare)));
   const counting = cluster.counting || [];
   if (!counting.includes("redundancy")) parts.push(bar, el("ul", {class: "key"}, ...kinds.map(entry)));
+  const essential = cluster.essential_domains ?? [];
+  for (const domain of essential) parts.push(el("p", {}, `${domain.message}.`));
   for (const domain of cluster.failure_domains) {
-    if (domain.endangered_blobs > 0) parts.push(el("p", {}, `Losing one ${domain.level} now would make up to ${plural(domain.endangered_blobs, "file")} unreadable.`));
+    const which = essential.some((it) => it.level === domain.level) ? "another" : "one";
+    if (domain.endangered_blobs > 0) parts.push(el("p", {}, `Losing ${which} ${domain.level} now would make up to ${plural(domain.endangered_blobs, "file")} unreadable.`));
   }
   if (cluster.host_limitation) parts.push(el("p", {}, `${cluster.host_limitation}.`));
   if (counting.length > 0) parts.push(el("p", {class: "soft"}, `Still counting: ${counting.join(", ").replace("_", " ")}.`));

@@ -20,8 +20,9 @@ pub(crate) fn status(query: QueryArguments) -> Invocation {
 
 async fn full_status(client: &Client) -> Result<ClusterStatus, ClientError> {
     let status = settled_status(client, StatusScope::All).await?;
+    let asked = tokio::time::Instant::now();
     let public = Some(PublicAccess::from(client.list_public().await?));
-    let unreachable_from_here = Some(unreachable_daemons(client, &status).await);
+    let unreachable_from_here = Some(unreachable_daemons(client, &status, asked.elapsed()).await);
     Ok(ClusterStatus { public, unreachable_from_here, ..status.into() })
 }
 
@@ -99,12 +100,14 @@ fn disk_sleep_line(status: &ClusterStatus) -> Option<String> {
     Some(format!("Disk sleep on {nodes}; the oldest probe, of {name}, was {} ago", duration(age)))
 }
 
-/// Returns one line per locality level at which the loss of a failure domain would lose files.
+/// Returns a line for each failure domain whose loss stops the masters, and for each level at which a loss costs files.
 fn domain_lines(status: &ClusterStatus) -> impl Iterator<Item = String> {
-    status.failure_domains.iter().filter(|line| line.endangered_blobs > 0).map(|line| {
+    let endangered = status.failure_domains.iter().filter(|line| line.endangered_blobs > 0).map(|line| {
         let files = plural(line.endangered_blobs, "file");
-        format!("Losing one {} now would make up to {files} unreadable", line.label)
-    })
+        let which = if status.essential_domains.iter().any(|it| it.level == line.label) { "another" } else { "one" };
+        format!("Losing {which} {} now would make up to {files} unreadable", line.label)
+    });
+    status.essential_domains.iter().map(|domain| domain.message.clone()).chain(endangered)
 }
 
 /// Returns one line per value in the elected master's configuration file that a cluster setting overrides.
