@@ -15,9 +15,14 @@ fn is_suspended_by_recovery(key: &AccessKey) -> bool {
     !key.disabled && key.id != Peer::ADMINISTRATOR_KEY.to_wire()
 }
 
-/// Builds the commands that disable the access keys until an administrator enables them.
+/// Builds the commands that disable the access keys until an administrator enables them, and delete the
+/// invitations, which may have been used or revoked since.
 pub(crate) fn suspend_access_keys(state: &State<'_>) -> Result<Vec<Command>, StateError> {
     let (mut commands, mut command, mut size_bytes) = (Vec::new(), Command::new(), 0);
+    state.each(keys::INVITATIONS, |at, _| {
+        command.delete(at.to_vec());
+        Ok(())
+    })?;
     state.each(keys::ACCESS_KEYS, |at, stored| {
         let key: AccessKey = decode(at, &stored.record)?;
         if is_suspended_by_recovery(&key) {

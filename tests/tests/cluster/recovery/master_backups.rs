@@ -99,6 +99,9 @@ fn a_restore_revives_no_access_key() {
     }
     let backup = dir.join("masters");
     cluster.run(&["key", "disable", "revoked-before"]).expect_success();
+    cluster.run(&["invite", "guest", "--read", "a/", "--authority", text(&authority)]).expect_success();
+    let invitations = || cluster.run(&["invite", "list", "--json"]).expect_success().text();
+    assert!(invitations().contains("guest"));
     cluster.run(&["master", "backup", text(&backup)]).expect_success();
     cluster.run(&["key", "disable", "revoked-since"]).expect_success();
     cluster.kill("master-1");
@@ -124,6 +127,7 @@ fn a_restore_revives_no_access_key() {
     cluster.wait_nodes(DEADLINE, "active", &cluster.node_names());
     let stat = |name: &str| cluster.run(&["stat", "a/missing", "--access-key", text(&dir.join(name))]);
     assert!(stat("revoked-before").expect_failure().stderr.contains("is disabled"));
+    assert!(!invitations().contains("guest"));
     let listed = cluster.run(&["key", "list"]).expect_success().text();
     assert_eq!(listed.matches("suspended").count(), 1, "{listed}");
     let refusal = stat("revoked-since").expect_failure().stderr;

@@ -5,17 +5,17 @@ use cairn_proto::security::{Authority, write_secret};
 use cairn_report::{ExitStatus, Failure};
 use clap::Args;
 
+use super::create::authority_file;
 use super::expiry::Expiry;
 use crate::output::console;
 
 /// Arguments of `cairn security monitoring-token`.
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  \
-    cairn security monitoring-token --authority cairn-security/authority.pem -o cairn.token")]
+#[command(after_help = "Example:\n  cairn security monitoring-token -o cairn.token")]
 pub(super) struct TokenArguments {
-    /// Certificate authority file of the cluster
-    #[arg(long, value_name = "FILE", default_value = "./cairn-security/authority.pem")]
-    authority: PathBuf,
+    /// The cluster's authority [default: ./cairn-security/authority.pem, or /etc/cairn/security/authority.pem]
+    #[arg(long, value_name = "FILE")]
+    authority: Option<PathBuf>,
 
     /// File for the token, which must not exist
     #[arg(long, short, value_name = "FILE", default_value = "cairn.token")]
@@ -34,7 +34,8 @@ impl TokenArguments {
         if (1..=now_ms).contains(&expires_at_ms) {
             return Err(Failure::usage("the expiry is in the past; choose a later one"));
         }
-        let token = Authority::read(&self.authority)?.issue_monitoring_token(expires_at_ms)?;
+        let authority = Authority::read(&authority_file(self.authority.as_deref())?)?;
+        let token = authority.issue_monitoring_token(expires_at_ms)?;
         write_secret(&self.output, &format!("{token}\n")).map_err(Failure::file("write", &self.output))?;
         console::message(format_args!(
             "wrote {}; give it to Prometheus as authorization.credentials_file, or enter its text as the password of \
