@@ -128,14 +128,16 @@ impl Declared {
     }
 
     async fn try_apply(&self, client: &Client) -> Result<(), String> {
-        for marker in &self.markers {
-            let failed = |error| format!("cannot create the declared bucket {marker}: {error}");
-            create_bucket(client, marker).await.map_err(failed)?;
-        }
+        // Access keys come first: after a recovery, a bucket must wait until the metadata is accepted, and the masters
+        // suspend a new access key only before that.
         for (key, secret) in &self.keys {
             let failed = |error| format!("cannot store the declared access key {:?}: {error}", key.id);
             store_key(client, key, secret).await.map_err(failed)?;
             record_declaration(client, &key.id, secret).await.map_err(failed)?;
+        }
+        for marker in &self.markers {
+            let failed = |error| format!("cannot create the declared bucket {marker}: {error}");
+            create_bucket(client, marker).await.map_err(failed)?;
         }
         Ok(())
     }

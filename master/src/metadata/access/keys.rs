@@ -95,7 +95,10 @@ impl AccessKeys {
         check(id, &key)?;
         let plan = |session: &mut StoreSession| {
             if access_key_record(&State(session), id)?.is_none() {
-                plan_put(session, id, key.clone(), self.clock.unix_ms())?;
+                // The lost changes may have created and revoked an access key that a gateway still declares.
+                let is_suspended = !request.declared_id.is_empty() && State(session).exists(keys::OLDER_STATE)?;
+                let key = wire::AccessKey { disabled: key.disabled || is_suspended, is_suspended, ..key.clone() };
+                plan_put(session, id, key, self.clock.unix_ms())?;
                 plan_import(session, id, &request.imported_id, &request.secret)?;
                 plan_declaration(session, id, &request.declared_id)?;
             }
@@ -113,7 +116,7 @@ impl AccessKeys {
     pub(crate) async fn put(&self, key: wire::AccessKey) -> Result<wire::PutAccessKeyResponse, Failure> {
         let id = AccessKeyId::from_wire(&key.id).map_err(Refusal::from)?;
         check(id, &key)?;
-        let now_ms = self.clock.unix_ms();
+        let (key, now_ms) = (wire::AccessKey { is_suspended: false, ..key }, self.clock.unix_ms());
         let was_known = self.ledger.transact(|session| plan_put(session, id, key.clone(), now_ms)).await?.result;
         self.changed.notify_one();
         if was_known {
@@ -193,7 +196,6 @@ pub(super) fn plan_put(
     }
     key.expires_at_ms = key.expires_at_ms.or(before.as_ref().and_then(wire::AccessKey::expiry_ms));
     key.expires_at_ms = key.expiry_ms();
-    key.is_suspended = false;
     if !key.disabled && key.is_expired(now_ms) {
         let (name, at) = (&key.name, format_time(key.expires_at_ms()));
         return Err(

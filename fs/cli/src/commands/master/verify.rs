@@ -107,6 +107,7 @@ pub(super) async fn verify(
 /// The effect of a restore or a recovery on the access keys.
 pub(crate) const SUSPENDED_KEYS: &str = "The latest revocations may be lost, so a recovery suspends every access key. \
     Review cairn access-key list, and run cairn access-key enable NAME for each one that is still wanted.\n\
+    Remove revoked access keys from the setting keys of the gateways, which create the missing ones again.\n\
     Only administrator.pem keeps its state; if you had revoked it recently, disable it again. If it is disabled, pass \
     master.pem as --access-key.";
 

@@ -69,6 +69,21 @@ fn key_works_only_while_it_is_declared() {
 }
 
 #[test]
+fn declared_key_that_is_newer_than_the_backup_is_suspended() {
+    Hosts::with(1, |hosts| {
+        let run = |script: &str| hosts.run(1, &format!("{FUNCTIONS}{script}"));
+        hosts.set_masters(1, "127.0.0.1:7001");
+        run(
+            "echo 0123456789abcdef >/srv/secret; CAIRN_S3_BUCKETS=photos,logs serve; cairn master backup /srv/old; stop",
+        );
+        run(&format!("{VARIABLES}; serve; s3 200 disabled GET photos; cairn access-key disable disabled; stop"));
+        run(&format!("cairn server recover --yes --backup /srv/old /mnt/disk1; {VARIABLES}; serve"));
+        run("s3 403 disabled GET photos; [ $(cairn access-key list | grep -c suspended) = 3 ]");
+        run("cairn access-key enable app; s3 200 app GET photos");
+    });
+}
+
+#[test]
 fn declared_administrator_sees_the_disks_and_backups_but_cannot_rotate_its_secret() {
     Hosts::with(1, |hosts| {
         let key = r#"[{ id = "ann", secret_file = "/srv/secret", administrator = true }]"#;
