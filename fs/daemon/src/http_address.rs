@@ -20,7 +20,7 @@ pub enum HttpError {
     /// The address is not a loopback address, and `public_http` is not set.
     #[error(
         "http = {0} is reachable from other machines and would expose cluster information without \
-         authentication; use 127.0.0.1, or allow it with public_http = true (--public-http, mount -o \
+         encryption; use 127.0.0.1, or allow it with public_http = true (--public-http, mount -o \
          public_http)"
     )]
     NotLoopback(String),

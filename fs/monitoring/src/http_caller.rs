@@ -46,7 +46,7 @@ impl HttpAccess {
 /// The reason why a caller gets only the probes.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 pub(crate) enum NotSignedIn {
-    #[error("other machines need a monitoring token")]
+    #[error("only direct requests from this host to its IP address or localhost need no monitoring token")]
     NoToken,
     #[error(transparent)]
     Invalid(#[from] InvalidToken),

@@ -189,7 +189,7 @@ async fn store_key(client: &Client, declared: &DeclaredKey, secret: &str) -> Res
     let Some(key) = stored.key.filter(|_| stored.is_valid) else {
         tracing::warn!(
             name,
-            "a declared access key is disabled or its secret was removed; enable it, or declare another id"
+            "a declared access key is disabled, suspended or without its secret; see cairn access-key list"
         );
         return Ok(());
     };

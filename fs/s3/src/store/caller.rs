@@ -97,7 +97,12 @@ impl Caller {
         if self.is_valid {
             return Ok(());
         }
-        Err(s3_error!(AccessDenied, "access key {:?} is disabled or has expired", self.key.name))
+        let state = if self.key.is_suspended {
+            "suspended since a recovery of the masters; an administrator can enable it"
+        } else {
+            "disabled or has expired"
+        };
+        Err(s3_error!(AccessDenied, "access key {:?} is {state}", self.key.name))
     }
 
     /// Fails if the access key has become invalid since the request arrived. Passes if the masters do not respond,

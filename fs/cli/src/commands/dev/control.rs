@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cairn_daemon::process::{DAEMON_STOP_TIMEOUT, Process, StopOutcome};
+use cairn_daemon::process::{DAEMON_STOP_TIMEOUT, Process, StopOutcome, become_directory_owner};
 use cairn_report::{ExitStatus, Failure};
 use futures_util::future::try_join_all;
 use nix::sys::signal::Signal;
@@ -13,7 +13,7 @@ use super::failure::DevFailure;
 use super::startup_display::StartupDisplay;
 use super::supervisor::Supervisor;
 use crate::connection::dev_section::DevSettings;
-use crate::output::console;
+use crate::output::{ConsoleReporter, console};
 
 /// Timeout for a mount to finish its pending writes and exit.
 const MOUNT_STOP_TIMEOUT: Duration = Duration::from_mins(1);
@@ -72,6 +72,8 @@ pub(crate) async fn start(directory: &ClusterDirectory, name: &str) -> Result<Ex
         console::message(format_args!(" {name:10} is already running (pid {})", process.pid()));
         return Ok(ExitStatus::Done);
     }
+    // A daemon that ran as root would refuse the other daemons.
+    become_directory_owner(&directory.data(name), &ConsoleReporter)?;
     let (mut supervisor, this) = (Supervisor::new(directory, &settings, START_TIMEOUT), std::slice::from_ref(daemon));
     supervisor.start_missing(this)?;
     let mut display = StartupDisplay::new(this);

@@ -28,6 +28,9 @@ pub(super) struct TokenArguments {
 
 impl TokenArguments {
     pub(super) fn run(self) -> Result<ExitStatus, Failure> {
+        if self.output.as_os_str() == "-" {
+            return Err(Failure::usage("the token is a secret, and is not printed; name a file with --output"));
+        }
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let now_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
         let expires_at_ms = self.expires.unix_ms(now_ms);

@@ -36,6 +36,20 @@ fn other_user_is_refused_at_every_port_until_it_joins_the_group() {
 }
 
 #[test]
+fn root_restarts_a_daemon_of_a_dev_cluster_as_its_user() {
+    Hosts::with(1, |hosts| {
+        let run =
+            |script: &str| hosts.run(1, &format!("{EVE}unset CAIRN_MASTERS; DEV='--dir /mnt/disk1/dev'; {script}"));
+        run(&format!("{ADD_EVE}; chown eve /mnt/disk1"));
+        run(
+            "eve cairn dev $DEV --masters 1 --nodes 1 --layout 1+0 --daemon >/tmp/out 2>&1 || { cat /tmp/out; false; }",
+        );
+        run("cairn dev kill node-1 $DEV; cairn dev start node-1 $DEV");
+        run("[ $(stat -c %U /proc/$(</mnt/disk1/dev/run/node-1.pid)) = eve ]; cairn dev stop $DEV");
+    });
+}
+
+#[test]
 fn only_insecure_opens_a_server_to_other_users() {
     Hosts::with(1, |hosts| {
         let run = |script: &str| hosts.run(1, &format!("{EVE}{script}"));

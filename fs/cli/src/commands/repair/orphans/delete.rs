@@ -106,7 +106,22 @@ impl DeletionArguments {
         if !self.json {
             console::line(outcome)?;
         }
+        if accepted {
+            report_suspended_keys(client).await;
+        }
         Ok(ExitStatus::Done)
+    }
+}
+
+/// Names the last step of a recovery. The metadata is accepted already, so a failure is only a warning.
+async fn report_suspended_keys(client: &Client) {
+    match client.access_keys().await.map(|keys| keys.iter().filter(|key| key.is_suspended).count()) {
+        Ok(0) => {}
+        Ok(count) => console::message(format_args!(
+            "cairn: access keys that are suspended since the recovery: {count}; see cairn access-key list, and run \
+             cairn access-key enable NAME for each one that is still wanted"
+        )),
+        Err(error) => console::warning(format_args!("{error}; look for suspended ones with cairn access-key list")),
     }
 }
 
