@@ -178,6 +178,22 @@ impl ClusterArguments {
         self.access_key.is_some() || access_key_text().is_some()
     }
 
+    /// Prefers the invitation whose directory has `prefix` to a later one for the same cluster.
+    pub(crate) fn select_invitation(&mut self, prefix: &str) {
+        // The connection reports an invalid file.
+        if !self.is_mount
+            && !self.is_named()
+            && let Ok(ClientConfigFile { masters, invitation: Some(_), .. }) = self.resolve_config()
+        {
+            self.config = joined::file_covering(prefix, &masters);
+        }
+    }
+
+    /// Returns whether the access key is from an invitation.
+    pub(crate) fn is_invited(&self) -> Result<bool, Failure> {
+        Ok(self.access_key_file()?.is_some_and(|file| joined::has(&file)))
+    }
+
     /// Prepares for a mount at `path`, and returns its defaults if its access key is from an invitation.
     pub(crate) fn select_for_mount(&mut self, path: &Path) -> Option<InvitedMount> {
         self.is_mount = true;

@@ -99,6 +99,9 @@ async fn resolve_each(
         let meaning = meaning.map_err(|why| Failure::usage(format!("{} {why}", quote(given))))?;
         names.push(Name::new(given, meaning, spelling));
     }
+    if let Some(name) = names.first().filter(|_| mounts.is_empty()) {
+        cluster.select_invitation(name.prefix());
+    }
     Ok(names)
 }
 

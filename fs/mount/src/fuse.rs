@@ -251,7 +251,7 @@ impl Mount {
             .with_reply_limit(kernel_timeout.reply_limit());
         let mut files = FileSystem::new(store, options.files.clone());
         files.stall_limit = Some(options.deadline);
-        if !options.allow_other && !nix::unistd::geteuid().is_root() {
+        if !options.allow_other && !options.files.inherits_owner && !nix::unistd::geteuid().is_root() {
             files.ignore_root_owner();
         }
         let files = Arc::new(files);

@@ -132,9 +132,6 @@ impl ConfigOverrides {
             let labels: Vec<String> = self.locality.iter().map(|it| format!("{}={}", it.key, it.value)).collect();
             file.node.insert("locality".to_owned(), labels.into());
         }
-        if let Some(own) = self.host.as_ref().filter(|_| self.hosts.is_none() && file.hosts.all().len() == 1) {
-            file.hosts = own.parse().map_err(ServerFailure::Settings)?;
-        }
         let config = ServerConfig {
             detect_address: file.detect_address && self.hosts.is_none() && self.host.is_none(),
             disks: if self.disks.is_empty() { file.disks } else { self.disks },

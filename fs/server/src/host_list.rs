@@ -32,6 +32,11 @@ impl HostList {
         Self(hosts.into_iter().take(MAX_HOSTS).cloned().collect())
     }
 
+    /// Returns the list with `new` in place of `old`.
+    pub(crate) fn renamed(&self, old: &str, new: &str) -> Self {
+        Self(self.0.iter().map(|host| if host == old { new } else { host }.to_owned()).collect())
+    }
+
     pub(crate) fn is_default(&self) -> bool {
         self.0 == [LOOPBACK_HOST]
     }

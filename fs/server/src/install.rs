@@ -10,6 +10,7 @@ use std::path::Path;
 
 use cairn_daemon::CredentialsDirectory;
 use cairn_disk::{if_exists, parent_of};
+use cairn_proto::security::Credentials;
 use cairn_report::Failure;
 use nix::unistd::{Uid, User};
 use tokio::process::Command;
@@ -20,9 +21,10 @@ use crate::disk::{Contents, Disk};
 use crate::disk_plan::label_in;
 use crate::encryption::KeyFile;
 use crate::failure::ServerFailure;
-use crate::host::Host;
-use crate::host_list::HostList;
+use crate::host::{Host, local_address};
+use crate::host_list::{HostList, parse_host};
 use crate::joining::{self, Admission};
+use crate::state::cluster_id;
 use crate::{daemon_config, startup};
 use credentials::NewCredentials;
 use files::{Readers, create_public_dir, write};
@@ -46,12 +48,27 @@ pub struct Installer {
 
 impl Installer {
     /// Fails unless the caller may install the service, and the server's own settings are valid.
-    pub fn new(overrides: ConfigOverrides) -> Result<Self, Failure> {
+    pub async fn new(overrides: ConfigOverrides) -> Result<Self, Failure> {
         let (user, file) = (service_user()?, Path::new(CONFIG_FILE));
         let previous = if_exists(fs::read(file)).map_err(Failure::file("read", file))?;
-        let config = overrides.apply(ServerConfig::load(previous.as_ref().map(|_| file))?)?;
+        let mut config = ServerConfig::load(previous.as_ref().map(|_| file))?;
+        if let Some(name) = overrides.host.as_ref().filter(|_| overrides.hosts.is_none()) {
+            config.hosts = with_own_entry(&config, name).await?;
+        }
+        let config = overrides.apply(config)?;
         config.check()?;
         Ok(Self { user, config, previous })
+    }
+
+    /// Returns whether this host's service already runs one of the disks in the cluster at `masters`.
+    pub async fn is_member(&self, masters: &[String]) -> bool {
+        // Whatever cannot be read here is no proof, and fails the installation if it matters.
+        let (Some(credentials), Ok(disks)) = (&self.config.security, Disk::all_of(&self.config)) else { return false };
+        let Ok(contents) = Disk::contents_of_all(&disks).await else { return false };
+        let Some(own) = contents.iter().find_map(|it| label_in(it)?.host.cluster.as_ref()) else { return false };
+        let Ok(credentials) = Credentials::read(&CredentialsDirectory::at(credentials).master()) else { return false };
+        let status = joining::status(masters, &credentials).await;
+        status.is_ok_and(|status| cluster_id(&status).as_ref() == Ok(own))
     }
 
     /// Installs and restarts the service, and returns a message that says so. With an `admission`, the host joins that
@@ -105,10 +122,34 @@ impl Installer {
         run_program("systemctl", &["restart", UNIT], &log).await?;
         let mut lines = host.config.durations_in_words();
         lines.push(format!("{UNIT} is running with {CONFIG_FILE}; {log}"));
+        let created = disks.iter().zip(&contents).filter(|(disk, it)| **it == Contents::Absent && disk.path.exists());
+        lines.extend(
+            created.map(|(disk, _)| format!("created {disk}; it is no mount point, so it uses its parent's disk")),
+        );
         lines.extend(cluster.map(|_| format!("this host has joined as {}; see cairn status", host.name)));
         lines.extend(is_founded.then(|| founding_note(&host.name)));
         Ok(lines.join("\n"))
     }
+}
+
+/// Returns the list of `config` with `name` as this host's entry. Fails if a new name does not lead to this machine.
+async fn with_own_entry(config: &ServerConfig, name: &str) -> Result<HostList, ServerFailure> {
+    let (name, hosts) = (parse_host(name).map_err(ServerFailure::Settings)?, &config.hosts);
+    if hosts.all().contains(&name) {
+        return Ok(hosts.clone());
+    }
+    local_address(&name).await.map_err(|why| {
+        ServerFailure::Settings(format!(
+            "--host does not name this machine ({why}); correct it, or behind address translation also pass --hosts"
+        ))
+    })?;
+    let mut former = config.host.as_deref().and_then(|host| parse_host(host).ok());
+    for host in hosts.all() {
+        if former.is_none() && (hosts.all().len() == 1 || local_address(host).await.is_ok()) {
+            former = Some(host.clone());
+        }
+    }
+    Ok(former.map_or_else(|| hosts.clone(), |former| hosts.renamed(&former, &name)))
 }
 
 /// Returns whether the installation creates a cluster of one host, for which the operator has decided nothing else.

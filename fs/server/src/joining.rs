@@ -43,14 +43,18 @@ pub fn lasting_addresses(status: &GetStatusResponse) -> Vec<String> {
     lasting.collect::<BTreeSet<_>>().into_iter().collect()
 }
 
+/// Requests the status of the cluster at `masters`.
+pub(crate) async fn status(masters: &[String], credentials: &Credentials) -> Result<GetStatusResponse, Failure> {
+    let protection = Some(Protection::new(credentials, false)?);
+    let options = ClientOptions { protection, ..ClientOptions::new(masters.to_vec(), "join") };
+    Ok(Client::open(options).await?.status_for(StatusScope::Health).await?)
+}
+
 impl Admission {
     /// Sets the hosts and the ports of `config`, and returns the cluster's id.
     pub(crate) async fn configure(&self, config: &mut ServerConfig) -> Result<String, Failure> {
-        let protection =
-            Protection::new(&Credentials::of_variable("the invitation", &self.credentials.master)?, false)?;
-        let options =
-            ClientOptions { protection: Some(protection), ..ClientOptions::new(self.masters.clone(), "join") };
-        let status = Client::open(options).await?.status_for(StatusScope::Health).await?;
+        let status =
+            status(&self.masters, &Credentials::of_variable("the invitation", &self.credentials.master)?).await?;
         let no_servers = || ServerFailure::Hosts("the cluster has no host with cairn server; start one".to_owned());
         config.base_port = base_port(&status).ok_or_else(no_servers)?;
         let mut hosts = Vec::from_iter(hosts_in(&status));

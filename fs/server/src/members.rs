@@ -35,13 +35,18 @@ impl Members {
     }
 
     /// Returns the members for a start with the list `listed`, after a start as `former_name` with the list `former`.
-    /// A changed list replaces them, unless it names only this host.
+    /// A changed list replaces them, unless it names only this host, or differs only in this host's entry.
     pub(crate) fn carried_over(&self, former_name: &str, former: &HostList, listed: &HostList) -> Self {
         if former == listed {
             return self.clone();
         }
-        let others = self.registered.iter().filter(|host| listed.all().len() == 1 && *host != former_name);
-        Self { registered: others.cloned().collect(), departed: BTreeSet::new() }
+        let is_renamed = listed.all().iter().any(|new| former.renamed(former_name, new) == *listed);
+        if !is_renamed && listed.all().len() > 1 {
+            return Self::default();
+        }
+        let others = self.registered.iter().filter(|host| *host != former_name);
+        let departed = self.departed.iter().filter(|host| is_renamed && *host != former_name);
+        Self { registered: others.cloned().collect(), departed: departed.cloned().collect() }
     }
 
     /// Returns the listed hosts that have not departed, in their order, and then the others. Includes `own`.
@@ -74,9 +79,11 @@ mod tests {
     }
 
     #[test]
-    fn changed_list_replaces_the_members_unless_it_names_only_this_host() {
+    fn changed_list_replaces_the_members_unless_it_is_only_about_this_host() {
         let members = after(&after(&Members::default(), "a,c"), "a,b,d");
-        for (listed, own, hosts) in [("c,a,b", "a", "a,b,d"), ("x,y,c", "x", "x,y,c"), ("x", "x", "x,b,d")] {
+        for (listed, own, hosts) in
+            [("c,a,b", "a", "a,b,d"), ("x,y,c", "x", "x,y,c"), ("x", "x", "x,b,d"), ("c,x,b", "x", "x,b,d")]
+        {
             let carried = members.carried_over("a", &list("c,a,b"), &list(listed));
             assert_eq!(carried.hosts(&list(listed), own), list(hosts));
         }

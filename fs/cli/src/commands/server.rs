@@ -122,9 +122,14 @@ impl ServerArguments {
 }
 
 async fn install(join: Option<String>, flags: ConfigFlags) -> Result<ExitStatus, Failure> {
-    let installer = Installer::new(flags.into())?;
+    let installer = Installer::new(flags.into()).await?;
     let redemption = join.map(|token| Redemption::of(&token, true, parent_of(Path::new(CONFIG_FILE)))).transpose()?;
     let admission = match &redemption {
+        Some(it) if !it.is_begun() && Box::pin(installer.is_member(&it.token.masters)).await => {
+            let why = "this host is already in the token's cluster, so nothing was changed; run the command on a new \
+                       host, or omit --join to change this one's settings";
+            return Err(Failure::new(ExitStatus::Exists, why));
+        }
         Some(it) => Some(Admission { masters: it.token.masters.clone(), credentials: it.redeem().await?.0 }),
         None => None,
     };

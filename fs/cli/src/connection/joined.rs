@@ -36,6 +36,20 @@ pub(crate) fn file_for(mount_point: &Path) -> Option<PathBuf> {
     files().into_iter().find(|file| mount_of(file).is_some_and(|mount| mount.mount_point == mount_point))
 }
 
+/// Returns the configuration file of the latest invitation to one of `masters` that includes `prefix`.
+pub(super) fn file_covering(prefix: &str, masters: &[String]) -> Option<PathBuf> {
+    let covers = |config: ClientConfigFile| {
+        let mut prefixes = config.invitation.iter().flat_map(|mount| mount.writable.iter().chain([&mount.prefix]));
+        config.masters.iter().any(|master| masters.contains(master)) && prefixes.any(|own| prefix.starts_with(own))
+    };
+    files().into_iter().find(|file| config_file::load(file).is_ok_and(covers))
+}
+
+/// Returns whether `file` was saved for an invitation.
+pub(super) fn has(file: &Path) -> bool {
+    directory().is_some_and(|directory| file.parent() == Some(&directory))
+}
+
 /// Returns the prefix that the holder of `key` mounts: the first that the holder may list, preferably a writable one.
 pub(crate) fn home_prefix(key: &AccessKey) -> Option<&str> {
     let listed = key.grants.iter().filter(|grant| grant.list).min_by_key(|grant| !grant.write);

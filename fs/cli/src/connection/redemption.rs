@@ -78,6 +78,11 @@ impl Redemption {
         Err(refusal)
     }
 
+    /// Returns whether an earlier attempt was interrupted.
+    pub(crate) fn is_begun(&self) -> bool {
+        self.id_file.exists()
+    }
+
     /// Deletes the saved attempt, after which the token is useless here too.
     pub(crate) fn finish(&self) -> Result<(), Failure> {
         if_exists(fs::remove_file(&self.id_file)).map(drop).map_err(Failure::file("remove", &self.id_file))

@@ -15,6 +15,8 @@ use tempfile::TempDir;
 use super::files::{Readers, create_public_dir, write};
 use crate::config::{SECURITY_DIR, ServerConfig};
 
+const STAGING_DIR: &str = ".security.new";
+
 /// Credentials that exist nowhere else. They stay in a temporary directory until all checks have passed.
 pub(super) struct NewCredentials(TempDir);
 
@@ -23,8 +25,11 @@ impl NewCredentials {
     pub(super) fn stage(invited: Option<&InvitationBundle>, config: &mut ServerConfig) -> Result<Self, Failure> {
         let parent = parent_of(Path::new(SECURITY_DIR));
         create_public_dir(parent)?;
-        let staged = tempfile::Builder::new().prefix(".security-").tempdir_in(parent);
-        let staged = Self(staged.map_err(Failure::file("write", parent))?);
+        // The name is fixed, so that the next attempt removes what a killed one has left.
+        let path = parent.join(STAGING_DIR);
+        if_exists(fs::remove_dir_all(&path)).map_err(Failure::file("remove", &path))?;
+        let staged = tempfile::Builder::new().prefix(STAGING_DIR).rand_bytes(0).tempdir_in(parent);
+        let staged = Self(staged.map_err(Failure::file("create", &path))?);
         let files = CredentialsDirectory::at(staged.0.path());
         match invited {
             Some(InvitationBundle { client, master, node }) => {

@@ -69,11 +69,12 @@ impl PutArguments {
     pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
         let role = if self.recursive { Role::Target } else { Role::Destination };
         let target = resolve_or_here(self.copying.cluster_mut(), self.key.as_deref(), role).await?;
+        let inherits = self.copying.cluster_mut().is_invited()?;
         if self.recursive {
             let upload = TreeUpload::new(&self.file, &target, self.key.is_some(), self.layout)?;
             let run = async |client: &Client| {
                 client.set_write_path(self.write_path);
-                upload.run(client).await
+                upload.run(client, inherits).await
             };
             let (report, status) = self.copying.cluster().with_client("put", run).await?;
             if self.json {
@@ -98,6 +99,9 @@ impl PutArguments {
             let creates_directory = is_marker(&key) && !target.is_explicit();
             let (layout, merge) = (self.layout, AttributeMerge::KEEP_ACCESS);
             let directory = destination::private_directory(client, &key).await?;
+            if inherits {
+                source.give_to(Some(destination::inherited_owner(client, key.as_str()).await?));
+            }
             let to = Destination { client, key: &key, layout, creates_directory, merge, directory: directory.as_ref() };
             let entry = to.store(&mut source, &mut progress).await?;
             Ok::<_, Failure>((key, entry))

@@ -24,7 +24,7 @@ pub(super) struct ConfigFlags {
     #[arg(long, value_name = "LIST")]
     hosts: Option<HostList>,
 
-    /// The name or address at which others reach this host [default: its entry in the list]
+    /// This host's entry in the list; with install, also a new name or address for it [default: the entry that has an address of this host]
     #[arg(long, value_name = "HOST")]
     host: Option<String>,
 

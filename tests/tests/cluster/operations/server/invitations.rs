@@ -99,7 +99,7 @@ fn each_invalid_token_gets_its_cause_and_only_one_use_succeeds() {
             hosts.run(host, &repeat);
         }
         for host in [2, 3] {
-            hosts.fails(host, &install("host"), "the token was already used, from 10.0.0.3");
+            hosts.fails(host, &install("host"), r"was already used, from 10.0.0.3\|already in the token.s cluster");
         }
         hosts.run(1, "active 2; cairn invite list | grep -w used");
         for host in 1..=3 {
@@ -121,24 +121,50 @@ fn invited_person_shares_a_directory_with_its_owner() {
         return;
     }
     Hosts::with(2, |hosts| {
-        hosts.run(1, "cairn server install /mnt/disk1; cairn mount /mnt/disk2 -o directories --daemon; cd /mnt/disk2");
+        let as_person = |script: &str| {
+            hosts
+                .run(2, &format!("cd /tmp; setpriv --reuid nobody --regid nogroup --clear-groups bash -ec '{script}'"));
+        };
+        hosts.run(
+            2,
+            "mount -t tmpfs dev /mnt/disk4; mknod -m 666 /mnt/disk4/fuse c 10 229; mount -B /mnt/disk4/fuse /dev/fuse",
+        );
+        hosts.run(1, "cairn server install /mnt/disk1; cairn mount /mnt/disk2 -o directories --daemon");
         hosts.run(1, "cd /mnt/disk2; mkdir -p projects/seq; echo a >projects/seq/old; chown -R 1500:1600 projects/seq");
         hosts.run(1, "! setpriv --reuid 1500 --regid 1600 --clear-groups cairn cat projects/seq/old");
         hosts.invite("unused", "bob --all projects/");
         hosts.invite("eve", "eve --all projects/seq");
-        hosts.run(2, "eval \"$(</srv/eve)\"; ! cat /proc/[0-9]*/cmdline | grep -aFf /srv/eve.token");
-        hosts.run(
-            2,
-            "cd ~/seq; [ $(stat -c %u:%g old) = 0:0 ]; echo b >>old; mkdir sub; cp -p old sub/new; sync sub/new",
-        );
-        hosts.run(2, "cairn umount ~/seq; cairn ls projects/seq/ | grep old; ! cairn put /etc/hosts projects/other");
-        hosts.wait_until(1, "[ \"$(cd /mnt/disk2/projects/seq; stat -c %u:%g old sub sub/new | uniq)\" = 1500:1600 ]");
+        as_person(r#"eval "$(</srv/eve)""#);
+        hosts.run(2, "! cat /proc/[0-9]*/cmdline | grep -aFf /srv/eve.token");
+        as_person("cd ~/seq; [ -O old ]; echo b >>old; mkdir sub; cp -p old sub/new; sync sub/new");
+        as_person("cairn put /etc/hosts ~/seq/sub/put; mkdir -p tree/in; cairn put -r tree projects/seq/tree");
+        as_person("cairn umount ~/seq; cairn ls projects/seq/ | grep old; ! cairn put /etc/hosts projects/other");
+        let owners = "cd /mnt/disk2/projects/seq; stat -c %u:%g old sub sub/{new,put} tree tree/in 2>&1 | uniq";
+        hosts.wait_until(1, &format!("[ \"$({owners})\" = 1500:1600 ]"));
         hosts.run(1, "cairn umount /mnt/disk2; [ \"$(cairn access-key list --json | cut -d'\"' -f8)\" = eve ]");
 
         // A second invitation takes the place of the first only in its own directory.
         hosts.invite("second", "eve --all images/");
-        hosts.run(2, "eval \"$(</srv/second)\"; cairn mount ~/seq --daemon; cairn cat ~/seq/sub/new | cmp - ~/seq/old");
-        hosts.run(2, "cairn put /etc/hosts ~/images/hosts; cairn umount ~/seq; cairn umount ~/images");
+        as_person(r#"eval "$(</srv/second)"; cairn mount ~/seq --daemon; cairn cat ~/seq/sub/new | cmp - ~/seq/old"#);
+        as_person("cairn cat projects/seq/old | cmp - ~/seq/old; cairn put /etc/hosts ~/images/hosts");
+        as_person("cairn umount ~/seq; cairn umount ~/images");
+    });
+}
+
+#[test]
+fn mistaken_joins_leave_the_token_open_and_a_host_can_be_renamed() {
+    Hosts::with(2, |hosts| {
+        hosts.run(1, "cairn server install /mnt/disk1");
+        hosts.invite("host", "host");
+        hosts.fails(1, "$(</srv/host) /mnt/disk1", "already in the token.s cluster");
+        hosts.fails(2, "$(</srv/host) --host h1 /mnt/disk1", "does not name this machine");
+        hosts.run(1, "cairn invite list | grep -w open");
+        // A killed attempt has left its credentials.
+        hosts.run(2, "mkdir /etc/cairn/.security.new; touch /etc/cairn/.security.new/master.pem");
+        hosts.run(2, "$(</srv/host) /mnt/new | grep 'created /mnt/new'; [ \"$(ls -A /etc/cairn | xargs)\" = 'security server.toml' ]");
+        hosts.fails(2, "$(</srv/host) /mnt/new", "already in the token.s cluster");
+        hosts.run(2, "cairn server install --host h2");
+        hosts.wait_until(1, "active 2 && cairn node list --json | grep h2:7011");
     });
 }
 

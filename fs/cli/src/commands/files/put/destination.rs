@@ -1,12 +1,12 @@
 use cairn_client::{BlobWriter, Client, ClientError, Precondition};
 use cairn_codec::Layout;
 use cairn_disk::Piece;
-use cairn_proto::records::{AttributeMerge, Key, KeyEntry, parent_markers};
+use cairn_proto::records::{AttributeMerge, DEFAULT_OWNER, Key, KeyEntry, parent_markers};
 use cairn_proto::security::Right;
 use cairn_report::Failure;
 use futures_util::future::try_join_all;
 
-use super::source::PutSource;
+use super::source::{Owner, PutSource};
 use crate::output::{Progress, console};
 
 /// Size of the buffer for reading the source.
@@ -83,16 +83,29 @@ impl Destination<'_> {
 /// Returns the marker and the file number of the innermost private directory above `key` that the client may list. An
 /// upload that outlasts it would create it again without its mode.
 pub(super) async fn private_directory(client: &Client, key: &Key) -> Result<Option<(Key, u64)>, Failure> {
+    let private =
+        directories_above(client, key.as_str()).await?.into_iter().rfind(|(_, it)| it.attributes.is_private());
+    Ok(private.map(|(marker, entry)| (marker, entry.file)))
+}
+
+/// Returns the owner and group of the innermost directory above `key`, or else those of a file without an owner. An
+/// invited person's local ids mean nothing on the other machines.
+pub(super) async fn inherited_owner(client: &Client, key: &str) -> Result<Owner, Failure> {
+    let innermost = directories_above(client, key).await?.pop();
+    Ok(innermost.map_or((DEFAULT_OWNER, DEFAULT_OWNER), |(_, it)| (it.attributes.uid, it.attributes.gid)))
+}
+
+/// Returns the markers above `key` that exist and that the client may list, the outermost first.
+async fn directories_above(client: &Client, key: &str) -> Result<Vec<(Key, KeyEntry)>, Failure> {
     let examine = async |marker: &str| {
         let marker = Key::try_from(marker)?;
         match client.check_rights(&marker, &[Right::List]).await {
             Err(ClientError::AccessDenied { .. }) => return Ok(None),
             checked => checked?,
         }
-        let found = client.view().entry(&marker).await?;
-        Ok::<_, Failure>(found.filter(|it| it.entry.attributes.is_private()).map(|it| (marker, it.entry.file)))
+        Ok::<_, Failure>(client.view().entry(&marker).await?.map(|found| (marker, found.entry)))
     };
-    Ok(try_join_all(parent_markers(key.as_str()).map(examine)).await?.into_iter().flatten().next_back())
+    Ok(try_join_all(parent_markers(key).map(examine)).await?.into_iter().flatten().collect())
 }
 
 fn directory_is_gone(marker: &str) -> Failure {

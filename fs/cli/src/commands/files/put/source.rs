@@ -18,6 +18,9 @@ const READ_LIMIT_BYTES: usize = 1 << 20;
 /// The cause and next step for a directory without `-r`.
 pub(super) const IS_A_DIRECTORY: &str = "it is a directory; add -r to upload it with its contents";
 
+/// A user and a group.
+pub(super) type Owner = (u32, u32);
+
 /// The input of `cairn put`: a file or standard input.
 pub(crate) struct PutSource {
     input: Input,
@@ -60,6 +63,11 @@ impl PutSource {
         self.attributes
     }
 
+    /// Replaces the local owner and group with `owner`, if there is one.
+    pub(super) fn give_to(&mut self, owner: Option<Owner>) {
+        self.attributes = owned_by(owner, self.attributes);
+    }
+
     /// Reads the next piece of the input. Data goes into `buffer`.
     pub(crate) async fn read(&mut self, buffer: &mut [u8]) -> Result<Piece, Failure> {
         match &mut self.input {
@@ -89,6 +97,10 @@ impl PutSource {
             }
         }
     }
+}
+
+pub(super) fn owned_by(owner: Option<Owner>, attributes: Attributes) -> Attributes {
+    owner.map_or(attributes, |(uid, gid)| Attributes { uid, gid, ..attributes })
 }
 
 /// Returns the mode, owner and modification time of a local file.

@@ -15,8 +15,8 @@ use cairn_report::{ExitStatus, Failure};
 use cairn_undo::key_streams::directory_prefix;
 use futures_util::stream;
 
-use super::destination::Destination;
-use super::source::{PutSource, file_attributes};
+use super::destination::{Destination, inherited_owner};
+use super::source::{Owner, PutSource, file_attributes, owned_by};
 use crate::commands::files::local_attributes::read_user_attributes;
 use crate::commands::files::tree_copy::{Copied, TreeCopy, TreeReport};
 use crate::names::Name;
@@ -46,10 +46,11 @@ impl TreeUpload {
         Ok(Self { root: root.to_owned(), prefix, layout })
     }
 
-    /// Uploads every entry. Each file is atomic, but the tree is not.
-    pub(super) async fn run(&self, client: &Client) -> Result<(TreeReport, ExitStatus), Failure> {
+    /// Uploads every entry. Each file is atomic, but the tree is not. If it `inherits`, all get the target's owner.
+    pub(super) async fn run(&self, client: &Client, inherits: bool) -> Result<(TreeReport, ExitStatus), Failure> {
         let mut copy = TreeCopy::new("put", &ConsoleReporter);
-        let uploader = Uploader { client, layout: self.layout };
+        let owner = if inherits { Some(inherited_owner(client, &format!("{}_", self.prefix)).await?) } else { None };
+        let uploader = Uploader { client, layout: self.layout, owner };
         let walk = LocalWalk { upload: self, pending: vec![self.root.clone()] };
         let entries = stream::iter(walk.map(|(path, found)| (path.to_string_lossy().into_owned(), (path, found))));
         copy.run(entries, async |_, (path, found), progress| uploader.upload(&path, found?, progress).await).await?;
@@ -102,6 +103,8 @@ impl Iterator for LocalWalk<'_> {
 struct Uploader<'a> {
     client: &'a Client,
     layout: Option<Layout>,
+    /// Replaces the local owners.
+    owner: Option<Owner>,
 }
 
 impl Uploader<'_> {
@@ -111,17 +114,18 @@ impl Uploader<'_> {
         (key, metadata): (Key, Metadata),
         mut progress: Progress,
     ) -> Result<Copied, Failure> {
+        let attributes = owned_by(self.owner, file_attributes(&metadata));
         if metadata.is_symlink() {
             let target = fs::read_link(path).map_err(Failure::file("read the link", path))?;
             let mut writer = self.client.writer(key, Precondition::None, self.layout);
             writer.write(target.as_os_str().as_bytes()).await?;
-            writer.commit(file_attributes(&metadata).into_symlink()).await?;
+            writer.commit(attributes.into_symlink()).await?;
             return Ok(Copied::Link);
         }
         let kind = FileKind::of_mode(metadata.mode());
         if kind.is_special() {
             let writer = self.client.writer(key, Precondition::None, self.layout);
-            writer.commit(file_attributes(&metadata).with_kind(kind)).await?;
+            writer.commit(attributes.with_kind(kind)).await?;
             return Ok(Copied::File { size_bytes: 0 });
         }
         if !metadata.is_dir() && !metadata.is_file() {
@@ -129,7 +133,7 @@ impl Uploader<'_> {
             return Err(Failure::file("upload", path)(io::Error::other(why)));
         }
         let (entry, copied) = if metadata.is_dir() {
-            (self.write_marker(&key, file_attributes(&metadata)).await?, Copied::Directory)
+            (self.write_marker(&key, attributes).await?, Copied::Directory)
         } else {
             let (layout, merge) = (self.layout, AttributeMerge::NARROW_ACCESS);
             let to = Destination {
@@ -140,7 +144,9 @@ impl Uploader<'_> {
                 merge,
                 directory: None,
             };
-            let entry = to.store(&mut PutSource::open(path).await?, &mut progress).await?;
+            let mut source = PutSource::open(path).await?;
+            source.give_to(self.owner);
+            let entry = to.store(&mut source, &mut progress).await?;
             (entry, Copied::File { size_bytes: entry.size_bytes })
         };
         self.add_user_attributes(path, &key, &entry).await?;
