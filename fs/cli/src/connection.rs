@@ -190,8 +190,9 @@ impl ClusterArguments {
     }
 
     /// Returns whether the access key is from an invitation.
-    pub(crate) fn is_invited(&self) -> Result<bool, Failure> {
-        Ok(self.access_key_file()?.is_some_and(|file| joined::has(&file)))
+    pub(crate) fn is_invited(&self) -> bool {
+        // The connection reports an invalid configuration.
+        !joined::files().is_empty() && self.access_key_file().ok().flatten().is_some_and(|file| joined::has(&file))
     }
 
     /// Prepares for a mount at `path`, and returns its defaults if its access key is from an invitation.

@@ -163,7 +163,9 @@ impl Failure {
     /// Returns a suggested next step for the user, if there is one.
     pub(crate) fn next_step(&self) -> Option<&'static str> {
         match self {
-            Self::NoMasters(_) => Some("pass --masters HOST:PORT, or start a cluster with: cairn dev"),
+            Self::NoMasters(_) => {
+                Some("pass --masters HOST:PORT, join with a line from cairn invite, or start a cluster with: cairn dev")
+            }
             Self::NoFileName(_) => Some("name the destination: cairn put FILE KEY, or cairn get KEY FILE"),
             Self::NoKeyForStandardInput => Some("specify the key: cairn put FILE KEY"),
             Self::NotReady(_) | Self::Client(ClientError::TooFewNodes { .. }) => Some("see cairn status"),

@@ -24,6 +24,7 @@ use crate::failure::ServerFailure;
 use crate::host::{Host, local_address};
 use crate::host_list::{HostList, parse_host};
 use crate::joining::{self, Admission};
+use crate::members::hosts_in;
 use crate::state::cluster_id;
 use crate::{daemon_config, startup};
 use credentials::NewCredentials;
@@ -65,10 +66,11 @@ impl Installer {
         // Whatever cannot be read here is no proof, and fails the installation if it matters.
         let (Some(credentials), Ok(disks)) = (&self.config.security, Disk::all_of(&self.config)) else { return false };
         let Ok(contents) = Disk::contents_of_all(&disks).await else { return false };
-        let Some(own) = contents.iter().find_map(|it| label_in(it)?.host.cluster.as_ref()) else { return false };
+        let Some(own) = contents.iter().find_map(label_in).map(|label| &label.host) else { return false };
         let Ok(credentials) = Credentials::read(&CredentialsDirectory::at(credentials).master()) else { return false };
         let status = joining::status(masters, &credentials).await;
-        status.is_ok_and(|status| cluster_id(&status).as_ref() == Ok(own))
+        // A retired host still has its labels.
+        status.is_ok_and(|status| cluster_id(&status).ok() == own.cluster && hosts_in(&status).contains(&own.name))
     }
 
     /// Installs and restarts the service, and returns a message that says so. With an `admission`, the host joins that
@@ -96,7 +98,7 @@ impl Installer {
         let mut host = Host::resolve_with(config, &contents).await?;
         daemon_config::check(&host)?;
         if let Some(cluster) = &cluster {
-            joining::check(&host, &contents, cluster).await?;
+            joining::check(&host, &disks, &contents, cluster).await?;
         }
         prepare_disks(&host, &disks, &contents, &user).await?;
 

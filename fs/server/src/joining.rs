@@ -4,14 +4,16 @@ use std::collections::BTreeSet;
 
 use cairn_client::{Client, ClientOptions};
 use cairn_master::plan::{ServerDisk, host_in};
+use cairn_proto::ids::NodeId;
 use cairn_proto::security::{Credentials, Protection};
 use cairn_proto::wire::{GetStatusResponse, InvitationBundle, StatusScope};
 use cairn_report::Failure;
 use futures_util::future::join_all;
+use serde::Deserialize;
 use tokio::net::lookup_host;
 
 use crate::config::ServerConfig;
-use crate::disk::Contents;
+use crate::disk::{Contents, Disk, NODE_DIR, read_identity};
 use crate::disk_plan::label_in;
 use crate::failure::ServerFailure;
 use crate::host::{Host, Port, local_address};
@@ -24,6 +26,13 @@ use crate::{greeting, own_address};
 pub struct Admission {
     pub masters: Vec<String>,
     pub credentials: InvitationBundle,
+}
+
+#[derive(Deserialize)]
+struct NodeIdentity {
+    node: String,
+    /// Absent until the node has registered.
+    cluster: Option<String>,
 }
 
 /// Returns the first port of the cluster's servers, or `None` if it has only separate daemons.
@@ -51,8 +60,8 @@ pub(crate) async fn status(masters: &[String], credentials: &Credentials) -> Res
 }
 
 impl Admission {
-    /// Sets the hosts and the ports of `config`, and returns the cluster's id.
-    pub(crate) async fn configure(&self, config: &mut ServerConfig) -> Result<String, Failure> {
+    /// Sets the hosts and the ports of `config`, and returns the cluster's status.
+    pub(crate) async fn configure(&self, config: &mut ServerConfig) -> Result<GetStatusResponse, Failure> {
         let status =
             status(&self.masters, &Credentials::of_variable("the invitation", &self.credentials.master)?).await?;
         let no_servers = || ServerFailure::Hosts("the cluster has no host with cairn server; start one".to_owned());
@@ -67,7 +76,7 @@ impl Admission {
         hosts.push(own);
         config.hosts = hosts.join(",").parse::<HostList>().map_err(ServerFailure::Hosts)?;
         (config.detect_address, config.layout) = (false, None);
-        Ok(cluster_id(&status)?)
+        Ok(status)
     }
 }
 
@@ -87,8 +96,14 @@ async fn own_entry(hosts: &[String]) -> Result<String, ServerFailure> {
     Err(ServerFailure::Hosts(format!("this machine has no route to the hosts {hosts}; check its network and DNS")))
 }
 
-/// Fails unless the server of `host` would start in `cluster`.
-pub(crate) async fn check(host: &Host, contents: &[Contents], cluster: &str) -> Result<(), ServerFailure> {
+/// Fails unless the server of `host` would start in the cluster of `status`.
+pub(crate) async fn check(
+    host: &Host,
+    disks: &[Disk],
+    contents: &[Contents],
+    status: &GetStatusResponse,
+) -> Result<(), ServerFailure> {
+    let cluster = &*cluster_id(status)?;
     let clusters = contents.iter().map(|contents| label_in(contents).and_then(|label| label.host.cluster.as_deref()));
     if let Some((disk, _)) = host.config.disks.iter().zip(clusters).find(|(_, it)| it.is_some_and(|it| it != cluster)) {
         return Err(ServerFailure::Settings(format!(
@@ -96,6 +111,18 @@ pub(crate) async fn check(host: &Host, contents: &[Contents], cluster: &str) -> 
              that cluster's data; then repeat this command",
             disk.display()
         )));
+    }
+    for (disk, _) in disks.iter().zip(contents).filter(|(_, contents)| label_in(contents).is_some()) {
+        // A node whose identity is unreadable does not start, and reports that itself.
+        if let Ok(Some(NodeIdentity { node, cluster: Some(_) })) =
+            disk.access("read", |path| read_identity(path, NODE_DIR)).await
+            && !status.nodes.iter().any(|known| NodeId::from_wire(&known.id).is_ok_and(|id| id.to_string() == node))
+        {
+            return Err(ServerFailure::Settings(format!(
+                "{disk} has a node that the cluster no longer knows; if the disk was retired, erase it and repeat this \
+                 command"
+            )));
+        }
     }
     let (peers, errors) = greeting::fetch_all(host).await;
     if errors.is_empty() || peers.iter().any(|peer| peer.cluster.as_deref() == Some(cluster)) {

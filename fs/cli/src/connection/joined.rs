@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use cairn_daemon::config_file;
 use cairn_disk::{parent_of, sync_dir};
-use cairn_proto::security::InvitationToken;
-use cairn_proto::wire::AccessKey;
+use cairn_proto::security::{InvitationToken, Right, is_granted};
+use cairn_proto::wire::{AccessKey, Grant};
 use cairn_report::Failure;
 use tempfile::NamedTempFile;
 
@@ -50,9 +50,11 @@ pub(super) fn has(file: &Path) -> bool {
     directory().is_some_and(|directory| file.parent() == Some(&directory))
 }
 
-/// Returns the prefix that the holder of `key` mounts: the first that the holder may list, preferably a writable one.
+/// Returns the prefix that the holder of `key` mounts: the first that it may list and read, preferably a writable one.
 pub(crate) fn home_prefix(key: &AccessKey) -> Option<&str> {
-    let listed = key.grants.iter().filter(|grant| grant.list).min_by_key(|grant| !grant.write);
+    let may_mount =
+        |grant: &&Grant| [Right::List, Right::Read].iter().all(|right| is_granted(&key.grants, *right, &grant.prefix));
+    let listed = key.grants.iter().filter(may_mount).min_by_key(|grant| !grant.write);
     listed.map(|grant| grant.prefix.as_str()).or(key.administrator.then_some(""))
 }
 

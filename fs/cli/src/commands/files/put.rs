@@ -69,7 +69,7 @@ impl PutArguments {
     pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
         let role = if self.recursive { Role::Target } else { Role::Destination };
         let target = resolve_or_here(self.copying.cluster_mut(), self.key.as_deref(), role).await?;
-        let inherits = self.copying.cluster_mut().is_invited()?;
+        let inherits = self.copying.cluster_mut().is_invited();
         if self.recursive {
             let upload = TreeUpload::new(&self.file, &target, self.key.is_some(), self.layout)?;
             let run = async |client: &Client| {

@@ -6,7 +6,7 @@ use std::path::Path;
 use cairn_report::Failure;
 use nix::unistd::{getgid, getuid};
 
-use super::mount_point::mount_point;
+use super::mount_point::{is_mounted, mount_point};
 use super::options::MountOption;
 use crate::connection::invitation_section::InvitedMount;
 use crate::connection::joined::PersonalToken;
@@ -18,7 +18,13 @@ pub(super) async fn join(value: &str, path: &Path) -> Result<(), Failure> {
     if path.symlink_metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
         std::fs::create_dir_all(path).map_err(Failure::file("create", path))?;
     }
-    let file = token.accept(&mount_point(path)?).await?;
+    let path = mount_point(path)?;
+    // The inviter has chosen the name, without knowing the person's files.
+    if !is_mounted(&path)? && path.read_dir().map_err(Failure::file("list", &path))?.next().is_some() {
+        let why = format!("a mount would hide the files in {}; name another directory", path.display());
+        return Err(Failure::usage(why));
+    }
+    let file = token.accept(&path).await?;
     console::message(format_args!("joined; later commands and mounts find the access key through {}", file.display()));
     Ok(())
 }

@@ -104,7 +104,10 @@ impl InviteArguments {
         let key = async |client: &Client| {
             let mut key = self.rights.key(client, self.name.unwrap_or_default(), &names).await?;
             if home_prefix(&key).is_none() {
-                return Err(Failure::usage("an invited person gets a mount, which needs --list or --all; add one"));
+                return Err(Failure::usage(
+                    "an invited person gets a mount, which needs --read and --list on one directory; add them, or use \
+                     cairn access-key create",
+                ));
             }
             if let Some(expiry) = self.expires {
                 key.expires_at_ms = Some(expiry.resolve(client).await?);
@@ -219,7 +222,8 @@ fn directory_name(key: &AccessKey) -> &str {
 #[test]
 fn printed_mount_point_needs_no_quotes() {
     for (prefix, name) in [("projects/seq/", "seq"), ("", "cairn"), ("a/$(reboot)/", "cairn"), (".ssh/", "cairn")] {
-        let grant = cairn_proto::wire::Grant { prefix: prefix.to_owned(), list: true, ..Default::default() };
+        let grant =
+            cairn_proto::wire::Grant { prefix: prefix.to_owned(), list: true, read: true, ..Default::default() };
         assert_eq!(directory_name(&AccessKey { grants: vec![grant], ..AccessKey::default() }), name);
     }
 }

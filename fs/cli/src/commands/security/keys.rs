@@ -209,7 +209,10 @@ pub(crate) async fn find(client: &Client, name: &str) -> Result<AccessKey, Failu
             "no access key {name:?}; the credentials in administrator.pem are called administrator.cairn"
         ))),
         0 => Err(unknown(format!("no access key {name:?}; see cairn access-key list"))),
-        _ => Err(unknown(format!("several access keys are named {name:?}; specify the id instead"))),
+        _ => {
+            let ids = named.iter().map(key_id).collect::<Vec<_>>().join(", ");
+            Err(unknown(format!("several access keys are named {name:?}; specify one of their ids: {ids}")))
+        }
     }
 }
 

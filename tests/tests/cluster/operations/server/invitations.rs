@@ -129,6 +129,8 @@ fn invited_person_shares_a_directory_with_its_owner() {
             2,
             "mount -t tmpfs dev /mnt/disk4; mknod -m 666 /mnt/disk4/fuse c 10 229; mount -B /mnt/disk4/fuse /dev/fuse",
         );
+        // fusermount3 unmounts only what this file lists.
+        hosts.run(2, "ln -s /proc/mounts /etc/mtab");
         hosts.run(1, "cairn server install /mnt/disk1; cairn mount /mnt/disk2 -o directories --daemon");
         hosts.run(1, "cd /mnt/disk2; mkdir -p projects/seq; echo a >projects/seq/old; chown -R 1500:1600 projects/seq");
         hosts.run(1, "! setpriv --reuid 1500 --regid 1600 --clear-groups cairn cat projects/seq/old");
@@ -165,6 +167,16 @@ fn mistaken_joins_leave_the_token_open_and_a_host_can_be_renamed() {
         hosts.fails(2, "$(</srv/host) /mnt/new", "already in the token.s cluster");
         hosts.run(2, "cairn server install --host h2");
         hosts.wait_until(1, "active 2 && cairn node list --json | grep h2:7011");
+
+        hosts.run(1, "cairn server retire h2 --yes --accept-lower-tolerance");
+        hosts.invite("host", "host");
+        hosts.run(2, "systemctl stop cairn-server");
+        hosts.fails(2, "$(</srv/host) /mnt/new", "if the disk was retired");
+        hosts.run(2, "rm -r /mnt/new/*; $(</srv/host) /mnt/new; active 2");
+
+        hosts.fails(1, "cairn invite eve --write drop/ --list drop/", "needs --read and --list");
+        hosts.invite("eve", "eve --all eve/");
+        hosts.fails(2, "cairn mount /etc/cairn --join $(</srv/eve.token)", "would hide the files");
     });
 }
 
