@@ -49,7 +49,7 @@ pub use revert_version::revert_to_version;
 pub use settings::{ReturningSetting, SettingCounts};
 pub use states::HeldState;
 pub use undelete::{Undelete, UndeleteReport};
-pub use undo::activity::{Activity, ActivityLine};
+pub use undo::activity::{Activity, ActivityLine, Tally};
 pub use undo::elsewhere::OtherKeys;
 pub use undo::outcome::{Outcome, Remainder};
 pub use undo::report::{ListedAction, ListedChange, ListedConflict, Report};

@@ -18,6 +18,7 @@ mod own_files;
 mod plan;
 mod reader;
 pub(crate) mod report;
+mod runs;
 pub(crate) mod search;
 mod survey;
 #[cfg(test)]

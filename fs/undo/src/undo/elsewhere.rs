@@ -34,7 +34,7 @@ pub(super) async fn find_other_keys(
     scope: &str,
 ) -> Result<Option<OtherKeys>, ClientError> {
     let whole = Source { name: String::new(), prefix: scope.to_owned(), start: scope.to_owned(), ..place.clone() };
-    let is_enough = |events: &Events, pages| {
+    let is_enough = |events: &mut Events, pages| {
         pages >= PAGES_LIMIT || find_whole(search, events, change).is_some_and(|it| search.is_complete(events, &it))
     };
     let events = match whole.read(client, reporter, &search.owners(), is_enough).await {

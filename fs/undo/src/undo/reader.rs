@@ -13,6 +13,8 @@ use crate::journals::{database_of, database_versions};
 
 /// Maximum number of events in memory. Each takes about a kilobyte with its plan.
 pub(super) const EVENTS_LIMIT: usize = 2_000_000;
+/// Maximum number of pages between two checks whether enough was read.
+const CHECKED_PAGES: usize = 64;
 
 /// A file or a directory, as of one state.
 #[derive(Debug, Clone, Default)]
@@ -50,13 +52,13 @@ impl Source {
     }
 
     /// Reads the events of `owners`, or of everyone if there are none. It ends at the start of the history, at
-    /// [`EVENTS_LIMIT`], or when `is_enough`, which gets the events and the number of pages whenever that has doubled.
+    /// [`EVENTS_LIMIT`], or when `is_enough`, which gets the events and the number of pages at growing intervals.
     pub(super) async fn read(
         &self,
         client: &Client,
         reporter: &dyn Reporter,
         owners: &[String],
-        is_enough: impl Fn(&Events, usize) -> bool,
+        mut is_enough: impl FnMut(&mut Events, usize) -> bool,
     ) -> Result<Events, ClientError> {
         let mut request = ListKeyChangesRequest {
             prefix: self.start.clone(),
@@ -94,11 +96,11 @@ impl Source {
             }
             pages += 1;
             let (is_last, is_full) = (request.through_index == 0, events.all.len() >= EVENTS_LIMIT);
-            if is_last || is_full || pages.is_power_of_two() {
+            if is_last || is_full || pages.is_power_of_two() || pages.is_multiple_of(CHECKED_PAGES) {
                 events.sort();
                 events.dropped_ms = page.dropped_ms;
                 events.reached = (!is_last).then_some((request.through_index, page.reached_ms));
-                if is_last || is_full || is_enough(&events, pages) {
+                if is_last || is_full || is_enough(&mut events, pages) {
                     return Ok(events);
                 }
             }

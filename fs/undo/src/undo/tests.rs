@@ -9,6 +9,7 @@ use cairn_proto::wire::{Ancestry, OpenFile, Origin, ThinnedChange};
 use super::change::Change;
 use super::events::{Events, open_event};
 use super::plan::Plan;
+use super::runs::thin_runs;
 use super::search::Search;
 use super::survey::{Contents, KeyStates, Moment, Survey};
 
@@ -259,6 +260,19 @@ fn search_ends_with_a_full_list_or_behind_a_missing_number() {
     for (number, limit, is_satisfied) in [(None, 1, true), (None, 2, false), (Some(2), 2, true), (Some(1), 1, false)] {
         assert_eq!(Search { number, limit, ..Search::default() }.is_satisfied(&events), is_satisfied);
     }
+}
+
+#[test]
+fn thinned_runs_form_the_same_changes() {
+    let run = (0..200).map(|number| format!("as ann 9; rm a{number}; as bob 2; new b{number}; ")).collect::<Vec<_>>();
+    let mut events = events(&format!("{} 1500; {} 0", run[..100].concat(), run[100..].concat()));
+    let ends = |events: &Events| -> Vec<_> {
+        Search::default().groups(events).iter().map(|change| (change.number(), change.last().index)).collect()
+    };
+    let (expected, mut merged) = (ends(&events), 0);
+    thin_runs(&mut events, 500, |kept, removed| merged += usize::from(kept.origin == removed.origin));
+    assert_eq!((ends(&events), events.all.len() + merged), (expected, 400));
+    assert!(events.all.len() < 50, "{} events remain", events.all.len());
 }
 
 #[test]

@@ -128,16 +128,17 @@ fn table(groups: &[ActivityLine], given: &Name) -> String {
     let mut table = plain_table(&["POINT BEFORE", "STARTED AT", "HOST", "USER", "PROGRAM", "DIRECTORY", "CHANGES"]);
     for group in groups {
         let counts = [
-            (group.created, "created"),
-            (group.overwritten, "overwritten"),
-            (group.renamed, "renamed"),
-            (group.deleted, "deleted"),
-            (group.attributes, "with new attributes"),
+            (group.tally.created, "created"),
+            (group.tally.overwritten, "overwritten"),
+            (group.tally.renamed, "renamed"),
+            (group.tally.deleted, "deleted"),
+            (group.tally.attributes, "with new attributes"),
         ];
         let counts = counts.iter().filter(|(count, _)| *count > 0).map(|(count, kind)| format!("{count} {kind}"));
         let counts = counts.collect::<Vec<_>>().join(", ");
         let OriginFields { host, user, program } = &group.origin;
-        let directory = if group.directory.is_empty() { "".into() } else { given.show(&group.directory) };
+        let directory =
+            group.tally.directory.as_deref().filter(|it| !it.is_empty()).map_or_default(|it| given.show(it));
         let [host, user, program, directory] = [host.as_str(), user, program, &directory]
             .map(|name| if name.is_empty() { "-".to_owned() } else { console::name_in_message(name).into_owned() });
         table.add_row([&group.before, &group.started_at, &host, &user, &program, &directory, &counts]);
