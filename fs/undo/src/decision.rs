@@ -18,6 +18,7 @@ use crate::parents::Span;
 pub(crate) type Conflict = &'static str;
 pub(crate) const LONE_JOURNAL: Conflict = "is a journal, and can damage its database";
 const LATER_ACCESS: Conflict = "got another mode or owner later";
+const LATER_OWNER: Conflict = "was created again later with another owner or group; rename that directory";
 const MOVED_PARENT: Conflict = "was in a directory that was moved later; move that back first";
 const TAKEN_NAME: Conflict = "has the name of a later file or directory; rename that one";
 const TAKEN_PARENT: Conflict = "was in a directory whose name a later file has; rename that file";
@@ -151,9 +152,10 @@ fn choose_operation(case: &KeyCase<'_>) -> Result<Option<Operation>, Conflict> {
         (Some(wanted), Some(current), Extent::OneChange(change))
             if keeps_contents || only_resets || case.has_wanted_contents =>
         {
-            // A directory that was created again must protect the returning files as the old one did.
-            let left = change.left.unwrap_or(if is_directory { current } else { wanted });
-            return reset_attributes(&wanted, &left, &current, is_directory, change.overwrites);
+            return match change.left {
+                None if is_directory => protect_later_directory(&wanted, &current, change.overwrites),
+                left => reset_attributes(&wanted, &left.unwrap_or(wanted), &current, is_directory, change.overwrites),
+            };
         }
         (Some(wanted), Some(current), _) if case.has_wanted_contents => {
             if wanted.entry.attributes == current.entry.attributes {
@@ -173,6 +175,23 @@ fn choose_operation(case: &KeyCase<'_>) -> Result<Option<Operation>, Conflict> {
         (None, Some(current), _) => Operation::Delete(current.entry),
     };
     change.and_then(|change| later_work(case, change)).map_or(Ok(Some(operation)), Err)
+}
+
+/// Makes a directory that was created again protect the returning files as the old one did. It has files of its own, so
+/// it gains no permission and keeps its owner, unless the user `overwrites` later work.
+fn protect_later_directory(
+    wanted: &StampedEntry,
+    current: &StampedEntry,
+    overwrites: bool,
+) -> Result<Option<Operation>, Conflict> {
+    let (mut target, old, new) = (*wanted, wanted.entry.attributes, current.entry.attributes);
+    if !overwrites {
+        if (old.uid, old.gid) != (new.uid, new.gid) {
+            return Err(LATER_OWNER);
+        }
+        target.entry.attributes = common_access(new, old);
+    }
+    reset_attributes(&target, current, current, true, overwrites)
 }
 
 /// Returns the conflict if replacing or deleting the key would remove more than `change` has made.
