@@ -102,8 +102,8 @@ enum Command {
     Mv(files::MvArguments),
     /// Reverse a recent deletion, overwrite, move or chmod
     ///
-    /// Lists the recent changes, shows how it would reverse the last line that you typed, and asks. In a script, it
-    /// reverses the script's last step. Other work is kept.
+    /// Lists your recent changes, shows how it would reverse the newest that is not undone, and asks. Other work is
+    /// kept.
     Undo(history::UndoArguments),
     /// Restore deleted files from the history
     ///

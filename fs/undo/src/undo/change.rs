@@ -74,14 +74,19 @@ impl<'a> Change<'a> {
         ends.into_values()
     }
 
-    /// Returns the keys that differ after the change. Temporary files do not.
+    /// Returns the keys that differ after the change. Temporary files and the times of directories do not count.
     pub(super) fn effects(&self) -> impl Iterator<Item = Ends<'a>> + use<'a> {
-        self.ends().filter(|(first, last)| exists_before(first) || last.after.is_some() || is_thinned(last))
+        self.ends().filter(|(first, last)| match (first.before, last.after) {
+            (Some(old), Some(new)) if is_marker(&first.key) => {
+                access(&old) != access(&new) || old.has_user_attributes || new.has_user_attributes
+            }
+            (_, after) => exists_before(first) || after.is_some() || is_thinned(last),
+        })
     }
 
     pub(super) fn has_effect(&self) -> bool {
         // The first event usually decides, which saves a map of all keys.
-        exists_before(self.first()) || self.effects().next().is_some()
+        (exists_before(self.first()) && !is_marker(&self.first().key)) || self.effects().next().is_some()
     }
 
     /// Returns whether it deleted, moved or overwrote a key that existed before it, or set such a key's mode or owner.
@@ -110,7 +115,8 @@ impl<'a> Change<'a> {
     /// serves lists; only a plan knows what is left of a change.
     pub(super) fn is_undone(&self, events: &Events) -> bool {
         let has_returned = |(first, last): Ends<'_>| {
-            let newest = events.of_key(&first.key).next_back().filter(|event| event.index > last.index);
+            // Deleting a new file is no undo of its creation.
+            let newest = events.of_key(&first.key).next_back().filter(|it| it.index > last.index && it.after.is_some());
             let is_former = |event: &ChangedKey| match (first.before, event.after) {
                 (Some(old), Some(new)) if is_marker(&first.key) => access(&old) == access(&new),
                 (old, new) => old.map(outline) == new.map(outline),

@@ -95,12 +95,14 @@ impl<'a> ListedChange<'a> {
             ends.entry(event.key.as_str()).or_insert((event, event)).1 = event;
         }
         let old_files: HashSet<_> = ends.values().filter_map(|(first, _)| number(first.before)).collect();
+        let new_files: HashSet<_> = ends.values().filter_map(|(_, last)| number(last.after)).collect();
         for (key, (first, last)) in ends {
             let kind = match (first.before, last.after) {
                 _ if is_open(last) => "open",
                 _ if last.has_hidden_source => "moved",
                 _ if is_thinned(first) || is_thinned(last) => "overwritten",
-                (Some(_), None) if last.moved_to.is_some() || last.has_hidden_target => "moved",
+                (Some(_), None) if last.has_hidden_target => "moved",
+                (Some(old), None) if last.moved_to.is_some() && new_files.contains(&old.entry.file) => "moved",
                 (None, None) => continue,
                 (None, Some(new)) if old_files.contains(&new.entry.file) => continue,
                 (None, _) => "created",

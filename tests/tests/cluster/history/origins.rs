@@ -169,7 +169,7 @@ change("mkdir d; echo old | tee d/a d/b d/open 'd/r[1]' d/r1")
 os.unlink("d/a"), time.sleep(1.5), os.unlink("d/b")
 partial = undo("d")
 assert (stored("d/a"), stored("d/b")) == (None, b"old\n")
-run(*printed(partial, "to undo that too:"))
+run(*printed(partial, "to undo that too:"), "--yes")
 assert stored("d/a") == b"old\n" and "already undone" in undo("d")
 
 with open("d/open", "r+b", 0) as file:
@@ -221,6 +221,37 @@ if is_root:
     assert "s/q/ -> s/p/" in undo("s/q", code=2) and keys("s/q/*") == ["s/q/"]
     shell("rm s/b"), shell("rm s/c"), shell("runuser -u nobody -- touch s/later; true")
     assert "before that, rm deleted s/b" in undo("s") and keys("s/[bcl]*") == ["s/c", "s/later"]
+"#;
+    accidents::run(&format!("{USERS}{script}"));
+}
+
+#[test]
+fn directory_that_was_created_again_is_neither_opened_nor_given_away() {
+    let script = r#"
+os.chdir(mounts[0]), shell("mkdir -m 777 top; mkdir top/{own,other}; touch top/{own,other}/f; sync .")
+shell("rm -r top/own"), shell("mkdir -m 700 top/own; sync .")
+undo("top/own", "--change", str(output("changes", "top/own/", "--program", "rm")[0]["change"]))
+until(lambda: os.path.exists("top/own/f")), has_mode(f"{tree}/top/own", 0o700)
+if is_root:
+    shell("rm -r top/other"), until(lambda: not os.path.exists(f"{mounts[1]}/top/other"))
+    act(1, mounts[1], "mkdir -m 700 top/other; sync .")
+    assert "another owner" in undo("top", code=5) and keys("top/other/*") == ["top/other/"]
+    found = os.stat(f"{mounts[1]}/top/other")
+    assert (found.st_uid, stat.S_IMODE(found.st_mode)) == (users[1], 0o700)
+"#;
+    accidents::run(&format!("{USERS}{script}"));
+}
+
+#[test]
+fn only_reversed_changes_are_marked_and_passed_as_undone() {
+    let script = r#"
+change(f"mkdir d; echo old > d/old; tar cf {local}/a.tar -C {local}/wrong ."), change("echo new > d/brief")
+change("mv d/brief d/moved; rm d/moved"), change("rm d/old"), change(f"tar xf {local}/a.tar -C d")
+confirm("d")
+preview = report("d")[1]
+assert [one["key"] for one in preview["actions"]] == ["d/old"], preview
+assert [one["programs"] for one in preview["changes"] if one["undone"]] == [["tar"]], preview
+assert [one["counts"] for one in preview["changes"] if "mv" in one["programs"]] == [{"deleted": 1}], preview
 "#;
     accidents::run(&format!("{USERS}{script}"));
 }

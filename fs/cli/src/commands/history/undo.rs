@@ -173,12 +173,14 @@ impl UndoArguments {
                 self.command(whole, rest.change)
             ));
         }
-        if let Some(older) = report.older.as_ref().filter(|_| !report.preview) {
+        if let Some(older) =
+            report.older.as_ref().filter(|_| !report.preview && report.conflicts.is_empty() && report.failed_keys == 0)
+        {
             console::message(format_args!(
                 "before that, {} {}; to undo that too: {}",
                 programs(older),
                 effect(older, place.given),
-                self.command(place, older.change)
+                self.command_with(place, older.change, "")
             ));
         }
     }
@@ -239,7 +241,7 @@ impl UndoArguments {
         match remainder {
             Remainder::Conflicts { count, needs_overwrite: false } => format!("skipped {}", plural(count, "conflict")),
             Remainder::Conflicts { count, needs_overwrite: true } => format!(
-                "skipped {}; to replace later work, stop its writers and repeat with --change {number} --overwrite",
+                "skipped {}; to override what was done later, stop its writers and repeat with --change {number} --overwrite",
                 plural(count, "conflict")
             ),
             Remainder::Settings => {
@@ -254,10 +256,15 @@ impl UndoArguments {
 
     /// Returns the command that undoes the change `number`, whatever happens later.
     fn command(&self, place: &Place<'_>, number: u64) -> String {
-        let flags = [(self.all, "--all "), (self.overwrite, "--overwrite "), (self.no_undo, "--no-undo ")];
+        let flags = [(true, "--yes "), (self.overwrite, "--overwrite "), (self.no_undo, "--no-undo ")];
         let flags: String = flags.into_iter().filter_map(|(is_set, flag)| is_set.then_some(flag)).collect();
+        self.command_with(place, number, &flags)
+    }
+
+    /// Returns the command that selects the change `number`. Without `flags`, it shows the preview and asks.
+    fn command_with(&self, place: &Place<'_>, number: u64, flags: &str) -> String {
         let pause = self.pause.map_or_default(|pause| format!("--pause {}ms ", pause.as_millis()));
-        format!("cairn undo --change {number} --yes {flags}{pause}{}", place.operand())
+        format!("cairn undo --change {number} {flags}{pause}{}", place.operand())
     }
 
     fn explain_no_change(&self, place: &Place<'_>) -> Failure {

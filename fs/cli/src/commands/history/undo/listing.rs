@@ -20,7 +20,7 @@ pub(super) fn effect(change: &ListedChange<'_>, given: &Name) -> String {
             plural(*count, "file")
         )
     });
-    let path = if change.path.is_empty() { console::name_in_message("") } else { given.name(change.path) };
+    let path = if change.path.is_empty() { "".into() } else { given.name(change.path) };
     match change.counts.iter().collect::<Vec<_>>()[..] {
         [] => "left no change".to_owned(),
         [(_, 1)] => format!("{}{path}", counts.collect::<String>().trim_end_matches("1 file")),
