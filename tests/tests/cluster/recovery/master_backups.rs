@@ -99,7 +99,7 @@ fn a_restore_revives_no_access_key() {
     }
     let backup = dir.join("masters");
     cluster.run(&["key", "disable", "revoked-before"]).expect_success();
-    cluster.run(&["invite", "guest", "--read", "a/", "--authority", text(&authority)]).expect_success();
+    cluster.run(&["invite", "guest", "--all", "a/", "--authority", text(&authority)]).expect_success();
     let invitations = || cluster.run(&["invite", "list", "--json"]).expect_success().text();
     assert!(invitations().contains("guest"));
     cluster.run(&["master", "backup", text(&backup)]).expect_success();
