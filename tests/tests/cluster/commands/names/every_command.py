@@ -7,6 +7,7 @@ WITHOUT_NAMES = """
     snapshot.list snapshot.delete snapshot.lock snapshot.schedules snapshot.unschedule
     backup.verify backup.prune backup.list backup.acknowledge backup.forget
     access-key.rotate access-key.s3-secret access-key.list access-key.disable access-key.enable
+    invite.host invite.list invite.revoke
 """.split()
 COMMANDS = {}
 
