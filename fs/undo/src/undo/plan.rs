@@ -15,7 +15,7 @@ use crate::namesakes::namesake_of;
 use crate::parents::span_at;
 use crate::settings::ReturningSetting;
 
-const THINNED: Conflict = "is no longer known as it was then, because its versions were thinned out";
+const THINNED: Conflict = "is not known as it was then, because its versions were thinned out, or you may not list it";
 const OPEN: Conflict = "is still open; stop the program that writes it, and run cairn undo again";
 const MISSING_DATA: Conflict = "was open, and lacks its uncommitted data; if its writer still runs on another mount, \
     let that close the file and repeat the undo";

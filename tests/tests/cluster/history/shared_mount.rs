@@ -45,6 +45,12 @@ same team/data/private ann "cairn ls --deleted 'team/data/p*'"
 refused 'may not read' ann 'cairn undo team --yes'
 eventually table ls m/team/data
 
+# A change that has hidden keys is not reported as undone.
+install -d -m 733 m/team/drop; bob 'echo 1 >team/drop/secret; echo 1 >team/seen'; bob 'rm team/drop/secret team/seen'
+number=$(bob 'cairn undo team --json || true' | sed 's/^{"preview":true,"change":\([0-9]*\).*/\1/')
+refused 'team/drop/(hidden)' bob "cairn undo team --change $number --yes"
+eventually 1 cat m/team/seen
+
 # A file that was open on another mount when it was deleted returns with its later bytes.
 mkdir other; CAIRN_ACCESS_KEY_FILE=$ADMINISTRATOR cairn mount other --masters $MASTERS -o directories --daemon
 ann 'head -c 100000 /dev/zero >home/ann/log'; mkfifo go

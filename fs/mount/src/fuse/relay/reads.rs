@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use cairn_client::relay::READ_LIMIT_BYTES;
-use cairn_proto::records::{DELIMITER, Key, KeyEntry, VersionedPoint};
+use cairn_proto::records::{DELIMITER, Key, KeyEntry, VersionedPoint, parent_markers};
 use cairn_proto::wire::directories_client::DirectoriesClient;
 use cairn_proto::wire::history_client::HistoryClient;
 use cairn_proto::wire::look_up_request::Target;
@@ -19,6 +19,8 @@ use super::permissions::Permissions;
 
 /// Maximum number of keys in one page.
 const PAGE_KEYS: u32 = 1000;
+/// The name that stands for the hidden keys in a directory.
+const HIDDEN_NAME: &str = "(hidden)";
 
 /// The lookups of one key.
 impl Connection {
@@ -210,13 +212,41 @@ impl Connection {
                     .chain([&change.key])
                     .any(|key| key.starts_with(&prefix))
             };
-            page.changes.extend(visible_part(permissions, change).await?.filter(is_selected));
+            let shown = match visible_part(permissions, change.clone()).await? {
+                None => self.own_hidden_change(permissions, change).await?,
+                visible => visible,
+            };
+            page.changes.extend(shown.filter(is_selected));
         }
         if !page.continue_key.is_empty() {
             let key = std::mem::replace(&mut page.continue_key, rand::random::<u64>().to_string());
             self.cursors.lock().put(page.continue_key.clone(), key);
         }
         Ok(page)
+    }
+
+    /// Returns the user's own change of a hidden key without its name and states, so that an undo knows that it is
+    /// incomplete. The rename of a directory also moves keys that its user has never known.
+    async fn own_hidden_change(
+        &self,
+        permissions: Permissions<'_>,
+        change: wire::ChangedKey,
+    ) -> Result<Option<wire::ChangedKey>, Refusal> {
+        let is_own = change.origin.as_ref().is_some_and(|origin| origin.user == self.caller.origin.fields().user);
+        if !is_own || self.caller.user.is_root() || change.moved_from.is_some() || change.moved_to.is_some() {
+            return Ok(None);
+        }
+        let mut key = format!("{}{HIDDEN_NAME}", self.scope);
+        for directory in parent_markers(&change.key).filter(|marker| marker.len() > self.scope.len()) {
+            let inside = format!("{directory}{HIDDEN_NAME}");
+            if !permissions.may_list(directory, NOW).await? || !permissions.may_look_up(&inside, NOW).await? {
+                break;
+            }
+            key = inside;
+        }
+        let is_shown = self.is_in_scope(&change.key) && Key::try_from(key.as_str()).is_ok();
+        let thinned = wire::ThinnedChange::Destructive.into();
+        Ok(is_shown.then_some(wire::ChangedKey { key, before: None, after: None, thinned, ..change }))
     }
 
     /// Lists the settings without their documents. No user restores them through a mount, so the command names them.
