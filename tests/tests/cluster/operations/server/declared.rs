@@ -77,7 +77,7 @@ fn declared_key_that_is_newer_than_the_backup_is_suspended() {
             "echo 0123456789abcdef >/srv/secret; CAIRN_S3_BUCKETS=photos,logs serve; cairn master backup /srv/old; stop",
         );
         run(&format!("{VARIABLES}; serve; s3 200 disabled GET photos; cairn access-key disable disabled; stop"));
-        run(&format!("rm -r /mnt/disk1/master; cairn server recover --yes --backup /srv/old /mnt/disk1"));
+        run("rm -r /mnt/disk1/master; cairn server recover --yes --backup /srv/old /mnt/disk1");
         run(&format!("{VARIABLES}; serve"));
         run("s3 403 disabled GET photos; [ $(cairn access-key list | grep -c suspended) = 3 ]");
         hosts.wait_until(1, "cairn orphans delete --yes 2>&1 | grep 'suspended since the recovery: 3'");
