@@ -85,22 +85,26 @@ def applied_index() -> int:
         connection.request("GET", "/metrics")
         return int(re.search(r"^cairn_raft_applied_index (\d+)", connection.getresponse().read().decode(), re.M)[1])
 
-def cost(prefix: str) -> collections.Counter:
-    """The cost of one `cp`. The minimum of several omits the periodic requests and commands."""
+def cost(prefix: str, limit: collections.Counter | None = None) -> tuple[collections.Counter, int]:
+    """The cost of one `cp`, and the number of copies. Their minimum omits the periodic requests and commands. On a busy
+    machine, a copy rarely falls between two of those, so the copies continue while the minimum exceeds `limit`."""
     least = None
-    for number in range(10):
+    for number in range(100):
         before = applied_index()
         with counted(masters) as counts:
             shell(f"cp source {here}/{prefix}{number}")
         counts["commands"] = applied_index() - before
         least = counts if least is None else least & counts
-    return least
+        if number >= 9 and (limit is None or not least - limit):
+            break
+    return least, number + 1
 
 write("source", os.urandom(100_000))
-without = cost("plain")
+without, _ = cost("plain")
 run("queue", "create", "q", "queued*")
-assert without["commands"] and not (more := cost("queued") - without), (without, more)
-assert shown()["waiting"] == 10
+queued, copies = cost("queued", without)
+assert without["commands"] and not queued - without, (without, queued)
+assert shown()["waiting"] == copies
 "#;
     run(ClusterOptions::small(), script);
 }
