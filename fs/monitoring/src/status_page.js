@@ -126,6 +126,7 @@ function verdict(view) {
     `${count(files)} `, el("span", {class: "soft"}, name(spare)));
   const counting = cluster.counting || [];
   if (!counting.includes("redundancy")) parts.push(bar, el("ul", {class: "key"}, ...kinds.map(entry)));
+  /** @type {Json[]} */
   const essential = cluster.essential_domains ?? [];
   for (const domain of essential) parts.push(el("p", {}, `${domain.message}.`));
   for (const domain of cluster.failure_domains) {
