@@ -104,6 +104,7 @@ fn refuse_unencrypted_daemons(hosts: &Hosts) {
         r#"mount -t tmpfs plain /mnt/disk2; cd /mnt/disk2
         printf '%s\n' 'name="plain"' 'dir="n"' 'listen="127.0.0.1:8001"' 'masters=["127.0.0.1:7001"]' >node.toml
         printf '%s\n' id=9 {name,dir}'="m"' {listen,address}'="127.0.0.1:8002"' 'join=["127.0.0.1:7001"]' >master.toml
+        for role in node master; do echo "credentials='/etc/cairn/security/$role.pem'" >>$role.toml; done
         cairn master --config master.toml &>/var/lib/plain.log </dev/null & echo $! >/tmp/plain"#,
     );
     hosts.fails_with("cairn node --config /mnt/disk2/node.toml", "the cluster requires encryption");

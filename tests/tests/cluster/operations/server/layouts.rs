@@ -116,7 +116,7 @@ fn three_hosts_lose_one_and_shrink_to_one() {
         }
         hosts.run(1, "cairn server retire h2 --accept-lower-tolerance | grep 'from 1+2 to 1+1'");
         hosts.run(1, "active 4; cairn status | grep 'layout 1+2'");
-        hosts.run(1, "cairn server retire h2 --yes --accept-lower-tolerance | grep 'drop the disks or hosts'");
+        hosts.run(1, "cairn server retire h2 --yes --accept-lower-tolerance | grep 'stop retired hosts'");
         hosts.0.power_off("h2");
         hosts.run(1, "stop; start --insecure --hosts h1 /mnt/disk{1,2}");
         hosts.run(1, &format!("{REDUNDANT}; active 2; cairn stat file | grep -F 1+1; {compare}"));
