@@ -1,33 +1,24 @@
 //! Both ends of a client that reaches the masters through a mount, and so needs no access key.
 
-use std::fmt::Debug;
-use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_proto::records::{Key, KeyEntry};
 use cairn_proto::transport::{AnyMessage, Method, WireMessage};
 use cairn_proto::wire::relay_request::Call as RelayCall;
-use cairn_proto::wire::relay_response::Result as RelayResult;
 use cairn_proto::{Refusal, wire};
-use futures_util::future::BoxFuture;
 use prost::Message;
 
 use crate::client::Client;
 use crate::error::ClientError;
-use crate::master_calls::{Call, CallError, CallKind, decode};
+pub use crate::master_calls::Relay;
+use crate::master_calls::{CallError, CallKind, decode, exchange};
 use crate::options::ClientOptions;
 
 /// Maximum length of one [`Client::read_version`].
 pub const READ_LIMIT_BYTES: u32 = 1 << 20;
 /// The address of the masters for a client with a relay. It accepts no connection, so a call that is not relayed fails.
 const NO_ADDRESS: &str = "127.0.0.1:0";
-
-/// A command's connection to a mount.
-pub trait Relay: Debug + Send + Sync {
-    /// Sends an encoded [`wire::RelayRequest`], and returns the encoded [`wire::RelayResponse`].
-    fn exchange(&self, request: Bytes) -> BoxFuture<'_, io::Result<Bytes>>;
-}
 
 /// The command's end.
 impl Client {
@@ -73,37 +64,6 @@ impl Client {
         let Some(relay) = self.connection.masters.relay.get() else { return Ok(None) };
         let response = exchange(&**relay, self.connection.call(CallKind::Idempotent, what), request).await;
         response.map(Some).map_err(|error| error.into_client_error(what))
-    }
-}
-
-/// Sends one call of the masters through `relay`. The mount retries it until its own deadline.
-pub(crate) async fn send_through(
-    relay: &dyn Relay,
-    call: Call,
-    path: &'static str,
-    request: AnyMessage,
-) -> Result<Bytes, CallError> {
-    exchange(relay, call, RelayCall::Master(wire::MasterCall { path: path.to_owned(), request: request.to_bytes() }))
-        .await
-}
-
-async fn exchange(relay: &dyn Relay, Call { what, kind, .. }: Call, request: RelayCall) -> Result<Bytes, CallError> {
-    let request = wire::RelayRequest { call: Some(request) }.encode_to_vec();
-    let response = relay.exchange(request.into()).await.map_err(|error| {
-        let why = format!("the mount does not pass the request on: {error}");
-        CallError::GaveUp(match kind {
-            CallKind::Mutation => ClientError::OutcomeUnknown { what, why },
-            _ => ClientError::Unavailable { what, why },
-        })
-    })?;
-    let invalid = || CallError::GaveUp(ClientError::invalid_response("the mount's response is malformed"));
-    match wire::RelayResponse::decode(response).ok().and_then(|response| response.result).ok_or_else(invalid)? {
-        RelayResult::Response(response) => Ok(response),
-        RelayResult::Refusal(details) => Err(match Refusal::from_details(details).ok_or_else(invalid)? {
-            refusal if refusal.specific_cause().is_some() => CallError::Refused { refusal, maybe_ran: false },
-            Refusal::NotReady { why } => CallError::GaveUp(ClientError::Unavailable { what, why }),
-            refusal => CallError::Refused { refusal, maybe_ran: false },
-        }),
     }
 }
 

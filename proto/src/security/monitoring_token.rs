@@ -57,19 +57,24 @@ pub(super) fn verify(authorities: &RootCertStore, token: &str, now_ms: u64) -> R
     }
 }
 
-#[test]
-fn token_needs_a_trusted_signature_of_its_expiry() {
-    use super::{Authority, Credentials, Peer};
+#[cfg(test)]
+mod tests {
+    use super::super::{Authority, Credentials, Peer};
+    use super::{InvalidToken, verify};
 
-    let (own, other) = (Authority::create().unwrap(), Authority::create().unwrap());
-    let trusted = Credentials::parse(&own.issue(Peer::Node).unwrap()).unwrap().authorities();
-    let token = own.issue_monitoring_token(1000).unwrap();
-    assert_eq!(verify(&trusted, &token, 999), Ok(()));
-    assert_eq!(verify(&trusted, &token, 1000), Err(InvalidToken::Expired));
-    assert_eq!(verify(&trusted, &own.issue_monitoring_token(0).unwrap(), u64::MAX), Ok(()));
-    let (extended, foreign) = (token.replace("-1000-", "-0-"), other.issue_monitoring_token(0).unwrap());
-    for forged in [&extended, &foreign, &token[..token.len() - 1], "cairn-monitoring-0-", "cairn-monitoring-0-aéa"] {
-        assert_eq!(verify(&trusted, forged, 0), Err(InvalidToken::Untrusted), "{forged}");
+    #[test]
+    fn token_needs_a_trusted_signature_of_its_expiry() {
+        let (own, other) = (Authority::create().unwrap(), Authority::create().unwrap());
+        let trusted = Credentials::parse(&own.issue(Peer::Node).unwrap()).unwrap().authorities();
+        let token = own.issue_monitoring_token(1000).unwrap();
+        assert_eq!(verify(&trusted, &token, 999), Ok(()));
+        assert_eq!(verify(&trusted, &token, 1000), Err(InvalidToken::Expired));
+        assert_eq!(verify(&trusted, &own.issue_monitoring_token(0).unwrap(), u64::MAX), Ok(()));
+        let (extended, foreign) = (token.replace("-1000-", "-0-"), other.issue_monitoring_token(0).unwrap());
+        for forged in [&extended, &foreign, &token[..token.len() - 1], "cairn-monitoring-0-", "cairn-monitoring-0-aéa"]
+        {
+            assert_eq!(verify(&trusted, forged, 0), Err(InvalidToken::Untrusted), "{forged}");
+        }
+        assert_eq!(verify(&trusted, "a-password", 0), Err(InvalidToken::Malformed));
     }
-    assert_eq!(verify(&trusted, "a-password", 0), Err(InvalidToken::Malformed));
 }

@@ -21,10 +21,10 @@ use super::call::{AttemptFailure, Call, CallError, CallKind, RESERVED_KEY_TIMEOU
 use super::call_history::CallHistory;
 use super::master_release::MasterRelease;
 use super::outage::Outage;
+use super::relayed_call::{Relay, send_through};
 use super::rename_progress::RenameProgress;
 use crate::error::{ClientError, UNKNOWN_CALL};
 use crate::outage_wait::OutageWaits;
-use crate::relay::{Relay, send_through};
 use crate::request_context::{RequestContext, waits_for_outages};
 use crate::responses::{describe_status, never_sent};
 

@@ -23,7 +23,10 @@ fn first_disk_is_retired_despite_an_interruption() {
         hosts.run(1, &format!("{PUT} --layout 1+2; cairn server retire disk1 | grep '1 master.*nothing was changed'"));
         hosts.wait_until(1, "active 4");
         hosts.run(1, "exec 3< <(exec cairn server retire disk1 --yes 2>&1); grep -m1 'waiting for' <&3; kill $!");
-        hosts.run(1, "cairn server retire disk1 --yes; [ \"$(CAIRN_MASTERS=127.0.0.1:7002 voters)\" = 'disk2 disk3 disk4' ]");
+        hosts.run(
+            1,
+            "cairn server retire disk1 --yes; [ \"$(CAIRN_MASTERS=127.0.0.1:7002 voters)\" = 'disk2 disk3 disk4' ]",
+        );
         hosts.wait_until(1, "[ -e /mnt/disk1/master.removed ]");
         hosts.wait_for_log(1, "disk1 is retired");
         hosts.wait_until(1, "status=$(cairn status) && [[ $status != *'Attention: host'* ]]");
