@@ -46,7 +46,7 @@ refused 'may not read' ann 'cairn undo team --yes'
 eventually table ls m/team/data
 
 # A change that has hidden keys is not reported as undone.
-install -d -m 733 m/team/drop; bob 'echo 1 >team/drop/secret; echo 1 >team/seen'; bob 'rm team/drop/secret team/seen'
+install -d -m 733 m/team/drop; echo 1 >m/team/drop/secret; bob 'echo 1 >team/seen'; bob 'rm -f team/drop/secret team/seen'
 number=$(bob 'cairn undo team --json || true' | sed 's/^{"preview":true,"change":\([0-9]*\).*/\1/')
 refused 'team/drop/(hidden)' bob "cairn undo team --change $number --yes"
 eventually 1 cat m/team/seen
