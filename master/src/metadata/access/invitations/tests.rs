@@ -7,7 +7,7 @@ use cairn_proto::wire::{AccessKey, CreateInvitationRequest, RedeemInvitationRequ
 use tokio::time::advance;
 
 use super::{KEEP_TIME, all_records};
-use crate::fakes::TestCluster;
+use crate::fakes::{KeyClient, TestCluster};
 use crate::metadata::access::guess_limit::MAX_GUESSES;
 use crate::state::State;
 use crate::state::job::Job;
@@ -57,7 +57,8 @@ async fn invitation_admits_one_joiner_whose_repetition_revives_no_key() {
 
 #[tokio::test(start_paused = true)]
 async fn ended_invitation_leaves_no_key_and_no_credentials() {
-    let world = TestCluster::new(0).await;
+    // The wall clock of this cluster follows the paused time.
+    let world = KeyClient::new(Duration::ZERO).await.world;
     let mut invitations = world.leader.invitations.clone();
     let stored = || all_records(State(world.leader.context.ledger.view().unwrap().as_ref())).unwrap();
     for name in ["late", "revoked"] {

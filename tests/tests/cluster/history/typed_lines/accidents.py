@@ -65,7 +65,7 @@ ACCIDENTS = [
     Accident("ls *.txt | xargs -n1 -P3 rm"),
     Accident("timeout 600 rm -r data"),
     Accident("script -qc 'rm -r data' /dev/null && rm 1.txt"),
-    Accident("cairn rm $KEYS/project/1.txt && cairn rm $KEYS/project/2.txt && rm 3.txt"),
+    Accident("cairn rm s3://$KEYS/project/1.txt && cairn rm s3://$KEYS/project/2.txt && rm 3.txt"),
     # Redirections.
     Accident("echo oops > notes", routinely="fish"),
     Accident("sort notes > notes"),
