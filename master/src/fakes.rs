@@ -51,5 +51,8 @@ pub(crate) fn node_record() -> Node {
         intended_state: NodeState::Active,
         maintenance: None,
         drained_from_bytes: 0,
+        pool: cairn_proto::records::Pool::DEFAULT,
+        next_pool: None,
+        configured_pool: None,
     }
 }

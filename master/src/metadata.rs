@@ -9,6 +9,7 @@ pub(crate) mod kv;
 mod listed_entry;
 mod listing;
 pub(crate) mod locks;
+pub(crate) mod placement;
 pub(crate) mod queues;
 pub(crate) mod quotas;
 pub(crate) mod reservations;

@@ -25,6 +25,7 @@ pub(crate) mod long_scan;
 pub(crate) mod objects;
 pub(crate) mod overwrite;
 pub(crate) mod pending_rename;
+pub(crate) mod placement;
 pub(crate) mod queues;
 pub(crate) mod quota;
 mod reader;

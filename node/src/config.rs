@@ -3,7 +3,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytesize::ByteSize;
-use cairn_proto::records::{NODE_LIST_LIMIT, NODE_TEXT_LIMIT_BYTES};
+use cairn_proto::records::{NODE_LIST_LIMIT, NODE_TEXT_LIMIT_BYTES, Pool};
 use cairn_proto::security::{CredentialsError, Peer, Protection};
 use cairn_proto::transport::LocalAdmission;
 use cairn_proto::values::field;
@@ -84,6 +84,11 @@ pub struct Config {
     #[serde(default, deserialize_with = "locality::labels")]
     #[schemars(with = "Vec<String>")]
     pub locality: Vec<Locality>,
+    /// Pool that the node enters when it first joins the cluster. Defaults to that of the node that it replaces, or else
+    /// to `default`.
+    #[serde(default)]
+    #[schemars(with = "Option<String>")]
+    pub pool: Option<Pool>,
     /// Length of the maintenance window that the node announces on a clean shutdown. The masters do not treat the node
     /// as failed during the window, which ends as soon as the node is back. Disabled by default.
     #[serde(default, deserialize_with = "field::duration")]

@@ -51,16 +51,18 @@ pub(crate) struct Node {
     name: String,
     address: String,
     locality: Vec<wire::Label>,
+    pool: Option<records::Pool>,
     directory: Mutex<NodeDirectory>,
     epoch_fence: EpochFence,
     last_heartbeat: watch::Sender<Instant>,
 }
 
-/// The name, address and locality that a node advertises to the masters.
+/// The name, address, locality and pool that a node advertises to the masters.
 pub(crate) struct Advertisement {
     pub(crate) name: String,
     pub(crate) address: String,
     pub(crate) locality: Vec<wire::Label>,
+    pub(crate) pool: Option<records::Pool>,
 }
 
 impl Node {
@@ -95,6 +97,7 @@ impl Node {
             name: advertisement.name,
             address: advertisement.address,
             locality: advertisement.locality,
+            pool: advertisement.pool,
             directory: Mutex::new(directory),
             epoch_fence: EpochFence::open(Arc::clone(&devices)).await?,
             last_heartbeat: watch::Sender::new(Instant::now()),
@@ -138,6 +141,9 @@ impl Node {
             intended_state: wire::NodeState::Active,
             maintenance: None,
             drained_from_bytes: 0,
+            pool: records::Pool::DEFAULT,
+            next_pool: None,
+            configured_pool: self.pool,
         };
         let encryption = wire::Encryption::weakest(self.devices.require_online()?.iter().map(|disk| disk.encryption));
         Ok(wire::NodeInfo {

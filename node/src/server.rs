@@ -178,6 +178,7 @@ impl Serving {
             name: config.name.clone(),
             address: config.advertise.clone().unwrap_or_else(|| address.to_string()),
             locality: config.labels(),
+            pool: config.pool,
         };
         let protection = config.protection()?;
         let connectors = Connectors::new(protection.as_ref());

@@ -24,6 +24,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             "node",
             "node_admin",
             "object_versions",
+            "placement",
             "queue",
             "quota",
             "raft",

@@ -15,6 +15,7 @@ mod listed_name;
 mod lock_set;
 mod node;
 mod pattern;
+mod pool;
 mod precondition;
 mod public_block;
 mod queue;
@@ -50,6 +51,9 @@ pub use lock_set::LockSet;
 pub use node::{NODE_LIST_LIMIT, NODE_TEXT_LIMIT_BYTES, Node};
 #[doc(hidden)]
 pub use pattern::{InvalidPattern, Pattern};
+#[doc(hidden)]
+pub use pool::crossed_border;
+pub use pool::{InvalidPool, PLACEMENT_RULES_LIMIT, POOLS_LIMIT, Pool};
 pub use precondition::Precondition;
 #[doc(hidden)]
 pub use public_block::{PublicBlock, disables_acls};

@@ -238,6 +238,8 @@ pub enum RefusalCause {
     DirectoryNotEmpty,
     /// `GroupRefused`: the rename would leave a quota or the settings of a bucket behind.
     RenameDropsSettings,
+    /// `GroupRefused`: a rename or a shared copy would cross the border of a placement rule with `only`.
+    CrossesPlacementBorder,
 }
 
 impl RefusalCause {
@@ -257,6 +259,7 @@ impl RefusalCause {
             Self::IsDirectory => "a file cannot replace the directory",
             Self::DirectoryNotEmpty => "the directory is not empty",
             Self::RenameDropsSettings => "the rename would drop",
+            Self::CrossesPlacementBorder => "the data would cross the border of the placement rule",
         }
     }
 
@@ -280,6 +283,7 @@ impl RefusalCause {
             | Self::DeleteMarker
             | Self::DirectoryNotEmpty
             | Self::RenameDropsSettings
+            | Self::CrossesPlacementBorder
             | Self::BucketHasVersions => Refusal::GroupRefused { why },
             Self::MayNotManageVersions => Refusal::AccessDenied { why },
             Self::IsDirectory => Refusal::InvalidRequest { why },
@@ -319,6 +323,15 @@ impl Refusal {
         RefusalCause::KeyReserved.refusal(&format!(" {key:?} exclusively; try again when it has closed the file"))
     }
 
+    /// Returns the refusal of a rename or a shared copy across the border of the rule with `only` for `prefix`.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn crosses_border(prefix: &str) -> Self {
+        RefusalCause::CrossesPlacementBorder.refusal(&format!(
+            " for {prefix:?}, which has --only; copy the contents instead, as cp and mv do in a mount"
+        ))
+    }
+
     /// Returns the cause, if it is more specific than the variant.
     #[must_use]
     pub fn specific_cause(&self) -> Option<RefusalCause> {
@@ -340,6 +353,7 @@ impl Refusal {
                     RefusalCause::LockNeedsVersioning,
                     RefusalCause::DeleteMarker,
                     RefusalCause::BucketHasVersions,
+                    RefusalCause::CrossesPlacementBorder,
                 ][..],
                 why,
             ),

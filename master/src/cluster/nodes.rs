@@ -21,6 +21,7 @@ mod member;
 mod membership;
 mod object_lock_use;
 mod place_state;
+mod pools;
 mod recoding;
 mod reported_damage;
 mod segment_tokens;

@@ -19,7 +19,7 @@ mod testing;
 mod tests;
 
 pub use super::nodes::NODE_WAS_REMOVED;
-pub use layout::ChunkCounts;
+pub use super::scheduler::ChunkCounts;
 pub(crate) use layout_job::LayoutJob;
 pub use master_steps::MASTERS;
 pub(crate) use planner::Planner;

@@ -5,6 +5,7 @@
 
 mod abort;
 mod chunk_move;
+mod destination;
 mod opener;
 mod redundancy;
 mod requests;

@@ -226,7 +226,7 @@ impl TestCluster {
             transaction: Some(wire::TransactionId { session: session.0, sequence }),
             key: key.to_owned(),
             precondition: exclusive.then_some(absent),
-            layout: None,
+            follows_placement: true,
             ..wire::OpenTransactionRequest::default()
         };
         self.leader.open_transaction(request.try_into()?).await

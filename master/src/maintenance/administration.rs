@@ -5,6 +5,7 @@ mod drain_plan;
 mod locked_data;
 mod manager;
 mod node_walk;
+mod pool_change;
 mod removal;
 mod retirement;
 #[cfg(test)]

@@ -12,7 +12,7 @@ mod validity;
 mod version_rights;
 
 pub(crate) use deletion_log::{RemovalCause, RemovedBlob, log_removals};
-pub(crate) use file_rights::{may_read_blob, permits};
+pub(crate) use file_rights::{may_read_blob, permits, reaches};
 pub(crate) use invitations::Invitations;
 pub(crate) use keys::{AccessKeys, own_prefixes, rights};
 pub(crate) use s3_secrets::check_s3_signer;

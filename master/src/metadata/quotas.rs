@@ -11,11 +11,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_proto::records::{Key, Usage};
+use cairn_proto::records::{Key, Usage, wire_layout};
 use cairn_proto::wire::get_quotas_request::Target;
 use cairn_proto::{Refusal, wire};
 use tonic::async_trait;
 
+use crate::cluster::nodes::Nodes;
 use crate::metadata::access::manages_versions;
 use crate::metadata::blobs::enters_queue;
 use crate::state::cluster_clock::ClusterClock;
@@ -39,6 +40,7 @@ const COUNT_DELAY: Duration = Duration::from_millis(200);
 pub(crate) struct QuotaManager {
     ledger: Ledger,
     clock: Arc<ClusterClock>,
+    nodes: Arc<Nodes>,
 }
 
 /// The correction of a quota's counters, valid while the marker of the count has `version`.
@@ -50,8 +52,8 @@ struct Count {
 
 impl QuotaManager {
     /// Creates the quota manager for one election.
-    pub(crate) fn new(ledger: Ledger, clock: Arc<ClusterClock>) -> Self {
-        Self { ledger, clock }
+    pub(crate) fn new(ledger: Ledger, clock: Arc<ClusterClock>, nodes: Arc<Nodes>) -> Self {
+        Self { ledger, clock, nodes }
     }
 
     /// Creates, changes or removes a quota.
@@ -72,7 +74,7 @@ impl QuotaManager {
         self.ledger.scan(request.min_applied_index, |state| Ok(state.quotas()?)).await
     }
 
-    /// Returns the quotas that apply to a key or a prefix.
+    /// Returns the quotas and the layout that apply to a key or a prefix.
     pub(crate) async fn get(
         &self,
         rights: Option<&wire::Rights>,
@@ -96,7 +98,12 @@ impl QuotaManager {
             let rules = KeyRules::read(state)?;
             let quotas = state.quotas_over(&rules, &start)?;
             let upload_bytes = if quotas.is_empty() { 0 } else { state.upload_bytes_for(&start)?.unsigned_abs() };
+            let layout = match state.placement_of(&rules, &start)? {
+                Some(rule) => self.nodes.pool_layout(rule.pool, &state.cluster_settings()?.layout),
+                None => None,
+            };
             Ok(wire::GetQuotasResponse {
+                layout: layout.as_ref().map(wire_layout),
                 quotas,
                 key_bytes: entry.map_or(0, |entry| entry.stored_bytes()) + upload_bytes,
                 key_exists: entry.is_some(),

@@ -44,6 +44,7 @@ use crate::metadata::directories::Directories;
 use crate::metadata::history::HistoryManager;
 use crate::metadata::kv::KeyValueManager;
 use crate::metadata::locks::LockManager;
+use crate::metadata::placement::PlacementManager;
 use crate::metadata::queues::QueueManager;
 use crate::metadata::quotas::QuotaManager;
 use crate::metadata::reservations::ReservationManager;
@@ -121,6 +122,7 @@ pub(crate) struct LeaderState {
     pub history: HistoryManager,
     pub snapshot_retention: SnapshotRetention,
     pub quotas: QuotaManager,
+    pub placement: PlacementManager,
     pub queues: QueueManager,
     /// The settings of buckets.
     pub buckets: BucketManager,
@@ -136,7 +138,7 @@ pub(crate) struct LeaderState {
     pub totals: Arc<Builder>,
     figures: Arc<FigureReader>,
     pub repair: Arc<Repair>,
-    pub administration: NodeAdministration,
+    pub administration: Arc<NodeAdministration>,
     sweep_wanted: Arc<Notify>,
     pub fsck_runner: Arc<FsckRunner>,
     pub rebalancing: Arc<Rebalancing>,
@@ -195,12 +197,12 @@ impl LeaderState {
             rebalancing: Arc::new(Rebalancing::new(context.clone(), Arc::clone(&repair))),
             recode_requests: RecodeRequests::new(Arc::clone(&recoder)),
             recoder,
-            administration: NodeAdministration::new(
+            administration: Arc::new(NodeAdministration::new(
                 context.clone(),
                 Arc::clone(&sessions),
                 Arc::clone(&repair),
                 Arc::clone(&adoption),
-            ),
+            )),
             planner: Arc::new(Planner::load(context.clone())?),
             links: Arc::default(),
             file_backups: FileBackups::new(context.clone()),
@@ -211,7 +213,8 @@ impl LeaderState {
             directories: Directories::new(context.clone()),
             history: HistoryManager::new(context.clone()),
             buckets: BucketManager::new(context.clone()),
-            quotas: QuotaManager::new(ledger.clone(), Arc::clone(&context.clock)),
+            quotas: QuotaManager::new(ledger.clone(), Arc::clone(&context.clock), Arc::clone(&nodes)),
+            placement: PlacementManager::new(context.clone()),
             queues: QueueManager::new(context.clone(), Arc::clone(&sessions))?,
             adoption,
             supplies: Supplies::new(context.clone()),
@@ -408,7 +411,8 @@ impl LeaderState {
     ) -> Result<wire::OpenTransactionResponse, Failure> {
         let opened = self.opener.open(request).await?;
         // After the placement, by which its nodes have reported their devices.
-        Ok(wire::OpenTransactionResponse { forbids_inline_data: self.forbids_inline_data(), ..opened })
+        let forbids_inline_data = opened.forbids_inline_data || self.forbids_inline_data();
+        Ok(wire::OpenTransactionResponse { forbids_inline_data, ..opened })
     }
 
     /// Chooses a replacement for a node that an open transaction lost.

@@ -16,6 +16,7 @@ mod lookups;
 mod metadata;
 mod node_admin;
 mod object_versions;
+mod placement;
 mod plain_handlers;
 mod queues;
 mod quotas;
@@ -72,6 +73,7 @@ pub(crate) fn services(leadership: &Arc<Leadership>, group: Arc<dyn Group>, memo
         .with(wire::recoding_server::RecodingServer::new(service()))
         .with(wire::queues_server::QueuesServer::new(service()))
         .with(wire::quotas_server::QuotasServer::new(service()))
+        .with(wire::placement_server::PlacementServer::new(service()))
         .with(wire::reservations_server::ReservationsServer::new(service()))
         .with(wire::locks_server::LocksServer::new(service()))
         .with(wire::key_value_server::KeyValueServer::new(service()))

@@ -1,8 +1,8 @@
 //! The record that every change of a key reads.
 //!
 //! A command that starts the history or a rename in batches, steps the date, or changes a snapshot, a quota, a
-//! queue, or a bucket's versioning or webhooks, writes this record. Key changes that were planned before it are
-//! therefore planned again, and need no condition on those other records.
+//! queue, a placement rule, or a bucket's versioning or webhooks, writes this record. Key changes that were planned
+//! before it are therefore planned again, and need no condition on those other records.
 
 use cairn_proto::records::bucket_of;
 
@@ -28,6 +28,12 @@ pub(crate) struct KeyRules {
     /// A Bloom filter of the buckets that have had rules for webhooks.
     #[prost(fixed64, tag = "5")]
     pub webhook_buckets: u64,
+    /// The distinct lengths of the placement rules' prefixes, in ascending order.
+    #[prost(uint32, repeated, tag = "6")]
+    pub placement_lengths: Vec<u32>,
+    /// Whether any placement rule has `only`.
+    #[prost(bool, tag = "8")]
+    pub has_borders: bool,
 }
 
 fn filter_bit(marker: &str) -> u64 {

@@ -123,7 +123,7 @@ pub(crate) const DELETED_QUEUES: &[u8] = b"job/queue/erase/";
 /// `job/queue/fill/<queue><marker>`: the progress of adding the existing files to a queue; for a webhook, of a bucket.
 pub(crate) const FILLING_QUEUES: &[u8] = b"job/queue/fill/";
 
-/// `key-rules`: whether changes of keys are recorded in the history, and which quotas and queues may cover them.
+/// `key-rules`: whether changes of keys are recorded in the history, and which quotas and rules may cover them.
 pub const KEY_RULES: &[u8] = b"key-rules";
 /// `history/<key>\0<inverted index>`: a former version of a key. A key's newest version sorts first.
 pub const HISTORY: &[u8] = b"history/";
@@ -151,6 +151,8 @@ pub(crate) const SCHEDULES: &[u8] = b"schedule/";
 pub(crate) const FILE_BACKUPS: &[u8] = b"file-backup/";
 /// `backup-evidence/<target>`: the results of checking those backups.
 pub(crate) const BACKUP_EVIDENCE: &[u8] = b"backup-evidence/";
+/// `placement/<prefix>`: the rule that chooses the pool of the keys under a prefix.
+pub(crate) const PLACEMENT: &[u8] = b"placement/";
 /// `quota/<prefix>`: the limits for the keys under a prefix.
 pub const QUOTAS: &[u8] = b"quota/";
 /// `job/count/<prefix>`: a marker that the keys under a quota must be counted.

@@ -1,3 +1,4 @@
+use super::Pool;
 use crate::ids::{BootId, IncarnationId, NodeId};
 use crate::{Refusal, wire};
 
@@ -31,6 +32,12 @@ pub struct Node {
     pub maintenance: Option<wire::Maintenance>,
     /// Bytes stored on the node when draining began; 0 unless it is draining.
     pub drained_from_bytes: u64,
+    /// The node's pool. It changes only while no segment refers to the node.
+    pub pool: Pool,
+    /// The pool that the node enters at the end of its drain.
+    pub next_pool: Option<Pool>,
+    /// The pool in the node's configuration, which applies only when the node first joins.
+    pub configured_pool: Option<Pool>,
 }
 
 impl wire::NodeInfo {
@@ -54,6 +61,9 @@ impl TryFrom<wire::NodeInfo> for Node {
             intended_state: node.intended_state(),
             maintenance: node.maintenance,
             drained_from_bytes: node.drained_from_bytes,
+            pool: Pool::from_wire(&node.pool)?,
+            next_pool: node.next_pool.as_deref().map(Pool::from_wire).transpose()?,
+            configured_pool: node.configured_pool.as_deref().map(Pool::from_wire).transpose()?,
             name: node.name,
             address: node.address,
             locality: node.locality,
@@ -76,6 +86,9 @@ impl From<&Node> for wire::NodeInfo {
             intended_state: node.intended_state.into(),
             maintenance: node.maintenance,
             drained_from_bytes: node.drained_from_bytes,
+            pool: node.pool.to_wire(),
+            next_pool: node.next_pool.map(String::from),
+            configured_pool: node.configured_pool.map(String::from),
             ..Self::default()
         }
     }

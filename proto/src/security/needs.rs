@@ -51,6 +51,7 @@ use crate::wire::{
     LeaseTreeRequest, ListChangesRequest, ListGapsRequest, ReportReservationsRequest, ReserveKeyRequest,
 };
 use crate::wire::{ListFormerBlobsRequest, RecodePartRequest, RecodeRequest, recode_request};
+use crate::wire::{ListPlacementRulesRequest, SetNodePoolRequest, SetPlacementRuleRequest};
 use crate::wire::{ListSnapshotSchedulesRequest, LockSnapshotRequest, SetSnapshotScheduleRequest};
 use crate::wire::{get_chunk_request, get_quotas_request, look_up_request, name_change};
 
@@ -165,7 +166,7 @@ require_role!(Member: GetLeaderRequest, ListMastersRequest, GetSettingsRequest);
 require_role!(Member: PutChunkRequest, SealBlobRequest);
 require_role!(Client: OpenSessionRequest, GetStatusRequest, ResolvePointRequest, ListSnapshotsRequest);
 // The service omits the prefixes that the sender may not list.
-require_role!(Client: ListQuotasRequest, ListPublicRequest);
+require_role!(Client: ListQuotasRequest, ListPublicRequest, ListPlacementRulesRequest);
 // The service admits only the worker of each queue.
 require_role!(Client: ListQueuesRequest, ListQueuedFilesRequest, RetryFilesRequest, FinishFilesRequest);
 require_role!(Administrator:
@@ -179,7 +180,7 @@ require_role!(Administrator:
     ListSnapshotSchedulesRequest, AcknowledgeLostWritesRequest,
 );
 require_role!(Master: RecodePartRequest, ProbeLinksRequest);
-require_role!(Administrator: ListFormerBlobsRequest, RetireRequest);
+require_role!(Administrator: ListFormerBlobsRequest, RetireRequest, SetNodePoolRequest);
 require_role!(Administrator: CreateInvitationRequest, ListInvitationsRequest, RevokeInvitationRequest);
 require_role!(Node: JoinRequest, LeaveRequest, LocateRequest);
 require_role!(Master:
@@ -232,7 +233,7 @@ needs! {
         Needs { blobs, ..needs }.in_request_session(it.request.as_ref())
     };
     RecodeRequest: |it| match &it.target {
-        Some(recode_request::Target::Key(key)) => {
+        Some(recode_request::Target::Key(key)) if it.pool.is_empty() => {
             Needs::keys([Right::Read, Right::Write, Right::Delete].map(|right| (right, key.as_str())))
         }
         _ => Needs::of(Role::Administrator),
@@ -308,6 +309,7 @@ needs! {
     LockSnapshotRequest: |it| Needs::of(Role::Administrator).in_request_session(it.request.as_ref());
     SetSnapshotScheduleRequest: |it| Needs::of(Role::Administrator).in_request_session(it.request.as_ref());
     SetQuotaRequest: |it| Needs::of(Role::Administrator).in_request_session(it.request.as_ref());
+    SetPlacementRuleRequest: |it| Needs::of(Role::Administrator).in_request_session(it.request.as_ref());
     CreateQueueRequest: |it| Needs::of(Role::Administrator).in_request_session(it.request.as_ref());
     DeleteQueueRequest: |it| Needs::of(Role::Administrator).in_request_session(it.request.as_ref());
     // The service admits only the worker of the queue.

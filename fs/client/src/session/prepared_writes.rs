@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use crate::node_connections::PlannedTarget;
 
 /// Lifetime of an unused prepared write. It is short so that the chosen nodes are probably still healthy, and so that
-/// it ends before the masters expire a transaction that no heartbeat reports.
+/// it ends before the masters expire a transaction that no heartbeat reports. A new placement rule waits this long.
 const LIFETIME: Duration = Duration::from_secs(1);
 /// Number of transactions in the first batch. Later batches double up to [`LARGEST_BATCH`].
 const FIRST_BATCH: usize = 2;
@@ -24,6 +24,8 @@ pub(crate) struct PreparedWrite {
     pub(crate) file: u64,
     /// True if even the smallest segment must be stored on the nodes.
     pub(crate) forbids_inline_data: bool,
+    /// The prefix of the keys that have the same placement rule. It is set only for writes opened in advance.
+    pub(crate) valid_prefix: String,
     /// Target nodes in chunk order; `None` if a chunk has no node.
     pub(crate) targets: Vec<Option<PlannedTarget>>,
 }
@@ -44,17 +46,25 @@ pub(crate) struct PreparedWrites {
 }
 
 impl PreparedWrites {
-    /// Removes and returns a transaction for `layout` (`None` is the cluster's default) that uses no node in `avoided`.
-    pub(crate) fn take(&mut self, layout: Option<Layout>, avoided: &[NodeId], now: Instant) -> Option<PreparedWrite> {
+    /// Removes and returns a transaction for `key` and `layout` (`None` is that of the key's pool) that uses no node in
+    /// `avoided`.
+    pub(crate) fn take(
+        &mut self,
+        key: &str,
+        layout: Option<Layout>,
+        avoided: &[NodeId],
+        now: Instant,
+    ) -> Option<PreparedWrite> {
         if self.opened_at.is_some_and(|at| now.duration_since(at) >= LIFETIME) {
             self.forget();
         }
-        if self.layout != layout {
+        if self.layout != layout || self.waiting.back().is_some_and(|(last, _)| !key.starts_with(&last.valid_prefix)) {
             self.forget();
             self.layout = layout;
         }
         let suits = |(opened, at): &(PreparedWrite, Instant)| {
             now.duration_since(*at) < LIFETIME
+                && key.starts_with(&opened.valid_prefix)
                 && opened.targets.iter().flatten().all(|planned| !avoided.contains(&planned.target.node))
         };
         std::iter::from_fn(|| self.waiting.pop_front()).find(suits).map(|(opened, _)| opened)
@@ -105,6 +115,7 @@ mod tests {
     fn opened(count: usize) -> Vec<PreparedWrite> {
         let one = |sequence| PreparedWrite {
             forbids_inline_data: false,
+            valid_prefix: "a/".to_owned(),
             id: TransactionId { session: SessionId(1), sequence },
             segment: SegmentId::generate(),
             layout: Layout::default(),
@@ -119,7 +130,7 @@ mod tests {
         let (mut ahead, start) = (PreparedWrites::default(), Instant::now());
         for file in 0..10 {
             let now = start + file * LIFETIME;
-            assert!(ahead.take(None, &[], now).is_none());
+            assert!(ahead.take("a/b", None, &[], now).is_none());
             assert_eq!(ahead.count_to_request(now), 0);
         }
     }
@@ -136,7 +147,7 @@ mod tests {
                 requested.push(count);
                 ahead.add(opened(count), None, now);
             }
-            assert!(ahead.take(None, &[], now).is_some());
+            assert!(ahead.take("a/b", None, &[], now).is_some());
         }
         assert_eq!(requested[..5], [2, 4, 8, 16, 16]);
     }
@@ -146,7 +157,7 @@ mod tests {
         let (mut ahead, start) = (PreparedWrites::default(), Instant::now());
         for file in 0..100 {
             let now = start + file * LIFETIME / 7;
-            assert_eq!(ahead.take(None, &[], now).is_some(), file >= 2, "file {file}");
+            assert_eq!(ahead.take("a/b", None, &[], now).is_some(), file >= 2, "file {file}");
             let count = ahead.count_to_request(now);
             if count > 0 {
                 ahead.add(opened(count), None, now);
@@ -158,14 +169,21 @@ mod tests {
     fn expired_or_mismatched_prepared_write_is_dropped() {
         let (mut ahead, now) = (PreparedWrites::default(), Instant::now());
         ahead.add(opened(2), None, now);
-        assert!(ahead.take(None, &[], now + LIFETIME).is_none());
+        assert!(ahead.take("a/b", None, &[], now + LIFETIME).is_none());
         ahead.add(opened(2), None, now);
-        assert!(ahead.take(Some(Layout::default()), &[], now).is_none());
+        assert!(ahead.take("a/b", Some(Layout::default()), &[], now).is_none());
         ahead.add(opened(2), None, now);
         assert!(
-            ahead.take(Some(Layout::default()), &[], now).is_none(),
+            ahead.take("a/b", Some(Layout::default()), &[], now).is_none(),
             "the transactions were opened for the previous layout"
         );
+    }
+
+    #[test]
+    fn prepared_write_serves_only_the_keys_of_its_rule() {
+        let (mut ahead, now) = (PreparedWrites::default(), Instant::now());
+        ahead.add(opened(2), None, now);
+        assert_eq!(["a/b", "b/a"].map(|key| ahead.take(key, None, &[], now).is_some()), [true, false]);
     }
 
     #[test]
@@ -173,7 +191,7 @@ mod tests {
         let (mut ahead, now) = (PreparedWrites::default(), Instant::now());
         ahead.add(opened(2), None, now);
         ahead.add(Vec::new(), None, now + LIFETIME / 2);
-        assert!(ahead.take(None, &[], now + LIFETIME).is_none());
+        assert!(ahead.take("a/b", None, &[], now + LIFETIME).is_none());
     }
 
     #[test]

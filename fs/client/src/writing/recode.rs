@@ -72,6 +72,7 @@ impl Client {
             target: Some(target),
             layout: Some(wire_layout(&layout)),
             bytes_per_second: self.connection.options.bandwidth.as_ref().map_or(0, |limit| limit.bytes_per_second()),
+            ..wire::RecodeRequest::default()
         };
         let mut reported = 0;
         loop {

@@ -36,7 +36,7 @@ const LOGS: Pool = |session| &session.prepared_appends;
 
 impl Client {
     /// Opens a write transaction. The masters check `precondition`, place a new segment and reserve space for it. With
-    /// `layout` set to `None`, the segment uses [`Client::default_layout`].
+    /// `layout` set to `None`, the segment uses [`Client::default_layout`], or the layout of the key's pool.
     pub async fn begin(
         &self,
         key: &Key,
@@ -123,7 +123,7 @@ impl Connection {
         key: &Key,
         precondition: Precondition,
     ) -> UnsealedSegment {
-        let PreparedWrite { id, segment, layout, file, forbids_inline_data, targets } = opened;
+        let PreparedWrite { id, segment, layout, file, forbids_inline_data, targets, .. } = opened;
         let transaction = Arc::new(OpenTransaction {
             id,
             segment,
@@ -191,7 +191,7 @@ impl Connection {
         let avoided: Vec<NodeId> = self.nodes.avoided_for_writing().into_iter().map(|(node, _)| node).collect();
         let (taken, wanted) = {
             let (mut ahead, now) = (pool(session).lock(), Instant::now());
-            (ahead.take(layout, &avoided, now), ahead.count_to_request(now))
+            (ahead.take(key.as_str(), layout, &avoided, now), ahead.count_to_request(now))
         };
         if wanted > 0 {
             cairn_proto::spawn(Arc::clone(self).prepare_writes(pool, Arc::clone(session), key.clone(), layout, wanted));
@@ -285,6 +285,7 @@ impl Connection {
             further,
             locality: self.options.locality.clone(),
             continuation: None,
+            follows_placement: true,
         }
     }
 
@@ -295,10 +296,12 @@ impl Connection {
         first: TransactionId,
     ) -> Result<Vec<PreparedWrite>, ClientError> {
         let (layout, forbids_inline_data) = (checked_layout(response.layout.as_ref())?, response.forbids_inline_data);
+        let valid_prefix = response.valid_prefix.clone();
         let (opened, further) = first_opened(response);
         let sequences = first.sequence..;
         let checked = std::iter::once(opened).chain(further).zip(sequences).map(|(opened, sequence)| {
-            self.check_opened(layout, forbids_inline_data, &opened, TransactionId { sequence, ..first })
+            let checked = self.check_opened(layout, forbids_inline_data, &opened, TransactionId { sequence, ..first });
+            Ok(PreparedWrite { valid_prefix: valid_prefix.clone(), ..checked? })
         });
         checked.collect()
     }
@@ -330,7 +333,15 @@ impl Connection {
             return Err(ClientError::invalid_response(why));
         }
         let targets = with_transfer_plan(&layout, targets, relayed).map_err(ClientError::invalid_response)?;
-        Ok(PreparedWrite { id, segment, layout, file: *file, forbids_inline_data, targets })
+        Ok(PreparedWrite {
+            id,
+            segment,
+            layout,
+            file: *file,
+            forbids_inline_data,
+            valid_prefix: String::new(),
+            targets,
+        })
     }
 }
 

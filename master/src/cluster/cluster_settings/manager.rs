@@ -1,5 +1,6 @@
 use std::time::Duration;
 
+use cairn_proto::records::Pool;
 use cairn_proto::{Refusal, wire};
 
 use super::{describe, merge_settings};
@@ -129,9 +130,9 @@ impl SettingsManager {
         })
     }
 
-    /// Fails if fewer than `needed` nodes accept writes.
+    /// Fails if fewer than `needed` nodes of the default pool accept writes.
     fn check_nodes(&self, needed: usize) -> Result<(), Refusal> {
-        let (serving, missing) = self.context.nodes.candidates();
+        let (serving, missing) = self.context.nodes.candidates_in(Pool::DEFAULT);
         if serving.len() >= needed {
             return Ok(());
         }

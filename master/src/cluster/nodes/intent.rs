@@ -29,6 +29,8 @@ pub(crate) enum Intent {
         /// Total size of the node's chunks at the start of the drain.
         bytes: u64,
     },
+    /// The node has been drained for a change of its pool, and returns to service in the new one.
+    EnterNextPool,
     /// The node is permanently removed from the cluster.
     Removed,
 }
@@ -36,7 +38,7 @@ pub(crate) enum Intent {
 impl Intent {
     fn state(self) -> NodeState {
         match self {
-            Self::Active => NodeState::Active,
+            Self::Active | Self::EnterNextPool => NodeState::Active,
             Self::ReadOnly => NodeState::ReadOnly,
             Self::Maintenance { .. } | Self::Stop { .. } => NodeState::Maintenance,
             Self::Draining { .. } => NodeState::Draining,
@@ -51,8 +53,9 @@ pub(crate) fn decide_intent(recorded: &Node, intent: Intent, now_ms: u64) -> Res
     let name = &recorded.name;
     match (recorded.intended_state, intent) {
         (NodeState::Removed, Intent::Removed) | (NodeState::Draining, Intent::Draining { .. }) => {
-            return Ok(recorded.clone());
+            return Ok(Node { next_pool: None, ..recorded.clone() });
         }
+        (_, Intent::EnterNextPool) if recorded.next_pool.is_none() => return Ok(recorded.clone()),
         (NodeState::Removed, _) => {
             return refused(format!("{name} was permanently removed; wipe its data so that it can join as a new node"));
         }
@@ -74,7 +77,15 @@ pub(crate) fn decide_intent(recorded: &Node, intent: Intent, now_ms: u64) -> Res
         _ => None,
     };
     let drained_from_bytes = if let Intent::Draining { bytes } = intent { bytes } else { 0 };
-    Ok(Node { intended_state: intent.state(), maintenance, drained_from_bytes, ..recorded.clone() })
+    let pool = recorded.next_pool.filter(|_| intent == Intent::EnterNextPool).unwrap_or(recorded.pool);
+    Ok(Node {
+        intended_state: intent.state(),
+        maintenance,
+        drained_from_bytes,
+        pool,
+        next_pool: None,
+        ..recorded.clone()
+    })
 }
 
 fn new_maintenance(duration: Duration, now_ms: u64) -> Result<wire::Maintenance, Refusal> {
@@ -117,6 +128,19 @@ mod tests {
         );
         assert_eq!(decide_intent(&draining, Intent::Draining { bytes: 3 }, 7), Ok(draining.clone()));
         assert_eq!(decide_intent(&draining, Intent::Active, 8), Ok(active));
+    }
+
+    #[test]
+    fn pool_changes_only_at_the_end_of_its_own_drain() {
+        let fast = "fast".parse().unwrap();
+        let changing = Node { next_pool: Some(fast), ..node(NodeState::Draining) };
+        let after = |node: &Node, intent| decide_intent(node, intent, 1).unwrap();
+        let active = Node { intended_state: NodeState::Active, next_pool: None, ..changing.clone() };
+        assert_eq!(after(&changing, Intent::EnterNextPool), Node { pool: fast, ..active.clone() });
+        assert_eq!(after(&changing, Intent::Active), active);
+        assert_eq!(after(&changing, Intent::Stop { duration: HOUR }), changing);
+        let leaving = after(&changing, Intent::Draining { bytes: 1 });
+        assert_eq!((leaving.next_pool, &after(&leaving, Intent::EnterNextPool)), (None, &leaving));
     }
 
     #[test]

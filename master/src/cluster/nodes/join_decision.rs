@@ -31,6 +31,7 @@ pub(crate) fn decide_join(
     node.intended_state = recorded.map_or(NodeState::Active, |recorded| recorded.intended_state);
     node.maintenance = recorded.and_then(|recorded| recorded.maintenance);
     node.drained_from_bytes = recorded.map_or(0, |recorded| recorded.drained_from_bytes);
+    (node.pool, node.next_pool) = recorded.map_or_default(|recorded| (recorded.pool, recorded.next_pool));
     let has_restarted = recorded.is_some_and(|recorded| recorded.boot != node.boot);
     if has_restarted && node.maintenance.is_some_and(|maintenance| maintenance.until_joined) {
         (node.intended_state, node.maintenance) = (NodeState::Active, None);

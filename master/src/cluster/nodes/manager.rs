@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use cairn_proto::ids::{BootId, NodeId, SegmentId, SessionId, TransactionId};
-use cairn_proto::records::{ChunkPlace, Node, Segment};
+use cairn_proto::records::{ChunkPlace, Node, Pool, Segment};
 use cairn_proto::wire::{NodeEvent, NodeState};
 use cairn_proto::{Refusal, late_node, wire};
 use parking_lot::MutexGuard;
@@ -179,14 +179,19 @@ impl Nodes {
 
     /// Returns the nodes that can receive new chunks, and a `name (reason)` text for each of the other nodes.
     pub(crate) fn candidates(&self) -> (Vec<Candidate>, Vec<String>) {
-        self.candidates_with(|_| false)
+        self.candidates_with(None, |_| false)
     }
 
-    /// Like [`Self::candidates`], but reports a dead node as late until its failure is confirmed. Writers therefore
+    /// Like [`Self::candidates`], for the nodes of one pool.
+    pub(crate) fn candidates_in(&self, pool: Pool) -> (Vec<Candidate>, Vec<String>) {
+        self.candidates_with(Some(pool), |_| false)
+    }
+
+    /// Like [`Self::candidates_in`], but reports a dead node as late until its failure is confirmed. Writers therefore
     /// wait while the fault may be in this master's own links. A confirmation ends when the node responds.
-    pub(crate) fn candidates_for_writers(&self) -> (Vec<Candidate>, Vec<String>) {
+    pub(crate) fn candidates_for_writers(&self, pool: Pool) -> (Vec<Candidate>, Vec<String>) {
         let confirmed = Arc::clone(&self.confirmed_failures.lock());
-        self.candidates_with(|member| {
+        self.candidates_with(Some(pool), |member| {
             self.state_of(member) == NodeState::Dead
                 && confirmed.get(&member.node.id) != Some(&member.health.silent_since())
         })
@@ -206,13 +211,16 @@ impl Nodes {
         *self.confirmed_failures.lock() = Arc::new(failing);
     }
 
-    fn candidates_with(&self, is_late: impl Fn(&Member) -> bool) -> (Vec<Candidate>, Vec<String>) {
+    fn candidates_with(&self, pool: Option<Pool>, is_late: impl Fn(&Member) -> bool) -> (Vec<Candidate>, Vec<String>) {
         if self.orders.guard().is_older() {
             return (Vec::new(), vec![OLDER_STATE_REASON.to_owned()]);
         }
         let (now, cut_links) = (self.clock.now(), self.cut_links.get());
         let (mut candidates, mut missing) = (Vec::new(), Vec::new());
         let sort = |member: &Member| {
+            if pool.is_some_and(|pool| pool != member.node.pool) {
+                return;
+            }
             let reserved = self.transactions.reserved_bytes(member.node.id);
             match member.candidate(reserved, now, &self.timing) {
                 Ok(it) if cut_links.avoids(&member.node.address) => candidates.push(Candidate { avoided: true, ..it }),

@@ -104,6 +104,7 @@ impl Member {
         let (node, limit_bytes) = (self.node.id, room.limit_bytes);
         Ok(Candidate {
             node,
+            pool: self.node.pool,
             free_bytes,
             largest_free_bytes,
             limit_bytes,
@@ -120,7 +121,15 @@ impl Member {
     /// Returns the node as a candidate without free space, so that placement can account for its failure domains.
     pub(crate) fn existing_holder(&self) -> Candidate {
         let (node, locality) = (self.node.id, self.locality());
-        Candidate { node, free_bytes: 0, largest_free_bytes: 0, limit_bytes: 0, locality, avoided: false }
+        Candidate {
+            node,
+            pool: self.node.pool,
+            free_bytes: 0,
+            largest_free_bytes: 0,
+            limit_bytes: 0,
+            locality,
+            avoided: false,
+        }
     }
 
     /// Returns the node's failure domains, widest first: its labels, and then its host unless a label names it.

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use cairn_proto::ids::{BootId, ClusterId, NodeId};
-use cairn_proto::records::Node;
+use cairn_proto::records::{Node, Pool};
 use cairn_proto::transport::RecentDelay;
 use cairn_proto::wire::{NodeEventKind, NodeState};
 use cairn_proto::{Refusal, check_release, wire};
@@ -17,7 +17,9 @@ use super::manager::Nodes;
 use super::reported_damage::DamagePage;
 use super::{Intent, JoinDecision, Member, NodeCommandError, decide_intent, decide_join};
 use crate::state::failure::Failure;
+use crate::state::format::plan_use;
 use crate::state::keys;
+use crate::state::placement::POOLS_FORMAT;
 use crate::state::{State, Stored, encode};
 use crate::store::StoreSession;
 
@@ -72,6 +74,7 @@ impl Nodes {
             self.check_encryption(&joining)?;
             let node = match decision {
                 JoinDecision::AlreadyRegistered(node) => return Ok(self.complete_join(node)),
+                JoinDecision::Register(node) if before.is_none() => Node { pool: self.first_pool(&node), ..node },
                 JoinDecision::Register(node) => node,
                 JoinDecision::RegisterUnlessAlive(node) => {
                     self.refuse_if_alive(before, &node).await?;
@@ -152,9 +155,11 @@ impl Nodes {
     }
 
     /// Starts the drains of nodes, given with the sizes of their chunks, in the command that `also` has begun.
+    /// With `next_pool`, the nodes enter that pool afterwards.
     pub(crate) async fn start_drains(
         &self,
         drains: &[(NodeId, u64)],
+        next_pool: Option<Pool>,
         also: impl Fn(&mut StoreSession) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         let _guard = self.record_lock.lock().await;
@@ -165,6 +170,7 @@ impl Nodes {
                 let unknown = || Refusal::invalid(format!("unknown node {id}"));
                 let recorded = State(session).node(id)?.ok_or_else(unknown)?.record;
                 let node = decide_intent(&recorded, Intent::Draining { bytes }, self.clock.unix_ms())?;
+                let node = Node { next_pool, ..node };
                 if node != recorded {
                     self.plan_record(session, &node, Some(&recorded))?;
                 }
@@ -173,7 +179,7 @@ impl Nodes {
             Ok(nodes)
         };
         for node in self.ledger.transact(plan).await?.result {
-            tracing::info!(node = %node.name, id = %node.id, "draining a node for its retirement");
+            tracing::info!(node = %node.name, id = %node.id, ?next_pool, "draining a node");
             self.table.apply_intent(node, self.clock.now(), self.clock.unix_ms());
         }
         Ok(())
@@ -213,6 +219,7 @@ impl Nodes {
             let node = Node {
                 intended_state: before.intended_state,
                 drained_from_bytes: before.drained_from_bytes,
+                next_pool: before.next_pool,
                 ..recorded.record.clone()
             };
             if self.write_record(&node, Some(&recorded)).await? {
@@ -382,6 +389,15 @@ impl Nodes {
             stopping: member.health.is_stopping(),
             joins_soon: member.boot() != node.boot,
         };
+        let entered = node.next_pool.unwrap_or(node.pool);
+        if !entered.is_default() && before.is_none_or(|before| before.next_pool.unwrap_or(before.pool) != entered) {
+            self.check_pool_limit(entered)?;
+            plan_use(session, POOLS_FORMAT, &self.ledger.member_formats(), "a pool").map_err(|error| match error {
+                // A new node repeats its request until the masters are ready.
+                Failure::Refused(Refusal::GroupRefused { why }) if before.is_none() => Refusal::NotReady { why }.into(),
+                other => other,
+            })?;
+        }
         let events = events_for_change(before, node, self.table.look(node.id, context).unwrap_or_default());
         session.put(keys::node(node.id), encode(&wire::NodeInfo::from(node)));
         EventLog::append(session, node.id, &events, self.clock.unix_ms())?;

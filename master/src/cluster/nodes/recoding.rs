@@ -7,7 +7,7 @@ use cairn_proto::wire::NodeState;
 
 use super::place_state::PlaceState;
 use super::{Member, Nodes};
-use crate::cluster::scheduler::{Candidate, Remaining};
+use crate::cluster::scheduler::{Candidate, RemainingPools};
 use crate::state::State;
 use crate::state::failure::StateError;
 use crate::state::recoding::AcceptedDrains;
@@ -15,10 +15,11 @@ use crate::state::recoding::AcceptedDrains;
 const ENDLESS_GRACE: Duration = Duration::from_hours(100 * 365 * 24);
 
 impl Nodes {
-    /// Returns the nodes that remain after the drains in progress.
-    pub(crate) fn remaining(&self, state: State<'_>) -> Result<Remaining, StateError> {
-        let layout = state.cluster_settings()?.layout;
-        Ok(Remaining::new(self.staying(&[]), layout).lowering(AcceptedDrains::read(state)?.allow(&layout)))
+    /// Returns the nodes of each pool that remain after the drains in progress.
+    pub(crate) fn remaining(&self, state: State<'_>) -> Result<RemainingPools, StateError> {
+        let (accepted, layout) = (AcceptedDrains::read(state)?, state.cluster_settings()?.layout);
+        let pools = RemainingPools::new(&self.staying(&[]), self.pools(), layout, &state.confining_pools()?);
+        Ok(pools.lowering(|layout| accepted.allow(layout)))
     }
 
     /// Returns the nodes that are meant to stay. A dead one counts until it is replaced, drained or removed, because a
@@ -26,10 +27,12 @@ impl Nodes {
     pub(crate) fn staying(&self, leaving: &[NodeId]) -> Vec<Candidate> {
         let stays = |member: &Member| {
             matches!(member.node.intended_state, NodeState::Active | NodeState::Maintenance)
-                && self.place_state(member.place(), ENDLESS_GRACE) != PlaceState::Gone
                 && !leaving.contains(&member.node.id)
         };
-        let members = self.members_with_state().into_iter().map(|(member, _)| member);
-        members.filter(stays).map(|member| member.existing_holder()).collect()
+        let found: Vec<_> =
+            self.table.filter_map(|member| stays(member).then(|| (member.place(), member.existing_holder())));
+        let present =
+            found.into_iter().filter(|(place, _)| self.place_state(*place, ENDLESS_GRACE) != PlaceState::Gone);
+        present.map(|(_, node)| node).collect()
     }
 }

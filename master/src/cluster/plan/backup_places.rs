@@ -30,7 +30,7 @@ pub(super) fn holders(status: &GetStatusResponse) -> Vec<&str> {
 
 fn can_hold(node: &NodeInfo) -> bool {
     let is_up = node.state() != NodeState::Dead && node.offline_devices.is_empty();
-    is_up && ServerDisk::of(node).is_some_and(|disk| !disk.is_leaving())
+    is_up && ServerDisk::of(node).is_some_and(|disk| !disk.is_retiring())
 }
 
 /// Counts the `chosen` nodes in each failure domain of `node`, widest first, up to the first domain without any.

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_proto::wire::{DiskTolerance, GetStatusResponse, Tolerance};
 
-use super::layout::ChunkCounts;
 use super::machines::{DriveId, SharedMachines};
 use super::server_disks::{DRIVE_LABEL, ServerDisk, disks_by_host, host_in, is_server_master};
+use crate::cluster::scheduler::ChunkCounts;
 use crate::state::totals::Spread;
 
 /// The nodes and the number of voters on one physical disk.

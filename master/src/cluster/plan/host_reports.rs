@@ -8,8 +8,8 @@ use cairn_proto::wire::{HostFault, ReportHostRequest};
 use prost::Message;
 use tokio::time::Instant;
 
-use super::layout::ChunkCounts;
 use super::server_disks::ServerDisk;
+use crate::cluster::scheduler::ChunkCounts;
 
 /// Time after which the report of a silent host is dropped. Servers report at least every 10 s.
 const REPORT_LIFETIME: Duration = Duration::from_secs(35);

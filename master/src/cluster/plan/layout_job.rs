@@ -3,17 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_proto::records::wire_layout;
+use cairn_proto::records::{Pool, wire_layout};
 use cairn_proto::wire::{ClusterSettings, GetStatusResponse};
 use tokio::time::Instant;
 use tonic::async_trait;
 
-use super::layout::{ChunkCounts, failure_domains};
+use super::layout::failure_domains;
 use super::planner::Planner;
 use super::server_disks::{ServerDisk, disks_by_host};
 use crate::clock::Clock;
 use crate::cluster::cluster_settings::{SettingsManager, current};
 use crate::cluster::context::Context;
+use crate::cluster::scheduler::ChunkCounts;
 use crate::state::State;
 use crate::state::failure::Failure;
 use crate::state::job::{Job, JobSpec};
@@ -50,7 +51,7 @@ impl LayoutJob {
         }
         let (reports, disks, hosts) = (self.planner.reports(), ServerDisk::all(status), disks_by_host(status));
         // A server reports a disk only after its node has registered.
-        if hosts.is_empty() || disks.iter().any(|disk| disk.is_working() && disk.node.disk.is_none()) {
+        if self.domains.is_empty() || disks.iter().any(|disk| disk.is_working() && disk.node.disk.is_none()) {
             return None;
         }
         let is_automatic = reports.of_first_host(&hosts).map_or(automatic == Some(true), |first| {
@@ -69,7 +70,7 @@ impl LayoutJob {
             fitting.data > layout.data && fitting.code <= layout.code && disks.iter().any(ServerDisk::is_leaving);
         let is_due =
             !hinders_drains && (is_urgent || (!self.has_fitted && (has_settled || reports.are_all_registered(&disks))));
-        let (chunks, writable) = (fitting.data + fitting.code, self.context.nodes.candidates().0.len());
+        let (chunks, writable) = (fitting.data + fitting.code, self.context.nodes.candidates_in(Pool::DEFAULT).0.len());
         let is_possible = chunks <= writable.max(layout.data + layout.code);
         (is_automatic && fitting != layout && is_due && is_possible).then(|| fitting.automatic_setting())
     }

@@ -62,7 +62,7 @@ impl<'a> Member<'a> {
 
     /// Returns true if the master's node drains, or was removed before the master could move.
     fn is_leaving(&self) -> bool {
-        self.disk.map_or_else(|| self.is_active() && is_server_master(self.status), |disk| disk.is_leaving())
+        self.disk.map_or_else(|| self.is_active() && is_server_master(self.status), |disk| disk.is_retiring())
     }
 
     fn has_failed(&self) -> bool {
@@ -90,7 +90,7 @@ pub(super) fn next_step(status: &GetStatusResponse) -> Option<Step> {
     let (leaving, staying) = status.masters.iter().map(member).partition(Member::is_leaving);
     let is_free = |disk: &ServerDisk<'_>| disk.is_working() && !status.masters.iter().any(|master| disk.holds(master));
     let free = disks.iter().copied().filter(is_free).collect();
-    let group = Group { staying, leaving, free, disk_count: disks.iter().filter(|disk| !disk.is_leaving()).count() };
+    let group = Group { staying, leaving, free, disk_count: disks.iter().filter(|disk| !disk.is_retiring()).count() };
     group.drop_useless().or_else(|| group.reshape())
 }
 

@@ -80,6 +80,11 @@ impl<'a> ServerDisk<'a> {
         self.node.intended_state() == NodeState::Draining
     }
 
+    /// Returns true if the disk leaves the cluster, and not only its pool.
+    pub(super) fn is_retiring(&self) -> bool {
+        self.is_leaving() && self.node.next_pool.is_none()
+    }
+
     pub fn is_working(&self) -> bool {
         self.node.state() == NodeState::Active && self.node.offline_devices.is_empty()
     }

@@ -1,4 +1,5 @@
 use cairn_proto::ids::NodeId;
+use cairn_proto::records::Pool;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -7,6 +8,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct Candidate {
     /// The node's id.
     pub node: NodeId,
+    /// The node's pool.
+    pub pool: Pool,
     /// Space that is neither used nor reserved.
     pub free_bytes: u64,
     /// The largest free space on a single device. A chunk must fit on one device.
@@ -76,10 +79,19 @@ impl Score {
 mod tests {
     use super::{Candidate, Score};
     use cairn_proto::ids::NodeId;
+    use cairn_proto::records::Pool;
 
     fn with_free(free_bytes: u64) -> Candidate {
         let (node, largest_free_bytes) = (NodeId::generate(), free_bytes);
-        Candidate { node, free_bytes, largest_free_bytes, limit_bytes: 1000, locality: Vec::new(), avoided: false }
+        Candidate {
+            node,
+            pool: Pool::DEFAULT,
+            free_bytes,
+            largest_free_bytes,
+            limit_bytes: 1000,
+            locality: Vec::new(),
+            avoided: false,
+        }
     }
 
     #[test]

@@ -95,6 +95,7 @@ pub(crate) fn preserves_spread(before: &[&Candidate], after: &[&Candidate]) -> b
 #[cfg(test)]
 mod tests {
     use cairn_proto::ids::NodeId;
+    use cairn_proto::records::Pool;
 
     use super::{Candidate, first_level_at_risk, preserves_spread};
 
@@ -103,6 +104,7 @@ mod tests {
         let locality = vec![label("dc", datacenter), label("rack", rack)];
         Candidate {
             node: NodeId::generate(),
+            pool: Pool::DEFAULT,
             free_bytes: 0,
             largest_free_bytes: 0,
             limit_bytes: 0,

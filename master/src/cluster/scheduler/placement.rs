@@ -170,6 +170,7 @@ mod tests {
     use super::{Candidate, Placement, PlacementError, Score, format_missing, place, spread_stored_chunks};
     use cairn_codec::Layout;
     use cairn_proto::ids::NodeId;
+    use cairn_proto::records::Pool;
     use proptest::prelude::{any, prop_assert, prop_assert_eq, proptest};
     use rand::SeedableRng;
     use rand::rngs::StdRng;
@@ -183,6 +184,7 @@ mod tests {
         free.iter()
             .map(|&free_bytes| Candidate {
                 node: NodeId::generate(),
+                pool: Pool::DEFAULT,
                 free_bytes,
                 largest_free_bytes: free_bytes,
                 limit_bytes: 1 << 30,

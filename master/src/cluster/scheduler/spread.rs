@@ -96,6 +96,7 @@ fn with_domains<'a>(candidates: &[&'a Candidate], depth: usize) -> Vec<(Vec<usiz
 mod tests {
     use super::{Candidate, Score, choose, ranked};
     use cairn_proto::ids::NodeId;
+    use cairn_proto::records::Pool;
     use proptest::prelude::{Strategy, any, prop_assert_eq, proptest};
     use rand::SeedableRng;
     use rand::rngs::StdRng;
@@ -128,6 +129,7 @@ mod tests {
                 .into_iter()
                 .map(|(datacenter, rack, switch, free_bytes)| Candidate {
                     node: NodeId::generate(),
+                    pool: Pool::DEFAULT,
                     free_bytes,
                     largest_free_bytes: free_bytes,
                     limit_bytes: 1000,
@@ -172,6 +174,7 @@ mod tests {
         let nodes: Vec<Candidate> = (0..8)
             .map(|_| Candidate {
                 node: NodeId::generate(),
+                pool: Pool::DEFAULT,
                 free_bytes: 9,
                 largest_free_bytes: 9,
                 limit_bytes: 10,

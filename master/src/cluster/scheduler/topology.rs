@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use cairn_proto::ids::NodeId;
-use cairn_proto::records::Segment;
+use cairn_proto::records::{Pool, Segment};
 use parking_lot::Mutex;
 
 use super::candidate::Candidate;
@@ -11,19 +11,23 @@ use super::domains::{Crowding, Tolerance, depth};
 use super::spread::choose;
 use crate::state::totals::{SegmentSet, Spread, Totals};
 
-/// The failure domains of a set of nodes.
+/// The failure domains of a set of nodes. A segment is judged by those of its pool.
 #[derive(Debug, Default)]
 pub(crate) struct Topology {
     nodes: HashMap<NodeId, Candidate>,
-    depth: usize,
-    /// The tolerance of the best placement, by the layout's numbers of chunks and code chunks.
-    goals: Mutex<HashMap<(usize, usize), Tolerance>>,
+    depths: HashMap<Pool, usize>,
+    /// The tolerance of the best placement, by the pool and the layout's numbers of chunks and code chunks.
+    goals: Mutex<HashMap<(Pool, usize, usize), Tolerance>>,
 }
 
 impl Topology {
     pub(crate) fn new(nodes: &[Candidate]) -> Self {
-        let depth = depth(&nodes.iter().collect::<Vec<_>>());
-        Self { nodes: nodes.iter().map(|node| (node.node, node.clone())).collect(), depth, goals: Mutex::default() }
+        let mut depths = HashMap::new();
+        for node in nodes {
+            let deepest = depths.entry(node.pool).or_default();
+            *deepest = depth(&[node]).max(*deepest);
+        }
+        Self { nodes: nodes.iter().map(|node| (node.node, node.clone())).collect(), depths, goals: Mutex::default() }
     }
 
     /// Returns the chunk to move next if the segment tolerates fewer lost domains than the best placement of its
@@ -32,31 +36,42 @@ impl Topology {
         let stored = || segment.chunks.iter().enumerate().filter(|(_, chunk)| chunk.cells > 0);
         let holders: Option<Vec<&Candidate>> = stored().map(|(_, chunk)| self.nodes.get(&chunk.place?.node)).collect();
         let (holders, code) = (holders.filter(|holders| !holders.is_empty())?, segment.layout.code as usize);
-        if Tolerance::of(&holders, self.depth, code).reaches(&self.goal(segment.chunks.len(), code)) {
+        let (pool, depth) = (holders[0].pool, self.depth(holders[0].pool));
+        if Tolerance::of(&holders, depth, code).reaches(&self.goal(pool, segment.chunks.len(), code)) {
             return None;
         }
         let named: Vec<NodeId> = segment.chunks.iter().filter_map(|chunk| Some(chunk.place?.node)).collect();
-        let free: Vec<&Candidate> = self.nodes.values().filter(|node| !named.contains(&node.node)).collect();
-        stored().nth(holder_to_move(&holders, &free, self.depth, code)?).map(|(index, _)| index)
+        let free: Vec<&Candidate> = self.nodes_in(pool).filter(|node| !named.contains(&node.node)).collect();
+        stored().nth(holder_to_move(&holders, &free, depth, code)?).map(|(index, _)| index)
     }
 
     /// Returns sets that include every segment with a [crowded chunk](Self::crowded_chunk).
     pub(crate) fn poorly_spread(&self, totals: Option<&Totals>) -> Vec<SegmentSet> {
         let Some(spreads) = totals.and_then(Totals::spreads) else { return vec![SegmentSet::All] };
         let is_poor = |spread: &Spread| {
-            !Tolerance::of_spread(spread, self.depth).reaches(&self.goal(spread.chunks.into(), spread.code.into()))
+            let goal = self.goal(spread.pool, spread.chunks.into(), spread.code.into());
+            !Tolerance::of_spread(spread, self.depth(spread.pool)).reaches(&goal)
         };
         spreads.into_iter().filter(is_poor).map(SegmentSet::Spread).collect()
     }
 
     /// Returns true if chunks on `holders` tolerate as many lost domains as the best placement on these nodes.
     pub(crate) fn is_well_spread(&self, holders: &[&Candidate], code: usize) -> bool {
-        Tolerance::of(holders, self.depth, code).reaches(&self.goal(holders.len(), code))
+        let pool = holders.first().map_or_default(|holder| holder.pool);
+        Tolerance::of(holders, self.depth(pool), code).reaches(&self.goal(pool, holders.len(), code))
     }
 
-    fn goal(&self, chunks: usize, code: usize) -> Tolerance {
-        let best = || best_tolerance(&self.nodes.values().collect::<Vec<_>>(), chunks, code);
-        self.goals.lock().entry((chunks, code)).or_insert_with(best).clone()
+    fn nodes_in(&self, pool: Pool) -> impl Iterator<Item = &Candidate> {
+        self.nodes.values().filter(move |node| node.pool == pool)
+    }
+
+    fn depth(&self, pool: Pool) -> usize {
+        self.depths.get(&pool).copied().unwrap_or(0)
+    }
+
+    fn goal(&self, pool: Pool, chunks: usize, code: usize) -> Tolerance {
+        let best = || best_tolerance(&self.nodes_in(pool).collect::<Vec<_>>(), chunks, code);
+        self.goals.lock().entry((pool, chunks, code)).or_insert_with(best).clone()
     }
 }
 
@@ -97,6 +112,7 @@ fn holder_to_move(holders: &[&Candidate], free: &[&Candidate], depth: usize, cod
 mod tests {
     use cairn_codec::Layout;
     use cairn_proto::ids::NodeId;
+    use cairn_proto::records::Pool;
     use proptest::prelude::{prop_assert, proptest};
     use rand::SeedableRng;
     use rand::rngs::StdRng;
@@ -108,6 +124,7 @@ mod tests {
     fn nodes(words: &str) -> Vec<Candidate> {
         let node = |word: &str| Candidate {
             node: NodeId::generate(),
+            pool: Pool::DEFAULT,
             free_bytes: 9,
             largest_free_bytes: 9,
             limit_bytes: 9,

@@ -1,20 +1,24 @@
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use cairn_codec::Layout;
 use cairn_proto::ids::{BootId, IncarnationId, NodeId, SegmentId, TransactionId};
 use cairn_proto::late_node::NOT_ANSWERING;
-use cairn_proto::records::{ChunkPlace, Key, Precondition, Usage, wire_layout};
+use cairn_proto::records::{ChunkPlace, Key, Pool, Precondition, Usage, wire_layout};
 use cairn_proto::{Refusal, wire};
 use futures_util::future::join_all;
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::chunk_move::move_targets;
+use super::destination::{Destination, KeyPlacement, Need};
 use super::{BeginOutcome, OpenRequest, OpenTransaction, ReplaceRequest, SegmentNodes, TransactionTable};
 use crate::clock::Clock;
 use crate::cluster::context::Context;
 use crate::cluster::nodes::Member;
 use crate::cluster::scheduler::{
-    Candidate, Placement, PlacementError, Score, place, place_additional_chunk, plan_transfer,
+    Candidate, Placement, PlacementError, Score, check_nodes, place, place_additional_chunk, plan_transfer,
 };
 use crate::cluster::sessions::Sessions;
 use crate::cluster::striped_locks::StripedLocks;
@@ -26,6 +30,8 @@ use crate::state::settings_record::ClusterSettings;
 
 /// Maximum number of placement attempts when chosen nodes fail to admit the session.
 const MAX_PLACEMENT_ATTEMPTS: usize = 4;
+/// Time after its request for which a client may use a transaction that was opened in advance.
+const ADVANCE_LIFETIME: Duration = Duration::from_secs(1);
 
 /// The settings that determine where new segments are placed.
 pub(crate) struct PlacementPolicy {
@@ -45,6 +51,8 @@ pub(crate) struct TransactionOpener {
     score: Score,
     datacenter_labels: Vec<String>,
     opening: StripedLocks,
+    /// The time of the last request that opened transactions in advance, or else of the election.
+    opened_in_advance: Mutex<Instant>,
 }
 
 impl TransactionOpener {
@@ -56,8 +64,13 @@ impl TransactionOpener {
         table: Arc<TransactionTable>,
         PlacementPolicy { score, datacenter_labels }: PlacementPolicy,
     ) -> Self {
-        let opening = StripedLocks::default();
-        Self { context, file_numbers, sessions, table, score, datacenter_labels, opening }
+        let (opening, opened_in_advance) = (StripedLocks::default(), Mutex::new(context.clock.now()));
+        Self { context, file_numbers, sessions, table, score, datacenter_labels, opening, opened_in_advance }
+    }
+
+    /// Returns the time from which no client starts to use a transaction that has been opened in advance so far.
+    pub(crate) fn end_of_advance(&self) -> Instant {
+        *self.opened_in_advance.lock() + ADVANCE_LIFETIME
     }
 
     /// Opens a transaction. A retry gets the same response while the transaction is open.
@@ -80,9 +93,12 @@ impl TransactionOpener {
             self.check_precondition(&request)?
         };
         self.context.nodes.wait_for_first_round().await;
-        let layout = request.layout.unwrap_or(cluster.layout);
-        let placed = self.place_segment(&request, &layout).await?;
-        let further = self.open_in_advance(&request, &layout).await;
+        if request.further > 0 {
+            *self.opened_in_advance.lock() = self.context.clock.now();
+        }
+        let rule = KeyPlacement::read(State(self.context.ledger.view()?.as_ref()), &request)?;
+        let (destination, placed) = self.place_by_rule(&request, &rule, cluster.layout).await?;
+        let (layout, further) = (destination.layout, self.open_in_advance(&request, destination, rule.index).await);
         let wire::OpenedSegment { segment, targets, relayed, file } = placed.clone();
         let layout_answer = Some(wire_layout(&layout));
         let response = wire::OpenTransactionResponse {
@@ -92,26 +108,49 @@ impl TransactionOpener {
             further,
             relayed,
             file,
-            forbids_inline_data: false,
+            forbids_inline_data: rule.is_confined(),
+            valid_prefix: rule.valid_prefix,
         };
         claim.finish(OpenTransaction {
             exclusive,
             response: Some(response.clone()),
-            ..self.new_transaction(&request.key, &layout, &placed)?
+            ..self.new_transaction(&request.key, &layout, &placed, rule.index)?
         });
         // If the session ended concurrently, its cleanup ran before these transactions were added.
         self.sessions.table().check(id.session).inspect_err(|_| self.table.remove_session(id.session))?;
         Ok(response)
     }
 
+    /// Places the segment at the first destination that accepts it.
+    async fn place_by_rule(
+        &self,
+        request: &OpenRequest,
+        rule: &KeyPlacement,
+        default: Layout,
+    ) -> Result<(Destination, wire::OpenedSegment), Failure> {
+        let (preferred, last) = rule.destinations(&self.context.nodes, request.layout, default)?;
+        for destination in preferred {
+            match self.place_segment(request, destination).await {
+                Err(Failure::Refused(why)) => tracing::debug!(pool = %destination.pool, %why, "skipping a pool"),
+                placed => return Ok((destination, placed?)),
+            }
+        }
+        Ok((last, self.place_segment(request, last).await.map_err(|failure| rule.explain(failure))?))
+    }
+
     /// Opens up to `request.further` transactions in advance, stopping at the first failure. Unused ones are dropped
     /// later, because heartbeats do not report them.
-    async fn open_in_advance(&self, request: &OpenRequest, layout: &Layout) -> Vec<wire::OpenedSegment> {
+    async fn open_in_advance(
+        &self,
+        request: &OpenRequest,
+        destination: Destination,
+        rules_index: u64,
+    ) -> Vec<wire::OpenedSegment> {
         let mut further = Vec::new();
         let TransactionId { session, sequence } = request.transaction;
         let numbers = (1..=u64::from(request.further)).map_while(|ahead| sequence.checked_add(ahead));
         for id in numbers.map(|sequence| TransactionId { session, sequence }) {
-            match self.open_one_in_advance(id, request, layout).await {
+            match self.open_one_in_advance(id, request, destination, rules_index).await {
                 Ok(opened) => further.push(opened),
                 Err(error) => {
                     tracing::debug!(transaction = %id, %error, "cannot open a transaction in advance");
@@ -126,21 +165,26 @@ impl TransactionOpener {
         &self,
         id: TransactionId,
         request: &OpenRequest,
-        layout: &Layout,
+        destination: Destination,
+        rules_index: u64,
     ) -> Result<wire::OpenedSegment, Failure> {
         let BeginOutcome::New(claim) = self.table.begin(id, &request.key, false)? else {
             return Err(Refusal::invalid(format!("transaction {id} is already open")).into());
         };
-        let placed = self.place_segment(request, layout).await?;
-        claim.finish(self.new_transaction(&request.key, layout, &placed)?);
+        let placed = self.place_segment(request, destination).await?;
+        claim.finish(self.new_transaction(&request.key, &destination.layout, &placed, rules_index)?);
         Ok(placed)
     }
 
     /// Places a new segment on nodes that have admitted the session.
-    async fn place_segment(&self, request: &OpenRequest, layout: &Layout) -> Result<wire::OpenedSegment, Failure> {
-        let targets = self.choose_targets(request, layout).await?;
+    async fn place_segment(
+        &self,
+        request: &OpenRequest,
+        destination: Destination,
+    ) -> Result<wire::OpenedSegment, Failure> {
+        let targets = self.choose_targets(request, destination).await?;
         let targets = targets.iter().map(|target| self.target_info(*target)).collect::<Result<Vec<_>, _>>()?;
-        let relayed = self.transfer_plan(request, layout, &targets);
+        let relayed = self.transfer_plan(request, &destination.layout, &targets);
         let file = self.file_numbers.issue(request.transaction.session).await?;
         Ok(wire::OpenedSegment { segment: SegmentId::generate().to_wire(), targets, relayed, file })
     }
@@ -206,16 +250,19 @@ impl TransactionOpener {
     async fn choose_targets(
         &self,
         request: &OpenRequest,
-        layout: &Layout,
+        destination: Destination,
     ) -> Result<Vec<Option<(NodeId, BootId)>>, Failure> {
+        let may_wait = destination.need == Need::AnySpace;
         let mut failed: HashSet<NodeId> = HashSet::new();
         for _ in 0..MAX_PLACEMENT_ATTEMPTS {
-            let placement = match self.place(request, layout, &failed) {
+            let placement = match self.place(request, destination, &failed) {
                 Ok(placement) => placement,
-                Err(error) => return Err(self.placement_refusal(error).await.into()),
+                Err(error) if may_wait => return Err(self.placement_refusal(error).await.into()),
+                Err(error) => return Err(Refusal::from(error).into()),
             };
-            if request.continuation.is_some()
-                && self.lacks_space(&placement, &failed)
+            if may_wait
+                && request.continuation.is_some()
+                && self.lacks_space(destination.pool, &placement, &failed)
                 && self.context.nodes.commands().reclaim().request_space().await
             {
                 return Err(Refusal::freeing_space().into());
@@ -233,9 +280,9 @@ impl TransactionOpener {
     }
 
     /// Returns whether `placement` has a hole although a node outside `failed` is left.
-    fn lacks_space(&self, placement: &Placement, failed: &HashSet<NodeId>) -> bool {
+    fn lacks_space(&self, pool: Pool, placement: &Placement, failed: &HashSet<NodeId>) -> bool {
         let is_left = |found: &Candidate| !failed.contains(&found.node) && !placement.contains(&Some(found.node));
-        placement.contains(&None) && self.context.nodes.candidates().0.iter().any(is_left)
+        placement.contains(&None) && self.context.nodes.candidates_in(pool).0.iter().any(is_left)
     }
 
     /// Converts a failed placement. The client retries if deleted data or history is about to be freed.
@@ -258,10 +305,10 @@ impl TransactionOpener {
     fn place(
         &self,
         request: &OpenRequest,
-        layout: &Layout,
+        Destination { pool, layout, need }: Destination,
         failed: &HashSet<NodeId>,
     ) -> Result<Placement, PlacementError> {
-        let (mut candidates, mut missing) = self.context.nodes.candidates_for_writers();
+        let (mut candidates, mut missing) = self.context.nodes.candidates_for_writers(pool);
         let late = candidates.extract_if(.., |candidate| failed.contains(&candidate.node));
         missing.extend(
             late.filter_map(|late| self.context.nodes.table().get(late.node))
@@ -282,9 +329,12 @@ impl TransactionOpener {
             .filter(|candidate| !request.avoid.contains(candidate.node, &self.context.nodes))
             .cloned()
             .collect();
+        if need == Need::AllChunks {
+            check_nodes(&wanted, &missing, layout.chunks(), room)?;
+        }
         let random = &mut rand::rng();
-        place(&wanted, &missing, layout, room, self.score, random)
-            .or_else(|_| place(&candidates, &missing, layout, room, self.score, random))
+        place(&wanted, &missing, &layout, room, self.score, random)
+            .or_else(|_| place(&candidates, &missing, &layout, room, self.score, random))
     }
 
     fn target_info(&self, target: Option<(NodeId, BootId)>) -> Result<wire::NodeInfo, Refusal> {
@@ -302,6 +352,7 @@ impl TransactionOpener {
         key: &Key,
         layout: &Layout,
         placed: &wire::OpenedSegment,
+        rules_index: u64,
     ) -> Result<OpenTransaction, Refusal> {
         let (mut at, mut first_chunks) = (Vec::new(), Vec::new());
         for (chunk, target) in placed.targets.iter().enumerate().filter(|(_, target)| !target.id.is_empty()) {
@@ -320,6 +371,7 @@ impl TransactionOpener {
             sent_bytes: 0,
             cell_size_bytes: layout.cell_size_bytes() as u64,
             response: None,
+            rules_index,
             last_reported: self.context.clock.now(),
         })
     }
@@ -361,7 +413,7 @@ impl TransactionOpener {
         let (open, segment) = (self.table.get(request.open.id)?, request.open.roles.as_ref()?);
         let mut holders = self.context.nodes.existing_holders(segment.holders());
         let moved = holders.iter().position(|holder| !request.kept.contains(&holder.node))?;
-        let (mut candidates, code) = (self.context.nodes.candidates().0, open.code_chunks);
+        let (mut candidates, code) = (self.context.nodes.candidates_in(holders[moved].pool).0, open.code_chunks);
         candidates
             .retain(|found| !failed.contains(&found.node) && !request.avoid.contains(found.node, &self.context.nodes));
         let boot_of = |node| self.context.nodes.table().look(node, Member::boot);
@@ -371,15 +423,16 @@ impl TransactionOpener {
         place_additional_chunk(&holders, &targets, &[], code, open.reserved_bytes(), self.score, &mut rand::rng()).ok()
     }
 
-    /// Chooses a replacement node outside `failed`. Prefers nodes that the client has not asked to avoid, and then
-    /// those that are not `reusable`.
+    /// Chooses a replacement node in the segment's pool and outside `failed`. Prefers nodes that the client has not
+    /// asked to avoid, and then those that are not `reusable`.
     fn choose_replacement(
         &self,
         request: &ReplaceRequest,
         failed: &HashSet<NodeId>,
         reusable: &HashSet<NodeId>,
     ) -> Result<NodeId, Refusal> {
-        let (mut candidates, missing) = self.context.nodes.candidates_for_writers();
+        let pool = request.open.nodes.first().map_or_default(|node| self.context.nodes.pool_of_node(*node));
+        let (mut candidates, missing) = self.context.nodes.candidates_for_writers(pool);
         candidates.retain(|candidate| !failed.contains(&candidate.node));
         let select = |is_selected: &dyn Fn(NodeId) -> bool| -> Vec<Candidate> {
             candidates.iter().filter(|candidate| is_selected(candidate.node)).cloned().collect()

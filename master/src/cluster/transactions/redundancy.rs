@@ -111,6 +111,7 @@ impl<'a> RedundancyCheck<'a> {
     }
 
     fn writable(&self, segment: &OpenSegment) -> impl Iterator<Item = &Candidate> {
-        self.candidates().iter().filter(move |found| found.fits_chunk(segment.reserved_bytes))
+        let pool = segment.nodes.holders().next().map_or_default(|node| self.nodes.pool_of_node(node));
+        self.candidates().iter().filter(move |found| found.pool == pool && found.fits_chunk(segment.reserved_bytes))
     }
 }

@@ -33,6 +33,8 @@ pub(crate) struct OpenRequest {
     pub locality: Vec<(String, String)>,
     /// Present if the segment continues a write whose nodes are full.
     pub continuation: Option<wire::Continuation>,
+    /// Whether the client keeps its contents where a placement rule wants them.
+    pub follows_placement: bool,
 }
 
 impl TryFrom<wire::OpenTransactionRequest> for OpenRequest {
@@ -62,6 +64,7 @@ impl TryFrom<wire::OpenTransactionRequest> for OpenRequest {
             further: request.further,
             locality: request.locality.into_iter().map(|label| (label.key, label.value)).collect(),
             continuation: request.continuation,
+            follows_placement: request.follows_placement,
         })
     }
 }

@@ -303,6 +303,7 @@ mod tests {
             sent_bytes: 0,
             cell_size_bytes: 100,
             response: None,
+            rules_index: 0,
             last_reported: Instant::now(),
         }
     }

@@ -126,6 +126,7 @@ impl TransactionTracker {
             sent_bytes: named.sent_bytes,
             cell_size_bytes: layout.cell_size_bytes() as u64,
             response: None,
+            rules_index: 0,
             last_reported: self.context.clock.now(),
         })
     }

@@ -31,6 +31,8 @@ pub(crate) struct OpenTransaction {
     /// The response to the open request, kept for retries. `None` if the transaction was restored from a heartbeat or
     /// opened in advance.
     pub response: Option<wire::OpenTransactionResponse>,
+    /// The log index of the placement rules by which the segment was placed. 0 after an election.
+    pub rules_index: u64,
     /// The time at which the transaction was opened or last reported.
     pub last_reported: Instant,
 }

@@ -3,13 +3,13 @@ use std::fmt;
 
 use cairn_codec::Layout;
 use cairn_proto::ids::NodeId;
-use cairn_proto::records::{BlobState, ChunkPlace, Key, Segment};
+use cairn_proto::records::{BlobState, ChunkPlace, Key, Pool, Segment};
 use rand::Rng;
 
 use super::locked_data::LockedData;
 use super::node_walk::NodeWalk;
 use crate::cluster::scheduler::{
-    Candidate, Remaining, Score, first_level_at_risk, is_less_tolerant, place, place_additional_chunk,
+    Candidate, Conversion, RemainingPools, Score, first_level_at_risk, is_less_tolerant, place, place_additional_chunk,
     spread_stored_chunks,
 };
 use crate::state::State;
@@ -166,7 +166,7 @@ pub(crate) struct DrainPlanner<R> {
     blocked_keys: Vec<String>,
     locked: BlockedVersions,
     /// Without it, the plan only moves chunks.
-    remaining: Option<Remaining>,
+    remaining: Option<RemainingPools>,
     recoded_chunks: u64,
     /// The space of the old chunks that recodings free on the writable nodes.
     returned_bytes: u64,
@@ -208,7 +208,7 @@ impl<R: Rng> DrainPlanner<R> {
     }
 
     /// Lets the drain recode the segments that do not fit the `remaining` nodes.
-    pub(crate) fn recoding_for(self, remaining: Remaining) -> Self {
+    pub(crate) fn recoding_for(self, remaining: RemainingPools) -> Self {
         Self { remaining: Some(remaining), ..self }
     }
 
@@ -225,7 +225,7 @@ impl<R: Rng> DrainPlanner<R> {
         layout: &Layout,
         now: &ClusterTime,
     ) -> Result<DrainPlan, StateError> {
-        let has_too_few = self.writable.len() < layout.chunks();
+        let has_too_few = self.too_few_nodes(layout).is_some();
         if has_too_few && let Some(totals) = state.totals()? {
             for held in self.leaving.iter().map(|place| totals.at(*place)) {
                 self.held.chunks += held.chunks;
@@ -252,10 +252,18 @@ impl<R: Rng> DrainPlanner<R> {
         Ok(self.finish(layout))
     }
 
-    /// Returns the writable nodes without a chunk of `segment`.
+    /// Returns the number of the default pool's writable nodes, if the drains leave too few of them for `layout`.
+    fn too_few_nodes(&self, layout: &Layout) -> Option<usize> {
+        let is_default = |place: &ChunkPlace| self.known.get(&place.node).is_none_or(|node| node.pool.is_default());
+        let left = self.writable.iter().filter(|node| node.pool.is_default()).count();
+        (left < layout.chunks() && self.leaving.iter().any(is_default)).then_some(left)
+    }
+
+    /// Returns the writable nodes in the pool of `segment` that have no chunk of it.
     fn eligible(&self, segment: &Segment) -> impl Iterator<Item = &Candidate> {
         let places = || segment.chunks.iter().filter_map(|chunk| chunk.place);
-        self.writable.iter().filter(move |node| places().all(|place| place.node != node.node))
+        let pool: Pool = self.holders(segment).first().map_or_default(|holder| holder.pool);
+        self.writable.iter().filter(move |node| node.pool == pool && places().all(|place| place.node != node.node))
     }
 
     /// Plans the moves of the segment's chunks on the draining nodes, if it has any.
@@ -269,11 +277,17 @@ impl<R: Rng> DrainPlanner<R> {
         for bytes in &sizes {
             add_chunk(&mut self.held, *bytes);
         }
-        if let Some(layout) = self.new_layout_of(segment) {
-            self.recoded_chunks += sizes.len() as u64;
-            return self.add_recoded(segment, &layout);
-        }
         let mut free: Vec<Candidate> = self.eligible(segment).cloned().collect();
+        let lacks_room =
+            free.iter().filter(|node| sizes.iter().all(|bytes| node.fits_chunk(*bytes))).count() < sizes.len();
+        let spill = || self.remaining.as_ref()?.spill(segment.layout.code as usize, &self.holders(segment));
+        // A node that is down is awaited.
+        let conversion =
+            self.conversion_of(segment).or_else(|| spill().filter(|_| lacks_room && free.len() >= sizes.len()));
+        if let Some(conversion) = conversion {
+            self.recoded_chunks += sizes.len() as u64;
+            return self.add_recoded(segment, conversion);
+        }
         if free.len() < sizes.len() {
             self.lacks_target = true;
             return;
@@ -299,25 +313,23 @@ impl<R: Rng> DrainPlanner<R> {
         stored.filter_map(|chunk| self.known.get(&chunk.place?.node)).collect()
     }
 
-    /// Returns the layout that the drain gives `segment`, or `None` if it only moves chunks.
-    fn new_layout_of(&self, segment: &Segment) -> Option<Layout> {
-        let (chunks, code) = (segment.chunks.len(), segment.layout.code as usize);
-        self.remaining.as_ref().filter(|it| it.must_recode(chunks, code, &self.holders(segment))).map(|it| *it.layout())
+    /// Returns the recoding of `segment`, or `None` if the drain only moves chunks.
+    fn conversion_of(&self, segment: &Segment) -> Option<Conversion> {
+        self.remaining.as_ref()?.conversion(segment.chunks.len(), segment.layout.code as usize, &self.holders(segment))
     }
 
-    /// Plans the chunks of `segment` in `layout`. Its old chunks return their space afterwards.
-    fn add_recoded(&mut self, segment: &Segment, layout: &Layout) {
-        let (chunks, code) = (segment.chunks.len(), segment.layout.code as usize);
-        let is_safe = |it: &Remaining| it.must_recode_safely(chunks, code, &self.holders(segment));
-        let is_lowered = !self.remaining.as_ref().is_some_and(is_safe);
+    /// Plans the new chunks of `segment`. Its old chunks return their space afterwards.
+    fn add_recoded(&mut self, segment: &Segment, Conversion { pool, layout, is_safe }: Conversion) {
+        let (code, layout, is_lowered) = (segment.layout.code as usize, &layout, !is_safe);
+        let writable: Vec<Candidate> = self.writable.iter().filter(|node| node.pool == pool).cloned().collect();
         self.lowered_segments += u64::from(is_lowered);
         let held_bytes = segment.chunks.iter().take(segment.layout.data as usize).map(|it| it.length_bytes).sum();
         let bytes = |chunk: usize| layout.chunk_size(held_bytes, chunk).length_bytes;
-        let placed = place(&self.writable, &[], layout, bytes(0), Score::WorstFit, &mut self.random);
+        let placed = place(&writable, &[], layout, bytes(0), Score::WorstFit, &mut self.random);
         let Some(mut placed) = placed.ok().filter(|placed| placed.iter().all(Option::is_some)) else {
             return add_chunk(&mut self.without_space, bytes(0));
         };
-        spread_stored_chunks(&mut placed, &self.writable, layout, held_bytes);
+        spread_stored_chunks(&mut placed, &writable, layout, held_bytes);
         let stored = placed.into_iter().flatten().enumerate().map(|(chunk, target)| (target, bytes(chunk)));
         let targets: Vec<(NodeId, u64)> = stored.filter(|(_, bytes)| *bytes > 0).collect();
         let after: Vec<&Candidate> = targets.iter().filter_map(|(target, _)| self.known.get(target)).collect();
@@ -345,7 +357,7 @@ impl<R: Rng> DrainPlanner<R> {
     }
 
     fn is_blocked(&self, segments: &[Segment]) -> bool {
-        segments.iter().any(|it| self.eligible(it).next().is_none() && self.new_layout_of(it).is_none())
+        segments.iter().any(|it| self.eligible(it).next().is_none() && self.conversion_of(it).is_none())
     }
 
     /// Counts the locked `versions` of a blocked blob.
@@ -392,9 +404,8 @@ impl<R: Rng> DrainPlanner<R> {
     }
 
     fn blocker(&self, layout: &Layout) -> Option<DrainBlocker> {
-        let (left, needed) = (self.writable.len(), layout.chunks());
-        if left < needed {
-            return Some(DrainBlocker::TooFewNodes { left, needed, layout: layout.to_string() });
+        if let Some(left) = self.too_few_nodes(layout) {
+            return Some(DrainBlocker::TooFewNodes { left, needed: layout.chunks(), layout: layout.to_string() });
         }
         // The hardest blocker comes first, so that the operator recodes nothing in vain.
         if self.locked.count > 0 {
@@ -424,12 +435,12 @@ fn add_chunk(held: &mut ChunkTotals, bytes: u64) {
 mod tests {
     use cairn_codec::Layout;
     use cairn_proto::ids::{IncarnationId, NodeId, SegmentId, SessionId, TransactionId};
-    use cairn_proto::records::{BlobState, Chunk, ChunkPlace, Key, Segment};
+    use cairn_proto::records::{BlobState, Chunk, ChunkPlace, Key, Pool, Segment};
     use cairn_proto::wire;
     use rand::SeedableRng;
     use rand::rngs::StdRng;
 
-    use super::{Candidate, DrainBlocker, DrainPlan, DrainPlanner, Remaining};
+    use super::{Candidate, DrainBlocker, DrainPlan, DrainPlanner, RemainingPools};
 
     fn place(number: u8) -> ChunkPlace {
         ChunkPlace { node: NodeId::from_bytes([number; 16]), incarnation: IncarnationId::from_bytes([1; 16]) }
@@ -453,7 +464,15 @@ mod tests {
     fn node(number: u8, free_bytes: u64, datacenter: Option<&str>) -> Candidate {
         let locality = datacenter.map(|name| ("dc".to_owned(), name.to_owned())).into_iter().collect();
         let (node, largest_free_bytes) = (place(number).node, free_bytes);
-        Candidate { node, free_bytes, largest_free_bytes, limit_bytes: 100, locality, avoided: false }
+        Candidate {
+            node,
+            pool: Pool::DEFAULT,
+            free_bytes,
+            largest_free_bytes,
+            limit_bytes: 100,
+            locality,
+            avoided: false,
+        }
     }
 
     fn add_blob(planner: &mut DrainPlanner<StdRng>, segment: &Segment, state: BlobState) {
@@ -508,7 +527,7 @@ mod tests {
         let layout = Layout::new(1, 1, 4096, 1 << 20).unwrap();
         for (free_bytes, blocker) in [(20, None), (19, Some(DrainBlocker::NoSpace { chunks: 1, bytes: 20 }))] {
             let nodes = vec![node(1, 0, None), node(2, 50, None), node(3, free_bytes, None)];
-            let remaining = Remaining::new(nodes[1..].to_vec(), layout);
+            let remaining = RemainingPools::new(&nodes[1..], [].into(), layout, &[].into());
             let planner = DrainPlanner::new(vec![place(1)], nodes.clone(), nodes, StdRng::seed_from_u64(1));
             let (mut planner, wide) = (planner.recoding_for(remaining), segment([1, 2, 3]));
             planner.add(&wide);

@@ -4,16 +4,18 @@ use std::time::Duration;
 
 use cairn_codec::Layout;
 use cairn_proto::ids::NodeId;
-use cairn_proto::records::{ChunkPlace, wire_layout};
+use cairn_proto::records::{ChunkPlace, Pool, wire_layout};
 use cairn_proto::wire::{BucketSettingKind, NodeState};
 use cairn_proto::{Refusal, wire};
 use fail::fail_point;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio::sync::Mutex;
+use tonic::async_trait;
 
 use super::background::{Plans, Purpose};
 use super::node_walk::NodeWalk;
+use super::pool_change::{self, check_not_last, check_pools_remain, weakened_pools};
 use super::removal::{OtherPlaces, RemovalPlan, compute_removal_plan};
 use super::retirement::{Retirement, RetirementPlan, fitted_layout};
 use super::{DrainPlan, DrainPlanner, RemovalBlocker, RemovalCost};
@@ -22,26 +24,31 @@ use crate::cluster::cluster_settings::{SettingsManager, current};
 use crate::cluster::context::Context;
 use crate::cluster::nodes::{Intent, Member};
 use crate::cluster::plan::ChunkCounts;
-use crate::cluster::scheduler::{Candidate, Remaining};
+use crate::cluster::scheduler::{Candidate, RemainingPools};
 use crate::cluster::sessions::Sessions;
 use crate::maintenance::adoption::{Adoption, OrphanRisk};
 use crate::maintenance::jobs::Repair;
 use crate::state::State;
 use crate::state::buckets::setting_key;
 use crate::state::failure::{Failure, StateError};
+use crate::state::format::is_supported;
 use crate::state::history::Snapshots;
+use crate::state::job::{Job, JobSpec};
+use crate::state::placement::{POOLS_FORMAT, Rule};
 use crate::state::recoding::AcceptedDrains;
 use crate::state::totals::ChunkTotals;
 use crate::store::StoreSession;
 
 /// Maximum number of chunks whose blobs are counted for a removal that is refused anyway.
 const REFUSED_COUNT_LIMIT: u64 = 100_000;
+/// Interval between checks for nodes that can enter their next pool.
+const POOL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What the plan of a drain assumes: the layout, and the other writable nodes with their labels.
-type DrainInputs = (Layout, BTreeMap<NodeId, Vec<(String, String)>>);
+/// What the plan of a drain assumes: the layout, the placement rules, and the other writable nodes with their labels.
+type DrainInputs = (Layout, Vec<Rule>, BTreeMap<NodeId, (Pool, Vec<(String, String)>)>);
 
-fn drain_inputs(layout: Layout, writable: &[Candidate]) -> DrainInputs {
-    (layout, writable.iter().map(|node| (node.node, node.locality.clone())).collect())
+fn drain_inputs(layout: Layout, rules: Vec<Rule>, writable: &[Candidate]) -> DrainInputs {
+    (layout, rules, writable.iter().map(|node| (node.node, (node.pool, node.locality.clone()))).collect())
 }
 
 /// Handles administrative requests for storage nodes while this master is elected.
@@ -113,7 +120,11 @@ impl NodeAdministration {
         })
     }
 
-    /// Returns the writable nodes other than `leaving`, and all nodes. Fails if no chunk may move.
+    fn rules(&self) -> Result<Vec<Rule>, StateError> {
+        State(self.context.ledger.view()?.as_ref()).placements()
+    }
+
+    /// Returns the writable nodes that may receive the data of `leaving`, and all nodes. Fails if no chunk may move.
     fn drain_candidates(&self, leaving: &[NodeId]) -> Result<(Vec<Candidate>, Vec<Candidate>), Refusal> {
         let nodes = &self.context.nodes;
         if nodes.commands().guard().is_older() {
@@ -122,20 +133,30 @@ impl NodeAdministration {
             return Err(Refusal::NodeRefused { why: why.to_owned() });
         }
         let mut writable = nodes.candidates().0;
-        writable.retain(|node| !leaving.contains(&node.node));
+        let pools: HashSet<Pool> = leaving.iter().map(|id| nodes.pool_of_node(*id)).chain([Pool::DEFAULT]).collect();
+        writable.retain(|node| !leaving.contains(&node.node) && pools.contains(&node.pool));
         Ok((writable, nodes.existing_holders(nodes.table().all().into_iter().map(|member| member.node.id))))
     }
 
     /// Plans the retirement of the nodes `ids`, and applies it in one command if it `starts`. A preview fails as the
-    /// start would.
+    /// start would. With `next_pool`, the nodes return to service in that pool.
     pub(crate) async fn retire(
         &self,
-        ids: Vec<NodeId>,
+        mut ids: Vec<NodeId>,
+        next_pool: Option<Pool>,
         starts: bool,
         accepts_lower: bool,
     ) -> Result<wire::RetireResponse, Failure> {
         self.context.nodes.wait_for_first_round().await;
-        let members = ids.iter().map(|id| self.member(*id)).collect::<Result<Vec<Member>, Refusal>>()?;
+        let mut members = ids.iter().map(|id| self.member(*id)).collect::<Result<Vec<Member>, Refusal>>()?;
+        if let Some(pool) = next_pool.filter(|_| !members.is_empty()) {
+            self.check_pool_change(&members, pool)?;
+            members.retain(|member| member.node.pool != pool);
+            ids = members.iter().map(|member| member.node.id).collect();
+            if ids.is_empty() {
+                return Ok(wire::RetireResponse::default());
+            }
+        }
         let first = members.first().ok_or_else(|| Refusal::invalid("the request names no node"))?.place();
         self.retirements.await_end(first).await?;
         let _guard = self.decision_lock.lock().await;
@@ -143,14 +164,16 @@ impl NodeAdministration {
         let accepted = AcceptedDrains::read(State(self.context.ledger.view()?.as_ref()))?;
         for id in &ids {
             let member = self.member(*id)?;
-            is_resumed &=
-                member.node.intended_state == NodeState::Draining && (!accepts_lower || accepted.includes(*id));
+            is_resumed &= member.node.intended_state == NodeState::Draining
+                && member.node.next_pool == next_pool
+                && (!accepts_lower || accepted.includes(*id));
             drains.push((*id, self.held(member.place())?.map_or(0, |held| held.bytes)));
         }
         let bytes = drains.iter().map(|(_, bytes)| bytes).sum();
         if is_resumed {
             return Ok(wire::RetireResponse { bytes, ..wire::RetireResponse::default() });
         }
+        check_pools_remain(&self.context.nodes, &self.rules()?, &ids)?;
         let plan =
             self.plan_retirement(&members, bytes, if starts { Purpose::Decision } else { Purpose::Preview }).await?;
         if let Some(blocker) = plan.blocker(accepts_lower) {
@@ -164,10 +187,10 @@ impl NodeAdministration {
             if let Some(change) = new_layout.map(|layout| ChunkCounts::from(layout).automatic_setting()) {
                 SettingsManager::new(self.context.clone()).plan_change(session, &change, false)?;
             }
-            Ok(AcceptedDrains::plan_update(session, if accepts_lower { &ids[..] } else { &[] }, &plan.layout)?)
+            Ok(AcceptedDrains::plan_update(session, if accepts_lower { &ids[..] } else { &[] }, &plan.weakest_layout)?)
         };
         if starts {
-            self.context.nodes.start_drains(&drains, settle).await?;
+            self.context.nodes.start_drains(&drains, next_pool, settle).await?;
         }
         Ok(wire::RetireResponse {
             bytes: plan.drains.held.bytes,
@@ -175,6 +198,38 @@ impl NodeAdministration {
             recoded_chunks: plan.drains.recoded_chunks,
             lower_tolerance: plan.lower_tolerance.unwrap_or_default(),
         })
+    }
+
+    /// Fails if `members` cannot enter `pool`, even after their drains.
+    fn check_pool_change(&self, members: &[Member], pool: Pool) -> Result<(), Refusal> {
+        self.context.nodes.check_pool_limit(pool)?;
+        let is_leaving_it = |member: &&Member| member.node.pool == pool && member.node.next_pool.is_some();
+        let why = if let Some(name) = members.iter().find(is_leaving_it).map(|member| &member.node.name) {
+            format!("{name} is leaving pool {pool}; cancel that with cairn node undrain {name}")
+        } else if !is_supported(POOLS_FORMAT, &self.context.ledger.member_formats()) {
+            "a pool needs support from all masters; start and upgrade them".to_owned()
+        } else {
+            return Ok(());
+        };
+        Err(Refusal::NodeRefused { why })
+    }
+
+    /// Returns each node that has been drained for a change of its pool to service.
+    pub(crate) async fn finish_pool_changes(&self) -> Result<(), Failure> {
+        let nodes = &self.context.nodes;
+        for id in nodes.table().filter_map::<_, Vec<_>>(|member| member.node.next_pool.map(|_| member.node.id)) {
+            let _guard = self.decision_lock.lock().await;
+            let member = self.member(id)?;
+            let status = self.status(&member, self.held(member.place())?, None)?;
+            // Chunks that await deletion must not leave their pool with the node.
+            let is_confining =
+                State(self.context.ledger.view()?.as_ref()).confining_pools()?.contains(&member.node.pool);
+            let is_empty = member.health.stats().is_some() && status.stored_chunks == 0;
+            if status.drained && (is_empty || !is_confining) && !nodes.jobs_are_paused() {
+                nodes.set_intent(id, Intent::EnterNextPool).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Simulates the retirement of `members`, whose chunks have `held_bytes`, without changing anything.
@@ -207,7 +262,11 @@ impl NodeAdministration {
             }
         };
         let free_bytes = retirement.writable.iter().map(|node| node.free_bytes).sum();
-        let inputs = (leaving.clone(), retirement.old_layout, drain_inputs(retirement.layout, &retirement.writable));
+        let inputs = (
+            leaving.clone(),
+            retirement.old_layout,
+            drain_inputs(retirement.layout, self.rules()?, &retirement.writable),
+        );
         let compute = move |state: &State<'_>, walk: &NodeWalk| retirement.plan(state, walk);
         let plan = self.retirements.get_with_walk(first, NodeWalk::of(leaving), purpose, inputs, compute).await?;
         if plan.drains.is_outgrown(held_bytes, free_bytes) {
@@ -217,14 +276,29 @@ impl NodeAdministration {
         Ok(plan)
     }
 
+    fn remaining_without(&self, leaving: &[NodeId]) -> Result<RemainingPools, StateError> {
+        let (nodes, view) = (&self.context.nodes, self.context.ledger.view()?);
+        let (layout, confining) =
+            (State(view.as_ref()).cluster_settings()?.layout, State(view.as_ref()).confining_pools()?);
+        Ok(RemainingPools::new(&nodes.staying(leaving), nodes.pools(), layout, &confining))
+    }
+
+    /// Returns the reason why a drain of the node would leave too little of a pool that a rule names.
+    fn pool_blocker(&self, id: NodeId) -> Result<Option<Refusal>, StateError> {
+        let (rules, before, after) = (self.rules()?, self.remaining_without(&[])?, self.remaining_without(&[id])?);
+        let weakened =
+            weakened_pools(&rules, &before, &after).pop().map(|(rule, loss)| pool_change::refusal(rule, &loss));
+        Ok(check_pools_remain(&self.context.nodes, &rules, &[id]).err().or(weakened))
+    }
+
     /// Simulates the drain of a node without changing anything.
     async fn plan_drain(&self, id: NodeId, purpose: Purpose) -> Result<DrainPlan, Failure> {
         let leaving = self.member(id)?.place();
         let (writable, known) = self.drain_candidates(&[id])?;
         let layout = State(self.context.ledger.view()?.as_ref()).cluster_settings()?.layout;
-        let inputs = drain_inputs(layout, &writable);
+        let inputs = drain_inputs(layout, self.rules()?, &writable);
         let (held, free_bytes) = (self.held(leaving)?, writable.iter().map(|node| node.free_bytes).sum());
-        let remaining = Remaining::new(self.context.nodes.staying(&[id]), layout);
+        let remaining = self.remaining_without(&[id])?;
         let planner =
             DrainPlanner::new(vec![leaving], writable, known, StdRng::seed_from_u64(0)).recoding_for(remaining);
         let now = self.context.clock.read(&State(self.context.ledger.view()?.as_ref()))?;
@@ -279,6 +353,9 @@ impl NodeAdministration {
         if is_draining && let Some(held) = self.held(member.place())? {
             return Ok(Intent::Draining { bytes: held.bytes });
         }
+        if let Some(refusal) = self.pool_blocker(id)? {
+            return Err(refusal.into());
+        }
         let plan = self.plan_drain(id, Purpose::Decision).await?;
         match plan.blocker.filter(|_| !is_draining) {
             Some(blocker) => Err(Refusal::NodeRefused { why: blocker.explain(self.stopped_beside(&[id])) }.into()),
@@ -310,6 +387,7 @@ impl NodeAdministration {
         let (state, intended) = (self.context.nodes.state_of(&member), member.intended(now));
         let may_be_written = self.may_be_written(&member)?;
         let (name, chunks) = (&member.node.name, self.held(member.place())?.map(|held| held.chunks));
+        check_not_last(&self.context.nodes, &self.rules()?, &member.node)?;
         let known = RemovalCost { chunks: chunks.unwrap_or(0), is_uncounted: true, ..RemovalCost::default() };
         let blocker = RemovalBlocker::find(name, state, intended, known, may_be_written);
         let is_possible = blocker.as_ref().is_none_or(RemovalBlocker::can_be_forced);
@@ -442,7 +520,10 @@ impl NodeAdministration {
             free_bytes: plan.free_bytes,
             targets: targets.map(target).collect(),
             recoded_chunks: plan.recoded_chunks,
-            hindrance: plan.blocker.map_or_default(|blocker| blocker.explain(self.stopped_beside(&[id]))),
+            hindrance: match self.pool_blocker(id)? {
+                Some(refusal) => refusal.to_string(),
+                None => plan.blocker.map_or_default(|blocker| blocker.explain(self.stopped_beside(&[id]))),
+            },
         })
     }
 
@@ -457,5 +538,16 @@ impl NodeAdministration {
             can_be_forced: blocker.as_ref().is_some_and(RemovalBlocker::can_be_forced),
             hindrance: blocker.map_or_default(|blocker| blocker.to_string()),
         })
+    }
+}
+
+#[async_trait]
+impl Job for Arc<NodeAdministration> {
+    fn spec(&self) -> JobSpec {
+        JobSpec::new("change of pools", POOL_CHECK_INTERVAL)
+    }
+
+    async fn work(&mut self) -> Result<Duration, Failure> {
+        self.finish_pool_changes().await.map(|()| POOL_CHECK_INTERVAL)
     }
 }

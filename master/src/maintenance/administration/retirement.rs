@@ -3,8 +3,10 @@
 //! The plan is a pure function of one view of the state and one snapshot of the nodes. A preview and a start use it
 //! alike.
 
+use std::collections::BTreeSet;
+
 use cairn_codec::Layout;
-use cairn_proto::records::{ChunkPlace, checked_layout, wire_layout};
+use cairn_proto::records::{ChunkPlace, Pool, checked_layout, wire_layout};
 use cairn_proto::{Refusal, wire};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -12,8 +14,9 @@ use rand::rngs::StdRng;
 use super::drain_plan::{DrainBlocker, DrainPlan, DrainPlanner, after_stopped_nodes};
 use super::locked_data::LockedData;
 use super::node_walk::NodeWalk;
+use super::pool_change::weakened_pools;
 use crate::cluster::plan::ChunkCounts;
-use crate::cluster::scheduler::{Candidate, Remaining};
+use crate::cluster::scheduler::{Candidate, RemainingPools};
 use crate::state::State;
 use crate::state::cluster_clock::ClusterTime;
 use crate::state::failure::StateError;
@@ -49,6 +52,8 @@ pub(super) struct Retirement {
 pub(super) struct RetirementPlan {
     pub old_layout: Layout,
     pub layout: Layout,
+    /// The layout with the fewest code chunks among those of the nodes' pools.
+    pub weakest_layout: Layout,
     suggestion: Option<ChunkCounts>,
     pub drains: DrainPlan,
     /// The tolerance that new or stored files give up, if any.
@@ -89,15 +94,21 @@ impl Retirement {
     pub(super) fn plan(self, state: &State<'_>, walk: &NodeWalk) -> Result<RetirementPlan, StateError> {
         let Self { leaving, staying, writable, known, old_layout, layout, suggestion, .. } = self;
         let retired = known.iter().filter(|node| leaving.iter().any(|place| place.node == node.node));
-        let before = Remaining::new(staying.iter().chain(retired).cloned().collect(), old_layout);
-        let after = Remaining::new(staying, layout).lowering(true);
+        let pools: BTreeSet<Pool> = retired.clone().map(|node| node.pool).collect();
+        let (all, confining): (Vec<_>, _) =
+            (staying.iter().chain(retired).cloned().collect(), state.confining_pools()?);
+        let before = RemainingPools::new(&all, pools.clone(), old_layout, &confining);
+        let after = RemainingPools::new(&staying, pools.clone(), layout, &confining).lowering(|_| true);
         let mut losses = Vec::new();
         if layout.code() < old_layout.code() {
             losses.push(format!("the layout would change from {old_layout} to {layout}, which has fewer code chunks"));
         }
-        if let Some(label) = after.level_lost_since(&before) {
+        if let Some(label) = after.default().level_lost_since(before.default()) {
             losses.push(format!("files would no longer survive the loss of one {label}"));
         }
+        losses.extend(weakened_pools(&state.placements()?, &before, &after).into_iter().map(|(_, loss)| loss));
+        let layouts = pools.iter().filter_map(|pool| Some(*after.of(*pool)?.layout()));
+        let weakest_layout = layouts.fold(layout, |one, other| std::cmp::min_by_key(one, other, Layout::code));
         let planner = DrainPlanner::new(leaving, writable, known, StdRng::seed_from_u64(0));
         let planner = planner.recoding_for(after).naming_locks(self.has_locks);
         let drains = planner.run(state, walk, &layout, &self.now)?;
@@ -105,7 +116,7 @@ impl Retirement {
             losses.push(format!("stored data would survive fewer failures (segments: {})", drains.lowered_segments));
         }
         let lower_tolerance = (!losses.is_empty()).then(|| losses.join(", and "));
-        Ok(RetirementPlan { old_layout, layout, suggestion, drains, lower_tolerance })
+        Ok(RetirementPlan { old_layout, layout, weakest_layout, suggestion, drains, lower_tolerance })
     }
 }
 

@@ -136,7 +136,7 @@ impl Relocation<'_> {
     fn blocks_repair(self, segment: &Segment, garbage: &[ChunkPlace], place: ChunkPlace) -> bool {
         let length_bytes = segment.chunks.iter().map(|chunk| chunk.length_bytes).max().unwrap_or(0);
         let is_taken = |node| places(segment).chain(garbage.iter().copied()).any(|taken| taken.node == node);
-        let (targets, _) = self.nodes.candidates();
+        let (targets, _) = self.nodes.candidates_in(self.nodes.pool_of(segment).unwrap_or_default());
         targets.iter().any(|target| target.node == place.node)
             && targets.iter().all(|target| is_taken(target.node) || target.largest_free_bytes < length_bytes)
     }

@@ -6,22 +6,23 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_codec::Layout;
 use cairn_proto::Refusal;
 use cairn_proto::ids::{BlobId, NodeId, SegmentId};
-use cairn_proto::records::{Key, Segment};
+use cairn_proto::records::{Key, Pool, Segment};
 use cairn_proto::wire::NodeState;
-use futures_util::{StreamExt, TryFutureExt, stream};
+use futures_util::{StreamExt, stream};
 use tonic::async_trait;
 
 use super::old_blob::Origin;
 use super::recoder::{Order, Recoder};
 use crate::cluster::context::Context;
+use crate::cluster::nodes::Member;
+use crate::cluster::scheduler::{Conversion, RemainingPools};
 use crate::state::backlog::FirstRecord;
 use crate::state::failure::Failure;
 use crate::state::job::{Job, JobSpec};
 use crate::state::recoding::abandon_segment;
-use crate::state::totals::{SegmentSet, Spread};
+use crate::state::totals::{SegmentSet, Spread, Totals};
 use crate::state::{State, keys};
 use crate::store::StoreSession;
 
@@ -36,15 +37,15 @@ const SEGMENTS_PER_PAGE: usize = 256;
 /// Maximum number of blobs that a drain recodes at once.
 const CONCURRENT_BLOBS: u8 = 4;
 
-/// Recodes the segments on draining nodes that do not fit the remaining ones.
+/// Recodes the segments on draining nodes that do not fit the remaining ones of their pool.
 pub(crate) struct DrainRecoding {
     recoder: Arc<Recoder>,
     /// The limit of repairs, or 0.
     bytes_per_second: u64,
 }
 
-/// The blobs of a page of segments with their keys, their new layout, and the id after which the next page starts.
-type Page = (BTreeMap<BlobId, Key>, Layout, Option<SegmentId>);
+/// The blobs of a page of segments with their keys and recodings, and the id after which the next page starts.
+type Page = (BTreeMap<BlobId, (Key, Conversion)>, Option<SegmentId>);
 
 impl DrainRecoding {
     pub(crate) fn new(recoder: Arc<Recoder>, bytes_per_second: u64) -> Self {
@@ -57,11 +58,12 @@ impl DrainRecoding {
         loop {
             let (context, spread) = (self.recoder.context.clone(), spread.clone());
             let read = self.recoder.context.ledger.scan(0, move |state| read_page(&context, *state, &spread, after));
-            let Some((blobs, layout, next)) = read.await? else { return outcome };
+            let Some((blobs, next)) = read.await? else { return outcome };
             let bytes_per_second = self.bytes_per_second.div_ceil(CONCURRENT_BLOBS.into());
-            let (order, worked_bytes) = (Order { layout, origin: Origin::Drain, bytes_per_second }, AtomicU64::new(0));
-            let recode =
-                |(id, key)| self.recoder.recode(id, &order, &worked_bytes).map_err(move |error| naming(&key, error));
+            let recode = |(id, (key, conversion)): (BlobId, (Key, Conversion))| async move {
+                let order = Order { layout: conversion.layout, origin: Origin::Drain, bytes_per_second };
+                self.recoder.recode(id, &order, &AtomicU64::new(0)).await.map_err(|error| naming(&key, error))
+            };
             let recodings: Vec<_> = blobs.into_iter().map(recode).collect();
             let results: Vec<_> = stream::iter(recodings).buffer_unordered(CONCURRENT_BLOBS.into()).collect().await;
             outcome = outcome.and(results.into_iter().try_for_each(|result| result.map(drop)));
@@ -81,10 +83,30 @@ impl DrainRecoding {
         let view = context.ledger.view()?;
         let state = State(view.as_ref());
         let remaining = context.nodes.remaining(state)?;
-        let mut spreads = state.totals()?.and_then(|totals| totals.spreads()).unwrap_or_default();
-        spreads.retain(|spread| remaining.must_recode_spread(spread));
+        let Some(totals) = state.totals()? else { return Ok(Vec::new()) };
+        let mut spreads = totals.spreads().unwrap_or_default();
+        spreads.retain(|spread| may_need_recoding(context, &remaining, &totals, spread));
         Ok(spreads)
     }
+}
+
+/// Returns false if a drain can move all segments with `spread`.
+fn may_need_recoding(context: &Context, remaining: &RemainingPools, totals: &Totals, spread: &Spread) -> bool {
+    let leaving: Vec<u64> = context.nodes.table().filter_map(|member| {
+        let is_leaving = member.node.pool == spread.pool && member.node.intended_state == NodeState::Draining;
+        is_leaving.then(|| totals.at(member.place()).bytes)
+    });
+    let Some(most_bytes) = leaving.into_iter().max() else { return false };
+    remaining.conversion_of_spread(spread).is_some()
+        || (remaining.may_spill(spread.pool)
+            && free_space(context, spread.pool).values().any(|free| *free < most_bytes))
+}
+
+/// Returns the size of the largest chunk that fits on each staying node of `pool`. One that has not reported is awaited.
+fn free_space(context: &Context, pool: Pool) -> BTreeMap<NodeId, u64> {
+    let free = |member: &Member| member.health.stats().map(|_| member.largest_free_bytes());
+    let staying = context.nodes.staying_in(pool, &[]).into_iter().map(|node| node.node);
+    staying.map(|id| (id, context.nodes.table().look(id, free).flatten().unwrap_or(u64::MAX))).collect()
 }
 
 /// Adds the key to an error that concerns only its data.
@@ -111,25 +133,34 @@ fn read_page(
 ) -> Result<Option<Page>, Failure> {
     let remaining = context.nodes.remaining(state)?;
     // Without the index, the pages would have all segments.
-    let is_indexed = state.totals()?.and_then(|totals| totals.spreads()).is_some();
-    if !is_indexed || !remaining.must_recode_spread(spread) {
+    let totals = state.totals()?.filter(|totals| totals.spreads().is_some());
+    if !totals.is_some_and(|totals| may_need_recoding(context, &remaining, &totals, spread)) {
         return Ok(None);
     }
-    let (page, draining) =
-        (state.segments_in(&SegmentSet::Spread(spread.clone()), after, SEGMENTS_PER_PAGE)?, draining_nodes(context));
-    let is_leaving = |segment: &&Segment| {
-        let places = segment.chunks.iter().filter(|chunk| chunk.cells > 0).filter_map(|chunk| chunk.place);
-        places.map(|place| place.node).any(|node| draining.contains(&node))
+    let page = state.segments_in(&SegmentSet::Spread(spread.clone()), after, SEGMENTS_PER_PAGE)?;
+    let (draining, free) = (draining_nodes(context), free_space(context, spread.pool));
+    let conversion = |segment: &Segment| {
+        let stored = segment.chunks.iter().filter(|chunk| chunk.cells > 0);
+        let stored: BTreeMap<_, _> = stored.filter_map(|chunk| Some((chunk.place?.node, chunk.length_bytes))).collect();
+        let bytes = stored.iter().filter(|(node, _)| draining.contains(node)).map(|(_, bytes)| *bytes).max()?;
+        let is_named =
+            |node: &NodeId| segment.chunks.iter().any(|chunk| chunk.place.is_some_and(|it| it.node == *node));
+        let has_room = free.iter().any(|(node, free)| *free >= bytes && !is_named(node));
+        let spill = || {
+            let holders = context.nodes.existing_holders(stored.keys().copied());
+            remaining.spill(spread.code.into(), &holders.iter().collect::<Vec<_>>())
+        };
+        remaining.conversion_of_spread(spread).or_else(|| if has_room { None } else { spill() })
     };
     let mut blobs = BTreeMap::new();
-    for segment in page.segments.iter().filter(is_leaving) {
+    for (segment, conversion) in page.segments.iter().filter_map(|segment| Some((segment, conversion(segment)?))) {
         for id in state.blobs_using(segment.id)? {
             if let Some(found) = state.blob(id)?.filter(|found| found.record.is_retained()) {
-                blobs.insert(id, state.reported_key_of_blob(&found.record)?);
+                blobs.insert(id, (state.reported_key_of_blob(&found.record)?, conversion));
             }
         }
     }
-    Ok(Some((blobs, *remaining.layout(), page.next)))
+    Ok(Some((blobs, page.next)))
 }
 
 #[async_trait]

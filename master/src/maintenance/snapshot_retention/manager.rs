@@ -1,4 +1,4 @@
-use cairn_proto::records::{check_lock_period, check_snapshot_name, check_snapshot_prefix};
+use cairn_proto::records::{Pool, check_lock_period, check_snapshot_name, check_snapshot_prefix};
 use cairn_proto::{Refusal, wire};
 
 use super::plans::{plan_lock, plan_schedule};
@@ -133,7 +133,7 @@ impl SnapshotRetention {
     /// Returns whether the masters are low on space, or the nodes have less than half of the history's reserve. The
     /// history alone may use everything above the whole reserve. Unavailable nodes count on neither side.
     fn is_space_short(&self, state: &State<'_>) -> Result<bool, StateError> {
-        let (layout, nodes) = (state.cluster_settings()?.layout, self.context.nodes.candidates().0);
+        let (layout, nodes) = (state.cluster_settings()?.layout, self.context.nodes.candidates_in(Pool::DEFAULT).0);
         let (free, wanted): (Vec<_>, Vec<_>) =
             nodes.iter().map(|node| (node.free_bytes, history_reserve_bytes(node.limit_bytes) / 2)).unzip();
         Ok(self.context.ledger.missing_bytes() > 0

@@ -16,6 +16,12 @@ pub(crate) fn permits(rights: Option<&Rights>, right: Right, key: &str) -> bool 
     rights.is_none_or(|rights| is_granted(&rights.grants, right, key))
 }
 
+/// Returns whether a grant that `is_enough` covers any key that begins with `prefix`.
+pub(crate) fn reaches(rights: &Rights, prefix: &str, is_enough: impl Fn(&Grant) -> bool) -> bool {
+    let overlaps = |granted: &str| granted.starts_with(prefix) || prefix.starts_with(granted);
+    rights.grants.iter().any(|grant| is_enough(grant) && overlaps(&grant.prefix))
+}
+
 /// Returns whether `grants` allow reading a blob under its current or last key, or as a version of another key.
 pub(crate) fn may_read_blob(state: &State<'_>, grants: &[Grant], record: &BlobRecord) -> Result<bool, StateError> {
     let may_read = |key: &str| is_granted(grants, Right::Read, key);

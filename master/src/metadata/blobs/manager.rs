@@ -7,6 +7,7 @@ use cairn_proto::security::Requester;
 use cairn_proto::{Refusal, wire};
 
 use super::anchor::{Anchor, check_directory_exists, check_parent, moved_to};
+use super::border;
 use super::change_names::required_attributes;
 use super::commit::check_requirements;
 use super::lifecycle::plan_advance_pass;
@@ -123,6 +124,10 @@ impl Blobs {
             check_requirements(&State(session), &request, context.now_ms)?;
             let made = plan_change_names(session, &before, &Ok(()), ChangeTime::at(context.now_ms), key_changes)?;
             let (mut current, context) = anchor.redirect(&State(session), &request, &context)?;
+            border::check_commit(session, &current, |sealed| {
+                let open = self.transactions.get(sealed.transaction).filter(|open| open.segment == sealed.id);
+                open.map_or(0, |open| open.rules_index).max(id.client.0)
+            })?;
             plan_replacement(session, replaced.as_ref(), id.client, key_changes)?;
             if saves_unfinished {
                 plan_use(session, UNFINISHED_FORMAT, &self.context.ledger.member_formats(), "saving an open file")?;

@@ -5,6 +5,7 @@ use cairn_proto::RefusalCause;
 use cairn_proto::records::{DELIMITER, Key, KeyEntry, bucket_of};
 use cairn_proto::wire::BucketSettingKind;
 
+use super::border;
 use crate::state::buckets::setting_key;
 use crate::state::failure::{Failure, StateError};
 use crate::state::objects::is_kept_by_versions;
@@ -66,7 +67,7 @@ pub(super) fn has_files(session: &mut StoreSession, marker: &Key) -> Result<bool
 }
 
 /// Fails if renaming the directory `from` to `to` would drop the settings of a bucket, or leave a quota behind for
-/// which the new name has no counterpart.
+/// which the new name has no counterpart, or cross the border of a placement rule.
 pub(crate) fn check_directory_rename(session: &mut StoreSession, from: &Key, to: &Key) -> Result<(), Failure> {
     // A bucket with versions is refused later, and no quota would help.
     if is_kept_by_versions(session, from)? {
@@ -87,7 +88,8 @@ pub(crate) fn check_directory_rename(session: &mut StoreSession, from: &Key, to:
             return Err(RefusalCause::RenameDropsSettings.refusal(&details).into());
         }
     }
-    Ok(())
+    // Last, because `mv` copies the files and deletes the directory after this refusal.
+    border::check_directory_rename(session, from, to)
 }
 
 /// Fails if `marker` is a bucket with settings. They cannot move, because policies and clients name the bucket.

@@ -47,6 +47,7 @@ impl LeaderState {
         jobs.start(Arc::clone(&self.rebalancing));
         jobs.start(LayoutJob::new(context.clone(), Arc::clone(&self.planner)));
         jobs.start(DrainRecoding::new(Arc::clone(&self.recoder), self.settings.repair.bytes_per_second));
+        jobs.start(Arc::clone(&self.administration));
         jobs.start(StagingCleanup::new(Arc::clone(&self.recoder)));
         jobs.start(SessionExpiry(Arc::clone(self)));
         jobs.start(self.orphan_sweep());

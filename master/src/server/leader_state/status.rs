@@ -184,6 +184,7 @@ impl LeaderState {
             queues,
             abandoned_version_count: abandoned_versions.len() as u64,
             abandoned_versions,
+            pools: Vec::new(),
             sibling_rights: self.access_keys.sibling_rights(),
             requires_encryption: state.requires_encryption()?,
             versioning: Some(versioning_status(&state, &totals, redundancy.lost_noncurrent_blobs)?),

@@ -1,17 +1,24 @@
 //! The limits that writers receive with their sessions.
 
+use std::time::Duration;
+
 use cairn_proto::ids::NodeId;
 use cairn_proto::wire;
 
 use super::LeaderState;
 use crate::clock::Clock;
+use crate::metadata::access::reaches;
 use crate::state::failure::Failure;
+use crate::state::key_rules::KeyRules;
 use crate::state::{State, keys};
 
 /// Free space below which writers track a device themselves. It must outlast a node's and a client's heartbeat.
 const LOW_SPACE_BYTES: u64 = 1 << 30;
 /// Number of missed heartbeats after which `cairn quota set` stops waiting for a mount.
 const AWAITED_HEARTBEATS: u32 = 10;
+/// Time for which a new border waits for the heartbeats of mounts, and the interval between its checks.
+const BORDER_WAIT_LIMIT: Duration = Duration::from_secs(3);
+const BORDER_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 impl LeaderState {
     /// Returns the limits for a client with `rights` that has those of log index `known`, or none if that is 0.
@@ -21,11 +28,16 @@ impl LeaderState {
         let has_same_quotas = (state.version(keys::KEY_RULES)?.unwrap_or(1)..=index).contains(&known);
         let quotas = if has_same_quotas { Vec::new() } else { state.quotas()? };
         let prefixes = quotas.into_iter().map(|quota| quota.prefix);
+        let key_rules = KeyRules::read(&state)?;
+        let mut borders = if has_same_quotas || !key_rules.has_borders { Vec::new() } else { state.placements()? };
+        borders.retain(|rule| rule.is_only && rights.is_none_or(|rights| reaches(rights, &rule.prefix, |_| true)));
         Ok(wire::WriteLimits {
+            only_prefixes: borders.into_iter().map(|rule| rule.prefix).collect(),
+            has_placement_rules: !key_rules.placement_lengths.is_empty(),
             index,
             has_same_quotas,
             quota_prefixes: prefixes
-                .filter(|prefix| rights.is_none_or(|rights| writes_under(rights, prefix)))
+                .filter(|prefix| rights.is_none_or(|rights| reaches(rights, prefix, |grant| grant.write)))
                 .collect(),
             masters_are_full: self.context.ledger.shortage().is_some(),
             low_nodes: self.nodes.low_on_space(LOW_SPACE_BYTES).into_iter().map(NodeId::to_wire).collect(),
@@ -40,16 +52,21 @@ impl LeaderState {
             && self.settings.file_system.as_ref().is_none_or(|own| self.nodes.has_device_outside(own))
     }
 
+    /// Waits until every new write follows the current placement rules, and the responsive mounts know the border that
+    /// was set at the log index `border`.
+    pub(crate) async fn await_writers(&self, border: Option<u64>) {
+        let clock = &self.context.clock;
+        let (advance, deadline) = (self.opener.end_of_advance(), clock.now() + BORDER_WAIT_LIMIT);
+        let is_unknown = || self.limits_index_of_mounts().is_some_and(|known| Some(known) < border);
+        while clock.now() < advance || (clock.now() < deadline && is_unknown()) {
+            tokio::time::sleep(BORDER_CHECK_INTERVAL).await;
+        }
+    }
+
     /// Returns the log index up to which all responsive mounts know the quotas.
     pub(crate) fn limits_index_of_mounts(&self) -> Option<u64> {
         self.sessions
             .table()
             .lowest_limits_index(self.context.clock.now(), self.settings.session_heartbeat * AWAITED_HEARTBEATS)
     }
-}
-
-/// Returns whether `rights` allow writing any key that begins with `prefix`.
-fn writes_under(rights: &wire::Rights, prefix: &str) -> bool {
-    let overlaps = |granted: &str| granted.starts_with(prefix) || prefix.starts_with(granted);
-    rights.grants.iter().any(|grant| grant.write && overlaps(&grant.prefix))
 }

@@ -3,6 +3,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::ids::{BlobId, NodeId, SegmentId};
+use cairn_proto::records::Pool;
 use cairn_proto::wire::node_admin_server::NodeAdmin;
 use cairn_proto::{Refusal, wire};
 use prost::Message;
@@ -78,9 +79,24 @@ impl NodeAdmin for LeaderService {
                     names.join(", "),
                 );
             }
-            leader.administration.retire(ids.into_iter().collect(), starts, accepts_lower).await
+            leader.administration.retire(ids.into_iter().collect(), None, starts, accepts_lower).await
         };
         self.gate.change(retire).await
+    }
+
+    async fn set_node_pool(&self, request: Request<wire::SetNodePoolRequest>) -> RpcResult<wire::RetireResponse> {
+        let (caller, request) = (Sender::of(&request), request.into_inner());
+        let ids = request.nodes.iter().map(|id| node(id)).collect::<Result<BTreeSet<NodeId>, Refusal>>()?;
+        let pool = Pool::from_wire(&request.pool).map_err(Refusal::from)?;
+        let change = move |leader: Arc<LeaderState>| async move {
+            if request.start {
+                let names: Vec<String> = ids.iter().map(|id| name_of(&leader, *id)).collect();
+                caller.log_command("set pool", format!("{pool}: {}", names.join(", ")));
+            }
+            let ids = ids.into_iter().collect();
+            leader.administration.retire(ids, Some(pool), request.start, request.accept_lower_tolerance).await
+        };
+        self.gate.change(change).await
     }
 
     async fn plan_removal(&self, request: Request<wire::PlanRemovalRequest>) -> RpcResult<wire::PlanRemovalResponse> {

@@ -239,6 +239,7 @@ replies!(
     LockSnapshotResponse,
     SetSnapshotScheduleResponse,
     SetQuotaResponse,
+    SetPlacementRuleResponse,
     QueueChangeResponse
 );
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use bytes::Bytes;
 use cairn_proto::ids::{NodeId, PageId, SegmentId};
-use cairn_proto::records::{Extent, Segment, UploadKey};
+use cairn_proto::records::{Extent, Pool, Segment, UploadKey};
 
 use super::{Counter, Index, Spread, Totals, place_bytes, trailing_id, unless_damaged, version_index};
 use crate::state::blob_record::BlobRecord;
@@ -127,7 +127,7 @@ pub(super) struct Derivation<'a> {
     state: State<'a>,
     /// The state before the command. Properties that never change are read here first, which adds no condition.
     stored: State<'a>,
-    localities: HashMap<NodeId, Locality>,
+    localities: HashMap<NodeId, (Pool, Locality)>,
     pub totals: Totals,
     pub entries: BTreeSet<Bytes>,
 }
@@ -210,8 +210,9 @@ impl<'a> Derivation<'a> {
                 unknown.insert(read_locality(self.state, *node)?.unwrap_or_default());
             }
         }
-        if !holders.is_empty() {
-            let spread = Spread::of(segment, holders.iter().map(|node| &self.localities[node]).collect()).to_bytes();
+        if let Some(first) = holders.first() {
+            let labels = holders.iter().map(|node| &self.localities[node].1).collect();
+            let spread = Spread::of(segment, self.localities[first].0, labels).to_bytes();
             self.entries.insert(Index::SegmentsWithSpread.entry(&spread, id));
             self.totals.count(Counter::Spreads, &spread, 1, 0);
         }
@@ -278,8 +279,8 @@ fn missing(at: &[u8]) -> StateError {
     damaged(at, &"the record is in use but missing").into()
 }
 
-fn read_locality(state: State<'_>, node: NodeId) -> Result<Option<Locality>, StateError> {
-    Ok(unless_damaged(state.node(node))?.flatten().map(|found| locality_of(&found.record)))
+fn read_locality(state: State<'_>, node: NodeId) -> Result<Option<(Pool, Locality)>, StateError> {
+    Ok(unless_damaged(state.node(node))?.flatten().map(|found| (found.record.pool, locality_of(&found.record))))
 }
 
 /// Adds the changes of the totals and indexes that follow from the session's writes. Each record that they depend on

@@ -76,6 +76,7 @@ const CALLS: [(Audience, &[&str]); 9] = [
             "History/DiscardUnfinished",
             "Quotas/ListQuotas",
             "Quotas/GetQuotas",
+            "Placement/ListPlacementRules",
             "Buckets/ListPublic",
             // An empty request is invalid before its rights are checked.
             "Buckets/SetBucketSetting",
@@ -146,6 +147,7 @@ const CALLS: [(Audience, &[&str]); 9] = [
             "History/SetSnapshotSchedule",
             "History/ListSnapshotSchedules",
             "Quotas/SetQuota",
+            "Placement/SetPlacementRule",
             "Queues/CreateQueue",
             "Queues/DeleteQueue",
             "Buckets/ListLifecyclePasses",
@@ -171,6 +173,7 @@ const CALLS: [(Audience, &[&str]); 9] = [
             "NodeAdmin/PlanDrain",
             "NodeAdmin/SetNodeIntent",
             "NodeAdmin/Retire",
+            "NodeAdmin/SetNodePool",
             "NodeAdmin/PlanRemoval",
             "NodeAdmin/RemoveNode",
             "NodeAdmin/GetRebalance",

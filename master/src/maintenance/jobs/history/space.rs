@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use cairn_codec::Layout;
+use cairn_proto::records::Pool;
 use cairn_proto::wire::Device;
 use tokio::time::Instant;
 
@@ -111,9 +112,9 @@ pub(super) struct Shortfall {
 }
 
 impl Shortfall {
-    /// Computes the shortfall from the nodes' last reports, and records whether the cluster is nearly full.
+    /// Computes the shortfall from the default pool's last reports, and records whether that pool is nearly full.
     pub(super) fn of(nodes: &Nodes, layout: &Layout) -> Self {
-        let space = nodes.candidates().0.into_iter().map(|candidate| {
+        let space = nodes.candidates_in(Pool::DEFAULT).0.into_iter().map(|candidate| {
             let excess =
                 nodes.table().get(candidate.node).and_then(|node| node.devices().iter().map(excess_bytes).min());
             NodeSpace {

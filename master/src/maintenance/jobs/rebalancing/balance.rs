@@ -1,4 +1,4 @@
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_proto::ids::NodeId;
 use cairn_proto::records::{ChunkPlace, Segment};
@@ -41,7 +41,7 @@ impl NodeFill {
     }
 }
 
-/// The nodes' fill levels as they will be after all planned moves.
+/// The nodes' fill levels as they will be after all planned moves. Each pool is balanced by itself.
 ///
 /// A move never leaves the target fuller than the source, so each move lowers the sum of the squared fill levels.
 /// Therefore rebalancing terminates and never reverses a move.
@@ -53,10 +53,19 @@ impl Balance {
         Self(nodes.into_iter().map(|node| (node.place.node, node)).collect())
     }
 
-    /// Returns the difference between the highest and the lowest fill level, in parts per million.
+    /// Returns the nodes of each pool.
+    fn pools(&self) -> impl Iterator<Item = Vec<&NodeFill>> {
+        let pools: BTreeSet<_> = self.0.values().map(|node| node.candidate.pool).collect();
+        pools.into_iter().map(|pool| self.0.values().filter(|node| node.candidate.pool == pool).collect())
+    }
+
+    /// Returns the largest difference between two fill levels in a pool, in parts per million.
     fn gap(&self) -> u64 {
-        let fills = || self.0.values().map(NodeFill::fill);
-        fills().max().unwrap_or(0) - fills().min().unwrap_or(0)
+        let gap = |nodes: Vec<&NodeFill>| {
+            let fills = || nodes.iter().map(|node| node.fill());
+            fills().max().unwrap_or(0) - fills().min().unwrap_or(0)
+        };
+        self.pools().map(gap).max().unwrap_or(0)
     }
 
     /// Returns true if rebalancing should start.
@@ -73,7 +82,8 @@ impl Balance {
     pub(super) fn differs_from(&self, earlier: &Self) -> bool {
         let free = |node: &NodeFill| node.fill_with(node.candidate.free_bytes);
         let differs = |(now, then): (&NodeFill, &NodeFill)| {
-            (now.place, &now.candidate.locality) != (then.place, &then.candidate.locality)
+            (now.place, now.candidate.pool, &now.candidate.locality)
+                != (then.place, then.candidate.pool, &then.candidate.locality)
                 || now.fill().abs_diff(then.fill()).max(free(now).abs_diff(free(then))) > MIN_CHANGE
         };
         self.0.len() != earlier.0.len() || self.0.values().zip(earlier.0.values()).any(differs)
@@ -81,14 +91,18 @@ impl Balance {
 
     /// Returns the fewest bytes that must move for the nodes to be balanced.
     pub(super) fn remaining_bytes(&self) -> u64 {
+        self.pools().map(|nodes| Self::bytes_to_balance(&nodes)).fold(0, u64::saturating_add)
+    }
+
+    fn bytes_to_balance(nodes: &[&NodeFill]) -> u64 {
         let bytes = |part: &dyn Fn(u64) -> u64| {
-            let of = |node: &NodeFill| u128::from(part(node.fill())) * u128::from(node.candidate.limit_bytes);
-            u64::try_from(self.0.values().map(of).sum::<u128>() / FULL_PPM).unwrap_or(u64::MAX)
+            let of = |node: &&NodeFill| u128::from(part(node.fill())) * u128::from(node.candidate.limit_bytes);
+            u64::try_from(nodes.iter().map(of).sum::<u128>() / FULL_PPM).unwrap_or(u64::MAX)
         };
         let lacking = |lowest: u64| bytes(&|fill| lowest.saturating_sub(fill));
         let excess = |lowest: u64| bytes(&|fill| fill.saturating_sub(lowest).saturating_sub(STOP_GAP));
         // Search the final level of the emptiest nodes, at which they lack what the fullest ones must give.
-        let (mut low, mut high) = (0, self.0.values().map(NodeFill::fill).max().unwrap_or(0));
+        let (mut low, mut high) = (0, nodes.iter().map(|node| node.fill()).max().unwrap_or(0));
         while low < high {
             let middle = low.midpoint(high);
             (low, high) = if lacking(middle) < excess(middle) { (middle + 1, high) } else { (low, middle) };
@@ -110,7 +124,9 @@ impl Balance {
         targets.sort_by_key(|target| target.fill());
         let pairs = sources.iter().flat_map(|source| targets.iter().map(move |target| (source, *target)));
         let mut suitable = pairs.filter(|((_, source, length), target)| {
-            improves_balance(source, target, *length) && self.keeps_spread(&stored, source.place, target)
+            source.candidate.pool == target.candidate.pool
+                && improves_balance(source, target, *length)
+                && self.keeps_spread(&stored, source.place, target)
         });
         suitable.next().map(|((chunk, source, length_bytes), target)| ChunkMove {
             chunk: *chunk,
@@ -160,6 +176,7 @@ mod tests {
     use std::collections::HashSet;
 
     use cairn_proto::ids::{IncarnationId, NodeId, SegmentId, SessionId, TransactionId};
+    use cairn_proto::records::Pool;
     use cairn_proto::records::{Chunk, ChunkPlace, Segment};
     use cairn_proto::wire;
     use proptest::prelude::{Strategy, prop_assert, proptest};
@@ -200,7 +217,15 @@ mod tests {
             let (node, limit_bytes) = (place(number).node, *limit_bytes);
             let free_bytes = limit_bytes.saturating_sub(held_bytes);
             let largest_free_bytes = free_bytes;
-            let candidate = Candidate { node, free_bytes, largest_free_bytes, limit_bytes, locality, avoided: false };
+            let candidate = Candidate {
+                node,
+                pool: Pool::DEFAULT,
+                free_bytes,
+                largest_free_bytes,
+                limit_bytes,
+                locality,
+                avoided: false,
+            };
             NodeFill { place: place(number), held_bytes, candidate }
         }))
     }

@@ -13,7 +13,7 @@ use rand::seq::SliceRandom;
 
 use super::plan::Rebuild;
 use crate::cluster::nodes::{CutLinks, Member, Nodes, PlaceState};
-use crate::cluster::scheduler::{Candidate, Remaining, Score, choose, improves_spread, ranked};
+use crate::cluster::scheduler::{Candidate, RemainingPools, Score, choose, improves_spread, ranked};
 use crate::state::State;
 use crate::state::failure::StateError;
 
@@ -33,7 +33,7 @@ pub(super) struct Places<'a> {
     holders: RefCell<HashMap<ChunkPlace, Option<Rc<Holder>>>>,
     /// The writable nodes, in order of preference.
     targets: OnceCell<RefCell<Vec<Candidate>>>,
-    remaining: OnceCell<Remaining>,
+    remaining: OnceCell<RemainingPools>,
     cut_links: Arc<CutLinks>,
 }
 
@@ -73,12 +73,12 @@ impl<'a> Places<'a> {
         let holders: Vec<_> = stored.filter_map(|chunk| self.holder(chunk.place?)).collect();
         let holders: Vec<&Candidate> = holders.iter().map(|holder| &holder.domains).collect();
         let (chunks, code) = (segment.chunks.len(), segment.layout.code as usize);
-        Ok(remaining.must_recode(chunks, code, &holders))
+        Ok(remaining.conversion(chunks, code, &holders).is_some())
     }
 
-    /// Chooses a target node for a chunk, spreading the segment over failure domains. A chunk that could stay where
-    /// it is gets only a target that improves the spread. Ties are random, unless the chunk `shares_target` with the
-    /// previous ones.
+    /// Chooses a target node in the segment's pool, spreading it over failure domains. A chunk that could stay
+    /// where it is gets only a target that improves the spread. Ties are random, unless the chunk `shares_target`
+    /// with the previous ones.
     pub(super) fn choose_target(
         &self,
         segment: &Segment,
@@ -91,8 +91,11 @@ impl<'a> Places<'a> {
         // A node with a new incarnation no longer has a chunk of the segment, so it is eligible again.
         let excluded: Vec<_> = excluded.iter().filter_map(|place| Some(self.holder(*place)?.node.id)).collect();
         let (bytes, code) = (segment.chunks[chunk].length_bytes, segment.layout.code as usize);
-        let mut free: Vec<_> =
-            targets.iter().filter(|to| to.fits_chunk(bytes) && !excluded.contains(&to.node)).collect();
+        let pool = self.nodes.pool_of(segment)?;
+        let mut free: Vec<_> = targets
+            .iter()
+            .filter(|to| to.pool == pool && to.fits_chunk(bytes) && !excluded.contains(&to.node))
+            .collect();
         let others = segment.chunks.iter().enumerate().filter(|(index, other)| *index != chunk && other.cells > 0);
         let mut kept: Vec<_> = others.filter_map(|(_, other)| self.holder(other.place?)).collect();
         kept.retain(|holder| !matches!(holder.state, PlaceState::Leaving | PlaceState::Gone));

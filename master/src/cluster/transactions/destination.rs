@@ -1,0 +1,113 @@
+//! Chooses the pools and layouts in which a new segment may be placed.
+
+use cairn_codec::Layout;
+use cairn_proto::Refusal;
+use cairn_proto::records::Pool;
+
+use super::OpenRequest;
+use crate::cluster::nodes::Nodes;
+use crate::cluster::scheduler::layout_of_pool;
+use crate::state::State;
+use crate::state::failure::Failure;
+use crate::state::key_rules::KeyRules;
+use crate::state::placement::Rule;
+
+/// A pool and a layout for a segment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Destination {
+    pub pool: Pool,
+    pub layout: Layout,
+    pub need: Need,
+}
+
+/// The condition on which a destination is used.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Need {
+    /// Every chunk gets a node.
+    AllChunks,
+    /// The segment can be written now.
+    EnoughChunks,
+    /// The segment can be written, if necessary once deleted data or history has been freed.
+    AnySpace,
+}
+
+/// The placement rule of a request's key, as of one view.
+pub(super) struct KeyPlacement {
+    rule: Option<Rule>,
+    /// The prefix of the keys for which transactions that are opened in advance may be used.
+    pub valid_prefix: String,
+    pub index: u64,
+}
+
+impl KeyPlacement {
+    /// Fails if the client could store contents where a rule forbids it.
+    pub(super) fn read(state: State<'_>, request: &OpenRequest) -> Result<Self, Failure> {
+        let (rules, key) = (KeyRules::read(&state)?, request.key.as_str());
+        let rule = state.placement_of(&rules, key)?;
+        let is_ahead = request.further > 0;
+        if !request.follows_placement
+            && (rule.as_ref().is_some_and(|rule| rule.is_only) || (is_ahead && rules.has_borders))
+        {
+            let why =
+                format!("cannot write {key:?}: this client does not know placement rules with --only; upgrade it");
+            return Err(Refusal::GroupRefused { why }.into());
+        }
+        let valid_prefix = if is_ahead { state.uniform_prefix(&rules, key)? } else { Some("") };
+        let mixed = || Refusal::invalid(format!("cannot open transactions in advance for keys like {key:?}"));
+        Ok(Self { rule, valid_prefix: valid_prefix.ok_or_else(mixed)?.to_owned(), index: state.0.applied_index() })
+    }
+
+    /// Returns whether the contents must not leave their pool, not even as inline data.
+    pub(super) fn is_confined(&self) -> bool {
+        self.rule.as_ref().is_some_and(|rule| rule.is_only)
+    }
+
+    /// Returns the destinations to try in order, and the last resort. `wanted` is the client's layout.
+    pub(super) fn destinations(
+        &self,
+        nodes: &Nodes,
+        wanted: Option<Layout>,
+        default: Layout,
+    ) -> Result<(Vec<Destination>, Destination), Refusal> {
+        let spill = Destination { pool: Pool::DEFAULT, layout: wanted.unwrap_or(default), need: Need::AnySpace };
+        let Some(rule) = self.rule.as_ref().filter(|rule| !rule.pool.is_default()) else {
+            return Ok((Vec::new(), spill));
+        };
+        let (pool, staying) = (rule.pool, nodes.staying_in(rule.pool, &[]));
+        let layout = layout_of_pool(&staying, &default).map(|own| wanted.unwrap_or(own));
+        let own = layout.filter(|layout| layout.chunks() <= staying.len());
+        let whole = |destination| Destination { need: Need::AllChunks, ..destination };
+        match own.map(|layout| Destination { pool, layout, need: Need::EnoughChunks }) {
+            Some(own) if rule.is_only => Ok((Vec::new(), own)),
+            Some(own) => Ok((vec![whole(own), whole(spill), own], spill)),
+            None if rule.is_only => {
+                let (purpose, advice) = layout.map_or(("any redundancy".to_owned(), ""), |layout| {
+                    (format!("layout {layout}"), ", use its own layout, or wait until the file has moved there")
+                });
+                let what =
+                    format!("{}, which has too few nodes for {purpose}; add disks to it{advice}", confinement(rule));
+                Err(Refusal::NoSpace { what })
+            }
+            None => Ok((Vec::new(), spill)),
+        }
+    }
+
+    /// Adds the rule to the error of a placement, if the rule has prevented a spill.
+    pub(super) fn explain(&self, failure: Failure) -> Failure {
+        let Some(rule) = self.rule.as_ref().filter(|rule| rule.is_only) else { return failure };
+        match failure {
+            Failure::Refused(Refusal::NoSpace { what }) => {
+                let advice = "add disks to the pool, or delete and purge files in it";
+                Refusal::NoSpace { what: format!("{}, where {what}; {advice}", confinement(rule)) }.into()
+            }
+            Failure::Refused(Refusal::TooFewNodes { needed, serving, missing }) => {
+                Refusal::TooFewNodes { needed, serving, missing: format!("{missing}; {}", confinement(rule)) }.into()
+            }
+            other => other,
+        }
+    }
+}
+
+fn confinement(rule: &Rule) -> String {
+    format!("the placement rule for {:?} allows only pool {}", rule.prefix, rule.pool)
+}

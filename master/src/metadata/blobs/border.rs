@@ -1,0 +1,64 @@
+//! Keeps contents inside the placement rules with `only`, and keeps other keys from sharing them.
+//!
+//! Every change of a key is conditional on the key rules, so these checks read the view.
+
+use cairn_proto::Refusal;
+use cairn_proto::records::{Key, Segment, crossed_border};
+
+use super::CommitRequest;
+use crate::state::State;
+use crate::state::failure::Failure;
+use crate::state::key_rules::KeyRules;
+use crate::store::StoreSession;
+
+/// Fails if the keys `from` and `to` are on different sides of a border.
+pub(super) fn check_rename(session: &StoreSession, from: &Key, to: &Key) -> Result<(), Failure> {
+    check_same_side(State(session.view()), &KeyRules::read(&State(session))?, from, to)
+}
+
+/// Fails if the keys of the directory `from` could cross a border on their way to `to`.
+pub(super) fn check_directory_rename(session: &StoreSession, from: &str, to: &str) -> Result<(), Failure> {
+    if !KeyRules::read(&State(session))?.has_borders {
+        return Ok(());
+    }
+    let rules = State(session.view()).placements()?.into_iter();
+    let prefixes: Vec<String> = rules.filter(|rule| rule.is_only).map(|rule| rule.prefix).collect();
+    let crossed = crossed_border(&prefixes, [from, to], true);
+    crossed.map_or(Ok(()), |prefix| Err(Refusal::crosses_border(prefix).into()))
+}
+
+/// Fails if the commit shares data across a border, or seals a segment outside its pool. `placed_at` returns a log
+/// index that a segment's placement has not preceded.
+pub(super) fn check_commit(
+    session: &StoreSession,
+    request: &CommitRequest,
+    placed_at: impl Fn(&Segment) -> u64,
+) -> Result<(), Failure> {
+    let (state, rules) = (State(session.view()), KeyRules::read(&State(session))?);
+    if !rules.has_borders {
+        return Ok(());
+    }
+    for source in &request.sources {
+        if let Some(found) = state.blob(*source)?.filter(|found| found.record.blob.size_bytes > 0) {
+            check_same_side(state, &rules, &state.reported_key_of_blob(&found.record)?, &request.key)?;
+        }
+    }
+    let Some(rule) = state.border_of(&rules, request.key.as_str())? else { return Ok(()) };
+    // A write that began before the rule is accepted, because a refusal would lose it. It moves like any older file.
+    for (segment, _) in request.all_sealed().filter(|(segment, _)| placed_at(segment) >= rule.since_index) {
+        let mut is_inside = segment.contents.is_none();
+        for place in segment.chunks.iter().filter_map(|chunk| chunk.place) {
+            is_inside &= state.node(place.node)?.is_some_and(|found| found.record.pool == rule.pool);
+        }
+        if !is_inside {
+            return Err(Refusal::crosses_border(&rule.prefix).into());
+        }
+    }
+    Ok(())
+}
+
+fn check_same_side(state: State<'_>, rules: &KeyRules, from: &Key, to: &Key) -> Result<(), Failure> {
+    let (left, entered) = (state.border_of(rules, from.as_str())?, state.border_of(rules, to.as_str())?);
+    let crossed = left.as_ref().or(entered.as_ref()).filter(|_| left != entered);
+    crossed.map_or(Ok(()), |rule| Err(Refusal::crosses_border(&rule.prefix).into()))
+}

@@ -1,0 +1,46 @@
+use std::sync::Arc;
+
+use cairn_proto::wire;
+use cairn_proto::wire::placement_server::Placement;
+use tonic::{Request, async_trait};
+
+use super::sender::{Sender, peer_of};
+use super::{LeaderService, RpcResult};
+use crate::metadata::access::reaches;
+use crate::server::leader_state::LeaderState;
+
+/// The gRPC service for placement rules.
+#[async_trait]
+impl Placement for LeaderService {
+    async fn set_placement_rule(
+        &self,
+        request: Request<wire::SetPlacementRuleRequest>,
+    ) -> RpcResult<wire::SetPlacementRuleResponse> {
+        let (caller, request) = (Sender::of(&request), request.into_inner());
+        let set = |leader: Arc<LeaderState>| async move {
+            if request.dry_run {
+                return leader.placement.set(&request).await;
+            }
+            let command = if request.rule.is_some() { "set placement rule" } else { "remove placement rule" };
+            caller.log_command(command, &request.prefix);
+            let response = leader.placement.set(&request).await?;
+            leader.await_writers(request.rule.is_some_and(|rule| rule.only).then_some(response.applied_index)).await;
+            Ok(response)
+        };
+        self.gate.change(set).await
+    }
+
+    async fn list_placement_rules(
+        &self,
+        request: Request<wire::ListPlacementRulesRequest>,
+    ) -> RpcResult<wire::ListPlacementRulesResponse> {
+        let (peer, request) = (peer_of(&request), request.into_inner());
+        let list = |leader: Arc<LeaderState>| async move {
+            let (mut rules, rights) = (leader.placement.list(request.min_applied_index).await?, leader.rights(peer)?);
+            rules.retain(|rule| rights.as_ref().is_none_or(|rights| reaches(rights, &rule.prefix, |grant| grant.list)));
+            let rules = rules.iter().map(|rule| wire::PlacementRuleStatus { rule: Some(rule.into()), misplaced: None });
+            Ok(wire::ListPlacementRulesResponse { rules: rules.collect(), misplaced_without_rule: None })
+        };
+        self.gate.read(list).await
+    }
+}
