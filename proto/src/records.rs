@@ -51,9 +51,9 @@ pub use lock_set::LockSet;
 pub use node::{NODE_LIST_LIMIT, NODE_TEXT_LIMIT_BYTES, Node};
 #[doc(hidden)]
 pub use pattern::{InvalidPattern, Pattern};
-#[doc(hidden)]
-pub use pool::crossed_border;
 pub use pool::{InvalidPool, PLACEMENT_RULES_LIMIT, POOLS_LIMIT, Pool};
+#[doc(hidden)]
+pub use pool::{SUPPLIED_KEY_PREFIX, crossed_border};
 pub use precondition::Precondition;
 #[doc(hidden)]
 pub use public_block::{PublicBlock, disables_acls};

@@ -240,6 +240,8 @@ pub enum RefusalCause {
     RenameDropsSettings,
     /// `GroupRefused`: a rename or a shared copy would cross the border of a placement rule with `only`.
     CrossesPlacementBorder,
+    /// `NoSpace`: the pool of a placement rule with `only` is full or too small.
+    PoolIsFull,
 }
 
 impl RefusalCause {
@@ -260,6 +262,7 @@ impl RefusalCause {
             Self::DirectoryNotEmpty => "the directory is not empty",
             Self::RenameDropsSettings => "the rename would drop",
             Self::CrossesPlacementBorder => "the data would cross the border of the placement rule",
+            Self::PoolIsFull => "the placement rule for",
         }
     }
 
@@ -275,7 +278,7 @@ impl RefusalCause {
     pub fn refusal(self, details: &str) -> Refusal {
         let why = format!("{}{details}", self.label());
         match self {
-            Self::QuotaExceeded => Refusal::NoSpace { what: why },
+            Self::QuotaExceeded | Self::PoolIsFull => Refusal::NoSpace { what: why },
             Self::KeyReserved | Self::FreeingSpace | Self::Planning | Self::Renaming => Refusal::NotReady { why },
             Self::VersionLocked
             | Self::NoObjectLock
@@ -336,7 +339,7 @@ impl Refusal {
     #[must_use]
     pub fn specific_cause(&self) -> Option<RefusalCause> {
         let (causes, reason) = match self {
-            Self::NoSpace { what } => (&[RefusalCause::QuotaExceeded][..], what),
+            Self::NoSpace { what } => (&[RefusalCause::QuotaExceeded, RefusalCause::PoolIsFull][..], what),
             Self::NotReady { why } => (
                 &[
                     RefusalCause::KeyReserved,

@@ -7,6 +7,7 @@ use cairn_proto::wire::Grant;
 
 use crate::client::Client;
 use crate::error::ClientError;
+use crate::responses::checked_layout;
 
 impl Client {
     /// Returns the layout for blobs written without one:
@@ -17,6 +18,23 @@ impl Client {
             return Ok(layout);
         }
         Ok(self.connection.session().await?.cluster().default_layout)
+    }
+
+    /// Like [`Self::default_layout`], but the pool of a placement rule for `key` takes the place of the cluster's
+    /// default. Sends no request if the cluster has no such rules.
+    #[doc(hidden)]
+    pub async fn layout_for(&self, key: &Key) -> Result<Layout, ClientError> {
+        let default = self.default_layout().await?;
+        if self.connection.options.layout.is_some() || !self.connection.sessions.limits.has_placement_rules() {
+            return Ok(default);
+        }
+        self.limits_of(key).await?.layout.map_or(Ok(default), |layout| checked_layout(Some(&layout)))
+    }
+
+    /// Returns false if a placement rule forbids the keys `from` and `to` to share data, as of the last heartbeat.
+    #[doc(hidden)]
+    pub fn may_share(&self, from: &Key, to: &Key) -> bool {
+        !self.connection.sessions.limits.has_border_between(from.as_str(), to.as_str())
     }
 
     /// Returns whether the cluster forbids overwriting keys, as of the last heartbeat. Opens a session if necessary.

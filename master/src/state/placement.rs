@@ -43,6 +43,11 @@ impl From<&Rule> for wire::PlacementRule {
     }
 }
 
+/// Returns the id of the upload under whose prefix for parts `key` is. A gateway opens its writes for that prefix itself.
+fn upload_of_part(key: &str) -> Option<&str> {
+    Some(key.strip_prefix(UploadKey::PARTS)?.split_once(DELIMITER)?.0)
+}
+
 impl State<'_> {
     /// Returns the rule with the longest prefix that `key` has. The keys of an upload follow its object.
     pub(crate) fn placement_of(&self, rules: &KeyRules, key: &str) -> Result<Option<Rule>, StateError> {
@@ -66,9 +71,9 @@ impl State<'_> {
         if lengths.len() == 0 {
             return Ok(None);
         }
-        let object = match UploadKey::parse(key) {
-            Some(UploadKey::Record { object, .. }) => Some(object.to_owned()),
-            Some(UploadKey::Part { id }) => self.upload_account(id)?.map(|account| account.object),
+        let object = match (UploadKey::parse(key), upload_of_part(key)) {
+            (Some(UploadKey::Record { object, .. }), _) => Some(object.to_owned()),
+            (_, Some(id)) => self.upload_account(id)?.map(|account| account.object),
             _ => None,
         };
         let key = object.as_deref().unwrap_or(key);
@@ -104,8 +109,7 @@ impl State<'_> {
             return Ok(Some(""));
         }
         if key.starts_with(UploadKey::ROOT) {
-            let is_part = matches!(UploadKey::parse(key), Some(UploadKey::Part { .. }));
-            return Ok(key.rfind(DELIMITER).filter(|_| is_part).map(|last| &key[..=last]));
+            return Ok(upload_of_part(key).map(|id| &key[..=UploadKey::PARTS.len() + id.len()]));
         }
         let is_uniform = |end: usize| -> Result<bool, StateError> {
             let prefix = &key[..key.ceil_char_boundary(end)];

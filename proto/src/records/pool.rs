@@ -11,6 +11,8 @@ use crate::Refusal;
 pub const POOLS_LIMIT: usize = 8;
 /// Maximum number of placement rules. All of them fit in one response.
 pub const PLACEMENT_RULES_LIMIT: usize = 2000;
+/// With a blob's id, the key under which its lost data is written again. That data follows the rule of the blob.
+pub const SUPPLIED_KEY_PREFIX: &str = "supplied-";
 
 const NAME_LIMIT_BYTES: usize = 32;
 const DEFAULT_NAME: &str = "default";

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use cairn_proto::ids::NodeId;
+use cairn_proto::records::crossed_border;
 use cairn_proto::wire;
 use parking_lot::Mutex;
 
@@ -21,6 +22,8 @@ struct LimitState {
     /// The rights for which the masters selected the prefixes.
     rights: Option<wire::Rights>,
     quota_prefixes: Vec<String>,
+    only_prefixes: Vec<String>,
+    has_placement_rules: bool,
     masters_are_full: bool,
     generation: u64,
 }
@@ -41,10 +44,21 @@ impl KnownLimits {
         let mut state = self.state.lock();
         state.generation += u64::from(!limits.has_same_quotas || limits.masters_are_full != state.masters_are_full);
         state.masters_are_full = limits.masters_are_full;
+        state.has_placement_rules = limits.has_placement_rules;
         if !limits.has_same_quotas {
+            state.only_prefixes = limits.only_prefixes;
             (state.quota_prefixes, state.rights) = (limits.quota_prefixes, rights.cloned());
         }
         state.index = if state.rights.as_ref() == rights { limits.index } else { 0 };
+    }
+
+    pub(crate) fn has_placement_rules(&self) -> bool {
+        self.state.lock().has_placement_rules
+    }
+
+    /// Returns whether the border of a placement rule lies between two keys.
+    pub(crate) fn has_border_between(&self, from: &str, to: &str) -> bool {
+        crossed_border(&self.state.lock().only_prefixes, [from, to], false).is_some()
     }
 
     /// Records that the masters refused a commit for lack of disk space.

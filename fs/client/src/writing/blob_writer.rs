@@ -38,7 +38,8 @@ pub struct BlobWriter {
 }
 
 impl Client {
-    /// Creates a sequential writer for `key`. With `layout` set to `None`, it uses [`Client::default_layout`].
+    /// Creates a sequential writer for `key`. With `layout` set to `None`, it uses [`Client::default_layout`], or
+    /// the layout of the key's pool.
     pub fn writer(&self, key: Key, precondition: Precondition, layout: Option<Layout>) -> BlobWriter {
         BlobWriter {
             client: self.clone(),

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use cairn_codec::{Digest, Layout};
 use cairn_proto::ids::{BlobId, SegmentId};
-use cairn_proto::records::{Attributes, Extent, Key, Precondition};
+use cairn_proto::records::{Attributes, Extent, Key, SUPPLIED_KEY_PREFIX};
 
 use super::segment_chain::SegmentChain;
 use crate::client::Client;
@@ -38,9 +38,9 @@ impl Client {
     ) -> Result<SupplyWriter, ClientError> {
         let (blob, layout) = (found.blob(), found.layout().copied().unwrap_or_default());
         self.send_supply(blob.id, None).await?;
-        // No key changes, so the quotas and rules of the blob's keys do not apply. Only adoption would create this one.
-        let key = Key::try_from(format!("supplied-{}", blob.id).as_str())?;
-        let chain = SegmentChain::from(self.begin(&key, Precondition::None, Some(layout)).await?);
+        // No key changes, so the quotas and locks of the blob's keys do not apply. Only adoption would create this one.
+        let key = Key::try_from(format!("{SUPPLIED_KEY_PREFIX}{}", blob.id).as_str())?;
+        let chain = SegmentChain::from(self.begin_unprepared(&key, layout).await?);
         let (extents, lost) = replace(&blob.extents, lost, chain.first().segment());
         let commit = BlobCommit {
             extents,

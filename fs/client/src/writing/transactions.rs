@@ -51,6 +51,12 @@ impl Client {
         Ok(SegmentWriter::new(connection.start_segment(&session, opened, key, precondition)))
     }
 
+    /// Like [`Self::begin`], for a key that only the masters can assign to a placement rule.
+    pub(super) async fn begin_unprepared(&self, key: &Key, layout: Layout) -> Result<SegmentWriter, ClientError> {
+        let (session, opened) = self.connection.open_transaction(key, Precondition::None, Some(layout)).await?;
+        Ok(SegmentWriter::new(self.connection.start_segment(&session, opened, key, Precondition::None)))
+    }
+
     /// Returns a transaction that was opened in advance for a further commit of an open file, if there is one. Only the
     /// commit checks the key.
     #[doc(hidden)]

@@ -194,7 +194,7 @@ pub(crate) async fn put_part(Call { user, mut input, .. }: Call) -> Reply {
         return Err(Code::Invalid.because(format!("the upload has {} parts", upload.parts())));
     }
     upload.require_open(&user.client).await?;
-    let (offset, layout) = (upload.offset(number), layout_for_parts(user.client.default_layout().await?));
+    let (offset, layout) = (upload.offset(number), layout_for_parts(user.client.layout_for(&upload.key).await?));
     let size_bytes = upload.offset(number + 1) - offset;
     let wrong_size = || Code::Invalid.because(format!("part {number} must have {size_bytes} bytes"));
     let mut writer = user.client.writer(upload.key.clone(), Precondition::None, Some(layout)).for_offsets([0, offset]);
@@ -269,7 +269,7 @@ pub(crate) async fn complete(Call { user, mut input, .. }: Call) -> Reply {
 }
 
 async fn join_parts(client: &Client, upload: &Upload) -> Result<Composition> {
-    let layout = layout_for_parts(client.default_layout().await?);
+    let layout = layout_for_parts(client.layout_for(&upload.key).await?);
     let lookups = stream::iter(1..=upload.parts()).map(|number| async move {
         let (key, offset) = (upload.part(number), upload.offset(number));
         let found =

@@ -8,7 +8,7 @@ use s3s::{S3Error, S3ErrorCode, s3_error};
 use super::custom;
 
 /// The refusals that the caller can correct, whose messages name no daemon.
-const CODES_OF_CAUSES: [(RefusalCause, S3ErrorCode); 7] = [
+const CODES_OF_CAUSES: [(RefusalCause, S3ErrorCode); 8] = [
     (RefusalCause::VersionLocked, S3ErrorCode::AccessDenied),
     (RefusalCause::NoObjectLock, S3ErrorCode::InvalidRequest),
     (RefusalCause::LockNeedsVersioning, S3ErrorCode::InvalidBucketState),
@@ -16,6 +16,7 @@ const CODES_OF_CAUSES: [(RefusalCause, S3ErrorCode); 7] = [
     (RefusalCause::BucketHasVersions, S3ErrorCode::BucketNotEmpty),
     (RefusalCause::MayNotManageVersions, S3ErrorCode::AccessDenied),
     (RefusalCause::IsDirectory, S3ErrorCode::InvalidRequest),
+    (RefusalCause::CrossesPlacementBorder, S3ErrorCode::InvalidRequest),
 ];
 
 pub(crate) fn to_s3(error: ClientError) -> S3Error {
@@ -32,6 +33,9 @@ pub(crate) fn to_s3(error: ClientError) -> S3Error {
     match &error {
         ClientError::NoSpace { .. } if error.is_quota_exceeded() => {
             custom("QuotaExceeded", StatusCode::FORBIDDEN, message)
+        }
+        ClientError::NoSpace { .. } if error.has_cause(RefusalCause::PoolIsFull) => {
+            custom("StorageFull", StatusCode::INSUFFICIENT_STORAGE, message)
         }
         ClientError::NoSpace { .. } => {
             let mut full =

@@ -1,9 +1,10 @@
-//! `CopyObject`. The copy shares the chunks of its source, except for the last row.
+//! `CopyObject`. The copy shares the chunks of its source, except for the last row. Across the border of a
+//! placement rule it is written again, because S3 clients have no other way to copy.
 
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use cairn_client::{Composition, FoundBlob, Precondition, UserAttributes};
+use cairn_client::{BlobWriter, ClientError, Composition, FoundBlob, Key, Precondition, UserAttributes};
 use cairn_proto::records::DELIMITER;
 use cairn_proto::security::Right;
 use http::{HeaderMap, HeaderValue};
@@ -56,10 +57,16 @@ pub(crate) async fn copy(
     if let Some(algorithm) = algorithm.filter(|algorithm| Some(*algorithm) != stored_algorithm) {
         properties.checksum = Some(compute_checksum(store, &source, algorithm).await?);
     }
-    let is_inline = source.segments().iter().all(|segment| segment.contents.is_some());
-    let copy = Composition::of_blob(source);
-    let copy = if is_inline { copy } else { copy.adoptable(name.key.clone(), Precondition::None) };
-    let (contents, etag) = (Contents::Shared(copy), etag_of(&file));
+    let contents = if store.client.may_share(&source_name.key, &name.key) {
+        let is_inline = source.segments().iter().all(|segment| segment.contents.is_some());
+        let copy = Composition::of_blob(source);
+        Contents::Shared(if is_inline { copy } else { copy.adoptable(name.key.clone(), Precondition::None) })
+    } else if source.blob().size_bytes > SIZE_LIMIT_BYTES {
+        return Err(s3_error!(InvalidRequest, "a copy to or from this pool may have at most 5 GiB; copy it in parts"));
+    } else {
+        Contents::Written(write_again(store, source, &name.key).await.map_err(|error| plan.explain(error))?)
+    };
+    let etag = etag_of(&file);
     let committed = plan.commit(store, contents, Some(etag), properties.encode_into(&other_attributes)?).await?;
     let mut result = CopyObjectResult {
         e_tag: Some(to_s3_etag(etag)),
@@ -106,6 +113,17 @@ pub(crate) async fn open_source(
     match check_read(headers, "x-amz-copy-source-", etag, &modified) {
         Verdict::Proceed => Ok((name, (blob, version))),
         Verdict::NotModified | Verdict::Failed => Err(precondition_failed()),
+    }
+}
+
+async fn write_again(store: &Store, source: Arc<FoundBlob>, key: &Key) -> Result<Box<BlobWriter>, ClientError> {
+    let mut writer = Box::new(store.client.writer(key.clone(), Precondition::None, None));
+    let reader = store.client.reader(source);
+    let mut rows = reader.verified_rows();
+    loop {
+        writer.write_zeros(rows.skip_hole()).await?;
+        let Some(row) = rows.next().await? else { return Ok(writer) };
+        writer.write(&row).await?;
     }
 }
 

@@ -38,7 +38,7 @@ pub(crate) async fn create(
     if end.is_some_and(|end| end <= Timestamp::from(SystemTime::now())) {
         return Err(past_date());
     }
-    let layout = layout_for_parts(store.client.default_layout().await.map_err(to_s3)?);
+    let layout = layout_for_parts(store.client.layout_for(&name.key).await.map_err(to_s3)?);
     let properties = Properties::of_request(&headers, COMPLETION_BYTES)?;
     let record = UploadRecord { headers: properties.headers, tags: properties.tags, checksum, layout, lock };
     let empty = Contents::Written(store.client.writer(key.clone(), Precondition::None, None).into());

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use cairn_client::{BlobWriter, Composition, FoundBlob, KeyEntry, Layout, OffsetDigests, Precondition};
+use cairn_client::{BlobWriter, Composition, FoundBlob, Key, KeyEntry, Layout, OffsetDigests, Precondition};
 use cairn_codec::{Digest, HashedRow};
 use s3s::dto::{self, CopyPartResult, UploadPartCopyInput, UploadPartCopyOutput, UploadPartInput, UploadPartOutput};
 use s3s::{S3Request, S3Response, S3Result, s3_error};
@@ -48,11 +48,11 @@ pub(crate) async fn copy(
     let S3Request { input, headers, .. } = request;
     let upload = Upload::new(caller, &input.bucket, &input.key, &input.upload_id)?;
     let (number, record) = (part_number(input.part_number)?, upload.record(store).await?);
-    let (_, (source, source_version)) = open_source(store, caller, &input.copy_source, &headers).await?;
+    let (source_name, (source, source_version)) = open_source(store, caller, &input.copy_source, &headers).await?;
     let range = source_range(input.copy_source_range.as_deref(), source.blob().size_bytes)?;
     let mut part = NewPart::plan(store, caller, &upload, number, range.end - range.start).await?;
     part.plan = part.plan.copying_access(source.entry().attributes);
-    let (contents, hashes, digests) = part.copy(&record, source, &range).await?;
+    let (contents, hashes, digests) = part.copy(&record, (&source_name.key, source), &range).await?;
     let entry = part.commit(contents, &hashes, digests).await?;
     let mut result = CopyPartResult {
         e_tag: Some(to_s3_etag(hashes.etag)),
@@ -119,16 +119,18 @@ impl<'a> NewPart<'a> {
     }
 
     /// Reads `range` of `source` for its hashes. The part shares the source's chunks if the range consists of whole
-    /// rows in the upload's layout. Otherwise the bytes are written again.
+    /// rows in the upload's layout, and no placement rule forbids it. Otherwise the bytes are written again.
     async fn copy(
         &self,
         record: &UploadRecord,
-        source: Arc<FoundBlob>,
+        (source_key, source): (&Key, Arc<FoundBlob>),
         range: &Range<u64>,
     ) -> S3Result<(Contents, Hashes, OffsetDigests)> {
         let (layout, row_size) = (record.layout, record.layout.row_size_bytes() as u64);
         let ends_at_row = range.end.is_multiple_of(row_size) || range.end == source.blob().size_bytes;
-        let can_share = source.layout() == Some(&layout) && range.start.is_multiple_of(row_size) && ends_at_row;
+        let may_share = self.store.client.may_share(source_key, &self.upload.name.key);
+        let can_share =
+            may_share && source.layout() == Some(&layout) && range.start.is_multiple_of(row_size) && ends_at_row;
         let mut writer = (!can_share).then(|| self.writer(layout));
         let (mut check, mut digest) = (BodyCheck::hashing(record.algorithm()), Digest::ZERO);
         let mut digests = OffsetDigests::new(self.offsets.iter().copied());

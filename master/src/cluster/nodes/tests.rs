@@ -50,7 +50,7 @@ async fn node_record_is_written_only_on_state_change() {
 async fn confirmed_failure_does_not_cover_a_later_outage() {
     let world = TestCluster::new(1).await;
     let (nodes, outage) = (&world.leader.nodes, Duration::from_secs(6));
-    let reason = || nodes.candidates_for_writers().1.concat();
+    let reason = || nodes.candidates_for_writers(cairn_proto::records::Pool::DEFAULT).1.concat();
     tokio::time::advance(outage).await;
     let first = nodes.failing_nodes();
     nodes.confirm_failures(first.clone());

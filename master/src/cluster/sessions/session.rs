@@ -165,8 +165,12 @@ impl Session {
 
     /// Returns that index if the client is a mount that has been silent for less than `period`.
     pub(crate) fn limits_index(&self, now: Instant, period: Duration) -> Option<u64> {
-        let is_responsive = now.saturating_duration_since(self.last_heartbeat) < period;
-        self.limits_index.filter(|_| is_responsive && !self.open_file_timeout.is_zero())
+        self.reported_limits_index(now, period).filter(|_| !self.open_file_timeout.is_zero())
+    }
+
+    /// Like [`Self::limits_index`], for any kind of client.
+    pub(super) fn reported_limits_index(&self, now: Instant, period: Duration) -> Option<u64> {
+        self.limits_index.filter(|_| now.saturating_duration_since(self.last_heartbeat) < period)
     }
 
     /// Returns whether the session timeout has passed since the last heartbeat.

@@ -103,6 +103,12 @@ impl SessionTable {
         self.0.lock().values().filter_map(|session| session.limits_index(now, period)).min()
     }
 
+    /// Returns whether all sessions but `except` that have been active within `period` have the limits of log `index`.
+    pub(crate) fn all_know_limits(&self, index: u64, except: SessionId, now: Instant, period: Duration) -> bool {
+        let knows = |session: &Session| session.reported_limits_index(now, period).is_none_or(|known| known >= index);
+        self.0.lock().iter().all(|(id, session)| *id == except || knows(session))
+    }
+
     /// Records the open writes in a session's heartbeat.
     pub(crate) fn set_open_writes(&self, id: SessionId, open_writes: KeySample) {
         if let Some(session) = self.0.lock().get_mut(&id) {

@@ -1,14 +1,14 @@
 //! Chooses the pools and layouts in which a new segment may be placed.
 
 use cairn_codec::Layout;
-use cairn_proto::Refusal;
-use cairn_proto::records::Pool;
+use cairn_proto::records::{Key, Pool, SUPPLIED_KEY_PREFIX};
+use cairn_proto::{Refusal, RefusalCause};
 
 use super::OpenRequest;
 use crate::cluster::nodes::Nodes;
 use crate::cluster::scheduler::layout_of_pool;
 use crate::state::State;
-use crate::state::failure::Failure;
+use crate::state::failure::{Failure, StateError};
 use crate::state::key_rules::KeyRules;
 use crate::state::placement::Rule;
 
@@ -43,7 +43,7 @@ impl KeyPlacement {
     /// Fails if the client could store contents where a rule forbids it.
     pub(super) fn read(state: State<'_>, request: &OpenRequest) -> Result<Self, Failure> {
         let (rules, key) = (KeyRules::read(&state)?, request.key.as_str());
-        let rule = state.placement_of(&rules, key)?;
+        let rule = state.placement_of(&rules, supplied_key(state, key)?.as_ref().map_or(key, Key::as_str))?;
         let is_ahead = request.further > 0;
         if !request.follows_placement
             && (rule.as_ref().is_some_and(|rule| rule.is_only) || (is_ahead && rules.has_borders))
@@ -84,9 +84,7 @@ impl KeyPlacement {
                 let (purpose, advice) = layout.map_or(("any redundancy".to_owned(), ""), |layout| {
                     (format!("layout {layout}"), ", use its own layout, or wait until the file has moved there")
                 });
-                let what =
-                    format!("{}, which has too few nodes for {purpose}; add disks to it{advice}", confinement(rule));
-                Err(Refusal::NoSpace { what })
+                Err(pool_is_full(rule, &format!("which has too few nodes for {purpose}; add disks to it{advice}")))
             }
             None => Ok((Vec::new(), spill)),
         }
@@ -97,17 +95,25 @@ impl KeyPlacement {
         let Some(rule) = self.rule.as_ref().filter(|rule| rule.is_only) else { return failure };
         match failure {
             Failure::Refused(Refusal::NoSpace { what }) => {
-                let advice = "add disks to the pool, or delete and purge files in it";
-                Refusal::NoSpace { what: format!("{}, where {what}; {advice}", confinement(rule)) }.into()
+                pool_is_full(rule, &format!("where {what}; add disks to the pool, or delete and purge files in it"))
+                    .into()
             }
             Failure::Refused(Refusal::TooFewNodes { needed, serving, missing }) => {
-                Refusal::TooFewNodes { needed, serving, missing: format!("{missing}; {}", confinement(rule)) }.into()
+                let missing =
+                    format!("{missing}; the placement rule for {:?} allows only pool {}", rule.prefix, rule.pool);
+                Refusal::TooFewNodes { needed, serving, missing }.into()
             }
             other => other,
         }
     }
 }
 
-fn confinement(rule: &Rule) -> String {
-    format!("the placement rule for {:?} allows only pool {}", rule.prefix, rule.pool)
+fn pool_is_full(rule: &Rule, details: &str) -> Refusal {
+    RefusalCause::PoolIsFull.refusal(&format!(" {:?} allows only pool {}, {details}", rule.prefix, rule.pool))
+}
+
+/// Returns the key of the blob whose lost data is written under `key`, if that is such a key.
+fn supplied_key(state: State<'_>, key: &str) -> Result<Option<Key>, StateError> {
+    let Some(id) = key.strip_prefix(SUPPLIED_KEY_PREFIX).and_then(|id| id.parse().ok()) else { return Ok(None) };
+    state.blob(id)?.map(|found| state.reported_key_of_blob(&found.record)).transpose()
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cairn_proto::ids::NodeId;
+use cairn_proto::ids::{NodeId, SessionId};
 use cairn_proto::wire;
 
 use super::LeaderState;
@@ -16,9 +16,10 @@ use crate::state::{State, keys};
 const LOW_SPACE_BYTES: u64 = 1 << 30;
 /// Number of missed heartbeats after which `cairn quota set` stops waiting for a mount.
 const AWAITED_HEARTBEATS: u32 = 10;
-/// Time for which a new border waits for the heartbeats of mounts, and the interval between its checks.
-const BORDER_WAIT_LIMIT: Duration = Duration::from_secs(3);
-const BORDER_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// Number of heartbeats for which a new placement rule waits until the clients know it: one brings it, and the next
+/// confirms it.
+const RULE_HEARTBEATS: u32 = 3;
+const RULE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 impl LeaderState {
     /// Returns the limits for a client with `rights` that has those of log index `known`, or none if that is 0.
@@ -52,15 +53,23 @@ impl LeaderState {
             && self.settings.file_system.as_ref().is_none_or(|own| self.nodes.has_device_outside(own))
     }
 
-    /// Waits until every new write follows the current placement rules, and the responsive mounts know the border that
-    /// was set at the log index `border`.
-    pub(crate) async fn await_writers(&self, border: Option<u64>) {
-        let clock = &self.context.clock;
-        let (advance, deadline) = (self.opener.end_of_advance(), clock.now() + BORDER_WAIT_LIMIT);
-        let is_unknown = || self.limits_index_of_mounts().is_some_and(|known| Some(known) < border);
-        while clock.now() < advance || (clock.now() < deadline && is_unknown()) {
-            tokio::time::sleep(BORDER_CHECK_INTERVAL).await;
+    /// Changes a placement rule, and waits until every new write follows it.
+    pub(crate) async fn set_placement_rule(
+        &self,
+        request: &wire::SetPlacementRuleRequest,
+    ) -> Result<wire::SetPlacementRuleResponse, Failure> {
+        let is_first = KeyRules::read(&State(self.context.ledger.view()?.as_ref()))?.placement_lengths.is_empty();
+        let response = self.placement.set(request).await?;
+        let changes_limits = request.rule.as_ref().is_some_and(|rule| rule.only || is_first);
+        let (clock, period) = (&self.context.clock, self.settings.session_heartbeat * RULE_HEARTBEATS);
+        let (advance, deadline) = (self.opener.end_of_advance(), clock.now() + period);
+        let sender = SessionId(request.request.unwrap_or_default().client);
+        let is_known = |now| self.sessions.table().all_know_limits(response.applied_index, sender, now, period);
+        let is_awaited = |now| now < advance || (changes_limits && now < deadline && !is_known(now));
+        while !request.dry_run && is_awaited(clock.now()) {
+            tokio::time::sleep(RULE_CHECK_INTERVAL).await;
         }
+        Ok(response)
     }
 
     /// Returns the log index up to which all responsive mounts know the quotas.

@@ -18,14 +18,11 @@ impl Placement for LeaderService {
     ) -> RpcResult<wire::SetPlacementRuleResponse> {
         let (caller, request) = (Sender::of(&request), request.into_inner());
         let set = |leader: Arc<LeaderState>| async move {
-            if request.dry_run {
-                return leader.placement.set(&request).await;
+            if !request.dry_run {
+                let command = if request.rule.is_some() { "set placement rule" } else { "remove placement rule" };
+                caller.log_command(command, &request.prefix);
             }
-            let command = if request.rule.is_some() { "set placement rule" } else { "remove placement rule" };
-            caller.log_command(command, &request.prefix);
-            let response = leader.placement.set(&request).await?;
-            leader.await_writers(request.rule.is_some_and(|rule| rule.only).then_some(response.applied_index)).await;
-            Ok(response)
+            leader.set_placement_rule(&request).await
         };
         self.gate.change(set).await
     }

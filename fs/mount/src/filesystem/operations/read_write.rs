@@ -172,6 +172,13 @@ impl FileSystem {
         if range.from_offset != range.to_offset || !self.inodes.shows(*inode, session) {
             return Ok(None);
         }
+        let source = match self.handles.get(range.from)?.as_ref() {
+            Handle::Reader { inode, .. } => self.inodes.key(*inode),
+            other => Some(other.writer()?.session.key()),
+        };
+        if !source.map_or(Ok(false), |source| self.store.may_share(&source, &session.key()))? {
+            return Ok(None);
+        }
         let mut state = session.lock().await;
         // An overwrite would leave the inode to its pinned readers, with the same effect.
         if range.to_offset < session.file_attributes().size_bytes && self.inodes.readers_of(session).1 {

@@ -2,7 +2,7 @@
 
 use cairn_client::ClientError;
 use cairn_proto::RefusalCause::{
-    BucketHasVersions, DirectoryNotEmpty, IsDirectory, RenameDropsSettings, VersionLocked,
+    BucketHasVersions, CrossesPlacementBorder, DirectoryNotEmpty, IsDirectory, RenameDropsSettings, VersionLocked,
 };
 use nix::errno::Errno;
 
@@ -217,6 +217,7 @@ fn store_errno(error: &ClientError) -> Errno {
         // Not EEXIST, because the caller would not find the name.
         ClientError::Refused { .. } if error.is_key_reserved() => Errno::EBUSY,
         ClientError::Refused { .. } if error.has_cause(DirectoryNotEmpty) => Errno::ENOTEMPTY,
+        ClientError::Refused { .. } if error.has_cause(CrossesPlacementBorder) => Errno::EXDEV,
         // Not EXDEV, after which `mv` would copy the files and delete the directory.
         ClientError::Refused { .. } if error.has_cause(RenameDropsSettings) => Errno::EPERM,
         // As for an immutable file, no right would help.

@@ -205,6 +205,8 @@ pub(crate) trait BlobStore: StoreActivity {
     /// Returns a number that changes with the quotas, or `None` if no quota or full master disk is known to limit
     /// `key`.
     fn limits_generation(&self, key: &Key) -> Option<u64>;
+    /// Returns false if a placement rule is known to forbid the two keys to share data.
+    fn may_share(&self, from: &Key, to: &Key) -> Result<bool>;
     /// Fetches the limits of `key`, or of its current form if `anchor` is given.
     async fn limits_of(&self, key: &Key, anchor: Option<Anchor>) -> Result<wire::GetQuotasResponse>;
 

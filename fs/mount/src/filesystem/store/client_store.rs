@@ -436,6 +436,10 @@ impl BlobStore for ClientStore {
         self.client.limits_generation(&self.prefix.0, key)
     }
 
+    fn may_share(&self, from: &Key, to: &Key) -> Result<bool, ClientError> {
+        Ok(self.client.may_share(&self.prefix.prepend(from)?, &self.prefix.prepend(to)?))
+    }
+
     async fn limits_of(&self, key: &Key, anchor: Option<Anchor>) -> Result<wire::GetQuotasResponse, ClientError> {
         let key = self.prefix.prepend(key)?;
         let current = match anchor {

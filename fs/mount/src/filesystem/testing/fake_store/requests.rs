@@ -395,6 +395,10 @@ impl BlobStore for FakeStore {
         None
     }
 
+    fn may_share(&self, _from: &Key, _to: &Key) -> Result<bool> {
+        Ok(true)
+    }
+
     async fn limits_of(&self, _key: &Key, _anchor: Option<Anchor>) -> Result<wire::GetQuotasResponse> {
         Ok(wire::GetQuotasResponse { allows_unfinished: true, ..Default::default() })
     }
