@@ -102,6 +102,10 @@ impl LeaseStore for Arc<StallingStore> {
     async fn write_lease(&self, command: Command, _limit: Duration) -> Result<(), CommitError> {
         self.commit(Epoch(0), command).await.map(drop)
     }
+
+    fn last_received(&self) -> tokio::time::Instant {
+        tokio::time::Instant::now()
+    }
 }
 
 /// A single master with a lease keeper on a [`StallingStore`].

@@ -15,12 +15,16 @@ use crate::store::{
     encode_lease,
 };
 
-/// The store operation that the lease keeper needs.
+/// The store operations that the lease keeper needs.
 #[async_trait]
 pub(crate) trait LeaseStore: Send + Sync {
     /// Commits a lease write through the current Raft leader. On `Ok`, the write is applied locally and the lease watch
     /// is updated. Returns within `limit`, with `OutcomeUnknown` if necessary.
     async fn write_lease(&self, command: Command, limit: Duration) -> Result<(), CommitError>;
+
+    /// Returns the time at which this master started, or last received entries, a snapshot or a forwarded command. Each
+    /// write of another process that it knows was proposed before then.
+    fn last_received(&self) -> Instant;
 }
 
 /// Identity and lease options of this master.
@@ -93,7 +97,9 @@ impl<S: LeaseStore> LeaseKeeper<S> {
 
     fn observe(&mut self, alive: bool) -> bool {
         let seen = self.inputs.lease.borrow_and_update().clone();
-        self.lease.observe(seen);
+        // A failed leader's last write applies only after the election, which must not restart the wait for its lease.
+        let received_at = self.store.last_received();
+        self.lease.observe(seen.map(|seen| AppliedLease { seen_at: seen.seen_at.min(received_at), ..seen }));
         alive
     }
 
@@ -216,3 +222,6 @@ fn epoch(leader_status: &LeaderStatus) -> Option<Epoch> {
         LeaderStatus::Following { .. } => None,
     }
 }
+
+#[cfg(test)]
+mod tests;

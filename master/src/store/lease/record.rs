@@ -89,6 +89,6 @@ pub(crate) struct AppliedLease {
     pub(crate) record: LeaseRecord,
     /// Log index of the command that wrote it.
     pub(crate) version: u64,
-    /// Local monotonic time at which the record was applied.
+    /// A local monotonic time after the record's proposal: when it was applied, or when it was received.
     pub(crate) seen_at: Instant,
 }

@@ -42,6 +42,8 @@ pub(crate) struct Group {
     pub(super) change_lock: Arc<tokio::sync::Mutex<()>>,
     leader_watch: LeaderWatch,
     leader_contact: Arc<Mutex<LeaderContact>>,
+    /// The time of the start, or at which another master's writes last arrived.
+    pub(super) last_received: Arc<Mutex<tokio::time::Instant>>,
     pub(super) log_write: WriteTimer,
 }
 
@@ -156,7 +158,8 @@ impl Group {
         let task = cairn_proto::spawn(async move {
             tokio::join!(watching, timer);
         });
-        Ok((Self { raft, me, peers, change_lock: Arc::default(), leader_watch, leader_contact, log_write }, task))
+        let (change_lock, last_received) = (Arc::default(), Arc::new(Mutex::new(tokio::time::Instant::now())));
+        Ok((Self { raft, me, peers, change_lock, leader_watch, leader_contact, last_received, log_write }, task))
     }
 
     /// Returns true if this master's log or vote shows that it has belonged to a group.
@@ -378,6 +381,12 @@ impl Group {
         }
     }
 
+    /// Must precede handing another master's writes to Raft, because the wait for a lease is measured from it.
+    pub(super) fn record_receipt(&self) {
+        let mut last_received = self.last_received.lock();
+        *last_received = tokio::time::Instant::now();
+    }
+
     pub(crate) async fn append(
         &self,
         request: wire::AppendEntriesRequest,
@@ -389,6 +398,9 @@ impl Group {
         let request = append_from_wire(request)?;
         let last = last_log_id(&request);
         self.leader_contact.lock().record_request(request.vote, tokio::time::Instant::now());
+        if !request.entries.is_empty() {
+            self.record_receipt();
+        }
         let response = self.raft.append_entries(request).await.map_err(stopped)?;
         let program = if room.is_some() { build_version().to_owned() } else { String::new() };
         let encryption = if room.is_some() { self.peers.encryption_of(self.me).into() } else { 0 };
@@ -430,6 +442,7 @@ impl Group {
         let vote = vote.ok_or_else(|| InvalidMessage::missing("vote"))?;
         let meta = snapshot_meta_from_wire(meta.ok_or_else(|| InvalidMessage::missing("meta"))?)?;
         let snapshot = Snapshot { meta, snapshot: Arc::new(files) };
+        self.record_receipt();
         let response = self.raft.install_full_snapshot(vote_from_wire(&vote), snapshot).await;
         let response = response.map_err(stopped)?;
         Ok(wire::InstallSnapshotResponse { vote: Some(vote_to_wire(&response.vote)) })

@@ -33,6 +33,10 @@ impl LeaseStore for Group {
         });
         written.await.unwrap_or_else(|_| Err(unknown("the lease write timed out".to_owned())))
     }
+
+    fn last_received(&self) -> tokio::time::Instant {
+        *self.last_received.lock()
+    }
 }
 
 impl Group {
@@ -98,6 +102,7 @@ impl Group {
             return Err(InvalidMessage::new("the forwarded command was not proposed by its sender").into());
         }
         check(&proposal)?;
+        self.record_receipt();
         let outcome = outcome_to_wire(self.write(encode_proposal(proposal)).await);
         Ok(wire::ProposeResponse { outcome: Some(outcome) })
     }
