@@ -296,3 +296,14 @@ async fn memory_store_checks_conditions_and_epoch() {
     assert!(matches!(*store.leader_status().borrow(), LeaderStatus::Elected { epoch: Epoch(1), .. }));
     assert_eq!(store.view().unwrap().scan(b"", b"z", 10).unwrap().len(), 2);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restarted_master_is_not_reported_as_elected_under_its_former_lease() {
+    let mut cluster = Cluster::start_with(1, LogOptions::default(), harness::LONG_LEASE).await;
+    let (elected, _) = cluster.stable_leader().await;
+    assert!(elected.members_status().iter().all(|status| status.elected));
+    drop(elected);
+    cluster.kill(0).await;
+    cluster.restart(0).await;
+    assert!(cluster.store(0).members_status().iter().all(|status| !status.elected));
+}

@@ -250,8 +250,12 @@ impl ReplicatedStore {
         let lease = self.state.lease();
         let lease = lease.borrow();
         let seen = lease.as_ref()?;
-        let alive =
-            seen.seen_at.elapsed() < self.lease_options.period.max(seen.record.period) + self.lease_options.buffer;
+        let alive = if seen.record.master == self.own.member.id {
+            // The record may be that of a former process, or of a lease that this one has given up.
+            self.leader_status.borrow().epoch_at(tokio::time::Instant::now()).is_some()
+        } else {
+            seen.seen_at.elapsed() < self.lease_options.period.max(seen.record.period) + self.lease_options.buffer
+        };
         (alive && !seen.record.is_released()).then_some(seen.record.master)
     }
 }
