@@ -168,7 +168,7 @@ pub struct MemberConfig {
 }
 
 fn default_datacenter_labels() -> Vec<String> {
-    ["datacenter", "dc"].map(str::to_owned).to_vec()
+    ["datacenter", "dc", "site"].map(str::to_owned).to_vec()
 }
 
 impl Config {
