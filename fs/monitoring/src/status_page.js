@@ -130,8 +130,11 @@ function verdict(view) {
   const essential = cluster.essential_domains ?? [];
   for (const domain of essential) parts.push(el("p", {}, `${domain.message}.`));
   for (const domain of cluster.failure_domains) {
-    const which = essential.some((it) => it.level === domain.level) ? "another" : "one";
-    if (domain.endangered_blobs > 0) parts.push(el("p", {}, `Losing ${which} ${domain.level} now would make up to ${plural(domain.endangered_blobs, "file")} unreadable.`));
+    const files = plural(domain.endangered_blobs, "file");
+    const risk = essential.some((it) => it.level === domain.level)
+      ? `The data of ${files} also depends on a single ${domain.level}.`
+      : `Losing one ${domain.level} now would make up to ${files} unreadable.`;
+    if (domain.endangered_blobs > 0) parts.push(el("p", {}, risk));
   }
   if (cluster.host_limitation) parts.push(el("p", {}, `${cluster.host_limitation}.`));
   if (counting.length > 0) parts.push(el("p", {class: "soft"}, `Still counting: ${counting.join(", ").replace("_", " ")}.`));

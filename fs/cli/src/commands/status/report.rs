@@ -104,8 +104,12 @@ fn disk_sleep_line(status: &ClusterStatus) -> Option<String> {
 fn domain_lines(status: &ClusterStatus) -> impl Iterator<Item = String> {
     let endangered = status.failure_domains.iter().filter(|line| line.endangered_blobs > 0).map(|line| {
         let files = plural(line.endangered_blobs, "file");
-        let which = if status.essential_domains.iter().any(|it| it.level == line.label) { "another" } else { "one" };
-        format!("Losing {which} {} now would make up to {files} unreadable", line.label)
+        // The count covers all domains of the level, so it does not say what the loss of any other one would cost.
+        if status.essential_domains.iter().any(|it| it.level == line.label) {
+            format!("The data of {files} also depends on a single {}", line.label)
+        } else {
+            format!("Losing one {} now would make up to {files} unreadable", line.label)
+        }
     });
     status.essential_domains.iter().map(|domain| domain.message.clone()).chain(endangered)
 }
