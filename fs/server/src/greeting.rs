@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_master::plan::ChunkCounts;
-use cairn_proto::transport::AcceptRetry;
+use cairn_proto::transport::{AcceptRetry, RESPONSE_TIMEOUT, round_trips};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -20,8 +20,8 @@ use crate::host::{Host, Port, local_address};
 use crate::host_list::HostList;
 use crate::label::HostRecord;
 
-/// Timeout for sending or fetching a greeting. A host that is down delays another's start by this much.
-const GREETING_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for sending or fetching a greeting. A host that is silent delays another's start by this much.
+const GREETING_TIMEOUT: Duration = round_trips(1).saturating_add(RESPONSE_TIMEOUT);
 /// Maximum size of a greeting, enough for the longest list of hosts.
 const GREETING_LIMIT_BYTES: u64 = 128 << 10;
 
