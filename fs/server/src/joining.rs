@@ -1,6 +1,7 @@
 //! Derives the configuration of an invited host from its cluster.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use cairn_client::{Client, ClientOptions};
 use cairn_master::plan::{ServerDisk, host_in};
@@ -11,6 +12,7 @@ use cairn_report::Failure;
 use futures_util::future::join_all;
 use serde::Deserialize;
 use tokio::net::lookup_host;
+use tokio::time::{Instant, sleep};
 
 use crate::config::ServerConfig;
 use crate::disk::{Contents, Disk, NODE_DIR, read_identity};
@@ -21,6 +23,11 @@ use crate::host_list::{HostList, parse_host};
 use crate::members::hosts_in;
 use crate::state::cluster_id;
 use crate::{greeting, own_address};
+
+/// Maximum wait for a running server to learn the id of its new cluster.
+const CLUSTER_ID_WAIT: Duration = Duration::from_secs(30);
+/// Interval at which its greeting is fetched meanwhile.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The result of redeeming a host's token.
 pub struct Admission {
@@ -124,10 +131,20 @@ pub(crate) async fn check(
             )));
         }
     }
-    let (peers, errors) = greeting::fetch_all(host).await;
-    if errors.is_empty() || peers.iter().any(|peer| peer.cluster.as_deref() == Some(cluster)) {
-        return Ok(());
-    }
+    // A server that has just created the cluster learns its id a moment after the masters serve. Until then, this
+    // host would take it for one that waits to create a cluster.
+    let deadline = Instant::now() + CLUSTER_ID_WAIT;
+    let errors = loop {
+        let (peers, errors) = greeting::fetch_all(host).await;
+        let is_starting = peers.iter().any(|peer| peer.cluster.is_none()) && Instant::now() < deadline;
+        if peers.iter().any(|peer| peer.cluster.as_deref() == Some(cluster)) || (errors.is_empty() && !is_starting) {
+            return Ok(());
+        }
+        if !is_starting {
+            break errors;
+        }
+        sleep(POLL_INTERVAL).await;
+    };
     Err(ServerFailure::Hosts(format!(
         "no server of the cluster responds ({}); open the ports between the hosts, and repeat this command",
         errors.join(", ")
