@@ -104,8 +104,15 @@ impl UndoArguments {
         if is_whole && !self.json {
             name.note_limit(&top);
         }
-        whole.flush();
-        let (search, open) = (self.search(&caller), whole.open_files());
+        let open = match whole.flush() {
+            // The newest change may be missing from the list, which is harmless only if the user chooses from it.
+            Err(failure) if !self.yes || self.change.is_some() => {
+                console::warning(format_args!("{failure}; the newest change may be missing"));
+                Vec::new()
+            }
+            open => open?,
+        };
+        let search = self.search(&caller);
         let recent = RecentChanges::read(client, place.given, (place.name, place.prefix), open, search).await?;
         let mut chosen = recent.choose()?.ok_or_else(|| self.explain_no_change(place))?;
         if recent.is_substitute() && !self.json {

@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use cairn_mount::fuse::read_open_files;
 use cairn_proto::records::{DELIMITER, Key, common_directory};
 use cairn_proto::wire::OpenFile;
+use cairn_report::Failure;
 use nix::unistd::{AccessFlags, eaccess};
 
 use crate::names::Name;
-use crate::output::console;
 
 /// A file or a directory, which need not exist.
 #[derive(Debug, Clone, Copy)]
@@ -43,23 +43,13 @@ impl<'a> Place<'a> {
         key.as_str() == self.name || key.as_str().starts_with(self.prefix)
     }
 
-    /// Waits until the mount has sent its deferred attribute changes, which may be the end of the accident.
-    pub(super) fn flush(&self) {
-        if let Some((root, _)) = self.in_mount()
-            && let Err(error) = File::open(&root).and_then(|directory| directory.sync_all())
-        {
-            console::warning(format_args!("cannot sync the mount {}: {error}", root.display()));
-        }
-    }
-
-    /// Returns the caller's files that the mount has not committed, with their whole keys.
-    pub(super) fn open_files(&self) -> Vec<OpenFile> {
-        let Some((root, top)) = self.in_mount() else { return Vec::new() };
-        let files = read_open_files(&root).unwrap_or_else(|error| {
-            console::warning(format_args!("cannot list the open files of the mount {}: {error}", root.display()));
-            Vec::new()
-        });
-        files.into_iter().map(|file| OpenFile { key: format!("{top}{}", file.key), ..file }).collect()
+    /// Waits until the mount has sent its deferred attribute changes, which may be the end of the accident. Returns the
+    /// caller's files that it has not committed, with their whole keys.
+    pub(super) fn flush(&self) -> Result<Vec<OpenFile>, Failure> {
+        let Some((root, top)) = self.in_mount() else { return Ok(Vec::new()) };
+        File::open(&root).and_then(|directory| directory.sync_all()).map_err(Failure::file("sync", &root))?;
+        let files = read_open_files(&root).map_err(Failure::file("list the open files in", &root))?;
+        Ok(files.into_iter().map(|file| OpenFile { key: format!("{top}{}", file.key), ..file }).collect())
     }
 
     /// Returns a directory of the mount that contains this place and that the user may open, with the start of its keys.
