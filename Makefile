@@ -48,7 +48,7 @@ NEXTEST_QUICK := $(subst --profile,--cargo-profile,$(QUICK))
 DOC_TESTS := $(QUICK_CARGO) test $(QUICK) --doc --quiet
 
 .DEFAULT_GOAL := help
-.PHONY: help setup setup-build setup-package setup-load setup-release setup-systemd setup-full build install dist deb image quick-build bench-build demo test-build test test-rest test-extended test-all test-arm compat sim soak differential model recovery fuzz lint-browser verify release-check bench bench-peers bench-files bench-trees bench-amplification bench-kv bench-keys bench-history bench-repair bench-scale bench-s3 figures fmt fix
+.PHONY: help setup setup-build setup-package setup-load setup-release setup-systemd setup-full build install dist deb image quick-build bench-build demo test-build test test-rest test-extended test-all test-arm compat sim soak differential model recovery fuzz lint-browser verify release-check bench bench-peers bench-files bench-trees bench-amplification bench-pools bench-kv bench-keys bench-history bench-repair bench-scale bench-s3 figures fmt fix
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-19s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -168,6 +168,9 @@ bench-trees: $(COMPARE_NEEDS) ## benchmark unpacking and walking a source tree a
 
 bench-amplification: $(COMPARE_NEEDS) ## measure the write amplification of files of 2 and 8 MiB, a recording and scattered writes (needs root); CAIRN=FILE measures another binary
 	$(COMPARE) amplification
+
+bench-pools: $(COMPARE_NEEDS) ## benchmark a fast pool beside slow disks against a cluster of only the fast disks (needs root); CAIRN=FILE measures another binary
+	$(COMPARE) pools
 
 bench-kv: bench-build ## benchmark the key-value service against etcd (installs etcd-server if it is missing)
 	$(PROGRAMS)/cairn-bench kv --peer etcd $(BENCH)

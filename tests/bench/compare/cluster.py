@@ -66,6 +66,7 @@ class Cluster:
             "CAIRN_PEER_NAMESPACE": self.settings.namespace,
             "CAIRN_PEER_CLIENT_NAMESPACE": self.namespaces[-1],
             "CAIRN_PEER_TLS": "all" if self.plan.has_tls else "none",
+            "CAIRN_PEER_DISKS": self.system.disk_set,
             "CAIRN_PEER_MOUNT_OPTION": self.system.mount_option.format(directory=self.directory),
         }
         script = SCRIPTS / f"{self.system.script}.sh"

@@ -25,6 +25,8 @@ class System:
     disks: tuple[tuple[str, ...], ...] = ()
     # `{directory}` stands for the system's directory.
     mount_option: str = ""
+    # The disks of each host of Cairn; see `cairn.sh`.
+    disk_set: str = "two"
     only: Callable[[Row], bool] = lambda row: True
     # A system without it is left out of the check of syncs.
     durability: Durability | None = None
@@ -72,6 +74,13 @@ CAIRN = System(
 )
 NOCTO = System("cairn", "Cairn, nocto", mount_option="nocto", only=lambda row: isinstance(row, rows.ReadFiles))
 DISK_CACHE = System("cairn", "Cairn, disk cache", mount_option="cache_dir={directory}/client/cache,cache_dir_size=4GiB")
+POOLS = System(
+    "cairn",
+    "Cairn",
+    disks=tuple((f"host-{host}/disk{disk}",) for host in (1, 2, 3) for disk in (2, 3)),
+    disk_set="pools",
+)
+FAST_DISKS = System("cairn", "fast disks only", disk_set="one")
 LOCAL_DISK = System("local-disk", "local disk")
 MOOSEFS = System(
     "moosefs", "MooseFS", disks=(("server-1", "master"), ("server-2",), ("server-3",)), durability=Durability(stores=3)
@@ -177,6 +186,7 @@ PLANS = {
         [CAIRN, MOOSEFS, JUICEFS], [*writes(50, 8), *reads(50, 40), appends(30)], 260, has_slow_disks=True
     ),
     "disk-cache": Plan([CAIRN, DISK_CACHE, LOCAL_DISK], DISK_CACHE_ROWS, 900, free_gib=10),
+    "pools": Plan([POOLS, FAST_DISKS], [*large(256), *writes(400, 32), *reads(400, 200)], 420, has_slow_disks=True),
     "local-disk": Plan([CAIRN, LOCAL_DISK], MOUNT_ROWS, 300, checks_syncs=True),
     "peers": Plan([CAIRN, GLUSTER, MOOSEFS, LOCAL_DISK], MOUNT_ROWS, 900, checks_syncs=True),
     "file-sizes": Plan([CAIRN, *MOUNTED_PEERS], FILE_SIZE_ROWS, 1200, rounds=2, checks_syncs=True),

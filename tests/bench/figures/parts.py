@@ -51,5 +51,7 @@ PUBLISHED: dict[str, Benchmark | Comparison] = {
     "scale-simulated": Benchmark("scale --real 0 --memory 1GiB", tables.scale),
 }
 # The plans of `make bench` and `make bench-*`.
-PRINTED = {plan: Comparison(plan) for plan in ("local-disk", "peers", "file-sizes", "trees", "amplification", "s3")}
+PRINTED = {
+    plan: Comparison(plan) for plan in ("local-disk", "peers", "file-sizes", "trees", "amplification", "s3", "pools")
+}
 PARTS = {**PUBLISHED, **PRINTED}

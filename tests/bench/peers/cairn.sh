@@ -10,6 +10,8 @@
 #   cairn.sh down DIR        stop all processes and remove the data, even after a partial start
 #
 # CAIRN_PROGRAM names the program, and CAIRN_PEER_MOUNT_OPTION may name a further option of the mount. Needs root.
+# CAIRN_PEER_DISKS may change the disks of each host: `one`, or `pools` for three, of which the first is in the pool
+# `fast` with all files.
 set -euo pipefail
 
 action=${1:?missing action: version, up, restart, processes or down}
@@ -34,9 +36,17 @@ if [ "$tls" = all ]; then
     "CAIRN_S3_TLS_KEY=${directory:-}/tls/private.key")
 fi
 
+case ${CAIRN_PEER_DISKS:-two} in
+  one) disks=(disk1) layout=1+2 ;;
+  two) disks=(disk1 disk2) layout=3+2 ;;
+  pools) disks=(disk1 disk2 disk3) layout=3+2 ;;
+esac
+
 version() { "$program" --version; }
 
 has_gateway() { [ "$access" = both ]; }
+
+has_pools() { [ "${CAIRN_PEER_DISKS:-}" = pools ]; }
 
 cairn() { run_isolated "$directory" "${client[@]}" "$program" "$@"; }
 
@@ -47,7 +57,9 @@ start_daemons() {
     options=(--hosts "$network.1,$network.2,$network.3" --host "$network.$number" "${security[@]}")
     settings=("CAIRN_MACHINE=$number")
     if has_gateway && [ "$number" = 1 ]; then options+=(--s3) settings+=("${gateway[@]}"); fi
-    start_daemon "host-$number" "${settings[@]}" "$program" server "${options[@]}" "$directory/host-$number"/disk{1,2}
+    if has_pools; then options+=(--pool "fast=$directory/host-$number/disk1"); fi
+    start_daemon "host-$number" "${settings[@]}" "$program" server "${options[@]}" \
+      "${disks[@]/#/$directory/host-$number/}"
   done
   cairn ready --wait --redundant --timeout "${wait_limit_s}s"
   start_mount
@@ -68,13 +80,14 @@ up() {
   local number
   make_network
   for number in 2 3; do in_namespace ip addr replace "$network.$number/24" dev cairn-a; done
-  mkdir -p "$directory"/host-{1,2,3}/disk{1,2}
+  for number in 1 2 3; do mkdir -p "${disks[@]/#/$directory/host-$number/}"; done
   echo "$access" > "$directory/access"
   if [ "$tls" = all ]; then cairn security init "$directory/security"; fi
   make_certificate
   start_daemons
   # The check of the syncs expects one for each chunk of this layout.
-  wait_for "the servers report layout 3+2" grep -q 'Layout  *3+2,' "$directory/host-1.log"
+  wait_for "the servers report layout $layout" grep -q "Layout  *$layout," "$directory/host-1.log"
+  if has_pools; then wait_for "the rule is set" cairn placement set s3:// --pool fast; fi
   if has_gateway; then
     {
       cairn access-key create bench --all '' --s3
