@@ -13,5 +13,5 @@ mod unknown_facts;
 
 pub(crate) use figures::{FigureReader, Figures};
 pub(crate) use hardware::Hardware;
-pub(crate) use tolerance::{ExposedBlobs, retain_exposed};
+pub(crate) use tolerance::{ExposedBlobs, Goal, retain_exposed};
 pub(crate) use unknown_facts::{unknown_facts, unprobed_disks};

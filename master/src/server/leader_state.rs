@@ -3,6 +3,7 @@
 
 mod jobs;
 mod listing;
+mod space;
 mod status;
 mod writers;
 

@@ -290,12 +290,12 @@ impl Nodes {
         self.table.all().into_iter().map(with_state).collect()
     }
 
-    /// Returns the free space of each writable node and the capacity of each registered node. Omits a node that has not
-    /// reported to this master: its capacity is unknown, and a zero could limit the whole cluster to zero.
-    pub(crate) fn free_space_and_limits(&self) -> (Vec<u64>, Vec<u64>) {
-        let free = self.candidates().0.iter().map(|candidate| candidate.free_bytes).collect();
-        let limits: Vec<_> =
-            self.pick_registered(|member| member.health.stats().map(|_| member.capacity_and_free_space().0));
+    /// Returns the free space of each writable node of `pool`, and the capacity of each registered one. Omits a node that
+    /// has not reported to this master: its capacity is unknown, and a zero could limit the whole pool to zero.
+    pub(crate) fn free_space_and_limits(&self, pool: Pool) -> (Vec<u64>, Vec<u64>) {
+        let free = self.candidates_in(pool).0.iter().map(|candidate| candidate.free_bytes).collect();
+        let is_known = |member: &Member| member.node.pool == pool && member.health.stats().is_some();
+        let limits: Vec<_> = self.pick_registered(|it| is_known(it).then(|| it.capacity_and_free_space().0));
         (free, limits.into_iter().flatten().collect())
     }
 

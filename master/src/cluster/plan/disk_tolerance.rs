@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cairn_proto::wire::{DiskTolerance, GetStatusResponse, Tolerance};
+use cairn_proto::records::Pool;
+use cairn_proto::wire::{DiskTolerance, GetStatusResponse, PoolStatus, Tolerance};
 
 use super::machines::{DriveId, SharedMachines};
 use super::server_disks::{DRIVE_LABEL, ServerDisk, disks_by_host, host_in, is_server_master};
@@ -14,6 +15,14 @@ use crate::state::totals::Spread;
 struct Drive<'a> {
     nodes: Vec<&'a str>,
     voters: usize,
+}
+
+/// Returns the failures of disks that the files of `pool` survive, if its tolerance in nodes is known.
+pub(super) fn pool_disk_tolerance(status: &GetStatusResponse, pool: &PoolStatus) -> Option<DiskTolerance> {
+    let nodes = status.nodes.iter().filter(|node| Pool::from_wire(&node.pool) == Pool::from_wire(&pool.name));
+    let (nodes, masters) = (nodes.cloned().collect(), status.masters.clone());
+    let own = GetStatusResponse { nodes, masters, default_layout: pool.layout, ..GetStatusResponse::default() };
+    Some(disk_tolerance(&own, pool.node_tolerance.as_ref()?))
 }
 
 /// Returns the failures of disks that everything survives, given the `tolerance` in nodes and masters.

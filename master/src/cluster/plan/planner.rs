@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use cairn_proto::wire::{
-    ClusterPlan, GetStatusResponse, HostFault, MasterStep, MasterStepKind, NodeState, ReportHostRequest, Tolerance,
+    ClusterPlan, DiskTolerance, GetStatusResponse, HostFault, MasterStep, MasterStepKind, NodeState, ReportHostRequest,
+    Tolerance,
 };
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::backup_places::holders;
-use super::disk_tolerance::disk_tolerance;
+use super::disk_tolerance::{disk_tolerance, pool_disk_tolerance};
 use super::host_reports::HostReports;
 use super::master_steps::{Step, next_step};
 use super::server_disks::ServerDisk;
@@ -80,7 +81,15 @@ impl Planner {
 
     /// Adds the servers' faults and the plan for this `status`, so that the plan is never older than the rest.
     pub(crate) fn add_to(&self, status: &mut GetStatusResponse) {
-        let restate = |tolerance: &Tolerance| disk_tolerance(status, tolerance);
+        for index in 0..status.pools.len() {
+            status.pools[index].tolerance = pool_disk_tolerance(status, &status.pools[index]);
+        }
+        let restate = |tolerance: &Tolerance| {
+            let all = disk_tolerance(status, tolerance);
+            // Writes continue as long as the default pool accepts them.
+            let default = status.pools.first().and_then(|pool| pool.tolerance.as_ref());
+            DiskTolerance { stops_writes: default.map_or(all.stops_writes, |it| it.stops_writes), ..all }
+        };
         let plan = ClusterPlan {
             step: self.master_step(status),
             backup_nodes: holders(status).into_iter().map(str::to_owned).collect(),

@@ -22,9 +22,10 @@ impl BestPlacement {
         Self { shares: shares(&chosen, depth(&nodes)), spare: code.saturating_sub(chunks - chosen.len()) }
     }
 
-    /// Returns the number of whole domains that may be lost at `level`.
+    /// Returns the number of whole domains that may be lost at `level`. Levels below the labels divide no domain.
     pub(crate) fn tolerance(&self, level: usize) -> usize {
-        Spread::tolerated_domains(self.shares[level].clone(), self.spare)
+        let shares = self.shares.get(level).or(self.shares.last());
+        Spread::tolerated_domains(shares.cloned().unwrap_or_default(), self.spare)
     }
 }
 

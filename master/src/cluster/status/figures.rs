@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_proto::records::Pool;
 use cairn_proto::wire::{self, NodeState, StatusScope};
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, timeout_at};
@@ -39,6 +40,8 @@ pub(crate) struct Figures {
     pub domain_levels: Option<Vec<wire::DomainLevel>>,
     pub space: Option<SpaceUsage>,
     pub tolerance: wire::Tolerance,
+    /// Empty without named pools, and while `tolerance` is being counted.
+    pub pool_tolerances: BTreeMap<Pool, wire::Tolerance>,
     /// The age of the oldest figure that may be out of date.
     pub age: Option<Duration>,
     counted_records: u64,
@@ -168,8 +171,9 @@ impl FigureReader {
         let endangered = if is_crowded { &crowded } else { &redundancy };
         let domain_levels = endangered.as_ref().map(|found| chunks.domains.report(&found.endangered));
         let (exposed, exposed_age) = exposed.unzip();
-        let tolerance = exposed.map(|exposed| goal.tolerance(&chunks.totals, &exposed, masters));
+        let tolerance = exposed.as_ref().map(|exposed| goal.tolerance(None, &chunks.totals, exposed, masters));
         let figures = Figures {
+            pool_tolerances: exposed.map_or_default(|exposed| goal.pool_tolerances(&chunks.totals, &exposed, masters)),
             tolerance: tolerance.unwrap_or_else(|| goal.unknown_tolerance()),
             totals: Some(chunks.totals.clone()),
             domain_levels: if scope == StatusScope::All { domain_levels } else { Some(Vec::new()) },
@@ -190,7 +194,7 @@ impl FigureReader {
             StatusScope::Capacity => has_history,
             StatusScope::Health | StatusScope::ConfirmedHealth => {
                 let ((free, limits), layout) =
-                    (self.context.nodes.free_space_and_limits(), state.cluster_settings()?.layout);
+                    (self.context.nodes.free_space_and_limits(Pool::DEFAULT), state.cluster_settings()?.layout);
                 has_history
                     && placeable_bytes(&free, &layout) <= placeable_bytes(&limits, &layout) / AMPLE_SPACE_DIVISOR
             }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use cairn_proto::records::Pool;
 use cairn_proto::wire::{self, NodeState};
 
 use crate::cluster::nodes::Nodes;
@@ -39,6 +40,10 @@ impl Hardware {
         let hosts: BTreeSet<String> = members.iter().map(|(member, _)| host_of(&member.node)).collect();
         let address_hosts = members.iter().map(|(member, _)| host_of_address(&member.node.address)).collect();
         Self { levels: divided_levels(&nodes, hosts.len()), nodes, address_hosts }
+    }
+
+    pub(crate) fn nodes_in(&self, pool: Pool) -> Vec<Candidate> {
+        self.nodes.iter().filter(|node| node.pool == pool).cloned().collect()
     }
 
     /// Returns the largest number of `masters` that one domain of a level may hold.

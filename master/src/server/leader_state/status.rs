@@ -1,17 +1,14 @@
 //! Assembles the cluster status from the figures and the managers.
 
-use cairn_codec::Layout;
-use cairn_proto::records::wire_layout;
+use cairn_proto::records::{Pool, wire_layout};
 use cairn_proto::wire;
 
 use super::LeaderState;
 use crate::clock::Clock;
 use crate::cluster::cluster_settings::contradictions;
 use crate::cluster::encryption::is_encrypted_at_rest;
-use crate::cluster::scheduler::{DomainLimit, domain_limit, placeable_bytes};
 use crate::cluster::status::Hardware;
 use crate::cluster::transactions::RedundancyCheck;
-use crate::maintenance::jobs::history_reserve_bytes;
 use crate::metadata::blobs::abandoned_versions;
 use crate::metadata::history::oldest_time;
 use crate::state::State;
@@ -67,26 +64,6 @@ impl LeaderState {
         Ok(wire::GetS3SecretResponse { is_encrypted_at_rest, ..self.access_keys.s3_secret(request)? })
     }
 
-    /// Returns the capacity and the free space that keep the tolerance of new files.
-    fn capacity_and_free_space(&self, hardware: &Hardware, layout: &Layout, history_bytes: u64) -> (u64, DomainLimit) {
-        let (free, limits) = self.nodes.free_space_and_limits();
-        let free_per_chunk = free.iter().copied().fold(0, u64::saturating_add) / layout.chunks() as u64;
-        let reserves: Vec<u64> = limits.iter().copied().map(history_reserve_bytes).collect();
-        let [free, total, reserve] = [free, limits, reserves].map(|rooms| placeable_bytes(&rooms, layout));
-        let total = domain_limit(&hardware.nodes, |node| node.limit_bytes, layout)
-            .map_or(total, |limit| limit.bytes.min(total));
-        let (bytes, domains) = match domain_limit(&hardware.nodes, |node| node.free_bytes, layout) {
-            // These domains will be full before the history yields any space.
-            Some(limit) if free.saturating_sub(limit.bytes) > reserve => (limit.bytes, limit.domains),
-            // Most of the free space is unusable, because the other domains have too few nodes for a whole segment.
-            Some(limit) if limit.bytes / (layout.data() as u64) < free_per_chunk / 2 => {
-                (limit.bytes.min(free) + history_bytes, limit.domains)
-            }
-            limit => (limit.map_or(free, |limit| limit.bytes.min(free)) + history_bytes, Vec::new()),
-        };
-        (total, DomainLimit { bytes: bytes.min(total), domains })
-    }
-
     /// Returns the cluster status. The caller fills in the expected number of masters.
     pub(crate) async fn status_for(
         &self,
@@ -110,7 +87,13 @@ impl LeaderState {
         let cluster = state.cluster_settings()?;
         let layout = &cluster.layout;
         let time = self.context.clock.read(&state)?;
-        let (total_bytes, free) = self.capacity_and_free_space(&hardware, layout, space.expendable_bytes);
+        let room = self.space(&nodes, &hardware, &goal, space.expendable_bytes);
+        let (total_bytes, free_bytes) = (room.sum(|pool| pool.total_bytes), room.sum(|pool| pool.free_bytes));
+        let (writable_nodes, has_pools) = (room.pools[0].1.writable_nodes.into(), room.pools.len() > 1);
+        let pools = room.pools.into_iter().filter(|_| has_pools).map(|(pool, status)| wire::PoolStatus {
+            node_tolerance: figures.pool_tolerances.get(&pool).cloned(),
+            ..status
+        });
         let history = wire::HistoryStatus {
             versions: totals.get(Counter::Versions),
             lost_versions: redundancy.lost_versions,
@@ -120,7 +103,6 @@ impl LeaderState {
             ..history_status(&state, &time)?
         };
         let settings = wire::ClusterSettings { history_ms: Some(history.period_ms), ..cluster.into() };
-        let (writable, unwritable) = self.nodes.candidates();
         let (sessions, now) = (self.sessions.table(), self.context.clock.now());
         // Count unreported sessions first, so that a session that reports in between appears in at least one count.
         let unreported = sessions.count_awaited(now, self.settings.session_heartbeat * REPORT_WAIT_HEARTBEATS);
@@ -147,8 +129,8 @@ impl LeaderState {
             domain_levels: figures.domain_levels.unwrap_or_default(),
             keys: totals.get(Counter::Keys),
             stored_bytes: totals.bytes(Counter::Blobs),
-            free_bytes: free.bytes,
-            limiting_domains: free.domains,
+            free_bytes,
+            limiting_domains: room.limiting_domains,
             tolerance: (!is_brief).then_some(figures.tolerance),
             total_bytes,
             pending_repairs: totals.get(Counter::Repairs).max(backlog.pending),
@@ -158,8 +140,8 @@ impl LeaderState {
             older_state: self.guard.older(),
             setting_contradictions: contradictions(&self.settings.cluster, &settings),
             shortage: self.context.ledger.shortage().unwrap_or_default(),
-            writable_nodes: writable.iter().filter(|node| node.free_bytes > 0).count() as u64,
-            unwritable_nodes: unwritable,
+            writable_nodes,
+            unwritable_nodes: self.nodes.candidates_in(Pool::DEFAULT).1,
             restoring_writes: writes.restoring,
             degraded_writes: writes.stuck,
             unreported_sessions: unreported as u64,
@@ -184,7 +166,7 @@ impl LeaderState {
             queues,
             abandoned_version_count: abandoned_versions.len() as u64,
             abandoned_versions,
-            pools: Vec::new(),
+            pools: pools.collect(),
             sibling_rights: self.access_keys.sibling_rights(),
             requires_encryption: state.requires_encryption()?,
             versioning: Some(versioning_status(&state, &totals, redundancy.lost_noncurrent_blobs)?),
