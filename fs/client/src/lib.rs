@@ -25,6 +25,7 @@ mod node_connections;
 mod object_versions;
 mod options;
 mod outage_wait;
+mod placement;
 #[doc(hidden)]
 pub mod prefix_spelling;
 mod queues;

@@ -60,6 +60,11 @@ impl Client {
         self.await_plan("plan the retirement", NodeAdminClient::RETIRE, request).await
     }
 
+    /// Plans the move of nodes to another pool, and starts it if the request says so. Each node is drained first.
+    pub async fn set_node_pool(&self, request: wire::SetNodePoolRequest) -> Result<wire::RetireResponse, ClientError> {
+        self.await_plan("change the pool", NodeAdminClient::SET_NODE_POOL, request).await
+    }
+
     /// Returns the data that removing a node would lose, without changing anything.
     pub async fn plan_removal(&self, node: NodeId) -> Result<wire::PlanRemovalResponse, ClientError> {
         let request = wire::PlanRemovalRequest { node: node.to_wire() };

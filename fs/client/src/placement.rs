@@ -1,0 +1,66 @@
+//! The rules that choose the pool of the files under a key prefix.
+
+use cairn_proto::wire;
+use cairn_proto::wire::placement_client::PlacementClient;
+
+use crate::client::Client;
+use crate::error::{ClientError, UNKNOWN_CALL};
+
+impl Client {
+    /// Creates or replaces the rule for `rule.prefix`. Later writes follow it, and the stored files move in the
+    /// background. Needs an administrator.
+    pub async fn set_placement_rule(&self, rule: &wire::PlacementRule) -> Result<(), ClientError> {
+        self.change_placement(&rule.prefix, Some(rule), false).await.map(drop)
+    }
+
+    /// Fails as [`Self::set_placement_rule`] would, but changes nothing.
+    pub async fn check_placement_rule(&self, rule: &wire::PlacementRule) -> Result<(), ClientError> {
+        self.change_placement(&rule.prefix, Some(rule), true).await.map(drop)
+    }
+
+    /// Removes the rule for `prefix`, and returns whether it existed. Its files then follow the rule for a shorter
+    /// prefix, or move to the default pool. Needs an administrator.
+    pub async fn remove_placement_rule(&self, prefix: &str) -> Result<bool, ClientError> {
+        self.change_placement(prefix, None, false).await
+    }
+
+    /// Lists the rules for the keys that this client may list, with the data that has yet to move.
+    pub async fn placement_rules(&self) -> Result<wire::ListPlacementRulesResponse, ClientError> {
+        let request = wire::ListPlacementRulesRequest { min_applied_index: self.observed_index() };
+        match self.connection.overview("read the placement rules", PlacementClient::LIST_PLACEMENT_RULES, request).await
+        {
+            // A cluster has no rules while it has a master of 0.7.0.
+            Err(ClientError::Refused { why, .. }) if why == UNKNOWN_CALL => {
+                Ok(wire::ListPlacementRulesResponse::default())
+            }
+            listed => listed,
+        }
+    }
+
+    /// Returns the rules for any key that begins with `prefix`, in the order of their prefixes. Omits a rule that a
+    /// longer one overrides for all these keys.
+    #[doc(hidden)]
+    pub async fn placement_rules_for(&self, prefix: &str) -> Result<Vec<wire::PlacementRule>, ClientError> {
+        let listed = self.placement_rules().await?.rules.into_iter().filter_map(|status| status.rule);
+        let (mut around, inside): (Vec<_>, Vec<_>) = listed.partition(|rule| prefix.starts_with(&rule.prefix));
+        Ok(around.pop().into_iter().chain(inside.into_iter().filter(|rule| rule.prefix.starts_with(prefix))).collect())
+    }
+
+    async fn change_placement(
+        &self,
+        prefix: &str,
+        rule: Option<&wire::PlacementRule>,
+        dry_run: bool,
+    ) -> Result<bool, ClientError> {
+        let request = |id| wire::SetPlacementRuleRequest {
+            request: Some(id),
+            prefix: prefix.to_owned(),
+            rule: rule.cloned(),
+            dry_run,
+        };
+        let response =
+            self.connection.mutate("change the placement rule", PlacementClient::SET_PLACEMENT_RULE, request).await?;
+        self.connection.open_segments.observe_index(response.applied_index);
+        Ok(response.existed)
+    }
+}
