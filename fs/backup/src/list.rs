@@ -6,6 +6,7 @@ pub(crate) mod format;
 pub(crate) mod fuzz_target;
 pub(crate) mod reader;
 pub(crate) mod saved_file;
+pub(crate) mod saved_rule;
 pub(crate) mod saved_setting;
 pub(crate) mod saved_version;
 pub(crate) mod writer;

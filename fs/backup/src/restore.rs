@@ -5,6 +5,7 @@ mod cluster_settings;
 pub(crate) mod dates;
 mod notifications;
 mod parents;
+mod placement;
 pub(crate) mod plan;
 mod privacy;
 mod report;
@@ -20,8 +21,8 @@ use std::time::{Duration, SystemTime};
 
 use cairn_client::Client;
 use cairn_disk::parent_of;
-use cairn_proto::records::{VersioningMode, bucket_of};
-use cairn_proto::wire::{ListPublicResponse, NodeState};
+use cairn_proto::records::{Pool, VersioningMode, bucket_of};
+use cairn_proto::wire::{GetStatusResponse, ListPublicResponse};
 use futures_util::{StreamExt, stream};
 
 use crate::copies::CopyReader;
@@ -39,6 +40,7 @@ use cluster_settings::Moment;
 pub use cluster_settings::SettingCounts;
 use notifications::restore_rules;
 use parents::{Depth, restore_parents};
+use placement::PoolSizes;
 use plan::RestorePlan;
 use privacy::Privacy;
 use report::{RecordOutcome, Tally};
@@ -78,6 +80,8 @@ pub struct RestoreOptions {
     pub salvage: bool,
     /// Whether to ignore the saved settings of buckets.
     pub no_bucket_settings: bool,
+    /// The pools that replace those of the saved placement rules.
+    pub new_pools: BTreeMap<Pool, Pool>,
     /// Lifecycle rules with a date up to this time, or up to the cluster's date, are restored as disabled.
     pub started: SystemTime,
 }
@@ -169,6 +173,8 @@ impl Restore {
         let (none, notify) = (SettingTexts::default(), self.directory.notifier());
         let newest = self.plan.sources.first().and_then(|list| list.header.as_ref());
         let (saved, mut counts) = (newest.map_or(&none, |it| &it.settings), with_settings.then(SettingCounts::default));
+        let (rules, new_pools) = (placement::wanted_rules(&self.plan, &self.options.wanted), &self.options.new_pools);
+        placement::restore(client, rules, new_pools, &self.directory, counts.as_mut(), &mut on_problem).await?;
         if let Some(counts) = &mut counts {
             cluster_settings::restore(client, saved, Moment::BeforeFiles, notify, counts, &mut on_problem).await?;
         } else if let names @ [_, ..] = &cluster_settings::restorable(client, saved).await?[..] {
@@ -188,7 +194,10 @@ impl Restore {
         on_progress: impl FnMut(u64),
     ) -> Result<(RestoreReport, VersionCounts), BackupError> {
         let public = privacy::list_public(client).await?;
-        let (restorer, wanted, plan) = (self.restorer(client, &public).await?, &self.options.wanted, &self.plan);
+        let status = client.status().await?;
+        let pool_sizes = PoolSizes::read(client, &status).await?;
+        let restorer = self.restorer(client, &status, &public, &pool_sizes).await?;
+        let (wanted, plan) = (&self.options.wanted, &self.plan);
         let name = |list: &ListInfo| {
             if self.remote.is_some() { self.directory.root() } else { &list.path }.display().to_string()
         };
@@ -340,11 +349,10 @@ impl Restore {
     async fn restorer<'a>(
         &'a self,
         client: &'a Client,
+        status: &GetStatusResponse,
         public: &'a ListPublicResponse,
+        pool_sizes: &'a PoolSizes,
     ) -> Result<Restorer<'a>, BackupError> {
-        let status = client.status().await?;
-        let nodes = status.nodes.iter().filter(|node| node.state() != NodeState::Removed).count();
-        let chunks_limit = if self.options.default_layout { 0 } else { nodes };
         let may_have_lost_data = status.lost_blobs > 0
             || status.counts_age_s.is_some()
             || status.history.is_some_and(|history| history.lost_versions > 0);
@@ -360,7 +368,8 @@ impl Restore {
             settings_scope: (!self.options.no_bucket_settings).then_some(&self.options.wanted),
             privacy: &NO_PRIVACY,
             public,
-            chunks_limit,
+            pool_sizes,
+            default_layout: self.options.default_layout,
             started: self.options.started,
             may_have_lost_data,
             disputed_dates: &(Duration::ZERO..Duration::ZERO),

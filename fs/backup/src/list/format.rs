@@ -2,7 +2,8 @@
 //!
 //! Format 1, written by release 7cf1506, has only file lines. Format 2 begins with a [`Header`] and ends with the
 //! checksum of all earlier lines. Format 3 adds object versions; earlier releases refuse it, and then prune nothing.
-//! Format 4 adds the notification rules of buckets. These numbers are independent of the cluster's data format.
+//! Format 4 adds the notification rules of buckets, and format 5 placement rules that a restore must not ignore. These
+//! numbers are independent of the cluster's data format.
 
 use cairn_client::{Client, ClientError};
 use cairn_proto::ids::ClusterId;
@@ -11,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cluster_settings::SettingTexts;
 use super::saved_file::{SavedFile, from_hex, to_hex};
+use super::saved_rule::SavedRule;
 use super::saved_setting::{SavedSetting, suspends_acls};
 use super::saved_version::{SavedBucket, SavedDeletion};
 use crate::scope::Scope;
@@ -19,8 +21,10 @@ use crate::scope::Scope;
 pub(crate) const FORMAT: u32 = 2;
 /// The first list format with object versions.
 pub(crate) const VERSIONS_FORMAT: u32 = 3;
-/// The first list format with notification rules, and the highest one.
+/// The first list format with notification rules.
 pub(crate) const NOTIFICATIONS_FORMAT: u32 = 4;
+/// The format of a list whose header has a placement rule with `only`, and the highest one.
+pub(crate) const PLACEMENT_FORMAT: u32 = 5;
 
 /// The first line of a list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,6 +40,9 @@ pub(crate) struct Header {
     /// Whether the scope lies in a bucket that suspends public ACLs. The list may lack that bucket's marker.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) suspends_acls: bool,
+    /// The placement rules for the keys in the scope.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) placement: Vec<SavedRule>,
 }
 
 /// A data line of a backup list, between the header and the checksum.
@@ -83,7 +90,15 @@ impl Header {
     /// Returns the header of a new list, without the state of the cluster.
     pub(crate) fn new(cluster: String, scope: Scope) -> Self {
         let settings = SettingTexts::default();
-        Self { format: FORMAT, cluster, scope, covers_versions: true, settings, suspends_acls: false }
+        Self {
+            format: FORMAT,
+            cluster,
+            scope,
+            covers_versions: true,
+            settings,
+            suspends_acls: false,
+            placement: Vec::new(),
+        }
     }
 
     pub(crate) async fn of_cluster(client: &Client, cluster: ClusterId, scope: &Scope) -> Result<Self, ClientError> {
@@ -92,7 +107,9 @@ impl Header {
             None => false,
         };
         let settings = SettingTexts::of_cluster(client).await?;
-        Ok(Self { settings, suspends_acls, ..Self::new(cluster.to_string(), scope.clone()) })
+        let placement = SavedRule::read_all(client, scope).await?;
+        let format = if placement.iter().any(|rule| rule.only) { PLACEMENT_FORMAT } else { FORMAT };
+        Ok(Self { format, settings, suspends_acls, placement, ..Self::new(cluster.to_string(), scope.clone()) })
     }
 }
 

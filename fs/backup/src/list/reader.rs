@@ -5,14 +5,16 @@ use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use cairn_proto::VALUE_LIMIT_BYTES;
+use cairn_proto::records::{KEY_LIMIT_BYTES, PLACEMENT_RULES_LIMIT};
 
-use super::format::{FORMAT, Frame, Header, NOTIFICATIONS_FORMAT, Record, VERSIONS_FORMAT};
+use super::format::{FORMAT, Frame, Header, NOTIFICATIONS_FORMAT, PLACEMENT_FORMAT, Record, VERSIONS_FORMAT};
 use super::saved_file::SavedFile;
 use crate::error::BackupError;
 use crate::scope::Scope;
 
-/// Maximum line length: enough for a hex-encoded value and its key.
-const LINE_LIMIT_BYTES: u64 = 3 * VALUE_LIMIT_BYTES as u64;
+/// Maximum line length: enough for a hex-encoded value, or a header with all placement rules, whose prefixes JSON can
+/// make six times as long.
+const LINE_LIMIT_BYTES: u64 = (3 * VALUE_LIMIT_BYTES + PLACEMENT_RULES_LIMIT * 6 * KEY_LIMIT_BYTES) as u64;
 
 /// An iterator over the records of a backup list. It continues after a damaged line.
 ///
@@ -133,7 +135,7 @@ impl ListReader {
     fn accept_frame(&mut self, frame: Frame) -> Result<(), String> {
         match frame {
             Frame::Backup(_) if self.lines > 1 => Err("unexpected header after the first line".to_owned()),
-            Frame::Backup(Header { format, .. }) if !(FORMAT..=NOTIFICATIONS_FORMAT).contains(&format) => {
+            Frame::Backup(Header { format, .. }) if !(FORMAT..=PLACEMENT_FORMAT).contains(&format) => {
                 Err(format!("unknown format {format}; upgrade cairn to read it"))
             }
             Frame::Backup(header) => {

@@ -38,8 +38,8 @@ impl ListWriter {
 
     /// Starts a list in the empty `file`. Errors name `path`.
     pub(crate) fn in_file(file: &File, path: &Path, header: &Header) -> Result<Self, BackupError> {
-        let candidate = |format| -> io::Result<Candidate> {
-            let header = Header { format, ..header.clone() };
+        let candidate = |format: u32| -> io::Result<Candidate> {
+            let header = Header { format: format.max(header.format), ..header.clone() };
             let (header, mut checksum) = (line_of(&Frame::Backup(header))?, blake3::Hasher::new());
             checksum.update(&header);
             Ok(Candidate { header, checksum })

@@ -23,6 +23,7 @@ use crate::list::saved_file::SavedFile;
 use crate::list::saved_setting::SavedSetting;
 use crate::list::saved_version::SavedVersion;
 use crate::restore::dates::lifecycle_date;
+use crate::restore::placement::PoolSizes;
 use crate::restore::privacy::{EXPOSED_MESSAGE, Privacy};
 use crate::scope::Scope;
 
@@ -43,8 +44,9 @@ pub(super) struct Restorer<'a> {
     pub(super) privacy: &'a Privacy,
     /// The grants of the cluster before the restore.
     pub(super) public: &'a ListPublicResponse,
-    /// Maximum number of chunks in a usable saved layout. Files with wider layouts get the cluster's default layout.
-    pub(super) chunks_limit: usize,
+    pub(super) pool_sizes: &'a PoolSizes,
+    /// Whether to ignore the saved layouts.
+    pub(super) default_layout: bool,
     pub(super) started: SystemTime,
     /// Whether the cluster may have unreadable files or versions.
     pub(super) may_have_lost_data: bool,
@@ -99,6 +101,11 @@ pub(super) fn choose_action(existing: Comparison, overwrite: bool) -> Action {
 }
 
 impl Restorer<'_> {
+    /// Returns whether `file` can keep `layout`. Otherwise it gets that of its pool.
+    pub(super) fn keeps_layout(&self, file: &SavedFile, layout: &Layout) -> bool {
+        !self.default_layout && layout.chunks() <= self.pool_sizes.nodes_for(&file.key)
+    }
+
     pub(super) async fn store_value(&self, saved: &SavedValue) -> Result<RestoreOutcome, BackupError> {
         let key = Key::try_from(saved.key.as_str())?;
         let value = saved.bytes().map_err(|why| self.directory.error(why))?;
@@ -327,8 +334,8 @@ impl Restorer<'_> {
             return Ok(RestoreOutcome::Conflict(EXPOSED_MESSAGE));
         }
         let saved = file.layout().map_err(|error| ClientError::InvalidLayout { why: error.to_string() })?;
-        let layout = saved.filter(|layout: &Layout| layout.chunks() <= self.chunks_limit);
-        let default = self.client.default_layout().await?;
+        let layout = saved.filter(|layout| self.keeps_layout(file, layout));
+        let default = self.client.layout_for(&key).await?;
         let is_current = import.as_ref().is_none_or(|import| import.is_latest);
         // A write-once cluster opens an existing key only for a writer that names its blob.
         let named = if self.is_write_once && !is_current { self.client.entry(&key).await? } else { None };

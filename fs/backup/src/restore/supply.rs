@@ -33,7 +33,7 @@ impl Restorer<'_> {
 
     /// Like [`Self::supply`], for data that no lock protects. Returns false if the caller must replace it instead.
     pub(super) async fn try_supply(&self, file: &SavedFile, found: &FoundBlob) -> Result<bool, BackupError> {
-        if found.layout().is_some_and(|layout| layout.chunks() > self.chunks_limit) {
+        if found.layout().is_some_and(|layout| !self.keeps_layout(file, layout)) {
             return Ok(false);
         }
         self.report(file, self.supply(file, found).await)

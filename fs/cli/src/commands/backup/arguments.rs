@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime};
 use bytesize::ByteSize;
 use cairn_backup::{RestoreOptions, Retention, Scope};
 use cairn_proto::ids::ClusterId;
+use cairn_proto::records::Pool;
 use cairn_proto::values;
 use cairn_report::{Failure, KeepFor};
 use clap::Args;
@@ -122,6 +123,10 @@ pub(super) struct RestoreArguments {
     #[arg(long)]
     pub(super) default_layout: bool,
 
+    /// Restore the placement rules of the pool OLD with the pool NEW; with `default`, omit them, even those with --only
+    #[arg(long = "pool", value_name = "OLD=NEW", value_parser = parse_new_pool)]
+    new_pools: Vec<(Pool, Pool)>,
+
     /// Restore the readable lines of a damaged list; keys and attributes may be wrong, and the exit code is 1
     #[arg(long, conflicts_with_all = ["overwrite", "target_config"])]
     pub(super) salvage: bool,
@@ -134,8 +139,8 @@ pub(super) struct RestoreArguments {
     #[arg(long)]
     pub(super) no_versions: bool,
 
-    /// Also restore the stricter cluster settings, and from an s3:// target the access keys, quotas, snapshot
-    /// schedules and queues
+    /// Also restore the stricter cluster settings and all placement rules, and from an s3:// target the access keys,
+    /// quotas, snapshot schedules and queues
     #[arg(long)]
     pub(super) settings: bool,
 
@@ -264,8 +269,18 @@ impl RestoreArguments {
         let (scope, name) = self.scope.resolve(&mut self.copying).await?;
         let (bare, started) = (name.filter(|name| !name.has_directory_form()), SystemTime::now());
         let wanted = bare.as_ref().map_or(scope, |name| Scope::Prefix(name.text().to_owned()));
-        Ok((RestoreOptions { wanted, overwrite, default_layout, salvage, no_bucket_settings, started }, bare))
+        let new_pools = self.new_pools.iter().copied().collect();
+        Ok((
+            RestoreOptions { wanted, overwrite, default_layout, salvage, no_bucket_settings, new_pools, started },
+            bare,
+        ))
     }
+}
+
+fn parse_new_pool(text: &str) -> Result<(Pool, Pool), String> {
+    let (old, new) = text.split_once('=').ok_or("write the saved pool and its replacement, as in lab=secure")?;
+    let parse = |name: &str| name.parse::<Pool>().map_err(|error| error.to_string());
+    Ok((parse(old)?, parse(new)?))
 }
 
 /// Arguments of `cairn backup list`.

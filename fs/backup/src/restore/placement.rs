@@ -1,0 +1,143 @@
+//! Restores the placement rules before the files, and finds the pool in which each file will be stored.
+//!
+//! A rule with `only` protects the files, so every restore needs it. The other rules are settings.
+
+use std::collections::BTreeMap;
+
+use cairn_client::prefix_spelling::ends_inside_name;
+use cairn_client::{Client, ClientError};
+use cairn_proto::records::Pool;
+use cairn_proto::wire::{GetStatusResponse, NodeState, StatusScope};
+use cairn_report::quote;
+
+use super::cluster_settings::SettingCounts;
+use super::plan::RestorePlan;
+use super::report::RestoreProblem;
+use crate::directory::BackupDirectory;
+use crate::error::{BackupError, affects_every_key};
+use crate::list::saved_rule::SavedRule;
+use crate::scope::Scope;
+
+/// Returns the saved rules for the `wanted` keys, in the order of their prefixes.
+pub(super) fn wanted_rules(plan: &RestorePlan, wanted: &Scope) -> Vec<SavedRule> {
+    let mut rules = BTreeMap::new();
+    for list in plan.sources.iter().rev() {
+        rules.retain(|_, rule: &mut &SavedRule| !list.scope().covers(&rule.scope()));
+        let saved = list.header.iter().flat_map(|header| &header.placement);
+        rules.extend(saved.filter(|rule| rule.scope().overlaps(wanted)).map(|rule| (&rule.prefix, rule)));
+    }
+    rules.into_values().cloned().collect()
+}
+
+/// Sets the `saved` rules that the cluster lacks: those with `only`, and with `counts` also the others. `new_pools`
+/// replaces saved pools. Fails, and changes nothing, if a rule with `only` is refused.
+pub(super) async fn restore(
+    client: &Client,
+    saved: Vec<SavedRule>,
+    new_pools: &BTreeMap<Pool, Pool>,
+    directory: &BackupDirectory,
+    mut counts: Option<&mut SettingCounts>,
+    mut on_problem: impl FnMut(RestoreProblem),
+) -> Result<(), BackupError> {
+    if saved.is_empty() {
+        return Ok(());
+    }
+    let (current, status) =
+        (SavedRule::read_all(client, &Scope::All).await?, client.status_for(StatusScope::Capacity).await?);
+    let (mut missing, mut notes, mut found) = (Vec::new(), Vec::new(), SettingCounts::default());
+    for saved in saved {
+        let (old, name) = (saved.pool, spelling(&saved.prefix));
+        let rule = SavedRule { pool: new_pools.get(&old).copied().unwrap_or(old), ..saved };
+        let is_confined = current.iter().any(|it| it.only && rule.prefix.starts_with(&it.prefix));
+        let has_pool = rule.pool.is_default() || status.pools.iter().any(|it| it.name == rule.pool.to_string());
+        let skipped = match current.iter().find(|it| it.prefix == rule.prefix) {
+            _ if rule.only && is_confined => None,
+            Some(it) if *it == rule => None,
+            _ if rule.pool.is_default() && !old.is_default() => Some("--pool names the default pool".to_owned()),
+            _ if rule.only => {
+                let cause = if has_pool {
+                    refusal(client, &rule).await?
+                } else {
+                    Some(format!("this cluster has no pool {}", rule.pool))
+                };
+                if let Some(cause) = cause {
+                    return Err(directory.error(format!(
+                        "nothing was restored: the files of {name} must stay in the pool {old} (--only), but {cause}. \
+                         An administrator can name another pool with --pool {old}=NAME, or give up the rule with \
+                         --pool {old}=default"
+                    )));
+                }
+                missing.push(rule);
+                continue;
+            }
+            _ if !has_pool => Some(format!("this cluster has no pool {}", rule.pool)),
+            Some(_) => Some("this cluster has another rule for it".to_owned()),
+            None if is_confined => Some("it is inside a rule with --only".to_owned()),
+            None if counts.is_none() => Some("only --settings restores it".to_owned()),
+            None => {
+                missing.push(rule);
+                continue;
+            }
+        };
+        *if skipped.is_some() { &mut found.skipped } else { &mut found.present } += 1;
+        notes.extend(skipped.map(|why| format!("skipped the placement rule for {name}: {why}")));
+    }
+    for note in notes {
+        directory.notify(format_args!("backup restore: {note}"));
+    }
+    for rule in missing {
+        let name = spelling(&rule.prefix);
+        match client.set_placement_rule(&rule.to_wire()).await {
+            Ok(()) => {
+                found.restored += 1;
+                let only = if rule.only { ", with --only" } else { "" };
+                directory.notify(format_args!("backup restore: {name} is now in the pool {}{only}", rule.pool));
+            }
+            Err(error) if rule.only || affects_every_key(&error) => return Err(error.into()),
+            Err(error) => {
+                found.left += 1;
+                on_problem(RestoreProblem::NotStored(format!("placement rule for {name}"), error.into()));
+            }
+        }
+    }
+    if let Some(counts) = &mut counts {
+        **counts = found;
+    }
+    Ok(())
+}
+
+/// Returns the reason why the masters would refuse `rule`.
+async fn refusal(client: &Client, rule: &SavedRule) -> Result<Option<String>, ClientError> {
+    match client.check_placement_rule(&rule.to_wire()).await {
+        Err(error) if affects_every_key(&error) => Err(error),
+        checked => Ok(checked.err().map(|error| format!("that rule cannot be set: {error}"))),
+    }
+}
+
+/// Returns `prefix` as `cairn placement` accepts it.
+fn spelling(prefix: &str) -> String {
+    let text = match prefix {
+        "" => "s3://".to_owned(),
+        _ if ends_inside_name(prefix) => format!("{prefix}*"),
+        _ => prefix.to_owned(),
+    };
+    quote(&text).into_owned()
+}
+
+/// The number of nodes in the pool of each prefix with a rule, in the order of the prefixes, after the default pool's.
+#[derive(Debug)]
+pub(super) struct PoolSizes(Vec<(String, usize)>);
+
+impl PoolSizes {
+    pub(super) async fn read(client: &Client, status: &GetStatusResponse) -> Result<Self, ClientError> {
+        let nodes = || status.nodes.iter().filter(|node| node.state() != NodeState::Removed);
+        let size = |pool: Pool| nodes().filter(|node| node.pool == pool.to_wire()).count();
+        let rules = if status.pools.is_empty() { Vec::new() } else { SavedRule::read_all(client, &Scope::All).await? };
+        let of_rules = rules.into_iter().map(|rule| (rule.prefix, size(rule.pool)));
+        Ok(Self([(String::new(), size(Pool::DEFAULT))].into_iter().chain(of_rules).collect()))
+    }
+
+    pub(super) fn nodes_for(&self, key: &str) -> usize {
+        self.0.iter().rfind(|(prefix, _)| key.starts_with(prefix)).expect("the first prefix is empty").1
+    }
+}
