@@ -12,6 +12,7 @@ mod master;
 mod mount;
 mod node;
 mod packaging;
+mod placement;
 mod queue;
 mod quota;
 mod repair;
@@ -139,6 +140,8 @@ enum Command {
     Du(files::DuArguments),
     /// Limit the size and number of the files in a directory
     Quota(quota::QuotaArguments),
+    /// Keep the files of a directory on the disks of a pool
+    Placement(placement::PlacementArguments),
     /// Rewrite stored files in another layout; run it again to resume
     Recode(files::RecodeArguments),
     /// Print changes to keys until interrupted
@@ -241,6 +244,7 @@ impl Command {
             Self::Retain(retain) => Invocation::new(retain.subject(), retain.run()),
             Self::Client(client) => client.invocation(),
             Self::Queue(queue) => queue.invocation(),
+            Self::Placement(placement) => placement.invocation(),
             Self::Quota(quota) => quota.invocation(),
             Self::Recode(recode) => Invocation::new(recode.subject(), recode.run()),
             Self::Find(find) => Invocation::new("find", find.run()).only_printing(),

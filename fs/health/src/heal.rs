@@ -1,7 +1,7 @@
 //! The progress of repair, as `cairn heal status --json` and the status page report it.
 
 use cairn_proto::ids::SegmentId;
-use cairn_proto::wire::{GetHealStatusResponse, GetStatusResponse, HealItem, NodeState};
+use cairn_proto::wire::{GetHealStatusResponse, GetStatusResponse, HealItem, NodeInfo, NodeState};
 use cairn_report::id_text;
 use serde::Serialize;
 
@@ -10,17 +10,28 @@ pub fn is_stalled(heal: &GetHealStatusResponse) -> bool {
     heal.items.is_empty() && heal.eta_s.is_none() && heal.pending > heal.awaited
 }
 
-/// Returns the number of active nodes, and the number that the default layout needs (one node per chunk).
+/// Returns the nodes of the default pool. Only they decide whether the cluster accepts writes.
+pub(crate) fn default_nodes(status: &GetStatusResponse) -> impl Iterator<Item = &NodeInfo> {
+    status.nodes.iter().filter(|node| node.pool.is_empty())
+}
+
+/// Returns the number of the default pool's active nodes, and the number that its layout needs (one node per chunk).
 pub(crate) fn active_and_needed_nodes(status: &GetStatusResponse) -> (usize, usize) {
     let needed = status.default_layout.map_or(1, |layout| layout.data + layout.code) as usize;
-    (status.nodes.iter().filter(|node| node.state() == NodeState::Active).count(), needed)
+    (default_nodes(status).filter(|node| node.state() == NodeState::Active).count(), needed)
+}
+
+/// Names the nodes that [`default_nodes`] returns.
+pub(crate) fn default_place(status: &GetStatusResponse) -> &'static str {
+    if status.pools.is_empty() { "the cluster" } else { "the default pool" }
 }
 
 /// Returns a message if the cluster has fewer active nodes than its layout needs.
 pub fn missing_nodes(status: &GetStatusResponse) -> Option<String> {
     let (active, needed) = active_and_needed_nodes(status);
     (active < needed).then(|| {
-        format!("the layout needs {needed} active nodes but the cluster has {active}; start or add {}", needed - active)
+        let place = default_place(status);
+        format!("the layout needs {needed} active nodes but {place} has {active}; start or add {}", needed - active)
     })
 }
 

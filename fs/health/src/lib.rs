@@ -8,6 +8,7 @@
 mod disk;
 mod heal;
 mod newer_masters;
+mod pools;
 mod query;
 mod queue;
 mod quota;
@@ -19,6 +20,7 @@ mod warnings;
 pub use disk::DiskLine;
 pub use heal::{HealStatus, is_stalled, missing_nodes};
 pub use newer_masters::newer_masters_text;
+pub use pools::{MisplacedLine, PoolLine, pool_name};
 pub use query::{confirmed_health, probed_health, settled_status, unreachable_daemons};
 pub use queue::QueueLine;
 pub use quota::QuotaLine;

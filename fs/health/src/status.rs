@@ -16,6 +16,7 @@ use cairn_proto::wire::{
 use cairn_report::{id_text, locality, master_state, sort_by_name};
 use serde::Serialize;
 
+use crate::pools::{PoolLine, pool_warnings};
 use crate::queue::QueueLine;
 use crate::sites::{EssentialDomain, essential_domains};
 use crate::verdict::{Health, MayFail, UnknownFactLine, drain_advice, space_limit};
@@ -55,7 +56,7 @@ pub struct ClusterStatus {
     pub setting_contradictions: Vec<SettingContradiction>,
     /// Reason why the masters refuse new data; null while they accept it.
     pub shortage: Option<String>,
-    /// Warnings about the masters' disks, unfinished recoveries and queues.
+    /// Warnings about the masters' disks, unfinished recoveries, queues and pools.
     pub warnings: Vec<String>,
     pub health: Health,
     pub may_fail: MayFail,
@@ -92,6 +93,12 @@ pub struct ClusterStatus {
     pub queues: Vec<QueueLine>,
     /// The `warnings` about queues. Unlike the others, they are no problems of the health.
     pub queue_warnings: Vec<String>,
+    /// The default pool, and then the others by name. Omitted in a cluster without named pools.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub pools: Vec<PoolLine>,
+    /// The `warnings` about pools, which are no problems of the health either. Omitted if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub pool_warnings: Vec<String>,
     /// The first rights that reach a sibling of their directory. Only administrators see them.
     pub sibling_rights: Vec<SiblingRight>,
     /// Omitted on the status page.
@@ -151,12 +158,16 @@ impl From<GetStatusResponse> for ClusterStatus {
         }
         let (queues, queue_warnings) = queues::lines_and_warnings(status.queues.clone());
         let warnings = warnings(&status.masters).into_iter().chain(recovery_warnings(&status));
-        let warnings = warnings.chain(queue_warnings.iter().cloned()).collect();
+        let may_fail = health.may_fail(&status);
+        let pools: Vec<_> = status.pools.iter().map(|pool| PoolLine::new(pool.clone(), &may_fail)).collect();
+        let pool_warnings = pool_warnings(&status, &pools);
+        let warnings = warnings.chain(queue_warnings.iter().chain(&pool_warnings).cloned()).collect();
+        let line = |node: NodeInfo| NodeLine::new(node, !status.pools.is_empty());
         Self {
             counting: counting.into_iter().filter_map(|(name, is_counting)| is_counting.then_some(name)).collect(),
             cluster: id_text(ClusterId::from_wire(&status.cluster)),
             layout: status.default_layout.map(layout_text),
-            may_fail: health.may_fail(&status),
+            may_fail,
             health,
             unknown_facts: UnknownFactLine::all(&status),
             unreachable_from_here: None,
@@ -170,10 +181,12 @@ impl From<GetStatusResponse> for ClusterStatus {
             warnings,
             queues,
             queue_warnings,
+            pools,
+            pool_warnings,
             redundancy: counts.filter(|_| !redundancy).collect(),
             masters: sort_by_name(masters.into_iter(), |master| &master.name),
             newer_masters: status.newer_masters,
-            nodes: sort_by_name(status.nodes.into_iter().map(NodeLine::from), |node| &node.summary.name),
+            nodes: sort_by_name(status.nodes.into_iter().map(line), |node| &node.summary.name),
             lost_keys: status.lost_keys,
             versioning: status.versioning.map(VersioningLine::from),
             sibling_rights: status.sibling_rights.unwrap_or_default().first,
@@ -251,10 +264,10 @@ impl MasterLine {
     }
 }
 
-impl From<NodeInfo> for NodeLine {
-    fn from(node: NodeInfo) -> Self {
+impl NodeLine {
+    fn new(node: NodeInfo, has_pools: bool) -> Self {
         Self {
-            summary: NodeSummary::from(&node),
+            summary: NodeSummary::new(&node, has_pools),
             encryption: node.encryption().name(),
             locality: locality(&node.locality),
             version: node.program,
@@ -285,6 +298,7 @@ impl ClusterStatus {
         for queue in &mut self.queues {
             (queue.pattern, queue.oldest_key, queue.problem) = (None, None, None);
         }
+        self.pools.iter_mut().for_each(|pool| pool.misplaced.problem = None);
         self.lost_writes.iter_mut().for_each(LostWritesLine::hide_names);
     }
 }

@@ -24,7 +24,7 @@ use cairn_proto::wire::GetStatusResponse;
 use serde::Serialize;
 
 pub use checks::lacks_space_for_history;
-pub(crate) use checks::space_limit;
+pub(crate) use checks::{NEARLY_FULL_PERCENT, space_limit};
 pub(crate) use drains::drain_advice;
 pub use may_fail::MayFail;
 pub use operator_step::OperatorStep;

@@ -1,5 +1,7 @@
 use cairn_health::{Health, Level, ProblemKind, SpaceLine};
-use cairn_proto::wire::{BackupNumbers, GetHealStatusResponse, GetStatusResponse, MasterState, NodeState, QueueStatus};
+use cairn_proto::wire::{
+    BackupNumbers, GetHealStatusResponse, GetStatusResponse, MasterState, NodeState, PoolStatus, QueueStatus,
+};
 use cairn_report::{master_state, node_state};
 
 use crate::metrics_snapshot::MetricsSnapshot;
@@ -28,6 +30,7 @@ pub(crate) fn add_cluster_metrics(
     add_versioning_metrics(snapshot, status);
     add_file_backup_metrics(snapshot, status);
     add_queue_metrics(snapshot, &status.queues);
+    add_pool_metrics(snapshot, &status.pools);
     let of_nodes = NODE_STATES.map(|state| (node_state(state), 0)).into_iter();
     let nodes = status.nodes.iter().map(|node| (node_state(node.state()), 1));
     snapshot.gauges("cairn_nodes", "Number of storage nodes by state", "state", of_nodes.chain(nodes));
@@ -76,6 +79,26 @@ fn add_queue_metrics(snapshot: &MetricsSnapshot, queues: &[QueueStatus]) {
     });
     add("cairn_queue_workers", "Number of workers that request files", |it| it.workers.into());
     add("cairn_queue_blocked", "1 while a worker cannot finish any file", |it| (!it.problem.is_empty()).into());
+}
+
+fn add_pool_metrics(snapshot: &MetricsSnapshot, pools: &[PoolStatus]) {
+    let add = |name, help, value: fn(&PoolStatus) -> Option<u64>| {
+        snapshot.gauges(name, help, "pool", pools.iter().filter_map(|pool| Some((&pool.name, value(pool)?))));
+    };
+    add("cairn_pool_capacity_bytes", "Total capacity for user data in the pool's layout", |it| Some(it.total_bytes));
+    add("cairn_pool_free_bytes", "Free space for user data in the pool's layout", |it| Some(it.free_bytes));
+    add("cairn_pool_writable", "1 while the pool can store files in its layout", |it| {
+        Some(it.spill_cause.is_empty().into())
+    });
+    add("cairn_pool_tolerated_disks", "Number of disks that may fail while the pool is fully redundant", |it| {
+        Some(it.tolerance.as_ref()?.disks.into())
+    });
+    add("cairn_pool_misplaced_files", "Number of files that have yet to move to the pool", |it| {
+        Some(it.misplaced.as_ref()?.files)
+    });
+    add("cairn_pool_misplaced_bytes", "Size of the files that have yet to move to the pool", |it| {
+        Some(it.misplaced.as_ref()?.bytes)
+    });
 }
 
 fn add_health_metrics(snapshot: &MetricsSnapshot, health: &Health) {

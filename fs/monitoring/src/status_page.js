@@ -100,7 +100,7 @@ function verdict(view) {
   for (const problem of health.problems) parts.push(el("p", {class: `notice ${TONES[problem.level]}`}, problem.message));
   if (!cluster) return parts;
   parts.push(lost_files(cluster), ...cluster.lost_writes.map(lost_writes));
-  for (const warning of cluster.queue_warnings) parts.push(el("p", {class: "notice warn"}, warning));
+  for (const warning of [...cluster.queue_warnings, ...cluster.pool_warnings ?? []]) parts.push(el("p", {class: "notice warn"}, warning));
   const unfinished = cluster.unfinished_versions.count;
   if (unfinished > 0) {
     const text = `Writers have left ${plural(unfinished, "unfinished version")}. Run cairn status for the next steps.`;
@@ -184,7 +184,8 @@ function disks_of(node, devices) {
   const state = states.filter(state => state !== "active").join(", ");
   const names = [...new Set([...devices.map(device => device.name), ...node.offline_devices])];
   const {path, device: drive, serial} = node.disk ?? {};
-  const location = [path, drive, serial && `serial ${serial}`].filter(Boolean).join(" · ");
+  const pool = node.pool && `pool ${node.pool}${node.next_pool ? ` → ${node.next_pool}` : ""}`;
+  const location = [pool, path, drive, serial && `serial ${serial}`].filter(Boolean).join(" · ");
   return (names.length > 0 ? names : [""]).map(name => {
     const is_offline = node.offline_devices.includes(name);
     const device = is_up(node) && !is_offline ? devices.find(device => device.name === name) : undefined;
@@ -288,6 +289,22 @@ function space({cluster}) {
     ...(cluster.history ? history_lines(cluster) : []),
     ...(cluster.versioning ? versioning_lines(cluster.versioning) : [])];
 }
+
+/** @type {(pool: Json) => Element} Only administrators receive the problem. */
+function pool_item({name, layout, nodes, total_bytes, free_bytes, may_fail, unwritable, misplaced}) {
+  const used = 1 - free_bytes / total_bytes, tone = unwritable || used > NEARLY_FULL ? "warn" : "";
+  const waiting = `${plural(misplaced.files, "file")} (${size(misplaced.bytes)}) to move here`;
+  return el("li", {class: "host"},
+    pair(el("b", {}, name), el("small", {class: tone}, `${size(free_bytes)} of ${size(total_bytes)} free`)), meter(used, tone),
+    el("p", {}, `${plural(nodes, "node")}, ${layout ? `layout ${layout}` : "no layout"}. May fail: ${may_fail.summary}.`),
+    misplaced.files > 0 ? el("p", {class: "warn"}, waiting) : null,
+    misplaced.searching ? el("p", {}, "Still searching for misplaced files.") : null,
+    misplaced.problem && el("p", {class: "notice"}, user_text(misplaced.problem)));
+}
+
+/** @type {(view: Json) => Part[]} */
+const pools = ({cluster}) =>
+  cluster?.pools ? [heading("Pools"), el("ul", {class: "hosts"}, ...cluster.pools.map(pool_item))] : [];
 
 /** @type {(versioning: Json) => Part[]} */
 function versioning_lines({noncurrent_versions, noncurrent_bytes, delete_markers, paused_buckets}) {
@@ -537,7 +554,7 @@ function events(view) {
   return [el("h2", {}, "Recent events"), el("table", {class: "rows"}, el("tbody", {}, ...view.events.map(row)))];
 }
 
-const SECTIONS = {verdict, hosts, repairs, space, backups, queues, snapshots, quotas, gateways, masters, throughput, events};
+const SECTIONS = {verdict, hosts, repairs, space, pools, backups, queues, snapshots, quotas, gateways, masters, throughput, events};
 
 /** @type {(view: Json) => string} Names the cluster, the responding daemon and its version. */
 export const source_of = view =>
@@ -550,10 +567,10 @@ export const source_of = view =>
  */
 export function status_sections(root) {
   const sections = Object.fromEntries(Object.keys(SECTIONS).map(id => [id, el("section", {id})]));
-  const {verdict, hosts, repairs, space, backups, queues, snapshots, quotas, gateways, masters, throughput, events} = sections;
+  const {verdict, hosts, repairs, space, pools, backups, queues, snapshots, quotas, gateways, masters, throughput, events} = sections;
   verdict.setAttribute("aria-live", "polite");
   root.classList.add("status");
-  root.append(verdict, hosts, repairs, space, backups, queues, el("div", {class: "columns"}, snapshots, quotas, gateways),
+  root.append(verdict, hosts, repairs, space, pools, backups, queues, el("div", {class: "columns"}, snapshots, quotas, gateways),
     masters, throughput, events);
   /** @type {Map<string, string>} */
   const shown = new Map();

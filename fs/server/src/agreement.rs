@@ -41,11 +41,18 @@ pub(crate) fn decide(own: &Greeting, former_name: Option<&str>, peers: &[Greetin
     if peers.len() + 1 < own.hosts.all().len() {
         return Ok(Start::Wait);
     }
-    let disks: Vec<usize> = peers.iter().chain([own]).map(|host| host.disks.into()).collect();
+    let in_default_pool = peers.iter().chain([own]).map(|host| host.disks.saturating_sub(host.pooled_disks));
+    let disks: Vec<usize> = in_default_pool.filter(|count| *count > 0).map(usize::from).collect();
+    let place = if peers.iter().chain([own]).any(|host| host.pooled_disks > 0) { "default pool" } else { "cluster" };
     let total: usize = disks.iter().sum();
     match own.layout {
+        _ if total == 0 => Err(ServerFailure::Settings(
+            "every disk is in a named pool, but files without a rule need the default pool; omit --pool (pool, pools) \
+             for some disks"
+                .to_owned(),
+        )),
         Some(layout) if layout.data + layout.code > total => Err(ServerFailure::Settings(format!(
-            "layout {layout} needs one disk per chunk, but the cluster has {total}; add disks, or omit --layout"
+            "layout {layout} needs one disk per chunk, but the {place} has {total}; add disks, or omit --layout"
         ))),
         _ => Ok(Start::Create(ChunkCounts::fitting(&disks))),
     }
@@ -84,7 +91,7 @@ mod tests {
 
     fn host(name: &str, hosts: &str, cluster: Option<&str>) -> Greeting {
         let (hosts, cluster) = (hosts.parse().unwrap(), cluster.map(str::to_owned));
-        Greeting { id: name.to_owned(), host: name.to_owned(), hosts, cluster, disks: 4, layout: None }
+        Greeting { id: name.to_owned(), host: name.to_owned(), hosts, cluster, disks: 4, pooled_disks: 0, layout: None }
     }
 
     #[test]
@@ -95,6 +102,19 @@ mod tests {
         for list in ["a,b", "b,a,c", "a,b,c,d"] {
             assert!(decide(&own, None, &[host("b", list, None)]).is_err(), "{list}");
         }
+    }
+
+    #[test]
+    fn layout_of_a_new_cluster_fits_the_default_pool() {
+        let start = |pooled: [u8; 3]| {
+            let hosts = ["a", "b", "c"].into_iter().zip(pooled);
+            let hosts: Vec<_> =
+                hosts.map(|(name, pooled_disks)| Greeting { pooled_disks, ..host(name, "a,b,c", None) }).collect();
+            decide(&hosts[0], None, &hosts[1..])
+        };
+        assert_eq!(start([2, 2, 2]), Ok(Start::Create("3+2".parse().unwrap())));
+        assert_eq!(start([0, 4, 4]), Ok(Start::Create("2+2".parse().unwrap())));
+        start([4, 4, 4]).unwrap_err();
     }
 
     #[test]

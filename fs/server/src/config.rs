@@ -7,6 +7,7 @@ use std::time::Duration;
 use cairn_daemon::config_file;
 use cairn_master::plan::ChunkCounts;
 use cairn_node::DiskSleep;
+use cairn_proto::records::Pool;
 use cairn_proto::wire::Label;
 use cairn_report::Failure;
 use schemars::JsonSchema;
@@ -16,6 +17,7 @@ use toml::{Table, Value};
 use crate::backup_schedule::BackupSchedule;
 use crate::failure::ServerFailure;
 use crate::host_list::HostList;
+use crate::pool_flag::PoolFlag;
 use crate::stray_hosts;
 
 /// The configuration file of the installed service.
@@ -54,6 +56,14 @@ pub struct ServerConfig {
     /// The entries of `disks` that this host's masters prefer, such as SSDs. By default, the first ones.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) master_disks: Vec<PathBuf>,
+    /// The pool of the new disks that `pools` does not list. By default, `default`.
+    #[schemars(with = "Option<String>")]
+    pub(crate) pool: Option<Pool>,
+    /// The entries of `disks` in each pool, such as `{ fast = ["/mnt/ssd1"] }`. A disk enters its pool when it first
+    /// joins; `cairn node set-pool` changes it later.
+    #[serde(default)]
+    #[schemars(with = "BTreeMap<String, Vec<String>>")]
+    pub(crate) pools: BTreeMap<Pool, Vec<PathBuf>>,
     /// Leaves idle disks without a master alone, so that they can spin down.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) disk_sleep: bool,
@@ -118,6 +128,7 @@ pub struct ConfigOverrides {
     pub console: bool,
     pub disk_sleep: bool,
     pub master_disks: Vec<PathBuf>,
+    pub pools: Vec<PoolFlag>,
     pub base_port: Option<u16>,
     pub locality: Vec<Label>,
 }
@@ -132,6 +143,7 @@ impl ConfigOverrides {
             let labels: Vec<String> = self.locality.iter().map(|it| format!("{}={}", it.key, it.value)).collect();
             file.node.insert("locality".to_owned(), labels.into());
         }
+        let lists_disks = !self.disks.is_empty();
         let config = ServerConfig {
             detect_address: file.detect_address && self.hosts.is_none() && self.host.is_none(),
             disks: if self.disks.is_empty() { file.disks } else { self.disks },
@@ -148,7 +160,9 @@ impl ConfigOverrides {
             base_port: self.base_port.unwrap_or(file.base_port),
             ..file
         };
-        config.relative_to(Path::new(""))
+        let mut config = config.relative_to(Path::new(""))?;
+        config.override_pools(self.pools, lists_disks)?;
+        Ok(config)
     }
 }
 
@@ -157,6 +171,42 @@ impl ServerConfig {
     pub fn load(path: Option<&Path>) -> Result<Self, Failure> {
         let config: Self = config_file::load_daemon(path.unwrap_or(Path::new("/dev/null")), "server")?;
         config.relative_to(path.and_then(Path::parent).unwrap_or(Path::new("")))
+    }
+
+    /// Returns the pool that is declared for the disk at `path`.
+    pub(crate) fn pool_of(&self, path: &Path) -> Option<Pool> {
+        let listing = self.pools.iter().find(|(_, disks)| disks.iter().any(|disk| disk == path));
+        listing.map(|(pool, _)| *pool).or(self.pool)
+    }
+
+    /// Returns the number of disks that are declared for a named pool.
+    pub(crate) fn pooled_disks(&self) -> u8 {
+        let pooled = self.disks.iter().filter(|disk| self.pool_of(disk).is_some_and(|pool| !pool.is_default()));
+        pooled.count().try_into().unwrap_or(u8::MAX)
+    }
+
+    /// Applies `flags`, and keeps the pools of the other disks. With `has_new_list`, forgets those that it omits.
+    fn override_pools(&mut self, flags: Vec<PoolFlag>, has_new_list: bool) -> Result<(), Failure> {
+        let (mut named, mut of_host) = (Vec::new(), None);
+        for PoolFlag { pool, disk } in flags {
+            match disk {
+                Some(disk) => named.push((pool, absolute(&disk)?)),
+                None if of_host.replace(pool).is_some_and(|earlier| earlier != pool) => {
+                    return Err(Failure::usage(
+                        "--pool gives this host two pools; name each disk, as in fast=/mnt/ssd1",
+                    ));
+                }
+                None => self.pool = of_host,
+            }
+        }
+        for disks in self.pools.values_mut() {
+            disks.retain(|disk| named.iter().all(|(_, it)| it != disk) && (!has_new_list || self.disks.contains(disk)));
+        }
+        for (pool, disk) in named {
+            self.pools.entry(pool).or_default().push(disk);
+        }
+        self.pools.retain(|_, disks| !disks.is_empty());
+        Ok(())
     }
 
     pub(crate) fn detects_address(&self) -> bool {
@@ -183,7 +233,7 @@ impl ServerConfig {
     }
 
     fn relative_to(mut self, directory: &Path) -> Result<Self, Failure> {
-        let disks = self.disks.iter_mut().chain(&mut self.master_disks);
+        let disks = self.disks.iter_mut().chain(&mut self.master_disks).chain(self.pools.values_mut().flatten());
         for path in disks.chain(&mut self.security).chain(&mut self.encryption_key) {
             *path = absolute(&directory.join(&*path))?;
         }
@@ -231,6 +281,17 @@ impl ServerConfig {
                 "the master disk {stray} is not among the disks; list it there, or change --master-disk (master_disks)"
             ));
         }
+        for (pool, disk) in self.pools.iter().flat_map(|(pool, disks)| disks.iter().map(move |disk| (*pool, disk))) {
+            let path = disk.display();
+            if !self.disks.contains(disk) {
+                return invalid(format!(
+                    "{path} of the pool {pool} is not among the disks; list it there, or change --pool (pools)"
+                ));
+            }
+            if let Some(other) = self.pool_of(disk).filter(|other| *other != pool) {
+                return invalid(format!("{path} is in the pools {other} and {pool}; name it in only one"));
+            }
+        }
         if self.disk_probe_interval.is_some_and(|interval| interval < MIN_PROBE_INTERVAL) {
             return invalid("disk_probe_interval is too short; set it to at least 1s".to_owned());
         }
@@ -263,4 +324,19 @@ fn tables_can_be_appended_to_a_generated_file() {
     let generated = toml::from_str::<ServerConfig>("disks = ['/d']").unwrap().to_toml();
     let edited = format!("{generated}[master]\n[node]\n[gateway]\ninsecure = true\n");
     assert!(toml::from_str::<ServerConfig>(&edited).unwrap().gateway.contains_key("insecure"));
+}
+
+#[test]
+fn pool_flags_change_only_the_disks_that_they_name() {
+    let text = "disks = ['/a', '/b', '/c']\npools = { fast = ['/a', '/b', '/gone'] }";
+    let mut config = toml::from_str::<ServerConfig>(text).unwrap();
+    config.check().unwrap_err();
+    config.override_pools(["default=/b/", "lab"].map(|flag| flag.parse().unwrap()).into(), true).unwrap();
+    let config = toml::from_str::<ServerConfig>(&config.to_toml()).unwrap();
+    config.check().unwrap();
+    assert_eq!(
+        ["/a", "/b", "/c"].map(|disk| config.pool_of(Path::new(disk)).unwrap().to_string()),
+        ["fast", "default", "lab"]
+    );
+    assert_eq!(config.pooled_disks(), 2);
 }

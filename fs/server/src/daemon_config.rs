@@ -6,6 +6,7 @@ use std::path::Path;
 use cairn_daemon::config_file::apply_variables;
 use cairn_daemon::startup_checks::{check_master_plaintext, check_node_plaintext};
 use cairn_master::plan::{ChunkCounts, DRIVE_LABEL, MASTERS};
+use cairn_proto::records::Pool;
 use cairn_proto::transport::LocalAdmission;
 use cairn_report::Failure;
 use serde::de::DeserializeOwned;
@@ -23,7 +24,7 @@ const PLANNED_STOP: &str = "10m";
 const GATEWAY_PORT: u16 = 9000;
 const CONSOLE_PORT: u16 = 9001;
 /// Settings that `[master]` and `[node]` must not have, because the server derives them.
-const DERIVED_SETTINGS: [&str; 14] = [
+const DERIVED_SETTINGS: [&str; 15] = [
     "id",
     "name",
     "dir",
@@ -38,6 +39,7 @@ const DERIVED_SETTINGS: [&str; 14] = [
     "masters",
     "credentials",
     "layout",
+    "pool",
 ];
 
 /// A master's relation to its group.
@@ -104,8 +106,9 @@ pub(crate) fn master(host: &Host, disk: &Path, settings: &MasterSettings) -> Tab
     table
 }
 
-pub(crate) fn node(host: &Host, disk: &Path, number: u16, name: &str, drive: Option<u16>) -> Table {
+pub(crate) fn node(host: &Host, disk: &Path, number: u16, name: &str, drive: Option<u16>, pool: Option<Pool>) -> Table {
     let mut table = base(host, &host.config.node, Port::NodeHttp(number));
+    table.extend(pool.map(|pool| ("pool".to_owned(), pool.to_string().into())));
     set(&mut table, "name", name);
     set(&mut table, "dir", text(&disk.join(NODE_DIR)));
     set(&mut table, "listen", host.listen(Port::Node(number)).to_string());
@@ -177,7 +180,7 @@ fn examples(host: &Host) -> Result<(cairn_master::Config, cairn_node::Config), F
     let disk = &host.config.disks[0];
     let settings = MasterSettings { id: 1, name: host.name.clone(), slot: 0, group: Group::New(host.config.layout) };
     let cairn_master::ConfigFile { config: master, .. } = parse("master", master(host, disk, &settings))?;
-    Ok((master, parse("node", node(host, disk, 1, &host.name, None))?))
+    Ok((master, parse("node", node(host, disk, 1, &host.name, None, None))?))
 }
 
 /// Fails if a daemon would refuse its settings, so that the server does not restart it endlessly. Reads no file,

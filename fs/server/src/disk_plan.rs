@@ -201,7 +201,7 @@ mod tests {
     #[test]
     fn host_keeps_its_id_at_any_address_unless_its_original_runs() {
         let (paths, contents) = (["/1", "/2", "/3"], [1, 2, 3].map(disk));
-        let original = Greeting::new(&record("a"), None);
+        let original = Greeting::new(&record("a"), None, 0);
         for (name, hosts) in [("x", "x,y,z"), ("b", "a,b,c"), ("a", "c,a")] {
             let host = host(name, hosts, &paths);
             let planned = plan(&host, &contents, &[]).unwrap();
@@ -262,7 +262,7 @@ mod tests {
         let other = HostRecord { cluster: Some("y".to_owned()), ..record("a") };
         let foreign = |number| Contents::Labelled(Box::new(other.label(number)));
         assert_eq!(refused(&[foreign(1), disk(2), disk(3)], &[]), "/1");
-        assert_eq!(refused(&[disk(1), foreign(2), foreign(3)], &[Greeting::new(&record("c"), None)]), "/2");
+        assert_eq!(refused(&[disk(1), foreign(2), foreign(3)], &[Greeting::new(&record("c"), None, 0)]), "/2");
         let undecided = planned(&["/1", "/2"], &[foreign(1), disk(2)]).unwrap_err();
         assert!(matches!(undecided, ServerFailure::Hosts(_)), "a later start may reach the others: {undecided}");
     }
@@ -273,7 +273,7 @@ mod tests {
         for name in ["y", "a"] {
             let other = HostRecord { name: name.to_owned(), hosts: "a,y".parse().unwrap(), ..other.clone() };
             let foreign = |number| Contents::Labelled(Box::new(other.label(number)));
-            let peers = Vec::from_iter((name == "y").then(|| Greeting::new(&other, None)));
+            let peers = Vec::from_iter((name == "y").then(|| Greeting::new(&other, None, 0)));
             assert_eq!(refused(&[foreign(1), disk(2)], &peers), "/1");
             assert_eq!(refused(&[disk(1), foreign(2), foreign(3)], &peers), "/2");
         }

@@ -84,7 +84,7 @@ fn hosts_of_other_clusters_and_copies_are_refused() {
     let own = "version = 1\nid = 'a'\nname = 'a'\nhosts = 'a,b'\nbase_port = 1\nnode_prefix = ''\ncluster = 'x'\n\
                last_number = 0\ndisks = []";
     let own: HostRecord = toml::from_str(own).unwrap();
-    let copy = Greeting { host: "b".to_owned(), ..Greeting::new(&own, None) };
+    let copy = Greeting { host: "b".to_owned(), ..Greeting::new(&own, None, 0) };
     let member = Greeting { id: "b".to_owned(), ..copy.clone() };
     let foreign = Greeting { cluster: Some("y".to_owned()), ..member.clone() };
     assert_eq!(refusal("b", &member, &own), None);

@@ -34,12 +34,15 @@ pub(crate) struct Greeting {
     pub(crate) hosts: HostList,
     pub(crate) cluster: Option<String>,
     pub(crate) disks: u8,
+    /// The number of those that are declared for a named pool.
+    #[serde(default)]
+    pub(crate) pooled_disks: u8,
     /// The layout in the server's configuration.
     pub(crate) layout: Option<ChunkCounts>,
 }
 
 impl Greeting {
-    pub(crate) fn new(record: &HostRecord, layout: Option<ChunkCounts>) -> Self {
+    pub(crate) fn new(record: &HostRecord, layout: Option<ChunkCounts>, pooled_disks: u8) -> Self {
         let disks = record.disks.len().try_into().expect("the configuration limits the number of disks");
         Self {
             id: record.id().to_owned(),
@@ -47,6 +50,7 @@ impl Greeting {
             hosts: record.current_hosts(),
             cluster: record.cluster.clone(),
             disks,
+            pooled_disks,
             layout,
         }
     }
@@ -63,7 +67,7 @@ pub(crate) async fn serve(
     record: watch::Receiver<HostRecord>,
     greeted: Arc<Notify>,
 ) -> Result<AbortOnDropHandle<()>, ServerFailure> {
-    let (address, layout) = (host.listen(Port::Greeting), host.config.layout);
+    let (address, layout, pooled_disks) = (host.listen(Port::Greeting), host.config.layout, host.config.pooled_disks());
     let listener = TcpListener::bind(address).await.map_err(|error| {
         ServerFailure::Hosts(format!(
             "cannot listen on {address}: {error}; check whether a server is already running, or give a new cluster \
@@ -76,7 +80,7 @@ pub(crate) async fn serve(
             let (mut stream, _) = retry.accept(|| listener.accept()).await;
             greeted.notify_one();
             let sent = async {
-                let text = serde_json::to_vec(&Greeting::new(&record.borrow(), layout))?;
+                let text = serde_json::to_vec(&Greeting::new(&record.borrow(), layout, pooled_disks))?;
                 timeout(GREETING_TIMEOUT, stream.write_all(&text)).await?
             };
             if let Err(error) = sent.await {

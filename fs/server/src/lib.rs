@@ -39,6 +39,7 @@ mod members;
 mod membership;
 mod own_address;
 mod ownership;
+mod pool_flag;
 mod recovery;
 mod relay;
 mod replacement;
@@ -69,6 +70,7 @@ pub use host_list::{HostList, parse_host};
 pub use install::Installer;
 pub use joining::{Admission, base_port, lasting_addresses};
 pub use local_cluster::LocalCluster;
+pub use pool_flag::PoolFlag;
 pub use recovery::{MetadataOrigin, Recovery, recover};
 pub use replacement::replace_disk;
 

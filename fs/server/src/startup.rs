@@ -64,7 +64,7 @@ async fn attempt(
     // Compare before greeting, so that a host with a wrong list does not stop the hosts that are waiting for it.
     let Survey { mut plan, mut step, mut peers, mut errors } = survey(&host, contents).await?;
     selection.check(&plan)?;
-    let own = Greeting::new(&plan.record, host.config.layout);
+    let own = Greeting::new(&plan.record, host.config.layout, host.config.pooled_disks());
     let shared = watch::Sender::new(plan.record.clone());
     let started = Arc::default();
     *greeter = Some(greeting::serve(&host, shared.subscribe(), Arc::clone(&started)).await?);
@@ -140,7 +140,8 @@ async fn survey(host: &Host, contents: &[Contents]) -> Result<Survey, ServerFail
         // `--host` may name another machine by mistake.
         peers.extend(greeting::fetch_remote(host, &host.name).await);
     }
-    let step = decide(&Greeting::new(&plan.record, host.config.layout), former_name, &peers)?;
+    let step =
+        decide(&Greeting::new(&plan.record, host.config.layout, host.config.pooled_disks()), former_name, &peers)?;
     Ok(Survey { plan, step, peers, errors })
 }
 

@@ -174,7 +174,8 @@ impl Daemon for Node<'_> {
         let drive = self.state.drives.record(self.number, &disk.drive().await?);
         self.drive_recorded.send_replace(());
         self.state.started.notify_one();
-        let config = daemon_config::node(&self.state.host, &disk.root(), self.number, &name, drive);
+        let pool = self.state.host.config.pool_of(&disk.path);
+        let config = daemon_config::node(&self.state.host, &disk.root(), self.number, &name, drive, pool);
         Ok(disk.write_config(Self::COMMAND, config.to_string()).await?)
     }
 

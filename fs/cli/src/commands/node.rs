@@ -8,6 +8,7 @@ mod planning;
 mod rebalance;
 mod remove;
 pub(super) mod selector;
+mod set_pool;
 
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
@@ -32,6 +33,7 @@ use events::EventsArguments;
 use maintenance::{MaintenanceArguments, UndrainArguments};
 use rebalance::RebalanceArguments;
 use remove::RemoveArguments;
+use set_pool::SetPoolArguments;
 
 /// Arguments of `cairn node`.
 #[derive(Debug, Args)]
@@ -101,6 +103,8 @@ enum NodeCommand {
     Undrain(UndrainArguments),
     /// Put a node into maintenance, so that its chunks are not rebuilt while it is down
     Maintenance(MaintenanceArguments),
+    /// Drain nodes, and return them to service in another pool; `cairn node undrain` cancels that
+    SetPool(SetPoolArguments),
     /// Show, stop or start the rebalancing of chunks from fuller to emptier nodes
     Rebalance(RebalanceArguments),
     /// Permanently remove a node from the cluster; chunks still on it are lost, and it can never rejoin
@@ -124,6 +128,7 @@ impl NodeArguments {
             NodeCommand::Maintenance(maintenance) => {
                 Invocation::new(maintenance.node.subject("maintenance"), maintenance.run())
             }
+            NodeCommand::SetPool(change) => Invocation::new("node set-pool", change.run()),
             NodeCommand::Rebalance(rebalance) => Invocation::new("node rebalance", rebalance.run()),
             NodeCommand::Remove(remove) => Invocation::new(remove.node.subject("remove"), remove.run()),
         }

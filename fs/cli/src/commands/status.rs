@@ -1,5 +1,6 @@
 //! `cairn status` and `cairn ready`. The verdict and the report come from `cairn_health`.
 
+mod pools;
 mod queues;
 mod ready;
 mod report;

@@ -9,7 +9,7 @@ const GROUPS: [(&str, &[&str]); 11] = [
     ("React to changes", &["watch", "queue"]),
     ("Undo and back up", &["undo", "changes", "versions", "undelete", "revert", "snapshot", "backup"]),
     ("Keep and lock versions", &["versioning", "retain"]),
-    ("Search and manage space", &["find", "du", "quota", "recode"]),
+    ("Search and manage space", &["find", "du", "quota", "placement", "recode"]),
     ("Control access", &["invite", "security", "access-key", "client"]),
     ("Monitor", &["status", "ready", "debug"]),
     ("Check and repair", &["heal", "scrub", "fsck", "orphans"]),

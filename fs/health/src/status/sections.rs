@@ -11,6 +11,7 @@ use cairn_report::{duration, escape, id_text, node_state, plural, precise_time, 
 use serde::{Serialize, Serializer};
 
 use crate::disk::DiskLine;
+use crate::pools::pool_name;
 
 /// The account of noncurrent versions. The text omits it while it is empty, as in all clusters without versioning.
 const NONCURRENT: &str = "noncurrent";
@@ -97,10 +98,16 @@ pub struct NodeSummary {
     /// Omitted unless a server has reported the node's disk.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk: Option<DiskLine>,
+    /// Omitted in a cluster without named pools.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pool: Option<String>,
+    /// The pool that the node enters once it is drained; omitted if it stays in its own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next_pool: Option<String>,
 }
 
-impl From<&NodeInfo> for NodeSummary {
-    fn from(node: &NodeInfo) -> Self {
+impl NodeSummary {
+    pub fn new(node: &NodeInfo, has_pools: bool) -> Self {
         Self {
             name: node.name.clone(),
             id: id_text(NodeId::from_wire(&node.id)),
@@ -110,11 +117,17 @@ impl From<&NodeInfo> for NodeSummary {
             used_bytes: node.devices.iter().map(|device| device.used_bytes).sum(),
             limit_bytes: node.devices.iter().map(|device| device.limit_bytes).sum(),
             disk: DiskLine::of(node),
+            pool: has_pools.then(|| pool_name(&node.pool)),
+            next_pool: node.next_pool.as_deref().map(pool_name),
         }
     }
-}
 
-impl NodeSummary {
+    /// Returns the pool with its pending change, unless the cluster has no named pools.
+    pub fn pool_text(&self) -> Option<String> {
+        let pool = self.pool.as_ref()?;
+        Some(self.next_pool.as_ref().map_or_else(|| pool.clone(), |next| format!("{pool} -> {next}")))
+    }
+
     /// Returns the state, with a drain or maintenance that it would hide, as in `dead (draining)`.
     pub fn state_text(&self) -> String {
         let Self { state, intended, .. } = *self;

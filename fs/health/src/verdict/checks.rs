@@ -12,7 +12,7 @@ use super::drains::{drain_advice, is_leaving};
 use super::lag::lagging_master;
 use super::problem::{Problem, ProblemKind, Requirement};
 use crate::disk::with_disk;
-use crate::heal::active_and_needed_nodes;
+use crate::heal::{active_and_needed_nodes, default_nodes, default_place};
 use crate::newer_masters::newer_masters_text;
 use crate::warnings::{
     ADD_MASTER, low_disk_warnings, master_replacement, outdated_master_warnings, recovery_warnings, shortage,
@@ -21,7 +21,7 @@ use crate::warnings::{
 /// Maximum number of full nodes that a note names.
 const MAX_LISTED_FULL_NODES: usize = 8;
 /// Percentage of free space below which a cluster is nearly full. The `CairnFillsUp` alert uses the same threshold.
-const NEARLY_FULL_PERCENT: u64 = 10;
+pub(crate) const NEARLY_FULL_PERCENT: u64 = 10;
 /// Maximum number of daemon names in one message.
 const MAX_LISTED_NAMES: usize = 8;
 /// Advice for a group of fewer than three masters.
@@ -224,8 +224,9 @@ fn write_problems(status: &GetStatusResponse) -> Vec<Problem> {
 
 fn capacity_problems(status: &GetStatusResponse) -> Vec<Problem> {
     let WriteCapacity { writable, serving, minimum, chunks } = WriteCapacity::of(status);
+    let whole = default_place(status);
     let advice = match status.unwritable_nodes.as_slice() {
-        [] if status.nodes.len() < chunks => {
+        [] if default_nodes(status).count() < chunks => {
             "add nodes, or choose fewer chunks with cairn settings set --layout N+M".to_owned()
         }
         [] => "delete files or add nodes".to_owned(),
@@ -238,7 +239,7 @@ fn capacity_problems(status: &GetStatusResponse) -> Vec<Problem> {
     let versions = noncurrent_space_note(status).unwrap_or_default();
     if writable < minimum {
         let message = format!(
-            "the cluster is full: free space is left on {}, and the layout needs {minimum}; delete files or \
+            "{whole} is full: free space is left on {}, and the layout needs {minimum}; delete files or \
              add nodes{versions}{}",
             plural(writable as u64, "node"),
             history_space_note(status).unwrap_or_default()
@@ -256,13 +257,13 @@ fn capacity_problems(status: &GetStatusResponse) -> Vec<Problem> {
     let aged_history = status.history.filter(|_| status.counts_age_s.is_some() && status.limiting_domains.is_empty());
     let aged_bytes = aged_history.map_or(0, |history| history.reclaimable_bytes);
     let nearly_full = is_nearly_full(status, aged_bytes).then(|| {
-        let (free, total) = (size(status.free_bytes.saturating_sub(aged_bytes)), size(status.total_bytes));
+        let (free_bytes, total_bytes) = default_space(status);
+        let (free, total) = (size(free_bytes.saturating_sub(aged_bytes)), size(total_bytes));
         let more =
             if aged_bytes > 0 { format!(", and perhaps {} of history", size(aged_bytes)) } else { String::new() };
         let place = space_limit(status).map_or_default(|domains| format!(" to {domains}"));
-        let message = format!(
-            "the cluster is nearly full: {free} of {total} free{more}; delete files or add nodes{place}{versions}"
-        );
+        let message =
+            format!("{whole} is nearly full: {free} of {total} free{more}; delete files or add nodes{place}{versions}");
         Problem::new(ProblemKind::NearlyFull, message)
     });
     short.into_iter().chain(nearly_full).collect()
@@ -286,7 +287,13 @@ fn noncurrent_space_note(status: &GetStatusResponse) -> Option<String> {
 /// Returns whether little space is free, even without the history, once `restored_bytes` of the history are current again.
 fn is_nearly_full(status: &GetStatusResponse, restored_bytes: u64) -> bool {
     let taken_bytes = status.history.map_or(0, |history| history.reclaimable_bytes).min(restored_bytes);
-    status.free_bytes.saturating_sub(taken_bytes) < status.total_bytes / 100 * NEARLY_FULL_PERCENT
+    let (free_bytes, total_bytes) = default_space(status);
+    free_bytes.saturating_sub(taken_bytes) < total_bytes / 100 * NEARLY_FULL_PERCENT
+}
+
+/// Returns the free and the total space of the default pool.
+fn default_space(status: &GetStatusResponse) -> (u64, u64) {
+    status.pools.first().map_or((status.free_bytes, status.total_bytes), |pool| (pool.free_bytes, pool.total_bytes))
 }
 
 /// Returns whether the masters may drop even the newest versions once `restored_bytes` are current again.
@@ -535,9 +542,9 @@ impl WriteCapacity {
         let has_space = |node: &&NodeInfo| node.state() == NodeState::Active && !is_full(node, status);
         let reported = usize::try_from(status.writable_nodes).unwrap_or(usize::MAX);
         Self {
-            writable: reported.min(status.nodes.iter().filter(has_space).count()),
+            writable: reported.min(default_nodes(status).filter(has_space).count()),
             // Full nodes are not listed as unwritable.
-            serving: active.min(status.nodes.len().saturating_sub(status.unwritable_nodes.len())),
+            serving: active.min(default_nodes(status).count().saturating_sub(status.unwritable_nodes.len())),
             minimum: chunks - layout.code.saturating_sub(1) as usize,
             chunks,
         }
@@ -551,7 +558,7 @@ fn is_full(node: &NodeInfo, status: &GetStatusResponse) -> bool {
 
 /// Returns a note on the full nodes. The files survive the same failures with them, but writes survive fewer.
 pub(super) fn full_nodes_note(status: &GetStatusResponse) -> Option<String> {
-    let full = status.nodes.iter().filter(|node| node.state() == NodeState::Active && is_full(node, status));
+    let full = default_nodes(status).filter(|node| node.state() == NodeState::Active && is_full(node, status));
     let names: Vec<&str> = full.map(|node| node.name.as_str()).collect();
     let (listed, minimum) = (&names[..names.len().min(MAX_LISTED_FULL_NODES)], WriteCapacity::of(status).minimum);
     let more = if listed.len() < names.len() { " and more" } else { "" };

@@ -6,9 +6,10 @@ use cairn_report::{escape, sort_by_name};
 /// Maximum number of nodes that the printed command names. The next advice names the rest.
 const MAX_NAMED_NODES: usize = 64;
 
-/// Returns true if an operator drains `node`. A server ends the drain of a replaced node, whose name is in use again.
+/// Returns true if an operator drains `node` in order to remove it. A server ends the drain of a replaced node, whose name is in use again.
 pub(super) fn is_leaving(node: &NodeInfo, status: &GetStatusResponse) -> bool {
     node.intended_state() == NodeState::Draining
+        && node.next_pool.is_none()
         && status.nodes.iter().all(|other| other.name != node.name || other.id == node.id)
 }
 

@@ -1,6 +1,6 @@
 //! The "may fail" sentence of `cairn status`, `cairn server` and the status page.
 
-use cairn_proto::wire::{DiskTolerance, GetStatusResponse, Tolerance};
+use cairn_proto::wire::{DiskTolerance, GetStatusResponse, PoolStatus, Tolerance};
 use cairn_report::{escape, plural};
 use serde::Serialize;
 
@@ -25,6 +25,8 @@ pub struct MayFail {
     /// The number of masters that the failed disks may hold.
     masters: u32,
     notes: Vec<String>,
+    #[serde(skip)]
+    is_known: bool,
 }
 
 impl MayFail {
@@ -37,13 +39,24 @@ impl MayFail {
         if problems.iter().any(|problem| problem.kind.blocks().is_some() && !ACCOUNTED_FOR.contains(&problem.kind)) {
             return nothing("unknown until the cluster is fully redundant");
         }
+        Self { notes: notes(status, files, tolerance), ..Self::without_notes(tolerance) }
+    }
+
+    /// Returns the failures that the files of `pool` survive. They are unknown while those of the cluster are.
+    pub(crate) fn of_pool(&self, pool: &PoolStatus) -> Self {
+        let unknown = || Self { summary: "unknown".to_owned(), ..Self::default() };
+        pool.tolerance.as_ref().filter(|_| self.is_known).map_or_else(unknown, Self::without_notes)
+    }
+
+    fn without_notes(tolerance: &DiskTolerance) -> Self {
         let whole = tolerance.domains.iter().filter(|domain| domain.includes_masters);
         Self {
             summary: summary(tolerance),
             domains: whole.map(|domain| domain.label.clone()).collect(),
             disks: tolerance.disks,
             masters: tolerance.masters,
-            notes: notes(status, files, tolerance),
+            notes: Vec::new(),
+            is_known: true,
         }
     }
 
@@ -82,6 +95,12 @@ fn notes(status: &GetStatusResponse, tolerance: &Tolerance, disks: &DiskToleranc
     }
     if tolerance.exposed_files > 0 || tolerance.exposes_new_files || tolerance.exposed_versions > 0 {
         notes.push("limited by a layout that no longer fits the disks; run cairn recode --exposed".to_owned());
+    }
+    // The default pool comes first.
+    let mut pools = status.pools.iter().filter_map(|pool| Some((&pool.name, pool.tolerance.as_ref()?)));
+    if let Some((_, default)) = pools.next() {
+        let weaker = pools.filter(|(_, own)| own.disks < default.disks || own.domains.len() < default.domains.len());
+        notes.extend(weaker.map(|(name, _)| format!("limited by the pool {name}")));
     }
     for layout in &tolerance.chosen_layouts {
         notes.push(format!("limited by the layout {layout}, which was chosen explicitly"));

@@ -15,13 +15,13 @@ const GATEWAY_SOURCE: &str = include_str!("../../../../fs/s3/src/exchange.rs");
 const SEEDS: u64 = 50;
 
 /// Reasons, each with the comma-separated operations that it exempts.
-const EXEMPT: [(&str, &str); 16] = [
+const EXEMPT: [(&str, &str); 17] = [
     (
         "only reads",
         "get, cat, ls, stat, versions, changes, du, watch, status, ready, settings, snapshot list, quota list, kv get, \
          backup verify, backup list, master leader, master list, master verify, node list, node events, heal status, \
          find, scrub status, orphans list, access-key list, dev status, config check, config reference, debug bundle, \
-         completions, queue list, queue show, invite list",
+         completions, queue list, queue show, invite list, placement list",
     ),
     (
         "only reads",
@@ -37,8 +37,9 @@ const EXEMPT: [(&str, &str); 16] = [
     (
         "moves or rebuilds chunks, and changes no key; see `nodes/` and the seeded recovery test",
         "node drain, node undrain, node maintenance, node rebalance, node remove, server replace-disk, heal start, \
-         server retire, scrub start",
+         server retire, scrub start, node set-pool",
     ),
+    ("moves files between pools, and changes no key; see `pools/`", "placement set, placement remove"),
     ("changes the group of masters, and no key; see `masters/`", "master add, master remove, master transfer-leader"),
     ("needs several masters, and leads to the same recovery as `master restore`", "master recover, server recover"),
     (

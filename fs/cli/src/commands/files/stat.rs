@@ -1,14 +1,15 @@
 mod chunk_status;
 mod lock_status;
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use cairn_backup::{SpecialFile, to_hex};
 use cairn_client::{Client, ClientError, FoundBlob};
 use cairn_codec::Digest;
 use cairn_proto::ids::SegmentId;
-use cairn_proto::records::{Extent, Key, LINK_TARGET_LIMIT_BYTES};
+use cairn_proto::records::{Extent, Key, LINK_TARGET_LIMIT_BYTES, Pool};
+use cairn_proto::wire::StatusScope;
 use cairn_report::{ExitStatus, Failure, plural};
 use clap::Args;
 use serde::Serialize;
@@ -46,6 +47,9 @@ struct BlobStatus {
     layout: Option<String>,
     cell_size: Option<usize>,
     stripe_size: Option<u64>,
+    /// The pools that hold its chunks. Omitted without chunks, and in a cluster without named pools.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pools: BTreeSet<Pool>,
     mode: String,
     mtime: String,
     serial: u64,
@@ -108,6 +112,11 @@ impl StatArguments {
             let found = client.look_up(&key).await?.ok_or_else(|| ClientError::KeyNotFound { key: key.to_string() })?;
             let locks = client.lock_holders(&key).await?.into_iter().map(LockStatus::from).collect();
             let mut status = BlobStatus { locks, ..BlobStatus::of(&key, &found) };
+            if status.pools.last().is_some_and(|pool| pool.is_default())
+                && client.status_for(StatusScope::Capacity).await?.pools.is_empty()
+            {
+                status.pools.clear();
+            }
             if found.entry().attributes.is_symlink() {
                 let target = client.reader(Arc::new(found)).read(0, LINK_TARGET_LIMIT_BYTES).await?;
                 status.link_target = Some(String::from_utf8_lossy(&target).into_owned());
@@ -127,6 +136,8 @@ impl BlobStatus {
         let inline: HashSet<SegmentId> = inline.map(|segment| segment.id).collect();
         let on_nodes = found.segments().iter().filter(|segment| segment.contents.is_none());
         let chunks: Vec<Vec<ChunkStatus>> = on_nodes.map(|segment| chunks_of(found, segment)).collect();
+        let places = found.segments().iter().flat_map(|segment| &segment.chunks).filter(|chunk| chunk.cells > 0);
+        let pools = places.filter_map(|chunk| Some(found.node(chunk.place?.node)?.pool)).collect();
         let xattrs = found.user_attributes().iter().map(|(name, value)| AttributeStatus {
             name: String::from_utf8_lossy(name.as_bytes()).into_owned(),
             value: str::from_utf8(value).ok().map(str::to_owned),
@@ -141,6 +152,7 @@ impl BlobStatus {
             layout: layout.map(|layout| format!("{}+{}", layout.data(), layout.code())),
             cell_size: layout.map(cairn_codec::Layout::cell_size_bytes),
             stripe_size: layout.map(cairn_codec::Layout::stripe_size_bytes),
+            pools,
             mode: format!("{:04o}", attributes.permissions()),
             mtime: mtime(&attributes),
             serial: blob.serial,
@@ -179,6 +191,8 @@ impl BlobStatus {
             format!("Layout   {layout}"),
             format!("Extents  {}", self.extents.len()),
         ];
+        let pools: Vec<String> = self.pools.iter().map(Pool::to_string).collect();
+        lines.extend((!pools.is_empty()).then(|| format!("Pool     {}", pools.join(", "))));
         lines.extend(self.special.map(|special| format!("Type     {}", special.noun())));
         lines.extend(self.link_target.iter().map(|target| format!("Link to  {}", console::name(target))));
         lines.extend(self.xattrs.iter().map(|AttributeStatus { name, value, hex }| {
@@ -253,6 +267,7 @@ mod tests {
             layout: Some("4+2".to_owned()),
             cell_size: Some(65_536),
             stripe_size: Some(1 << 26),
+            pools: [].into(),
             mode: "0644".to_owned(),
             mtime: "t".to_owned(),
             serial: 3,

@@ -51,15 +51,18 @@ struct NodeLine {
 
 pub(super) async fn run(query: QueryArguments) -> Result<ExitStatus, Failure> {
     let nodes = query.cluster.with_client("node list", async |client| client.nodes().await).await?;
-    let lines = sort_by_name(nodes.into_iter().filter_map(NodeLine::of), |line| &line.summary.name);
+    let mut infos = nodes.iter().filter_map(|status| status.node.as_ref());
+    let has_pools = infos.any(|node| !node.pool.is_empty() || node.next_pool.is_some());
+    let lines = nodes.into_iter().filter_map(|status| NodeLine::of(status, has_pools));
+    let lines = sort_by_name(lines, |line| &line.summary.name);
     query.print(&lines, || text(&lines))
 }
 
 impl NodeLine {
-    fn of(status: NodeStatus) -> Option<Self> {
+    fn of(status: NodeStatus, has_pools: bool) -> Option<Self> {
         let node = status.node?;
         let is_draining = node.intended_state() == NodeState::Draining;
-        let mut summary = NodeSummary::from(&node);
+        let mut summary = NodeSummary::new(&node, has_pools);
         if status.drained {
             summary.state = "drained";
         }
@@ -87,7 +90,7 @@ impl NodeLine {
     /// Returns the text of the PROGRESS column: the drain progress or the end of maintenance.
     fn progress_text(&self) -> String {
         if let Some(percent) = self.drained_percent {
-            if self.summary.state == "drained" {
+            if self.summary.state == "drained" && self.summary.next_pool.is_none() {
                 return "ready to be removed".to_owned();
             }
             let left = time_left(self.eta_s);
@@ -111,7 +114,8 @@ fn text(lines: &[NodeLine]) -> String {
     let titles = ["NAME", "ID", "STATE", "ADDRESS", "USED", "LIMIT", "CHUNKS", "LOCALITY", "PROGRESS"];
     let length = short_id_length(lines);
     let disk = lines.iter().any(|line| line.summary.disk.is_some()).then_some("DISK");
-    let mut table = plain_table(&[&titles[..], disk.as_slice()].concat());
+    let pool = lines.iter().any(|line| line.summary.pool.is_some()).then_some("POOL");
+    let mut table = plain_table(&[&titles[..], pool.as_slice(), disk.as_slice()].concat());
     for line in lines {
         let cells: [Cell; 9] = [
             line.summary.name.as_str().into(),
@@ -124,7 +128,8 @@ fn text(lines: &[NodeLine]) -> String {
             line.locality.as_str().into(),
             line.plan.clone().unwrap_or_else(|| line.progress_text()).into(),
         ];
-        table.add_row(cells.into_iter().chain(line.summary.disk.as_ref().map(DiskLine::text).map(Cell::new)));
+        let cells = cells.into_iter().chain(line.summary.pool_text().map(Cell::new));
+        table.add_row(cells.chain(line.summary.disk.as_ref().map(DiskLine::text).map(Cell::new)));
         // List devices only if there are several; the node's row already describes a single device.
         for device in line.devices.iter().filter(|_| line.devices.len() + line.offline_devices.len() > 1) {
             let mut row = vec![Cell::new(format!("  {}", device.name)), Cell::new(""), Cell::new(""), Cell::new("")];
@@ -177,7 +182,7 @@ mod tests {
 
     #[test]
     fn json_fields_are_stable() {
-        let line = NodeLine::of(status("node-1", NodeState::Draining)).unwrap();
+        let line = NodeLine::of(status("node-1", NodeState::Draining), false).unwrap();
         assert_eq!(
             serde_json::to_string(&line).unwrap(),
             concat!(
@@ -197,7 +202,7 @@ mod tests {
         let mut away = status("node-2", NodeState::Maintenance);
         away.node.as_mut().unwrap().maintenance = Some(Maintenance { until_ms: 0, ..Maintenance::default() });
         let drained = NodeStatus { drained: true, ..status("node-3", NodeState::Draining) };
-        let lines = [draining, away, drained].map(|status| NodeLine::of(status).unwrap());
+        let lines = [draining, away, drained].map(|status| NodeLine::of(status, false).unwrap());
         let shown = text(&lines);
         for part in ["75 % drained, 1m 30s left", "maintenance until 1970-01-01T00:00:00Z", "to be removed"] {
             assert!(shown.contains(part), "{part} is not in {shown}");
@@ -211,7 +216,7 @@ mod tests {
         let mut several = status("node-2", NodeState::Active);
         let devices = &mut several.node.as_mut().unwrap().devices;
         devices.push(Device { name: "more".to_owned(), limit_bytes: 50, used_bytes: 3, ..Device::default() });
-        let shown = text(&[one, several].map(|status| NodeLine::of(status).unwrap()));
+        let shown = text(&[one, several].map(|status| NodeLine::of(status, false).unwrap()));
         let lines: Vec<&str> = shown.lines().collect();
         assert_eq!(lines.len(), 5, "{shown}");
         assert!(lines[2].contains("node-2") && lines[2].contains("150 B"), "{shown}");

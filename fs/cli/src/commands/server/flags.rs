@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use cairn_master::plan::ChunkCounts;
 use cairn_proto::values;
 use cairn_proto::wire::Label;
-use cairn_server::{ConfigOverrides, HostList};
+use cairn_server::{ConfigOverrides, HostList, PoolFlag};
 use clap::Args;
 
 /// The value of one `--locality`. Without an alias, clap would read the inner `Vec` as a group of values.
@@ -62,6 +62,11 @@ pub(super) struct ConfigFlags {
     #[arg(long = "master-disk", value_name = "DISK")]
     master_disks: Vec<PathBuf>,
 
+    /// Put the new disk DISK into the pool NAME; repeat for each such disk. Without DISK, all other new disks of this
+    /// host; see `cairn placement`
+    #[arg(long = "pool", value_name = "NAME[=DISK]")]
+    pools: Vec<PoolFlag>,
+
     /// The site or rack of this host (key=value, widest first); data and masters spread over them
     #[arg(long, value_name = "LABELS", value_parser = values::labels)]
     locality: Vec<Labels>,
@@ -85,6 +90,7 @@ impl From<ConfigFlags> for ConfigOverrides {
             console: flags.console,
             disk_sleep: flags.disk_sleep,
             master_disks: flags.master_disks,
+            pools: flags.pools,
             base_port: flags.base_port,
             locality: flags.locality.concat(),
         }

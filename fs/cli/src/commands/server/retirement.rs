@@ -7,16 +7,14 @@ use std::time::Duration;
 
 use cairn_client::{Client, ClientError};
 use cairn_master::DRAIN_RECODING_JOB;
-use cairn_master::plan::{ChunkCounts, ServerDisk, host_of};
-use cairn_proto::ids::NodeId;
+use cairn_master::plan::{ChunkCounts, ServerDisk};
 use cairn_proto::wire::{GetStatusResponse, MasterStatus, NodeInfo, NodeState, RetireRequest};
 use cairn_report::{ExitStatus, Failure, plural, size};
-use cairn_server::parse_host;
 use clap::Args;
 use serde::Serialize;
 use tokio::time::sleep;
 
-use crate::commands::node::selector::{SelectedNode, select_node};
+use crate::commands::node::selector::{id_of, select_hosts_or_nodes};
 use crate::connection::QueryArguments;
 use crate::output::{Progress, console};
 
@@ -68,7 +66,7 @@ impl RetireArguments {
 
     async fn retire(&self, client: &Client) -> Result<RetirementReport, Failure> {
         let status = client.status().await?;
-        let nodes = select(&self.names, &status)?;
+        let nodes = select_hosts_or_nodes(&self.names, &status)?;
         check_no_loss(&status)?;
         let request = RetireRequest {
             nodes: nodes.iter().map(|node| node.id.clone()).collect(),
@@ -111,42 +109,6 @@ impl RetirementReport {
         );
         [Some(summary), recoded, self.lower_tolerance.clone()].into_iter().flatten().collect::<Vec<_>>().join("\n")
     }
-}
-
-/// Returns the nodes that `names` refer to. Fails if one is ambiguous, as the name of a replaced disk is.
-fn select<'a>(names: &[String], status: &'a GetStatusResponse) -> Result<Vec<&'a NodeInfo>, Failure> {
-    let is_on = |name: &str, node: &NodeInfo| parse_host(name).is_ok_and(|it| it == host_of(node));
-    let known = status.nodes.iter().map(|node| Ok(SelectedNode { id: id_of(node)?, name: node.name.clone() }));
-    let (known, mut ids) = (known.collect::<Result<Vec<_>, Failure>>()?, Vec::new());
-    // Nodes keep their names when hosts exchange their addresses.
-    for name in names {
-        let prefix = format!("{name}-disk");
-        if let Some(node) = status.nodes.iter().find(|node| node.name.starts_with(&prefix) && !is_on(name, node)) {
-            return Err(refused(format!(
-                "{name} is ambiguous, because the node {} is now on the host {}; name the nodes from cairn node list",
-                node.name,
-                host_of(node)
-            )));
-        }
-        if status.nodes.iter().any(|node| is_on(name, node)) {
-            continue;
-        }
-        match select_node(name, &known) {
-            Ok(node) => ids.push(node.id.to_wire()),
-            Err(failure) if failure.exit_status() == ExitStatus::NotFound => {
-                let why = format!(
-                    "the cluster has no host or node {name:?}; unless it is already retired, see cairn node list"
-                );
-                return Err(Failure::new(ExitStatus::NotFound, why));
-            }
-            Err(failure) => return Err(failure),
-        }
-    }
-    Ok(status
-        .nodes
-        .iter()
-        .filter(|node| ids.contains(&node.id) || names.iter().any(|name| is_on(name, node)))
-        .collect())
 }
 
 fn is_among(node: &NodeInfo, nodes: &[&NodeInfo]) -> bool {
@@ -252,27 +214,8 @@ fn master_on<'a>(node: &NodeInfo, status: &'a GetStatusResponse) -> Option<&'a M
     status.masters.iter().find(|master| disk.holds(master))
 }
 
-fn id_of(node: &NodeInfo) -> Result<NodeId, Failure> {
-    let invalid = |error| Failure::new(ExitStatus::Failed, format!("the masters sent an invalid node id: {error}"));
-    NodeId::from_wire(&node.id).map_err(invalid)
-}
-
 fn refused(why: String) -> Failure {
     ClientError::NodeRefused { why }.into()
-}
-
-#[test]
-fn former_name_of_another_host_is_ambiguous() {
-    let node = |name: &str, host: &str| NodeInfo {
-        id: NodeId::generate().to_wire(),
-        name: name.to_owned(),
-        address: format!("{host}:7011"),
-        ..NodeInfo::default()
-    };
-    let status = GetStatusResponse { nodes: vec![node("a-disk1", "c"), node("b-disk1", "a")], ..Default::default() };
-    let selected = |name: &str| select(&[name.to_owned()], &status).map(|nodes| nodes[0].name.as_str());
-    assert!(selected("a").unwrap_err().to_string().contains("a-disk1 is now on the host c"));
-    assert_eq!((selected("c").unwrap(), selected("b-disk1").unwrap()), ("a-disk1", "b-disk1"));
 }
 
 #[test]

@@ -8,6 +8,7 @@ use cairn_health::{
 use cairn_proto::wire::{SettingContradiction, SiblingRight, StatusScope};
 use cairn_report::{duration, escape, plural, setting_value, size};
 
+use super::pools::{pool_table, pool_warnings};
 use super::queues::{queue_table, queue_warnings};
 use crate::connection::QueryArguments;
 use crate::invocation::Invocation;
@@ -52,7 +53,8 @@ fn status_text(status: &ClusterStatus) -> String {
     let summary = summary.chain(status.file_backups.iter().map(file_backup_text));
     let tables = [String::new(), master_table(status), String::new(), node_table(status), String::new()];
     let may_fail = format!("May fail   {}", status.may_fail.text("\n           "));
-    let lines = tables.into_iter().chain(queue_table(&status.queues)).chain([redundancy_line(status), may_fail]);
+    let lines = tables.into_iter().chain(pool_table(&status.pools)).chain(queue_table(&status.queues));
+    let lines = lines.chain([redundancy_line(status), may_fail]);
     let problems = status.health.messages().map(|line| format!("Attention: {line}"));
     let causes = status.failing_jobs.iter().filter(|line| !line.cause.is_empty());
     let problems =
@@ -61,7 +63,7 @@ fn status_text(status: &ClusterStatus) -> String {
     let drains = status.drain_advice.iter().filter(|advice| !status.health.messages().any(|it| it.contains(*advice)));
     let problems = problems.chain(drains.map(|advice| format!("Attention: {advice}"))).chain(unreachable_line(status));
     let losses = status.lost_writes.iter().map(|line| format!("Attention: {}", line.text()));
-    let problems = problems.chain(losses).chain(queue_warnings(status));
+    let problems = problems.chain(losses).chain(queue_warnings(status)).chain(pool_warnings(status));
     let problems = problems.chain(status.versioning.as_ref().and_then(|line| line.warning(console::name)));
     let problems = problems.chain(status.unfinished_versions.text());
     let tolerance = domain_lines(status).chain(status.host_limitation.clone());
@@ -158,6 +160,7 @@ fn master_table(status: &ClusterStatus) -> String {
 fn node_table(status: &ClusterStatus) -> String {
     let has_disks = status.nodes.iter().any(|node| node.summary.disk.is_some());
     let titles = ["NODE", "STATE", "ADDRESS", "VERSION", "USED", "LIMIT", "LOCALITY"].into_iter();
+    let titles = titles.chain((!status.pools.is_empty()).then_some("POOL"));
     let titles = titles.chain(status.encryption.if_used("ENCRYPTION")).chain(has_disks.then_some("DISK"));
     let mut table = plain_table(&titles.collect::<Vec<_>>());
     for NodeLine { summary: node, version, locality, encryption, .. } in &status.nodes {
@@ -170,7 +173,8 @@ fn node_table(status: &ClusterStatus) -> String {
             number(size(node.limit_bytes)),
             locality.as_str().into(),
         ];
-        let cells = cells.into_iter().chain(status.encryption.if_used((*encryption).into()));
+        let cells = cells.into_iter().chain(node.pool_text().map(Into::into));
+        let cells = cells.chain(status.encryption.if_used((*encryption).into()));
         table.add_row(cells.chain(node.disk.as_ref().map(DiskLine::text).map(Into::into)));
     }
     table.trim_fmt()

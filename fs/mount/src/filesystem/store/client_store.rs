@@ -167,7 +167,9 @@ impl BlobStore for ClientStore {
 
     async fn capacity(&self) -> Result<Capacity, ClientError> {
         let status = self.client.status_for(wire::StatusScope::Capacity).await?;
-        Ok(Capacity { total_bytes: status.total_bytes, free_bytes: status.free_bytes, keys: status.keys })
+        let prefix = &self.prefix.0;
+        let rules = if status.pools.is_empty() { Vec::new() } else { self.client.placement_rules_for(prefix).await? };
+        Ok(Capacity::of(&status, &rules, prefix))
     }
 
     async fn quotas(&self) -> Result<Vec<wire::Quota>, ClientError> {

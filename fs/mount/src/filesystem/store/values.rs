@@ -1,7 +1,8 @@
 //! The values that a store returns beside those of the client.
 
-use cairn_proto::records::{Attributes, DEFAULT_OWNER};
+use cairn_proto::records::{Attributes, DEFAULT_OWNER, Pool};
 use cairn_proto::security::Right;
+use cairn_proto::wire;
 use serde::{Deserialize, Serialize};
 
 use crate::filesystem::posix::{AttributeChange, PERMISSION_BITS, STICKY_BIT, with_mtime};
@@ -9,15 +10,31 @@ use crate::filesystem::posix::{AttributeChange, PERMISSION_BITS, STICKY_BIT, wit
 /// The rights that a commit needs if its key exists.
 pub(crate) const REPLACE_RIGHTS: &[Right] = &[Right::Write, Right::Delete];
 
-/// The cluster's capacity in logical bytes, which exclude erasure coding overhead.
+/// The capacity that a mount can use, in logical bytes, which exclude erasure coding overhead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Capacity {
-    /// The total capacity with the default layout.
+    /// The total capacity, with the layout of each pool.
     pub(crate) total_bytes: u64,
-    /// The free space with the default layout.
+    /// The free space, with the layout of each pool.
     pub(crate) free_bytes: u64,
     /// The number of keys in the cluster.
     pub(crate) keys: u64,
+}
+
+impl Capacity {
+    /// Sums the pools that the files under `prefix` can use. `rules` are those for these files, the shortest first.
+    pub(super) fn of(status: &wire::GetStatusResponse, rules: &[wire::PlacementRule], prefix: &str) -> Self {
+        let keys = status.keys;
+        if status.pools.is_empty() {
+            return Self { total_bytes: status.total_bytes, free_bytes: status.free_bytes, keys };
+        }
+        let is_confined = rules.first().is_some_and(|rule| rule.only && prefix.starts_with(&rule.prefix));
+        let named = rules.iter().map(|rule| Pool::from_wire(&rule.pool));
+        let usable: Vec<_> = named.chain((!is_confined).then_some(Ok(Pool::DEFAULT))).collect();
+        let pools = || status.pools.iter().filter(|pool| usable.contains(&Pool::from_wire(&pool.name)));
+        let sum = |bytes: fn(&wire::PoolStatus) -> u64| pools().map(bytes).fold(0, u64::saturating_add);
+        Self { total_bytes: sum(|pool| pool.total_bytes), free_bytes: sum(|pool| pool.free_bytes), keys }
+    }
 }
 
 /// A summary of the nodes that store a blob's chunks.

@@ -7,7 +7,7 @@ WITHOUT_NAMES = """
     snapshot.list snapshot.delete snapshot.lock snapshot.schedules snapshot.unschedule
     backup.verify backup.prune backup.list backup.acknowledge backup.forget
     access-key.rotate access-key.s3-secret access-key.list access-key.disable access-key.enable
-    invite.host invite.list invite.revoke
+    placement.list invite.host invite.list invite.revoke
 """.split()
 COMMANDS = {}
 
@@ -180,6 +180,15 @@ def _(form):
 def _(form):
     form.run("quota", "remove", form.directory)
     assert "No quotas" in run("quota", "list")
+
+@command("placement set")
+def _(form):
+    assert form.json("placement", "set", form.directory, "--pool", "default")[0]["rules"][0]["prefix"] == f"{form.key}/"
+
+@command("placement remove")
+def _(form):
+    form.run("placement", "remove", form.directory)
+    assert form.key not in run("placement", "list")
 
 @command("snapshot create")
 def _(form):
