@@ -22,6 +22,7 @@ pub(crate) mod ledger;
 pub(crate) mod lineage;
 pub(crate) mod locks;
 pub(crate) mod long_scan;
+pub(crate) mod moves;
 pub(crate) mod objects;
 pub(crate) mod overwrite;
 pub(crate) mod pending_rename;

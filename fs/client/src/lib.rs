@@ -78,7 +78,7 @@ pub use options::ClientOptions;
 pub use reading::BlobHold;
 pub use reading::{BlobReader, ChunkState, FoundBlob, VerifiedRows};
 pub use write_path::WritePath;
-pub use writing::{BlobWriter, Part, Recoded, SegmentWriter};
+pub use writing::{BlobWriter, Part, RecodeGoal, Recoded, SegmentWriter};
 
 // Only for the other crates of `cairn-fs`.
 #[doc(hidden)]

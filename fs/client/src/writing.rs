@@ -14,7 +14,7 @@ mod unsealed_segment;
 
 pub use blob_writer::{BlobWriter, OffsetDigests};
 pub use compose::{Composition, Part};
-pub use recode::Recoded;
+pub use recode::{RecodeGoal, Recoded};
 pub use segment_chain::SegmentChain;
 pub use segment_writer::SegmentWriter;
 pub use supply::SupplyWriter;

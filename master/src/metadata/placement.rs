@@ -1,6 +1,8 @@
 //! Requests that set and list placement rules.
 
 #[cfg(test)]
+mod move_tests;
+#[cfg(test)]
 mod tests;
 
 use std::collections::BTreeSet;
@@ -10,6 +12,7 @@ use cairn_proto::records::{Key, PLACEMENT_RULES_LIMIT, Pool, UploadKey};
 use cairn_proto::{Refusal, wire};
 
 use crate::cluster::context::Context;
+use crate::metadata::queues::request_search;
 use crate::state::failure::Failure;
 use crate::state::format::plan_use;
 use crate::state::key_rules::KeyRules;
@@ -126,5 +129,5 @@ fn plan_set(session: &mut StoreSession, prefix: &str, rule: Option<&Rule>) -> Re
     let length = |rule: &Rule| u32::try_from(rule.prefix.len()).expect("a prefix is as short as a key");
     let placement_lengths = rules.iter().map(length).collect::<BTreeSet<_>>().into_iter().collect();
     KeyRules { placement_lengths, has_borders: rules.iter().any(|rule| rule.is_only), ..key_rules }.write(session);
-    Ok(())
+    Ok(request_search(session, prefix)?)
 }

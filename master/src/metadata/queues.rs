@@ -5,8 +5,12 @@ mod definitions;
 mod job;
 mod manager;
 mod results;
+mod search;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use claims::{ClaimTable, WRITTEN_POSITIONS_LIMIT};
 pub(crate) use definitions::plan_notification_setting;
 pub(crate) use manager::QueueManager;
+pub(crate) use results::plan_finish;
+pub(crate) use search::{request_search, searched_prefixes};

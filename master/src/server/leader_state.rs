@@ -35,7 +35,7 @@ use crate::maintenance::adoption::Adoption;
 use crate::maintenance::countdown::Countdown;
 use crate::maintenance::fsck::FsckRunner;
 use crate::maintenance::jobs::{BuildTarget, Builder, GarbageCollection, Rebalancing, Repair, RepairSettings};
-use crate::maintenance::recoding::{RecodeRequests, Recoder};
+use crate::maintenance::recoding::{Misplaced, MoveProblems, RecodeRequests, Recoder};
 use crate::maintenance::snapshot_retention::SnapshotRetention;
 use crate::maintenance::supply::Supplies;
 use crate::metadata::access::{AccessKeys, Invitations, own_prefixes, rights};
@@ -144,6 +144,7 @@ pub(crate) struct LeaderState {
     pub fsck_runner: Arc<FsckRunner>,
     pub rebalancing: Arc<Rebalancing>,
     recoder: Arc<Recoder>,
+    move_problems: Arc<MoveProblems>,
     pub recode_requests: RecodeRequests,
     collection_countdown: Arc<Countdown>,
     file_numbers: Arc<FileNumbers>,
@@ -198,6 +199,7 @@ impl LeaderState {
             rebalancing: Arc::new(Rebalancing::new(context.clone(), Arc::clone(&repair))),
             recode_requests: RecodeRequests::new(Arc::clone(&recoder)),
             recoder,
+            move_problems: Arc::default(),
             administration: Arc::new(NodeAdministration::new(
                 context.clone(),
                 Arc::clone(&sessions),
@@ -403,6 +405,12 @@ impl LeaderState {
         self.reservations.forget(session);
         self.locks.forget(session);
         self.queues.forget(session);
+    }
+
+    /// Returns the data that has yet to move to its pool.
+    pub(crate) async fn misplaced(&self) -> Result<Misplaced, Failure> {
+        let (nodes, problems) = (Arc::clone(&self.nodes), Arc::clone(&self.move_problems));
+        self.context.ledger.scan(0, move |state| Ok(Misplaced::read(*state, &nodes, &problems)?)).await
     }
 
     /// Opens a transaction.

@@ -31,6 +31,9 @@ pub(crate) struct KeyRules {
     /// The distinct lengths of the placement rules' prefixes, in ascending order.
     #[prost(uint32, repeated, tag = "6")]
     pub placement_lengths: Vec<u32>,
+    /// Whether blobs outside their pools are queued: from the first placement rule until the search after the last.
+    #[prost(bool, tag = "7")]
+    pub queues_moves: bool,
     /// Whether any placement rule has `only`.
     #[prost(bool, tag = "8")]
     pub has_borders: bool,

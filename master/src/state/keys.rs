@@ -116,12 +116,17 @@ pub(crate) const QUEUED_FILES: &[u8] = b"queued/";
 pub(crate) const QUEUE_POSITIONS: &[u8] = b"queue-position/";
 /// `queue-count/<queue><counter>`: a counter of a queue's files.
 pub(crate) const QUEUE_COUNTERS: &[u8] = b"queue-count/";
-/// The common prefix of the next two.
+/// The common prefixes of the positions and the counters of the internal queues.
+pub(crate) const MOVE_POSITIONS: &[u8] = b"queue-position/\xff";
+pub(crate) const MOVE_COUNTERS: &[u8] = b"queue-count/\xff";
+/// The common prefix of the next three.
 pub(crate) const QUEUE_JOBS: &[u8] = b"job/queue/";
 /// `job/queue/erase/<queue>`: a marker that the records of a deleted queue must be deleted.
 pub(crate) const DELETED_QUEUES: &[u8] = b"job/queue/erase/";
 /// `job/queue/fill/<queue><marker>`: the progress of adding the existing files to a queue; for a webhook, of a bucket.
 pub(crate) const FILLING_QUEUES: &[u8] = b"job/queue/fill/";
+/// `job/queue/search/<prefix>`: the progress of finding the misplaced blobs after a change of a placement rule.
+pub(crate) const MOVE_SEARCHES: &[u8] = b"job/queue/search/";
 
 /// `key-rules`: whether changes of keys are recorded in the history, and which quotas and rules may cover them.
 pub const KEY_RULES: &[u8] = b"key-rules";

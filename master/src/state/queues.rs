@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use cairn_proto::records::saturated;
 use cairn_proto::wire::{self, QueueEvent};
 
 use crate::state::failure::{DamagedRecord, StateError};
@@ -19,7 +20,7 @@ pub(crate) const NEVER: u64 = u64::MAX;
 pub(crate) const REMOVALS_LIMIT: u64 = if cfg!(test) { 8 } else { 1_000_000 };
 
 /// Identifies the records of a queue. It is never reused, so a new queue can have the name of one that is being erased.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct QueueId(pub u64);
 
 /// A stored queue. Every command that writes one also writes the key rules.
@@ -51,6 +52,28 @@ pub(crate) struct FileRecord {
     pub due_ms: u64,
     #[prost(message, required, tag = "2")]
     pub file: wire::QueuedFile,
+    /// Present in an internal queue, where the file's key is the id of a blob.
+    #[prost(message, optional, tag = "3")]
+    pub moving: Option<MoveRecord>,
+}
+
+/// A blob in an internal queue.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(crate) struct MoveRecord {
+    /// The queue that has its position, and counts it.
+    #[prost(fixed64, tag = "1")]
+    pub queue: u64,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    /// Whether a rule with `only` has queued it.
+    #[prost(bool, tag = "3")]
+    pub is_only: bool,
+}
+
+impl MoveRecord {
+    pub(crate) const fn queue(&self) -> QueueId {
+        QueueId(self.queue)
+    }
 }
 
 /// A counter of a queue. Commands add to it without reading it.
@@ -61,6 +84,12 @@ pub(crate) enum QueueCounter {
     /// The waiting and failed files that are removals.
     Removals = 2,
     Dropped = 3,
+    /// Only internal queues have the remaining counters. This is the size of the waiting and failed blobs.
+    Bytes = 4,
+    /// The waiting blobs whose last move has failed.
+    Retried = 5,
+    MovedFiles = 6,
+    MovedBytes = 7,
 }
 
 /// The parts of a position.
@@ -91,6 +120,9 @@ impl<'a> Position<'a> {
 }
 
 impl QueueId {
+    /// The lowest id of an internal queue. The records of all their files are stored under it.
+    pub(crate) const INTERNAL: Self = Self(0xff << 56);
+
     /// Returns the store key, or the common prefix, of the queue's records in `table`.
     pub(crate) fn under(self, table: &[u8]) -> Bytes {
         [table, &self.0.to_be_bytes()].concat().into()
@@ -102,10 +134,12 @@ impl QueueId {
     }
 
     fn file(self, key: &str, version_id: u64) -> Bytes {
-        [&self.under(keys::QUEUED_FILES), key.as_bytes(), &[0], &version_id.to_be_bytes()].concat().into()
+        [&self.min(Self::INTERNAL).under(keys::QUEUED_FILES), key.as_bytes(), &[0], &version_id.to_be_bytes()]
+            .concat()
+            .into()
     }
 
-    fn counter(self, counter: QueueCounter) -> Bytes {
+    pub(crate) fn counter(self, counter: QueueCounter) -> Bytes {
         [&self.under(keys::QUEUE_COUNTERS)[..], &[counter as u8]].concat().into()
     }
 }
@@ -139,10 +173,10 @@ impl State<'_> {
         version_id: u64,
     ) -> Result<Option<FileRecord>, StateError> {
         let Some(found) = self.message::<FileRecord>(&queue.file(key, version_id))? else { return Ok(None) };
-        let FileRecord { due_ms, file } = found.record;
+        let FileRecord { due_ms, file, moving } = found.record;
         let index = if file.index == 0 { found.version } else { file.index };
         let file = wire::QueuedFile { key: key.to_owned(), version_id, index, revision: found.version, ..file };
-        Ok(Some(FileRecord { due_ms, file }))
+        Ok(Some(FileRecord { due_ms, file, moving }))
     }
 
     /// Returns the file at a position that this view has.
@@ -195,6 +229,10 @@ impl QueueEdit {
         if record.file.event() != QueueEvent::Created {
             self.add(queue, QueueCounter::Removals, amount);
         }
+        if let Some(moving) = record.moving {
+            self.add(queue, QueueCounter::Bytes, amount * saturated(moving.bytes));
+            self.add(queue, QueueCounter::Retried, if record.file.failures > 0 { amount } else { 0 });
+        }
     }
 
     /// Writes the changes of the counters.
@@ -209,10 +247,10 @@ impl FileRecord {
     /// Returns the record of a new change. A file whose writer was killed has failed from the start.
     pub(crate) fn of_change(file: wire::QueuedFile, due_ms: u64, killed_by_signal: u32) -> Self {
         if killed_by_signal == 0 {
-            return Self { due_ms, file };
+            return Self { due_ms, file, moving: None };
         }
         let error = format!("its writer was killed by signal {killed_by_signal}, so the file may be incomplete");
-        Self { due_ms: NEVER, file: wire::QueuedFile { error, ..file } }
+        Self { due_ms: NEVER, file: wire::QueuedFile { error, ..file }, moving: None }
     }
 
     fn position(&self, queue: QueueId) -> Bytes {

@@ -1,8 +1,8 @@
-//! Changes the layout of stored data. The cluster does the work.
+//! Changes the layout or the pool of stored data. The cluster does the work.
 
 use cairn_codec::Layout;
 use cairn_proto::ids::{BlobId, CommandId};
-use cairn_proto::records::{Key, wire_layout};
+use cairn_proto::records::{Key, Pool, wire_layout};
 use cairn_proto::wire::recode_request::Target;
 use cairn_proto::wire::recoding_client::RecodingClient;
 use cairn_proto::wire::{self, RecodeOutcome};
@@ -24,15 +24,37 @@ pub enum Recoded {
     Unchanged,
 }
 
+/// The wanted layout and pool of recoded data.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy)]
+pub struct RecodeGoal {
+    pub layout: Layout,
+    /// If true, data in a named pool gets that pool's layout instead.
+    pub prefers_pool_layout: bool,
+    /// If `None`, the data stays in its pool. Masters of 0.7.0 ignore it.
+    pub pool: Option<Pool>,
+}
+
 impl Client {
     /// Has the cluster rewrite the file under `key` in `layout`, and calls `progress` with the length of each piece
     /// that is done. The client's bandwidth limit applies to what the nodes read.
     ///
-    /// The file keeps its number, attributes, version id and lock. A writer that has it open can still commit, which
-    /// returns the file to its old layout. Fails with [`ClientError::KeyChanged`] if the file was written meanwhile,
-    /// and with [`ClientError::Refused`] if it is locked and would survive fewer failures.
+    /// The file keeps its number, attributes, version id, lock and pool. A writer that has it open can still commit,
+    /// which returns the file to its old layout. Fails with [`ClientError::KeyChanged`] if the file was written
+    /// meanwhile, and with [`ClientError::Refused`] if it is locked and would survive fewer failures.
     pub async fn recode(&self, key: &Key, layout: Layout, progress: impl FnMut(u64)) -> Result<Recoded, ClientError> {
-        let recoded = self.recode_on_nodes(Target::Key(key.to_string()), layout, progress).await;
+        self.recode_key(key, RecodeGoal { layout, prefers_pool_layout: false, pool: None }, progress).await
+    }
+
+    /// Like [`Self::recode`], but can also move the file to another pool.
+    #[doc(hidden)]
+    pub async fn recode_key(
+        &self,
+        key: &Key,
+        goal: RecodeGoal,
+        progress: impl FnMut(u64),
+    ) -> Result<Recoded, ClientError> {
+        let recoded = self.recode_on_nodes(Target::Key(key.to_string()), goal, progress).await;
         self.connection.key_cache.invalidate(key);
         recoded
     }
@@ -42,10 +64,10 @@ impl Client {
     pub async fn recode_blob(
         &self,
         blob: BlobId,
-        layout: Layout,
+        goal: RecodeGoal,
         progress: impl FnMut(u64),
     ) -> Result<Recoded, ClientError> {
-        self.recode_on_nodes(Target::Blob(blob.to_wire()), layout, progress).await
+        self.recode_on_nodes(Target::Blob(blob.to_wire()), goal, progress).await
     }
 
     /// Lists a page of the blobs that only object versions, snapshots or the history keep.
@@ -64,15 +86,16 @@ impl Client {
     async fn recode_on_nodes(
         &self,
         target: Target,
-        layout: Layout,
+        goal: RecodeGoal,
         mut progress: impl FnMut(u64),
     ) -> Result<Recoded, ClientError> {
         let request = wire::RecodeRequest {
             id: CommandId::generate().to_wire(),
             target: Some(target),
-            layout: Some(wire_layout(&layout)),
+            layout: Some(wire_layout(&goal.layout)),
+            prefers_pool_layout: goal.prefers_pool_layout,
+            pool: goal.pool.map_or_default(String::from),
             bytes_per_second: self.connection.options.bandwidth.as_ref().map_or(0, |limit| limit.bytes_per_second()),
-            ..wire::RecodeRequest::default()
         };
         let mut reported = 0;
         loop {

@@ -4,7 +4,7 @@ use cairn_codec::Layout;
 use cairn_proto::records::{Chunk, Segment};
 use cairn_proto::{Refusal, RefusalCause};
 
-use crate::cluster::scheduler::Remaining;
+use crate::cluster::scheduler::{Candidate, Remaining, choose};
 use crate::state::State;
 use crate::state::failure::{Failure, StateError};
 use crate::state::host::{Locality, locality_of};
@@ -63,12 +63,25 @@ impl Floor {
         Err(self.refusal(&format!("choose a layout with at least {} code chunks", self.code)))
     }
 
+    /// Returns whether the best placement of `size_bytes` in `layout` on `nodes` reaches the floor.
+    pub(super) fn is_met_on(&self, nodes: &[Candidate], layout: &Layout, size_bytes: u64) -> bool {
+        let row_bytes = size_bytes.min(layout.row_size_bytes() as u64);
+        let stored = (0..layout.chunks()).filter(|chunk| layout.chunk_size(row_bytes, *chunk).length_bytes > 0).count();
+        let chosen = choose(&[], &nodes.iter().collect::<Vec<_>>(), stored, layout.code());
+        let mut holders: Vec<Locality> = chosen.into_iter().map(|node| node.locality.clone()).collect();
+        holders.sort_unstable();
+        self.check_layout(layout).is_ok() && !self.is_crowded(&holders, layout.code())
+    }
+
+    fn is_crowded(&self, holders: &[Locality], code: usize) -> bool {
+        !holders.is_empty()
+            && self.tolerances.iter().enumerate().any(|(level, own)| tolerance(holders, code, level) < *own)
+    }
+
     /// Fails if a segment of the new blob lacks a chunk, or can lose fewer failure domains than the floor.
     pub(super) fn check_segment(&self, state: State<'_>, segment: &Segment) -> Result<(), Failure> {
         let (holders, code) = (holders_of(state, segment)?, segment.layout.code as usize);
-        let is_crowded = !holders.is_empty()
-            && self.tolerances.iter().enumerate().any(|(level, own)| tolerance(&holders, code, level) < *own);
-        if is_crowded || segment.chunks.iter().any(Chunk::is_hole) {
+        if self.is_crowded(&holders, code) || segment.chunks.iter().any(Chunk::is_hole) {
             return Err(self
                 .refusal("start the stopped nodes, add space, or choose a layout with fewer chunks")
                 .into());

@@ -13,8 +13,8 @@ use cairn_proto::wire::NodeState;
 use futures_util::{StreamExt, stream};
 use tonic::async_trait;
 
-use super::old_blob::Origin;
-use super::recoder::{Order, Recoder};
+use super::recoder::Recoder;
+use super::target::{Order, Origin};
 use crate::cluster::context::Context;
 use crate::cluster::nodes::Member;
 use crate::cluster::scheduler::{Conversion, RemainingPools};
@@ -61,7 +61,8 @@ impl DrainRecoding {
             let Some((blobs, next)) = read.await? else { return outcome };
             let bytes_per_second = self.bytes_per_second.div_ceil(CONCURRENT_BLOBS.into());
             let recode = |(id, (key, conversion)): (BlobId, (Key, Conversion))| async move {
-                let order = Order { layout: conversion.layout, origin: Origin::Drain, bytes_per_second };
+                let (pool, layout) = (Some(conversion.pool), conversion.layout);
+                let order = Order { pool, layout, prefers_pool_layout: false, origin: Origin::Drain, bytes_per_second };
                 self.recoder.recode(id, &order, &AtomicU64::new(0)).await.map_err(|error| naming(&key, error))
             };
             let recodings: Vec<_> = blobs.into_iter().map(recode).collect();

@@ -3,11 +3,16 @@
 use bytes::Bytes;
 use cairn_codec::{Digest, Layout};
 use cairn_proto::ids::{BlobId, SegmentId};
-use cairn_proto::records::{Extent, ExtentPage, InlineData, Precondition, Segment, UserAttributes, checked_layout};
-use cairn_proto::wire;
+use cairn_proto::records::{
+    Extent, ExtentPage, InlineData, Pool, Precondition, Segment, UserAttributes, checked_layout,
+};
+use cairn_proto::{Refusal, wire};
 
 use super::floor::{Floor, Protection};
 use super::plan::with_offsets;
+use super::target::{Order, Origin, Target};
+use crate::cluster::context::Context;
+use crate::cluster::nodes::Nodes;
 use crate::cluster::scheduler::Remaining;
 use crate::metadata::access::check_manages_versions;
 use crate::metadata::blobs::{Holders, recoding_sources};
@@ -16,16 +21,6 @@ use crate::state::failure::{Failure, StateError};
 use crate::state::objects::with_stored_etag;
 use crate::state::recoding::AcceptedDrains;
 use crate::state::{State, damaged, keys};
-
-/// The cause of a recoding.
-#[derive(Debug, Clone)]
-pub(crate) enum Origin {
-    Administrator,
-    /// The holder of an access key with these rights. It is bound by quotas, and cannot weaken any snapshot.
-    AccessKey(wire::Rights),
-    /// A drain. It weakens only unlocked data, and only if an administrator has accepted that.
-    Drain,
-}
 
 /// A retained blob with data.
 pub(super) struct OldBlob {
@@ -36,30 +31,49 @@ pub(super) struct OldBlob {
     /// Each extent with its offset.
     pub extents: Vec<(u64, Extent)>,
     pub segments: Vec<SegmentId>,
-    /// The contents, if they are in one segment record.
+    /// The contents, if they are in one segment record and may stay there.
     pub inline: Option<InlineData>,
+    pub target: Target,
 }
 
 impl OldBlob {
-    /// Returns `None` if the blob is not retained, has no data, or has the numbers of chunks of `wanted`.
-    pub(super) fn read(state: State<'_>, id: BlobId, wanted: &Layout) -> Result<Option<Self>, Failure> {
+    /// Returns `None` if the blob is not retained, has no data, or has the pool and the numbers of chunks that `order` wants.
+    pub(super) fn read(
+        state: State<'_>,
+        context: &Context,
+        id: BlobId,
+        order: &Order,
+    ) -> Result<Option<Self>, Failure> {
         let Some(found) = state.blob(id)?.filter(|found| found.record.is_retained()) else { return Ok(None) };
         let extents = found.record.extents(&state)?;
         let segments = Extent::segments_of(&extents);
         let Some(first) = segments.first().map(|id| recorded(state, *id)).transpose()? else { return Ok(None) };
         let layout = checked_layout(&first.layout)?;
-        if (layout.data(), layout.code()) == (wanted.data(), wanted.code()) {
+        let pool_of = |id: &SegmentId| state.pool_of(&recorded(state, *id)?);
+        let pools: Vec<Option<Pool>> = segments.iter().map(pool_of).collect::<Result<_, _>>()?;
+        let (own, is_for_rule) =
+            (pools.iter().find_map(|pool| *pool).unwrap_or_default(), matches!(order.origin, Origin::Rule));
+        let has_layout =
+            |target: &Target| (layout.data(), layout.code()) == (target.layout.data(), target.layout.code());
+        // The search for the holders is slow if a key has many versions.
+        if !is_for_rule && order.pool.is_none() && has_layout(&order.target(&context.nodes, own, None)?) {
+            return Ok(None);
+        }
+        let Some(holders) = Holders::find(state, id)? else { return Ok(None) };
+        let destination = holders.destination(state, &context.clock.read(&state)?)?;
+        let target = order.target(&context.nodes, own, destination)?;
+        let is_in_pool = pools.iter().all(|pool| pool.map_or(target.allows_inline, |pool| pool == target.pool));
+        if is_in_pool && (is_for_rule || has_layout(&target)) || is_for_rule && destination.is_none() {
             return Ok(None);
         }
         let inline = match (&extents[..], first.contents) {
-            ([Extent { first_row: 0, length_bytes, .. }], Some(contents)) => {
+            ([Extent { first_row: 0, length_bytes, .. }], Some(contents)) if target.allows_inline => {
                 let length = usize::try_from(*length_bytes).unwrap_or(usize::MAX).min(contents.bytes().len());
                 InlineData::new(contents.bytes().slice(..length))
             }
             _ => None,
         };
         let extents = with_offsets(&extents);
-        let Some(holders) = Holders::find(state, id)? else { return Ok(None) };
         let user_attributes = holders.current.as_ref().map(|(key, _)| state.user_attributes(key)).transpose()?;
         Ok(Some(Self {
             holders,
@@ -68,6 +82,7 @@ impl OldBlob {
             extents,
             segments,
             inline,
+            target,
         }))
     }
 
@@ -77,16 +92,20 @@ impl OldBlob {
         (own.serial, own.digest) == (found.serial, found.digest)
     }
 
-    /// Fails unless `origin` may recode the blob, which has `holders` by now. Returns the redundancy that must remain.
-    /// `target` has the new layout, and the nodes that are meant to stay.
+    /// Fails unless `order` may recode the blob, which has `holders` by now. Returns the redundancy that must remain.
     pub(super) fn check(
         &self,
         state: State<'_>,
         holders: &Holders,
-        origin: &Origin,
-        target: Remaining,
+        order: &Order,
+        nodes: &Nodes,
         now: &ClusterTime,
     ) -> Result<Floor, Failure> {
+        let (origin, Target { pool, layout, .. }) = (&order.origin, self.target);
+        if order.pool_for(pool, holders.destination(state, now)?)? != pool {
+            return Err(Refusal::KeyChanged { key: holders.record.last_key().to_string() }.into());
+        }
+        let target = Remaining::new(nodes.staying_in(pool, &[]), layout);
         if let Origin::AccessKey(rights) = origin {
             let current = holders.current.iter().map(|(key, _)| key);
             for key in current.chain(holders.objects.iter().map(|version| &version.key)) {
@@ -100,7 +119,7 @@ impl OldBlob {
             Origin::Drain if !AcceptedDrains::read(state)?.allow(target.layout()) || is_protected()? => {
                 Protection::Drain
             }
-            Origin::Administrator | Origin::AccessKey(_) if is_protected()? => Protection::Lock,
+            Origin::Administrator | Origin::AccessKey(_) | Origin::Rule if is_protected()? => Protection::Lock,
             _ => Protection::Unprotected(target),
         };
         let mut floor = Floor::new(self.layout.code(), protection);

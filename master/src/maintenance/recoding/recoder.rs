@@ -6,27 +6,31 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use cairn_codec::{Digest, Layout};
 use cairn_proto::Refusal;
 use cairn_proto::ids::{BlobId, NodeId, SegmentId};
-use cairn_proto::records::{Extent, PAGED_EXTENTS_LIMIT, Segment, wire_layout};
+use cairn_proto::records::{Extent, PAGED_EXTENTS_LIMIT, Pool, Segment, wire_layout};
 use cairn_proto::wire::{self, NodeState};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::claims::Claims;
-use super::old_blob::{OldBlob, Origin, recorded};
+use super::old_blob::{OldBlob, recorded};
 use super::plan::{PartLimits, RecodingPlan};
 use super::sharing::{Sharing, is_intact};
+use super::target::{Order, Origin};
 use super::transfer::{NO_TRANSACTION, Transfer};
 use crate::clock::WallClock;
 use crate::cluster::context::Context;
-use crate::cluster::scheduler::{Remaining, Score};
+use crate::cluster::scheduler::Score;
 use crate::metadata::blobs::{CommitContext, CommitPermissions, CommitRequest, Holders, KeyChanges, plan_recoded_blob};
-use crate::state::failure::Failure;
+use crate::state::cluster_clock::ClusterTime;
+use crate::state::failure::{Failure, StateError};
+use crate::state::key_rules::KeyRules;
 use crate::state::ledger::stopping;
+use crate::state::moves::{MoveEdit, WITHOUT_RULE};
 use crate::state::recoding::{Donor, DonorIdentity};
 use crate::state::{State, encode, keys};
 use crate::store::StoreSession;
 
-/// Maximum number of blobs that administrators recode at once, and that access keys do. Drains have their own limit.
+/// Maximum number of blobs that administrators recode at once, and that access keys do. Jobs have their own limits.
 const CONCURRENT_BLOBS: usize = 8;
 /// Maximum number of attempts for a blob, if nodes fail or shared data is collected.
 const ATTEMPTS: usize = 3;
@@ -38,15 +42,6 @@ const SOURCE_CHUNKS_LIMIT: usize = 8192;
 /// Maximum number of donors that one command records.
 const DONORS_PER_COMMAND: usize = 256;
 
-/// The new layout of a blob, and the conditions of its recoding.
-#[derive(Debug, Clone)]
-pub(super) struct Order {
-    pub layout: Layout,
-    pub origin: Origin,
-    /// Limit on the rate at which the nodes read, or 0.
-    pub bytes_per_second: u64,
-}
-
 /// The result of a recoding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Outcome {
@@ -54,11 +49,11 @@ pub(super) enum Outcome {
     Current,
     /// The blob was replaced while only versions pointed at it.
     Former,
-    /// The blob has the layout, has no data, or is not retained.
+    /// The blob has the pool and the layout, has no data, or is not retained.
     Unchanged,
 }
 
-/// Recodes blobs for requests and drains.
+/// Recodes blobs for requests, drains and placement rules.
 pub(crate) struct Recoder {
     pub(super) context: Context,
     score: Score,
@@ -95,29 +90,28 @@ impl Recoder {
         worked_bytes: &AtomicU64,
         failed: &Mutex<Vec<NodeId>>,
     ) -> Result<Outcome, Failure> {
-        let (context, layout) = (&self.context, order.layout);
-        let Some(old) = context.ledger.scan(0, move |state| OldBlob::read(*state, id, &layout)).await? else {
+        let (context, shared, wanted) = (&self.context, self.context.clone(), order.clone());
+        let Some(old) = context.ledger.scan(0, move |state| OldBlob::read(*state, &shared, id, &wanted)).await? else {
             return Ok(Outcome::Unchanged);
         };
         let _slot = match order.origin {
             Origin::Administrator => Some(self.administrator_slots.acquire().await.map_err(|_| stopping())?),
             Origin::AccessKey(_) => Some(self.access_key_slots.acquire().await.map_err(|_| stopping())?),
-            Origin::Drain => None,
+            Origin::Drain | Origin::Rule => None,
         };
         // Blobs that share a segment take turns, so that the later ones find a donor.
         let _old_segments = self.claims.acquire(old.segments.clone()).await;
         context.nodes.wait_for_first_round().await;
-        let (old, origin, shared) = (Arc::new(old), order.origin.clone(), context.clone());
+        let (layout, old, wanted, shared) = (old.target.layout, Arc::new(old), order.clone(), context.clone());
         let reader = Arc::clone(&old);
         let prepare = move |state: &State<'_>| {
             check_no_recovery(&shared, *state)?;
             if !state.blob(id)?.is_some_and(|found| found.record.is_retained()) {
                 return Ok(None);
             }
-            let target = Remaining::new(shared.nodes.staying(&[]), layout);
-            let floor = reader.check(*state, &reader.holders, &origin, target, &shared.clock.read(state)?)?;
+            let floor = reader.check(*state, &reader.holders, &wanted, &shared.nodes, &shared.clock.read(state)?)?;
             floor.check_layout(&layout)?;
-            Ok(Some((floor, Sharing::find(*state, &shared.nodes, &reader, &layout)?)))
+            Ok(Some((floor, Sharing::find(*state, &shared.nodes, &reader)?)))
         };
         let Some((floor, sharing)) = context.ledger.scan(0, prepare).await? else { return Ok(Outcome::Unchanged) };
         if let Some(contents) = old.inline.clone() {
@@ -131,6 +125,9 @@ impl Recoder {
         let _new_segments = self.claims.acquire(plan.parts.iter().map(|part| part.segment).collect()).await;
         let (score, bytes_per_second) = (self.score, order.bytes_per_second);
         let transfer = Transfer { context, old: &old, layout, score, bytes_per_second, worked_bytes, failed };
+        if matches!(order.origin, Origin::Rule) {
+            transfer.check_space(&plan.parts)?;
+        }
         let can_be_rewritten = !floor.is_protected() && old.holders.current.is_some();
         let (digest, measured) = transfer.measure(&plan.parts, can_be_rewritten).await?;
         let (commit, mut sealed) = (old.commit(&plan.extents, digest), Vec::new());
@@ -159,7 +156,7 @@ impl Recoder {
         serial: u64,
     ) -> Result<Outcome, Failure> {
         let mut request = CommitRequest::try_from(commit)?;
-        request.also_sealed = sealed.iter().map(|segment| (segment.clone(), order.layout)).collect();
+        request.also_sealed = sealed.iter().map(|segment| (segment.clone(), old.target.layout)).collect();
         let (request, order, context) = (Arc::new(request), order.clone(), self.context.clone());
         let commit_context = CommitContext {
             client: NO_TRANSACTION.session,
@@ -179,9 +176,8 @@ impl Recoder {
                 return Err(Refusal::KeyChanged { key: request.key.to_string() }.into());
             }
             let now = context.clock.read(&State(session.view()))?;
-            let target = Remaining::new(context.nodes.staying(&[]), order.layout);
-            let floor = old.check(State(session), &holders, &order.origin, target, &now)?;
-            plan_unstaging(session, &request)?;
+            let floor = old.check(State(session), &holders, &order, &context.nodes, &now)?;
+            plan_unstaging(session, &request, old.target.pool)?;
             for id in request.segments() {
                 // Only the shared segments have a record yet.
                 if State(session).segment(id)?.is_some_and(|found| !is_intact(&context.nodes, &found.record)) {
@@ -194,7 +190,8 @@ impl Recoder {
                 }
                 plan_recoded_blob(session, &holders, &request, &commit_context, key_changes)
             })?;
-            floor.check_layout(&order.layout)?;
+            plan_requeueing(session, &holders, request.blob, &order, now)?;
+            floor.check_layout(&old.target.layout)?;
             for id in request.segments() {
                 floor.check_segment(State(session), &recorded(State(session), id)?)?;
             }
@@ -223,6 +220,28 @@ impl Recoder {
     }
 }
 
+/// Queues the `new` blob in the place of the one that `holders` had, if it is outside its pool or must leave it later.
+fn plan_requeueing(
+    session: &mut StoreSession,
+    holders: &Holders,
+    new: BlobId,
+    order: &Order,
+    now: ClusterTime,
+) -> Result<(), StateError> {
+    if !KeyRules::read(&State(session))?.queues_moves {
+        return Ok(());
+    }
+    let old = holders.record.blob.id;
+    // A file without a rule stays in the pool that an administrator has chosen.
+    let is_chosen = order.pool.is_some() && matches!(order.origin, Origin::Administrator);
+    let must_leave = !is_chosen && State(session).queued_move(old)?.is_some();
+    let destination = holders.destination(State(session), &now)?.filter(|it| must_leave || it.queue != WITHOUT_RULE);
+    let mut edit = MoveEdit::new(now);
+    edit.replace(session, (old, new), destination)?;
+    edit.finish(session);
+    Ok(())
+}
+
 /// An orphan may use the segments of a recorded blob, or be its recoding.
 fn check_no_recovery(context: &Context, state: State<'_>) -> Result<(), Failure> {
     if context.nodes.retains_orphans(&state)? {
@@ -245,13 +264,14 @@ fn plan_within_limits(old: &OldBlob, layout: &Layout, sharing: &Sharing) -> Resu
     Ok(if shared.extents.len() <= PAGED_EXTENTS_LIMIT { shared } else { plan(Vec::new()) })
 }
 
-/// Ends the staging of the commit's segments. Fails if one was given up, or is on a node that has begun to drain.
-fn plan_unstaging(session: &mut StoreSession, request: &CommitRequest) -> Result<(), Failure> {
+/// Ends the staging of the commit's segments. Fails if one was given up, or is on a node that drains or has left `pool`.
+fn plan_unstaging(session: &mut StoreSession, request: &CommitRequest, pool: Pool) -> Result<(), Failure> {
     for (segment, _) in request.also_sealed.iter().filter(|(segment, _)| segment.contents.is_none()) {
         let mut is_valid = State(session).exists(&keys::staged_segment(segment.id))?;
         for place in segment.chunks.iter().filter_map(|chunk| chunk.place) {
             let node = State(session).node(place.node)?;
-            is_valid &= node.is_some_and(|found| found.record.intended_state != NodeState::Draining);
+            is_valid &= node
+                .is_some_and(|found| found.record.intended_state != NodeState::Draining && found.record.pool == pool);
         }
         if !is_valid {
             return Err(Refusal::KeyChanged { key: request.key.to_string() }.into());
@@ -274,13 +294,14 @@ mod tests {
         let client = KeyClient::new(Duration::ZERO).await;
         client.put("file").await.unwrap();
         let (world, layout) = (&client.world, "1+3".parse().unwrap());
+        let origin = Origin::Administrator;
+        let order = Order { pool: None, layout, prefers_pool_layout: false, origin, bytes_per_second: 0 };
         let read = || {
             let view = world.store.view().unwrap();
             let id = State(view.as_ref()).entry(&"file".try_into().unwrap()).unwrap().unwrap().record.blob;
-            Arc::new(OldBlob::read(State(view.as_ref()), id, &layout).unwrap().unwrap())
+            Arc::new(OldBlob::read(State(view.as_ref()), &world.leader.context, id, &order).unwrap().unwrap())
         };
         let recoder = Recoder::new(world.leader.context.clone(), Score::default());
-        let order = Order { layout, origin: Origin::Administrator, bytes_per_second: 0 };
         let replace = async |old: Arc<OldBlob>| {
             let blob = &old.holders.record.blob;
             let commit = old.commit(&blob.extents, Digest::from_bytes(blob.digest));

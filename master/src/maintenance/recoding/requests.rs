@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use cairn_proto::Refusal;
 use cairn_proto::ids::{BlobId, CommandId};
-use cairn_proto::records::{Key, checked_layout};
+use cairn_proto::records::{Key, Pool, checked_layout};
 use cairn_proto::wire::{self, RecodeOutcome, recode_request};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
-use super::old_blob::Origin;
-use super::recoder::{Order, Outcome, Recoder};
+use super::recoder::{Outcome, Recoder};
+use super::target::{Order, Origin};
 use crate::state::failure::Failure;
 use crate::state::ledger::stopping;
 
@@ -86,6 +86,8 @@ impl RecodeRequests {
         let target =
             request.target.ok_or_else(|| Refusal::invalid("the request specifies neither a key nor a blob"))?;
         let order = Order {
+            pool: self.requested_pool(&request.pool, rights.is_none())?,
+            prefers_pool_layout: request.prefers_pool_layout,
             layout: checked_layout(&request.layout.unwrap_or_default())?,
             origin: rights.map_or(Origin::Administrator, Origin::AccessKey),
             bytes_per_second: match request.bytes_per_second {
@@ -107,6 +109,22 @@ impl RecodeRequests {
         let run = Arc::new(Run { task: task.into(), worked_bytes, polled });
         runs.insert(id, (Instant::now(), Arc::clone(&run)));
         Ok(run)
+    }
+
+    fn requested_pool(&self, name: &str, is_administrator: bool) -> Result<Option<Pool>, Refusal> {
+        if name.is_empty() {
+            return Ok(None);
+        }
+        if !is_administrator {
+            return Err(Refusal::AccessDenied { why: "only an administrator may choose a pool".to_owned() });
+        }
+        let (pool, pools) = (name.parse()?, self.recoder.context.nodes.pools());
+        if !pools.contains(&pool) {
+            let names: Vec<String> = pools.iter().map(Pool::to_string).collect();
+            let why = format!("the pool {pool} does not exist; choose one of {}", names.join(", "));
+            return Err(Refusal::GroupRefused { why });
+        }
+        Ok(Some(pool))
     }
 }
 

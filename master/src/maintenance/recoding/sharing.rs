@@ -14,6 +14,7 @@ use cairn_proto::records::{Chunk, Extent, RowSet, Segment, wire_layout};
 
 use super::old_blob::OldBlob;
 use super::plan::{Run, with_offsets};
+use super::target::Target;
 use crate::cluster::nodes::Nodes;
 use crate::state::State;
 use crate::state::failure::StateError;
@@ -28,7 +29,8 @@ pub(super) struct Sharing {
 }
 
 impl Sharing {
-    pub(super) fn find(state: State<'_>, nodes: &Nodes, old: &OldBlob, layout: &Layout) -> Result<Self, StateError> {
+    pub(super) fn find(state: State<'_>, nodes: &Nodes, old: &OldBlob) -> Result<Self, StateError> {
+        let layout = &old.target.layout;
         let mut by_segment: BTreeMap<SegmentId, Vec<(u64, Extent)>> = BTreeMap::new();
         for placed in old.extents.iter().filter(|(_, extent)| !extent.is_hole()) {
             by_segment.entry(placed.1.segment).or_default().push(*placed);
@@ -43,7 +45,7 @@ impl Sharing {
                 let known = match donors.entry(blob) {
                     Entry::Occupied(known) => known.into_mut(),
                     Entry::Vacant(unknown) => {
-                        unknown.insert(usable_extents(state, nodes, blob, layout)?.map(|it| (it, Vec::new())))
+                        unknown.insert(usable_extents(state, nodes, blob, &old.target)?.map(|it| (it, Vec::new())))
                     }
                 };
                 if let Some((_, common)) = known {
@@ -61,12 +63,12 @@ impl Sharing {
     }
 }
 
-/// Returns the extents of a donor if it is retained and unchanged, has `layout`, and lacks no chunk.
+/// Returns the extents of a donor if it is retained and unchanged, has the pool and layout of `target`, and lacks no chunk.
 fn usable_extents(
     state: State<'_>,
     nodes: &Nodes,
     donor: DonorIdentity,
-    layout: &Layout,
+    target: &Target,
 ) -> Result<Option<Vec<Extent>>, StateError> {
     let Some(found) = state.blob(donor.id)?.filter(|found| found.record.is_retained()) else { return Ok(None) };
     let extents = found.record.extents(&state)?;
@@ -74,8 +76,9 @@ fn usable_extents(
         return Ok(None);
     }
     for id in Extent::segments_of(&extents) {
-        let segment = state.segment(id)?.map(|found| found.record);
-        if !segment.is_some_and(|it| it.layout == wire_layout(layout) && is_intact(nodes, &it)) {
+        let Some(segment) = state.segment(id)?.map(|found| found.record) else { return Ok(None) };
+        let fits = segment.layout == wire_layout(&target.layout) && state.pool_of(&segment)? == Some(target.pool);
+        if !fits || !is_intact(nodes, &segment) {
             return Ok(None);
         }
     }

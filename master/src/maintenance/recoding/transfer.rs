@@ -17,7 +17,9 @@ use super::floor::Floor;
 use super::old_blob::OldBlob;
 use super::plan::Part;
 use crate::cluster::context::Context;
-use crate::cluster::scheduler::{PlacementError, Score, check_nodes, is_late, place, spread_stored_chunks};
+use crate::cluster::scheduler::{
+    PlacementError, Score, check_nodes, is_late, place, placeable_bytes, spread_stored_chunks,
+};
 use crate::maintenance::supply::digest_of_intact_data;
 use crate::state::State;
 use crate::state::failure::{Failure, StateError};
@@ -49,6 +51,19 @@ pub(super) struct Transfer<'a> {
 }
 
 impl Transfer<'_> {
+    /// Fails unless the pool has space for all `parts`, so that none is read in vain.
+    pub(super) fn check_space(&self, parts: &[Part]) -> Result<(), Refusal> {
+        let (pool, size_bytes) = (self.old.target.pool, self.old.holders.record.blob.size_bytes);
+        let needed: u64 = parts.iter().map(|part| part.stored_rows.bytes(&self.layout, size_bytes)).sum();
+        let free: Vec<u64> = self.context.nodes.candidates_in(pool).0.iter().map(|node| node.free_bytes).collect();
+        if placeable_bytes(&free, &self.layout) < needed {
+            return Err(Refusal::NoSpace {
+                what: format!("it does not fit in the pool {pool}; delete files, or add disks"),
+            });
+        }
+        Ok(())
+    }
+
     /// Returns the digest of the new blob, and the segment of each part that has one, without locations.
     ///
     /// Fails if the old blob does not match its digest. Any writer can record a wrong one, which must not block the
@@ -135,7 +150,7 @@ impl Transfer<'_> {
         let (nodes, start) = (&self.context.nodes, Instant::now());
         let chunk_bytes = self.layout.chunk_size(length_bytes, 0).length_bytes;
         loop {
-            let (mut candidates, missing) = nodes.candidates();
+            let (mut candidates, missing) = nodes.candidates_in(self.old.target.pool);
             let failed = self.failed.lock().clone();
             // A node that has failed gets another attempt if the layout needs it.
             if candidates.iter().filter(|it| !failed.contains(&it.node)).count() >= self.layout.chunks() {

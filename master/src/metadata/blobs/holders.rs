@@ -11,6 +11,7 @@ use crate::state::blob_record::BlobRecord;
 use crate::state::cluster_clock::ClusterTime;
 use crate::state::failure::{Failure, StateError};
 use crate::state::history::{Snapshot, Snapshots, Version};
+use crate::state::moves::Destination;
 use crate::state::objects::ObjectVersion;
 use crate::state::{State, Stored, damaged, keys};
 
@@ -44,6 +45,12 @@ impl Holders {
             return Err(StateError::from(damaged(&keys::blob(id), &"the blob miscounts its versions")).into());
         }
         Ok(Some(Self { record, current, versions, objects }))
+    }
+
+    /// Returns the pool in which the placement rules want the blob, unless it may be anywhere.
+    pub(crate) fn destination(&self, state: State<'_>, now: &ClusterTime) -> Result<Option<Destination>, StateError> {
+        let former = self.objects.iter().map(|it| &it.key).chain(self.versions.iter().map(|it| &it.key));
+        Destination::of(state, now, self.current.as_ref().map(|(key, _)| key), former)
     }
 
     /// Returns whether a lock protects the blob. With `includes_unlocked`, so does any snapshot that holds it.

@@ -2,6 +2,7 @@
 //! history, the versions of objects, the queues and the usage of quotas consistent with those entries.
 
 mod history;
+mod moves;
 mod objects;
 mod queues;
 mod recoding;
@@ -15,6 +16,7 @@ use cairn_proto::ids::{BlobId, SessionId};
 use cairn_proto::records::{BlobState, Key, KeyEntry, StampedEntry, UploadKey, Usage, UserAttributes};
 use cairn_proto::{Origin, Refusal, wire};
 
+use self::moves::BlobChange;
 use self::queues::FileChange;
 pub(crate) use self::queues::{enters_queue, is_queueable};
 use super::user_attributes::inherited_user_attributes;
@@ -79,6 +81,8 @@ pub(crate) struct KeyChanges {
     ignores_limits: bool,
     /// The changes that queues may select, by key and version id.
     file_changes: BTreeMap<(Key, u64), FileChange>,
+    /// The changes that may leave a blob outside its pool.
+    blob_changes: BTreeMap<BlobId, BlobChange>,
     /// Whether the command writes records that clients omit when they size their batches.
     needs_large_limit: bool,
     index_bytes: usize,
@@ -114,6 +118,7 @@ impl KeyChanges {
             removals: Vec::new(),
             ignores_limits: false,
             file_changes: BTreeMap::new(),
+            blob_changes: BTreeMap::new(),
             needs_large_limit: false,
             index_bytes: 0,
             pending_rename,
@@ -255,6 +260,7 @@ impl KeyChanges {
         }
         self.quotas.extend(usage);
         self.note_for_queues(updates, edits);
+        self.note_for_moves(updates);
         Ok(())
     }
 
@@ -354,6 +360,7 @@ impl KeyChanges {
             add_usage(session, quota, *change);
         }
         self.record_in_queues(session)?;
+        self.record_moves(session)?;
         self.allow_large_command(session)
     }
 }

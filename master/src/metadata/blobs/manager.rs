@@ -135,7 +135,7 @@ impl Blobs {
                 return Ok(wire::CommitBlobResponse { moved_to: moved_to(&request, &current), ..reply });
             }
             if keeps_refused {
-                return plan_refused_version(session, &current, &context, self.context.clock.unix_ms());
+                return plan_refused_version(session, &current, &context, self.context.clock.unix_ms(), key_changes);
             }
             if excludes_namesake || !current.attributes.is_regular() {
                 self.check_not_locked(id.client, &current.key)?;

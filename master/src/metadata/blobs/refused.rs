@@ -8,7 +8,7 @@ use cairn_proto::{Refusal, wire};
 
 use super::commit::{blob_of, find_existing_commit, record_data};
 use super::sources::check_sources;
-use super::{CommitContext, CommitRequest};
+use super::{CommitContext, CommitRequest, KeyChanges};
 use crate::state::blob_record::BlobRecord;
 use crate::state::failure::Failure;
 use crate::state::history::{TimelineRecord, Version, history_period};
@@ -26,6 +26,7 @@ pub(super) fn plan_refused_version(
     request: &CommitRequest,
     context: &CommitContext,
     now_ms: u64,
+    key_changes: &mut KeyChanges,
 ) -> Result<wire::CommitBlobResponse, Failure> {
     let (state, key) = (State(session), &request.key);
     if let Some(reply) = find_existing_commit(&state, request)? {
@@ -45,6 +46,7 @@ pub(super) fn plan_refused_version(
         oldest.plan_drop(session)?;
     }
     version.write(session);
+    key_changes.note_version(key, request.blob);
     let (planned_on, ended) = (session.applied_index(), vec![key.to_string()]);
     let timeline = TimelineRecord { at_ms: now_ms, planned_on, ended, ..TimelineRecord::default() };
     session.put_at_index(keys::TIMELINE, encode(&timeline));

@@ -8,10 +8,12 @@ use cairn_proto::records::{Blob, BlobState, Extent, Key, Segment};
 use cairn_proto::{Refusal, wire};
 
 use super::commit::record_data;
-use super::{Blobs, CommitContext, CommitPermissions, CommitRequest};
+use super::{Blobs, CommitContext, CommitPermissions, CommitRequest, Holders};
 use crate::clock::WallClock;
 use crate::state::blob_record::BlobRecord;
 use crate::state::failure::Failure;
+use crate::state::key_rules::KeyRules;
+use crate::state::moves::{MoveEdit, Occasion};
 use crate::state::records::DeletedRecord;
 use crate::state::{State, encode, keys};
 use crate::store::{Expected, StoreSession, View};
@@ -178,7 +180,9 @@ impl Blobs {
         let context = CommitContext { assigned_places, ..supply.context(serial, self.context.clock.unix_ms()) };
         let plan = |session: &mut StoreSession| {
             ledger.check_free_space()?;
-            supply.plan(session, &copies, &context)
+            let supplied = supply.plan(session, &copies, &context)?;
+            self.plan_moves(session, std::iter::once(&supply.old.blob.id).chain(&copies))?;
+            Ok(supplied)
         };
         let committed = ledger.transact(plan).await;
         // A command that timed out may have applied too.
@@ -188,5 +192,23 @@ impl Blobs {
         let supplied = committed?.result;
         self.close_transactions(supply.client, &supply.data);
         Ok(supplied)
+    }
+
+    /// Queues those of `blobs` whose new extents are outside their pools.
+    fn plan_moves<'a>(
+        &self,
+        session: &mut StoreSession,
+        blobs: impl Iterator<Item = &'a BlobId>,
+    ) -> Result<(), Failure> {
+        if !KeyRules::read(&State(session))?.queues_moves {
+            return Ok(());
+        }
+        let mut edit = MoveEdit::new(self.context.clock.read(&State(session.view()))?);
+        for id in blobs {
+            let Some(holders) = Holders::find(State(session), *id)? else { continue };
+            edit.update(session, *id, holders.destination(State(session), edit.time())?, Occasion::Reviewed)?;
+        }
+        edit.finish(session);
+        Ok(())
     }
 }

@@ -55,6 +55,7 @@ pub(super) fn plan_save(
     let identity = (current.map_or(context.serial, |found| found.entry.file), wire::VersionEnd::Unfinished);
     let version = plan_uncommitted_blob(session, request, context, identity, context.now_ms)?;
     let entry = version.entry;
+    key_changes.note_version(key, request.blob);
     key_changes.count_usage(session, &[KeyUpdate { key, old: None, new: Some(entry) }])?;
     Version { save: Some(save), ..version }.write(session);
     Ok(wire::CommitBlobResponse { entry: Some(entry.into()), ..wire::CommitBlobResponse::default() })

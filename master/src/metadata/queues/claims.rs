@@ -12,20 +12,20 @@ use crate::state::{State, keys};
 use crate::store::WriteWatch;
 
 /// Maximum number of written positions that are remembered. After more, each queue is searched from its start.
-pub(super) const WRITTEN_POSITIONS_LIMIT: usize = if cfg!(test) { 16 } else { 4096 };
+pub(crate) const WRITTEN_POSITIONS_LIMIT: usize = if cfg!(test) { 16 } else { 4096 };
 /// Maximum number of claims in one queue.
 const CLAIMS_LIMIT: usize = 16_384;
 /// Number of positions that one read returns.
 const PAGE: usize = 64;
 
 /// The claims in all queues.
-pub(super) struct ClaimTable {
+pub(crate) struct ClaimTable {
     written: WriteWatch,
     queues: BTreeMap<QueueId, QueueClaims>,
 }
 
 /// The claims in one queue. Each position before `cursor` belongs to a claimed key, and is not before its claim's.
-pub(super) struct QueueClaims {
+pub(crate) struct QueueClaims {
     id: QueueId,
     /// The start of the next search. It spares a search the tombstones of the finished files.
     cursor: Bytes,
@@ -42,12 +42,12 @@ struct Claim {
 
 impl ClaimTable {
     /// Creates an empty table. `written` must watch the positions.
-    pub(super) const fn new(written: WriteWatch) -> Self {
+    pub(crate) const fn new(written: WriteWatch) -> Self {
         Self { written, queues: BTreeMap::new() }
     }
 
     /// Moves the cursors back to the positions that were written meanwhile. A search must use a view from after this.
-    pub(super) fn catch_up(&mut self) {
+    pub(crate) fn catch_up(&mut self) {
         let (written, has_overflowed) = self.written.take_keys(&keys::end_of(keys::QUEUE_POSITIONS), usize::MAX);
         if has_overflowed {
             self.queues.values_mut().for_each(|queue| queue.cursor = queue.id.due_at(0));
@@ -59,12 +59,12 @@ impl ClaimTable {
         }
     }
 
-    pub(super) fn of(&mut self, id: QueueId) -> &mut QueueClaims {
+    pub(crate) fn of(&mut self, id: QueueId) -> &mut QueueClaims {
         let new = || QueueClaims { id, cursor: id.due_at(0), claims: HashMap::new(), workers: BTreeMap::new() };
         self.queues.entry(id).or_insert_with(new)
     }
 
-    pub(super) fn forget_queue(&mut self, id: QueueId) {
+    pub(crate) fn forget_queue(&mut self, id: QueueId) {
         self.queues.remove(&id);
     }
 
@@ -80,7 +80,7 @@ impl ClaimTable {
 
 impl QueueClaims {
     /// Makes `held` the claims of `session`, except for the keys that other sessions have claimed.
-    pub(super) fn renew(&mut self, session: SessionId, held: &BTreeSet<&str>, problem: String) {
+    pub(crate) fn renew(&mut self, session: SessionId, held: &BTreeSet<&str>, problem: String) {
         self.workers.insert(session, problem);
         self.release(session, held);
         for key in held.iter().take(CLAIMS_LIMIT.saturating_sub(self.claims.len())) {
@@ -94,7 +94,7 @@ impl QueueClaims {
     }
 
     /// Claims up to `limit` files that are due at the running time `now_ms`.
-    pub(super) fn claim(
+    pub(crate) fn claim(
         &mut self,
         state: &State<'_>,
         session: SessionId,

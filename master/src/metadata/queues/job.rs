@@ -1,4 +1,4 @@
-//! The job that adds the existing files to new queues, and erases the records of deleted ones.
+//! The job that adds the existing files to new queues and to those of placement rules, and erases the records of deleted ones.
 
 use std::time::Duration;
 
@@ -6,6 +6,7 @@ use bytes::Bytes;
 use cairn_proto::wire::{self, QueueEvent};
 use tonic::async_trait;
 
+use super::search::plan_search;
 use crate::clock::WallClock;
 use crate::cluster::context::Context;
 use crate::metadata::blobs::{cached_pattern, is_queueable};
@@ -18,6 +19,8 @@ use crate::store::{StoreSession, WriteWatch};
 
 /// Maximum number of keys or records that one command handles.
 const RECORDS_PER_COMMAND: usize = if cfg!(test) { 4 } else { 1024 };
+/// The same for a placement rule, which also reads the blob and the segments of each key.
+const SEARCHED_PER_COMMAND: usize = RECORDS_PER_COMMAND.div_ceil(4);
 /// Delay after a failed round.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
@@ -65,7 +68,7 @@ impl QueueJob {
     }
 
     /// Commits one batch. Returns false if no work is left.
-    pub(super) async fn step(&mut self) -> Result<bool, Failure> {
+    pub(crate) async fn step(&mut self) -> Result<bool, Failure> {
         let ledger = &self.context.ledger;
         let Some((at, _)) = State(ledger.view()?.as_ref()).page(keys::QUEUE_JOBS, &[], 1)?.pop() else {
             return Ok(false);
@@ -73,6 +76,13 @@ impl QueueJob {
         if let Some(number) = keys::parse_number(keys::DELETED_QUEUES, &at) {
             let plan = |session: &mut _, limit| Ok(plan_erase(session, QueueId(number), &self.erased, limit)?);
             self.erased = ledger.transact_bounded(RECORDS_PER_COMMAND, plan).await?.result;
+        } else if at.starts_with(keys::MOVE_SEARCHES) {
+            ledger.check_free_space()?;
+            let plan = |session: &mut StoreSession, limit| {
+                let time = self.context.clock.read(&State(session.view()))?;
+                Ok(plan_search(session, &at, time, limit)?)
+            };
+            ledger.transact_bounded(SEARCHED_PER_COMMAND, plan).await?;
         } else {
             ledger.check_free_space()?;
             let plan = |session: &mut _, limit| Ok(plan_fill(session, &at, self.context.clock.unix_ms(), limit)?);

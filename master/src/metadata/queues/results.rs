@@ -30,7 +30,7 @@ fn due_after(queue: &wire::Queue, failures: u32, now_ms: u64) -> u64 {
 }
 
 /// Removes the processed files, and postpones the others. Leaves the files that have changed since their claims.
-pub(super) fn plan_finish(
+pub(crate) fn plan_finish(
     session: &mut StoreSession,
     queue: &QueueRecord,
     results: &[wire::FileResult],
@@ -47,7 +47,7 @@ pub(super) fn plan_finish(
             edit.insert(
                 session,
                 queue.id(),
-                FileRecord { due_ms: due_after(&queue.definition, failures, now_ms), file },
+                FileRecord { due_ms: due_after(&queue.definition, failures, now_ms), file, ..record },
             );
         }
     }
@@ -72,7 +72,7 @@ pub(super) fn plan_retry(
         edit.remove(session, id, &record);
         if !request.skips {
             let file = wire::QueuedFile { failures: 0, error: String::new(), ..record.file };
-            edit.insert(session, id, FileRecord { due_ms: now_ms, file });
+            edit.insert(session, id, FileRecord { due_ms: now_ms, file, ..record });
         }
     }
     if request.key.is_empty() && request.start.is_empty() {

@@ -11,7 +11,7 @@ use crate::cluster::plan::LayoutJob;
 use crate::maintenance::jobs::{
     GarbageCollection, HistoryUpkeep, LinkCleanup, OrphanSweep, Revocation, TotalsMerge, Trimming,
 };
-use crate::maintenance::recoding::{DrainRecoding, StagingCleanup};
+use crate::maintenance::recoding::{DrainRecoding, Mover, StagingCleanup};
 use crate::state::failure::Failure;
 use crate::state::job::{Job, JobRunner, JobSpec};
 
@@ -47,6 +47,8 @@ impl LeaderState {
         jobs.start(Arc::clone(&self.rebalancing));
         jobs.start(LayoutJob::new(context.clone(), Arc::clone(&self.planner)));
         jobs.start(DrainRecoding::new(Arc::clone(&self.recoder), self.settings.repair.bytes_per_second));
+        let problems = Arc::clone(&self.move_problems);
+        jobs.start(Mover::new(Arc::clone(&self.recoder), problems, self.settings.repair.bytes_per_second));
         jobs.start(Arc::clone(&self.administration));
         jobs.start(StagingCleanup::new(Arc::clone(&self.recoder)));
         jobs.start(SessionExpiry(Arc::clone(self)));

@@ -223,12 +223,16 @@ impl Metadata for LeaderService {
                 status.evidence = Some(evidence);
             }
             self.gate.leadership().backup_reports.add_to(&mut status, tokio::time::Instant::now());
+            if scope != wire::StatusScope::Capacity && !status.pools.is_empty() {
+                leader.misplaced().await?.add_to(&mut status.pools);
+            }
             let rights = leader.rights(peer)?;
             status.abandoned_versions.retain(|version| permits(rights.as_ref(), Right::Read, &version.key));
             status.abandoned_versions.truncate(NAMED_VERSIONS_LIMIT);
             if rights.is_some() {
                 // The access key may not be allowed to list these keys.
                 status.lost_keys.clear();
+                status.pools.iter_mut().filter_map(|pool| pool.misplaced.as_mut()).for_each(|it| it.problem.clear());
                 status.sibling_rights.iter_mut().for_each(|rights| rights.first.clear());
                 status.queues.iter_mut().for_each(QueueManager::redact);
                 if let Some(paused) = status.versioning.as_mut().and_then(|it| it.paused_buckets.as_mut()) {

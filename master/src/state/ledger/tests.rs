@@ -169,7 +169,7 @@ fn plan_that_queues_a_file_keeps_its_turn_when_it_is_repeated_later() {
     let claims = |due_ms| {
         let plan = |session: &mut StoreSession| {
             let (mut edit, file) = (QueueEdit::default(), QueuedFile { key: "a".to_owned(), ..Default::default() });
-            edit.insert(session, QueueId(1), FileRecord { due_ms, file });
+            edit.insert(session, QueueId(1), FileRecord::of_change(file, due_ms, 0));
             edit.finish(session);
             Ok(())
         };

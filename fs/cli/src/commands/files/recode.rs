@@ -1,10 +1,10 @@
 use std::time::Duration;
 
-use cairn_client::{Client, ClientError, Recoded};
+use cairn_client::{Client, ClientError, RecodeGoal, Recoded};
 use cairn_codec::Layout;
 use cairn_master::plan::ChunkCounts;
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{Key, KeyEntry, checked_layout, wire_layout};
+use cairn_proto::records::{Key, KeyEntry, Pool, checked_layout, wire_layout};
 use cairn_proto::{RefusalCause, wire};
 use cairn_report::{ExitStatus, Failure, KeyLoop, Reporter, plural, size, stops_uploads};
 use clap::Args;
@@ -33,7 +33,7 @@ const VERSIONS_OMITTED: &str = "former versions keep their layout; an administra
 /// Arguments of `cairn recode`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  cairn recode --exposed\n  cairn recode '*' --layout 6+3\n  \
-                  cairn recode 'archive/*' --layout 10+4 --bandwidth 50MiB")]
+                  cairn recode 'archive/*' --layout 10+4 --bandwidth 50MiB\n  cairn recode 'old/*' --pool default")]
 pub(crate) struct RecodeArguments {
     /// A file, a directory or a pattern, as in `cairn ls`; also selects versions, snapshots and the history
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
@@ -45,9 +45,13 @@ pub(crate) struct RecodeArguments {
     #[arg(long, conflicts_with = "layout")]
     exposed: bool,
 
-    /// Number of data and code chunks [default: the cluster's layout]
+    /// Number of data and code chunks [default: the layout of the data's pool]
     #[arg(long, value_name = "N+M")]
     layout: Option<Layout>,
+
+    /// Move the data to this pool, unless a placement rule keeps it in another; needs an administrator
+    #[arg(long, value_name = "NAME", conflicts_with = "exposed")]
+    pool: Option<Pool>,
 
     /// Print the result as JSON
     #[arg(long)]
@@ -62,7 +66,7 @@ pub(crate) struct RecodeArguments {
 struct RecodeReport {
     recoded_files: u64,
     recoded_bytes: u64,
-    /// Files that already had the layout, or have no data.
+    /// Files that already had the layout and the pool, or have no data.
     skipped_files: u64,
     /// Files that were deleted or renamed after they were listed.
     vanished_files: u64,
@@ -88,14 +92,23 @@ impl RecodeArguments {
         self.pattern.as_deref().unwrap_or("*")
     }
 
-    /// Returns the new layout, and the size of the files if it is known in advance.
-    async fn prepare(&self, client: &Client) -> Result<(Layout, Option<u64>), Failure> {
+    /// Returns the new layout and pool, and the size of the files if it is known in advance.
+    async fn prepare(&self, client: &Client) -> Result<(RecodeGoal, Option<u64>), Failure> {
+        let pools = client.status_for(wire::StatusScope::Capacity).await?.pools;
+        let names: Vec<&str> = pools.iter().map(|pool| pool.name.as_str()).collect();
+        if let Some(pool) = self.pool.filter(|pool| !pool.is_default() && !names.contains(&&*pool.to_string())) {
+            let known = if names.is_empty() { Pool::DEFAULT.to_string() } else { names.join(", ") };
+            let why = format!("the pool {pool} does not exist; choose one of: {known}");
+            return Err(ClientError::Refused { what: "move the files", why }.into());
+        }
+        let prefers_pool_layout = self.layout.is_none() && !pools.is_empty();
+        let goal = |layout| RecodeGoal { layout, prefers_pool_layout, pool: self.pool };
         if self.exposed {
-            return Ok((fit_default_layout(client).await?, None));
+            return Ok((goal(fit_default_layout(client).await?), None));
         }
         let layout = with_sizes_of(self.layout, client.default_layout().await?)?;
         let total = total_usage(&client.view(), self.pattern()).await?;
-        Ok((layout, Some(total.size_bytes)))
+        Ok((goal(layout), Some(total.size_bytes)))
     }
 
     pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
@@ -113,7 +126,7 @@ impl RecodeArguments {
     /// Recodes the data, continuing after a failure of one file. The last failure determines the exit code, which is
     /// that of `NotReady` if other work remains.
     async fn recode_all(&self, client: &Client, reporter: &dyn Reporter) -> Result<ExitStatus, Failure> {
-        let (layout, total_bytes) = self.prepare(client).await?;
+        let (goal, total_bytes) = self.prepare(client).await?;
         let concurrent_files = if self.copying.is_limited() { 1 } else { CONCURRENT_FILES };
         let mut key_loop = KeyLoop::new(reporter, "recode", concurrent_files).also_stopping_at(|error| {
             stops_uploads(error) || (matches!(error, ClientError::Refused { .. }) && !is_locked(error))
@@ -121,8 +134,8 @@ impl RecodeArguments {
         let (mut report, mut omits_versions) = (RecodeReport::default(), false);
         for pass in 1..=EXPOSED_PASSES {
             let listed_before = report.listed();
-            Box::pin(self.recode_current(client, layout, total_bytes, &mut key_loop, &mut report)).await?;
-            omits_versions = !Box::pin(self.recode_former(client, layout, &mut key_loop, &mut report)).await?;
+            Box::pin(self.recode_current(client, goal, total_bytes, &mut key_loop, &mut report)).await?;
+            omits_versions = !Box::pin(self.recode_former(client, goal, &mut key_loop, &mut report)).await?;
             if !self.exposed || report.listed() == listed_before || key_loop.failed_keys() > 0 {
                 break;
             }
@@ -148,7 +161,7 @@ impl RecodeArguments {
         if omits_versions && (report.unfinished.is_none() || key_loop.failed_keys() > 0) {
             console::warning(VERSIONS_OMITTED);
         }
-        console::print_result(self.json, &report, || report.text(layout))?;
+        console::print_result(self.json, &report, || report.text(goal))?;
         match report.unfinished {
             Some(why) if key_loop.failed_keys() == 0 => Err(Failure::new(ExitStatus::NotReady, why)),
             _ => Ok(key_loop.status()),
@@ -176,7 +189,7 @@ impl RecodeArguments {
     async fn recode_current(
         &self,
         client: &Client,
-        layout: Layout,
+        goal: RecodeGoal,
         total_bytes: Option<u64>,
         key_loop: &mut KeyLoop<'_>,
         report: &mut RecodeReport,
@@ -189,7 +202,7 @@ impl RecodeArguments {
                 client.list(self.pattern(), after.as_ref(), LIST_PAGE_SIZE).await?
             };
             let recode = async |key: &Key, KeyEntry { size_bytes, .. }| {
-                (recode_file(client, key, size_bytes, layout, progress.part()).await, size_bytes)
+                (recode_file(client, key, size_bytes, goal, progress.part()).await, size_bytes)
             };
             key_loop.run(stream::iter(page.keys), recode, |_, (outcome, bytes)| report.count(outcome, bytes)).await?;
             report.failed_files = key_loop.failed_keys();
@@ -205,7 +218,7 @@ impl RecodeArguments {
     async fn recode_former(
         &self,
         client: &Client,
-        layout: Layout,
+        goal: RecodeGoal,
         key_loop: &mut KeyLoop<'_>,
         report: &mut RecodeReport,
     ) -> Result<bool, Failure> {
@@ -220,7 +233,7 @@ impl RecodeArguments {
             };
             let blobs = page.blobs.into_iter().map(|blob| (format!("{} (former version)", blob.key), blob));
             let recode = async |_: &String, blob: wire::FormerBlob| {
-                (recode_version(client, &blob, layout, progress.part()).await, blob.size_bytes)
+                (recode_version(client, &blob, goal, progress.part()).await, blob.size_bytes)
             };
             key_loop
                 .run(stream::iter(blobs), recode, |_, (outcome, bytes)| report.count_version(outcome, bytes))
@@ -264,7 +277,7 @@ async fn recode_file(
     client: &Client,
     key: &Key,
     listed_bytes: u64,
-    layout: Layout,
+    goal: RecodeGoal,
     mut progress: Progress,
 ) -> Result<Recoded, ClientError> {
     let mut unreported = listed_bytes;
@@ -273,12 +286,12 @@ async fn recode_file(
         unreported -= bytes;
         progress.advance(usize::try_from(bytes).unwrap_or(usize::MAX));
     };
-    let mut outcome = client.recode(key, layout, &mut advance).await;
+    let mut outcome = client.recode_key(key, goal, &mut advance).await;
     for _ in 1..ATTEMPTS_PER_FILE {
         if !matches!(outcome, Err(ClientError::KeyChanged { .. } | ClientError::TargetsLost { .. })) {
             break;
         }
-        outcome = client.recode(key, layout, &mut advance).await;
+        outcome = client.recode_key(key, goal, &mut advance).await;
     }
     advance(u64::MAX);
     outcome
@@ -287,12 +300,12 @@ async fn recode_file(
 async fn recode_version(
     client: &Client,
     blob: &wire::FormerBlob,
-    layout: Layout,
+    goal: RecodeGoal,
     mut progress: Progress,
 ) -> Result<Recoded, Failure> {
     let invalid = |error| Failure::new(ExitStatus::Failed, format!("the masters sent an invalid blob id: {error}"));
     let advance = |bytes: u64| progress.advance(usize::try_from(bytes).unwrap_or(usize::MAX));
-    Ok(client.recode_blob(BlobId::from_wire(&blob.id).map_err(invalid)?, layout, advance).await?)
+    Ok(client.recode_blob(BlobId::from_wire(&blob.id).map_err(invalid)?, goal, advance).await?)
 }
 
 impl RecodeReport {
@@ -333,13 +346,17 @@ impl RecodeReport {
         Ok(())
     }
 
-    fn text(&self, layout: Layout) -> String {
+    fn text(&self, goal: RecodeGoal) -> String {
         let mut done = format!("{} ({})", plural(self.recoded_files, "file"), size(self.recoded_bytes));
         if self.recoded_versions > 0 {
             let (versions, bytes) = (plural(self.recoded_versions, "former version"), size(self.recoded_version_bytes));
             done = format!("{done} and {versions} ({bytes})");
         }
-        let done = format!("{done} recoded to {layout}");
+        let done = match goal {
+            RecodeGoal { pool: Some(pool), .. } => format!("{done} recoded into the pool {pool}"),
+            RecodeGoal { prefers_pool_layout: true, .. } => format!("{done} recoded to the layout of each pool"),
+            RecodeGoal { layout, .. } => format!("{done} recoded to {layout}"),
+        };
         let skipped = (self.skipped_files > 0).then(|| format!("{} needed no change", self.skipped_files));
         let locked = self.locked_files + self.locked_versions;
         let failed = self.failed_files + self.failed_versions - locked;

@@ -67,6 +67,7 @@ impl KeyChanges {
     pub(crate) fn mark_noncurrent(&mut self, session: &StoreSession, key: &Key, id: BlobId) -> Result<(), StateError> {
         let at_ms = self.now_ms;
         self.live_blob(session, key, id)?.blob.state = BlobState::Deleted { index: 0, at_ms };
+        self.note_version(key, id);
         Ok(())
     }
 
