@@ -14,7 +14,7 @@ use cairn_proto::{Refusal, wire};
 use crate::cluster::context::Context;
 use crate::metadata::queues::request_search;
 use crate::state::failure::Failure;
-use crate::state::format::plan_use;
+use crate::state::format::{plan_use, wait_until_usable};
 use crate::state::key_rules::KeyRules;
 use crate::state::ledger::RequestId;
 use crate::state::placement::{POOLS_FORMAT, Rule};
@@ -39,6 +39,7 @@ impl PlacementManager {
     ) -> Result<wire::SetPlacementRuleResponse, Failure> {
         let (id, prefix) = (RequestId::try_from(request.request)?, request.prefix.as_str());
         let rule = request.rule.as_ref().map(|rule| parse_rule(prefix, rule)).transpose()?;
+        wait_until_usable(&self.context.ledger, POOLS_FORMAT).await?;
         let plan = |session: &mut StoreSession| {
             if let Some(rule) = &rule {
                 self.check_rule(State(session.view()), rule)?;

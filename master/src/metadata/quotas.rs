@@ -21,7 +21,7 @@ use crate::metadata::access::manages_versions;
 use crate::metadata::blobs::enters_queue;
 use crate::state::cluster_clock::ClusterClock;
 use crate::state::failure::{Failure, StateError};
-use crate::state::format::is_supported;
+use crate::state::format::is_usable;
 use crate::state::history::UNFINISHED_FORMAT;
 use crate::state::job::{Job, JobSpec};
 use crate::state::key_rules::KeyRules;
@@ -110,7 +110,7 @@ impl QuotaManager {
                 kept_by_overwrite,
                 kept_by_append,
                 enters_queue: key.as_ref().map_or(Ok(false), |key| enters_queue(state, &rules, key))?,
-                allows_unfinished: is_supported(UNFINISHED_FORMAT, &self.ledger.member_formats()),
+                allows_unfinished: is_usable(state, UNFINISHED_FORMAT, &self.ledger.member_formats())?,
                 shortage: self.ledger.shortage().unwrap_or_default(),
             })
         })

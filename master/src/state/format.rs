@@ -4,12 +4,21 @@
 //! such records only once every master has reported support for them. Its first use raises the format of the state,
 //! which masters without that support refuse. Until then, the masters can still be downgraded.
 
+use std::time::Duration;
+
 use cairn_proto::Refusal;
+use cairn_proto::transport::round_trips;
+use tokio::time::{Instant, sleep};
 
 use crate::state::failure::{Failure, StateError};
 use crate::state::ledger::Ledger;
 use crate::state::{State, damaged};
 use crate::store::{CLUSTER_KEY, OLDEST_STATE_FORMAT, StoreSession};
+
+/// Maximum wait for a master's first report after it has joined, or after an election.
+const REPORT_WAIT: Duration = round_trips(3);
+/// Interval at which the reports are checked meanwhile.
+const REPORT_POLL: Duration = Duration::from_millis(50);
 
 /// Raises a state that an earlier release has written to [`OLDEST_STATE_FORMAT`]. Each format so far has only added
 /// records, so no record changes. Repeating it has no effect.
@@ -39,15 +48,36 @@ pub(crate) fn plan_use(
     Ok(())
 }
 
+/// Returns whether records of `format` may be written. A state that has the format needs no reports, so that a master
+/// that is down disables nothing.
+pub(crate) fn is_usable(state: State<'_>, format: u8, member_formats: &[Option<u32>]) -> Result<bool, StateError> {
+    let stored = state.0.get(CLUSTER_KEY)?.and_then(|found| found.value.first().copied());
+    Ok(stored >= Some(format) || is_supported(format, member_formats))
+}
+
+/// Waits briefly for the masters that have not reported yet, so that an administrator's first use of `format` is not
+/// refused only because one has just joined. Returns whether the format may be used.
+pub(crate) async fn wait_until_usable(ledger: &Ledger, format: u8) -> Result<bool, Failure> {
+    let deadline = Instant::now() + REPORT_WAIT;
+    loop {
+        let formats = ledger.member_formats();
+        let is_usable = is_usable(State(ledger.view()?.as_ref()), format, &formats)?;
+        if is_usable || !formats.contains(&None) || Instant::now() >= deadline {
+            return Ok(is_usable);
+        }
+        sleep(REPORT_POLL).await;
+    }
+}
+
 /// Returns whether every master supports `format`. One that has not reported is known to support only the oldest
 /// format, without which it cannot join the group.
-pub(crate) fn is_supported(format: u8, member_formats: &[Option<u32>]) -> bool {
+fn is_supported(format: u8, member_formats: &[Option<u32>]) -> bool {
     member_formats.iter().all(|reported| reported.unwrap_or(OLDEST_STATE_FORMAT.into()) >= format.into())
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{OLDEST_STATE_FORMAT, is_supported, plan_use, raise_to_oldest_format};
+    use super::{OLDEST_STATE_FORMAT, State, is_supported, is_usable, plan_use, raise_to_oldest_format};
     use crate::fakes::TestCluster;
     use crate::store::{CLUSTER_KEY, Command};
 
@@ -81,5 +111,10 @@ mod tests {
         let refused = ledger.transact(|session| plan_use(session, NEXT, &[None], "a feature")).await.map(drop);
         assert!(refused.unwrap_err().to_string().contains("a feature needs support from all masters"));
         assert_eq!(stored().version, raised.version);
+
+        let works_without_reports = || is_usable(State(ledger.view().unwrap().as_ref()), NEXT, &[None]).unwrap();
+        assert!(!works_without_reports());
+        ledger.transact(|session| plan_use(session, NEXT, &[Some(NEXT.into())], "a feature")).await.unwrap();
+        assert!(works_without_reports());
     }
 }

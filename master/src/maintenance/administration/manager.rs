@@ -31,7 +31,7 @@ use crate::maintenance::jobs::Repair;
 use crate::state::State;
 use crate::state::buckets::setting_key;
 use crate::state::failure::{Failure, StateError};
-use crate::state::format::is_supported;
+use crate::state::format::wait_until_usable;
 use crate::state::history::Snapshots;
 use crate::state::job::{Job, JobSpec};
 use crate::state::placement::{POOLS_FORMAT, Rule};
@@ -150,7 +150,7 @@ impl NodeAdministration {
         self.context.nodes.wait_for_first_round().await;
         let mut members = ids.iter().map(|id| self.member(*id)).collect::<Result<Vec<Member>, Refusal>>()?;
         if let Some(pool) = next_pool.filter(|_| !members.is_empty()) {
-            self.check_pool_change(&members, pool)?;
+            self.check_pool_change(&members, pool, wait_until_usable(&self.context.ledger, POOLS_FORMAT).await?)?;
             members.retain(|member| member.node.pool != pool);
             ids = members.iter().map(|member| member.node.id).collect();
             if ids.is_empty() {
@@ -201,12 +201,12 @@ impl NodeAdministration {
     }
 
     /// Fails if `members` cannot enter `pool`, even after their drains.
-    fn check_pool_change(&self, members: &[Member], pool: Pool) -> Result<(), Refusal> {
+    fn check_pool_change(&self, members: &[Member], pool: Pool, has_support: bool) -> Result<(), Refusal> {
         self.context.nodes.check_pool_limit(pool)?;
         let is_leaving_it = |member: &&Member| member.node.pool == pool && member.node.next_pool.is_some();
         let why = if let Some(name) = members.iter().find(is_leaving_it).map(|member| &member.node.name) {
             format!("{name} is leaving pool {pool}; cancel that with cairn node undrain {name}")
-        } else if !is_supported(POOLS_FORMAT, &self.context.ledger.member_formats()) {
+        } else if !has_support {
             "a pool needs support from all masters; start and upgrade them".to_owned()
         } else {
             return Ok(());

@@ -20,7 +20,7 @@ use super::keys::{check, plan_put};
 use super::validity::access_key_record;
 use crate::clock::Clock;
 use crate::state::failure::{Failure, StateError};
-use crate::state::format::plan_use;
+use crate::state::format::{plan_use, wait_until_usable};
 use crate::state::job::{Job, JobSpec};
 use crate::state::ledger::Ledger;
 use crate::state::settings_record::whole_ms;
@@ -116,6 +116,7 @@ impl Invitations {
                 return Err(Refusal::invalid(why).into());
             }
         }
+        wait_until_usable(&self.ledger, INVITATION_FORMAT).await?;
         let state = InvitationState::Open.into();
         let invitation = Invitation { id, key, expires_at_ms, state, used_from: String::new() };
         let (record, formats) =
