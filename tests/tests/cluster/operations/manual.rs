@@ -22,6 +22,7 @@ const DEADLINE: Duration = Duration::from_mins(4);
 const DIAGNOSIS: &str = "set +e; cairn master list; cairn heal status; cairn status; cairn ready --redundant";
 const ONE_HOST: &str = "one_host";
 const ENCRYPTION: &str = "encryption";
+const POOLS: &str = "pools";
 const THREE_HOSTS: &str = "three_hosts";
 const SEPARATE_DAEMONS: &str = "separate_daemons";
 /// Pages without a scenario. The first three describe no task on a cluster. `make release-check` tests the container
@@ -41,6 +42,11 @@ const EXEMPT_PAGES: [&str; 9] = [
 #[test]
 fn pages_work_on_one_host() {
     run_scenario(ONE_HOST);
+}
+
+#[test]
+fn page_on_pools_works() {
+    run_scenario(POOLS);
 }
 
 #[test]
@@ -75,7 +81,7 @@ fn two_hosts_survive_the_loss_of_the_second() {
 
 #[test]
 fn opening_block_of_every_task_page_is_in_a_scenario() {
-    let scenarios = [ONE_HOST, THREE_HOSTS, SEPARATE_DAEMONS, ENCRYPTION].map(read_script).concat();
+    let scenarios = [ONE_HOST, THREE_HOSTS, SEPARATE_DAEMONS, ENCRYPTION, POOLS].map(read_script).concat();
     for path in page::list("fs/docs") {
         let name = path.rsplit('/').next().unwrap();
         let directive = format!("{RUN}{path}");

@@ -17,6 +17,7 @@ mod machines;
 mod masters;
 mod monitoring_token;
 mod newer_master;
+mod pools;
 mod random_life;
 mod recovery;
 mod reverted;
@@ -138,6 +139,12 @@ fn invalid_settings_are_refused_before_a_disk_is_changed() {
             ("/mnt/dsik4", 1, "/mnt/dsik4 does not exist"),
             ("--layout 4+2", 2, "one disk per chunk"),
             ("--master-disk /mnt/disk4", 2, "not among the disks"),
+            ("--pool fast=/mnt/disk4", 2, "not among the disks"),
+            ("--pool a=/mnt/disk1 --pool b=/mnt/disk1", 2, "name it in only one"),
+            ("--pool a --pool b", 2, "two pools"),
+            ("--pool /mnt/disk1", 2, "write NAME=DISK"),
+            ("--pool Fast", 2, "not a valid pool name"),
+            ("--pool fast", 2, "need the default pool"),
             ("--config /tmp/typo", 2, "unknown field `memry`"),
             ("--config /tmp/id", 2, "derives `id`"),
             ("/mnt/disk2", 1, "contains photo"),
