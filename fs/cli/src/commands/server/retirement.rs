@@ -242,7 +242,7 @@ fn unreadable_former_version_prevents_a_retirement() {
 #[test]
 fn replaced_disk_is_selected_only_by_its_id_and_has_no_master() {
     let node = |byte, state: NodeState| NodeInfo {
-        id: NodeId::from_bytes([byte; 16]).to_wire(),
+        id: cairn_proto::ids::NodeId::from_bytes([byte; 16]).to_wire(),
         name: "c-disk2".to_owned(),
         address: "c:7012".to_owned(),
         state: state.into(),
@@ -254,7 +254,7 @@ fn replaced_disk_is_selected_only_by_its_id_and_has_no_master() {
         masters: vec![MasterStatus { name: "c-disk2".to_owned(), ..MasterStatus::default() }],
         ..GetStatusResponse::default()
     };
-    let selected = |name: &str| select(&[name.to_owned()], &status);
+    let selected = |name: &str| select_hosts_or_nodes(&[name.to_owned()], &status);
     assert!(selected("c-disk2").unwrap_err().to_string().contains("specify one by its id"));
     assert_eq!((selected("2222").unwrap(), selected("c").unwrap().len()), (vec![&status.nodes[1]], 2));
     assert!(master_on(&status.nodes[0], &status).is_some() && master_on(&status.nodes[1], &status).is_none());
