@@ -110,7 +110,7 @@ impl QuotaManager {
                 kept_by_overwrite,
                 kept_by_append,
                 enters_queue: key.as_ref().map_or(Ok(false), |key| enters_queue(state, &rules, key))?,
-                allows_unfinished: is_usable(state, UNFINISHED_FORMAT, &self.ledger.member_formats())?,
+                allows_unfinished: is_usable(*state, UNFINISHED_FORMAT, &self.ledger.member_formats())?,
                 shortage: self.ledger.shortage().unwrap_or_default(),
             })
         })
