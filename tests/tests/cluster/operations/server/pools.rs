@@ -77,13 +77,15 @@ fn restore_confines_files_before_it_writes_them() {
     Hosts::with(1, |hosts| {
         hosts.set_masters(1, "127.0.0.1:7001");
         hosts.run(1, DISKS);
-        start(hosts, "/mnt/disk1 /mnt/disk2 /mnt/ssd{1,2} --pool=lab=/mnt/ssd{1,2}", 4);
+        // The default pool gets one master, so it survives more than the other.
+        start(hosts, "/mnt/ssd{1,2} /mnt/disk{1..3} --pool=lab=/mnt/ssd{1,2}", 5);
+        hosts.wait_until(1, "cairn status | grep -z ' 2 disks.*May fail   1 disk, .*limited by the pool lab'");
         run(
             hosts,
             "cairn placement set patients/ --pool lab --only; cairn placement set work/ --pool lab --for 1d
             for key in a patients/scan work/env; do cairn put /usr/bin/env $key; done; echo note | cairn put - patients/note
             cairn backup create saved; head -1 saved/keys-* | grep '\"format\":5'
-            cairn backup restore saved 2>notes; [ $(grep -c placement notes) = 0 ]; stop; rm -r /mnt/{disk,ssd}[12]/*",
+            cairn backup restore saved 2>notes; [ $(grep -c placement notes) = 0 ]; stop; rm -r /mnt/{disk,ssd}?/*",
         );
         start(hosts, "/mnt/disk1 /mnt/disk2 /mnt/ssd{1,2} --pool=vault=/mnt/ssd{1,2}", 4);
         run(
