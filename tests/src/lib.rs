@@ -24,6 +24,7 @@ pub mod node_stats;
 pub mod numbered_keys;
 pub mod offset_clock;
 pub mod orphan_chunk;
+pub mod pool_audit;
 pub mod power_cut_disk;
 mod preload;
 pub mod private_hosts;

@@ -23,6 +23,7 @@ mod operations;
 mod owned_tree;
 mod planted_bugs;
 mod point;
+mod pools;
 mod queue;
 mod reader;
 mod report;

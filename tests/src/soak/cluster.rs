@@ -25,6 +25,14 @@ pub enum ClusterKind {
     Separate,
     /// Seven nodes of `cairn dev`, without faults of hosts, disks or links
     Dev,
+    /// The same with four more nodes in a second pool, and changing placement rules
+    Pools,
+}
+
+impl ClusterKind {
+    pub(super) fn is_dev(self) -> bool {
+        matches!(self, Self::Dev | Self::Pools)
+    }
 }
 
 impl fmt::Display for ClusterKind {
@@ -33,6 +41,7 @@ impl fmt::Display for ClusterKind {
             Self::Server => "three hosts with four disks each, run by `cairn server`",
             Self::Separate => "three hosts with four disks each, with separately started daemons",
             Self::Dev => "seven nodes of `cairn dev`",
+            Self::Pools => "eleven nodes of `cairn dev`, in two pools",
         })
     }
 }

@@ -40,6 +40,8 @@ pub(super) enum FindingKind {
     ExceededQuota,
     /// No worker of the queue has processed the final contents of a file.
     UnprocessedFile,
+    /// A segment spans pools, or data is outside the pool of its rule.
+    WrongPool,
     LockNotExclusive,
     RaceWithoutSingleWinner,
     /// A call failed although the cluster must tolerate the active faults.

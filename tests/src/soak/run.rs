@@ -22,7 +22,7 @@ use super::report::Report;
 use super::testbed::{self, RECOVERY_TIMEOUT, Testbed};
 use super::worker::{S3_WORKERS, TENANT_WORKER, WORKERS};
 use super::worker_process::WorkerConfiguration;
-use super::{disk_caches, final_checks, history, open_files, operations, planted_bugs, queue, stalls};
+use super::{disk_caches, final_checks, history, open_files, operations, planted_bugs, pools, queue, stalls};
 use crate::binary::{cairn_binary, profile_directory};
 use crate::hosts::Hosts;
 use crate::watchdog::MAX_LIFETIME;
@@ -62,7 +62,7 @@ pub fn run(options: &SoakOptions) -> Report {
 /// # Panics
 /// If a fault name is unknown, or the cluster cannot be started.
 pub fn run_on(cluster: ClusterKind, options: &SoakOptions) -> Report {
-    assert!(cluster == ClusterKind::Dev || Uid::effective().is_root(), "this cluster needs root; use `--cluster dev`");
+    assert!(cluster.is_dev() || Uid::effective().is_root(), "this cluster needs root; use `--cluster dev`");
     let kinds = fault_kinds(options.faults.as_deref());
     let parent = profile_directory().join("soak");
     fs::create_dir_all(&parent).expect("cannot write to the target directory");
@@ -70,8 +70,9 @@ pub fn run_on(cluster: ClusterKind, options: &SoakOptions) -> Report {
     let directory = directory.expect("cannot create the run directory").keep();
     clean_up_on_interruption(directory.clone(), options.duration + MAX_LIFETIME);
     let run = |started: Box<dyn Cluster>| run_in(&directory, options, kinds, cluster, started);
-    let report = if cluster == ClusterKind::Dev {
-        run(Box::new(Dev::new(&directory, options.duration)))
+    let report = if cluster.is_dev() {
+        let more_nodes = if cluster == ClusterKind::Pools { pools::NODES } else { 0 };
+        run(Box::new(Dev::new(&directory, options.duration, more_nodes)))
     } else {
         let hosts = Arc::new(Hosts::new(CLIENT_HOST));
         hosts.enter(CLIENT_HOST, || run(Box::new(Reference::new(&directory, Arc::clone(&hosts), cluster))))
@@ -134,7 +135,7 @@ fn run_in(
     let date = CommandOutput::run(Command::new("date").args(["-u", "+%FT%T.%3NZ"]), COMMAND_DEADLINE).text();
     let (seed, binary, date) = (options.seed, cairn_binary(), date.trim());
     let mut title = format!("seed {seed}, binary {}, started at {date} (time 0)\n{cluster_kind}", binary.display());
-    let is_impossible = |kind: &mut FaultKind| cluster_kind == ClusterKind::Dev && kind.needs_reference_cluster();
+    let is_impossible = |kind: &mut FaultKind| cluster_kind.is_dev() && kind.needs_reference_cluster();
     let omitted: Vec<&str> = kinds.extract_if(.., is_impossible).map(FaultKind::name).collect();
     if !omitted.is_empty() {
         title.push_str("\nomitted faults, which need root and the reference cluster: ");
@@ -148,19 +149,24 @@ fn run_in(
     }
     let has_queue = has_command("queue");
     let mut queue_summary = "\nno queue: this binary has no queues".to_owned();
-    let mut kills_summary = String::new();
+    let (mut kills_summary, mut pools_summary) = (String::new(), String::new());
     let environment =
         Environment { directory: directory.to_owned(), masters, access_key, s3_env, clock: Clock::start() };
     let client = Client::new(environment.clone(), 0);
     let (mut findings, stop) = (Vec::new(), AtomicBool::new(false));
+    let load_ended = AtomicBool::new(false);
     thread::scope(|scope| {
-        let _stop = StopOnDrop(&stop);
+        let (_stop, end_load) = (StopOnDrop(&stop), StopOnDrop(&load_ended));
         scope.spawn(|| title.push_str(&disk_caches::keep_damaging(directory, &stop)));
         scope.spawn(|| stalls::record_stalls(&client, directory, &stop));
         if has_queue {
             queue::create(&testbed);
             scope.spawn(|| queue_summary = queue::keep_killing_workers(&environment, seed, &stop));
         }
+        let rules = (cluster_kind == ClusterKind::Pools).then(|| {
+            pools::create(&testbed);
+            scope.spawn(|| pools::keep_changing_rules(&environment, seed, &load_ended))
+        });
         operations::prepare(&client).expect("cannot create the initial files");
         if options.plant {
             // Any error is already recorded in the history.
@@ -181,6 +187,16 @@ fn run_in(
             }
             Err(finding) => findings.push(finding),
         }
+        drop(end_load);
+        if let Some(rules) = rules {
+            match catch_panic(&client, "pools", || rules.join().unwrap_or_else(|panic| panic::resume_unwind(panic))) {
+                Ok((summary, more)) => {
+                    pools_summary = summary;
+                    findings.extend(more);
+                }
+                Err(finding) => findings.push(finding),
+            }
+        }
         if findings.is_empty() {
             match catch_panic(&client, "final checks", || final_checks::run(&testbed, &client, has_queue)) {
                 Ok(more) => findings.extend(more),
@@ -200,7 +216,7 @@ fn run_in(
     drop(testbed);
     let events: Vec<Event> =
         [0].into_iter().chain(numbers).flat_map(|process| history::load(directory, process)).collect();
-    Report::new(title + &queue_summary + &kills_summary, &events, findings, directory.to_owned())
+    Report::new(title + &queue_summary + &kills_summary + &pools_summary, &events, findings, directory.to_owned())
 }
 
 /// Runs `step` and converts a panic into a finding. The harness panics when the cluster does not respond as expected.

@@ -18,6 +18,7 @@ mod mount;
 mod network;
 mod nodes;
 mod operations;
+mod pools;
 mod queues;
 mod recovery;
 mod s3;

@@ -1,7 +1,7 @@
 //! Goal: all features that change data work together on the same keys, as one model predicts.
 //!
 //! `generator` turns a seed into steps, `state` predicts their results, `driver` performs them on real daemons, and
-//! `views`, `access`, `versions`, `queue`, `space` and `disaster` compare the two. `make model` runs 50 seeds.
+//! `views`, `access`, `versions`, `queue`, `pools`, `space` and `disaster` compare the two. `make model` runs 50 seeds.
 
 mod access;
 pub(crate) mod coverage;
@@ -9,6 +9,7 @@ mod disaster;
 mod driver;
 mod faults;
 mod generator;
+mod pools;
 mod queue;
 mod settings;
 mod space;
@@ -63,13 +64,21 @@ fn cluster_agrees_with_the_model() {
 
 /// Runs one seed, and adds each step and each finding to `log`. Panics if the seed fails.
 fn run(seed: u64, log: &mut Vec<String>) {
-    let (mut subject, mut model, mut findings) = (Subject::start(), Model::new(), 0);
-    for (number, step) in generator::steps(seed).iter().enumerate() {
+    let steps = generator::steps(seed);
+    let has_pools = matches!(steps[0], Step::Pools(_));
+    let (mut subject, mut model, mut findings) = (Subject::start(has_pools), Model::new(), 0);
+    for (number, step) in steps.iter().enumerate() {
         log.push(format!("{number:4} {step:?}"));
         let before = model.clone();
         model.apply(step);
         driver::perform(&mut subject, step, &before, &model).unwrap_or_else(|error| panic!("{error}"));
+        if has_pools && *step == Step::Settle {
+            pools::check_at_rest(&subject);
+        }
         check(&mut subject, step, &before, &model);
+        if has_pools {
+            pools::check_borders(&subject);
+        }
         log.extend(
             subject.findings[findings..].iter().map(|(rule, detail)| format!("     VIOLATED: {rule}: {detail}")),
         );
@@ -107,6 +116,7 @@ fn check(subject: &mut Subject, step: &Step, before: &Model, model: &Model) {
         | Step::LockSnapshot(_)
         | Step::ShiftClock { .. }
         | Step::RunShortOfSpace(_)
+        | Step::Pools(_)
         | Step::BackUpFiles
         // The check of the versions covers these.
         | Step::SetVersioning { .. }

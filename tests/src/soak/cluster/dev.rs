@@ -15,8 +15,8 @@ const NODES: usize = 7;
 pub(in crate::soak) struct Dev(DevCluster);
 
 impl Dev {
-    pub(in crate::soak) fn new(directory: &Path, duration: Duration) -> Self {
-        let options = ClusterOptions::default().nodes(NODES).inside(directory).extend_lifetime(duration);
+    pub(in crate::soak) fn new(directory: &Path, duration: Duration, more_nodes: usize) -> Self {
+        let options = ClusterOptions::default().nodes(NODES + more_nodes).inside(directory).extend_lifetime(duration);
         Self(DevCluster::start(if has_gateway() { options.s3() } else { options }))
     }
 }

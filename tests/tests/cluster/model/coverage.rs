@@ -7,7 +7,7 @@ use cairn_tests::binary::cairn_binary;
 use cairn_tests::{COMMAND_DEADLINE, CommandOutput};
 
 use super::generator;
-use super::step::{Point, QueueChange, Setting, Step, VersionChange, Versioning, Via};
+use super::step::{Point, PoolChange, QueueChange, Setting, Step, VersionChange, Versioning, Via};
 
 /// The table from which the gateway's implementation of each operation is generated.
 const GATEWAY_SOURCE: &str = include_str!("../../../../fs/s3/src/exchange.rs");
@@ -15,7 +15,7 @@ const GATEWAY_SOURCE: &str = include_str!("../../../../fs/s3/src/exchange.rs");
 const SEEDS: u64 = 50;
 
 /// Reasons, each with the comma-separated operations that it exempts.
-const EXEMPT: [(&str, &str); 17] = [
+const EXEMPT: [(&str, &str); 16] = [
     (
         "only reads",
         "get, cat, ls, stat, versions, changes, du, watch, status, ready, settings, snapshot list, quota list, kv get, \
@@ -39,7 +39,6 @@ const EXEMPT: [(&str, &str); 17] = [
         "node drain, node undrain, node maintenance, node rebalance, node remove, server replace-disk, heal start, \
          server retire, scrub start, node set-pool",
     ),
-    ("moves files between pools, and changes no key; see `pools/`", "placement set, placement remove"),
     ("changes the group of masters, and no key; see `masters/`", "master add, master remove, master transfer-leader"),
     ("needs several masters, and leads to the same recovery as `master restore`", "master recover, server recover"),
     (
@@ -132,6 +131,8 @@ fn operations_of(step: &Step) -> &'static [&'static str] {
         Step::Queue(QueueChange::FailAndRetry) => &["queue retry"],
         Step::Queue(QueueChange::FailAndSkip) => &["queue skip"],
         Step::Queue(QueueChange::Delete) => &["queue delete"],
+        Step::Pools(PoolChange::Set { .. }) => &["placement set"],
+        Step::Pools(PoolChange::Remove(_)) => &["placement remove"],
         Step::BackUpFiles => &["backup create"],
         Step::PruneBackups => &["backup prune"],
         Step::RestoreFiles { .. } => &["backup restore"],

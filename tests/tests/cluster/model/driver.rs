@@ -16,7 +16,7 @@ use nix::fcntl::{FallocateFlags, fallocate};
 use super::state::{HOLE_BYTES, LINK_TARGET, Model, within};
 use super::step::{Data, Edit, Point, Step, Uploader, Via, bucket_of, is_directory};
 use super::subject::{DEADLINE, FILE_BACKUP, MASTER_BACKUP, METADATA, Outcome, Subject, VALUE_KEY, owner, tagging};
-use super::{disaster, faults, queue, settings, space, versions, views};
+use super::{disaster, faults, pools, queue, settings, space, versions, views};
 use crate::console::tab::Tab;
 
 const UNREACHABLE_QUOTA_BYTES: usize = 1 << 30;
@@ -123,6 +123,7 @@ pub(super) fn perform(subject: &mut Subject, step: &Step, before: &Model, after:
         Step::SetValue { text, appends: true } => command(subject, &["kv", "append", VALUE_KEY, text])?,
         Step::SetValue { text, appends: false } => command(subject, &["kv", "put", VALUE_KEY, text])?,
         Step::Queue(change) => queue::change(subject, *change, before)?,
+        Step::Pools(change) => pools::change(subject, *change)?,
         Step::BackUpFiles => command(subject, &["backup", "create", FILE_BACKUP])?,
         Step::PruneBackups => command(subject, &["backup", "prune", FILE_BACKUP, "--keep", "1", "--yes"])?,
         Step::RestoreFiles { scope, overwrites } => restore_files(subject, scope, *overwrites)?,

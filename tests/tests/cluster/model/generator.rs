@@ -4,6 +4,7 @@
 //! features meet.
 
 mod access;
+mod pools;
 mod queue;
 mod versions;
 
@@ -96,7 +97,9 @@ pub(super) fn steps(seed: u64) -> Vec<Step> {
         generator.compliance();
     }
     assert!(!generator.model.is_unspecified, "seed {seed} has a step with an unspecified result");
-    if generator.undoes_trees { queue::interleave(generator.steps, &mut generator.rng) } else { generator.steps }
+    let Generator { steps, mut rng, undoes_trees, .. } = generator;
+    let steps = if undoes_trees { queue::interleave(steps, &mut rng) } else { steps };
+    if seed % 3 == 2 { pools::interleave(&steps, &mut rng) } else { steps }
 }
 
 struct Generator {

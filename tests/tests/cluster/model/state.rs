@@ -249,6 +249,7 @@ impl Model {
             | Step::Recode { .. }
             | Step::Refused(_)
             | Step::Queue(_)
+            | Step::Pools(_)
             | Step::Elect
             | Step::ShiftClock { .. }
             | Step::RunShortOfSpace(_)

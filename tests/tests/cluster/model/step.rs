@@ -8,6 +8,8 @@ use cairn_tests::workload::random_bytes;
 
 /// Only the first remains after [`Step::LoseMasters`].
 pub(super) const MASTERS: [&str; 3] = ["master-1", "master-2", "master-3"];
+/// The nodes of the second pool. No layout needs all of them, so one can drain.
+pub(super) const POOL_NODES: [&str; 4] = ["node-4", "node-5", "node-6", "node-7"];
 /// The bucket that gets versioning.
 pub(super) const VERSIONED: &str = "two/";
 
@@ -107,6 +109,26 @@ pub(super) enum QueueChange {
     /// Fails all waiting files, and removes them from the queue.
     FailAndSkip,
     Delete,
+}
+
+/// A change of the second pool or of a placement rule.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum PoolChange {
+    Create,
+    /// Sets an ordinary rule. The options begin with its pool.
+    Set {
+        prefix: &'static str,
+        options: &'static [&'static str],
+    },
+    /// Sets a rule with `--only`, and waits until its data has moved.
+    Confine(&'static str),
+    Remove(&'static str),
+    /// Leaves the pool no free space, or returns that space.
+    Fill(bool),
+    /// Starts or cancels the drain of one of its nodes.
+    Drain(bool),
+    /// Kills and restarts one of its nodes.
+    Kill,
 }
 
 /// A recorded state, for `--at` and `--since`.
@@ -289,6 +311,7 @@ pub(super) enum Step {
         appends: bool,
     },
     Queue(QueueChange),
+    Pools(PoolChange),
     BackUpFiles,
     PruneBackups,
     RestoreFiles {

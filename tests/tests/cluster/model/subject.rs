@@ -15,7 +15,7 @@ use nix::unistd::{getegid, geteuid};
 use serde_json::Value;
 
 use super::state::SENTINEL;
-use super::step::{MASTERS, Point};
+use super::step::{MASTERS, POOL_NODES, Point};
 use crate::s3::extra_gateway::ExtraGateway;
 
 /// Timeout for background work.
@@ -27,6 +27,7 @@ pub(super) const VALUE_KEY: &str = "value";
 /// The paths of the backups, relative to the directory in which commands run.
 pub(super) const FILE_BACKUP: &str = "file-backup";
 pub(super) const MASTER_BACKUP: &str = "master-backup";
+const DEFAULT_NODES: usize = 3;
 const OTHER_OWNER: (u32, u32) = (4242, 4343);
 
 pub(super) type Outcome = Result<(), Box<dyn Error>>;
@@ -54,10 +55,11 @@ pub(super) struct Subject {
 }
 
 impl Subject {
-    pub(super) fn start() -> Self {
+    pub(super) fn start(has_pools: bool) -> Self {
         let started = SystemTime::UNIX_EPOCH + Duration::from_millis(SystemClock.unix_ms());
         let readings = HostReadings::compile();
         let options = ClusterOptions::small().masters(MASTERS.len()).preloading(readings.library());
+        let options = if has_pools { options.nodes(DEFAULT_NODES + POOL_NODES.len()) } else { options };
         let cluster = DevCluster::start(options.s3().mounted_with_directories());
         cluster.run(&["settings", "set", "--cell-size", "16KiB", "--collection-grace", "1s"]).expect_success();
         let sentinel = File::create(cluster.mount_path().join(SENTINEL)).unwrap();

@@ -1,0 +1,3 @@
+//! Pools and placement rules.
+
+mod moves;
