@@ -4,11 +4,14 @@
 use std::sync::Arc;
 
 use cairn_client::{Client, ClientError, FoundBlob, Key};
+use cairn_proto::records::ETag;
 
 use super::model::md5::Md5;
 use super::model::object::properties_of;
 
 const OPERATION: &str = "repair the digest";
+/// The number of leading bytes of a blob's id that hold its time.
+const ID_TIME_BYTES: usize = 6;
 
 /// Records the digest of the data under `key`, and returns false if it was right already. The data must match its ETag.
 /// If that cannot be computed and `allows_no_etag` is set, all chunks must match their own digests instead.
@@ -33,7 +36,10 @@ pub async fn repair_digest(client: &Client, key: &Key, allows_no_etag: bool) -> 
 /// Returns `None` if the file has no ETag, or the sizes of its parts are not known.
 async fn matches_etag(client: &Client, found: &Arc<FoundBlob>) -> Result<Option<bool>, ClientError> {
     let (file, size_bytes) = (found.stamped_entry(), found.blob().size_bytes);
-    let Some(etag) = file.etag else { return Ok(None) };
+    // A recoding stores the ETag that was derived from the old blob's id. The new id begins with the same time.
+    let is_derived =
+        |etag: &ETag| etag.parts == 1 && etag.hash[..ID_TIME_BYTES] == file.entry.blob.as_bytes()[..ID_TIME_BYTES];
+    let Some(etag) = file.etag.filter(|etag| !is_derived(etag)) else { return Ok(None) };
     let sizes = properties_of(&file, found.user_attributes()).part_sizes;
     let range_of = |number| if etag.parts <= 1 { Some(0..size_bytes) } else { sizes.range_of(number) };
     let parts: Option<Vec<_>> = (1..=etag.parts.max(1)).map(range_of).collect();

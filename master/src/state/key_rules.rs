@@ -31,7 +31,7 @@ pub(crate) struct KeyRules {
     /// The distinct lengths of the placement rules' prefixes, in ascending order.
     #[prost(uint32, repeated, tag = "6")]
     pub placement_lengths: Vec<u32>,
-    /// Whether blobs outside their pools are queued: from the first placement rule until the search after the last.
+    /// Whether blobs outside their pools are queued. It outlasts the last placement rule, as its files may.
     #[prost(bool, tag = "7")]
     pub queues_moves: bool,
     /// Whether any placement rule has `only`.

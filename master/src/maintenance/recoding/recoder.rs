@@ -21,11 +21,8 @@ use crate::clock::WallClock;
 use crate::cluster::context::Context;
 use crate::cluster::scheduler::Score;
 use crate::metadata::blobs::{CommitContext, CommitPermissions, CommitRequest, Holders, KeyChanges, plan_recoded_blob};
-use crate::state::cluster_clock::ClusterTime;
-use crate::state::failure::{Failure, StateError};
-use crate::state::key_rules::KeyRules;
+use crate::state::failure::Failure;
 use crate::state::ledger::stopping;
-use crate::state::moves::{MoveEdit, WITHOUT_RULE};
 use crate::state::recoding::{Donor, DonorIdentity};
 use crate::state::{State, encode, keys};
 use crate::store::StoreSession;
@@ -188,9 +185,10 @@ impl Recoder {
                 if !matches!(order.origin, Origin::AccessKey(_)) {
                     key_changes.ignore_quota_limits();
                 }
-                plan_recoded_blob(session, &holders, &request, &commit_context, key_changes)
+                plan_recoded_blob(session, &holders, &request, &commit_context, key_changes)?;
+                let is_chosen = order.pool.is_some() && matches!(order.origin, Origin::Administrator);
+                Ok(key_changes.keep_chosen_pool(session, request.blob, is_chosen)?)
             })?;
-            plan_requeueing(session, &holders, request.blob, &order, now)?;
             floor.check_layout(&old.target.layout)?;
             for id in request.segments() {
                 floor.check_segment(State(session), &recorded(State(session), id)?)?;
@@ -218,28 +216,6 @@ impl Recoder {
         };
         self.context.ledger.transact_batches(&sharing.without_donor, DONORS_PER_COMMAND, plan).await.map(drop)
     }
-}
-
-/// Queues the `new` blob in the place of the one that `holders` had, if it is outside its pool or must leave it later.
-fn plan_requeueing(
-    session: &mut StoreSession,
-    holders: &Holders,
-    new: BlobId,
-    order: &Order,
-    now: ClusterTime,
-) -> Result<(), StateError> {
-    if !KeyRules::read(&State(session))?.queues_moves {
-        return Ok(());
-    }
-    let old = holders.record.blob.id;
-    // A file without a rule stays in the pool that an administrator has chosen.
-    let is_chosen = order.pool.is_some() && matches!(order.origin, Origin::Administrator);
-    let must_leave = !is_chosen && State(session).queued_move(old)?.is_some();
-    let destination = holders.destination(State(session), &now)?.filter(|it| must_leave || it.queue != WITHOUT_RULE);
-    let mut edit = MoveEdit::new(now);
-    edit.replace(session, (old, new), destination)?;
-    edit.finish(session);
-    Ok(())
 }
 
 /// An orphan may use the segments of a recorded blob, or be its recoding.

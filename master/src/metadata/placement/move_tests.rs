@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{KeyRules, Rule, State, StoreSession, keys, plan_set};
+use super::{Rule, StoreSession, keys, plan_set};
 use crate::fakes::{FILE_BYTES, KeyClient};
 
 async fn set(client: &KeyClient, prefix: &str, pool: Option<&str>, is_only: bool) {
@@ -54,8 +54,6 @@ async fn blob_is_queued_once_by_the_command_that_misplaces_it() {
     }
     assert_eq!(misplaced(&client, ["a/", "a/b/"]).await, [0, 0]);
     assert_eq!([keys::QUEUED_FILES, keys::QUEUE_POSITIONS].map(|table| client.world.count(table)), [0, 0]);
-    let view = client.world.leader.context.ledger.view().unwrap();
-    assert!(!KeyRules::read(&State(view.as_ref())).unwrap().queues_moves);
 }
 
 #[tokio::test(start_paused = true)]

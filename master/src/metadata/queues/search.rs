@@ -75,9 +75,6 @@ pub(super) fn plan_search(
     }
     let Some(searched) = ranges.get(range as usize) else {
         session.delete(at.clone());
-        if rules.placement_lengths.is_empty() && searched_prefixes(State(session.view()))? == [prefix] {
-            KeyRules { queues_moves: false, ..rules }.write(session);
-        }
         return Ok(());
     };
     let (page, mut edit) = (State(session.view()).page(searched, &start, limit)?, MoveEdit::new(time));

@@ -91,15 +91,16 @@ pub(super) fn steps(seed: u64) -> Vec<Step> {
         undoes_trees: !seed.is_multiple_of(3),
         retention_mode: Mode::Governance,
     };
+    generator.model.has_pools = seed % 3 == 2;
     generator.phases();
     generator.ending();
     if generator.undoes_trees {
         generator.compliance();
     }
     assert!(!generator.model.is_unspecified, "seed {seed} has a step with an unspecified result");
-    let Generator { steps, mut rng, undoes_trees, .. } = generator;
+    let Generator { steps, mut rng, undoes_trees, model, .. } = generator;
     let steps = if undoes_trees { queue::interleave(steps, &mut rng) } else { steps };
-    if seed % 3 == 2 { pools::interleave(&steps, &mut rng) } else { steps }
+    if model.has_pools { pools::interleave(&steps, &mut rng) } else { steps }
 }
 
 struct Generator {

@@ -129,6 +129,8 @@ pub(super) struct Model {
     changed_keys: BTreeMap<Point, BTreeSet<String>>,
     /// The contents that may have a stored `ETag` although S3 did not write them: copied or restored ones.
     contents_with_etags: Vec<Bytes>,
+    /// Whether any file may have moved between pools, which also stores its `ETag`.
+    pub(super) has_pools: bool,
     pub(super) queue: Option<Queue>,
     /// The markers that S3 has deleted while their directories had files.
     deferred: BTreeSet<String>,

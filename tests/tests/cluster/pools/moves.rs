@@ -146,7 +146,13 @@ fn files_follow_their_names_and_rules_without_a_version_or_an_event() {
     assert_eq!(described(), before);
     assert_eq!(cluster.run(&["queue", "show", "events", "--json"]).json::<Value>()["waiting"], 0);
 
+    s3.create_bucket("work").unwrap();
+    put(&cluster, "work/plain", &bytes);
+    let etag = s3.header("work/plain", "etag").unwrap();
     run(&cluster, "placement set work/ --pool fast");
+    assert_eq!(in_fast(&settled(&cluster)), ["hot/object", "work/plain"]);
+    assert_eq!(s3.header("work/plain", "etag").unwrap(), etag);
+    run(&cluster, "rm --purge --yes work/plain");
     run(&cluster, "mv cold/renamed work/renamed");
     run(&cluster, "cp cold/copied work/copy");
     assert_eq!(in_fast(&settled(&cluster)), ["hot/object", "work/copy", "work/renamed"]);
@@ -231,6 +237,9 @@ fn rule_with_only_moves_versions_parts_and_inline_contents() {
 
     run(&cluster, "placement remove lab/ --yes");
     settled(&cluster);
+    // The restored file shares the data of a version, which has stayed in the pool.
+    run(&cluster, "undelete lab/deleted --yes");
+    assert!(settled(&cluster).blobs.iter().any(|it| it.key == "lab/deleted" && it.is_current && it.is_in("default")));
     run(&cluster, "fsck --deep");
 }
 

@@ -33,9 +33,10 @@ impl KeyChanges {
         // An object that is older than its bucket's versioning has no record.
         let versioning = holders.current.as_ref().map(|(key, _)| State(session).versioning_of(key.as_str()));
         let is_object_version = !holders.objects.is_empty() || versioning.transpose()?.flatten().is_some();
-        // Other files get no stored ETag, which would count as their MD5 when a wrong digest is repaired.
+        // Placement rules recode files that no user has touched.
+        let keeps_etag = is_object_version || self.rules.queues_moves;
         let described = |entry: StampedEntry, attributes: &UserAttributes| {
-            if is_object_version { with_stored_etag(entry, attributes) } else { (entry, attributes.clone()) }
+            if keeps_etag { with_stored_etag(entry, attributes) } else { (entry, attributes.clone()) }
         };
         if let Some((key, entry)) = &holders.current {
             let (state, at, mut since) = (State(session), keys::key(key), 0);
@@ -76,6 +77,6 @@ impl KeyChanges {
         old.blob.state = BlobState::Deleted { index: 0, at_ms: self.now_ms };
         self.blobs.extend([(old.blob.id, old), (blob, new)]);
         self.needs_large_limit = true;
-        Ok(())
+        Ok(self.note_recoding(session, holders, blob)?)
     }
 }

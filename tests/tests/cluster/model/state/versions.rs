@@ -207,7 +207,7 @@ impl Model {
         if old.object.is_none() && !self.table().is_suspended && !self.table().of(key)[0].is_locked() {
             // The mount need not recognize other writes as appends.
             let is_append = matches!(step, Step::Edit { edit: Edit::Append(_), .. }) && !old.bytes.is_empty();
-            self.is_unspecified |= !is_append || self.contents_with_etags.contains(&old.bytes);
+            self.is_unspecified |= !is_append || self.has_pools || self.contents_with_etags.contains(&old.bytes);
             self.table().of(key).remove(0);
         }
     }
