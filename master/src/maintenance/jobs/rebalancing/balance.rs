@@ -230,6 +230,21 @@ mod tests {
         }))
     }
 
+    #[test]
+    fn each_pool_is_balanced_by_itself() {
+        let in_pools = |segments: &[Segment], first_fast: usize| {
+            let mut balance = balance(&[(1000, None); 7], segments);
+            balance.0.values_mut().skip(first_fast).for_each(|node| node.candidate.pool = "fast".parse().unwrap());
+            balance
+        };
+        let mut segments = vec![segment(&[0, 1, 2], 10); 60];
+        let apart = in_pools(&segments, 3);
+        assert!(apart.is_balanced() && apart.remaining_bytes() == 0 && apart.choose(&segments[0]).is_none());
+        let mut balance = in_pools(&segments, 4);
+        assert!(balance.needs_rebalancing() && run(&mut balance, &mut segments) > 0 && balance.is_balanced());
+        assert!(balance.0.values().skip(4).all(|node| node.held_bytes == 0));
+    }
+
     /// Applies the chosen moves until a whole pass moves nothing. Returns the number of moves.
     fn run(balance: &mut Balance, segments: &mut [Segment]) -> usize {
         let mut moves = 0;
