@@ -31,6 +31,8 @@ pub(crate) struct OpenTransaction {
     pub(crate) has_rows: AtomicBool,
     /// The other segments of the same write, which the commit of this one seals too.
     pub(crate) also_sealed: Mutex<Vec<Segment>>,
+    /// The masters' reason why the write cannot continue on other nodes, if that is a placement rule.
+    pub(crate) full_pool: Mutex<Option<String>>,
     pub(crate) report: Mutex<NodeReport>,
     /// The restarted, dead and crowded nodes of the segment, from the latest heartbeat response.
     pub(crate) degraded: watch::Sender<wire::DegradedSegment>,

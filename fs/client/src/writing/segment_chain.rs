@@ -9,7 +9,7 @@ use bytes::Bytes;
 use cairn_codec::Layout;
 use cairn_proto::ids::{NodeId, SegmentId};
 use cairn_proto::records::{Extent, Segment};
-use cairn_proto::{Backoff, SPACE_WAIT_LIMIT};
+use cairn_proto::{Backoff, RefusalCause, SPACE_WAIT_LIMIT};
 use futures_util::future::{join_all, try_join_all};
 use tokio::time::Instant;
 
@@ -84,7 +84,10 @@ impl SegmentChain {
                 Ok(Some(next)) => return self.continue_in(next).await,
                 Ok(None) if backoff.wait(deadline).await => continue,
                 Ok(None) => PAUSE_AFTER_WAIT,
-                Err(ClientError::NoSpace { .. }) => break,
+                Err(ClientError::NoSpace { why }) => {
+                    *self.last().transaction.full_pool.lock() = RefusalCause::PoolIsFull.labels(&why).then_some(why);
+                    break;
+                }
                 Err(error) => {
                     tracing::warn!(%error, "a node is full, but the write cannot continue on others");
                     PAUSE_AFTER_FAILURE

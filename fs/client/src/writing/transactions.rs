@@ -141,6 +141,7 @@ impl Connection {
             survives_conflict: AtomicBool::new(false),
             has_rows: AtomicBool::new(false),
             also_sealed: Mutex::default(),
+            full_pool: Mutex::default(),
             report: Mutex::default(),
             degraded: watch::Sender::default(),
         });

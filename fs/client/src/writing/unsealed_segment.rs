@@ -150,7 +150,7 @@ impl UnsealedSegment {
         let unplaced = losses.iter().filter(|loss| matches!(loss.failure, TargetFailure::NotPlaced)).count();
         let full = losses.iter().filter(|loss| loss.failure.is_full()).count();
         Err(if full > 0 && full + unplaced == losses.len() {
-            ClientError::NoSpace { why: failures }
+            ClientError::NoSpace { why: self.transaction.full_pool.lock().clone().unwrap_or(failures) }
         } else {
             let layout = self.coder.layout().to_string();
             ClientError::TargetsLost { segment: self.transaction.segment, layout, failures }

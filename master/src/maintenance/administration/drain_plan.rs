@@ -523,6 +523,29 @@ mod tests {
     }
 
     #[test]
+    fn full_pool_spills_unless_a_rule_confines_its_data() {
+        let (fast, layout): (Pool, _) = ("fast".parse().unwrap(), Layout::new(2, 1, 4096, 1 << 20).unwrap());
+        let no_space = Some(DrainBlocker::NoSpace { chunks: 1, bytes: 10 });
+        for (free_bytes, confining, targets, blocker) in
+            [(10, None, vec![4], None), (9, None, vec![5, 6, 7], None), (9, Some(fast), vec![], no_space)]
+        {
+            let in_fast = (1..=4).map(|number| Candidate { pool: fast, ..node(number, free_bytes, None) });
+            let nodes: Vec<Candidate> = in_fast.chain((5..=7).map(|number| node(number, 50, None))).collect();
+            let remaining = RemainingPools::new(&nodes[1..], [fast].into(), layout, &confining.into_iter().collect());
+            let planner = DrainPlanner::new(vec![place(1)], nodes.clone(), nodes, StdRng::seed_from_u64(1));
+            let (mut planner, full) = (planner.recoding_for(remaining), segment([1, 2, 3]));
+            planner.add(&full);
+            let plan = planner.finish(&layout);
+            assert_eq!(plan.blocker, blocker);
+            assert!(plan.targets.keys().all(|node| targets.iter().any(|number| place(*number).node == *node)));
+            assert_eq!(
+                (plan.targets.is_empty(), plan.recoded_chunks),
+                (targets.is_empty(), u64::from(targets.len() > 1))
+            );
+        }
+    }
+
+    #[test]
     fn segment_that_is_too_wide_is_recoded_if_the_new_chunks_fit() {
         let layout = Layout::new(1, 1, 4096, 1 << 20).unwrap();
         for (free_bytes, blocker) in [(20, None), (19, Some(DrainBlocker::NoSpace { chunks: 1, bytes: 20 }))] {

@@ -179,3 +179,15 @@ async fn node_keeps_its_first_pool_and_passes_it_to_its_replacement() {
     assert!(refusal(join(&world, 16, "ninth").await).to_string().contains("the limit of 8 pools"));
     join(&world, 17, "lab").await.unwrap();
 }
+
+#[tokio::test(start_paused = true)]
+async fn rule_costs_no_command_per_write() {
+    let world = cluster(&["a/ lab", "p/ lab only"]).await;
+    let (session, index) = (world.session().await, || world.leader.context.ledger.view().unwrap().applied_index());
+    world.put(session, 1, "first").await;
+    for (sequence, key) in (2..).zip(["x", "a/x", "p/x"]) {
+        let before = index();
+        world.put(session, sequence, key).await;
+        assert_eq!(index(), before + 1, "{key}");
+    }
+}

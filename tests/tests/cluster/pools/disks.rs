@@ -85,3 +85,27 @@ fn repairs_and_drains_stay_in_their_pool() {
     assert_files(&cluster, "patients", "lab 1+2");
     assert_files(&cluster, "other", "default 1+2");
 }
+
+#[test]
+#[ignore = "extends repairs_and_drains_stay_in_their_pool"]
+fn drain_of_a_full_pool_spills() {
+    const LARGE: usize = 12 << 20;
+    let mut cluster = PoolCluster::start_with(&[("default", 4), ("fast", 4)], |daemons| {
+        (1..=4).for_each(|number| daemons.set_node_limit(&format!("fast-{number}"), "20MiB"));
+    });
+    cluster.daemons.run(&["settings", "set", "--layout", "1+2", "--yes"]).expect_success();
+    cluster.set_rule("projects/", "fast", false).unwrap();
+    cluster.put("projects/large", LARGE).expect_success();
+    let (holders, free): (Vec<_>, Vec<_>) =
+        (1..=4).map(|number| format!("fast-{number}")).partition(|name| cluster.node(name).chunks > 0);
+    cluster.daemons.kill(&free[0]);
+    cluster.daemons.configure(&free[0], "limit", "8MiB");
+    cluster.daemons.start(&free[0]);
+    wait::until_true("the node reports its limit", DEADLINE, || {
+        cluster.node(&free[0]).node.unwrap().devices.iter().any(|device| device.limit_bytes == 8 << 20)
+    });
+    cluster.daemons.run(&["node", "drain", &holders[0], "--yes"]).expect_success();
+    wait::until_true("the node is drained", DEADLINE, || cluster.node(&holders[0]).drained);
+    assert_eq!(cluster.placement_of("projects/large"), "default 1+2");
+    cluster.assert_intact("projects/large", LARGE);
+}
