@@ -90,6 +90,7 @@ pub(super) fn plan_rebuild(
     if let Some((chunk, target)) = started_rebuild
         && damage.needs_rebuild(chunk)
         && place_state(target) == PlaceState::Present
+        && is_in_pool(session, &segment, target)?
     {
         return Ok(RepairPlan::Rebuild(Box::new(Rebuild { segment, chunk, target, damage })));
     }
@@ -134,7 +135,8 @@ pub(super) fn plan_completion(
     let is_rebalanced = record.as_ref().is_some_and(|record| record.is_rebalanced);
     let old_state = old.map_or(PlaceState::Gone, &place_state);
     let is_back = !is_rebalanced && old_state == PlaceState::Present;
-    if is_back || !is_eligible_target(&State(session), rebuilt.target, old_state)? {
+    let is_eligible = is_eligible_target(&State(session), rebuilt.target, old_state)?;
+    if is_back || !is_eligible || !is_in_pool(session, &segment, rebuilt.target)? {
         add_garbage(session, id, [rebuilt.target])?;
         reset_record(session, id, Damage::of(&segment, place_state).as_ref(), record.as_ref());
         return Ok(false);
@@ -159,6 +161,13 @@ fn is_eligible_target(state: &State<'_>, target: ChunkPlace, old_state: PlaceSta
     }))
 }
 
+/// Returns whether `target` is in the segment's pool. No segment refers to a mere target, so its node can change its
+/// pool during the transfer.
+fn is_in_pool(session: &StoreSession, segment: &Segment, target: ChunkPlace) -> Result<bool, StateError> {
+    let pool = State(session).node(target.node)?.map(|found| found.record.pool);
+    Ok(State(session.view()).pool_of(segment)?.is_none_or(|own| Some(own) == pool))
+}
+
 /// Records the target of a rebalancing move. Returns `None` if the segment has changed or needs other work, or if the
 /// target is no longer eligible.
 pub(super) fn plan_move(
@@ -178,7 +187,7 @@ pub(super) fn plan_move(
     let mut excluded: Vec<ChunkPlace> = segment.chunks.iter().filter_map(|chunk| chunk.place).collect();
     excluded.extend(read_garbage_places(&State(session), id)?);
     let is_free = excluded.iter().all(|place| place.node != to.node) && place_state(to) == PlaceState::Present;
-    if !is_there || !is_free || Damage::of(&segment, &place_state).is_some() {
+    if !is_there || !is_free || Damage::of(&segment, &place_state).is_some() || !is_in_pool(session, &segment, to)? {
         return Ok(None);
     }
     let spare = i64::from(segment.layout.code);
@@ -248,5 +257,32 @@ fn repair_record(missing: &[usize], noticed_at_ms: u64, started_rebuild: Option<
         target: started_rebuild.map(|(_, place)| place_record(place)),
         target_chunk: started_rebuild.map_or(0, |(chunk, _)| narrow(chunk)),
         is_rebalanced: false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_proto::records::Pool;
+
+    use super::{ChunkMove, PlaceState, Segment, StoreSession, plan_completion, plan_move};
+    use crate::fakes::TestCluster;
+
+    #[tokio::test(start_paused = true)]
+    async fn chunk_is_not_recorded_on_a_target_that_has_changed_its_pool() {
+        let world = TestCluster::new(7).await;
+        let sealed = world.put(world.session().await, 1, "a").await.sealed.unwrap();
+        let (segment, nodes, ledger) =
+            (Segment::try_from(sealed).unwrap(), &world.leader.nodes, &world.leader.context.ledger);
+        let mut places = nodes.table().all().into_iter().map(|member| member.place());
+        let to = places.find(|place| segment.chunks.iter().all(|chunk| chunk.place != Some(*place))).unwrap();
+        let wanted = ChunkMove { chunk: 0, from: segment.chunks[0].place.unwrap(), to, length_bytes: 1 };
+        let start = |session: &mut StoreSession| plan_move(session, segment.id, &wanted, |_| PlaceState::Present, 0);
+        let moving = ledger.transact(start).await.unwrap().result.unwrap();
+
+        let fast: Pool = "fast".parse().unwrap();
+        nodes.start_drains(&[(to.node, 0)], Some(fast), |_| Ok(())).await.unwrap();
+        nodes.set_intent(to.node, crate::cluster::nodes::Intent::EnterNextPool).await.unwrap();
+        let complete = |session: &mut StoreSession| plan_completion(session, &moving, |_| PlaceState::Present);
+        assert!(!ledger.transact(complete).await.unwrap().result);
     }
 }
