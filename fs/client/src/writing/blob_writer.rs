@@ -1,3 +1,5 @@
+use std::sync::Arc;
+
 use bytes::{Bytes, BytesMut};
 use cairn_codec::{Digest, HashedRow, Layout};
 use cairn_proto::ids::BlobId;
@@ -12,6 +14,7 @@ use super::segment_chain::SegmentChain;
 use crate::client::Client;
 use crate::commit::{BlobCommit, CommitCopy, CommitOptions, CommitTarget, Committed, FileChange, Origin};
 use crate::error::ClientError;
+use crate::reading::FoundBlob;
 
 /// Sequential writer of one blob. The transaction opens at the first byte, so an empty blob uses no node. Dropping the
 /// writer without a commit aborts the write.
@@ -110,6 +113,18 @@ impl BlobWriter {
             }
         }
         Ok(())
+    }
+
+    /// Appends the bytes of `source` without sharing its chunks. After an error, the caller must abort the write.
+    #[doc(hidden)]
+    pub async fn write_blob(&mut self, source: Arc<FoundBlob>) -> Result<(), ClientError> {
+        let reader = self.client.reader(source);
+        let mut rows = reader.verified_rows();
+        loop {
+            self.write_zeros(rows.skip_hole()).await?;
+            let Some(row) = rows.next().await? else { return Ok(()) };
+            self.write(&row).await?;
+        }
     }
 
     fn add_hole(&mut self, rows: u64, row_size: u64) -> Result<(), ClientError> {

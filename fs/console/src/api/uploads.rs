@@ -5,7 +5,8 @@
 use std::sync::Arc;
 
 use cairn_client::{
-    Client, ClientError, CommitOptions, CommitTarget, Composition, FoundBlob, NameChange, NameChangeKind, Part,
+    BlobWriter, Client, ClientError, CommitOptions, CommitTarget, Composition, FoundBlob, NameChange, NameChangeKind,
+    Part,
 };
 use cairn_proto::ids::BlobId;
 use cairn_proto::records::{AttributeMerge, Attributes, DELIMITER, Key, Precondition, UploadKey, Usage, saturated};
@@ -223,7 +224,7 @@ struct Completion {
     upload: String,
 }
 
-/// Joins the parts without copying them. One command creates the file and ends the upload.
+/// Joins the parts. One command creates the file and ends the upload.
 pub(crate) async fn complete(Call { user, mut input, .. }: Call) -> Reply {
     let upload = Upload::parse(&input.document::<Completion>().await?.upload)?;
     let (current, etag) = (paths::visible(&user, &upload.key).await?, upload_etag(&upload.ticket.id));
@@ -236,7 +237,7 @@ pub(crate) async fn complete(Call { user, mut input, .. }: Call) -> Reply {
     if let Some(directory) = directory {
         directory.require(&user).await?;
     }
-    let contents = join_parts(&user.client, &upload).await?.adoptable(upload.key.clone(), upload.precondition());
+    let contents = Box::pin(join_parts(&user.client, &upload)).await?;
     let mut options = upload.commit_options(&user, upload.record.clone());
     options.anchoring.excludes_namesake = upload.replaces.is_none();
     options.attribute_merge = Some(AttributeMerge::KEEP_ACCESS);
@@ -257,7 +258,11 @@ pub(crate) async fn complete(Call { user, mut input, .. }: Call) -> Reply {
             options.required_keys.push(directory.require(&user).await?);
         }
         let target = CommitTarget { key: upload.key.clone(), precondition: upload.precondition(), attributes, options };
-        Box::pin(user.client.commit_composition(contents, target)).await.map_err(|error| upload.explain(error))
+        let committed = match contents {
+            Joined::Shared(composition) => Box::pin(user.client.commit_composition(composition, target)).await,
+            Joined::Written(writer) => Box::pin(writer.commit_to(target)).await,
+        };
+        committed.map_err(|error| upload.explain(error))
     };
     let commit = Box::pin(commit);
     let committed = if upload.replaces.is_some() {
@@ -268,7 +273,14 @@ pub(crate) async fn complete(Call { user, mut input, .. }: Call) -> Reply {
     Ok(reply::json(&reply::file(&upload.key, &committed.entry)))
 }
 
-async fn join_parts(client: &Client, upload: &Upload) -> Result<Composition> {
+/// The contents of a completed upload.
+enum Joined {
+    Shared(Composition),
+    Written(Box<BlobWriter>),
+}
+
+/// Joins the extents of the parts. Writes their bytes again if the layout has changed during the upload.
+async fn join_parts(client: &Client, upload: &Upload) -> Result<Joined> {
     let layout = layout_for_parts(client.layout_for(&upload.key).await?);
     let lookups = stream::iter(1..=upload.parts()).map(|number| async move {
         let (key, offset) = (upload.part(number), upload.offset(number));
@@ -280,7 +292,15 @@ async fn join_parts(client: &Client, upload: &Upload) -> Result<Composition> {
         Ok::<_, Error>((part, Arc::new(found)))
     });
     let (parts, found): (Vec<Part>, Vec<Arc<FoundBlob>>) = lookups.buffered(CONCURRENT_PARTS).try_collect().await?;
-    Ok(client.concatenation(&parts, &found).await?)
+    match client.concatenation(&parts, &found).await {
+        Err(ClientError::InvalidRequest { why }) => tracing::debug!(why, "copying the parts of an upload"),
+        joined => return Ok(Joined::Shared(joined?.adoptable(upload.key.clone(), upload.precondition()))),
+    }
+    let mut writer = Box::new(client.writer(upload.key.clone(), upload.precondition(), None));
+    for part in found {
+        writer.write_blob(part).await.map_err(|error| upload.explain(error))?;
+    }
+    Ok(Joined::Written(writer))
 }
 
 /// Deletes an upload. Also succeeds if it has ended.

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use cairn_client::{BlobWriter, ClientError, Composition, FoundBlob, Key, Precondition, UserAttributes};
+use cairn_client::{Composition, FoundBlob, Precondition, UserAttributes};
 use cairn_proto::records::DELIMITER;
 use cairn_proto::security::Right;
 use http::{HeaderMap, HeaderValue};
@@ -64,7 +64,9 @@ pub(crate) async fn copy(
     } else if source.blob().size_bytes > SIZE_LIMIT_BYTES {
         return Err(s3_error!(InvalidRequest, "a copy to or from this pool may have at most 5 GiB; copy it in parts"));
     } else {
-        Contents::Written(write_again(store, source, &name.key).await.map_err(|error| plan.explain(error))?)
+        let mut writer = Box::new(store.client.writer(name.key.clone(), Precondition::None, None));
+        writer.write_blob(source).await.map_err(|error| plan.explain(error))?;
+        Contents::Written(writer)
     };
     let etag = etag_of(&file);
     let committed = plan.commit(store, contents, Some(etag), properties.encode_into(&other_attributes)?).await?;
@@ -113,17 +115,6 @@ pub(crate) async fn open_source(
     match check_read(headers, "x-amz-copy-source-", etag, &modified) {
         Verdict::Proceed => Ok((name, (blob, version))),
         Verdict::NotModified | Verdict::Failed => Err(precondition_failed()),
-    }
-}
-
-async fn write_again(store: &Store, source: Arc<FoundBlob>, key: &Key) -> Result<Box<BlobWriter>, ClientError> {
-    let mut writer = Box::new(store.client.writer(key.clone(), Precondition::None, None));
-    let reader = store.client.reader(source);
-    let mut rows = reader.verified_rows();
-    loop {
-        writer.write_zeros(rows.skip_hole()).await?;
-        let Some(row) = rows.next().await? else { return Ok(writer) };
-        writer.write(&row).await?;
     }
 }
 

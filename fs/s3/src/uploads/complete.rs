@@ -266,11 +266,7 @@ impl Completion {
         }
         let mut writer = Box::new(client.writer(self.upload.name.key.clone(), Precondition::None, Some(layout)));
         for blob in blobs {
-            let reader = client.reader(Arc::clone(blob));
-            let mut rows = reader.verified_rows();
-            while let Some(row) = rows.next().await? {
-                writer.write(&row).await?;
-            }
+            writer.write_blob(Arc::clone(blob)).await?;
         }
         Ok(Contents::Written(writer))
     }

@@ -52,14 +52,22 @@ impl Upload {
     pub(super) async fn record(&self, store: &Store) -> S3Result<UploadRecord> {
         let find = async { store.client.user_attributes(&self.key).await.map_err(to_s3)?.ok_or_else(no_such_upload) };
         let (_, attributes) = store.in_bucket(&self.name.marker, find).await?;
-        UploadRecord::decode(&attributes).ok_or_else(damaged_record)
+        self.decode(store, &attributes).await
     }
 
     /// Like [`Self::record`], and also returns whether the object will be public.
     pub(super) async fn record_with_acl(&self, store: &Store) -> S3Result<(UploadRecord, bool)> {
         let find = async { store.client.look_up(&self.key).await.map_err(to_s3)?.ok_or_else(no_such_upload) };
         let found = store.in_bucket(&self.name.marker, find).await?;
-        Ok((UploadRecord::decode(found.user_attributes()).ok_or_else(damaged_record)?, found.is_public()))
+        Ok((self.decode(store, found.user_attributes()).await?, found.is_public()))
+    }
+
+    /// Decodes the record. Its layout yields to a narrower one, because the object's pool may have too few nodes for it.
+    async fn decode(&self, store: &Store, attributes: &UserAttributes) -> S3Result<UploadRecord> {
+        let record = UploadRecord::decode(attributes).ok_or_else(damaged_record)?;
+        let current = store.client.layout_for(&self.name.key).await.map_err(to_s3)?;
+        let layout = if current.chunks() < record.layout.chunks() { layout_for_parts(current) } else { record.layout };
+        Ok(UploadRecord { layout, ..record })
     }
 }
 

@@ -59,6 +59,16 @@ fn upload_fails_instead_of_creating_a_renamed_directory_again() {
     assert_eq!(stored_keys(&cluster, "home/*"), ["home/", "home/moved/"]);
 }
 
+#[test]
+fn upload_completes_although_its_parts_have_different_layouts() {
+    let cluster = DevCluster::start(ClusterOptions::small().s3());
+    let (tab, bytes) = (Tab::of_administrator(&cluster), cairn_tests::workload::random_bytes(1, (16 << 20) + 100_000));
+    let begun = tab.send_parts("large", &bytes);
+    cluster.run(&["recode", ".s3/parts/*/00002", "--layout", "1+2"]).expect_success();
+    tab.ok("POST upload/complete", &begun);
+    assert!(cluster.run(&["cat", "large"]).expect_success().stdout == bytes);
+}
+
 fn check_pages(tab: &Tab) {
     let page = send(&tab.address, "GET", "", "", &[]);
     assert!(page.status == 200 && page.head.contains("require-trusted-types-for") && !page.head.contains("cookie"));
