@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use cairn_codec::row_digest;
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{Extent, Key, Pool, QUEUE_DELAY_LIMIT, UploadKey, saturated};
+use cairn_proto::records::{Extent, Key, Pool, QUEUE_DELAY_LIMIT, saturated};
 use cairn_proto::wire::{self, QueueEvent};
 
 use crate::state::cluster_clock::ClusterTime;
 use crate::state::failure::StateError;
 use crate::state::key_rules::KeyRules;
-use crate::state::placement::Rule;
+use crate::state::placement::{Rule, is_auxiliary};
 use crate::state::queues::{FileRecord, MoveRecord, NEVER, QueueCounter, QueueEdit, QueueId};
 use crate::state::totals::unless_damaged;
 use crate::state::{State, damaged, keys};
@@ -80,7 +80,7 @@ impl Destination {
             }
         }
         let Some(key) = current else { return Ok(None) };
-        if UploadKey::parse(key.as_str()).is_some() && !own.as_ref().is_some_and(|rule| rule.is_only) {
+        if is_auxiliary(key.as_str()) && !own.as_ref().is_some_and(|rule| rule.is_only) {
             return Ok(None);
         }
         let Some(rule) = own else { return Ok(Some(Self::WITHOUT_RULE)) };

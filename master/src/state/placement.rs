@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use cairn_proto::records::{DELIMITER, Pool, Segment, UploadKey};
+use cairn_proto::ids::BlobId;
+use cairn_proto::records::{DELIMITER, Pool, SUPPLIED_KEY_PREFIX, Segment, UploadKey};
 use cairn_proto::wire;
 
 use crate::state::failure::StateError;
@@ -13,6 +14,20 @@ use crate::state::{State, damaged, decode, keys};
 
 /// The state format that pools and placement rules need.
 pub(crate) const POOLS_FORMAT: u8 = 11;
+
+/// The prefix of adopted parts that belong to no open upload, followed by the key of their object if that is known.
+/// These keys are ordinary, so they never expire.
+pub(crate) const RECOVERED_PARTS: &str = ".s3/recovered/";
+
+/// Returns whether `key` holds data for another file, as part of an upload or a recovery. Such data stays in its pool.
+pub(crate) fn is_auxiliary(key: &str) -> bool {
+    UploadKey::parse(key).is_some() || key.starts_with(RECOVERED_PARTS) || supplied_blob(key).is_some()
+}
+
+/// Returns the blob whose lost data is written under `key`, if that is such a key.
+pub(crate) fn supplied_blob(key: &str) -> Option<BlobId> {
+    key.strip_prefix(SUPPLIED_KEY_PREFIX)?.parse().ok()
+}
 
 /// A placement rule. Every command that writes one also writes the key rules.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -76,7 +91,7 @@ impl State<'_> {
             (_, Some(id)) => self.upload_account(id)?.map(|account| account.object),
             _ => None,
         };
-        let key = object.as_deref().unwrap_or(key);
+        let key = object.as_deref().or(key.strip_prefix(RECOVERED_PARTS)).unwrap_or(key);
         for prefix in lengths.filter_map(|length| key.get(..*length as usize)) {
             let at = keys::named(keys::PLACEMENT, prefix);
             let rule = self.0.get(&at)?.map(|found| Rule::decode(&at, &found.value, found.version)).transpose()?;

@@ -1,7 +1,7 @@
 //! Chooses the pools and layouts in which a new segment may be placed.
 
 use cairn_codec::Layout;
-use cairn_proto::records::{Key, Pool, SUPPLIED_KEY_PREFIX};
+use cairn_proto::records::{Key, Pool};
 use cairn_proto::{Refusal, RefusalCause};
 
 use super::OpenRequest;
@@ -10,7 +10,7 @@ use crate::cluster::scheduler::layout_of_pool;
 use crate::state::State;
 use crate::state::failure::{Failure, StateError};
 use crate::state::key_rules::KeyRules;
-use crate::state::placement::Rule;
+use crate::state::placement::{Rule, supplied_blob};
 
 /// A pool and a layout for a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,7 +82,7 @@ impl KeyPlacement {
             Some(own) => Ok((vec![whole(own), whole(spill), own], spill)),
             None if rule.is_only => {
                 let (purpose, advice) = layout.map_or(("any redundancy".to_owned(), ""), |layout| {
-                    (format!("layout {layout}"), ", use its own layout, or wait until the file has moved there")
+                    (format!("layout {layout}"), ", omit the layout, or open the file again once it has moved")
                 });
                 Err(pool_is_full(rule, &format!("which has too few nodes for {purpose}; add disks to it{advice}")))
             }
@@ -114,6 +114,6 @@ fn pool_is_full(rule: &Rule, details: &str) -> Refusal {
 
 /// Returns the key of the blob whose lost data is written under `key`, if that is such a key.
 fn supplied_key(state: State<'_>, key: &str) -> Result<Option<Key>, StateError> {
-    let Some(id) = key.strip_prefix(SUPPLIED_KEY_PREFIX).and_then(|id| id.parse().ok()) else { return Ok(None) };
+    let Some(id) = supplied_blob(key) else { return Ok(None) };
     state.blob(id)?.map(|found| state.reported_key_of_blob(&found.record)).transpose()
 }

@@ -7,9 +7,7 @@ use cairn_proto::records::{Key, UploadKey};
 use crate::metadata::blobs::CommitRequest;
 use crate::state::State;
 use crate::state::failure::Failure;
-
-/// The prefix of parts that belong to no open upload. These keys are ordinary, so they never expire.
-const RECOVERED_PARTS: &str = ".s3/recovered/";
+use crate::state::placement::RECOVERED_PARTS;
 
 pub(super) fn is_part(key: &Key) -> bool {
     matches!(UploadKey::parse(key.as_str()), Some(UploadKey::Part { .. }))

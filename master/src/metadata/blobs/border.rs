@@ -39,7 +39,7 @@ pub(super) fn check_commit(
         return Ok(());
     }
     for source in &request.sources {
-        if let Some(found) = state.blob(*source)?.filter(|found| found.record.blob.size_bytes > 0) {
+        if let Some(found) = state.blob(*source)? {
             check_same_side(state, &rules, &state.reported_key_of_blob(&found.record)?, &request.key)?;
         }
     }

@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cairn_proto::RefusalCause;
-use cairn_proto::ids::SessionId;
+use cairn_proto::ids::{BlobId, SessionId};
 
 use super::{Failure, KeyRules, PLACEMENT_RULES_LIMIT, Pool, Rule, State, check_beside, parse_rule, wire};
 use crate::fakes::{TestCluster, inline_commit_request, refusal};
@@ -136,6 +136,15 @@ async fn older_client_opens_nothing_that_could_leave_a_pool() {
         let transaction = Some(wire::TransactionId { session, sequence: 1 });
         let request = wire::OpenTransactionRequest { transaction, key: key.to_owned(), further, ..Default::default() };
         assert_eq!(world.leader.open_transaction(request.try_into().unwrap()).await.is_ok(), is_allowed, "{key}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn supplied_and_recovered_data_follows_the_rule_of_its_file() {
+    let world = cluster(&["p/ lab only"]).await;
+    let blob = BlobId::from_wire(&world.put(world.session().await, 1, "p/x").await.blob).unwrap();
+    for key in [&format!("supplied-{blob}"), ".s3/recovered/p/x/0a/00001"] {
+        assert_eq!(placed(&world, key).await.unwrap(), "3 in {lab}", "{key}");
     }
 }
 

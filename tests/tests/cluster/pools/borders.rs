@@ -61,7 +61,10 @@ fn mount_follows_rules_and_copies_across_a_border() {
         assert_eq!(fs::rename(at(from), at(to)).unwrap_err().kind(), ErrorKind::CrossesDevices, "{from} to {to}");
         assert!(at(from).exists() && !at(to).exists());
     }
-    assert_eq!(fs::hard_link(at("work/patients/a"), at("a")).unwrap_err().kind(), ErrorKind::CrossesDevices);
+    fs::write(at("work/patients/empty"), b"").unwrap();
+    for from in ["work/patients/a", "work/patients/empty"] {
+        assert_eq!(fs::hard_link(at(from), at("a")).unwrap_err().kind(), ErrorKind::CrossesDevices, "{from}");
+    }
     for command in ["cp", "mv"] {
         let refused = cluster.daemons.run(&[command, "work/patients/a", "a"]).expect_failure();
         assert!(refused.stderr.contains("border of the placement rule for \"work/patients/\""), "{refused}");
@@ -89,15 +92,19 @@ fn s3_uploads_and_copies_follow_the_rule_of_their_object() {
     let endpoint = S3Endpoint { address: listen.address(), region: "us-east-1".to_owned(), access_key_id, secret };
     let mut s3 = S3Client::new(endpoint, PayloadSigning::Unsigned);
     wait::until_true("the gateway serves", DEADLINE, || s3.create_bucket("data").is_ok());
+    let (earlier, bytes) = (s3.create_upload("data/patients/earlier").unwrap(), contents(PART + 100));
     cluster.set_rule("data/patients/", "lab", true).unwrap();
 
     s3.put("data/patients/small", b"name", Condition::Always).unwrap();
-    let (upload, bytes) = (s3.create_upload("data/patients/large").unwrap(), contents(PART + 100));
+    let upload = s3.create_upload("data/patients/large").unwrap();
     let etags: Vec<String> =
         (1..).zip(bytes.chunks(PART)).map(|(number, part)| s3.upload_part(&upload, number, part).unwrap()).collect();
     s3.complete_upload(&upload, &etags, Condition::Always).unwrap();
+    let etags = (1..).zip(bytes.chunks(PART)).map(|(number, part)| s3.upload_part(&earlier, number, part).unwrap());
+    let etags: Vec<String> = etags.collect();
+    s3.complete_upload(&earlier, &etags, Condition::Always).unwrap();
     s3.copy("data/patients/large", "data/patients/copy").unwrap();
-    for name in ["small", "large", "copy"] {
+    for name in ["small", "earlier", "large", "copy"] {
         assert_eq!(cluster.placement_of(&format!("data/patients/{name}")), "lab 1+2", "{name}");
     }
     assert_eq!(cluster.stored_chunks("default"), 0);
