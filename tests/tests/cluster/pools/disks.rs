@@ -105,7 +105,8 @@ fn drain_of_a_full_pool_spills() {
         cluster.node(&free[0]).node.unwrap().devices.iter().any(|device| device.limit_bytes == 8 << 20)
     });
     cluster.daemons.run(&["node", "drain", &holders[0], "--yes"]).expect_success();
-    wait::until_true("the node is drained", DEADLINE, || cluster.node(&holders[0]).drained);
+    // Repair looks at a segment without a target again only after a minute.
+    wait::until_true("the node is drained", 2 * DEADLINE, || cluster.node(&holders[0]).drained);
     assert_eq!(cluster.placement_of("projects/large"), "default 1+2");
     cluster.assert_intact("projects/large", LARGE);
 }
