@@ -156,31 +156,37 @@ fn names_by_pool(
     groups.into_iter().map(|(pool, names)| (pool, names[..names.len().min(MAX_NAMED_NODES)].join(" ")))
 }
 
-#[test]
-fn warnings_name_each_shortage_but_no_key() {
-    let pool = |name: &str, free_bytes| PoolStatus {
-        name: name.to_owned(),
-        total_bytes: 1000,
-        free_bytes,
-        ..PoolStatus::default()
-    };
-    let misplaced = Misplaced { files: 2, failed_files: 1, problem: "secret/key".to_owned(), ..Misplaced::default() };
-    let small = PoolStatus { spill_cause: "has one disk".to_owned(), ..pool("small", 0) };
-    let pools = vec![
-        pool("default", 0),
-        pool("full", 99),
-        PoolStatus { misplaced: Some(misplaced), ..pool("lab", 100) },
-        small,
-    ];
-    let mut status = crate::ClusterStatus::from(GetStatusResponse { pools, ..GetStatusResponse::default() });
-    let starts = [
-        "the pool full is nearly full",
-        "the pool small has one disk",
-        "misplaced data has yet to move to the pool lab: 2 files",
-    ];
-    assert_eq!(status.pool_warnings.len(), starts.len(), "{:?}", status.pool_warnings);
-    assert!(status.pool_warnings.iter().zip(starts).all(|(warning, start)| warning.starts_with(start)));
-    assert_eq!(serde_json::to_string(&status).unwrap().matches("secret").count(), 1);
-    status.hide_key_names();
-    assert!(!serde_json::to_string(&status).unwrap().contains("secret"));
+#[cfg(test)]
+mod tests {
+    use super::{GetStatusResponse, Misplaced, PoolStatus};
+
+    #[test]
+    fn warnings_name_each_shortage_but_no_key() {
+        let pool = |name: &str, free_bytes| PoolStatus {
+            name: name.to_owned(),
+            total_bytes: 1000,
+            free_bytes,
+            ..PoolStatus::default()
+        };
+        let misplaced =
+            Misplaced { files: 2, failed_files: 1, problem: "secret/key".to_owned(), ..Misplaced::default() };
+        let small = PoolStatus { spill_cause: "has one disk".to_owned(), ..pool("small", 0) };
+        let pools = vec![
+            pool("default", 0),
+            pool("full", 99),
+            PoolStatus { misplaced: Some(misplaced), ..pool("lab", 100) },
+            small,
+        ];
+        let mut status = crate::ClusterStatus::from(GetStatusResponse { pools, ..GetStatusResponse::default() });
+        let starts = [
+            "the pool full is nearly full",
+            "the pool small has one disk",
+            "misplaced data has yet to move to the pool lab: 2 files",
+        ];
+        assert_eq!(status.pool_warnings.len(), starts.len(), "{:?}", status.pool_warnings);
+        assert!(status.pool_warnings.iter().zip(starts).all(|(warning, start)| warning.starts_with(start)));
+        assert_eq!(serde_json::to_string(&status).unwrap().matches("secret").count(), 1);
+        status.hide_key_names();
+        assert!(!serde_json::to_string(&status).unwrap().contains("secret"));
+    }
 }

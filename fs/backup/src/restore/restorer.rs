@@ -23,7 +23,7 @@ use crate::list::saved_file::SavedFile;
 use crate::list::saved_setting::SavedSetting;
 use crate::list::saved_version::SavedVersion;
 use crate::restore::dates::lifecycle_date;
-use crate::restore::placement::PoolSizes;
+use crate::restore::pool_sizes::PoolSizes;
 use crate::restore::privacy::{EXPOSED_MESSAGE, Privacy};
 use crate::scope::Scope;
 
