@@ -197,7 +197,7 @@ fn rule_with_only_moves_versions_parts_and_inline_contents() {
     if !fuse::is_usable() {
         return;
     }
-    let cluster = start(ClusterOptions::small().masters(3).s3());
+    let cluster = start(ClusterOptions::small().layout("1+1").masters(3).s3());
     let (mut s3, bytes) = (gateway(&cluster), random_bytes(1, FILE_BYTES));
     s3.create_bucket("lab").unwrap();
     put(&cluster, "lab/saved", b"only a snapshot and the history have this");
