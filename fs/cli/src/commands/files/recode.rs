@@ -360,7 +360,9 @@ impl RecodeReport {
         let skipped = (self.skipped_files > 0).then(|| format!("{} needed no change", self.skipped_files));
         let locked = self.locked_files + self.locked_versions;
         let failed = self.failed_files + self.failed_versions - locked;
-        let failed = (failed > 0).then(|| format!("{failed} failed; run the command again"));
+        // A placement rule would refuse the same files again.
+        let next_step = if goal.pool.is_some() { "see the errors above" } else { "run the command again" };
+        let failed = (failed > 0).then(|| format!("{failed} failed; {next_step}"));
         let locked = (locked > 0).then(|| format!("{locked} cannot get this layout while locked"));
         let vanished =
             (self.vanished_files > 0).then(|| format!("{} were deleted or renamed meanwhile", self.vanished_files));
