@@ -1,10 +1,12 @@
 //! The rules that choose the pool of the files under a key prefix.
 
+use cairn_proto::records::{Key, Pool, Segment};
 use cairn_proto::wire;
 use cairn_proto::wire::placement_client::PlacementClient;
 
 use crate::client::Client;
 use crate::error::{ClientError, UNKNOWN_CALL};
+use crate::reading::FoundBlob;
 
 impl Client {
     /// Creates or replaces the rule for `rule.prefix`. Later writes follow it, and the stored files move in the
@@ -44,6 +46,24 @@ impl Client {
         let listed = self.placement_rules().await?.rules.into_iter().filter_map(|status| status.rule);
         let (mut around, inside): (Vec<_>, Vec<_>) = listed.partition(|rule| prefix.starts_with(&rule.prefix));
         Ok(around.pop().into_iter().chain(inside.into_iter().filter(|rule| rule.prefix.starts_with(prefix))).collect())
+    }
+
+    /// Like [`Self::may_share`], but also returns false if `source`, the blob of `from`, is still outside the only pool
+    /// of `to`. A lock on the copy could keep it there. Sends a request only under a rule with `only`.
+    #[doc(hidden)]
+    pub async fn may_share_blob(&self, from: &Key, source: &FoundBlob, to: &Key) -> Result<bool, ClientError> {
+        let may_share = self.may_share(from, to);
+        if !may_share || !self.connection.sessions.limits.is_confined(to.as_str()) {
+            return Ok(may_share);
+        }
+        let listed = Box::pin(self.placement_rules()).await?;
+        let mut rules = listed.rules.into_iter().filter_map(|status| status.rule);
+        let Some(rule) = rules.find(|rule| rule.only && to.as_str().starts_with(&rule.prefix)) else { return Ok(true) };
+        let is_inside = |segment: &Segment| {
+            let mut nodes = segment.chunks.iter().filter_map(|chunk| source.node(chunk.place?.node));
+            segment.contents.is_none() && nodes.all(|node| Pool::from_wire(&rule.pool) == Ok(node.pool))
+        };
+        Ok(source.segments().iter().all(is_inside))
     }
 
     async fn change_placement(

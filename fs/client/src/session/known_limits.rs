@@ -61,6 +61,11 @@ impl KnownLimits {
         crossed_border(&self.state.lock().only_prefixes, [from, to], false).is_some()
     }
 
+    /// Returns whether a placement rule with `only` applies to `key`.
+    pub(crate) fn is_confined(&self, key: &str) -> bool {
+        self.state.lock().only_prefixes.iter().any(|prefix| key.starts_with(prefix.as_str()))
+    }
+
     /// Records that the masters refused a commit for lack of disk space.
     pub(crate) fn mark_masters_full(&self) {
         let mut state = self.state.lock();

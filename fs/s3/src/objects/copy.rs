@@ -1,5 +1,5 @@
-//! `CopyObject`. The copy shares the chunks of its source, except for the last row. Across the border of a
-//! placement rule it is written again, because S3 clients have no other way to copy.
+//! `CopyObject`. The copy shares the chunks of its source, except for the last row. It is written again if a placement
+//! rule forbids that, because S3 clients have no other way to copy.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -57,7 +57,7 @@ pub(crate) async fn copy(
     if let Some(algorithm) = algorithm.filter(|algorithm| Some(*algorithm) != stored_algorithm) {
         properties.checksum = Some(compute_checksum(store, &source, algorithm).await?);
     }
-    let contents = if store.client.may_share(&source_name.key, &name.key) {
+    let contents = if store.client.may_share_blob(&source_name.key, &source, &name.key).await.map_err(to_s3)? {
         let is_inline = source.segments().iter().all(|segment| segment.contents.is_some());
         let copy = Composition::of_blob(source);
         Contents::Shared(if is_inline { copy } else { copy.adoptable(name.key.clone(), Precondition::None) })

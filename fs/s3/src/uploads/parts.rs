@@ -128,7 +128,8 @@ impl<'a> NewPart<'a> {
     ) -> S3Result<(Contents, Hashes, OffsetDigests)> {
         let (layout, row_size) = (record.layout, record.layout.row_size_bytes() as u64);
         let ends_at_row = range.end.is_multiple_of(row_size) || range.end == source.blob().size_bytes;
-        let may_share = self.store.client.may_share(source_key, &self.upload.name.key);
+        let may_share =
+            self.store.client.may_share_blob(source_key, &source, &self.upload.name.key).await.map_err(to_s3)?;
         let can_share =
             may_share && source.layout() == Some(&layout) && range.start.is_multiple_of(row_size) && ends_at_row;
         let mut writer = (!can_share).then(|| self.writer(layout));

@@ -257,8 +257,14 @@ fn locked_file_waits_for_the_end_of_its_lock_instead_of_surviving_less() {
         reported(&cluster, |it| (it.files, it.locked_files, it.moved_files) == (1, 1, 1) && !it.problem.is_empty());
     assert!(figures(&stuck).problem.starts_with("\"vault/held\" or a version of it is locked"), "{stuck:?}");
     assert_eq!(in_fast(&stuck), ["vault/free"]);
+
+    // A copy that shared the misplaced data would need a move, which a lock could prevent.
+    run(&cluster, "placement set vault/ --pool fast --only");
+    s3.copy("vault/held", "vault/copy").unwrap();
+    let copied = reported(&cluster, |it| (it.files, it.locked_files, it.is_searching) == (1, 1, false));
+    assert_eq!((in_fast(&copied), figures(&copied).moved_files), (vec!["vault/copy", "vault/free"], 0));
     s3.set_legal_hold("vault/held", &held, false).unwrap();
-    assert_eq!(in_fast(&settled(&cluster)), ["vault/free", "vault/held"]);
+    assert_eq!(in_fast(&settled(&cluster)), ["vault/copy", "vault/free", "vault/held"]);
 }
 
 #[test]
