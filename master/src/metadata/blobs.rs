@@ -5,6 +5,7 @@ mod border;
 mod change_names;
 mod commit;
 mod commit_request;
+mod crossing;
 mod extents;
 mod holders;
 mod key_changes;

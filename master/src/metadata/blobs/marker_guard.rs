@@ -5,7 +5,7 @@ use cairn_proto::RefusalCause;
 use cairn_proto::records::{DELIMITER, Key, KeyEntry, bucket_of};
 use cairn_proto::wire::BucketSettingKind;
 
-use super::border;
+use super::crossing;
 use crate::state::buckets::setting_key;
 use crate::state::failure::{Failure, StateError};
 use crate::state::objects::is_kept_by_versions;
@@ -89,7 +89,7 @@ pub(crate) fn check_directory_rename(session: &mut StoreSession, from: &Key, to:
         }
     }
     // Last, because `mv` copies the files and deletes the directory after this refusal.
-    border::check_directory_rename(session, from, to)
+    crossing::check_directory_rename(session, from, to)
 }
 
 /// Fails if `marker` is a bucket with settings. They cannot move, because policies and clients name the bucket.

@@ -4,7 +4,7 @@ use cairn_proto::records::{ChangeTime, Key, StampedEntry};
 use cairn_proto::{Refusal, wire};
 use tokio::time::{Instant, timeout_at};
 
-use super::{KeyChanges, KeyUpdate, border, marker_guard};
+use super::{KeyChanges, KeyUpdate, crossing, marker_guard};
 use crate::metadata::access::RemovalCause;
 use crate::state::State;
 use crate::state::failure::{Failure, StateError};
@@ -59,7 +59,7 @@ pub(crate) fn plan_rename(
     if request.from == request.to {
         return Ok(wire::RenameResponse { entry: Some(moved.into()), applied_index: 0 });
     }
-    border::check_rename(session, &request.from, &request.to)?;
+    crossing::check_rename(session, &request.from, &request.to)?;
     let replaced = target.as_ref().map(|target| &target.entry);
     marker_guard::check_rename(session, (&request.from, &moved.entry), (&request.to, replaced))?;
     let renamed = StampedEntry { changed: now.after(moved.changed), ..moved };
