@@ -26,6 +26,8 @@ pub(crate) struct FakeNode {
     pub(crate) used_bytes: u64,
     pub(crate) locality: Vec<wire::Label>,
     pub(crate) refusing_writes: String,
+    /// Number of writes that wait for space.
+    pub(crate) waiting_writes: usize,
     pub(crate) admitted: BTreeSet<SessionId>,
     pub(crate) revoked: BTreeSet<SessionId>,
     /// Sealed segments and their sessions.
@@ -74,6 +76,7 @@ impl FakeNodes {
             used_bytes: 0,
             locality: Vec::new(),
             refusing_writes: String::new(),
+            waiting_writes: 0,
             admitted: BTreeSet::new(),
             revoked: BTreeSet::new(),
             sealed: BTreeMap::new(),
@@ -257,7 +260,8 @@ impl NodeClient for FakeNodes {
                 traffic: Some(wire::Traffic { read_bytes: 0, written_bytes: node.beats as u64 }),
                 ..wire::GetStatsResponse::default()
             };
-            let answer = node.stats_versions.answer(known_version, full);
+            let mut answer = node.stats_versions.answer(known_version, full);
+            answer.wants_space = node.waiting_writes > 0;
             node.beats += 1;
             node.unchanged_heartbeats += usize::from(answer.unchanged);
             wire::GetStatsResponse { told, ..answer }

@@ -178,12 +178,14 @@ impl NodeCommands {
         request: wire::GetStatsRequest,
         deadline: Duration,
     ) -> Result<wire::GetStatsResponse, NodeCommandError> {
-        let (token_keys, reclaims_space) = (self.tokens.verification_keys(), self.reclaim.is_possible());
+        // The history belongs to all pools, so it yields only to a shortage in the default one.
+        let may_wait = node.pool.is_default();
+        let (token_keys, reclaims_space) = (self.tokens.verification_keys(), may_wait && self.reclaim.is_possible());
         let request = wire::GetStatsRequest {
             order: Some(order),
             token_keys,
             reclaims_space,
-            delays_writes: Some(self.reclaim.delays_writes()),
+            delays_writes: Some(may_wait && self.reclaim.delays_writes()),
             allows_packs: true,
             // After a failed read, the next heartbeat decides.
             uses_object_lock: matches!(self.object_lock_use.is_known(), Ok(true)),
@@ -191,7 +193,7 @@ impl NodeCommands {
         };
         let response = with_timeout(deadline, self.client.get_stats(&node.address, request)).await?;
         self.object_lock_use.record(response.uses_object_lock);
-        if response.wants_space {
+        if may_wait && response.wants_space {
             self.reclaim.request_space().await;
         }
         Ok(response)

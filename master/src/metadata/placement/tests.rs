@@ -200,3 +200,13 @@ async fn rule_costs_no_command_per_write() {
         assert_eq!(index(), before + 1, "{key}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_a_full_node_of_the_default_pool_asks_the_history_for_space() {
+    let world = cluster(&["p/ lab only"]).await;
+    for (number, is_asked) in [(7, false), (1, true)] {
+        world.nodes.with(number, |node| node.waiting_writes = 1);
+        world.poll_nodes().await;
+        assert_eq!(world.leader.nodes.commands().reclaim().take_request(), is_asked, "node {number}");
+    }
+}
