@@ -195,6 +195,8 @@ fn describe_lack_of_space(why: &str) -> String {
             "{why}; have the quota raised, or delete files; in a bucket with versioning, deleted and replaced contents \
              count until their versions are deleted (see cairn versions -r), as do the unfinished versions in cairn status"
         )
+    } else if RefusalCause::PoolIsFull.labels(why) {
+        format!("no space left: {why}")
     } else {
         format!("no space left: {why}; delete files or add space")
     }
@@ -298,7 +300,7 @@ impl ClientError {
             Self::TargetsLost { segment, layout, failures } => {
                 Self::TargetsLost { segment, layout, failures: with_reason(failures) }
             }
-            Self::NoSpace { why } => Self::NoSpace { why: with_reason(why) },
+            Self::NoSpace { why } if !RefusalCause::PoolIsFull.labels(&why) => Self::NoSpace { why: with_reason(why) },
             other => other,
         }
     }

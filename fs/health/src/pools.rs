@@ -103,7 +103,7 @@ impl PoolLine {
         let effect = "the default pool takes the files that do not fit, and writes under --only fail";
         match unwritable {
             Some(cause) => Some(format!(
-                "the pool {name} {cause}; {effect}. Start or add its disks, or delete files; see cairn node list"
+                "the pool {name} {cause}; {effect}. Add or start disks, or delete and purge files; see cairn node list"
             )),
             None => (*free_bytes < total_bytes / 100 * NEARLY_FULL_PERCENT).then(|| {
                 let (free, total) = (size(*free_bytes), size(*total_bytes));

@@ -40,6 +40,7 @@ impl LeaderState {
             let layout = goal.layout(pool);
             let space = layout.map(|layout| self.capacity_and_free_space(hardware, pool, &layout, history_bytes));
             let (total_bytes, free) = space.unwrap_or((0, DomainLimit { bytes: 0, domains: Vec::new() }));
+            let serving = writable.iter().filter(|node| node.pool == pool).count();
             let writable = writable.iter().filter(|node| node.pool == pool && node.free_bytes > 0).count();
             let narrow = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
             let status = wire::PoolStatus {
@@ -49,7 +50,7 @@ impl LeaderState {
                 writable_nodes: narrow(writable),
                 total_bytes,
                 free_bytes: free.bytes,
-                spill_cause: spill_cause(layout, writable).unwrap_or_default(),
+                spill_cause: spill_cause(layout, serving, writable).unwrap_or_default(),
                 ..wire::PoolStatus::default()
             };
             ((pool, status), free.domains)
@@ -89,8 +90,12 @@ impl LeaderState {
 }
 
 /// Returns why a pool with `writable` nodes cannot store a segment in its `layout`, to follow the pool's name.
-fn spill_cause(layout: Option<Layout>, writable: usize) -> Option<String> {
+/// `serving` also counts the full nodes.
+fn spill_cause(layout: Option<Layout>, serving: usize, writable: usize) -> Option<String> {
     let Some(layout) = layout else { return Some("has too few disks for any redundancy".to_owned()) };
     let chunks = layout.chunks();
+    if writable < chunks && serving >= chunks {
+        return Some("is full".to_owned());
+    }
     (writable < chunks).then(|| format!("can write to {writable} of the {chunks} disks that its layout needs"))
 }

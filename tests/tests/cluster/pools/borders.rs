@@ -133,6 +133,7 @@ fn full_or_incomplete_pool_spills_unless_the_rule_forbids_it() {
 
     let refused = cluster.put("patients/large", TOO_LARGE).expect_failure();
     assert!(refused.stderr.contains("rule for \"patients/\" allows only pool fast"), "{refused}");
+    assert!(!refused.stderr.contains("delete files or add space"), "{refused}");
     assert_eq!(cluster.stored_chunks("default"), 0);
     cluster.put("projects/large", TOO_LARGE).expect_success();
     assert!(cluster.placement_of("projects/large").starts_with("default"));
