@@ -6,7 +6,7 @@ use cairn_client::Client;
 use cairn_health::{MisplacedLine, pool_name};
 use cairn_proto::records::Pool;
 use cairn_proto::values;
-use cairn_proto::wire::{ListPlacementRulesResponse, PlacementRule, PlacementRuleStatus};
+use cairn_proto::wire::{ListPlacementRulesResponse, PlacementRule, PlacementRuleStatus, PoolStatus, StatusScope};
 use cairn_report::{ExitStatus, Failure, duration_in_words, escape, plural, size};
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -131,7 +131,11 @@ impl SetArguments {
         let set = async |client: &Client| {
             name.check_rule(client).await?;
             check_release(client, &rule.prefix, Some(&rule), self.yes).await?;
+            let pools = client.status_for(StatusScope::Capacity).await?.pools;
             client.set_placement_rule(&rule).await?;
+            if let Some(loss) = lower_redundancy(&pools, &rule.pool) {
+                console::warning(format_args!("{loss}"));
+            }
             Ok::<_, Failure>(RuleList::from(client.placement_rules().await?))
         };
         let mut list = self.query.cluster.with_client("placement set", set).await?;
@@ -159,6 +163,15 @@ async fn check_release(
     Err(Failure::usage(format!(
         "its files must stay in the pool {pool} (--only), so nothing was changed; to let them leave it, add --yes"
     )))
+}
+
+/// Describes the pool `name` if its files survive fewer lost disks than those of the default pool, which is listed first.
+fn lower_redundancy(pools: &[PoolStatus], name: &str) -> Option<String> {
+    let spare_chunks = |pool: &PoolStatus| pool.layout.as_ref().map(|layout| layout.code);
+    let (own, usual) = (spare_chunks(pools.iter().find(|pool| pool.name == name)?)?, spare_chunks(pools.first()?)?);
+    let disks = plural(own.into(), "disk");
+    (own < usual)
+        .then(|| format!("files in the pool {name} survive the loss of {disks} instead of {usual}; add disks to it"))
 }
 
 fn parse_age(text: &str) -> Result<Duration, String> {
@@ -225,4 +238,15 @@ impl RuleLine {
             kind,
         ]
     }
+}
+
+#[test]
+fn pool_with_fewer_spare_chunks_than_the_default_one_is_named() {
+    let pool = |(name, code): (&str, u32)| {
+        let layout = Some(cairn_proto::wire::Layout { data: 1, code, ..cairn_proto::wire::Layout::default() });
+        PoolStatus { name: name.to_owned(), layout, ..PoolStatus::default() }
+    };
+    let pools = [("default", 2), ("fast", 2), ("lab", 1)].map(pool);
+    assert_eq!(lower_redundancy(&pools, "fast"), None);
+    assert!(lower_redundancy(&pools, "lab").unwrap().contains("1 disk instead of 2"));
 }
