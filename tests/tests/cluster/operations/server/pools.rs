@@ -51,10 +51,11 @@ fn pool_appears_in_every_report_only_once_it_exists() {
                 grep 'Warning: .* run cairn node set-pool other disk3 --yes' reports"
             ),
         );
+        // The masters' files share the disks, so the sizes change between two readings.
         run(
             hosts,
             "size() { mkdir -p m; cairn mount --daemon m \"$@\" >&2; df -B1 --output=size m | tail -1; cairn umount m >&2; }
-            near() { (( $1 <= $2 && $1 + 1048576 > $2 )); }
+            near() { (( 10 * $1 > 9 * $2 && 10 * $1 < 11 * $2 )); }
             default=$(of default total_bytes); fast=$(of fast total_bytes); (( fast > 0 ))
             near $(size --prefix a/) $((default + fast)); near $(size) $((default + fast))
             near $(size --prefix b/sub/) $fast; near $(size --prefix c/) $default",
