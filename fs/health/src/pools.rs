@@ -107,7 +107,8 @@ impl PoolLine {
             )),
             None => (*free_bytes < total_bytes / 100 * NEARLY_FULL_PERCENT).then(|| {
                 let (free, total) = (size(*free_bytes), size(*total_bytes));
-                format!("the pool {name} is nearly full: {free} of {total} free; {effect}. Add disks, or delete files")
+                let next_step = "Add disks, or delete and purge files";
+                format!("the pool {name} is nearly full: {free} of {total} free; {effect}. {next_step}")
             }),
         }
     }
