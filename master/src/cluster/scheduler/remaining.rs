@@ -76,7 +76,7 @@ impl RemainingPools {
         self.decide(pool, (chunks, code), &|level| survives(holders, code, level))
     }
 
-    /// Returns the recoding of a segment whose pool has no room for it, or `None` if it must stay there.
+    /// Returns the recoding of a segment whose pool lacks space for it, or `None` if it must stay there.
     pub(crate) fn spill(&self, code: usize, holders: &[&Candidate]) -> Option<Conversion> {
         self.spill_from(holders.first()?.pool, code, &|level| survives(holders, code, level))
     }

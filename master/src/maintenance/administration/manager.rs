@@ -44,7 +44,7 @@ const REFUSED_COUNT_LIMIT: u64 = 100_000;
 /// Interval between checks for nodes that can enter their next pool.
 const POOL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What the plan of a drain assumes: the layout, the placement rules, and the other writable nodes with their labels.
+/// The inputs of a drain plan: the layout, the placement rules, and the other writable nodes with their labels.
 type DrainInputs = (Layout, Vec<Rule>, BTreeMap<NodeId, (Pool, Vec<(String, String)>)>);
 
 fn drain_inputs(layout: Layout, rules: Vec<Rule>, writable: &[Candidate]) -> DrainInputs {

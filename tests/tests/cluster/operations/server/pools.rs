@@ -1,4 +1,4 @@
-//! What operators see of pools, and the next steps that they are given.
+//! Tests of the reports on pools, and of the next steps that they print.
 
 use super::{Hosts, REDUNDANT};
 
