@@ -4,6 +4,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 import counters
+import everyday
 import rows
 from contents import KIB, MIB
 from counters import Counter
@@ -147,6 +148,10 @@ MOUNT_ROWS = [
     rows.Sqlite("SQLite transactions", 20),
     rows.Unpack("unpack with tar", 200),
     rows.Remove("remove with rm -r", 200),
+    everyday.GitStatus("git status, cold", 2000),
+    everyday.Reread("reread 2,000 files, warm", 2000),
+    everyday.StartPython("start Python, warm", 10),
+    everyday.Compile("compile C files, warm", 20),
 ]
 ALL_ROWS = [*MOUNT_ROWS, *objects(4, 64 * MIB)]
 FILE_SIZE_ROWS = [
@@ -178,16 +183,16 @@ AMPLIFICATION_ROWS = [
 MOUNTED_PEERS = [GLUSTER, MOOSEFS, SEAWEEDFS, JUICEFS]
 
 PLANS = {
-    # The limits of the first four add up to 25 minutes.
-    "tls": Plan([CAIRN, JUICEFS_CLUSTER, GLUSTER], ALL_ROWS, 540, has_tls=True),
-    "fastest": Plan([CAIRN, MOOSEFS, JUICEFS, MINIO_CLUSTER], ALL_ROWS, 420),
+    # The limits of the first four add up to 35 minutes.
+    "tls": Plan([CAIRN, JUICEFS_CLUSTER, GLUSTER], ALL_ROWS, 960, has_tls=True),
+    "fastest": Plan([CAIRN, MOOSEFS, JUICEFS, MINIO_CLUSTER], ALL_ROWS, 600),
     "slow-link": Plan([CAIRN, NOCTO, MOOSEFS, JUICEFS], [*large(256), *reads(100, 60)], 280, has_slow_link=True),
     "slow-disks": Plan(
         [CAIRN, MOOSEFS, JUICEFS], [*writes(50, 8), *reads(50, 40), appends(30)], 260, has_slow_disks=True
     ),
     "disk-cache": Plan([CAIRN, DISK_CACHE, LOCAL_DISK], DISK_CACHE_ROWS, 900, free_gib=10),
     "pools": Plan([POOLS, FAST_DISKS], [*large(256), *writes(400, 32), *reads(400, 200)], 420, has_slow_disks=True),
-    "local-disk": Plan([CAIRN, LOCAL_DISK], MOUNT_ROWS, 300, checks_syncs=True),
+    "local-disk": Plan([CAIRN, LOCAL_DISK], MOUNT_ROWS, 420, checks_syncs=True),
     "peers": Plan([CAIRN, GLUSTER, MOOSEFS, LOCAL_DISK], MOUNT_ROWS, 900, checks_syncs=True),
     "file-sizes": Plan([CAIRN, *MOUNTED_PEERS], FILE_SIZE_ROWS, 1200, rounds=2, checks_syncs=True),
     "trees": Plan([CAIRN, *MOUNTED_PEERS], TREE_ROWS, 900),
