@@ -73,6 +73,10 @@ struct SetArguments {
     #[arg(long)]
     yes: bool,
 
+    /// Proceed although files in the pool survive fewer lost disks than those in the default pool
+    #[arg(long)]
+    accept_lower_tolerance: bool,
+
     #[command(flatten)]
     query: QueryArguments,
 }
@@ -131,11 +135,14 @@ impl SetArguments {
         let set = async |client: &Client| {
             name.check_rule(client).await?;
             check_release(client, &rule.prefix, Some(&rule), self.yes).await?;
-            let pools = client.status_for(StatusScope::Capacity).await?.pools;
-            client.set_placement_rule(&rule).await?;
-            if let Some(loss) = lower_redundancy(&pools, &rule.pool) {
-                console::warning(format_args!("{loss}"));
+            if !self.accept_lower_tolerance
+                && let Some(loss) = lower_redundancy(&client.status_for(StatusScope::Capacity).await?.pools, &rule.pool)
+            {
+                return Err(Failure::usage(format!(
+                    "{loss}, so nothing was changed; add disks to the pool, or add --accept-lower-tolerance"
+                )));
             }
+            client.set_placement_rule(&rule).await?;
             Ok::<_, Failure>(RuleList::from(client.placement_rules().await?))
         };
         let mut list = self.query.cluster.with_client("placement set", set).await?;
@@ -170,8 +177,7 @@ fn lower_redundancy(pools: &[PoolStatus], name: &str) -> Option<String> {
     let spare_chunks = |pool: &PoolStatus| pool.layout.as_ref().map(|layout| layout.code);
     let (own, usual) = (spare_chunks(pools.iter().find(|pool| pool.name == name)?)?, spare_chunks(pools.first()?)?);
     let disks = plural(own.into(), "disk");
-    (own < usual)
-        .then(|| format!("files in the pool {name} survive the loss of {disks} instead of {usual}; add disks to it"))
+    (own < usual).then(|| format!("files in the pool {name} survive the loss of {disks} instead of {usual}"))
 }
 
 fn parse_age(text: &str) -> Result<Duration, String> {

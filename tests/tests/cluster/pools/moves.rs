@@ -252,14 +252,14 @@ fn locked_file_waits_for_the_end_of_its_lock_instead_of_surviving_less() {
     s3.set_object_lock("vault", None).unwrap();
     let [held, _] = ["vault/held", "vault/free"].map(|key| s3.put_version(key, &random_bytes(1, FILE_BYTES)).unwrap());
     s3.set_legal_hold("vault/held", &held, true).unwrap();
-    run(&cluster, "placement set vault/ --pool fast");
+    run(&cluster, "placement set vault/ --pool fast --accept-lower-tolerance");
     let stuck =
         reported(&cluster, |it| (it.files, it.locked_files, it.moved_files) == (1, 1, 1) && !it.problem.is_empty());
     assert!(figures(&stuck).problem.starts_with("\"vault/held\" or a version of it is locked"), "{stuck:?}");
     assert_eq!(in_fast(&stuck), ["vault/free"]);
 
     // A copy that shared the misplaced data would need a move, which a lock could prevent.
-    run(&cluster, "placement set vault/ --pool fast --only");
+    run(&cluster, "placement set vault/ --pool fast --only --accept-lower-tolerance");
     s3.copy("vault/held", "vault/copy").unwrap();
     let copied = reported(&cluster, |it| (it.files, it.locked_files, it.is_searching) == (1, 1, false));
     assert_eq!((in_fast(&copied), figures(&copied).moved_files), (vec!["vault/copy", "vault/free"], 0));

@@ -43,8 +43,10 @@ fn pool_appears_in_every_report_only_once_it_exists() {
         run(
             hosts,
             &format!(
-                "cairn placement set a/ --pool fast --for 30d | grep 'a/ *fast *for 30 days'
-                cairn placement set b/ --pool fast --only; cairn put /usr/bin/env a/env
+                "refused 2 '1 disk instead of 2.* --accept-lower-tolerance' placement set a/ --pool fast
+                cairn placement list | grep 'No placement rules'
+                cairn placement set a/ --pool fast --for 30d --accept-lower-tolerance | grep 'a/ *fast *for 30 days'
+                cairn placement set b/ --pool fast --only --accept-lower-tolerance; cairn put /usr/bin/env a/env
                 cairn stat a/env | grep -x 'Pool     fast'; {reports}
                 grep -x 'Pool     default' reports; grep 'disk4 .* fast ' reports; grep ' healthy' reports
                 grep -E '^ fast +2 +1\\+1 .* 1 disk' reports; grep -F 'cairn_pool_writable{{pool=\"fast\"}} 1' reports
@@ -83,7 +85,8 @@ fn restore_confines_files_before_it_writes_them() {
         hosts.wait_until(1, "cairn status | grep -z ' 2 disks.*May fail   1 disk, .*limited by the pool lab'");
         run(
             hosts,
-            "cairn placement set patients/ --pool lab --only; cairn placement set work/ --pool lab --for 1d
+            "cairn placement set patients/ --pool lab --only --accept-lower-tolerance
+            cairn placement set work/ --pool lab --for 1d --accept-lower-tolerance
             for key in a patients/scan work/env; do cairn put /usr/bin/env $key; done; echo note | cairn put - patients/note
             cairn backup create saved; head -1 saved/keys-* | grep '\"format\":5'
             cairn backup restore saved 2>notes; [ $(grep -c placement notes) = 0 ]; stop; rm -r /mnt/{disk,ssd}?/*",
