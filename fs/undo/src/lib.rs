@@ -43,7 +43,7 @@ pub use executor::Applied;
 pub use point::{
     STATE_PREFIX, VERSION_PREFIX, VERSIONED_PREFIX, check_version, end_name, exact_point, uncommitted_version,
 };
-pub use revert_file::{RevertReport, keeps_versions, revert_file};
+pub use revert_file::{Replaceable, RevertReport, keeps_versions, revert_file};
 pub use revert_tree::{Counts, PlannedChange, Survey, TreeRevert};
 pub use revert_version::revert_to_version;
 pub use settings::{ReturningSetting, SettingCounts};
@@ -64,7 +64,7 @@ fn futures_are_send(undelete: &Undelete<'_>, revert: &TreeRevert<'_>, chosen: &C
     let (client, reporter, point) = (undelete.client, undelete.reporter, cairn_client::Point::State(0));
     check(RecentChanges::read(client, reporter, ("", ""), Vec::new(), Search::default()));
     check(async { chosen.preview(client, reporter, false).await?.check(Consent::default()).await?.apply().await });
-    check(revert_file(client, reporter, key, &point, Exactness::Required, false));
+    check(revert_file(client, reporter, key, &point, Exactness::Required, Replaceable::Kept));
     check(TreeRevert::new(&client.view(), client, "", false, Exactness::Required, reporter));
     check(revert.survey(|_| {}));
     check(revert.undo_point(&Survey::default()));

@@ -1,6 +1,7 @@
 //! Returns one file to an earlier state.
 
 use cairn_client::{Client, ClientError, KeyVersion, Point, Precondition, Scope};
+use cairn_proto::ids::BlobId;
 use cairn_proto::records::{Key, KeyEntry, StampedEntry, VersioningMode, bucket_of};
 use cairn_proto::wire::VersionEnd;
 use cairn_report::{Failure, Reporter, size};
@@ -37,18 +38,44 @@ impl RevertReport {
     }
 }
 
-/// Gives `key` the version that it had at `at`. Unless `is_confirmed`, fails if the current file would be lost.
+/// The current files that the revert of one file may replace.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Replaceable {
+    /// Those that stay available as versions.
+    Kept,
+    Any,
+    /// Only the contents that the user has seen, or none.
+    Shown(Option<BlobId>),
+}
+
+impl Replaceable {
+    pub const fn any_if(is_confirmed: bool) -> Self {
+        if is_confirmed { Self::Any } else { Self::Kept }
+    }
+
+    /// Fails if the `current` file is not the shown one. Returns whether the user accepts its loss.
+    pub(crate) fn confirms(self, key: &Key, current: Option<&StampedEntry>) -> Result<bool, ClientError> {
+        match self {
+            Self::Shown(shown) if shown != current.map(|file| file.entry.blob) => {
+                Err(ClientError::KeyChanged { key: key.to_string() })
+            }
+            _ => Ok(self != Self::Kept),
+        }
+    }
+}
+
+/// Gives `key` the version that it had at `at`. Fails unless the current file is `replaceable`.
 pub async fn revert_file(
     client: &Client,
     reporter: &dyn Reporter,
     key: &Key,
     at: &Point,
     exactness: Exactness,
-    is_confirmed: bool,
+    replaceable: Replaceable,
 ) -> Result<RevertReport, Failure> {
     if let Some(saved) = uncommitted_version(client, key, Some(at)).await?.filter(|it| it.end == VersionEnd::Unfinished)
     {
-        return restore_unfinished(client, reporter, &saved, is_confirmed).await;
+        return restore_unfinished(client, reporter, &saved, replaceable).await;
     }
     let view = client.view_under(key.as_str(), at).await?;
     let absent = || Failure::NotFound("the key did not exist at that point (see cairn versions)".to_owned());
@@ -60,6 +87,7 @@ pub async fn revert_file(
     }
     let (wanted, at_index) = wanted.zip(view.index()).ok_or_else(absent)?;
     let current = client.versions(key).await?.into_iter().find(|version| version.end == VersionEnd::Current);
+    let is_confirmed = replaceable.confirms(key, current.as_ref().map(|version| &version.entry))?;
     let parents = ParentRestorer::new(client, reporter);
     let finish = async |entry: KeyEntry, changed: bool, replaced: Option<String>| {
         parents.settings.restore(&[(key.clone(), at_index)]).await?;
@@ -84,10 +112,11 @@ async fn restore_unfinished(
     client: &Client,
     reporter: &dyn Reporter,
     saved: &KeyVersion,
-    is_confirmed: bool,
+    replaceable: Replaceable,
 ) -> Result<RevertReport, Failure> {
     let (key, number) = (&saved.key, saved.since_index);
     let current = client.versions(key).await?.into_iter().find(|version| version.end == VersionEnd::Current);
+    let is_confirmed = replaceable.confirms(key, current.as_ref().map(|version| &version.entry))?;
     if !is_confirmed && current.as_ref().is_some_and(|current| current.since_index > number) {
         let why = "the file has changed since this version was saved, and cairn get --at reads the version without a \
                    change; this would replace the newer contents";

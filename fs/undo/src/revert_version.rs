@@ -10,7 +10,7 @@ use futures_util::TryStreamExt;
 use crate::copy::commit_copy;
 use crate::object_versions::{VersionsOf, find_version};
 use crate::parents::{Span, span_at};
-use crate::revert_file::{keeps_versions, plan_file};
+use crate::revert_file::{Replaceable, keeps_versions, plan_file};
 
 /// Gives `key` the contents and attributes of its version `id`. Returns the key's entry, and whether it has changed.
 pub async fn revert_to_version(
@@ -18,10 +18,11 @@ pub async fn revert_to_version(
     reporter: &dyn Reporter,
     key: &Key,
     id: VersionId,
-    is_confirmed: bool,
+    replaceable: Replaceable,
 ) -> Result<(KeyEntry, bool), Failure> {
     let wanted = find_version(client, key, id).await?;
     let (former, current) = (wanted.stamped_entry(), client.view().entry(key).await?);
+    let is_confirmed = replaceable.confirms(key, current.as_ref())?;
     let same = current.filter(|current| current.entry.blob == former.entry.blob);
     let span = span_of_version(client, key, id).await?;
     let states = [same.or(Some(former)), current];

@@ -30,6 +30,7 @@ pub struct TreeCopy<'a> {
     to: &'a str,
     exactness: Exactness,
     reporter: &'a dyn Reporter,
+    replaces: bool,
 }
 
 impl<'a> TreeCopy<'a> {
@@ -69,7 +70,13 @@ impl<'a> TreeCopy<'a> {
             view.client().check_rights(top, &[Right::Write]).await?;
             check_name_is_free(view.client(), top).await?;
         }
-        Ok(Some(Self { view, from, to, exactness, reporter }))
+        Ok(Some(Self { view, from, to, exactness, reporter, replaces: true }))
+    }
+
+    /// Makes every key fail that exists below the target's own marker.
+    #[must_use]
+    pub const fn replacing_nothing(self) -> Self {
+        Self { replaces: false, ..self }
     }
 
     /// Copies every key, and continues after one fails. Returns the totals and the exit code.
@@ -91,11 +98,15 @@ impl<'a> TreeCopy<'a> {
             self.exactness.check(source, Scope::Pattern(&patterns[0]), reporter).await?;
         }
         let stops_at = |error: &ClientError| matches!(error, ClientError::NoSpace { .. });
+        // A key that is not listed is committed on the condition that it is absent.
+        let targets = entries(&present, &patterns[1])
+            .try_take_while(|(key, _)| future::ok(self.replaces || key.as_str() == to))
+            .boxed();
         let mut run = Run {
             source,
             from,
             to,
-            targets: TargetListing::start(entries(&present, &patterns[1])).await?,
+            targets: TargetListing::start(targets).await?,
             key_loop: KeyLoop::new(reporter, "cp", CONCURRENT_KEYS).also_stopping_at(stops_at),
             progress: reporter.counter("keys copied"),
             failed_directories: HashSet::new(),

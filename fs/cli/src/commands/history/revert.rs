@@ -5,7 +5,7 @@ mod tree;
 use cairn_client::{Client, Point};
 use cairn_proto::records::{VersionId, bucket_of};
 use cairn_report::{ExitStatus, Failure, Reporter, size};
-use cairn_undo::{RevertReport, TreeRevert, revert_file, revert_to_version};
+use cairn_undo::{Replaceable, RevertReport, TreeRevert, revert_file, revert_to_version};
 use clap::Args;
 
 use crate::arguments::history_point::{InexactArgument, POINT_FORMS, parse_point};
@@ -78,7 +78,9 @@ impl RevertArguments {
         }
         let key = name.key()?;
         let revert = async |client: &Client| {
-            let result = Box::pin(revert_file(client, name, &key, at, self.inexact.exactness(), self.yes)).await;
+            let result =
+                Box::pin(revert_file(client, name, &key, at, self.inexact.exactness(), Replaceable::any_if(self.yes)))
+                    .await;
             let was_found = !matches!(result, Err(Failure::NotFound(_)));
             note_contents(client, "revert", name, was_found, Contents::CurrentAndFormer).await;
             result
@@ -90,7 +92,9 @@ impl RevertArguments {
 
     async fn run_with_id(&self, name: &Name) -> Result<ExitStatus, Failure> {
         let (key, id) = (name.key()?, self.version_id.expect("clap requires it without --at"));
-        let revert = async |client: &Client| Box::pin(revert_to_version(client, name, &key, id, self.yes)).await;
+        let revert = async |client: &Client| {
+            Box::pin(revert_to_version(client, name, &key, id, Replaceable::any_if(self.yes))).await
+        };
         let (entry, changed) = self.cluster.with_client("revert", revert).await?;
         let report = RevertReport::new(&key, &entry, changed);
         console::print_result(self.json, &report, || report_text(&report, name))
