@@ -18,7 +18,7 @@ use super::exchange::Exchange;
 use super::request::receive;
 use super::response::{document_of, element, error_response, finish, late_response};
 use super::store::{Caller, Frames, GatewayOptions, SMALL_DOCUMENT_BYTES, Store, with_permit};
-use super::{buckets, uploads};
+use super::{buckets, link_page, uploads};
 
 /// The operations whose clients expect an error even after status 200.
 const LONG_OPERATIONS: [&str; 3] = ["CompleteMultipartUpload", "CopyObject", "UploadPartCopy"];
@@ -76,6 +76,7 @@ impl Gateway {
     async fn respond(self, exchange: Exchange, head: Parts, body: Frames, id: String) -> Response<Body> {
         // The query may hold a signature, so it is not logged.
         let (started, method, path) = (Instant::now(), head.method.clone(), head.uri.path().to_owned());
+        let wants_page = link_page::is_wanted(&head);
         let response = exchange.run(head, body).await.inspect_err(|error| exchange.record_cause(error));
         let response = finish(response.unwrap_or_else(error_response), &id);
         let response = self.charge_document(response).unwrap_or_else(|error| finish(error_response(error), &id));
@@ -92,7 +93,7 @@ impl Gateway {
         }
         let (status, remote) = (status.as_u16(), exchange.remote());
         tracing::debug!(target: "cairn_s3", id, %remote, key, %method, path, operation, status, code, why, ?took, "request");
-        response
+        if wants_page && code.is_some() { link_page::replace(response, why) } else { response }
     }
 
     /// Charges a large document to the budget until the client has read it.

@@ -7,6 +7,7 @@
 //! | `for_console` | the items that the web console uses |
 //! | `daemon` | the configuration, TLS, connections, metrics, startup and shutdown |
 //! | `gateway` | responds to an HTTP request in time, and logs it |
+//! | `link_page` | the page for a presigned URL that fails in a browser |
 //! | `exchange` | one request: its authentication, its admission, and its way through `s3s` to an operation |
 //! | `cors`, `forms`, `buckets`, `uploads`, `objects`, `health` | the operations |
 //! | `webhooks` | sends event notifications |
@@ -32,6 +33,7 @@ mod forms;
 mod fuzz_target;
 mod gateway;
 mod health;
+mod link_page;
 mod model;
 mod objects;
 mod outage;

@@ -16,5 +16,5 @@ pub(super) use encryption::{check_encryption, report_encryption};
 pub(super) use features::{check_features, known_operation};
 pub(super) use head::{Head, object_url};
 pub(super) use query::{Parameters, encode_component};
-pub(super) use signature::Signature;
+pub(super) use signature::{EXPIRED_LINK, Signature};
 pub(super) use signing_key::{ALGORITHM, Credential, SigningKey};

@@ -24,6 +24,8 @@ const VERSION_2_PARAMETERS: &str = "accelerate acl analytics attributes cors del
 const PRESIGNED_LIMIT_SECONDS: i64 = 7 * 24 * 3600;
 /// Maximum difference between the clocks of a client and the gateway, as in S3.
 const SKEW_LIMIT: TimeDelta = TimeDelta::minutes(15);
+/// The message for an expired presigned URL. Clients match this text.
+pub(crate) const EXPIRED_LINK: &str = "Request has expired";
 const TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
 
 /// A signature that has not expired, and is not verified yet.
@@ -152,8 +154,7 @@ fn skewed() -> S3Error {
 }
 
 fn check_expiry(end_seconds: i64, now: DateTime<Utc>) -> S3Result {
-    // Clients match this text.
-    if now.timestamp() < end_seconds { Ok(()) } else { Err(s3_error!(AccessDenied, "Request has expired")) }
+    if now.timestamp() < end_seconds { Ok(()) } else { Err(s3_error!(AccessDenied, "{EXPIRED_LINK}")) }
 }
 
 /// Returns the texts that a client may have signed. Some sign the path as they send it, and they disagree on whether
