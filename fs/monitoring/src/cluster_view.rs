@@ -7,7 +7,7 @@ use cairn_master::clock::{SystemClock, WallClock};
 use cairn_proto::build_version;
 use cairn_proto::ids::NodeId;
 use cairn_proto::wire::{
-    Device, GetHealStatusResponse, GetStatusResponse, LeaderLease, MasterStatus, NamedNodeEvent, NodeInfo,
+    Device, GetHealStatusResponse, GetStatusResponse, LeaderLease, MasterState, MasterStatus, NamedNodeEvent, NodeInfo,
 };
 use cairn_report::{id_text, sort_by_name};
 use serde::Serialize;
@@ -25,6 +25,19 @@ pub(crate) struct LocalState<'a> {
     pub(crate) masters: Vec<MasterStatus>,
     pub(crate) lease: Option<LeaderLease>,
     pub(crate) term: u64,
+}
+
+impl LocalState<'_> {
+    /// Returns the masters as far as the local one knows them. A follower lists its last Raft leader as active even
+    /// after that has died.
+    fn confirmed_masters(&self) -> Vec<MasterStatus> {
+        let mut masters = self.masters.clone();
+        for master in masters.iter_mut().filter(|master| master.raft_leader && master.name != self.name) {
+            master.set_state(MasterState::Unknown);
+            (master.elected, master.raft_leader) = (false, false);
+        }
+        masters
+    }
 }
 
 /// Status, repair progress and node events fetched from the elected master.
@@ -95,7 +108,7 @@ impl ClusterView {
             Ok(report) => (None, Some(report)),
             Err(error) => (Some(error.to_string()), None),
         };
-        let masters = report.as_ref().map_or(local.masters, |report| report.status.masters.clone());
+        let masters = report.as_ref().map_or_else(|| local.confirmed_masters(), |report| report.status.masters.clone());
         let devices = report.iter().flat_map(|report| &report.status.nodes).map(devices_of).collect();
         let (cluster, heal, events) = match report {
             Some(ClusterReport { status, heal, events }) => {
@@ -147,4 +160,20 @@ impl NodeEvent {
     fn of(named: NamedNodeEvent) -> Option<Self> {
         Some(Self { node: named.node, event: named.event?.into() })
     }
+}
+
+#[test]
+fn follower_does_not_vouch_for_its_last_leader() {
+    let master = |name: &str, raft_leader| MasterStatus {
+        name: name.to_owned(),
+        state: MasterState::Active.into(),
+        raft_leader,
+        ..MasterStatus::default()
+    };
+    let states = |name| {
+        let local = LocalState { name, masters: vec![master("a", true), master("b", false)], lease: None, term: 1 };
+        local.confirmed_masters().iter().map(MasterStatus::state).collect::<Vec<_>>()
+    };
+    assert_eq!(states("a"), [MasterState::Active; 2]);
+    assert_eq!(states("b"), [MasterState::Unknown, MasterState::Active]);
 }

@@ -374,22 +374,22 @@ function gateways(view) {
   return view.cluster ? listing("S3 gateways", view.gateways, row, texts) : [];
 }
 
-/** @type {(queue: Json) => Part[]} Only administrators receive the key and the problem. */
-function queue_row({name, waiting, running, failed, dropped, workers, adding_existing, oldest_key, oldest_age_s, problem}) {
+/** @type {(queue: Json, href?: string) => Part[]} Only administrators receive the key and the problem. */
+function queue_row({name, waiting, running, failed, dropped, workers, adding_existing, oldest_key, oldest_age_s, problem}, href) {
   /** @type {(files: number, state: string) => Part} */
   const fault = (files, state) => files > 0 ? el("span", {class: "warn"}, `, ${count(files)} ${state}`) : null;
   const length = `${count(waiting)}${adding_existing ? "+" : ""} waiting${running > 0 ? `, ${count(running)} running` : ""}`;
   const counts = el("small", {}, length, fault(failed, "failed"), fault(dropped, "dropped"), `, ${plural(workers, "worker")}`);
   const oldest = oldest_age_s === null ? null : el("small", {class: "oldest"}, `Oldest file: ${time(oldest_age_s)}`,
     oldest_key && ", ", oldest_key && user_text(JSON.stringify(oldest_key)));
-  return [pair(user_text(name), counts), oldest, problem && el("p", {class: "notice"}, problem)];
+  return [pair(href ? el("a", {href}, user_text(name)) : user_text(name), counts), oldest, problem && el("p", {class: "notice"}, problem)];
 }
 
-/** @type {(view: Json) => Part[]} */
-function queues({cluster}) {
+/** @type {(view: Json) => Part[]} The console adds `queue_urls`, by name. */
+function queues({cluster, queue_urls}) {
   if (!cluster?.queues.length) return [];
   const list = {total: cluster.queues.length, items: cluster.queues.slice(0, LISTED_QUEUES)};
-  return listing("Queues", list, queue_row, {command: "cairn queue list"});
+  return listing("Queues", list, queue => queue_row(queue, queue_urls?.get(queue.name)), {command: "cairn queue list"});
 }
 
 /** @type {(age_s: number | null | undefined) => string} */
@@ -471,6 +471,10 @@ function masters(view) {
   return [heading("Masters", lease),
     el("table", {class: "rows"}, el("tbody", {}, ...view.masters.map(row)))];
 }
+
+/** @type {(known: Json[]) => Part[]} */
+const unknown_masters = known =>
+  known.length === 0 ? [] : masters({masters: known.map(master => ({...master, state: "unknown", elected: false, raft_leader: false}))});
 
 /**
  * Plots one series. The pointer and the arrow keys select individual points.
@@ -574,9 +578,11 @@ export function status_sections(root) {
     masters, throughput, events);
   /** @type {Map<string, string>} */
   const shown = new Map();
+  /** @type {Json[]} */
+  let last_masters = [];
   return {
     show(view) {
-      root.classList.remove("old");
+      last_masters = view.masters;
       for (const [id, build] of Object.entries(SECTIONS)) {
         const section = sections[id], parts = build(view).filter(part => part instanceof Element);
         const text = parts.map(part => part.outerHTML).join("");
@@ -588,10 +594,11 @@ export function status_sections(root) {
         if (focused) document.getElementById(focused.id)?.focus({preventScroll: true});
       }
     },
-    // Replaces the last health summary, which may be stale.
+    // The last states may all be wrong now, so only the names of the masters stay.
     show_failure(title, advice) {
-      root.classList.add("old");
-      shown.delete("verdict");
+      shown.clear();
+      for (const section of Object.values(sections)) section.replaceChildren();
+      masters.append(...unknown_masters(last_masters).filter(part => part instanceof Element));
       verdict.replaceChildren(el("h1", {class: "bad"}, title), el("p", {}, advice));
     },
   };
