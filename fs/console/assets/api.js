@@ -11,6 +11,8 @@ const STALL_LIMIT_MS = 120_000;
 export class ApiError extends Error {
   /** Whether the request has done a part of its work. */
   is_partial = false;
+  /** @type {string | null} The contents of the file that an upload would replace. */
+  blob = null;
 
   /** @param {string} code @param {string} message @param {number} deleted What the request has deleted before it failed. */
   constructor(code, message, deleted = 0) {
@@ -71,6 +73,7 @@ function outcome(status, text, sent_token) {
   }
   const error = new ApiError(body.error, body.message ?? `The request failed with status ${status}.`, body.deleted);
   error.is_partial = body.is_partial === true;
+  error.blob = body.blob ?? null;
   throw error;
 }
 
@@ -97,27 +100,28 @@ export async function call(method, route, fields = {}, {signal, action, keepaliv
 
 /**
  * Sends a slice of a file, which the browser streams from disk. Only XMLHttpRequest reports the progress.
- * @type {(route: string, fields: Fields, body: Blob, signal: AbortSignal, progress: (bytes: number) => void) => Promise<void>}
+ * @type {(route: string, fields: Fields, body: Blob, progress: (bytes: number) => void, options: Options) => Promise<any>}
  */
-export async function put_bytes(route, fields, body, signal, progress) {
-  signal.throwIfAborted();
+export async function put_bytes(route, fields, body, progress, {signal, action}) {
+  signal?.throwIfAborted();
   const request = new XMLHttpRequest(), sent_token = token.get(), abort = () => request.abort();
   request.open("PUT", `api/${route}${query_of(fields)}`);
   request.setRequestHeader("Authorization", `Bearer ${sent_token}`);
+  if (action) request.setRequestHeader("Cairn-Action", action);
   let stall = setTimeout(abort, STALL_LIMIT_MS);
   request.upload.onprogress = event => {
     clearTimeout(stall);
     stall = setTimeout(abort, STALL_LIMIT_MS);
     progress(event.loaded);
   };
-  signal.addEventListener("abort", abort);
+  signal?.addEventListener("abort", abort);
   await new Promise(resolve => {
     request.onloadend = resolve;
     request.send(body);
   });
   clearTimeout(stall);
-  signal.removeEventListener("abort", abort);
-  signal.throwIfAborted();
+  signal?.removeEventListener("abort", abort);
+  signal?.throwIfAborted();
   if (request.status === 0) throw unreachable();
-  outcome(request.status, request.responseText, sent_token);
+  return outcome(request.status, request.responseText, sent_token);
 }

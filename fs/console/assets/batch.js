@@ -1,9 +1,9 @@
-// Runs one action on several entries of a directory, as one change, and reports exactly how far it got.
+// Runs one action on several entries, as one change, and reports exactly how far it got.
 
 import {ApiError, explain, has_code, new_action} from "./api.js";
 import {undo_offer} from "./changes.js";
 import {el, fill, user_text} from "./dom.js";
-import {is_directory, name_of, refresh} from "./routes.js";
+import {common_parent, is_directory, name_of, refresh} from "./routes.js";
 import {count, plural} from "./status_page.js";
 import {lasting_toast, toast} from "./toast.js";
 
@@ -13,10 +13,16 @@ const NAMED_ENTRIES = 6;
 /** @typedef {import("./dom.js").Part} Part */
 /** @typedef {import("./file_actions.js").Entry} Entry */
 
-/** @type {(names: Part[][], total?: number) => HTMLElement} Lists the first of `total` names. */
-export function name_list(names, total = names.length) {
+/** @type {(names: Part[][]) => HTMLElement} Lists the first names. */
+function name_list(names) {
   const items = names.slice(0, NAMED_ENTRIES).map(parts => el("li", {}, ...parts));
-  return el("ul.names", {}, ...items, total > items.length && el("li.soft", {}, `and ${count(total - items.length)} more`));
+  return el("ul.names", {}, ...items, names.length > items.length && el("li.soft", {}, `and ${count(names.length - items.length)} more`));
+}
+
+/** @type {(entries: Entry[]) => HTMLElement} Lists the first entries, with their paths if their directories differ. */
+export function entry_list(entries) {
+  const directory = common_parent(entries.map(({key}) => key));
+  return name_list(entries.map(({key}) => [user_text(key.slice(directory.length))]));
 }
 
 /** @type {(entries: Entry[]) => string} */
@@ -51,6 +57,7 @@ export class Batch {
   constructor(entries, verb) {
     this.pending = [...entries];
     this.verb = verb;
+    this.directory = common_parent(entries.map(({key}) => key));
   }
 
   /**
@@ -71,7 +78,7 @@ export class Batch {
         const failure = this.record_failure(entry, error);
         fill(this.status);
         if (total === 1) throw failure;
-        failures.push([user_text(name_of(entry.key)), el("span.soft", {}, `: ${explain(failure)}`)]);
+        failures.push([user_text(entry.key.slice(this.directory.length)), el("span.soft", {}, `: ${explain(failure)}`)]);
         if (is_outcome_unknown(error) || has_code(error, "signed_out")) break;
       }
     }

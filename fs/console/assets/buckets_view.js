@@ -18,7 +18,8 @@ const UNITS = [["bytes", 1], ["KiB", 2 ** 10], ["MiB", 2 ** 20], ["GiB", 2 ** 30
 /** @typedef {Record<"limit_bytes" | "limit_keys" | "used_bytes" | "used_keys", number | null>} Quota */
 /**
  * @typedef {{name: string, versioning: "off" | "enabled" | "suspended" | null, object_lock: boolean,
- *   public: "private" | "read" | "custom" | null, quota: Quota | null}} Bucket Null means that the access key cannot read the setting.
+ *   public: "private" | "read" | "custom" | null, public_suspended: boolean, public_blocked: boolean, quota: Quota | null}} Bucket
+ *   `public` is the access that applies. Null means that the access key cannot read the setting.
  */
 
 /** @type {(question: import("./dialog.js").Question, outcome: string) => Promise<void>} */
@@ -80,7 +81,8 @@ const set_public = (bucket, is_public) => change({
   title: `Make ${bucket.name} ${is_public ? "public" : "private"}?`,
   body: [el("p", {}, is_public ? "Anyone who reaches the S3 gateway can then download every file of this bucket, without an access key."
     : "Downloads then need an access key or a shared link."),
-  bucket.public === "custom" && el("p.notice", {}, "This replaces the bucket’s own policy.")],
+  (bucket.public === "custom" || bucket.public_suspended)
+    && el("p.notice", {}, is_public ? "This replaces the bucket’s own policy." : "This removes the bucket’s policy and ACL.")],
   confirm: is_public ? "Make public" : "Make private",
   is_dangerous: is_public,
   submit: () => call("PUT", "bucket/public", {name: bucket.name, public: is_public}),
@@ -100,22 +102,23 @@ function usage(quota) {
   return [limits.filter(Boolean).join(", "), meter(used, used >= 1 ? "bad" : used >= NEARLY_FULL ? "warn" : "")];
 }
 
-/** @type {(bucket: Bucket, may_be_public: boolean) => (Part | Part[])[]} */
-function row(bucket, may_be_public) {
+/** @type {(bucket: Bucket) => (Part | Part[])[]} */
+function row(bucket) {
   const {name, versioning} = bucket, prefix = `${name}/`, is_versioned = versioning === "enabled";
   const may_publish = bucket.public !== null && may("publish", prefix);
   return [
     el("a", {href: url_of_key(prefix)}, icon("bucket"), user_text(name)),
     [bucket.public !== null && badge({private: "private", read: "public", custom: "partly public"}[bucket.public], bucket.public === "private" ? "" : "warn"),
+      (bucket.public_suspended || (bucket.public_blocked && bucket.public === "private")) && badge(bucket.public_suspended ? "public access suspended" : "public access blocked"),
       is_versioned && badge("versioning", "good"), versioning === "suspended" && badge("versioning suspended"),
       bucket.object_lock && badge("object lock", "good")],
     usage(bucket.quota),
     row_menu(name, [
       session.administrator && {label: "Set quota", run: () => set_quota(bucket)},
-      versioning !== null && !bucket.object_lock && may("write", prefix)
+      versioning !== null && !bucket.object_lock && may("write", prefix) && may("delete", prefix) && (!is_versioned || may("manage_versions", prefix))
         && {label: is_versioned ? "Suspend versioning" : "Enable versioning", run: () => set_versioning(bucket, !is_versioned)},
-      may_publish && may_be_public && bucket.public !== "read" && {label: "Make public", run: () => set_public(bucket, true)},
-      may_publish && bucket.public !== "private" && {label: "Make private", run: () => set_public(bucket, false)},
+      may_publish && !bucket.public_blocked && bucket.public !== "read" && {label: "Make public", run: () => set_public(bucket, true)},
+      may_publish && (bucket.public !== "private" || bucket.public_suspended) && {label: "Make private", run: () => set_public(bucket, false)},
     ]),
   ];
 }
@@ -124,17 +127,18 @@ function row(bucket, may_be_public) {
 export async function buckets_view(query, signal) {
   /** @type {{buckets: Bucket[], next: string | null, public_allowed: boolean}} */
   const {buckets, next, public_allowed} = await call("GET", "buckets", {after: query.get("after")}, {signal});
-  // A right that starts inside a bucket cannot create one.
-  const may_create = session.administrator || session.grants.some(({prefix, write}) => write && !prefix.slice(0, -1).includes("/"));
+  // A right that starts inside a bucket cannot create one, and a right on one bucket can create only that.
+  const may_create = session.administrator || session.grants.some(({prefix, write}) =>
+    write && !prefix.slice(0, -1).includes("/") && buckets.every(({name}) => `${name}/` !== prefix));
   return {
     title: "Buckets",
     content: [
       view_head(title("Buckets"), link_button("Unfinished uploads", url_of("uploads")),
         may_create && button({label: "New bucket", icon: "plus", tone: "primary", run: create})),
-      el("p.lead", {}, "A bucket is a top-level directory that S3 clients can use.", !public_allowed && " This gateway allows no public access."),
+      el("p.lead", {}, "A bucket is a top-level directory that S3 clients can use.", !public_allowed && " This cluster allows no public access."),
       buckets.length === 0
         ? empty_state("bucket", "There are no buckets", may_create ? "Create one to use S3 clients and to share files by link." : "Ask an administrator to create one.")
-        : table("buckets", {name: "Name", effects: "Settings", usage: "Quota", actions: ""}, buckets.map(bucket => row(bucket, public_allowed))),
+        : table("buckets", {name: "Name", effects: "Settings", usage: "Quota", actions: ""}, buckets.map(row)),
       el("div.pages", {}, query.has("after") && link_button("First page", url_of("buckets")),
         next !== null && link_button("Next page", url_of("buckets", {after: next}))),
     ],

@@ -38,6 +38,9 @@ export const who = ({user, program}) =>
 export const effects = ({counts}) => Object.entries(counts).filter(([, keys]) => keys > 0).map(([effect, keys]) =>
   badge(`${count(keys)} ${effect === "attributes" ? "with new attributes" : effect}`, TONES[effect]));
 
+/** @type {(scope: Scope, more?: boolean) => string} The view drops one leading slash, so a key that has one gets another. */
+export const changes_url = ({prefix, all}, more = false) => url_of("changes", {path: prefix.replace(/^\//, "//"), all, more});
+
 /** @type {(scope: Scope, change: number) => string} */
 export const undo_url = ({prefix, all}, change) => url_of("undo", {path: prefix, all, change});
 
@@ -45,14 +48,15 @@ export const undo_url = ({prefix, all}, change) => url_of("undo", {path: prefix,
 export function undo_link(scope, {change, path, counts, undone}, link) {
   const href = undo_url(scope, change), removes = counts.created > 0 || counts.overwritten > 0 || counts.moved > 0;
   if (undone) return el("a.badge", {href}, "undone");
-  return (removes ? may_somewhere("delete", path) : may_somewhere("write", path)) && link(href);
+  const writes = Object.entries(counts).some(([effect, keys]) => effect !== "created" && keys > 0);
+  return (!removes || may_somewhere("delete", path)) && (!writes || may_somewhere("write", path)) && link(href);
 }
 
 /** @type {(prefix: string, action: string, all?: boolean) => Part} Opens the preview of the undo of `action`. `all` includes additions. */
 export const undo_offer = (prefix, action, all = false) =>
   has_history() && may_undo(prefix) && button({label: "Undo", icon: "undo", run: async () => {
     const scope = {prefix, all}, {of_action} = await call("GET", "changes", {...scope, limit: SEARCHED_CHANGES, action});
-    go(of_action === null ? url_of("changes", {path: prefix, all}) : undo_url(scope, of_action));
+    go(of_action === null ? changes_url(scope) : undo_url(scope, of_action));
   }});
 
 /** @type {(key: string, change: Change) => string} Returns the URL of `key` as it was just before the change. */

@@ -4,8 +4,8 @@ import {ApiError, call, explain, has_code, new_action, null_if_missing, sentence
 import {undo_offer} from "./changes.js";
 import {ask} from "./dialog.js";
 import {el, fill, user_text} from "./dom.js";
-import {go, is_directory, name_of, parent_of, refresh, url_of_key} from "./routes.js";
-import {load_session, may, may_undo, undo_outlook} from "./session.js";
+import {common_parent, go, is_directory, name_of, parent_of, refresh, url_of_key} from "./routes.js";
+import {load_session, may, may_replace, may_undo, replacement_obstacle, undo_outlook} from "./session.js";
 import {plural} from "./status_page.js";
 import {lasting_toast, toast} from "./toast.js";
 import {choice, copy_field, date_text, field, text_input} from "./widgets.js";
@@ -17,11 +17,15 @@ const VERSIONED_BUCKET = "A bucket with versioning is only emptied. It stays whi
 const LINK_LIFETIMES_S = [["15 minutes", 900], ["1 hour", 3600], ["1 day", 86_400], ["7 days", 604_800]];
 
 /** @typedef {import("./widgets.js").Action} Action */
-/** @typedef {{key: string, blob?: string | null, size?: number, modified_ms: number | null, kind?: string}} Entry A file or a directory. */
+/**
+ * @typedef {{key: string, blob?: string | null, size?: number | null, modified_ms?: number | null, kind?: string, deleted_ms?: number,
+ *   at?: string | null}} Entry A file or a directory. A deleted file that a search has found has the point `at` of its last version.
+ */
 /**
  * @typedef {object} Place The circumstances in which an entry is shown.
  * @property {string | null} at The earlier state, or null for the present.
  * @property {string | null} versioning
+ * @property {boolean} [is_search] Whether the entries are results of a search, and so in any directories.
  * @property {(key: string | null) => void} moved Runs after a rename, or with null after a deletion.
  */
 
@@ -32,8 +36,8 @@ export async function undo_notice(versioning, place) {
   return el(is_certain ? "p.notice.safe" : "p.notice.bad", {}, text);
 }
 
-/** @type {(keys: string[]) => string} Returns the place whose undo covers entries of one directory. The rights may begin at an entry. */
-export const undo_place = keys => keys.length === 1 && !may_undo(parent_of(keys[0])) ? keys[0] : parent_of(keys[0]);
+/** @type {(keys: string[]) => string} Returns the place whose undo covers the entries. The rights may begin at an entry. */
+export const undo_place = keys => keys.length === 1 && !may_undo(parent_of(keys[0])) ? keys[0] : common_parent(keys);
 
 /** @type {(key: string, blob?: string | null, at?: string | null) => Promise<void>} The browser writes straight to disk. */
 export async function download(key, blob, at) {
@@ -107,11 +111,12 @@ async function rename({key, blob}, place) {
 const keeps_versions = entries => Promise.all(entries.map(async ({key}) => is_directory(key) && parent_of(key) === "" && may("list", key)
   && (await call("GET", "files", {prefix: key, limit: 1})).versioning === "enabled"));
 
-/** @type {(entries: Entry[], place: Place) => Promise<void>} Deletes entries of one directory, as one change. */
+/** @type {(entries: Entry[], place: Place) => Promise<void>} Deletes entries as one change. */
 export async function remove(entries, place) {
   const action = new_action(), progress = el("p.soft", {role: "status"}), pending = [...entries];
+  const directory = common_parent(entries.map(({key}) => key));
   const names = entries.slice(0, NAMED_ENTRIES).map(({key}) =>
-    el("li", {}, user_text(name_of(key)), is_directory(key) && el("span.soft", {}, " and everything in it")));
+    el("li", {}, user_text(key.slice(directory.length)), is_directory(key) && el("span.soft", {}, " and everything in it")));
   const rest = entries.length > names.length && el("li.soft", {}, `and ${entries.length - names.length} more`);
   const scope = undo_place(entries.map(({key}) => key)), versioned = await keeps_versions(entries);
   let deleted = 0, is_started = false, is_unknown = false, problem = "";
@@ -156,6 +161,10 @@ export async function remove(entries, place) {
 export async function restore(key, at, versioning) {
   /** @type {Entry | null} */
   const current = await call("GET", "file", {key}).catch(null_if_missing);
+  if (current && !may_replace(key)) {
+    await ask({title: "This file exists", body: [el("p", {}, `${replacement_obstacle()} Download or copy the version instead.`)]});
+    return;
+  }
   const effect = current ? ` replaces the current file, which was modified on ${date_text(current.modified_ms ?? 0)}.`
     : " returns under its former name.";
   const action = new_action();
@@ -189,7 +198,7 @@ export function actions_for(entry, place) {
     is_readable && at !== null && may("write", key) && {label: "Restore", icon: "undo", run: () => restore(key, at, place.versioning)},
     is_readable && at === null && {label: "Share", icon: "link", run: () => share(entry)},
     at === null && may("read", key) && may("delete", key) && may("write", key) && {label: "Rename", icon: "rename", run: () => rename(entry, place)},
-    at === null && may("delete", key) && {label: "Delete", icon: "trash", tone: "danger", run: () => remove([entry], place)},
+    at === null && may("delete", key) && (is_file || may("list", key)) && {label: "Delete", icon: "trash", tone: "danger", run: () => remove([entry], place)},
   ];
   return actions.filter(action => action !== false);
 }

@@ -6,7 +6,7 @@ import {el, escaped, fill, user_text} from "./dom.js";
 import {actions_for, download, restore} from "./file_actions.js";
 import {position_of} from "./listing.js";
 import {name_of, parent_of, url_of_key} from "./routes.js";
-import {may} from "./session.js";
+import {may, may_replace} from "./session.js";
 import {count, size} from "./status_page.js";
 import {stepper} from "./stepper.js";
 import {moment_of, past_banner, time_button} from "./time_travel.js";
@@ -90,6 +90,7 @@ const object_facts = version => [
 
 /** @type {(key: string, versions: Versions, shown_at: string | null, versioning: string | null) => Part[]} */
 function version_lists(key, versions, shown_at, versioning) {
+  const exists = versions.history.some(({current}) => current) || versions.objects.some(({latest, at}) => latest && at !== null);
   /** @type {(line: Line) => HTMLElement} */
   const item = ({ms, former, older, object}) => {
     const {at = null, blob = null, size: bytes = null} = former ?? object ?? {}, is_current = former?.current ?? (object?.latest && at !== null);
@@ -101,7 +102,7 @@ function version_lists(key, versions, shown_at, versioning) {
       at !== null && el("div.links", {},
         !is_shown && el("a", {href: url_of_key(key, is_current ? {} : {at, when: ms})}, "View"),
         !is_current && button({label: "Download", run: () => download(key, blob, at)}),
-        !is_current && may("write", key) && button({label: "Restore", run: () => restore(key, at, versioning)})));
+        !is_current && (exists ? may_replace(key) : may("write", key)) && button({label: "Restore", run: () => restore(key, at, versioning)})));
   };
   /** @type {(lock: Lock) => HTMLElement} */
   const holder = ({host, purpose, exclusive}) =>

@@ -1,26 +1,28 @@
 // Shows one page of a directory, now or at an earlier moment.
 
 import {explain, has_code} from "./api.js";
-import {before_url, effects, load_changes, started_ms, undo_link, who} from "./changes.js";
-import {el, escaped, fill, user_text} from "./dom.js";
+import {before_url, changes_url, effects, load_changes, started_ms, undo_link, who} from "./changes.js";
+import {el, fill, user_text} from "./dom.js";
 import {accept_drops, pick_files} from "./dropped_files.js";
+import {entry_table} from "./entry_table.js";
 import {create_directory} from "./file_actions.js";
 import {icon} from "./icons.js";
 import {load_listing, position_of} from "./listing.js";
-import {is_directory, name_of, refresh, url_of, url_of_key} from "./routes.js";
+import {before_deletion} from "./restore_selection.js";
+import {current_route, is_directory, name_of, refresh, url_of, url_of_key} from "./routes.js";
 import {may_search_deleted, measure, search_results} from "./search.js";
-import {entry_actions, selection_actions} from "./selection_actions.js";
+import {entry_actions, selection_actions, ZIP_ENTRIES} from "./selection_actions.js";
 import {has_history, may} from "./session.js";
-import {count, plural, size} from "./status_page.js";
+import {count, size} from "./status_page.js";
 import {listed_url} from "./stepper.js";
 import {moment_of, past_banner, time_button} from "./time_travel.js";
 import {upload} from "./upload_queue.js";
-import {button, checkbox, empty_state, link_button, path_title, row_menu, table, text_input, view_head, when, with_menu} from "./widgets.js";
+import {button, checkbox, empty_state, link_button, path_title, row_menu, text_input, view_head, when, with_menu} from "./widgets.js";
 
 const RECENT_CHANGES = 5;
 const TYPING_DELAY_MS = 250;
-// The number of rows on a page of a sorted directory. A ZIP's link has space for as many.
-const PAGE_ENTRIES = 200;
+// The number of rows on a page of a sorted directory.
+const PAGE_ENTRIES = ZIP_ENTRIES;
 
 /** @typedef {import("./dom.js").Part} Part */
 /** @typedef {import("./file_actions.js").Entry} Entry */
@@ -41,61 +43,29 @@ function empty_listing({path, filter, at}, {partial, next, has_marker}) {
     may("write", path) ? "Drop files or directories on this page to upload them." : "Your access key cannot add files here.");
 }
 
-/** @type {(position: Position, listing: Listing) => Record<string, Part>} Sizes and times first sort with the highest on top. */
-function sorting_headings(position, {is_whole}) {
-  const current = position.sort || "name";
-  /** @type {(label: string, column: string) => Part} */
-  const heading = (label, column) => {
-    const [first, second] = column === "name" ? [column, `-${column}`] : [`-${column}`, column];
-    const order = current === column ? "ascending" : current === `-${column}` ? "descending" : "";
-    const href = url_of("files", {...position, sort: current === first ? second : first});
-    return is_whole ? el("a", {className: `sort ${order}`, href, title: order && `Sorted in ${order} order`}, label) : label;
-  };
-  // A narrow screen has no column for the times.
-  const name = el("span", {}, heading("Name", "name"), is_whole && el("span.narrow", {}, heading("Modified", "time")));
-  return {name, size: heading("Size", "size"), when: heading("Modified", "time")};
-}
-
 /** @type {(key: string, listing: Listing, output: HTMLElement, signal: AbortSignal) => import("./widgets.js").Action | false} */
 const size_action = (key, {at}, output, signal) => key.endsWith("/") && may("list", key)
   && {label: "Show size", icon: "bucket", run: () => measure(key, at, (...parts) => fill(output, ...parts), signal)};
 
 /** @type {(position: Position, listing: Listing, entries: Entry[], signal: AbortSignal) => Part[]} */
-function entry_table(position, listing, entries, signal) {
+function listing_table(position, listing, entries, signal) {
   const place = place_of(listing), {at, when: label, sort} = position;
-  const boxes = new Map(entries.filter(entry => selection_actions([entry], place).length > 0).map(entry =>
-    [entry, el("input", {type: "checkbox", ariaLabel: `Select ${escaped(name_of(entry.key))}`, onchange: show_selection})]));
-  const selected = () => entries.filter(entry => boxes.get(entry)?.checked);
-  const all = el("input", {type: "checkbox", ariaLabel: "Select this page", onchange: () => {
-    for (const box of boxes.values()) box.checked = all.checked;
-    show_selection();
-  }});
-  const total = el("span", {role: "status"});
-  const tools = el("div.tools"), bar = el("div.selection", {hidden: true}, total, tools);
-
-  function show_selection() {
-    const number = selected().length;
-    all.checked = number === boxes.size;
-    all.indeterminate = number > 0 && !all.checked;
-    bar.hidden = number === 0;
-    fill(total, `${plural(number, "item")} selected`);
-    fill(tools, ...(number === 0 ? [] : selection_actions(selected(), place).map(button)));
-  }
-
-  const rows = entries.map(entry => {
+  /** @type {(entry: Entry) => Part[]} */
+  const cells = entry => {
     const {key} = entry, name = name_of(key);
-    const picture = icon(is_directory(key) ? "directory" : entry.kind === "symlink" ? "link" : "file");
-    const href = is_directory(key) ? url_of("files", {path: key, at, when: label, sort}) : listed_url(key, position);
-    const bytes = el("span", {}, entry.size !== undefined && size(entry.size));
+    const parts = [icon(is_directory(key) ? "directory" : entry.kind === "symlink" ? "link" : "file"), user_text(name.replace(/(?<=.)\/$/s, ""))];
+    const href = is_directory(key) ? url_of("files", {path: key, at, when: label, sort}) : may("read", key) && listed_url(key, position);
+    const bytes = el("span", {}, typeof entry.size === "number" && size(entry.size));
     return [
-      boxes.get(entry),
-      el("a", {href}, picture, user_text(name.replace(/(?<=.)\/$/s, ""))),
+      href ? el("a", {href}, ...parts) : el("span.named", {}, ...parts),
       bytes,
-      when(entry.modified_ms),
+      when(entry.modified_ms ?? null),
       row_menu(name, entry_actions(entry, place, size_action(key, listing, bytes, signal))),
     ];
-  });
-  return [table("entries", {select: boxes.size > 0 && all, ...sorting_headings(position, listing), actions: ""}, rows), bar];
+  };
+  /** @type {import("./entry_table.js").Order} */
+  const order = {sort, link: wanted => ({href: url_of("files", {...position, sort: wanted})})};
+  return entry_table({kind: "entries", entries, cells, order: listing.is_whole ? order : null, chosen: new Set()}, place);
 }
 
 /** @type {(position: Position, listing: Listing, signal: AbortSignal, wanted_page?: number) => Part[]} The pages of a sorted directory count from 1. */
@@ -105,7 +75,7 @@ function listing_parts(position, listing, signal, wanted_page = 1) {
   return [
     !listing.is_whole && el("p.soft.order", {}, `Above ${count(listing.sorted_limit)} entries, a directory is not sorted: names are in the order of their bytes.`),
     listing.has_gaps && el("p.notice", {}, "The history no longer has every change, so some entries may be older or missing."),
-    ...(all.length === 0 ? [empty_listing(position, listing)] : entry_table(position, listing, entries, signal)),
+    ...(all.length === 0 ? [empty_listing(position, listing)] : listing_table(position, listing, entries, signal)),
     listing.partial && all.length > 0 && el("p.soft", {}, "Only the directories that your access key can use are shown."),
     el("div.pages", {},
       position.after !== null && link_button("First page", url_of("files", {...position, after: null})),
@@ -148,13 +118,14 @@ function searchable_listing(position, listing, query, signal) {
 
   function update() {
     if (signal.aborted) return;
-    const filtered = {...position, filter: filter.value, after: null}, ended = restart();
+    // The results of a search are sorted in place, which changes only the URL.
+    const filtered = {...position, filter: filter.value, after: null, sort: current_route().query.get("sort") ?? ""}, ended = restart();
     clearTimeout(timer);
     results.ariaBusy = "true";
     timer = setTimeout(async () => {
       if (ended.aborted) return;
       history.replaceState(history.state, "", url_of("files", {...filtered, search: search.value, deleted: deleted.checked}));
-      const parts = search.value ? search_results(filtered, search.value, deleted.checked, ended)
+      const parts = search.value ? search_results(filtered, place_of(listing), search.value, deleted.checked, ended)
         : await load_listing(filtered, ended).then(loaded => listing_parts(filtered, loaded, ended),
           error => [empty_state("alert", "The list did not load", explain(error), button({label: "Try again", run: refresh}))]);
       if (ended.aborted) return;
@@ -164,7 +135,7 @@ function searchable_listing(position, listing, query, signal) {
   }
 
   const ended = restart(), page = Math.floor(Number(query.get("page"))) || 1;
-  fill(results, ...(search.value ? search_results(position, search.value, deleted.checked, ended) : listing_parts(position, listing, ended, page)));
+  fill(results, ...(search.value ? search_results(position, place_of(listing), search.value, deleted.checked, ended) : listing_parts(position, listing, ended, page)));
   return [el("div.toolbar", {}, search, filter, time_button(path, moment_of(query))), el("div.option", {}, option), results];
 }
 
@@ -185,7 +156,7 @@ function recent_changes(path, signal) {
     error => el("p.soft", {}, explain(error)))
     .then(content => { fill(list, content); list.ariaBusy = null; });
   return el("aside", {ariaLabel: "Recent changes"},
-    el("div.pair", {}, el("h2", {}, "Recent changes"), el("a", {href: url_of("changes", {path})}, "Show all")), list);
+    el("div.pair", {}, el("h2", {}, "Recent changes"), el("a", {href: changes_url(scope)}, "Show all")), list);
 }
 
 /** @type {(path: string, listing: import("./listing.js").Listing, signal: AbortSignal) => Part[]} */
@@ -228,4 +199,12 @@ export async function files_view(query, signal) {
         has_history() && !listing.partial && may("read", path) && recent_changes(path, signal)),
     ],
   };
+}
+
+/** @type {import("./routes.js").View} Leads to a deleted directory as it was before its deletion began. */
+export async function deleted_view(query, signal) {
+  const path = query.get("path") ?? "", moment = await before_deletion(path, signal);
+  signal.throwIfAborted();
+  history.replaceState(history.state, "", url_of_key(path, moment));
+  return files_view(current_route().query, signal);
 }

@@ -20,7 +20,7 @@ const RIGHTS = [["read", "read"], ["list", "list"], ["write", "write"], ["delete
 /** @typedef {{id: string, s3_id: string, secret: string}} Secret */
 /**
  * @typedef {{id: string, s3_id: string, name: string, administrator: boolean, disabled: boolean, expired: boolean,
- *   expires_at_ms: number | null, has_secret: boolean, grants: Grant[]}} AccessKey
+ *   expires_at_ms: number | null, has_secret: boolean, declared: boolean, of_gateway: boolean, grants: Grant[]}} AccessKey
  */
 
 /** @type {() => [HTMLElement, HTMLInputElement]} A stolen token alone must not yield a lasting secret. */
@@ -146,6 +146,21 @@ async function set_disabled({id, name}, disabled) {
   refresh();
 }
 
+/** @type {(key: AccessKey) => Promise<void>} An expired access key is also disabled, so this enables it. */
+async function extend({id, name}) {
+  const lifetime = choice(LIFETIMES_MS, 30 * DAY_MS), [confirm_field, confirm] = confirmation();
+  const is_done = await ask({
+    title: "Extend this access key?",
+    body: [el("p", {}, "The mounts, S3 clients and shared links of ", user_text(name), " work again."), field("Expires", lifetime), confirm_field],
+    confirm: "Extend",
+    submit: () => call("PUT", "key/disabled",
+      {id, disabled: false, expires_at_ms: lifetime.value === "0" ? 0 : now_ms() + Number(lifetime.value), confirm: confirm.value.trim()}),
+  });
+  if (!is_done) return;
+  toast(["Extended ", user_text(name), "."]);
+  refresh();
+}
+
 /** @type {(grant: Grant) => HTMLElement} */
 const grant_line = grant => el("div", {}, grant.prefix ? user_text(grant.prefix.endsWith("/") ? grant.prefix : `${grant.prefix}*`) : "all files", " ", el("span.soft", {}, rights_text(grant)));
 
@@ -153,12 +168,12 @@ const grant_line = grant => el("div", {}, grant.prefix ? user_text(grant.prefix.
 const row = key => [
   el("div.named", {}, icon("key"), el("div", {}, el("b", {}, user_text(key.name)), " ", key.id === session.id && badge("you"), el("small", {}, key.s3_id))),
   key.administrator ? "administrator" : key.grants.map(grant_line),
-  [key.disabled ? badge("disabled", "bad") : key.expired ? badge("expired", "warn") : badge("active", "good"),
-    !key.has_secret && badge("no S3 secret"),
-    key.expires_at_ms !== null && !key.expired && el("small", {}, "until ", when(key.expires_at_ms))],
-  row_menu(key.name, [
-    !key.disabled && {label: key.has_secret ? "Rotate the secret" : "Add an S3 secret", run: () => rotate(key)},
-    {label: key.disabled ? "Enable" : "Disable", tone: key.disabled ? undefined : "danger", run: () => set_disabled(key, !key.disabled)},
+  [key.expired ? badge("expired", "warn") : key.disabled ? badge("disabled", "bad") : badge("active", "good"),
+    !key.has_secret && badge("no S3 secret"), key.declared && badge("declared"), key.of_gateway && badge("this gateway"),
+    key.expires_at_ms !== null && el("small", {}, key.expired ? "ended " : "until ", when(key.expires_at_ms))],
+  row_menu(key.name, key.expired ? [{label: "Extend", run: () => extend(key)}] : [
+    !key.disabled && !key.declared && {label: key.has_secret ? "Rotate the secret" : "Add an S3 secret", run: () => rotate(key)},
+    !key.of_gateway && {label: key.disabled ? "Enable" : "Disable", tone: key.disabled ? undefined : "danger", run: () => set_disabled(key, !key.disabled)},
   ]),
 ];
 

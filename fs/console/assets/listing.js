@@ -1,6 +1,7 @@
 // Loads a directory and orders its entries. The masters list in key order, so only a whole directory can be sorted.
 
 import {call} from "./api.js";
+import {is_directory, name_of} from "./routes.js";
 import {moment_of} from "./time_travel.js";
 
 // A page of an earlier state can be empty although more follow. At most this many are skipped without a click.
@@ -21,14 +22,15 @@ const NAMES = new Intl.Collator(undefined, {numeric: true});
 export const position_of = (path, query) =>
   ({path, filter: query.get("filter") ?? "", after: query.get("after"), sort: query.get("sort") ?? "", ...moment_of(query)});
 
-/** @type {(sort: string) => (one: Entry, other: Entry) => number} */
-function comparison(sort) {
+/** @type {(sort: string) => (one: Entry, other: Entry) => number} Directories precede files. */
+export function comparison(sort) {
   const column = sort.replace(/^-/, ""), sign = sort.startsWith("-") ? -1 : 1;
   /** @type {(entry: Entry) => number} */
-  const value = entry => (column === "size" ? entry.size : column === "time" ? entry.modified_ms : 0) ?? 0;
+  const value = entry => (column === "size" ? entry.size : column === "time" ? entry.deleted_ms ?? entry.modified_ms : 0) ?? 0;
   /** @type {(one: Entry, other: Entry) => number} Without its slash, `a` precedes `a b`. */
-  const by_name = (one, other) => NAMES.compare(one.key.replace(/\/$/, ""), other.key.replace(/\/$/, ""));
-  return (one, other) => sign * (value(one) - value(other)) || (column === "name" ? sign : 1) * by_name(one, other);
+  const by_name = (one, other) => NAMES.compare(name_of(one.key).replace(/\/$/, ""), name_of(other.key).replace(/\/$/, ""));
+  return (one, other) => Number(is_directory(other.key)) - Number(is_directory(one.key))
+    || sign * (value(one) - value(other)) || (column === "name" ? sign : 1) * by_name(one, other);
 }
 
 /** @type {(position: Position, signal: AbortSignal) => Promise<Listing>} Returns the sorted directory, or one page of a large one. */

@@ -6,12 +6,13 @@ import {changes_view} from "./changes_view.js";
 import {ask, close_dialogs} from "./dialog.js";
 import {by_id, el, escaped, fill, user_text} from "./dom.js";
 import {file_view} from "./file_view.js";
-import {files_view} from "./files_view.js";
+import {deleted_view, files_view} from "./files_view.js";
 import {keys_view} from "./keys_view.js";
 import {overview_view} from "./overview_view.js";
+import {queue_view} from "./queue_view.js";
 import {current_route, refresh, url_of} from "./routes.js";
 import {leave_position, restore_position} from "./scroll_memory.js";
-import {load_session, may_somewhere, session} from "./session.js";
+import {load_session, place_with_history, session} from "./session.js";
 import {sign_in_page} from "./sign_in_view.js";
 import {toast} from "./toast.js";
 import {join_other_tabs, token} from "./token.js";
@@ -27,12 +28,14 @@ import {button, empty_state, link_button} from "./widgets.js";
 const VIEWS = new Map([
   ["files", {view: files_view, tab: "files"}],
   ["file", {view: file_view, tab: "files"}],
+  ["deleted", {view: deleted_view, tab: "files"}],
   ["changes", {view: changes_view, tab: "changes"}],
   ["undo", {view: undo_view, tab: "changes"}],
   ["buckets", {view: buckets_view, tab: "buckets"}],
   ["uploads", {view: unfinished_view, tab: "buckets"}],
   ["keys", {view: keys_view, tab: "keys"}],
   ["overview", {view: overview_view, tab: "overview"}],
+  ["queue", {view: queue_view, tab: "overview"}],
 ]);
 /** @type {[ViewName, string][]} */
 const TABS = [["files", "Files"], ["changes", "Changes"], ["buckets", "Buckets"], ["keys", "Access keys"], ["overview", "Overview"]];
@@ -63,7 +66,7 @@ async function sign_out() {
 
 /** @type {(current?: ViewName) => void} */
 function show_header(current) {
-  const tabs = TABS.filter(([name]) => (name !== "keys" || session.administrator) && (name !== "changes" || may_somewhere("read", "")))
+  const tabs = TABS.filter(([name]) => (name !== "keys" || session.administrator) && (name !== "changes" || place_with_history("") !== undefined))
     .map(([name, label]) => el("a", {href: url_of(name), ariaCurrent: name === current ? "page" : null}, label));
   fill(by_id("top"), el("div", {},
     el("a.brand", {href: url_of("files")}, el("img", {src: "icon.svg", alt: ""}), "Cairn"),

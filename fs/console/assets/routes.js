@@ -2,7 +2,7 @@
 
 import {query_of} from "./api.js";
 
-/** @typedef {"files" | "file" | "changes" | "undo" | "buckets" | "uploads" | "keys" | "overview"} ViewName */
+/** @typedef {"files" | "file" | "deleted" | "changes" | "undo" | "buckets" | "uploads" | "keys" | "overview" | "queue"} ViewName */
 /** @typedef {{title: string, content: import("./dom.js").Part[]}} Page */
 /** @typedef {(query: URLSearchParams, signal: AbortSignal) => Promise<Page>} View `signal` aborts when the view ends. */
 
@@ -34,6 +34,13 @@ export const parent_of = key => key.slice(0, key.slice(0, -1).lastIndexOf("/") +
 
 /** @type {(key: string) => string} Returns the last name of a key. A directory's keeps its slash. */
 export const name_of = key => key.slice(parent_of(key).length);
+
+/** @type {(keys: string[]) => string} Returns the deepest directory that contains all `keys`. */
+export function common_parent(keys) {
+  let directory = parent_of(keys[0]);
+  while (!keys.every(key => parent_of(key).startsWith(directory))) directory = parent_of(directory);
+  return directory;
+}
 
 /** @type {(key: string) => boolean} */
 export const is_directory = key => key === "" || key.endsWith("/");

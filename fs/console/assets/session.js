@@ -36,6 +36,17 @@ export const may = (right, key) =>
 /** @type {(right: Right, path: string) => boolean} Returns whether the right covers `path` or any key that starts with it. */
 export const may_somewhere = (right, path) => may(right, path) || session.grants.some(grant => grant[right] && grant.prefix.startsWith(path));
 
+/** @type {(key: string) => boolean} */
+export const may_replace = key => may("write", key) && may("delete", key) && !session.write_once;
+
+/** @type {() => string} Says why `may_replace` is false. */
+export const replacement_obstacle = () =>
+  session.write_once ? "This cluster replaces no files (overwrite = worm)." : "Your access key cannot replace files here: that needs the right to delete.";
+
+/** @type {(path: string) => string | undefined} Returns the first place in `path` whose history the access key may see. */
+export const place_with_history = path =>
+  [path, ...session.grants.map(({prefix}) => prefix)].find(prefix => prefix.startsWith(path) && may("list", prefix) && may("read", prefix));
+
 /** @type {() => boolean} */
 export const has_history = () => session.history_ms > 0 && session.history_oldest_ms !== null;
 

@@ -4,8 +4,8 @@ import {call, explain} from "./api.js";
 import {ask} from "./dialog.js";
 import {el, fill, user_text} from "./dom.js";
 import {icon} from "./icons.js";
-import {go, url_of_key} from "./routes.js";
-import {has_history, load_session, may_somewhere, now_ms, session} from "./session.js";
+import {go, is_directory, url_of_key} from "./routes.js";
+import {has_history, load_session, may, now_ms, place_with_history, session} from "./session.js";
 import {button, date_text, field, link_button, when} from "./widgets.js";
 
 const SHOWN_SNAPSHOTS = 200;
@@ -70,9 +70,10 @@ async function choose_moment(key, moment) {
   });
 }
 
-/** @type {(key: string, moment: Moment) => Part} Earlier states need the right to read. */
+/** @type {(key: string, moment: Moment) => Part} Earlier states need the right to read, and to list a directory. */
 export const time_button = (key, moment) =>
-  may_somewhere("read", key) && button({label: moment.at ? "Another time" : "Go back in time", icon: "clock", run: () => choose_moment(key, moment)});
+  (is_directory(key) ? place_with_history(key) !== undefined : may("read", key))
+  && button({label: moment.at ? "Another time" : "Go back in time", icon: "clock", run: () => choose_moment(key, moment)});
 
 /** @type {(key: string, moment: Moment) => Part} */
 export const past_banner = (key, moment) => moment.at !== null && el("div.past", {}, icon("clock"),

@@ -1,7 +1,7 @@
 // Previews the undo of one change, and applies exactly that plan.
 
 import {call, explain, has_code, sentence} from "./api.js";
-import {effects, load_changes, started_ms, undo_url, who} from "./changes.js";
+import {changes_url, effects, load_changes, started_ms, undo_url, who} from "./changes.js";
 import {el, fill, user_text} from "./dom.js";
 import {go, is_directory, parent_of, refresh, url_of, url_of_key} from "./routes.js";
 import {count, plural} from "./status_page.js";
@@ -25,13 +25,14 @@ const TONES = {restore: "good", replace: "warn", delete: "bad"};
 const omitted = (shown, total) => total > shown && el("p.soft", {}, `${count(total - shown)} more are not shown.`);
 
 /** @type {(preview: Preview) => Part[]} */
-function action_list({actions, total_actions}) {
+function action_list({actions, total_actions, summary}) {
   const rows = actions.map(({action, key, from}) => [
     badge(action, TONES[action]),
     from === null ? user_text(key) : [user_text(from), el("span.soft", {}, " to "), user_text(key)],
   ]);
   return [el("h2", {}, "Preview ", el("span.soft", {}, plural(total_actions, "step"))),
-    table("plan", {step: "Step", name: "Path"}, rows), omitted(actions.length, total_actions)];
+    table("plan", {step: "Step", name: "Path"}, rows), omitted(actions.length, total_actions),
+    total_actions > actions.length && el("p.notice", {}, `In all: ${summary}.`)];
 }
 
 /** @type {(preview: Preview) => Part[]} */
@@ -81,11 +82,10 @@ export async function undo_view(query, signal) {
   const confirm = button({label: "Undo this change", icon: "undo", tone: "primary", run: apply});
   const overwrite = el("input", {checked: request.overwrite, onchange: () =>
     location.replace(url_of("undo", {path: scope.prefix, all: scope.all, change: request.change, overwrite: overwrite.checked}))});
-  const changes_url = url_of("changes", {path: scope.prefix, all: scope.all});
   return {
     title: `Undo change ${request.change}`,
     content: [
-      view_head(title(el("a", {href: changes_url}, "Changes"), el("span.slash", {}, " / "), `Undo ${request.change}`),
+      view_head(title(el("a", {href: changes_url(scope)}, "Changes"), el("span.slash", {}, " / "), `Undo ${request.change}`),
         preview.has_work && !preview.obstacle && confirm),
       change && el("p.lead", {}, who(change.origin), " on ", user_text(change.origin.host || "an unknown host"),
         `, ${date_text(started_ms(change))}`, path && ", in ", user_text(path), " ", ...effects(change)),

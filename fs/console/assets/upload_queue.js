@@ -1,12 +1,12 @@
 // Runs the uploads, a few at a time, and shows them in a panel that outlasts the views.
 
-import {explain, has_code, new_action} from "./api.js";
+import {ApiError, explain, has_code, new_action} from "./api.js";
 import {undo_offer} from "./changes.js";
 import {by_id, el, escaped, fill, user_text} from "./dom.js";
 import {MOST_FILES, too_many_files} from "./dropped_files.js";
 import {icon} from "./icons.js";
 import {current_route, name_of, refresh, url_of} from "./routes.js";
-import {load_session, may, may_undo, undo_outlook} from "./session.js";
+import {load_session, may, may_replace, may_undo, replacement_obstacle, undo_outlook} from "./session.js";
 import {count, plural, size} from "./status_page.js";
 import {reporting, toast} from "./toast.js";
 import {token} from "./token.js";
@@ -17,7 +17,8 @@ const CONCURRENT_FILES = 3;
 // The panel names this many of the files that failed or exist already.
 const NAMED_FILES = 4;
 
-/** @typedef {import("./upload_transfer.js").Transfer & {path: string, versioning: string | null, problem?: string, lacks_space?: boolean}} Item */
+/** @typedef {import("./upload_transfer.js").Transfer & {path: string, versioning: string | null, problem?: string, lacks_space?: boolean,
+ *   existing?: string | null}} Item `existing` is the contents that the question is about. */
 
 /** @type {Item[]} In reverse order. */
 let waiting = [];
@@ -51,11 +52,12 @@ function show_progress() {
 /** @type {(kind: "existing" | "failed") => void} */
 function show_question(kind) {
   const items = held[kind], is_existing = kind === "existing";
+  const is_repeatable = !is_existing || items.some(item => may_replace(item.key));
   /** @type {(is_repeated: boolean) => void} */
   const decide = is_repeated => {
     const decided = items.splice(0);
     show_question(kind);
-    if (is_repeated) enqueue(decided.map(item => ({...item, replace: item.replace || is_existing, problem: undefined})));
+    if (is_repeated) enqueue(decided.map(item => ({...item, replace: item.existing ?? null, problem: undefined})));
     else for (const item of decided) discard(item);
   };
   show_progress();
@@ -68,10 +70,10 @@ function show_question(kind) {
   fill(questions[kind],
     is_existing ? el("b", {}, `${plural(items.length, "file exists", "files exist")} already`) : el("b.bad", {}, `${plural(items.length, "upload")} failed`),
     el("ul", {}, ...names, items.length > names.length && el("li.soft", {}, `and ${count(items.length - names.length)} more`)),
-    is_existing && el(outlook.is_certain ? "small" : "small.bad", {}, outlook.text),
+    is_existing && (is_repeatable ? el(outlook.is_certain ? "small" : "small.bad", {}, outlook.text) : el("small", {}, replacement_obstacle())),
     el("div.tools", {}, items.some(item => item.lacks_space) && link_button("Unfinished uploads", url_of("uploads")),
       button({label: is_existing ? "Skip" : "Dismiss", run: () => decide(false)}),
-      button({label: is_existing ? "Replace" : "Try again", tone: "primary", run: () => decide(true)})));
+      is_repeatable && button({label: is_existing ? "Replace" : "Try again", tone: "primary", run: () => decide(true)})));
 }
 
 /** @type {(item: Item, cancel: AbortController) => Promise<void>} */
@@ -87,7 +89,7 @@ async function run(item, cancel) {
       progress: now_sent => {
         totals.sent_bytes += now_sent - sent;
         sent = now_sent;
-        fill(percent, `${Math.floor(100 * sent / bytes)} %`);
+        fill(percent, `${Math.floor(100 * sent / Math.max(1, bytes))} %`);
         fill(delay);
         show_progress();
       },
@@ -102,10 +104,11 @@ async function run(item, cancel) {
     totals.bytes -= bytes;
     totals.sent_bytes -= sent;
     if (error === cancel.signal.reason) return;
-    const kind = has_code(error, "exists") && !item.replace ? "existing" : "failed";
+    const kind = has_code(error, "exists") ? "existing" : "failed";
     // The question says whether replacing can be undone, which needs the present settings.
     if (kind === "existing" && held.existing.length === 0) await reporting(load_session)();
-    held[kind].push(kind === "failed" ? {...item, problem: explain(error), lacks_space: has_code(error, "no_space")} : item);
+    held[kind].push(kind === "existing" && error instanceof ApiError ? {...item, existing: error.blob}
+      : {...item, problem: explain(error), lacks_space: has_code(error, "no_space")});
     show_question(kind);
   } finally {
     row.remove();
@@ -143,7 +146,7 @@ function enqueue(items) {
 export function upload(path, sources, {versioning, has_marker}) {
   if (sources.length + waiting.length + held.existing.length + held.failed.length > MOST_FILES) throw too_many_files();
   const action = new_action(), directories = new Set(has_marker ? [path] : []);
-  enqueue(sources.map(({name, ...source}) => ({key: path + name, ...source, replace: false, action, directories, path, versioning})));
+  enqueue(sources.map(({name, ...source}) => ({key: path + name, ...source, replace: null, action, directories, path, versioning})));
 }
 
 /** @type {() => Promise<void>} Returns once the gateway has removed the unfinished uploads. Finished files stay. */

@@ -1,4 +1,4 @@
-// Uploads one file in parts. Nothing is visible in the cluster before the last request.
+// Uploads one file, whole or in parts. Nothing is visible in the cluster before the last request.
 
 import {ApiError, call, explain, has_code, put_bytes} from "./api.js";
 
@@ -6,6 +6,8 @@ import {ApiError, call, explain, has_code, put_bytes} from "./api.js";
 const RETRY_DELAYS_MS = [500, 2000, 5000];
 // After an outage of this length, the user decides whether to continue.
 const OUTAGE_LIMIT_MS = 300_000;
+// The gateway's limit for a file in one request.
+const WHOLE_LIMIT_BYTES = 1 << 20;
 
 /**
  * @typedef {object} Begun An upload that the cluster keeps.
@@ -14,12 +16,19 @@ const OUTAGE_LIMIT_MS = 300_000;
  * @property {number} parts
  * @property {string | null} inside The innermost directory that the file needs.
  * @property {number} stored_parts
- * @property {boolean} may_be_complete Whether the response to a completion was lost.
  */
 /**
- * @typedef {{key: string, file: File | null, is_unreadable?: boolean, replace: boolean, action: string, begun?: Begun,
- *   directories: Set<string>}} Transfer An empty directory has no file. The transfers of an action share the `directories`
- *   that they have seen, so that none of them creates a renamed one again.
+ * @typedef {object} Transfer
+ * @property {string} key
+ * @property {File | null} file Null for an empty directory.
+ * @property {boolean} [is_unreadable]
+ * @property {string | null} replace The contents that the user has agreed to replace.
+ * @property {string} action
+ * @property {Set<string>} directories Those that the transfers of the action have seen, so that none of them creates a
+ *   renamed one again.
+ * @property {string} [id] Lets the gateway recognize a small file that it has stored already.
+ * @property {Begun} [begun]
+ * @property {boolean} [may_be_stored] Whether the response to the last request was lost.
  */
 /** @typedef {{signal: AbortSignal, progress: (bytes: number) => void, waiting: (why: string) => void}} Watcher */
 
@@ -69,30 +78,31 @@ export async function discard(transfer) {
   });
 }
 
+/** @type {typeof put_bytes} */
+const put_readable = (route, fields, bytes, progress, options) => put_bytes(route, fields, bytes, progress, options).catch(async error => {
+  options.signal?.throwIfAborted();
+  // The browser reports a file that it cannot read like a broken connection.
+  await bytes.slice(0, 1).arrayBuffer().catch(() => {
+    throw new ApiError("invalid", "The file was changed or removed on your computer. Upload it again.");
+  });
+  throw error;
+});
+
 /** @type {(begun: Begun, file: File, watcher: Watcher) => Promise<void>} */
-async function send_next_part({upload, part_bytes, stored_parts}, file, {signal, progress}) {
-  const start = stored_parts * part_bytes, bytes = file.slice(start, start + part_bytes);
-  try {
-    await put_bytes("upload", {upload, part: stored_parts + 1}, bytes, signal, sent => progress(start + sent));
-  } catch (error) {
-    signal.throwIfAborted();
-    // The browser reports a file that it cannot read like a broken connection.
-    await bytes.slice(0, 1).arrayBuffer().catch(() => {
-      throw new ApiError("invalid", "The file was changed or removed on your computer. Upload it again.");
-    });
-    throw error;
-  }
+function send_next_part({upload, part_bytes, stored_parts}, file, {signal, progress}) {
+  const start = stored_parts * part_bytes;
+  return put_readable("upload", {upload, part: stored_parts + 1}, file.slice(start, start + part_bytes), sent => progress(start + sent), {signal});
 }
 
-/** @type {(begun: Begun, action: string) => Promise<void>} */
-async function complete(begun, action) {
-  try {
-    await call("POST", "upload/complete", {upload: begun.upload}, {action});
-  } catch (error) {
-    begun.may_be_complete ||= has_code(error, "unavailable");
-    const is_open = begun.may_be_complete && error instanceof ApiError;
+/** @type {(transfer: Transfer, request: () => Promise<{inside: string | null}>, watcher: Watcher) => Promise<void>} Sends the request that stores the file. */
+async function store(transfer, request, watcher) {
+  watcher.signal.throwIfAborted();
+  const {inside} = await patiently(() => request().catch(error => {
+    transfer.may_be_stored ||= has_code(error, "unavailable");
+    const is_open = transfer.may_be_stored && error instanceof ApiError && error.code !== "exists";
     throw is_open ? new ApiError(error.code, `${explain(error)} The file may have been stored.`) : error;
-  }
+  }), watcher);
+  if (inside) transfer.directories.add(inside);
 }
 
 /**
@@ -110,10 +120,14 @@ export async function send(transfer, watcher) {
       .catch(error => { if (!has_code(error, "exists")) throw error; });
     return;
   }
-  const facts = {key, size: file.size, replace, inside, modified_ms: Math.max(0, file.lastModified), content_type: file.type || null};
+  const facts = {key, replace, inside, modified_ms: Math.max(0, file.lastModified), content_type: file.type || null};
+  if (file.size <= WHOLE_LIMIT_BYTES) {
+    transfer.id ??= [...crypto.getRandomValues(new Uint8Array(16))].map(byte => byte.toString(16).padStart(2, "0")).join("");
+    return store(transfer, () => put_readable("file", {...facts, id: transfer.id}, file, watcher.progress, {action}), watcher);
+  }
   /** @type {Begun} */
   const begun = transfer.begun
-    ?? {...await patiently(() => call("POST", "upload", facts, {action}), watcher), stored_parts: 0, may_be_complete: false};
+    ?? {...await patiently(() => call("POST", "upload", {...facts, size: file.size}, {action}), watcher), stored_parts: 0};
   transfer.begun = begun;
   if (begun.inside) directories.add(begun.inside);
   unfinished.add(begun);
@@ -121,8 +135,7 @@ export async function send(transfer, watcher) {
     for (; begun.stored_parts < begun.parts; begun.stored_parts += 1) {
       await patiently(() => send_next_part(begun, file, watcher), watcher);
     }
-    watcher.signal.throwIfAborted();
-    await patiently(() => complete(begun, action), watcher);
+    await store(transfer, () => call("POST", "upload/complete", {upload: begun.upload}, {action}), watcher);
     unfinished.delete(begun);
   } catch (error) {
     if (!has_code(error, "unavailable", "proxy", "signed_out")) await discard(transfer);

@@ -108,7 +108,7 @@ impl Accounts {
         if !account.is_valid {
             let why = format!("access key {:?} is disabled or has expired", account.key.name);
             audit(Some(account.id), &why);
-            return Err(Code::WrongSecret.because(format!("{why}; an administrator can enable it")));
+            return Err(Code::WrongSecret.because(format!("{why}; an administrator can enable or extend it")));
         }
         counted.into_iter().for_each(refund);
         Ok(account.clone())

@@ -10,6 +10,7 @@ pub(crate) mod files;
 mod grant;
 pub(crate) mod keys;
 mod paths;
+pub(crate) mod queues;
 pub(crate) mod revert;
 pub(crate) mod search;
 pub(crate) mod session;

@@ -43,11 +43,14 @@ pub(crate) struct Error {
     /// Whether the request has left an incomplete copy.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_partial: bool,
+    /// The contents of the file that an upload would replace.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) blob: Option<String>,
 }
 
 impl Code {
     pub(crate) fn because(self, message: impl Display) -> Error {
-        Error { code: self, message: message.to_string(), deleted: None, is_partial: false }
+        Error { code: self, message: message.to_string(), deleted: None, is_partial: false, blob: None }
     }
 
     pub(crate) const fn status(self) -> StatusCode {

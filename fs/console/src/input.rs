@@ -40,19 +40,21 @@ impl Input {
         }
     }
 
+    /// Returns the whole body. Fails if it exceeds `limit_bytes`.
+    pub(crate) async fn bytes(&mut self, limit_bytes: usize) -> Result<Vec<u8>> {
+        let mut bytes = Vec::new();
+        while let Some(piece) = self.next_piece().await? {
+            if bytes.len() + piece.len() > limit_bytes {
+                return Err(Code::TooLarge.because(format!("the body may have {limit_bytes} bytes")));
+            }
+            bytes.extend_from_slice(&piece);
+        }
+        Ok(bytes)
+    }
+
     pub(crate) async fn document<T: DeserializeOwned>(&mut self) -> Result<T> {
         self.parameters([])?;
-        let (mut bytes, limit) = (Vec::new(), self.client_timeout);
-        let receive = async {
-            while let Some(piece) = self.next_piece().await? {
-                if bytes.len() + piece.len() > DOCUMENT_LIMIT_BYTES {
-                    return Err(Code::TooLarge.because(format!("the body may have {DOCUMENT_LIMIT_BYTES} bytes")));
-                }
-                bytes.extend_from_slice(&piece);
-            }
-            Ok(())
-        };
-        timeout(limit, receive)
+        let bytes = timeout(self.client_timeout, self.bytes(DOCUMENT_LIMIT_BYTES))
             .await
             .map_err(|_| Code::Invalid.because("the request took too long; send it again"))??;
         // The parser's message may quote a value, which may be a secret.

@@ -3,7 +3,8 @@
 use futures_util::future::BoxFuture;
 
 use crate::api::{
-    archive, buckets, content, copy, files, keys, revert, search, session, share, timeline, undo, unfinished, uploads,
+    archive, buckets, content, copy, files, keys, queues, revert, search, session, share, timeline, undo, unfinished,
+    uploads,
 };
 use crate::call::{Call, Visit};
 use crate::reply::Reply;
@@ -45,6 +46,7 @@ routes! {
     "POST" "archive" => SignedIn(archive::issue_ticket),
     "GET" "archive" => Open(archive::send),
     "POST" "share" => SignedIn(share::create_link),
+    "PUT" "file" => SignedIn(uploads::put_whole),
     "POST" "upload" => SignedIn(uploads::begin),
     "PUT" "upload" => SignedIn(uploads::put_part),
     "POST" "upload/complete" => SignedIn(uploads::complete),
@@ -54,6 +56,7 @@ routes! {
     "GET" "snapshots" => SignedIn(timeline::snapshots),
     "GET" "versions" => SignedIn(timeline::versions),
     "POST" "restore" => SignedIn(undo::restore),
+    "GET" "deletion" => SignedIn(revert::before_deletion),
     "POST" "revert/preview" => SignedIn(revert::preview),
     "POST" "revert" => SignedIn(revert::apply),
     "GET" "changes" => SignedIn(undo::list),
@@ -64,6 +67,9 @@ routes! {
     "PUT" "bucket/quota" => SignedIn(buckets::set_quota),
     "PUT" "bucket/versioning" => SignedIn(buckets::set_versioning),
     "PUT" "bucket/public" => SignedIn(buckets::set_public),
+    "GET" "queues" => SignedIn(queues::list),
+    "GET" "queue" => SignedIn(queues::describe),
+    "POST" "queue/retry" => SignedIn(queues::retry),
     "GET" "keys" => SignedIn(keys::list),
     "POST" "keys" => SignedIn(keys::create),
     "POST" "key/rotate" => SignedIn(keys::rotate),

@@ -1,8 +1,11 @@
 //! The ZIP format, without compression, so that the length of an archive is known before its contents are read.
 //!
-//! An archive is each member's header, contents and trailer, then each member's record, and then the end.
+//! An archive is each member's header, contents and trailer, then each member's record, and then the end. The checksum
+//! can only follow the contents, so a reader of a stream must find their end by itself. They are therefore in the
+//! format "deflate", in its uncompressed blocks.
 
 use std::collections::{BTreeSet, HashSet};
+use std::ops::Range;
 
 use bytes::BufMut;
 use cairn_client::FileKind;
@@ -16,6 +19,11 @@ const VERSION_32: u16 = 20;
 const MADE_ON_UNIX: u16 = 3 << 8;
 const HAS_TRAILER: u16 = 1 << 3;
 const HAS_UTF8_NAME: u16 = 1 << 11;
+const METHOD_STORED: u16 = 0;
+const METHOD_DEFLATE: u16 = 8;
+/// The largest contents of an uncompressed block.
+const BLOCK_BYTES: u16 = u16::MAX;
+const BLOCK_HEADER_BYTES: u64 = 5;
 const EXTRA_64: u16 = 1;
 const EXTRA_TIME: u16 = 0x5455;
 /// The first and last second that the format can express: 1980 to 2107.
@@ -37,30 +45,62 @@ fn narrow(value: u64) -> Option<u32> {
     u32::try_from(value).ok().filter(|value| *value != u32::MAX)
 }
 
+fn put_block_header(out: &mut Vec<u8>, is_last: bool, length: u16) {
+    out.put_u8(is_last.into());
+    out.put_u16_le(length);
+    out.put_u16_le(!length);
+}
+
 impl Member {
+    /// Returns the length of the contents in their blocks.
+    fn blocks_bytes(&self) -> u64 {
+        self.size_bytes.saturating_add(self.size_bytes.div_ceil(BLOCK_BYTES.into()) * BLOCK_HEADER_BYTES)
+    }
+
+    /// Returns the number of empty blocks that end the contents. Readers disagree on the width of the trailer after
+    /// exactly `u32::MAX` bytes, so a second block avoids that length.
+    fn empty_blocks(&self) -> u64 {
+        match self.blocks_bytes() {
+            0 => 0,
+            bytes if bytes == u64::from(u32::MAX) - BLOCK_HEADER_BYTES => 2,
+            _ => 1,
+        }
+    }
+
+    /// Returns the size that the format calls compressed.
+    fn packed_bytes(&self) -> u64 {
+        self.blocks_bytes().saturating_add(self.empty_blocks() * BLOCK_HEADER_BYTES)
+    }
+
     pub(crate) fn put_header(&self, out: &mut Vec<u8>) {
-        let is_wide = narrow(self.size_bytes).is_none();
+        let is_wide = narrow(self.packed_bytes()).is_none();
         out.put_slice(b"PK\x03\x04");
         // The trailer has the checksum and the sizes.
-        self.put_description(out, 0, if is_wide { u32::MAX } else { 0 }, if is_wide { &[0, 0] } else { &[] }, &[]);
+        self.put_description(out, 0, [if is_wide { u32::MAX } else { 0 }; 2], if is_wide { &[0, 0] } else { &[] }, &[]);
     }
 
     pub(crate) fn put_trailer(&self, out: &mut Vec<u8>, crc: u32) {
         if self.size_bytes == 0 {
             return;
         }
+        for remaining in (0..self.empty_blocks()).rev() {
+            put_block_header(out, remaining == 0, 0);
+        }
         out.put_slice(b"PK\x07\x08");
         out.put_u32_le(crc);
-        match narrow(self.size_bytes) {
-            Some(size) => out.put_slice(&size.to_le_bytes().repeat(2)),
-            None => out.put_slice(&self.size_bytes.to_le_bytes().repeat(2)),
+        let width = if narrow(self.packed_bytes()).is_some() { size_of::<u32>() } else { size_of::<u64>() };
+        for size in [self.packed_bytes(), self.size_bytes] {
+            out.put_uint_le(size, width);
         }
     }
 
     /// Appends the record of the central directory, for a header at `offset`.
     pub(crate) fn put_record(&self, out: &mut Vec<u8>, crc: u32, offset: u64) {
-        let (fields, wide) = (narrow(self.size_bytes).zip(narrow(offset)), [self.size_bytes, self.size_bytes, offset]);
-        let (size, offset) = fields.unwrap_or((u32::MAX, u32::MAX));
+        let wide = [self.size_bytes, self.packed_bytes(), offset];
+        let ([size, packed, offset], wide) = match wide.map(narrow) {
+            [Some(size), Some(packed), Some(offset)] => ([size, packed, offset], &wide[..0]),
+            _ => ([u32::MAX; 3], &wide[..]),
+        };
         let kind = match self.kind {
             _ if self.name.ends_with(DELIMITER) => 0o040_000,
             FileKind::Symlink => 0o120_000,
@@ -72,11 +112,11 @@ impl Member {
         place.put_u32_le(offset);
         out.put_slice(b"PK\x01\x02");
         out.put_u16_le(MADE_ON_UNIX | VERSION_64);
-        self.put_description(out, crc, size, if fields.is_some() { &[] } else { &wide }, &place);
+        self.put_description(out, crc, [packed, size], wide, &place);
     }
 
     /// Appends the fields that a header and a record share. Only a record has a `place`.
-    fn put_description(&self, out: &mut Vec<u8>, crc: u32, size: u32, wide: &[u64], place: &[u8]) {
+    fn put_description(&self, out: &mut Vec<u8>, crc: u32, [packed, size]: [u32; 2], wide: &[u64], place: &[u8]) {
         let length = |bytes: usize| u16::try_from(bytes).expect("an escaped key is shorter than 64 KiB");
         let mut extra = Vec::new();
         if !wide.is_empty() {
@@ -92,9 +132,8 @@ impl Member {
         }
         out.put_u16_le(if wide.is_empty() { VERSION_32 } else { VERSION_64 });
         out.put_u16_le(HAS_UTF8_NAME | if self.size_bytes == 0 { 0 } else { HAS_TRAILER });
-        // The method "stored".
-        out.put_u16_le(0);
-        for field in [dos_time(self.mtime_seconds), crc, size, size] {
+        out.put_u16_le(if self.size_bytes == 0 { METHOD_STORED } else { METHOD_DEFLATE });
+        for field in [dos_time(self.mtime_seconds), crc, packed, size] {
             out.put_u32_le(field);
         }
         out.put_u16_le(length(self.name.len()));
@@ -102,6 +141,20 @@ impl Member {
         for bytes in [place, self.name.as_bytes(), &extra] {
             out.put_slice(bytes);
         }
+    }
+}
+
+/// Appends the next `piece` of a member's contents, of which `rest` is still missing.
+pub(crate) fn put_contents(out: &mut Vec<u8>, rest: &mut Range<u64>, mut piece: &[u8]) {
+    while !piece.is_empty() {
+        let used = u16::try_from(rest.start % u64::from(BLOCK_BYTES)).expect("it is less than a block");
+        if used == 0 {
+            put_block_header(out, false, u16::try_from(rest.end - rest.start).unwrap_or(BLOCK_BYTES));
+        }
+        let (first, others) = piece.split_at(piece.len().min((BLOCK_BYTES - used).into()));
+        out.put_slice(first);
+        rest.start += first.len() as u64;
+        piece = others;
     }
 }
 
@@ -146,7 +199,7 @@ pub(crate) fn length_of(members: &[Member]) -> u64 {
         records_bytes += out.drain(..).len() as u64;
         member.put_header(&mut out);
         member.put_trailer(&mut out, 0);
-        start = start.saturating_add(member.size_bytes).saturating_add(out.drain(..).len() as u64);
+        start = start.saturating_add(member.blocks_bytes()).saturating_add(out.drain(..).len() as u64);
     }
     let end = start.saturating_add(records_bytes);
     put_end(&mut out, members.len() as u64, start, end);
@@ -206,7 +259,7 @@ fn relative_name(path: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{FileKind, Member, dos_time, length_of, make_names_safe};
+    use super::{FileKind, Member, dos_time, length_of, make_names_safe, put_contents};
 
     fn member(name: &str, size_bytes: u64) -> Member {
         let kind = if name.starts_with("LINK") { FileKind::Symlink } else { FileKind::Regular };
@@ -238,13 +291,28 @@ mod tests {
 
     #[test]
     fn zip64_begins_where_a_field_is_full() {
-        let overhead = |size_bytes| length_of(&[member("a", size_bytes)]) - size_bytes;
+        let overhead = |size_bytes| length_of(&[member("a", size_bytes)]) - member("a", size_bytes).packed_bytes();
         let (plain, end_64) = ((30 + 10) + 16 + (46 + 10) + 22, 56 + 20);
         assert_eq!([0, 1].map(overhead), [plain - 16, plain]);
-        assert_eq!(overhead(u64::from(u32::MAX) - 1), plain + end_64);
-        assert_eq!(overhead(u32::MAX.into()), plain + end_64 + 20 + 8 + 28);
+        // With their blocks, the contents pass 4 GiB a little earlier.
+        let sizes = [4_294_639_624, 4_294_639_625];
+        assert_eq!(sizes.map(|size| member("a", size).packed_bytes()), [(1 << 32) - 2, (1 << 32) + 4]);
+        assert_eq!(sizes.map(overhead), [plain + end_64, plain + end_64 + 20 + 8 + 28]);
         let many = |count: u16| length_of(&vec![member("a", 0); count.into()]) - u64::from(count) * 96;
         assert_eq!([u16::MAX - 1, u16::MAX].map(many), [22, 22 + end_64]);
+    }
+
+    #[test]
+    fn blocks_do_not_depend_on_the_pieces() {
+        let contents = vec![7; 65_535 + 2];
+        let expected = [&[0, 255, 255, 0, 0], &contents[2..], &[0, 2, 0, 253, 255, 7, 7]].concat();
+        for piece_bytes in [1, 65_535, 65_536, 70_000] {
+            let (mut out, mut rest) = (Vec::new(), 0..contents.len() as u64);
+            for piece in contents.chunks(piece_bytes) {
+                put_contents(&mut out, &mut rest, piece);
+            }
+            assert!(out == expected && out.len() as u64 == member("a", rest.end).blocks_bytes(), "{piece_bytes}");
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 mod browser;
 mod files;
 mod large_sets;
+mod reports;
 mod rights;
 mod sign_in;
 pub(crate) mod tab;

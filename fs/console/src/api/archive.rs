@@ -42,12 +42,15 @@ struct Wanted {
     at: Option<String>,
     #[serde(default)]
     inexact: bool,
+    /// Whether the names are results of a search, and so paths of any depth.
+    #[serde(default)]
+    found: bool,
 }
 
 /// Plans the archive, so that the page can explain a failure, and returns its link.
 pub(crate) async fn issue_ticket(Call { shared, user, mut input, .. }: Call) -> Reply {
-    let Wanted { directory, names, at, inexact } = input.document().await?;
-    let selection = Selection::new(&directory, &names, at, inexact)?;
+    let Wanted { directory, names, at, inexact, found } = input.document().await?;
+    let selection = Selection::new(&directory, &names, at, inexact, found)?;
     let view = user.view(selection.start(), &At::parse(selection.at.as_deref())?).await?;
     let plan = Plan::read(&shared, &user, &view, &selection).await?;
     let mut sources = plan.sources.iter().filter(|(key, _)| !is_marker(key));
@@ -187,14 +190,14 @@ async fn open(view: &KeyView, key: &Key, listed: &KeyEntry) -> Result<Option<Blo
 
 /// Sends the contents of a file, and returns their checksum.
 async fn copy(reader: &BlobReader, output: &mut Output<'_>) -> Result<u32> {
-    let mut crc = Digest::new(CrcAlgorithm::Crc32IsoHdlc);
+    let (mut crc, mut rest) = (Digest::new(CrcAlgorithm::Crc32IsoHdlc), 0..reader.size_bytes());
     if reader.size_bytes() > READ_BYTES as u64 {
         reader.stream_from(0);
     }
     for offset in (0..reader.size_bytes()).step_by(READ_BYTES) {
         for piece in reader.read_pieces(offset, READ_BYTES).await? {
             crc.update(&piece);
-            output.pending.extend_from_slice(&piece);
+            zip::put_contents(&mut output.pending, &mut rest, &piece);
         }
         output.flush(READ_BYTES).await?;
     }

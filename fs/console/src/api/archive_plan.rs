@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use cairn_client::search::{Position, Walk};
 use cairn_client::{KeyView, Scope};
 use cairn_proto::records::{DELIMITER, Key, KeyEntry, prefix_pattern};
 use cairn_undo::Exactness;
@@ -21,13 +22,15 @@ use crate::zip::{self, Member};
 /// Maximum number of selected entries, which is that of a page. Their tags must fit into a URL.
 const SELECTION_LIMIT: usize = 200;
 const TAG_BYTES: usize = 8;
+/// Maximum number of keys between the first and the last selected result of a search.
+const WALKED_LIMIT: usize = 1_000_000;
 /// Maximum number of files and directories in an archive. Their names stay in memory until its end.
 const MEMBERS_LIMIT: usize = 100_000;
 /// The memory of a member besides the copies of its key, roughly.
 const MEMBER_BYTES: usize = 300;
 const KEY_COPIES: usize = 5;
 
-/// Entries of one directory, in a form that fits into a URL whatever their names are.
+/// Entries of one directory, or results of a search below it, in a form that fits into a URL whatever their names are.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Selection {
@@ -40,6 +43,9 @@ pub(super) struct Selection {
     /// gateways of 0.7.0 accept them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     inexact: bool,
+    /// For the results of a search: the length of their common directory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    found_below: Option<usize>,
 }
 
 fn tag_of(key: &str) -> Vec<u8> {
@@ -56,21 +62,37 @@ fn is_gone() -> Error {
 }
 
 impl Selection {
-    pub(super) fn new(directory: &str, names: &[String], at: Option<String>, inexact: bool) -> Result<Self> {
+    pub(super) fn new(
+        directory: &str,
+        names: &[String],
+        at: Option<String>,
+        inexact: bool,
+        found: bool,
+    ) -> Result<Self> {
         let mut keys: Vec<_> = names.iter().map(|name| format!("{directory}{name}")).collect();
         keys.sort_unstable();
-        keys.dedup();
-        if !(1..=SELECTION_LIMIT).contains(&keys.len()) || keys.iter().any(|key| directory_of(key) != directory) {
+        keys.dedup_by(|later, first| later == first || first.ends_with(DELIMITER) && later.starts_with(&**first));
+        let is_inside = |key: &String| {
+            let is_below = found && key != directory && (directory.is_empty() || directory.ends_with(DELIMITER));
+            is_below || directory_of(key) == directory
+        };
+        if !(1..=SELECTION_LIMIT).contains(&keys.len()) || !keys.iter().all(is_inside) {
             return Err(Code::Invalid.because(format!("select 1 to {SELECTION_LIMIT} entries of one directory")));
         }
+        let found_below = found.then_some(directory.len());
         let first = keys.remove(0);
         let tags: Vec<u8> = keys.iter().flat_map(|key| tag_of(key)).collect();
-        Ok(Self { first, tags: base64_simd::STANDARD.encode_to_string(tags), at, inexact })
+        Ok(Self { first, tags: base64_simd::STANDARD.encode_to_string(tags), at, inexact, found_below })
+    }
+
+    /// Returns the directory to which the names in the archive are relative.
+    fn directory(&self) -> &str {
+        self.found_below.and_then(|length| self.first.get(..length)).unwrap_or_else(|| directory_of(&self.first))
     }
 
     /// Returns a start that all selected keys share.
     pub(super) fn start(&self) -> &str {
-        if self.tags.is_empty() { &self.first } else { directory_of(&self.first) }
+        if self.tags.is_empty() { &self.first } else { self.directory() }
     }
 
     /// Returns the name of the only entry, or else that of the directory.
@@ -85,6 +107,9 @@ impl Selection {
         let tags = base64_simd::STANDARD.decode_to_vec(&self.tags).map_err(|_| is_gone())?;
         let mut missing: HashSet<&[u8]> = tags.chunks(TAG_BYTES).collect();
         let mut keys = vec![input::key(&self.first)?];
+        if self.found_below.is_some() {
+            return self.walk(view, keys, missing).await;
+        }
         let (mut after, mut listed) = (keys.first().cloned(), 0);
         while !missing.is_empty() {
             let cursor = after.filter(|_| listed < 2 * directory_page::SORTED_LIMIT).ok_or_else(is_gone)?;
@@ -101,6 +126,24 @@ impl Selection {
         keys.sort_unstable();
         Ok(keys)
     }
+
+    /// Adds the `missing` results of a search to `keys`, which has the first.
+    async fn walk(&self, view: &KeyView, mut keys: Vec<Key>, mut missing: HashSet<&[u8]>) -> Result<Vec<Key>> {
+        let first = keys.first().cloned();
+        let (mut walk, mut walked) =
+            (Walk::new(view, self.start(), Position { after: first.clone(), previous: first }), 0);
+        while !missing.is_empty() {
+            if walked > WALKED_LIMIT {
+                return Err(Code::TooLarge.because("the selected results are too far apart; download them in parts"));
+            }
+            let page = walk.next_page().await?.ok_or_else(is_gone)?;
+            walked += page.len();
+            for found in page.iter().filter(|found| missing.remove(&*tag_of(found.key.as_str()))) {
+                keys.push(input::key(found.key.as_str())?);
+            }
+        }
+        Ok(keys)
+    }
 }
 
 /// The members of an archive, and the file that each is read from.
@@ -115,7 +158,7 @@ pub(super) struct Plan {
 
 impl Plan {
     pub(super) async fn read(shared: &Shared, user: &User, view: &KeyView, selection: &Selection) -> Result<Self> {
-        let (mut plan, directory) = (Self::default(), directory_of(&selection.first));
+        let (mut plan, directory) = (Self::default(), selection.directory());
         for key in selection.keys(user, view).await? {
             let (before, pattern) = (plan.members.len(), prefix_pattern(key.as_str()));
             if is_marker(&key) {

@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use cairn_client::{BucketVersioning, ClientError, FoundDirectory};
 use cairn_health::QuotaLine;
-use cairn_proto::records::{ChangeTime, DELIMITER, Key, VersioningMode, bucket_of};
+use cairn_proto::records::{ChangeTime, DELIMITER, Key, PublicBlock, VersioningMode, bucket_of};
 use cairn_proto::security::Right;
-use cairn_proto::wire::{BucketSetting, BucketSettingKind, ListPublicResponse, Quota, QuotaLimits};
+use cairn_proto::wire::{
+    BucketSetting, BucketSettingKind, GetBucketSettingsResponse, ListPublicResponse, Quota, QuotaLimits,
+};
 use cairn_s3::for_console::{check_bucket_name, public_read_policy};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Deserialize;
@@ -75,6 +77,24 @@ pub(crate) async fn list(Call { user, input, .. }: Call) -> Reply {
     })))
 }
 
+/// Reads the settings that make a bucket public, and those that limit this.
+async fn public_settings(user: &User, marker: &Key) -> Result<GetBucketSettingsResponse> {
+    Ok(user
+        .client
+        .bucket_settings(marker, &[BucketSettingKind::PUBLIC, PublicBlock::KINDS.as_slice()].concat())
+        .await?)
+}
+
+/// Returns the reason why S3 would refuse or ignore a public policy, if there is one.
+fn public_obstacle(found: &GetBucketSettingsResponse) -> Option<&'static str> {
+    if !found.allows_public_access {
+        return Some("the cluster allows no public access; run cairn settings set --public-access on first");
+    }
+    let is_blocked = [PublicBlock::NewPolicy, PublicBlock::Policy].iter().any(|switch| switch.applies(&found.settings));
+    is_blocked
+        .then_some("the bucket has a public access block; remove it with aws s3api delete-public-access-block first")
+}
+
 /// Describes a top-level directory, if it is a bucket.
 async fn describe(
     user: &User,
@@ -84,16 +104,21 @@ async fn describe(
     public: &ListPublicResponse,
 ) -> Result<Option<Value>> {
     let Some(Bucket { name, versioning }) = containing(user, marker.as_str()).await? else { return Ok(None) };
-    let mut access = None;
+    let (mut access, mut is_suspended, mut obstacle) = (None, false, None);
     if versioning.is_some() {
-        let found = user.client.bucket_settings(&marker, &[BucketSettingKind::Acl, BucketSettingKind::Policy]).await?;
-        let grants: Vec<_> = found.settings.into_iter().flat_map(|setting| setting.grants).collect();
-        let has_public_objects = public.objects.iter().any(|objects| objects.marker == marker.as_str());
+        let found = public_settings(user, &marker).await?;
+        let granting = found.settings.iter().filter(|setting| !setting.grants.is_empty());
+        let (active, suspended): (Vec<_>, Vec<_>) =
+            granting.partition(|it| found.allows_public_access && !PublicBlock::suspends(&found.settings, it.kind()));
+        let grants: Vec<_> = active.into_iter().flat_map(|setting| setting.grants.clone()).collect();
+        let has_public_objects =
+            found.allows_public_access && public.objects.iter().any(|objects| objects.marker == marker.as_str());
         access = Some(match grants {
             _ if grants == public_read_policy(&marker).grants => "read",
             _ if grants.is_empty() && !has_public_objects => "private",
             _ => "custom",
         });
+        (is_suspended, obstacle) = (!suspended.is_empty(), public_obstacle(&found));
     }
     Ok(Some(json!({
         "name": name,
@@ -101,6 +126,8 @@ async fn describe(
         "versioning": versioning.map(|it| versioning_name(it.mode)),
         "object_lock": versioning.is_some_and(|it| it.lock.is_some()),
         "public": access,
+        "public_suspended": is_suspended,
+        "public_blocked": obstacle.is_some(),
         "quota": quotas.iter().find(|quota| quota.prefix == marker.as_str()).cloned().map(QuotaLine::from),
     })))
 }
@@ -158,6 +185,9 @@ pub(crate) async fn set_public(Call { user, mut input, .. }: Call) -> Reply {
     let PublicChange { name, public } = input.document().await?;
     let marker = marker(&name)?;
     if public {
+        if let Some(why) = public_obstacle(&public_settings(&user, &marker).await?) {
+            return Err(Code::Refused.because(why));
+        }
         user.client.set_bucket_setting(&marker, &public_read_policy(&marker), None).await?;
         return Ok(reply::done());
     }

@@ -52,7 +52,8 @@ pub(crate) async fn copy(Call { shared, user, mut input, .. }: Call) -> Reply {
     let gone = || Code::NotFound.because("the directory no longer exists; reload the page");
     let tree = TreeCopy::new(&view, from.as_str(), to.as_str(), Exactness::waived_if(inexact), &messages)
         .await?
-        .ok_or_else(gone)?;
+        .ok_or_else(gone)?
+        .replacing_nothing();
     let copy = async {
         // `TreeCopy` merges, so it may only fill a directory that this request has created.
         match view.look_up(&from).await? {

@@ -20,7 +20,7 @@ use crate::reply::{self, Reply};
 /// Length of a secret, as at AWS.
 const SECRET_CHARACTERS: usize = 40;
 
-pub(crate) async fn list(Call { user, input, .. }: Call) -> Reply {
+pub(crate) async fn list(Call { shared, user, input, .. }: Call) -> Reply {
     input.parameters([])?;
     let listing = user.client.access_key_listing().await?;
     let lines = listing.keys.iter().filter_map(|key| {
@@ -37,6 +37,8 @@ pub(crate) async fn list(Call { user, input, .. }: Call) -> Reply {
             "expires_at_ms": key.expiry_ms(),
             "created_ms": (id != Peer::ADMINISTRATOR_KEY).then_some(created_ms),
             "has_secret": listing.ids_with_s3_secret.contains(&key.id),
+            "declared": shared.accounts.is_declared(&s3_id(&listing, id)),
+            "of_gateway": shared.accounts.is_gateway(id),
             "grants": Grant::all_of(key),
         }))
     });
@@ -126,11 +128,13 @@ pub(crate) async fn rotate(mut call: Call) -> Reply {
 struct StateChange {
     id: String,
     disabled: bool,
+    /// The new expiry, or 0 for none. Without it, the expiry stays.
+    expires_at_ms: Option<u64>,
     confirm: Option<String>,
 }
 
 pub(crate) async fn set_disabled(mut call: Call) -> Reply {
-    let StateChange { id, disabled, confirm: secret } = call.input.document().await?;
+    let StateChange { id, disabled, expires_at_ms, confirm: secret } = call.input.document().await?;
     if !disabled {
         confirm(&call, &input::required("confirm", secret)?).await?;
     }
@@ -142,6 +146,6 @@ pub(crate) async fn set_disabled(mut call: Call) -> Reply {
              access-key disable",
         ));
     }
-    call.user.client.put_access_key(AccessKey { disabled, ..key }).await?;
+    call.user.client.put_access_key(AccessKey { disabled, expires_at_ms, ..key }).await?;
     Ok(reply::done())
 }

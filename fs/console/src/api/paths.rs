@@ -21,6 +21,9 @@ const GROUP_WRITE: u32 = 0o020;
 pub(super) struct Directory {
     pub(super) marker: String,
     file: u64,
+    /// Only known to the request that has looked the directory up.
+    #[serde(skip)]
+    attributes: Option<Attributes>,
 }
 
 impl Directory {
@@ -30,12 +33,23 @@ impl Directory {
         let markers: Vec<&str> = parent_markers(key.as_str()).collect();
         for marker in markers.into_iter().rev().filter(|marker| user.account.expects(Right::List, marker)) {
             match user.client.view().entry(&Key::try_from(marker)?).await? {
-                Some(found) => return Ok(Some(Self { marker: marker.to_owned(), file: found.entry.file })),
+                Some(StampedEntry { entry, .. }) => {
+                    return Ok(Some(Self {
+                        marker: marker.to_owned(),
+                        file: entry.file,
+                        attributes: Some(entry.attributes),
+                    }));
+                }
                 None if seen == Some(marker) => return Err(directory_is_gone(marker)),
                 None => {}
             }
         }
         Ok(None)
+    }
+
+    /// Returns the attributes of the directory, if they are known and it directly contains `key`.
+    pub(super) fn as_parent_of(&self, key: &Key) -> Option<Attributes> {
+        self.attributes.filter(|_| parent_markers(key.as_str()).last() == Some(self.marker.as_str()))
     }
 
     /// Returns the marker. Fails if the directory was renamed or deleted.
@@ -61,7 +75,7 @@ pub(super) async fn check(user: &User, key: &Key) -> Result<Vec<Key>> {
     if let Some(name) = name {
         check_no_file(user, name).await?;
     } else if has_keys(user, &format!("{key}{DELIMITER}")).await? == Some(true) {
-        return Err(Code::Refused.because(format!("a directory is named {:?}; choose another name", key.as_str())));
+        return Err(is_directory(key));
     }
     let (name, mut missing) = (name.unwrap_or(key.as_str()), Vec::new());
     for (end, _) in name.rmatch_indices(DELIMITER) {
@@ -129,19 +143,36 @@ pub(super) async fn visible(user: &User, key: &Key) -> std::result::Result<Optio
     }
 }
 
+/// Like [`visible`], but fails if the file is new and a directory has its name. One request answers both.
+pub(super) async fn visible_file(user: &User, key: &Key) -> Result<Option<StampedEntry>> {
+    let marker = Key::try_from(format!("{key}{DELIMITER}"));
+    let Some(marker) = marker.ok().filter(|_| user.account.expects(Right::List, key.as_str())) else {
+        return Ok(visible(user, key).await?);
+    };
+    let found = user.client.view().find_name(&marker).await?;
+    if found.file.is_none() && found.directory.is_some() { Err(is_directory(key)) } else { Ok(found.file) }
+}
+
 /// Returns the attributes of the new file or directory `key`, with which the users of its directory can change it.
 pub(super) async fn inherited(
     user: &User,
     key: &Key,
     modified_ms: u64,
 ) -> std::result::Result<Attributes, ClientError> {
+    let parent = match parent_markers(key.as_str()).last() {
+        Some(parent) => visible(user, &Key::try_from(parent)?).await?,
+        None => None,
+    };
+    Ok(inherited_from(parent.map(|parent| parent.entry.attributes), key, modified_ms))
+}
+
+/// Like [`inherited`], for a directory with the attributes `parent`.
+pub(super) fn inherited_from(parent: Option<Attributes>, key: &Key, modified_ms: u64) -> Attributes {
     let new = new_attributes(key, time_of(modified_ms));
-    let Some(parent) = parent_markers(key.as_str()).last() else { return Ok(new) };
-    let Some(parent) = visible(user, &Key::try_from(parent)?).await? else { return Ok(new) };
-    let Attributes { mode, uid, gid, .. } = parent.entry.attributes;
+    let Some(Attributes { mode, uid, gid, .. }) = parent else { return new };
     let passed_on = if key.as_str().ends_with(DELIMITER) { SET_GROUP_ID | GROUP_WRITE } else { GROUP_WRITE };
     let shared = if mode & SET_GROUP_ID == 0 { 0 } else { mode & passed_on };
-    Ok(Attributes { mode: new.mode | shared, uid, gid, ..new })
+    Attributes { mode: new.mode | shared, uid, gid, ..new }
 }
 
 /// Returns whether a key begins with `directory`, or `None` if the user may not know.
@@ -163,6 +194,10 @@ async fn check_no_file(user: &User, name: &str) -> Result<()> {
         Ok(key) if is_file_name && user.client.view().entry(&key).await?.is_some() => Err(is_file(name)),
         _ => Ok(()),
     }
+}
+
+fn is_directory(key: &Key) -> Error {
+    Code::Refused.because(format!("a directory is named {:?}; choose another name", key.as_str()))
 }
 
 fn is_file(name: &str) -> Error {

@@ -1,10 +1,11 @@
 //! Restores a file or a directory from an earlier state. The decisions are those of `cairn revert -r --ignore-moves`,
 //! or of `cairn undelete --at` if only missing files return.
 
-use cairn_client::{KeyView, Point, Scope};
-use cairn_proto::records::{Key, prefix_pattern};
+use cairn_client::{Client, KeyView, Point, Scope};
+use cairn_proto::records::{Attributes, Key, prefix_pattern};
+use cairn_report::Reporter;
 use cairn_undo::key_streams::{entries, is_marker, merge};
-use cairn_undo::{Exactness, PlannedChange, TreeRevert, Undelete, revert_file};
+use cairn_undo::{DeletedFiles, Exactness, PlannedChange, Replaceable, TreeRevert, Undelete, exact_point, revert_file};
 use futures_util::TryStreamExt;
 use hex_simd::AsciiCase;
 use ring::digest::{Context, SHA256};
@@ -19,10 +20,8 @@ use crate::messages::Messages;
 use crate::points::At;
 use crate::reply::{self, Reply};
 
-/// The steps in the order of the counts of a preview.
-const VERBS: [&str; 3] = ["restore", "change", "delete"];
-/// Maximum number of keys that a preview names for each verb.
-const NAMED_LIMIT: usize = 5;
+/// Maximum number of keys that a preview names for each effect.
+const NAMED_LIMIT: usize = 500;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -33,14 +32,29 @@ struct Wanted {
     /// Whether the user accepts files whose exact state is no longer known.
     #[serde(default)]
     inexact: bool,
+    /// Whether a deleted directory also gets the deleted files that the state lacks.
+    #[serde(default)]
+    with_others: bool,
     /// The fingerprint of the preview that the user has confirmed.
     plan: Option<String>,
 }
 
+/// The effect of a restore on a key, in the order of the lists of a preview.
+#[derive(Debug, Clone, Copy)]
+enum Effect {
+    Delete,
+    Replace,
+    /// A directory gets another owner or mode.
+    Access,
+    Return,
+    /// The key is deleted, and is not in the state either.
+    Other,
+}
+
 /// The steps of a restore.
 struct Steps {
-    counts: [u64; 3],
-    named: [Vec<String>; 3],
+    counts: [u64; 5],
+    named: [Vec<String>; 5],
     /// The number of S3 settings that return.
     settings: u64,
     hash: Context,
@@ -48,19 +62,15 @@ struct Steps {
 
 impl Steps {
     fn new() -> Self {
-        Self { counts: [0; 3], named: Default::default(), settings: 0, hash: Context::new(&SHA256) }
+        Self { counts: [0; 5], named: Default::default(), settings: 0, hash: Context::new(&SHA256) }
     }
 
-    fn add(&mut self, verb: &str, key: &Key) {
-        // A mount changes the time of a directory late, and with each of its entries.
-        let Some(kind) = VERBS.iter().position(|it| *it == verb && !(verb == "change" && is_marker(key))) else {
-            return;
-        };
-        self.counts[kind] += 1;
-        if self.named[kind].len() < NAMED_LIMIT {
-            self.named[kind].push(key.to_string());
+    fn add(&mut self, effect: Effect, key: &Key) {
+        self.counts[effect as usize] += 1;
+        if self.named[effect as usize].len() < NAMED_LIMIT {
+            self.named[effect as usize].push(key.to_string());
         }
-        self.hash.update(format!("{verb} {key}\0").as_bytes());
+        self.hash.update(format!("{effect:?} {key}\0").as_bytes());
     }
 
     /// Returns the preview if there is no `plan`, and `None` if `plan` confirms these steps.
@@ -81,6 +91,23 @@ impl Steps {
     }
 }
 
+/// Returns the state before the deletion of a directory began. That deletion is the last one that `cairn undelete`
+/// would restore.
+pub(crate) async fn before_deletion(Call { user, input, .. }: Call) -> Reply {
+    let [key] = input.parameters(["key"])?;
+    let pattern = prefix_pattern(input::directory_key(&input::required("key", key)?)?.as_str());
+    let deleted = DeletedFiles::new(&user.client, &pattern, None).await?;
+    let earliest = deleted.separate_deletions().await?.map_or(0, |found| found.before_last_index);
+    let (mut versions, mut first) = (deleted.stream(), None);
+    while let Some((_, last)) = versions.try_next().await? {
+        let end = last.until_index.filter(|index| *index > earliest).map(|index| (index, last.ended_at_ms));
+        first = first.into_iter().chain(end).min();
+    }
+    let (index, at_ms) =
+        first.ok_or_else(|| Code::NotFound.because("the history no longer has this deletion; search again"))?;
+    Ok(reply::json(&json!({"at": exact_point(index - 1), "when": at_ms})))
+}
+
 pub(crate) async fn preview(Call { shared, user, mut input, .. }: Call) -> Reply {
     run(&shared, &user, Wanted { plan: None, ..input.document().await? }).await
 }
@@ -91,7 +118,8 @@ pub(crate) async fn apply(Call { shared, user, mut input, .. }: Call) -> Reply {
     run(&shared, &user, wanted).await
 }
 
-async fn run(shared: &Shared, user: &User, Wanted { key, at, only_missing, inexact, plan }: Wanted) -> Reply {
+async fn run(shared: &Shared, user: &User, wanted: Wanted) -> Reply {
+    let Wanted { key, at, only_missing, inexact, with_others, plan } = wanted;
     let key = input::key(&key)?;
     let At::Past(point) = At::parse(Some(&at))? else {
         return Err(Code::Invalid.because("choose a moment or a snapshot to restore from"));
@@ -102,7 +130,7 @@ async fn run(shared: &Shared, user: &User, Wanted { key, at, only_missing, inexa
     let past = own.as_ref().unwrap_or(&user.client).view_under(key.as_str(), &point).await?;
     // A preview reports the gaps.
     let exactness = Exactness::waived_if(inexact || plan.is_none());
-    let restore = Restore { key, point, past, exactness, plan, messages: Messages::default() };
+    let restore = Restore { key, point, past, exactness, with_others, plan, messages: Messages::default() };
     Ok(reply::json(&if !is_marker(&restore.key) {
         Box::pin(restore.file(only_missing)).await?
     } else if only_missing {
@@ -118,14 +146,17 @@ struct Restore {
     point: Point,
     past: KeyView,
     exactness: Exactness,
+    with_others: bool,
     plan: Option<String>,
     messages: Messages,
 }
 
 impl Restore {
-    fn outcome(&self, failed: u64) -> Value {
+    /// Describes a restore that has left `failed` files and `unrestored` S3 settings behind.
+    fn outcome(&self, failed: u64, unrestored: u64) -> Value {
         // Without a failure, the messages only repeat the preview's warning about gaps.
-        json!({"failed": failed, "problems": if failed == 0 { Vec::new() } else { self.messages.take() }})
+        let problems = if failed + unrestored == 0 { Vec::new() } else { self.messages.take() };
+        json!({"failed": failed, "failed_settings": unrestored, "problems": problems})
     }
 
     async fn file(&self, only_missing: bool) -> Result<Value> {
@@ -138,54 +169,123 @@ impl Restore {
         let current = client.view().entry(&self.key).await?;
         let has_work = current.is_none_or(|current| !only_missing && current != wanted);
         if has_work {
-            steps.add(if current.is_some() { "change" } else { "restore" }, &self.key);
+            steps.add(if current.is_some() { Effect::Replace } else { Effect::Return }, &self.key);
             steps.hash.update(current.map_or_default(|file| file.entry.blob.to_string()).as_bytes());
         }
         let has_gaps = has_gaps(&self.past, Scope::Key(&self.key)).await?;
         if let Some(preview) = steps.preview(self.plan.as_deref(), has_work, has_gaps)? {
             return Ok(preview);
         }
-        if has_work {
-            revert_file(client, &self.messages, &self.key, &self.point, self.exactness, true).await?;
+        if !has_work {
+            return Ok(self.outcome(0, 0));
         }
-        Ok(self.outcome(0))
+        let shown = Replaceable::Shown(current.map(|file| file.entry.blob));
+        let report = revert_file(client, &self.messages, &self.key, &self.point, self.exactness, shown).await?;
+        Ok(self.outcome(0, report.settings.unrestored))
     }
 
     /// Replaces nothing, so any plan confirms it.
     async fn missing_files(&self) -> Result<Value> {
         let (client, pattern) = (self.past.client(), prefix_pattern(self.key.as_str()));
-        if self.plan.is_some() {
-            let undelete = Undelete { client, reporter: &self.messages, named: "" };
-            let (report, _) = undelete.restore_state(&pattern, &self.point, self.exactness).await?;
-            return Ok(self.outcome(report.failed_files + report.skipped_journals));
+        if self.plan.is_none() {
+            let mut steps = self.missing().await?;
+            let has_work = steps.counts[Effect::Return as usize] > 0;
+            self.add_others(&mut steps).await?;
+            let has_gaps = has_gaps(&self.past, Scope::Pattern(&pattern)).await?;
+            return Ok(steps.preview(None, has_work, has_gaps)?.unwrap_or_default());
         }
-        let (present, mut steps) = (client.view(), Steps::new());
+        let undelete = Undelete { client, reporter: &self.messages, named: "" };
+        let (report, _) = undelete.restore_state(&pattern, &self.point, self.exactness).await?;
+        let Steps { counts, named, .. } = self.missing().await?;
+        let failed = report.failed_files + report.skipped_journals;
+        if let Some(key) = named[Effect::Return as usize].first().filter(|_| failed == 0) {
+            self.messages.warning(&format_args!("{key:?}: another client has deleted it again"));
+        }
+        self.finish(failed.max(counts[Effect::Return as usize]), report.settings.unrestored).await
+    }
+
+    /// Lists the keys of the state that do not exist now.
+    async fn missing(&self) -> Result<Steps> {
+        let (present, pattern, mut steps) =
+            (self.past.client().view(), prefix_pattern(self.key.as_str()), Steps::new());
         let mut keys = merge(entries(&self.past, &pattern), entries(&present, &pattern));
         while let Some((key, (_, current))) = keys.try_next().await? {
             if current.is_none() {
-                steps.add("restore", &key);
+                steps.add(Effect::Return, &key);
             }
         }
-        let (has_work, has_gaps) = (steps.counts[0] > 0, has_gaps(&self.past, Scope::Pattern(&pattern)).await?);
-        Ok(steps.preview(None, has_work, has_gaps)?.unwrap_or_default())
+        Ok(steps)
     }
 
-    async fn directory(&self, second: &cairn_client::Client) -> Result<Value> {
+    /// Adds the deleted keys that the state lacks, if the whole directory is gone. The user then expects all its files.
+    async fn add_others(&self, steps: &mut Steps) -> Result<()> {
+        let (client, pattern) = (self.past.client(), prefix_pattern(self.key.as_str()));
+        let is_gone = entries(&client.view(), &pattern).try_next().await?.is_none();
+        if !is_gone || client.cluster_settings().await?.history_ms() == 0 {
+            return Ok(());
+        }
+        let deleted = DeletedFiles::new(client, &pattern, None).await?;
+        let mut keys = merge(entries(&self.past, &pattern), deleted.stream());
+        while let Some((key, (former, _))) = keys.try_next().await? {
+            if former.is_none() {
+                steps.add(Effect::Other, &key);
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the directories whose owner or mode returns. Their times are no step, because a mount changes them late.
+    async fn add_access(&self, steps: &mut Steps) -> Result<()> {
+        let (present, pattern) = (self.past.client().view(), prefix_pattern(self.key.as_str()));
+        let access = |Attributes { mode, uid, gid, .. }| (mode, uid, gid);
+        let mut keys = merge(entries(&self.past, &pattern), entries(&present, &pattern));
+        while let Some((key, states)) = keys.try_next().await? {
+            if let (Some(former), Some(current)) = states
+                && is_marker(&key)
+                && access(former.entry.attributes) != access(current.entry.attributes)
+            {
+                steps.add(Effect::Access, &key);
+            }
+        }
+        Ok(())
+    }
+
+    /// Restores the other deleted files of a directory if the user wants them, and returns the whole outcome.
+    async fn finish(&self, failed: u64, unrestored: u64) -> Result<Value> {
+        if !self.with_others || failed > 0 {
+            return Ok(self.outcome(failed, unrestored));
+        }
+        let (client, pattern) = (self.past.client(), prefix_pattern(self.key.as_str()));
+        let deleted = DeletedFiles::new(client, &pattern, None).await?;
+        let (report, _) = Undelete { client, reporter: &self.messages, named: "" }.restore_deleted(&deleted).await?;
+        Ok(self.outcome(report.failed_files + report.skipped_journals, unrestored + report.settings.unrestored))
+    }
+
+    async fn directory(&self, second: &Client) -> Result<Value> {
         let revert =
             Box::pin(TreeRevert::new(&self.past, second, self.key.as_str(), true, self.exactness, &self.messages))
                 .await?;
-        let mut steps = Steps::new();
-        let survey = revert.survey(|change| {
-            if let PlannedChange::Key { verb, key } = change {
-                steps.add(verb, key);
-            }
+        let (mut steps, mut changes_directory) = (Steps::new(), false);
+        let survey = revert.survey(|change| match change {
+            PlannedChange::Key { verb: "delete", key } => steps.add(Effect::Delete, key),
+            PlannedChange::Key { verb: "restore", key } => steps.add(Effect::Return, key),
+            PlannedChange::Key { key, .. } if is_marker(key) => changes_directory = true,
+            PlannedChange::Key { key, .. } => steps.add(Effect::Replace, key),
+            _ => {}
         });
         let survey = Box::pin(survey).await?;
         survey.check_quotas()?;
         steps.settings = survey.settings;
-        let result = match steps.preview(self.plan.as_deref(), !survey.is_empty(), !revert.is_exact)? {
-            Some(preview) => preview,
-            None => self.outcome(Box::pin(revert.apply(&survey)).await?.1.failed_keys),
+        if changes_directory {
+            self.add_access(&mut steps).await?;
+        }
+        self.add_others(&mut steps).await?;
+        let result = if let Some(preview) = steps.preview(self.plan.as_deref(), !survey.is_empty(), !revert.is_exact)? {
+            preview
+        } else {
+            // The revert ends by comparing the tree with the wanted state.
+            let (_, applied) = Box::pin(revert.apply(&survey)).await?;
+            Box::pin(self.finish(applied.failed_keys, applied.settings.unrestored)).await?
         };
         revert.release().await?;
         Ok(result)

@@ -2,9 +2,10 @@
 
 use cairn_client::search::{Position, Usage, Walk};
 use cairn_client::{FormerKeys, Scope};
-use cairn_proto::records::{DELIMITER, Key, UploadKey, prefix_pattern};
+use cairn_proto::records::{DELIMITER, Key, UploadKey, VersionedPoint, prefix_pattern};
 use cairn_proto::wire::{ListObjectVersionsRequest, VersionCursor};
 use cairn_undo::key_streams::is_marker;
+use cairn_undo::{VERSION_PREFIX, exact_point};
 use serde_json::{Value, json};
 
 use super::timeline::has_gaps;
@@ -77,7 +78,11 @@ async fn existing(user: &User, prefix: &str, parts: &[String], at: &At, position
         page.found.push(match found.entry {
             Some(file) if !found.is_directory() => reply::file(&found.key, &file.entry),
             marker => {
-                json!({"key": found.key.as_str(), "modified_ms": marker.map(|it| reply::modified_ms(&it.entry.attributes))})
+                json!({
+                    "key": found.key.as_str(),
+                    "blob": marker.map(|it| it.entry.blob.to_string()),
+                    "modified_ms": marker.map(|it| reply::modified_ms(&it.entry.attributes)),
+                })
             }
         });
         if page.found.len() == MATCHES_LIMIT && number < page.examined {
@@ -96,6 +101,7 @@ async fn deleted(user: &User, prefix: &str, parts: &[String], after: Option<Key>
             "key": last.key.as_str(),
             "size": (!is_marker(&last.key)).then_some(last.entry.entry.size_bytes),
             "deleted_ms": last.ended_at_ms,
+            "at": (!is_marker(&last.key)).then(|| format!("{VERSION_PREFIX}{}", last.since_index)),
         })
     });
     let next = page.continue_after.map(|last| Position { after: Some(last), previous: None });
@@ -111,7 +117,11 @@ async fn delete_markers(user: &User, prefix: &str, parts: &[String], after: Opti
     let page = user.client.list_object_versions(request).await?;
     let markers = page.versions.iter().filter(|it| it.version.is_latest && it.version.is_delete_marker);
     let found = markers.filter(|marker| !is_marker(&marker.key) && has_in_name(&marker.key, parts));
-    let found = found.map(|marker| json!({"key": marker.key.as_str(), "deleted_ms": marker.version.created_at_ms}));
+    let found = found.map(|marker| {
+        let deleted_ms = marker.version.created_at_ms;
+        let before = VersionedPoint { at_ms: deleted_ms.saturating_sub(1) };
+        json!({"key": marker.key.as_str(), "deleted_ms": deleted_ms, "at": exact_point(before.index())})
+    });
     let next = optional_key(page.continue_after.map(|last| last.key))?;
     let next = next.map(|last| Position { after: Some(last), previous: None });
     Ok(Page { found: found.collect(), examined: page.versions.len(), next, has_gaps: false })

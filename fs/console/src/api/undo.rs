@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use cairn_proto::records::DELIMITER;
 use cairn_report::plural;
-use cairn_undo::{Consent, Exactness, Preview, RecentChanges, Remainder, Search, revert_file, revert_to_version};
+use cairn_undo::{
+    Consent, Exactness, Preview, RecentChanges, Remainder, Replaceable, Search, revert_file, revert_to_version,
+};
 use hex_simd::AsciiCase;
 use ring::digest::{Context, SHA256};
 use serde::Deserialize;
@@ -14,7 +16,7 @@ use tokio::time::timeout;
 
 use crate::call::{Call, Shared, User};
 use crate::clients::UserClient;
-use crate::error::{Code, Error, Result, changed};
+use crate::error::{Code, Error, Result};
 use crate::input;
 use crate::messages::Messages;
 use crate::points::At;
@@ -186,17 +188,13 @@ struct Restoration {
 
 pub(crate) async fn restore(Call { user, mut input, .. }: Call) -> Reply {
     let Restoration { key, at, blob } = input.document().await?;
-    let (key, shown) = (input::file_key(&key)?, input::blob(blob.as_deref())?);
-    let current = user.client.view().user_attributes(&key).await?;
-    if current.map(|(file, _)| file.entry.blob) != shown {
-        return Err(changed());
-    }
+    let (key, shown) = (input::file_key(&key)?, Replaceable::Shown(input::blob(blob.as_deref())?));
     let messages = Messages::default();
     match At::parse(Some(&at))? {
         At::Past(point) => {
-            drop(Box::pin(revert_file(&user.client, &messages, &key, &point, Exactness::Required, true)).await?);
+            drop(Box::pin(revert_file(&user.client, &messages, &key, &point, Exactness::Required, shown)).await?);
         }
-        At::Object(id) => drop(Box::pin(revert_to_version(&user.client, &messages, &key, id, true)).await?),
+        At::Object(id) => drop(Box::pin(revert_to_version(&user.client, &messages, &key, id, shown)).await?),
         At::Now => {}
     }
     Ok(reply::json(&json!({"warnings": messages.take()})))

@@ -19,12 +19,17 @@ const INHERITED: [&str; 2] = ["PATH", "CAIRN_FULL"];
 /// Runs the modules against a new cluster with two mounts, and panics with their report if any fails.
 #[track_caller]
 fn run_scripts(is_secure: bool, modules: &[&str]) {
+    run_scripts_on(ClusterOptions::small(), is_secure, modules);
+}
+
+#[track_caller]
+fn run_scripts_on(options: ClusterOptions, is_secure: bool, modules: &[&str]) {
     if !fuse::is_usable() {
         return;
     }
     assert_installed("chromium");
     assert_installed("chromedriver");
-    let options = ClusterOptions::small().s3().mounted_with_directories();
+    let options = options.s3().mounted_with_directories();
     let cluster = DevCluster::start(if is_secure { options.secure() } else { options });
     let administrator = cluster.credentials("administrator");
     let access_key = ["--access-key", administrator.to_str().unwrap()];
@@ -72,14 +77,15 @@ fn names_are_searched_and_sizes_summed() {
 }
 
 #[test]
-fn zip_unpacks_equal_and_stays_in_its_directory() {
+fn zip_unpacks_equal_also_behind_https_and_during_outages() {
     assert_installed("unzip");
-    run_scripts(false, &["archives"]);
+    assert_installed("openssl");
+    run_scripts_on(ClusterOptions::small().nodes(4).layout("2+2"), false, &["archives", "sessions", "outages"]);
 }
 
 #[test]
 fn reports_and_offers_are_true() {
-    run_scripts(false, &["promises"]);
+    run_scripts(false, &["promises", "offers"]);
 }
 
 #[test]

@@ -52,6 +52,8 @@ fn upload_fails_instead_of_creating_a_renamed_directory_again() {
     assert_eq!(tab.error("POST upload/complete", &begun), "changed");
     let next = json!({"key": "home/private/next", "size": 1, "inside": "home/private/"});
     assert_eq!(tab.error("POST upload", &next), "changed");
+    let small = json!({"key": "home/private/next", "id": "0".repeat(32), "inside": "home/private/"});
+    assert_eq!(tab.error("PUT file", &small), "changed");
     assert_eq!(
         tab.error("POST directory", &json!({"key": "home/private/empty/", "inside": "home/private/"})),
         "changed"
@@ -97,6 +99,9 @@ fn check_file(cluster: &DevCluster, tab: &Tab, key: &str) {
     let old = &versions["history"][1];
     assert_eq!((&old["ended_by"]["user"], &old["ended_by"]["program"]), (&json!("dev-s3"), &json!("console")));
     assert_eq!(tab.download(&json!({"key": key, "at": old["at"]})).bytes(), html.as_bytes());
+    for shown in [&first["blob"], &Value::Null] {
+        assert_eq!(tab.error("POST restore", &json!({"key": key, "at": old["at"], "blob": shown})), "changed");
+    }
     assert_eq!(tab.download(&json!({"key": key})).bytes(), b"");
 
     tab.ok("POST rename", &json!({"from": key, "to": to, "blob": second["blob"]}));
@@ -129,8 +134,10 @@ fn check_directory_deletion(cluster: &DevCluster, tab: &Tab) {
 fn check_paths(cluster: &DevCluster, tab: &Tab) {
     let blob = tab.upload("tree/deep/file", b"1")["blob"].clone();
     for (route, fields) in [
-        ("POST upload", json!({"key": "tree/deep", "size": 1, "replace": true})),
+        ("POST upload", json!({"key": "tree/deep", "size": 1})),
         ("POST upload", json!({"key": "tree/deep/file/a/b", "size": 1})),
+        ("PUT file", json!({"key": "tree/deep", "id": "0".repeat(32)})),
+        ("PUT file", json!({"key": "tree/deep/file/a", "id": "0".repeat(32)})),
         ("POST directory", json!({"key": "tree/deep/file/"})),
         ("POST directory", json!({"key": "tree/deep/file/a/"})),
         ("POST rename", json!({"from": "tree/deep/file", "to": "tree", "blob": blob})),
@@ -205,10 +212,11 @@ fn check_unfinished_uploads(cluster: &DevCluster, tab: &Tab) {
     tab.ok("DELETE upload", &unfinished);
 
     // Under `worm`, only a mount may replace the files of its own session.
-    tab.upload("once", b"first");
+    let first = tab.upload("once", b"first");
     let replacement = tab.send_parts("once", b"second");
     cluster.run(&["settings", "set", "--overwrite", "worm"]).expect_success();
     assert_ne!(tab.call("POST upload/complete", &replacement).0, 200);
+    assert_ne!(tab.call("PUT file", &json!({"key": "once", "id": "0".repeat(32), "replace": first["blob"]})).0, 200);
     assert_eq!(cluster.run(&["cat", "once"]).expect_success().text(), "first");
     cluster.run(&["settings", "set", "--overwrite", "replace"]).expect_success();
 }

@@ -69,6 +69,11 @@ fn requests(administrator: &Tab, upload: &Value, secret: &str) -> Vec<(&'static 
         ("POST revert/preview", json!({"key": "hidden/", "at": "snapshot:all", "only_missing": false}), Denied),
         ("POST revert", json!({"key": "hidden/", "at": "snapshot:all", "only_missing": true, "plan": ""}), Denied),
         ("POST revert", json!({"key": key, "at": "snapshot:all", "only_missing": false, "plan": ""}), Denied),
+        ("GET deletion", json!({"key": "hidden/"}), Denied),
+        ("GET queues", json!({}), Filtered),
+        ("GET queue", json!({"name": HIDDEN}), Denied),
+        ("POST queue/retry", json!({"name": HIDDEN}), Denied),
+        ("PUT file", json!({"key": "hidden/new", "id": "0".repeat(32)}), Denied),
         ("POST share", json!({"key": key, "expires_s": 60}), Denied),
         ("POST directory", json!({"key": "hidden/new/"}), Denied),
         ("POST rename", json!({"from": key, "to": "own/taken", "blob": blob}), Denied),
@@ -145,6 +150,7 @@ fn check_every_route(cluster: &DevCluster) {
     administrator.upload("hidden/file", HIDDEN.as_bytes());
     administrator.ok("PUT bucket/quota", &json!({"name": HIDDEN, "limit_keys": 100}));
     cluster.run(&["snapshot", "create", "all"]).expect_success();
+    cluster.run(&["queue", "create", HIDDEN, "hidden/"]).expect_success();
     let upload = administrator.send_parts("hidden/unfinished", b"x");
     let restricted = administrator.new_user("restricted", "own/", &ALL_RIGHTS);
     let (ended, links) = ended_tabs(cluster, &administrator);
@@ -201,6 +207,7 @@ fn check_writer_without_other_rights(administrator: &Tab) {
     let file = writer.upload("own/drop/a", &bytes);
     assert_eq!(writer.error("POST download", &json!({"key": "own/drop/a"})), "denied");
     assert_eq!(writer.error("POST delete", &json!({"key": "own/drop/a", "blob": file["blob"]})), "denied");
+    assert_eq!(writer.error("PUT file", &json!({"key": "own/drop/a", "id": "0".repeat(32)})), "changed");
     let second = writer.send_parts("own/drop/a", b"other");
     assert_eq!(writer.error("POST upload/complete", &second), "changed");
     writer.ok("DELETE upload", &second);

@@ -3,6 +3,7 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 
+use cairn_proto::ids::BlobId;
 use cairn_tests::{COMMAND_DEADLINE, DevCluster};
 use serde_json::{Value, json};
 
@@ -74,7 +75,8 @@ impl Tab {
 
     /// Calls a route such as `GET files`. The `fields` become its query or its body.
     pub(super) fn call(&self, route: &str, fields: &Value) -> (u16, Value) {
-        let has_query = route.starts_with("GET") || route.starts_with("DELETE") || route == "PUT upload";
+        let has_query =
+            route.starts_with("GET") || route.starts_with("DELETE") || ["PUT upload", "PUT file"].contains(&route);
         if has_query {
             self.send(route, fields, &[])
         } else {
@@ -113,10 +115,23 @@ impl Tab {
         text(&body["error"])
     }
 
+    /// Sends an upload's first request, and agrees if it would replace a file.
+    #[track_caller]
+    fn replacing(mut fields: Value, request: impl Fn(&Value) -> (u16, Value)) -> Value {
+        let (mut status, mut body) = request(&fields);
+        if body["error"] == "exists" {
+            fields["replace"] = body["blob"].clone();
+            (status, body) = request(&fields);
+        }
+        assert_eq!(status, 200, "{fields}: {body}");
+        body
+    }
+
     /// Starts an upload and sends its parts. Returns the fields that complete or cancel it.
     #[track_caller]
     pub(super) fn send_parts(&self, key: &str, bytes: &[u8]) -> Value {
-        let begun = self.ok("POST upload", &json!({"key": key, "size": bytes.len(), "replace": true}));
+        let begun =
+            Self::replacing(json!({"key": key, "size": bytes.len()}), |fields| self.call("POST upload", fields));
         for (number, part) in (1..).zip(bytes.chunks(begun["part_bytes"].as_u64().unwrap().try_into().unwrap())) {
             let (status, body) = self.send("PUT upload", &json!({"upload": begun["upload"], "part": number}), part);
             assert_eq!(status, 200, "{key}: {body}");
@@ -126,7 +141,11 @@ impl Tab {
 
     #[track_caller]
     pub(crate) fn upload(&self, key: &str, bytes: &[u8]) -> Value {
-        self.ok("POST upload/complete", &self.send_parts(key, bytes))
+        if bytes.len() > 1 << 20 {
+            return self.ok("POST upload/complete", &self.send_parts(key, bytes));
+        }
+        let id = BlobId::generate().to_string().replace('-', "");
+        Self::replacing(json!({"key": key, "id": id}), |fields| self.send("PUT file", fields, bytes))
     }
 
     #[track_caller]

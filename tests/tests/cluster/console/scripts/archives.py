@@ -1,7 +1,9 @@
 """Downloads of directories and selections as a ZIP."""
 
 import os
+import struct
 import zipfile
+import zlib
 from pathlib import Path
 
 import inert
@@ -16,6 +18,25 @@ AWKWARD = [*inert.NAMES, "12:30", "back\\slash", "-rf", "..dots..", "e\u0301 é 
 
 def digests(root: Path) -> dict[str, str | None]:
     return {str(path.relative_to(root)): digest(path) if path.is_file() else None for path in root.rglob("*")}
+
+
+def read_as_stream(archive: bytes) -> dict[str, bytes]:
+    """Reads a small ZIP from its start, by the rules of Java's `ZipInputStream`."""
+    members, rest = {}, archive
+    while rest.startswith(b"PK\3\4"):
+        flags, method, size, name_bytes, extra_bytes = struct.unpack_from("<6xHH8xI4xHH", rest)
+        name, rest = rest[30 : 30 + name_bytes].decode(), rest[30 + name_bytes + extra_bytes :]
+        if method == zipfile.ZIP_STORED:
+            assert not flags & 8, f"{name} is stored, and its size follows it"
+            members[name], rest = rest[:size], rest[size:]
+            continue
+        stream = zlib.decompressobj(-15)
+        contents = members[name] = stream.decompress(rest)
+        trailer = (b"PK\7\x08", zlib.crc32(contents), len(rest) - len(stream.unused_data), len(contents))
+        assert struct.unpack_from("<4sIII", stream.unused_data) == trailer, name
+        rest = stream.unused_data[16:]
+    assert rest.startswith(b"PK\1\2")
+    return {name: contents for name, contents in members.items() if not name.endswith("/")}
 
 
 class Archives(ConsoleTest):
@@ -52,6 +73,8 @@ class Archives(ConsoleTest):
         expected, roots = digests(self.mounted), self.unpack(archive)
         for root in roots:
             self.assertEqual(digests(root), expected)
+        if not FULL:
+            self.assertEqual(read_as_stream(archive.read_bytes()), read_tree(self.mounted))
         large = (roots[0] / "tree ж/large").stat()
         self.assertEqual((large.st_mode & 0o7777, large.st_mtime), (0o750, 1e9 + 1))
 

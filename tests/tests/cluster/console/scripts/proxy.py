@@ -1,7 +1,9 @@
 """A reverse proxy that serves the console under a subpath, as nginx would. It records and can disturb the requests."""
 
+import contextlib
 import http.client
 import shutil
+import ssl
 import threading
 from collections.abc import Callable, Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -32,6 +34,11 @@ class Handler(BaseHTTPRequestHandler):
         while left > 0 and (piece := self.rfile.read(min(left, BUFFER_BYTES))):
             left -= len(piece)
             yield piece
+
+    def handle(self) -> None:
+        # The browser drops spare connections, and the first one with an unknown certificate.
+        with contextlib.suppress(ssl.SSLError, ConnectionError):
+            super().handle()
 
     def described(self) -> Request:
         return Request(self.command, self.path.removeprefix(SUBPATH), self.headers["Sec-Fetch-Mode"] == "cors")
@@ -92,10 +99,13 @@ class Handler(BaseHTTPRequestHandler):
 class Proxy(ThreadingHTTPServer):
     request_queue_size = 64
 
-    def __init__(self, console_url: str) -> None:
+    def __init__(self, console_url: str, tls: ssl.SSLContext | None = None) -> None:
         super().__init__(("127.0.0.1", 0), Handler)
         self.upstream = urlsplit(console_url).netloc
-        self.url = f"http://127.0.0.1:{self.server_port}{SUBPATH}"
+        if tls:
+            # The handshake must not block the thread that accepts connections.
+            self.socket = tls.wrap_socket(self.socket, server_side=True, do_handshake_on_connect=False)
+        self.url = f"{'https' if tls else 'http'}://127.0.0.1:{self.server_port}{SUBPATH}"
         self.reset()
         threading.Thread(target=self.serve_forever, daemon=True).start()
 

@@ -90,17 +90,30 @@ class Selections(ConsoleTest):
         self.open("files", path=self.prefix, at=f"snapshot:{self.name}")
         self.select("dir/", "file", "same")
         self.click("Restore")
-        self.see_all("dialog .badge", ["3 items to bring back", "1 item to replace", "1 item to delete"])
+        self.see_all("dialog .badge", ["1 item to delete", "1 item to replace", "3 items to bring back"])
 
         # A file that the preview has not shown must survive.
         write_tree(self.mounted, {"dir/unseen": b"7"})
         self.click("Restore")
         self.see("changed since the preview")
-        self.see_all("dialog .badge", ["2 items to bring back", "1 item to replace", "2 items to delete"])
+        self.see_all("dialog .badge", ["2 items to delete", "1 item to replace", "2 items to bring back"])
         self.see_mounted(later | {"dir/unseen": b"7", "file": b"3"})
         self.confirm("Restore")
         self.see_mounted({"dir/changed": b"1", "dir/sub/gone": b"2", "file": b"3", "same": b"5"})
         self.undo("Restored 2 items", later | {"dir/unseen": b"7"})
+
+    def test_preview_names_each_deletion_and_a_directory_that_opens(self) -> None:
+        write_tree(self.mounted, {"dir/private/kept": b"1"})
+        run("sync", self.mounted)
+        cairn("snapshot", "create", self.name)
+        write_tree(self.mounted, {f"dir/{number}": b"2" for number in range(10)})
+        (self.mounted / "dir/private").chmod(0o700)
+        run("sync", self.mounted)
+        self.open("files", path=self.prefix, at=f"snapshot:{self.name}")
+        self.act_on("dir/", "Restore")
+        self.see_all("dialog .badge", ["10 items to delete", "1 item to give the former owner or mode"])
+        self.assertEqual(self.texts("dialog li"), [*(f"dir/{number}" for number in range(10)), "dir/private/"])
+        self.confirm("Cancel")
 
     def test_shown_directory_gets_only_its_missing_files_back(self) -> None:
         write_tree(self.mounted, {"dir/changed": b"1", "dir/gone": b"2"})

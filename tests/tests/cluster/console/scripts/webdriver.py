@@ -53,6 +53,8 @@ class Browser:
             "prefs": {"credentials_enable_service": False},
         }
         wanted = {"goog:chromeOptions": options, "goog:loggingPrefs": {"browser": "SEVERE"}}
+        # The proxy for HTTPS has a certificate of its own.
+        wanted["acceptInsecureCerts"] = True
         wanted["timeouts"] = {"script": DEADLINE_S * 1000}
         self.prefix += "/" + self.command("", {"capabilities": {"alwaysMatch": wanted}})["sessionId"]
         # Otherwise Chromium holds back HTML that is downloaded without a click.
