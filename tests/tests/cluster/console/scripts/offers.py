@@ -122,6 +122,7 @@ class Offers(ConsoleTest):
     def test_small_upload_is_one_request_and_survives_a_lost_response(self) -> None:
         self.mounted.mkdir()
         self.open("files", path=self.prefix)
+        self.proxy.reset()
         losses = [True]
         self.proxy.loses_response = lambda request: request.method == "PUT" and bool(losses) and losses.pop()
         self.browser.drop(write_tree(self.local, {"file": b"1"}) / "file")
