@@ -45,8 +45,8 @@ pub use space::Usage;
 use crate::fatal::FatalSignal;
 use database::change::Change;
 pub(crate) use database::reserve_background_threads;
-pub(crate) use database::writer::Durability;
 use database::writer::Writer;
+pub(crate) use database::writer::{Durability, WriteThread};
 use database::{Database, read_failure, settings};
 use format::chunk_record::ChunkRecord;
 pub(crate) use format::chunk_record::KeptCells;
@@ -203,6 +203,19 @@ impl Store {
         commit: Bytes,
         may_open: impl FnOnce() -> Result<(), StoreError>,
     ) -> Result<Tally, StoreError> {
+        self.seal_on(WriteThread::Writer, target, frames, expected, commit, may_open).await
+    }
+
+    /// Works like [`Self::seal`], and writes the chunk record on `thread`.
+    pub(crate) async fn seal_on(
+        &self,
+        thread: WriteThread,
+        target: &Target,
+        frames: Vec<Frame>,
+        expected: &Tally,
+        commit: Bytes,
+        may_open: impl FnOnce() -> Result<(), StoreError>,
+    ) -> Result<Tally, StoreError> {
         self.drop_replaced_chunk(target).await?;
         let _admitted = if frames.is_empty() { None } else { Some(self.admit_write(target, &frames)?) };
         let opened = if frames.is_empty() {
@@ -227,7 +240,7 @@ impl Store {
             self.write_buffered(&segment, &mut progress, changes).await?;
             return Err(error);
         }
-        self.write_sealed(&segment, &mut progress, changes, commit, None).await
+        self.write_sealed(thread, &segment, &mut progress, changes, commit, None).await
     }
 
     /// Returns the result for a repeated seal, or `None` if the segment is not sealed in this store. The result does
@@ -485,7 +498,20 @@ impl Store {
     }
 
     async fn write(&self, changes: Vec<Change>, durability: Durability) -> Result<(), StoreError> {
-        let written = self.writer.write(changes, durability).await;
+        self.write_on(WriteThread::Writer, changes, durability).await
+    }
+
+    async fn write_on(
+        &self,
+        thread: WriteThread,
+        changes: Vec<Change>,
+        durability: Durability,
+    ) -> Result<(), StoreError> {
+        let direct = if thread == WriteThread::Caller { self.writer.write_if_idle(&changes, durability) } else { None };
+        let written = match direct {
+            Some(written) => written,
+            None => self.writer.write(changes, durability).await,
+        };
         self.syncs.fetch_add(u64::from(durability == Durability::Synced), Ordering::Relaxed);
         if durability == Durability::Synced && written.is_ok() {
             *self.last_sync.lock() = Some(Instant::now());
@@ -501,6 +527,7 @@ impl Store {
     /// Writes the chunk record. `trimmed` has the totals of the whole chunk, if only its kept cells were written.
     async fn write_sealed(
         &self,
+        thread: WriteThread,
         segment: &OpenSegment,
         progress: &mut SegmentProgress,
         mut changes: Vec<Change>,
@@ -528,7 +555,7 @@ impl Store {
             (record.tally, record.kept) = (whole, Some(kept));
         }
         changes.extend(segment.seal_changes(progress, &record));
-        let written = self.write(changes, Durability::Synced).await;
+        let written = self.write_on(thread, changes, Durability::Synced).await;
         written.inspect_err(|error| progress.mark_broken(error))?;
         let tally = record.tally;
         progress.seal(record);

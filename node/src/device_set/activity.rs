@@ -17,6 +17,10 @@ impl Activity {
         Operation(Arc::clone(&self.0))
     }
 
+    pub(super) fn is_idle(&self) -> bool {
+        *self.0.borrow() == 0
+    }
+
     pub(crate) fn subscribe(&self) -> watch::Receiver<usize> {
         self.0.subscribe()
     }

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use cairn_proto::{Erased, wire};
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -15,7 +16,7 @@ use super::MAX_CAUSE_BYTES;
 use super::activity::Activity;
 use crate::devices::Probe;
 use crate::fatal::FatalSignal;
-use crate::store::{Store, StoreError, Usage};
+use crate::store::{Store, StoreError, Usage, WriteThread};
 
 /// Time after a sync for which a disk is certainly awake. No disk spins down sooner.
 const AWAKE_PERIOD: Duration = Duration::from_secs(5);
@@ -28,6 +29,15 @@ pub(crate) struct DeviceThreads {
     pub(crate) runtime: Handle,
     pub(crate) probe: Weak<Probe>,
     pub(crate) fatal: FatalSignal,
+}
+
+impl DeviceThreads {
+    fn spawn(&self, thread: WriteThread, work: BoxFuture<'static, Outcome>) -> JoinHandle<Outcome> {
+        match thread {
+            WriteThread::Writer => self.runtime.spawn(work),
+            WriteThread::Caller => self.runtime.spawn_blocking(move || Handle::current().block_on(work)),
+        }
+    }
 }
 
 /// A handle to the store of a device, valid until the device goes offline. It does not keep the store open.
@@ -93,6 +103,21 @@ impl OnlineDevice {
         self: &Arc<Self>,
         work: impl FnOnce(Arc<Store>) -> Work,
     ) -> Result<T, StoreError> {
+        self.run_for(WriteThread::Writer, work).await
+    }
+
+    /// Returns the thread for the write of an operation that is about to start. Concurrent writes need the writer
+    /// thread, so that they share its syncs.
+    pub(crate) fn write_thread(&self) -> WriteThread {
+        if self.threads.is_some() && self.activity.is_idle() { WriteThread::Caller } else { WriteThread::Writer }
+    }
+
+    /// Works like [`Self::run`], for an operation that writes on `thread`. One that blocks gets a thread to itself.
+    pub(crate) async fn run_for<T: Send + 'static, Work: Future<Output = Result<T, StoreError>> + Send + 'static>(
+        self: &Arc<Self>,
+        thread: WriteThread,
+        work: impl FnOnce(Arc<Store>) -> Work,
+    ) -> Result<T, StoreError> {
         let (device, store) = (Arc::clone(self), self.store()?);
         let (work, operation) = (work(Arc::clone(&store)), self.activity.begin());
         let measured = async move {
@@ -102,7 +127,7 @@ impl OnlineDevice {
         }
         .boxed();
         let outcome = match &self.threads {
-            Some(threads) => self.finish(threads, threads.runtime.spawn(measured)).await,
+            Some(threads) => self.finish(threads, threads.spawn(thread, measured)).await,
             None => measured.await,
         };
         outcome.map(Erased::restore)
@@ -229,5 +254,41 @@ impl OnlineDevice {
         let cause = self.threads.as_ref().and_then(|threads| threads.fatal.cause());
         let cause = cause.as_deref().unwrap_or("the node is stopping");
         StoreError::WriteFailed { why: format!("device {} is offline: {cause}", self.name) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, Weak, mpsc};
+
+    use tokio::runtime::Builder;
+    use tokio::sync::oneshot;
+
+    use super::{DeviceThreads, FatalSignal, OnlineDevice, WriteThread};
+    use crate::fixtures::open;
+
+    #[test]
+    fn direct_write_that_waits_for_the_disk_blocks_no_other_operation() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Arc::new(open(dir.path()));
+        let runtime = Builder::new_multi_thread().worker_threads(1).build().unwrap();
+        let threads =
+            DeviceThreads { runtime: runtime.handle().clone(), probe: Weak::new(), fatal: FatalSignal::new() };
+        let device = Arc::new(OnlineDevice::new("disk", &store, Some(threads), 0));
+        let ((begin, begun), (sync, disk)) = (oneshot::channel(), mpsc::channel());
+        assert_eq!(device.write_thread(), WriteThread::Caller);
+        let slow = device.run_for(WriteThread::Caller, |_| async move {
+            begin.send(()).unwrap();
+            disk.recv().unwrap();
+            Ok(())
+        });
+        let other = async {
+            begun.await.unwrap();
+            assert_eq!(device.write_thread(), WriteThread::Writer);
+            device.run(|_| async { Ok(()) }).await.unwrap();
+            sync.send(()).unwrap();
+        };
+        runtime.block_on(futures_util::future::join(slow, other)).0.unwrap();
+        assert_eq!(device.write_thread(), WriteThread::Caller);
     }
 }

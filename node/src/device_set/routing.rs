@@ -118,15 +118,15 @@ impl DeviceSet {
     ) -> Result<(Tally, bool), StoreError> {
         let route = self.route(&target).await?;
         self.write_deferred_records(&route.device).await?;
-        let is_new = route.is_new();
-        let seal = route.device.run(|store| async move {
+        let (is_new, thread) = (route.is_new(), route.device.write_thread());
+        let seal = route.device.run_for(thread, |store| async move {
             if let Some(tally) = store.sealed(&target, &expected)? {
                 return Ok((tally, true));
             }
             if is_new && !frames.is_empty() {
                 store.require_free_space()?;
             }
-            store.seal(&target, frames, &expected, commit, may_open).await.map(|tally| (tally, false))
+            store.seal_on(thread, &target, frames, &expected, commit, may_open).await.map(|tally| (tally, false))
         });
         seal.await
     }

@@ -212,8 +212,10 @@ async fn drop_unclaimed_chunks(store: Arc<Store>, delay: Duration) {
 }
 
 async fn release_idle_segments(store: Arc<Store>, mut activity: watch::Receiver<usize>) {
-    while activity.wait_for(|_| store.open_segments() > 0).await.is_ok() {
+    // Each pause follows the first operation, so that the others do not wake this task's thread.
+    while store.open_segments() > 0 || activity.changed().await.is_ok() {
         sleep(IDLE_AFTER).await;
+        activity.mark_unchanged();
         store.release_idle(IDLE_AFTER).await;
     }
 }

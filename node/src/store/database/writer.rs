@@ -1,6 +1,7 @@
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
+use parking_lot::Mutex;
 use rocksdb::{ErrorKind, WriteBatch, WriteOptions};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
@@ -38,13 +39,33 @@ pub enum WalSyncMode {
     Unsynced,
 }
 
+/// The thread that may wait for the disk during a write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WriteThread {
+    /// The writer thread, so that the caller never blocks.
+    Writer,
+    /// The caller's thread, which saves two thread switches. If other writes are in flight, the write joins them in the
+    /// writer thread instead.
+    Caller,
+}
+
 /// The thread that writes to the write-ahead log. It combines queued requests into one batch with one sync (group
 /// commit).
 pub(crate) struct Writer {
+    log: Arc<Log>,
     queue: Option<mpsc::Sender<Request>>,
     capacity: Arc<Semaphore>,
     capacity_bytes: usize,
     thread: Option<JoinHandle<()>>,
+}
+
+/// The write-ahead log, which the writer thread and direct writers share.
+struct Log {
+    database: Arc<Database>,
+    syncing: WalSyncMode,
+    fatal: FatalSignal,
+    /// Held while a batch is written, because its derived data depends on the previous batch.
+    turn: Mutex<()>,
 }
 
 struct Request {
@@ -64,12 +85,15 @@ impl Writer {
         fatal: FatalSignal,
     ) -> Result<Self, StoreError> {
         let (queue, requests) = mpsc::channel(QUEUE_REQUESTS);
+        let log = Arc::new(Log { database, syncing, fatal, turn: Mutex::default() });
+        let shared = Arc::clone(&log);
         let thread = std::thread::Builder::new()
             .name("store-writer".to_owned())
-            .spawn(move || write_batches(&database, requests, syncing, &fatal))
+            .spawn(move || write_batches(&shared, requests))
             .map_err(|error| StoreError::WriteFailed { why: format!("cannot start the writer thread: {error}") })?;
         let capacity_bytes = queue_bytes.min(Semaphore::MAX_PERMITS).min(u32::MAX as usize);
         Ok(Self {
+            log,
             queue: Some(queue),
             capacity: Arc::new(Semaphore::new(capacity_bytes)),
             capacity_bytes,
@@ -80,6 +104,14 @@ impl Writer {
     /// Applies `changes` atomically. Waits while the queue is full.
     pub(crate) async fn write(&self, changes: Vec<Change>, durability: Durability) -> Result<(), StoreError> {
         self.submit(changes, durability, None).await
+    }
+
+    /// Applies `changes` on the calling thread, which blocks on disk I/O. Returns `None`, and writes nothing, if that
+    /// would overtake another write.
+    pub(crate) fn write_if_idle(&self, changes: &[Change], durability: Durability) -> Option<Result<(), StoreError>> {
+        let _turn = self.log.turn.try_lock()?;
+        let is_idle = self.capacity.available_permits() == self.capacity_bytes;
+        is_idle.then(|| self.log.write(changes.iter(), durability))
     }
 
     /// Recreates a record family from its mirror. Other writes are blocked meanwhile.
@@ -116,18 +148,15 @@ impl Drop for Writer {
     }
 }
 
-fn write_batches(
-    database: &Arc<Database>,
-    mut requests: mpsc::Receiver<Request>,
-    syncing: WalSyncMode,
-    fatal: &FatalSignal,
-) {
+fn write_batches(log: &Log, mut requests: mpsc::Receiver<Request>) {
+    let database = &log.database;
     while let Some(first) = requests.blocking_recv() {
+        // The requests that arrive during a direct write share the next sync.
+        let _turn = log.turn.lock();
         let gathered = collect_batch(first, &mut requests);
-        let outcome = match fatal.cause() {
-            Some(why) => Err(StoreError::WriteFailed { why }),
-            None => write(database, &gathered, syncing, fatal),
-        };
+        let is_synced = gathered.iter().any(|request| request.durability == Durability::Synced);
+        let durability = if is_synced { Durability::Synced } else { Durability::Buffered };
+        let outcome = log.write(gathered.iter().flat_map(|request| &request.changes), durability);
         for request in gathered {
             let restored = request.restore.filter(|_| outcome.is_ok()).map(|copy| database.restore_records(copy));
             let outcome = restored.unwrap_or_else(|| outcome.clone());
@@ -150,23 +179,27 @@ fn collect_batch(first: Request, requests: &mut mpsc::Receiver<Request>) -> Vec<
     gathered
 }
 
-fn write(
-    database: &Database,
-    requests: &[Request],
-    syncing: WalSyncMode,
-    fatal: &FatalSignal,
-) -> Result<(), StoreError> {
-    let bytes = requests.iter().flat_map(|request| &request.changes).map(|change| change.size_bytes() + 16).sum();
-    let mut batch = WriteBatch::with_capacity_bytes(bytes);
-    for change in requests.iter().flat_map(|request| &request.changes) {
-        change.add_to(&mut batch, database);
+impl Log {
+    /// Writes one batch. The caller must hold `turn`.
+    fn write<'a>(
+        &self,
+        changes: impl Iterator<Item = &'a Change> + Clone,
+        durability: Durability,
+    ) -> Result<(), StoreError> {
+        let Self { database, syncing, fatal, .. } = self;
+        if let Some(why) = fatal.cause() {
+            return Err(StoreError::WriteFailed { why });
+        }
+        let mut batch = WriteBatch::with_capacity_bytes(changes.clone().map(|change| change.size_bytes() + 16).sum());
+        for change in changes.clone() {
+            change.add_to(&mut batch, database);
+        }
+        let derived = Derived::add_to(&mut batch, database, changes)?;
+        let synced = durability == Durability::Synced && *syncing == WalSyncMode::Synced;
+        let options = if synced { settings::durable() } else { WriteOptions::default() };
+        let written = database.rocks().write_opt(batch, &options).map(|()| derived.apply(database));
+        written.map_err(|error| refused_write(database, &error, fatal))
     }
-    let derived = Derived::add_to(&mut batch, database, requests.iter().flat_map(|request| &request.changes))?;
-    let synced = requests.iter().any(|request| request.durability == Durability::Synced);
-    let synced = synced && syncing == WalSyncMode::Synced;
-    let options = if synced { settings::durable() } else { WriteOptions::default() };
-    let written = database.rocks().write_opt(batch, &options).map(|()| derived.apply(database));
-    written.map_err(|error| refused_write(database, &error, fatal))
 }
 
 fn refused_write(database: &Database, error: &rocksdb::Error, fatal: &FatalSignal) -> StoreError {
@@ -206,4 +239,40 @@ pub(crate) fn write_failure(error: &rocksdb::Error, fatal: &FatalSignal) -> Stor
         fatal.raise(format!("a disk write failed and may have lost data: {why}"));
     }
     StoreError::WriteFailed { why }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use futures_util::FutureExt;
+    use futures_util::future::try_join_all;
+
+    use super::{Change, Durability};
+    use crate::fixtures::open;
+    use crate::store::format::families::LoggedFamily;
+
+    fn put(name: &str) -> Vec<Change> {
+        vec![Change::Put { family: LoggedFamily::System, key: name.as_bytes().to_vec(), value: Bytes::new() }]
+    }
+
+    #[tokio::test]
+    async fn writes_that_arrive_during_a_direct_write_share_one_batch() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = open(dir.path());
+        let (writer, rocks) = (&store.writer, store.context.database.rocks());
+        writer.write_if_idle(&put("direct"), Durability::Synced).unwrap().unwrap();
+        assert!(store.system_record("direct").unwrap().is_some());
+
+        let before = rocks.latest_sequence_number();
+        let mut writes = Box::pin(try_join_all(["a", "b", "c"].map(|it| writer.write(put(it), Durability::Synced))));
+        {
+            let _direct_write = writer.log.turn.lock();
+            assert!(writes.as_mut().now_or_never().is_none());
+            assert!(writer.write_if_idle(&put("late"), Durability::Synced).is_none());
+        }
+        writes.await.unwrap();
+        let batches = rocks.get_updates_since(before).unwrap().map(|batch| batch.unwrap().0);
+        assert_eq!(batches.filter(|sequence| *sequence > before).count(), 1);
+        assert_eq!(["a", "c", "late"].map(|it| store.system_record(it).unwrap().is_some()), [true, true, false]);
+    }
 }

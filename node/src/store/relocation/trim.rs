@@ -12,7 +12,7 @@ use fail::fail_point;
 use super::ObsoleteRows;
 use crate::store::cells::Cells;
 use crate::store::database::change::Change;
-use crate::store::database::writer::Durability;
+use crate::store::database::writer::{Durability, WriteThread};
 use crate::store::error::StoreError;
 use crate::store::format::chunk_record::{ChunkRecord, KeptCells};
 use crate::store::format::families::LoggedFamily;
@@ -161,6 +161,6 @@ impl Store {
             return Err(mismatch(&progress.tally(), &kept.tally));
         }
         progress.begin_write();
-        self.write_sealed(&segment, &mut progress, Vec::new(), commit, Some((whole, kept))).await
+        self.write_sealed(WriteThread::Writer, &segment, &mut progress, Vec::new(), commit, Some((whole, kept))).await
     }
 }
