@@ -13,7 +13,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_proto::ids::{BlobId, TransactionId};
-use cairn_proto::records::{Attributes, Key, KeyEntry, Precondition, Segment, StampedEntry, UserAttributes, VersionId};
+use cairn_proto::records::{
+    Attributes, ExtentPage, Key, KeyEntry, Precondition, Segment, StampedEntry, UserAttributes, VersionId,
+};
 use cairn_proto::security::Right;
 use cairn_proto::transport::Method;
 use cairn_proto::wire::metadata_client::MetadataClient;
@@ -139,7 +141,10 @@ impl Client {
     /// request, because the heartbeats report it.
     #[doc(hidden)]
     pub fn hold_committed(&self, commit: &BlobCommit) -> BlobHold {
-        BlobHold::new(&self.connection.open_segments, commit.blob, &commit.extents, commit.is_paged())
+        let open = &self.connection.open_segments;
+        let hold = BlobHold::new(open, commit.blob, &commit.extents, commit.is_paged());
+        open.set_committed_pages(commit.blob, commit.pages().iter().map(ExtentPage::id).collect());
+        hold
     }
 
     /// Aborts a sealed segment that will not be committed, so that its chunks are deleted.
@@ -319,7 +324,10 @@ impl Connection {
             Precondition::Absent | Precondition::None => file.source,
         };
         let stored = match base.filter(|_| pages.len() > FEW_PAGES) {
-            Some(base) => self.discard_on_error(commit, self.page_ids(base).await).await?,
+            Some(base) => match self.open_segments.committed_pages(base) {
+                Some(stored) => stored,
+                None => self.discard_on_error(commit, self.page_ids(base).await).await?,
+            },
             None => HashSet::new(),
         };
         Ok(pages_for_masters(&pages, &stored))

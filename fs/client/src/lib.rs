@@ -12,6 +12,7 @@ mod client;
 mod commit;
 mod connection;
 mod directories;
+mod dormant_task;
 mod error;
 mod history;
 mod key_filter;

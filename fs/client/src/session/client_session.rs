@@ -137,6 +137,10 @@ impl ClientSession {
         self.transactions.lock().insert(transaction.id.sequence, transaction);
     }
 
+    pub(crate) fn has_transaction(&self, transaction: TransactionId) -> bool {
+        self.transactions.lock().contains_key(&transaction.sequence)
+    }
+
     pub(crate) fn remove(&self, transaction: TransactionId) -> Option<Arc<OpenTransaction>> {
         self.transactions.lock().remove(&transaction.sequence)
     }
@@ -161,8 +165,13 @@ impl ClientSession {
     /// Passes the degraded segments of a heartbeat's response to their writers, and wakes the other writers too.
     pub(crate) fn notify_writers(&self, degraded: Vec<wire::DegradedSegment>) {
         let mut degraded: HashMap<u64, _> = degraded.into_iter().map(|segment| (segment.sequence, segment)).collect();
-        for (sequence, transaction) in self.transactions.lock().iter() {
-            transaction.degraded.send_replace(degraded.remove(sequence).unwrap_or_default());
+        let transactions: Vec<_> = self.transactions.lock().values().cloned().collect();
+        for transaction in transactions {
+            transaction.degraded.send_replace(degraded.remove(&transaction.id.sequence).unwrap_or_default());
+            let restorer = transaction.restorer.lock().upgrade();
+            if let Some(restorer) = restorer {
+                restorer.start();
+            }
         }
     }
 }

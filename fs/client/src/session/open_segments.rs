@@ -1,6 +1,6 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use cairn_proto::ids::{BlobId, SegmentId};
+use cairn_proto::ids::{BlobId, PageId, SegmentId};
 use parking_lot::Mutex;
 
 /// Segments that this client may still read, and the highest log index it has seen. Heartbeats report both, so that no
@@ -15,6 +15,8 @@ struct SegmentUses {
     applied_index: u64,
     /// The number of handles of each open blob, and the ids of its segments.
     uses: HashMap<BlobId, (usize, Vec<SegmentId>)>,
+    /// The extent pages of the open blobs that this client has committed.
+    committed_pages: HashMap<BlobId, HashSet<PageId>>,
     /// Number of lookups in flight, by the lowest log index that their responses can have.
     lookups_in_flight: BTreeMap<u64, usize>,
 }
@@ -59,8 +61,21 @@ impl OpenSegments {
             *uses -= 1;
             if *uses == 0 {
                 state.uses.remove(&blob);
+                state.committed_pages.remove(&blob);
             }
         }
+    }
+
+    /// Remembers the extent pages of `blob` for as long as it is open.
+    pub(crate) fn set_committed_pages(&self, blob: BlobId, pages: HashSet<PageId>) {
+        let mut state = self.state.lock();
+        if state.uses.contains_key(&blob) {
+            state.committed_pages.insert(blob, pages);
+        }
+    }
+
+    pub(crate) fn committed_pages(&self, blob: BlobId) -> Option<HashSet<PageId>> {
+        self.state.lock().committed_pages.get(&blob).cloned()
     }
 
     /// Returns the open segments, the log index up to which the report is complete, and the open blobs. A lookup in

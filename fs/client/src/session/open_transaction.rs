@@ -1,4 +1,5 @@
 use std::collections::VecDeque;
+use std::sync::Weak;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
@@ -10,6 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::dormant_task::DormantTask;
 use crate::master_calls::{Call, CallError, CallKind, MasterClient};
 
 /// An open write: the state that heartbeats report, and the masters' response to it.
@@ -36,6 +38,8 @@ pub(crate) struct OpenTransaction {
     pub(crate) report: Mutex<NodeReport>,
     /// The restarted, dead and crowded nodes of the segment, from the latest heartbeat response.
     pub(crate) degraded: watch::Sender<wire::DegradedSegment>,
+    /// The receiver of `degraded`.
+    pub(crate) restorer: Mutex<Weak<DormantTask>>,
 }
 
 /// The nodes of an open segment, as heartbeats report them.

@@ -49,6 +49,39 @@ async fn a_small_blob_takes_one_request_at_each_node_it_touches() {
     assert_eq!(requests, [one.clone(), none.clone(), none.clone(), none, one.clone(), one]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn short_segment_needs_no_task_if_its_seal_is_expected() {
+    let layout = small_layout();
+    let cluster = FakeCluster::start(layout);
+    let client = cluster.client().await;
+    let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
+    for (expects_seal, started) in [(true, 0), (false, layout.chunks())] {
+        let mut segment = client.begin(&key("short"), Precondition::None, None).await.unwrap();
+        let before = tasks();
+        if expects_seal {
+            segment.expect_seal();
+        }
+        segment.write_row(0, bytes(layout.row_size_bytes()).into()).await.unwrap();
+        assert_eq!(tasks(), before + started);
+        assert_eq!(holes(&segment.seal().await.unwrap()), [0; 0]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn cells_that_wait_for_their_seal_never_exhaust_the_write_budget() {
+    let layout = small_layout();
+    let cluster = FakeCluster::start(layout);
+    let options = ClientOptions { write_memory_bytes: 2 * layout.row_size_bytes(), ..cluster.options() };
+    let client = Client::connect(options).await.unwrap();
+    let mut segment = client.begin(&key("short"), Precondition::None, None).await.unwrap();
+    segment.expect_seal();
+    for row in 0..4 {
+        let written = segment.write_row(row, bytes(layout.row_size_bytes()).into());
+        tokio::time::timeout(TEST_TIMEOUT, written).await.expect("the segment waits for itself").unwrap();
+    }
+    assert_eq!(holes(&segment.seal().await.unwrap()), [0; 0]);
+}
+
 /// Connects a client that stores small segments inline.
 async fn inlining_client(cluster: &FakeCluster) -> Client {
     let options = ClientOptions { kept_contents_bytes: INLINE_DATA_LIMIT_BYTES, ..cluster.options() };

@@ -187,6 +187,9 @@ impl BlobWriter {
     }
 
     async fn seal_and_commit(mut self, attributes: Attributes) -> Result<Committed, ClientError> {
+        if let Some(segment) = &mut self.segment {
+            segment.last().expect_seal();
+        }
         self.send_last_row().await?;
         let mut segment = self.segment.take();
         if let Some(unused) = segment.take_if(|_| self.sent_rows == 0) {

@@ -8,12 +8,12 @@ use cairn_proto::ids::{NodeId, SegmentId, TransactionId};
 use cairn_proto::records::Segment;
 use cairn_proto::wire;
 use tokio::sync::{Mutex, watch};
-use tokio_util::task::AbortOnDropHandle;
 
 use super::unsealed_segment::read_back::{self, Caching, IfUnreachable};
 use super::unsealed_segment::{ROWS_READ_BACK, UnsealedSegment};
 use crate::commit::{BlobCommit, CommitCopy};
 use crate::connection::Connection;
+use crate::dormant_task::DormantTask;
 use crate::error::ClientError;
 use crate::retry::RetryLog;
 use crate::session::{ClientSession, OpenTransaction};
@@ -36,13 +36,15 @@ const ROW_COPIES: usize = 3;
 pub struct SegmentWriter {
     /// Segment state, shared with the background restorer.
     unsealed: Arc<Mutex<UnsealedSegment>>,
-    restorer: AbortOnDropHandle<()>,
+    /// Started by the first heartbeat, which most small writes never see.
+    restorer: Arc<DormantTask>,
     pub(super) connection: Arc<Connection>,
     pub(super) session: Arc<ClientSession>,
     pub(super) transaction: Arc<OpenTransaction>,
     layout: Layout,
     /// Whether the segment was sealed or aborted, so that dropping the writer must not abort it.
     has_ended: bool,
+    expects_seal: bool,
     failed: Option<ClientError>,
     /// The length of the write at which the quotas are checked next.
     quota_check_at: u64,
@@ -55,8 +57,9 @@ impl SegmentWriter {
         let (connection, session) = (Arc::clone(&unsealed.connection), Arc::clone(&unsealed.session));
         let (transaction, layout) = (Arc::clone(&unsealed.transaction), *unsealed.coder.layout());
         let unsealed = Arc::new(Mutex::new(unsealed));
-        let restorer = cairn_proto::spawn(run_restorer(Arc::clone(&unsealed), transaction.degraded.subscribe()));
-        let restorer = AbortOnDropHandle::new(restorer);
+        let restorer = run_restorer(Arc::clone(&unsealed), transaction.degraded.subscribe());
+        let restorer = Arc::new(DormantTask::new(restorer));
+        *transaction.restorer.lock() = Arc::downgrade(&restorer);
         Self {
             unsealed,
             restorer,
@@ -65,6 +68,7 @@ impl SegmentWriter {
             transaction,
             layout,
             has_ended: false,
+            expects_seal: false,
             failed: None,
             quota_check_at: FIRST_QUOTA_CHECK_BYTES,
             earlier_rows: 0,
@@ -100,9 +104,19 @@ impl SegmentWriter {
         let offset = row.saturating_add(self.earlier_rows).saturating_mul(self.layout.row_size_bytes() as u64);
         let allowed = self.check_quotas(offset.saturating_add(bytes as u64)).await;
         self.record_error(allowed).await?;
-        let result = self.unsealed.lock().await.write_row(row, data).await;
+        let mut unsealed = self.unsealed.lock().await;
+        unsealed.expects_seal = self.expects_seal;
+        let result = unsealed.write_row(row, data).await;
+        drop(unsealed);
         self.connection.spend(bytes).await;
         self.record_error(result).await
+    }
+
+    /// Announces that a seal, a flush or an abort follows the next rows immediately. The seal of a short segment then
+    /// sends its cells itself, instead of one task for each chunk.
+    #[doc(hidden)]
+    pub fn expect_seal(&mut self) {
+        self.expects_seal = true;
     }
 
     /// Checks the quotas at intervals, so that a file that is never committed cannot fill the cluster.
@@ -246,6 +260,7 @@ impl SegmentWriter {
     #[doc(hidden)]
     pub async fn flush(&mut self) -> Result<(), ClientError> {
         self.check()?;
+        self.expects_seal = false;
         let result = self.unsealed.lock().await.flush().await;
         self.record_error(result).await
     }
@@ -253,9 +268,10 @@ impl SegmentWriter {
 
 impl Drop for SegmentWriter {
     fn drop(&mut self) {
+        self.restorer.abort();
+        let is_open = !self.has_ended && self.session.has_transaction(self.transaction.id);
         // Without a runtime the process is ending, and so is the session.
-        if let (false, Ok(runtime)) = (self.has_ended, tokio::runtime::Handle::try_current()) {
-            self.restorer.abort();
+        if let (true, Ok(runtime)) = (is_open, tokio::runtime::Handle::try_current()) {
             let unsealed = Arc::clone(&self.unsealed);
             runtime.spawn(async move { unsealed.lock().await.abort().await });
         }

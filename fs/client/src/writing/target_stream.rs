@@ -19,16 +19,18 @@ use cairn_proto::wire;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tokio_util::task::AbortOnDropHandle;
 
 use self::target_sender::{MESSAGE_BYTES, SenderCommand, TargetSender};
 use crate::connection::Connection;
+use crate::dormant_task::DormantTask;
 use crate::node_connections::{TargetFailure, WriteTarget};
+use crate::request_context::RequestContext;
 
 /// Capacity of one target's send queue. The writer waits while the queue is full.
 const QUEUE_BYTES: usize = 2 << 20;
 
-/// Bounded send queue for the cells of one chunk, and the task that drains it.
+/// Bounded send queue for the cells of one chunk, and the sender that drains it. The sender gets a task from
+/// [`Self::start`], a flush or a loan. Without one, it runs only within the seal.
 #[derive(Debug)]
 pub(crate) struct TargetStream {
     commands: mpsc::UnboundedSender<SenderCommand>,
@@ -38,12 +40,12 @@ pub(crate) struct TargetStream {
     ended: CancellationToken,
     /// Closes the batch to which the chunk is lent. Every later command waits for that batch, and so closes it first.
     borrower: Mutex<Option<DropGuard>>,
-    _task: AbortOnDropHandle<()>,
+    sender: DormantTask,
 }
 
 impl TargetStream {
-    /// Starts the task. The node relays the cells to `relays`.
-    pub(crate) fn start(
+    /// Creates a stream whose node relays the cells to `relays`.
+    pub(crate) fn new(
         target: WriteTarget,
         relays: Vec<wire::RelayTarget>,
         connection: Arc<Connection>,
@@ -55,14 +57,20 @@ impl TargetStream {
         let (task_capacity, task_failure) = (Arc::clone(&capacity), Arc::clone(&failure));
         let ended = CancellationToken::new();
         let task_ended = ended.clone().drop_guard();
-        let task = cairn_proto::spawn(async move {
+        // The sender behaves alike in its own task and in that of a request.
+        let sender = DormantTask::new(RequestContext::default().run(async move {
             let _ended = task_ended;
             if let Err(cause) = TargetSender::new(target, relays, connection, holders, received).run().await {
                 task_failure.get_or_init(|| cause);
             }
             task_capacity.close();
-        });
-        Self { commands, capacity, failure, ended, borrower: Mutex::default(), _task: AbortOnDropHandle::new(task) }
+        }));
+        Self { commands, capacity, failure, ended, borrower: Mutex::default(), sender }
+    }
+
+    /// Lets the sender work in the background, so that queued cells reach the node without a seal.
+    pub(crate) fn start(&self) {
+        self.sender.start();
     }
 
     /// Returns the target's failure, if any.
@@ -85,12 +93,14 @@ impl TargetStream {
 
     /// Waits until at most one message is left to send, so that the connection does not fall idle.
     pub(crate) async fn until_nearly_sent(&self) {
+        self.start();
         drop(self.reserve(QUEUE_BYTES - MESSAGE_BYTES).await);
     }
 
     /// Lends the chunk to a batch of relayed rows, once the node has stored all queued cells. The next use of this
     /// stream cancels `closed`. The result is an error if the target has failed.
     pub(crate) fn lend(&self, closed: &CancellationToken) -> oneshot::Receiver<Loan> {
+        self.start();
         let (lent, loan) = oneshot::channel();
         *self.borrower.lock() = Some(closed.clone().drop_guard());
         // A closed channel drops `lent`.
@@ -100,6 +110,7 @@ impl TargetStream {
 
     /// Waits until the node has stored all queued cells. Returns false if the target has failed.
     pub(crate) async fn flush(&self) -> bool {
+        self.start();
         self.command(SenderCommand::Flush).await.is_some()
     }
 
@@ -112,10 +123,11 @@ impl TargetStream {
     async fn command<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> SenderCommand) -> Option<T> {
         *self.borrower.lock() = None;
         let (done, response) = oneshot::channel();
-        if self.commands.send(command(done)).is_ok()
-            && let Ok(response) = response.await
-        {
-            return Some(response);
+        if self.commands.send(command(done)).is_ok() {
+            self.sender.run_until(|| !response.is_empty()).await;
+            if let Ok(response) = response.await {
+                return Some(response);
+            }
         }
         self.ended.cancelled().await;
         self.failure.get_or_init(|| TargetFailure::Transport("the sender task ended unexpectedly".to_owned()));

@@ -144,6 +144,7 @@ impl Connection {
             full_pool: Mutex::default(),
             report: Mutex::default(),
             degraded: watch::Sender::default(),
+            restorer: Mutex::default(),
         });
         let (connection, coder) = (Arc::clone(self), self.coder(layout));
         let mut unsealed =

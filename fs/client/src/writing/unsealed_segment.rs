@@ -12,6 +12,7 @@ mod target_state;
 pub(crate) use replacement::ROWS_READ_BACK;
 
 use std::num::NonZeroUsize;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -19,7 +20,7 @@ use bytes::{Bytes, BytesMut};
 use cairn_codec::{CellMark, Coder, Tally};
 use cairn_proto::records::{Chunk, ChunkPlace, INLINE_DATA_LIMIT_BYTES, InlineData, Segment, wire_layout};
 use cairn_proto::wire;
-use futures_util::future::join_all;
+use futures_util::future::{join_all, poll_immediate};
 use lru::LruCache;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
@@ -40,6 +41,8 @@ use crate::session::{ClientSession, OpenTransaction};
 
 /// The free space without which a node starts no chunk.
 const NEW_CHUNK_BYTES: u64 = 1 << 20;
+/// Maximum size of a chunk whose cells wait for an expected seal without a task.
+const SHORT_CHUNK_BYTES: u64 = 64 << 10;
 /// Number of recent rows whose checksums are remembered, so that rewriting them needs no read.
 const REMEMBERED_ROWS: NonZeroUsize = NonZeroUsize::new(64).expect("not 0");
 
@@ -75,6 +78,8 @@ pub(crate) struct UnsealedSegment {
     grants_renewed_at: Instant,
     /// False once the write has continued in another segment.
     is_growing: bool,
+    /// Whether the seal follows the next rows immediately.
+    pub(super) expects_seal: bool,
 }
 
 impl std::fmt::Debug for UnsealedSegment {
@@ -134,6 +139,7 @@ impl UnsealedSegment {
             granted_bytes: vec![0; layout.chunks()],
             grants_renewed_at: Instant::now(),
             is_growing: true,
+            expects_seal: false,
         };
         unsealed.update_report();
         unsealed
@@ -181,7 +187,7 @@ impl UnsealedSegment {
         let mut some = false;
         for chunk in 0..self.targets.len() {
             if let TargetState::Relayed { target, .. } = &self.targets[chunk] {
-                self.targets[chunk] = TargetState::Started(target.clone(), self.start_stream(target, Vec::new()));
+                self.targets[chunk] = TargetState::Started(target.clone(), self.new_stream(target, Vec::new()));
                 some = true;
             }
         }
@@ -267,9 +273,22 @@ impl UnsealedSegment {
         };
         let data = pad_with_zeros(data, old_length.unwrap_or(0));
         let copy_memory = self.reserve_copy(row, data.len()).await?;
-        self.start_streams(data.len());
+        self.add_streams(data.len());
+        let longest_chunk = self.tallies[0].length_bytes + self.coder.layout().cell_length(data.len(), 0) as u64;
+        if !self.expects_seal || longest_chunk > SHORT_CHUNK_BYTES {
+            self.start_streams();
+        }
         let entry = self.route(data.len()).await;
-        let (queue_permits, budget) = self.reserve(row, data.len()).await;
+        let (queue_permits, budget) = {
+            let mut reserved = pin!(self.reserve(row, data.len()));
+            if let Some(reserved) = poll_immediate(&mut reserved).await {
+                reserved
+            } else {
+                // The segment's own cells may hold the memory.
+                self.start_streams();
+                reserved.await
+            }
+        };
         // There is no await from here to the send, so cancellation cannot leave the totals and the queues inconsistent.
         let cells = encode_row(&self.coder, self.transaction.segment, row, &data);
         for mark in &replaced {
@@ -325,17 +344,31 @@ impl UnsealedSegment {
         Ok(memory)
     }
 
-    fn start_stream(&self, target: &WriteTarget, relays: Vec<wire::RelayTarget>) -> TargetStream {
-        TargetStream::start(target.clone(), relays, Arc::clone(&self.connection), Arc::clone(&self.holders))
+    fn new_stream(&self, target: &WriteTarget, relays: Vec<wire::RelayTarget>) -> TargetStream {
+        TargetStream::new(target.clone(), relays, Arc::clone(&self.connection), Arc::clone(&self.holders))
     }
 
-    /// Starts the streams of the chunks that get their first cell from a row of this length.
-    fn start_streams(&mut self, row_length: usize) {
+    fn start_stream(&self, target: &WriteTarget, relays: Vec<wire::RelayTarget>) -> TargetStream {
+        let stream = self.new_stream(target, relays);
+        stream.start();
+        stream
+    }
+
+    fn start_streams(&self) {
+        for state in &self.targets {
+            if let TargetState::Started(_, stream) = state {
+                stream.start();
+            }
+        }
+    }
+
+    /// Creates the streams of the chunks that get their first cell from a row of this length.
+    fn add_streams(&mut self, row_length: usize) {
         for chunk in 0..self.targets.len() {
             if let TargetState::Unstarted(target) = &self.targets[chunk]
                 && self.coder.layout().cell_length(row_length, chunk) > 0
             {
-                let stream = self.start_stream(target, self.relays_of(chunk));
+                let stream = self.new_stream(target, self.relays_of(chunk));
                 self.targets[chunk] = TargetState::Started(target.clone(), stream);
             }
         }
