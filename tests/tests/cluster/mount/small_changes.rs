@@ -54,6 +54,67 @@ fn s67_s88_synced_append_waits_only_for_its_seal_and_its_commit() {
     run_counting(&mounts, APPENDS);
 }
 
+const UPDATES: &str = r#"
+import itertools, sqlite3
+
+def written_bytes():
+    total = 0
+    for address in nodes:
+        with contextlib.closing(http.client.HTTPConnection(address)) as connection:
+            connection.request("GET", "/metrics")
+            text = connection.getresponse().read().decode()
+        total += sum(map(float, re.findall(r"^cairn_node_written_bytes_total\S* (\S+)", text, re.M)))
+    return total
+
+database, numbers = sqlite3.connect("db", isolation_level=None), itertools.count()
+database.execute("""create table t as with recursive n(i) as (select 1 union all select i + 1 from n limit 2000)
+    select i, randomblob(800) b from n""")
+
+def update(count):
+    for number in itertools.islice(numbers, count):
+        database.execute("update t set b = randomblob(800) where rowid = ?", (number * 997 % 2000 + 1,))
+
+update(6)
+before = written_bytes()
+update(10)
+assert 0 < written_bytes() - before <= 10 * 250 * 1024, written_bytes() - before
+
+# Overload and refills of the pools only add requests, so one update without them is enough.
+for _ in range(100):
+    with counted(masters) as counts:
+        update(1)
+    awaited = {name: counts[name] for name in counts if re.search("Transaction|Commit|Delete|Touch|LookUp|Lock", name)}
+    if sum(awaited.values()) <= 14 and awaited["CommitBlob"] == 3 and "LookUp" not in awaited:
+        break
+else:
+    raise AssertionError(counts)
+
+theirs, rows = sqlite3.connect(f"{there}/db", isolation_level=None), "select * from t"
+assert theirs.execute(rows).fetchall() == database.execute(rows).fetchall()
+for number in range(3):
+    update(1)
+    theirs.execute("update t set i = -1 where rowid = ?", (500 * number + 1,))
+assert database.execute("select count(*) from t where i = -1").fetchall() == [(3,)]
+assert theirs.execute("pragma integrity_check").fetchall() == [("ok",)]
+database.close(), theirs.close()
+
+# After an unlock, a handle keeps its version, also of the rows that it has not read yet.
+data = os.urandom(1 << 20)
+with open("locked", "w+b", buffering=0) as mine:
+    fcntl.flock(mine, fcntl.LOCK_EX)
+    mine.write(data)
+    fcntl.flock(mine, fcntl.LOCK_UN)
+    put("locked", b"theirs")
+    os.posix_fadvise(mine.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+    assert os.pread(mine.fileno(), 6, 0) in (data[:6], b"theirs")
+"#;
+
+#[test]
+fn s53_s112_sqlite_update_stores_at_most_250_kib_and_does_not_look_up_its_own_commit() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    run_counting(&mounts, UPDATES);
+}
+
 /// Helpers for scripts that lock single bytes of the file `f` through `mine` and `theirs`.
 const BYTE_LOCKS: &str = r#"
 import struct

@@ -405,7 +405,7 @@ impl FileSystem {
         let committed = state.commit(0).await;
         if state.is_clean() {
             // SQLite reads a database's header without a lock, when the next holder may have replaced this version.
-            state.keep_last_commit().await;
+            state.keep_replaceable_commit().await;
         }
         self.files.unlock_after_commit(&session, state).await;
         committed

@@ -261,6 +261,8 @@ pub(crate) trait NewSegment: Send {
     fn first_writable_row(&self) -> u64;
     /// Replaces the rows of [`NewSegment::id`] in `extents` with those of the segments that store them.
     fn locate(&self, extents: Vec<Extent>) -> Vec<Extent>;
+    /// Announces that [`NewSegment::seal`] or [`NewSegment::confirm_rows`] follows the next rows immediately.
+    fn expect_seal(&mut self);
     async fn write_row(&mut self, row: u64, data: Bytes) -> Result<()>;
     /// Reads back `range` of a row that was written earlier.
     async fn read_range(&mut self, row: u64, range: Range<usize>) -> Result<Bytes>;

@@ -1,4 +1,4 @@
-//! Tests of the short rows of logs. The fake store verifies the layout and the digest of every commit.
+//! Tests of the short rows of logs and databases. The fake store verifies the layout and the digest of every commit.
 
 use cairn_client::{ClientError, log_layout};
 use cairn_codec::Layout;
@@ -36,6 +36,28 @@ impl Log {
             self.kernel.files.sync(self.handle).await.unwrap();
         }
         assert!(self.kernel.committed_data("log").unwrap() == self.bytes);
+    }
+
+    /// Commits a change of the header and of one other page, as a database does.
+    async fn update(&mut self, handle: u64, number: usize) {
+        for offset in [0, (1 + number * 97 % (self.bytes.len() / RECORD - 1)) * RECORD] {
+            let page = pattern(RECORD, u8::try_from(number % 251).unwrap());
+            self.kernel.write(handle, offset as u64, &page).await.unwrap();
+            self.bytes[offset..offset + RECORD].copy_from_slice(&page);
+        }
+        self.kernel.files.sync(handle).await.unwrap();
+    }
+
+    /// Returns a file of 2 MiB that updates have given short rows, and its handle for them.
+    async fn database() -> (Self, u64) {
+        let mut file = Self::open(2 << 20).await;
+        let handle = file.kernel.open("log", WRITE).await.unwrap();
+        for number in 0..8 {
+            assert!(number > 4 || !file.has_short_rows(), "the updates have not cost as much as a copy");
+            file.update(handle, number).await;
+        }
+        assert!(file.has_short_rows());
+        (file, handle)
     }
 
     fn has_short_rows(&self) -> bool {
@@ -85,10 +107,50 @@ async fn s112_large_appends_and_overwrites_keep_the_layout() {
     log.append(10, 50_000).await;
     let handle = log.kernel.open("log", WRITE).await.unwrap();
     for _ in 0..10 {
-        log.kernel.write(handle, 0, &log.bytes[..1]).await.unwrap();
+        log.kernel.write(handle, 0, &log.bytes[..50_000]).await.unwrap();
         log.append(1, RECORD).await;
     }
     assert!(!log.has_short_rows());
+}
+
+#[tokio::test]
+async fn s112_single_overwrite_keeps_the_layout() {
+    let mut journal = Log::open(100_000).await;
+    let handle = journal.kernel.open("log", WRITE).await.unwrap();
+    journal.update(handle, 0).await;
+    assert!(!journal.has_short_rows());
+}
+
+#[tokio::test]
+async fn s112_small_overwrites_store_only_their_short_rows_and_rarely_open_the_blob() {
+    let (mut file, handle) = Log::database().await;
+    let calls = |file: &Log| [Call::WriteRow, Call::Open].map(|call| file.kernel.store.calls(call));
+    let before = calls(&file);
+    // These write more than the bulk that ends short rows.
+    for number in 8..208 {
+        file.update(handle, number).await;
+    }
+    let [rows, opens] = [0, 1].map(|index| calls(&file)[index] - before[index]);
+    assert!(rows <= 400 && opens <= 10, "{rows} rows, {opens} opens");
+    assert!(file.has_short_rows() && file.kernel.committed_data("log").unwrap() == file.bytes);
+    file.kernel.write(handle, 0, &file.bytes).await.unwrap();
+    file.append(1, 1).await;
+    assert!(!file.has_short_rows());
+}
+
+#[tokio::test]
+async fn s112_overwrite_of_a_replaced_file_never_replaces_the_later_version() {
+    for updates in 0..10 {
+        let mut file = Log::open(2 << 20).await;
+        let handle = file.kernel.open("log", WRITE).await.unwrap();
+        for number in 0..updates {
+            file.update(handle, number).await;
+        }
+        file.kernel.store.put("log", b"theirs");
+        let written = file.kernel.write(handle, 1 << 20, b"mine").await;
+        assert!(written.is_err() || file.kernel.files.sync(handle).await.is_err(), "after {updates} updates");
+        assert_eq!(file.kernel.committed_data("log").unwrap(), b"theirs");
+    }
 }
 
 #[tokio::test]

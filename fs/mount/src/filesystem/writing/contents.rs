@@ -13,6 +13,7 @@ mod row_buffers;
 mod row_map;
 mod rows;
 mod sharing;
+mod source;
 
 use std::sync::Arc;
 
@@ -20,7 +21,7 @@ use bytes::{Bytes, BytesMut};
 use cairn_client::{Anchor, BlobCommit, BlobHold, ClientError, Precondition, SegmentChain};
 use cairn_codec::{Digest, Layout};
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{Extent, ExtentPage, Key, KeyEntry, PAGED_EXTENTS_LIMIT};
+use cairn_proto::records::{Extent, Key, KeyEntry, PAGED_EXTENTS_LIMIT};
 use tokio::time::Instant;
 
 use super::payload::Payload;
@@ -34,6 +35,7 @@ use open_segment::PartialRow;
 use row_buffers::RowBuffers;
 use row_map::RowMap;
 use sharing::SharedPrefix;
+use source::EarlierSource;
 
 pub(super) use open_segment::Checkpoint;
 
@@ -117,7 +119,7 @@ pub(crate) struct FrozenContents {
 /// Invariants between calls:
 /// - The first `filled_bytes` are in rows, and each row has a location. The rest of the file is implicit zeros.
 /// - Every row except the last is full. Only the stored version of a dirty row may have another length.
-/// - A buffered row is not a hole. If it is dirty and needs sealed bytes, `source` is open.
+/// - A buffered row is not a hole. If it is dirty and needs sealed bytes, `source` or `earlier_source` has them.
 /// - `digest` is the sum over the stored versions of the rows, minus the digest of the rows in `shared`.
 /// - In the open segment, only the row `partial` is not full. At the seal it must be the last row.
 pub(crate) struct Contents {
@@ -143,8 +145,9 @@ pub(crate) struct Contents {
     partial: Option<PartialRow>,
     /// The blob from which sealed rows are read: the last commit or save, or the source of a copy.
     source: Option<Arc<dyn Blob>>,
-    /// The previous `source` if it has extent pages, which the next `source` need not fetch again.
-    earlier_source: Option<Arc<dyn Blob>>,
+    earlier_source: Option<EarlierSource>,
+    /// Whether the last commit must become the `source` even if the key has changed.
+    keeps_last_commit: bool,
     /// The entry of the last commit.
     committed: Option<KeyEntry>,
     /// Keeps the rows of the last commit, which stay in use until a commit finds that it has been recoded.
@@ -180,6 +183,7 @@ impl Contents {
             partial: None,
             source: None,
             earlier_source: None,
+            keeps_last_commit: false,
             committed: None,
             hold: None,
             saved: None,
@@ -254,13 +258,13 @@ impl Contents {
         offset: u64,
         payload: &Payload,
     ) -> Result<(), FsError> {
-        let mut written = 0;
+        let (mut written, is_overwrite) = (0, self.is_committed(offset));
         while written < payload.len() {
             let (piece, at) = (payload.piece_at(written).await?, offset.saturating_add(written as u64));
             written += piece.len();
             self.write(target, at, piece).await?;
         }
-        self.adapt_to_write(target, written).await;
+        self.adapt_to_write(target, offset..offset.saturating_add(written as u64), is_overwrite).await;
         Ok(())
     }
 
@@ -304,7 +308,8 @@ impl Contents {
 
     /// Drops the buffered rows. The file must have no uncommitted changes.
     pub(crate) fn release_buffers(&mut self) {
-        (self.earlier_source, self.hold) = (None, None);
+        self.earlier_source = None;
+        self.hold.take_if(|_| !self.keeps_last_commit);
         self.buffers.keep_latest(0);
     }
 
@@ -321,7 +326,8 @@ impl Contents {
         // Each further segment may split an extent, and the merges themselves may begin one.
         let has_several = self.segment.as_ref().is_some_and(|segment| segment.first_writable_row() > 0);
         let splits = if has_several || self.store.is_low_on_space() { SegmentChain::SEGMENTS_LIMIT } else { 0 };
-        self.merge(target, plan_merges(self.rows.runs(), &self.layout, PAGED_EXTENTS_LIMIT - splits)).await?;
+        let (limit, is_overwritten) = (PAGED_EXTENTS_LIMIT - splits, self.pattern.is_overwritten());
+        self.merge(target, plan_merges(self.rows.runs(), &self.layout, is_overwritten, limit)).await?;
         if self.rows.uses_open_segment() {
             self.pad_partial_row(self.next_open_row).await?;
         } else {
@@ -342,11 +348,9 @@ impl Contents {
     /// Records that the rows which [`Contents::seal`] made durable were committed as `entry`.
     pub(crate) fn mark_committed(&mut self, entry: KeyEntry, commit: &BlobCommit) {
         self.mark_stored(commit);
+        self.retire_source(self.pattern.is_small_overwrite());
         self.pattern.record_commit();
         (self.committed, self.hold, self.saved) = (Some(entry), self.store.hold(commit), None);
-        if let Some(source) = self.source.take() {
-            self.earlier_source = ExtentPage::are_needed_for(&source.extents()).then_some(source);
-        }
     }
 
     /// Records that the rows which [`Contents::seal`] made durable were saved as the unfinished version `entry`.
@@ -361,27 +365,6 @@ impl Contents {
             self.take_segment();
         }
         self.buffers.keep_latest(KEPT_ROWS);
-    }
-
-    /// Opens the blob that contains the sealed rows, so that they stay readable if the key is replaced or deleted.
-    pub(super) async fn pin_source_blob(&mut self, target: &CommitTarget) -> Result<Option<Arc<dyn Blob>>, FsError> {
-        if let (None, Some(saved)) = (&self.source, self.saved.as_ref().map(|(entry, _)| *entry)) {
-            self.source = Some(self.store.open_former(saved).await?.ok_or_else(|| replaced_error(&target.key))?);
-        }
-        let (None, Some(committed)) = (&self.source, self.committed) else { return Ok(self.source.clone()) };
-        let blob = match self.earlier_source.take() {
-            Some(earlier) => self.store.open_after(&target.key, earlier.as_ref()).await?,
-            None => self.store.open(&target.key).await?,
-        };
-        let is_of_file = blob.as_ref().is_some_and(|blob| blob.entry().file == committed.file);
-        let blob = if is_of_file { blob } else { target.open(&self.store).await? };
-        let blob = match blob {
-            // The masters accept a commit that is based on the blob from which the current one was recoded.
-            Some(current) if current.entry().is_recoding_of(&committed) => self.store.open_former(committed).await?,
-            current => current.filter(|blob| blob.entry().blob == committed.blob),
-        };
-        self.source = Some(blob.ok_or_else(|| replaced_error(&target.key))?);
-        Ok(self.source.clone())
     }
 
     /// Returns the layout of the existing rows, if there are any. Later segments must use the same layout.
@@ -412,10 +395,6 @@ impl Contents {
     fn row_length(&self, row: u64) -> usize {
         self.layout.row_length(self.filled_bytes, row)
     }
-}
-
-fn replaced_error(key: &Key) -> FsError {
-    FsError::Replaced { key: key.to_string() }
 }
 
 fn concatenate(mut pieces: Vec<Bytes>) -> Bytes {

@@ -44,6 +44,10 @@ impl NewSegment for ClientSegment {
         self.writer.locate(extents)
     }
 
+    fn expect_seal(&mut self) {
+        self.writer.last().expect_seal();
+    }
+
     async fn write_row(&mut self, row: u64, data: Bytes) -> Result<(), ClientError> {
         let _transfer = Transfer::begin();
         self.writer.write_row(row, data).await

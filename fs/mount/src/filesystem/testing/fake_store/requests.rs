@@ -184,7 +184,10 @@ impl BlobStore for FakeStore {
         state.lost_responses.pop().map_or(Ok(entry), Err)
     }
 
-    fn hold(&self, _commit: &BlobCommit) -> Option<BlobHold> {
+    fn hold(&self, commit: &BlobCommit) -> Option<BlobHold> {
+        let mut state = self.0.lock();
+        let stored = state.keys.values().find(|(entry, _)| entry.blob == commit.blob).map(|(_, it)| Arc::clone(it));
+        state.saved_blobs.extend(stored.map(|stored| (commit.blob, stored)));
         None
     }
 

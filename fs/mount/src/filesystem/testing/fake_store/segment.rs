@@ -37,6 +37,8 @@ impl NewSegment for FakeSegment {
         self.new_file
     }
 
+    fn expect_seal(&mut self) {}
+
     async fn write_row(&mut self, row: u64, data: Bytes) -> Result<(), ClientError> {
         self.store.call(Call::WriteRow).await?;
         tokio::task::yield_now().await;

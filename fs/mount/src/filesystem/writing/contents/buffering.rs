@@ -72,7 +72,7 @@ impl Contents {
         let (layout, row_size, end) = (self.layout, self.row_size(), within + piece.len());
         if let (Base::Unread { length }, Some(RowLocation::Sealed { .. })) = (self.base(row), self.rows.place(row)) {
             // The old bytes must stay readable until the row is sent.
-            self.pin_source_blob(target).await?;
+            self.source_of(target, row).await?;
             // Appends outlive the version that they extend, so they must not need its bytes later.
             if end > length {
                 Box::pin(self.load(target, row, self.row_length(row))).await?;
@@ -166,10 +166,13 @@ impl Contents {
         self.send(target, row, bytes).await
     }
 
-    /// Writes the dirty rows to the open segment, and keeps their buffers. Leaves a conflict to the commit, which can
-    /// then keep the contents.
+    /// Writes the dirty rows to the open segment, and keeps their buffers. The caller must then seal or confirm them.
+    /// Leaves a conflict to the commit, which can then keep the contents.
     pub(super) async fn send_dirty_rows(&mut self, target: &CommitTarget) -> Result<(), FsError> {
         self.begin_for_dirty_rows(target, true).await?;
+        if let Some(segment) = &mut self.segment {
+            segment.expect_seal();
+        }
         for (row, base) in self.buffers.dirty_rows() {
             let (bytes, replaced) = self.assemble(target, row).await?;
             let (length, digest) = (bytes.len(), row_digest(row, &bytes));

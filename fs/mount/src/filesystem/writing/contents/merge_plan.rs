@@ -15,17 +15,35 @@ const TAIL_EXTENTS: Range<usize> = 32..65;
 /// The sizes of the extents into which a log merges its rows, one after the other. Each step copies every row once, and
 /// each extent adds to the size of every commit. The rows of the first step are still buffered.
 const LOG_EXTENT_BYTES: [u64; 3] = [256 << 10, 4 << 20, 32 << 20];
+/// A file with short rows that is overwritten may have this many extents, or one for each
+/// [`OVERWRITTEN_EXTENT_BYTES`]. More would slow its commits and its opens, and fewer would need larger copies.
+const OVERWRITTEN_EXTENTS: usize = 512;
+const OVERWRITTEN_EXTENT_BYTES: u64 = 64 << 10;
 /// The number of neighbouring extents that become one if a file exceeds its limit.
 const GROUP_EXTENTS: usize = 16;
 
 /// Returns the ranges of rows that a commit must copy, each into one extent, in order. The file then has at most
 /// `limit` extents.
-pub(super) fn plan_merges(runs: &[Run], layout: &Layout, limit: usize) -> Vec<Range<u64>> {
+pub(super) fn plan_merges(runs: &[Run], layout: &Layout, is_overwritten: bool, limit: usize) -> Vec<Range<u64>> {
     let row_size_bytes = layout.row_size_bytes() as u64;
-    let tail = if is_log_layout(layout) { log_tail(runs, row_size_bytes) } else { small_tail(runs, row_size_bytes) };
+    let (tail, limit) = match (is_log_layout(layout), is_overwritten) {
+        // The next overwrites would split a merged tail, so it would be copied again and again.
+        (true, true) => (None, limit.min(overwritten_limit(runs, row_size_bytes))),
+        (true, false) => (log_tail(runs, row_size_bytes), limit),
+        (false, _) => (small_tail(runs, row_size_bytes), limit),
+    };
     let tail = tail.filter(|tail| runs.len() - tail.len() < limit);
     let merged = tail.map_or_else(|| smallest_groups(runs, limit), |tail| vec![tail]);
     merged.into_iter().map(|group| runs[group.start].first..runs[group.end - 1].end()).collect()
+}
+
+/// Returns the limit on the extents of an overwritten file with short rows. It must not fill holes.
+fn overwritten_limit(runs: &[Run], row_size_bytes: u64) -> usize {
+    if runs.iter().any(|run| run.place == RowLocation::Hole) {
+        return usize::MAX;
+    }
+    let size_bytes = runs.last().map_or(0, Run::end) * row_size_bytes;
+    usize::try_from(size_bytes / OVERWRITTEN_EXTENT_BYTES).unwrap_or(usize::MAX).max(OVERWRITTEN_EXTENTS)
 }
 
 /// Returns the small sealed runs that repeated appends have left before the commit's own rows, if there are enough.
@@ -83,12 +101,12 @@ mod tests {
 
     /// Commits the rows that are open, and returns the number of rows that the commit copies.
     fn commit(map: &mut RowMap, limit: usize) -> u64 {
-        commit_in(&Layout::DEFAULT, map, limit)
+        commit_in(&Layout::DEFAULT, false, map, limit)
     }
 
-    fn commit_in(layout: &Layout, map: &mut RowMap, limit: usize) -> u64 {
+    fn commit_in(layout: &Layout, is_overwritten: bool, map: &mut RowMap, limit: usize) -> u64 {
         let mut copied = 0;
-        for rows in plan_merges(map.runs(), layout, limit) {
+        for rows in plan_merges(map.runs(), layout, is_overwritten, limit) {
             map.replace(rows.clone(), RowLocation::Open { row: (1 << 40) + 2 * copied });
             copied += rows.end - rows.start;
         }
@@ -134,12 +152,27 @@ mod tests {
             let (mut map, row_size, mut copied) = (RowMap::default(), layout.row_size_bytes() as u64, 0);
             for size in (0..100_000_u64).map(|number| number * append_bytes) {
                 map.replace(size / row_size..layout.row_count(size + append_bytes), RowLocation::Open { row: 0 });
-                let rows = commit_in(&layout, &mut map, PAGED_EXTENTS_LIMIT);
+                let rows = commit_in(&layout, false, &mut map, PAGED_EXTENTS_LIMIT);
                 assert!(rows * row_size <= 2 * LOG_EXTENT_BYTES[2] && map.runs().len() <= 64, "{text} at {size}");
                 copied += rows;
             }
             assert!(copied <= 3 * map.rows(), "{text}: {copied} of {} rows", map.rows());
         }
+    }
+
+    #[test]
+    fn s112_database_with_short_rows_has_few_extents_and_copies_less_than_a_long_row_per_commit() {
+        let (layout, commits) = (log_layout(&Layout::DEFAULT).unwrap(), 1500);
+        let (mut map, mut copied) = (file_of(2000), 0);
+        for commit in 0..commits {
+            // An insert changes the header, a page of an index, and the last page.
+            for (open_row, row) in [0, 1 + commit * 7919 % 1998, 1999 + commit / 4].into_iter().enumerate() {
+                map.set(row, RowLocation::Open { row: open_row as u64 });
+            }
+            copied += commit_in(&layout, true, &mut map, PAGED_EXTENTS_LIMIT);
+            assert!(map.runs().len() as u64 <= (map.rows() / 4).max(512));
+        }
+        assert!(copied < 8 * commits, "{copied} rows");
     }
 
     #[test]

@@ -67,7 +67,7 @@ impl Contents {
                 self.segment.as_mut().ok_or(FsError::Unfinished)?.read_range(open_row, range).await?
             }
             Some(RowLocation::Sealed { .. }) => {
-                let source = self.pin_source_blob(target).await?.ok_or(FsError::Unfinished)?;
+                let source = self.source_of(target, row).await?;
                 source.read(row * self.row_size() as u64 + range.start as u64, length).await?
             }
         };

@@ -78,6 +78,8 @@ impl SessionState {
         // A commit that can be postponed keeps the layout, because it must be able to return to its buffered rows.
         if self.has_only_appended() {
             self.contents.adapt_to_append(&self.target).await;
+        } else {
+            self.contents.adapt_to_overwrite(&self.target).await;
         }
         let attempt = self.try_commit(killed_by).await;
         let committed = self.resolve_conflicts(attempt, killed_by).await;
@@ -312,6 +314,13 @@ impl SessionState {
         {
             // Later reads of sealed rows will fail with their own error.
             tracing::debug!(key = %self.target.key, %error, "cannot keep the last commit of a file open");
+        }
+    }
+
+    /// Keeps the last commit readable when another client replaces it. Usually sends no request.
+    pub(crate) async fn keep_replaceable_commit(&mut self) {
+        if !self.contents.pin_source_later() {
+            self.keep_last_commit().await;
         }
     }
 
