@@ -9,13 +9,13 @@ use super::{LossTable, ReadReport, Session, SessionTable};
 use crate::clock::Clock;
 use crate::state::State;
 use crate::state::encode;
-use crate::state::failure::Failure;
+use crate::state::failure::{Failure, StateError};
 use crate::state::history::Snapshot;
 use crate::state::keys;
 use crate::state::ledger::Ledger;
 use crate::state::records::{NumberRange, RevocationRecord, SessionRecord, SilenceRecord};
 use crate::state::settings_record::whole_ms;
-use crate::store::{Command, CommitError, Expected, StoreSession};
+use crate::store::{Command, StoreSession};
 
 /// Maximum number of open sessions.
 const SESSIONS_LIMIT: usize = 100_000;
@@ -221,29 +221,39 @@ impl Sessions {
         Ok(())
     }
 
-    /// Deletes the session's record and stored responses, and queues its revocation on the nodes, in one command. No
-    /// later command of the session can apply, because each requires the record.
+    /// Deletes the session's record and stored responses, and queues its revocation if it needs one, in one command.
+    /// No later command of the session can apply, because each requires the record.
     async fn end(&self, id: SessionId, timed_out: bool) -> Result<(), Failure> {
         let record = RevocationRecord { ended_at_ms: self.clock.unix_ms(), timed_out };
-        let mut command = Command::new();
-        command.require(keys::session(id), Expected::Present);
-        command.delete(keys::session(id));
-        command.delete(keys::reservations(id));
-        for slot in keys::slots(id) {
-            command.delete(slot);
-        }
-        command.put(keys::revocation(id), encode(&record));
-        match self.ledger.commit(command).await {
-            Ok(_) | Err(CommitError::ConditionFailed { .. }) => {
-                self.table.remove(id);
-                Ok(())
+        let may_be_admitted = self.table.may_be_admitted(id);
+        let plan = |session: &mut StoreSession| {
+            let exists = State(session).exists(&keys::session(id))?;
+            if exists {
+                for at in [keys::session(id), keys::reservations(id)].into_iter().chain(keys::slots(id)) {
+                    session.delete(at);
+                }
             }
-            Err(error) => {
-                self.table.cancel_ending(id);
-                Err(error.into())
+            // An earlier attempt may have applied late, after the session had begun to write.
+            if may_be_admitted || (exists && has_other_records(session, id)?) {
+                session.put(keys::revocation(id), encode(&record));
             }
-        }
+            Ok(())
+        };
+        self.ledger.transact(plan).await.inspect_err(|_| self.table.cancel_ending(id))?;
+        self.table.remove(id);
+        Ok(())
     }
+}
+
+/// Returns whether a session has records that its revocation deletes. If not, makes the command conditional on that.
+fn has_other_records(session: &mut StoreSession, id: SessionId) -> Result<bool, StateError> {
+    for prefix in [keys::locked_files(id), keys::aborted_prefix(id), keys::used_numbers_of(id)] {
+        if !State(session.view()).page(&prefix, &prefix, 1)?.is_empty() {
+            return Ok(true);
+        }
+        session.require_prefix(prefix, std::iter::empty());
+    }
+    State(session).exists(&keys::locked_ranges(id))
 }
 
 /// Logs the open writes of an ended session, whose client may never return to report them.

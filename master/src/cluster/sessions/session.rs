@@ -33,6 +33,8 @@ pub(crate) struct Session {
     last_heartbeat: Instant,
     /// Whether a command that ends the session is in flight. Heartbeats are then refused.
     ending: bool,
+    /// Whether a node may have admitted the session, in this election or an earlier one.
+    may_be_admitted: bool,
     report: ReadReport,
     /// Whether the session predates this election and has not sent a heartbeat since.
     is_unreported: bool,
@@ -56,6 +58,7 @@ impl Session {
             open_file_timeout: Duration::ZERO,
             last_heartbeat: now,
             ending: false,
+            may_be_admitted: false,
             report,
             is_unreported: false,
             limits_index: Some(id.0),
@@ -67,7 +70,7 @@ impl Session {
 
     /// Creates a session that was loaded from its record at an election.
     pub(crate) fn loaded(id: SessionId, timeout: Duration, now: Instant) -> Self {
-        Self { is_unreported: true, open_writes: None, ..Self::new(id, timeout, now) }
+        Self { is_unreported: true, may_be_admitted: true, open_writes: None, ..Self::new(id, timeout, now) }
     }
 
     /// Continues the `silence` in a loaded session's record, if it is valid for the master of `epoch`.
@@ -186,6 +189,14 @@ impl Session {
     /// Sets whether a command that ends the session is in flight.
     pub(crate) fn set_ending(&mut self, ending: bool) {
         self.ending = ending;
+    }
+
+    pub(super) fn may_be_admitted(&self) -> bool {
+        self.may_be_admitted
+    }
+
+    pub(super) fn note_writer(&mut self) {
+        self.may_be_admitted = true;
     }
 
     /// Returns whether the client has seen the deletion at log `index` and reads none of `segments`.

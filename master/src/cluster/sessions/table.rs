@@ -38,6 +38,17 @@ impl SessionTable {
         }
     }
 
+    /// Like [`Self::check`], and makes the end of the session revoke it on the nodes. Must precede its admission there.
+    pub(crate) fn note_writer(&self, id: SessionId) -> Result<(), Refusal> {
+        let mut table = self.0.lock();
+        table.get_mut(&id).filter(|session| !session.is_ending()).map(Session::note_writer).ok_or_else(|| expired(id))
+    }
+
+    /// Returns whether a node may have admitted the session, or may still do so.
+    pub(super) fn may_be_admitted(&self, id: SessionId) -> bool {
+        self.0.lock().get(&id).is_some_and(|session| session.may_be_admitted() || !session.is_ending())
+    }
+
     /// Records a heartbeat. Fails with `SessionExpired` if the session has ended or is ending.
     pub(crate) fn record_heartbeat(&self, id: SessionId, now: Instant, report: ReadReport) -> Result<(), Refusal> {
         let received = self.0.lock().get_mut(&id).is_some_and(|session| session.record_heartbeat(now, report));

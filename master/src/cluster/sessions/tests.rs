@@ -9,7 +9,7 @@ use cairn_proto::{Refusal, wire};
 use crate::fakes::{TestCluster, refusal, settings};
 use crate::server::leader_state::Settings;
 use crate::state::keys;
-use crate::store::CommitError;
+use crate::store::{Command, CommitError};
 
 #[tokio::test(start_paused = true)]
 async fn session_expires_without_heartbeats() {
@@ -24,7 +24,24 @@ async fn session_expires_without_heartbeats() {
     world.leader.expire_sessions().await.unwrap();
     let refused = refusal(world.heartbeat(session));
     assert_eq!(refused, Refusal::SessionExpired { session: session.to_string() });
-    assert_eq!((world.count(keys::SESSIONS), world.count(keys::REVOCATIONS)), (0, 1));
+    assert_eq!((world.count(keys::SESSIONS), world.count(keys::REVOCATIONS)), (0, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn session_is_revoked_unless_it_is_known_to_have_left_nothing() {
+    let world = TestCluster::new(6).await;
+    let inherited = world.session().await;
+    let world = world.elect_again().await;
+    world.poll_nodes().await;
+    let [reader, writer, locker] = [world.session().await, world.session().await, world.session().await];
+    world.open(writer, 1, "a", false).await.unwrap();
+    let mut lock = Command::new();
+    lock.put(keys::locked_file(locker, 7), "");
+    world.tamper(lock).await;
+    for (session, revocations) in [(reader, 0), (inherited, 1), (writer, 2), (locker, 3)] {
+        world.leader.close_session(session).await.unwrap();
+        assert_eq!(world.count(keys::REVOCATIONS), revocations);
+    }
 }
 
 #[tokio::test(start_paused = true)]

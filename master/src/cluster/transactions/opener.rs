@@ -76,7 +76,7 @@ impl TransactionOpener {
     /// Opens a transaction. A retry gets the same response while the transaction is open.
     pub(crate) async fn open(&self, request: OpenRequest) -> Result<wire::OpenTransactionResponse, Failure> {
         let id = request.transaction;
-        self.sessions.table().check(id.session)?;
+        self.sessions.table().note_writer(id.session)?;
         let _opening = self.opening.lock(id).await;
         let exclusive = request.precondition == Precondition::Absent;
         let claim = match self.table.begin(id, &request.key, exclusive)? {

@@ -279,6 +279,7 @@ mod tests {
         let ended = SESSIONS_PER_ROUND + 1;
         for _ in 0..ended {
             let session = world.session().await;
+            world.leader.sessions.table().note_writer(session).unwrap();
             world.leader.close_session(session).await.unwrap();
         }
         let mut revocation = Revocation::new(world.leader.context.clone());

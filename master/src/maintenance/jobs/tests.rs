@@ -255,7 +255,7 @@ async fn revocation_on_offline_node_resumes_after_election() {
 async fn failed_node_is_skipped_for_rest_of_revocation_round() {
     let world = TestCluster::new(6).await;
     for _ in 0..5 {
-        world.session().await;
+        world.leader.sessions.table().note_writer(world.session().await).unwrap();
     }
     tokio::time::advance(Duration::from_secs(11)).await;
     world.poll_nodes().await;
