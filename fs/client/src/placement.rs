@@ -28,7 +28,14 @@ impl Client {
 
     /// Lists the rules for the keys that this client may list, with the data that has yet to move.
     pub async fn placement_rules(&self) -> Result<wire::ListPlacementRulesResponse, ClientError> {
-        let request = wire::ListPlacementRulesRequest { min_applied_index: self.observed_index() };
+        self.list_placement_rules(false).await
+    }
+
+    async fn list_placement_rules(
+        &self,
+        omits_misplaced: bool,
+    ) -> Result<wire::ListPlacementRulesResponse, ClientError> {
+        let request = wire::ListPlacementRulesRequest { min_applied_index: self.observed_index(), omits_misplaced };
         match self.connection.overview("read the placement rules", PlacementClient::LIST_PLACEMENT_RULES, request).await
         {
             // A cluster has no rules while it has a master of 0.7.0.
@@ -43,7 +50,7 @@ impl Client {
     /// longer one overrides for all these keys.
     #[doc(hidden)]
     pub async fn placement_rules_for(&self, prefix: &str) -> Result<Vec<wire::PlacementRule>, ClientError> {
-        let listed = self.placement_rules().await?.rules.into_iter().filter_map(|status| status.rule);
+        let listed = self.list_placement_rules(true).await?.rules.into_iter().filter_map(|status| status.rule);
         let (mut around, inside): (Vec<_>, Vec<_>) = listed.partition(|rule| prefix.starts_with(&rule.prefix));
         Ok(around.pop().into_iter().chain(inside.into_iter().filter(|rule| rule.prefix.starts_with(prefix))).collect())
     }
@@ -56,7 +63,7 @@ impl Client {
         if !may_share || !self.connection.sessions.limits.is_confined(to.as_str()) {
             return Ok(may_share);
         }
-        let listed = Box::pin(self.placement_rules()).await?;
+        let listed = Box::pin(self.list_placement_rules(true)).await?;
         let mut rules = listed.rules.into_iter().filter_map(|status| status.rule);
         let Some(rule) = rules.find(|rule| rule.only && to.as_str().starts_with(&rule.prefix)) else { return Ok(true) };
         let is_inside = |segment: &Segment| {

@@ -35,16 +35,16 @@ impl Placement for LeaderService {
         let list = |leader: Arc<LeaderState>| async move {
             let (mut rules, rights) = (leader.placement.list(request.min_applied_index).await?, leader.rights(peer)?);
             rules.retain(|rule| rights.as_ref().is_none_or(|rights| reaches(rights, &rule.prefix, |grant| grant.list)));
-            let misplaced = leader.misplaced().await?;
+            let misplaced = if request.omits_misplaced { None } else { Some(leader.misplaced().await?) };
             // A problem may name any key.
             let shown = |figures: wire::Misplaced| {
-                Some(if rights.is_none() { figures } else { wire::Misplaced { problem: String::new(), ..figures } })
+                if rights.is_none() { figures } else { wire::Misplaced { problem: String::new(), ..figures } }
             };
             let rules = rules.iter().map(|rule| wire::PlacementRuleStatus {
                 rule: Some(rule.into()),
-                misplaced: shown(misplaced.of_rule(&rule.prefix)),
+                misplaced: misplaced.as_ref().map(|all| shown(all.of_rule(&rule.prefix))),
             });
-            let misplaced_without_rule = shown(misplaced.without_rule());
+            let misplaced_without_rule = misplaced.as_ref().map(|all| shown(all.without_rule()));
             Ok(wire::ListPlacementRulesResponse { rules: rules.collect(), misplaced_without_rule })
         };
         self.gate.read(list).await
