@@ -12,6 +12,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         [
             "access",
             "admin",
+            "batches",
             "buckets",
             "client_admin",
             "directories",

@@ -46,6 +46,10 @@ pub const VALUE_LIMIT_BYTES: usize = 1 << 20;
 /// Maximum size of a gRPC message that carries cells. It fits the largest cell frame or batch plus its envelope.
 pub const BULK_MESSAGE_LIMIT_BYTES: usize = 16 << 20;
 
+/// Maximum number of calls in a request to the `Batches` service.
+#[doc(hidden)]
+pub const BATCH_CALLS_LIMIT: usize = 128;
+
 /// Maximum number of chunks in a request to the `ChunkBatches` service.
 pub const BATCH_CHUNKS_LIMIT: usize = 256;
 

@@ -1,6 +1,7 @@
 //! Operations on keys, blobs and segments. A pure function plans each mutation on one view, and one command applies it.
 
 mod anchor;
+mod batch;
 mod border;
 mod change_names;
 mod commit;

@@ -14,3 +14,4 @@ mod tests;
 mod touch;
 
 pub(crate) use manager::Directories;
+pub(crate) use remove::plan_batched_removal;

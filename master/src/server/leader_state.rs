@@ -426,7 +426,7 @@ impl LeaderState {
 
     /// Chooses a replacement for a node that an open transaction lost.
     pub(crate) async fn replace_target(&self, request: ReplaceRequest) -> Result<wire::ReplaceTargetResponse, Failure> {
-        self.sessions.table().check(request.session())?;
+        self.sessions.table().note_writer(request.session())?;
         self.tracker.apply_report(&request.open)?;
         let target = self.opener.replace(&request).await?;
         Ok(wire::ReplaceTargetResponse { target: Some(target) })

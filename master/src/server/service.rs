@@ -4,6 +4,7 @@
 mod access;
 mod admin;
 mod backups;
+mod batches;
 mod buckets;
 mod client_admin;
 mod connectivity;
@@ -68,6 +69,7 @@ pub(crate) fn services(leadership: &Arc<Leadership>, group: Arc<dyn Group>, memo
         .with(wire::servers_server::ServersServer::new(service()))
         .with(wire::directories_server::DirectoriesServer::new(service()))
         .with(wire::history_server::HistoryServer::new(service()))
+        .with(wire::batches_server::BatchesServer::new(service()))
         .with(wire::buckets_server::BucketsServer::new(service()))
         .with(wire::object_versions_server::ObjectVersionsServer::new(service()))
         .with(wire::recoding_server::RecodingServer::new(service()))

@@ -31,6 +31,7 @@ pub struct StoreSession {
 }
 
 /// A buffered write to one key.
+#[derive(Clone)]
 enum Write {
     Put(Bytes),
     Delete,
@@ -165,6 +166,12 @@ impl StoreSession {
         self.writes.clear();
         self.writes_at_index.clear();
         self.additions = Command::new();
+    }
+
+    /// Runs `step`, and discards its writes if it fails. Its conditions stay.
+    pub(crate) fn attempt<T, E>(&mut self, step: impl FnOnce(&mut Self) -> Result<T, E>) -> Result<T, E> {
+        let before = (self.writes.clone(), self.writes_at_index.clone(), self.additions.clone());
+        step(self).inspect_err(|_| (self.writes, self.writes_at_index, self.additions) = before)
     }
 
     /// Returns true if the session has buffered writes.

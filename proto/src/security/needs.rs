@@ -29,6 +29,7 @@ use crate::wire::{
     AdvanceLifecyclePassRequest, GetBucketSettingsRequest, GetKeyAgesRequest, ImportS3KeyRequest,
     ListLifecyclePassesRequest, ListPublicRequest, SetBucketSettingRequest, SetPublicRequest,
 };
+use crate::wire::{ChangeKeysRequest, ReadKeysRequest, batched_change, batched_read};
 use crate::wire::{
     ChangeUserAttributesRequest, FindNameRequest, ListDirectoryRequest, RemoveDirectoryRequest, RenameDirectoryRequest,
     TouchDirectoriesRequest,
@@ -104,6 +105,18 @@ impl<'a> Needs<'a> {
     /// Returns the requirements for listing the keys that begin with `start`, at log index `at_index` or now if it is 0.
     fn to_list(start: &'a str, at_index: u64) -> Self {
         if at_index == 0 { Self::keys([(Right::List, start)]) } else { Self::to_read_history(start) }
+    }
+
+    /// Returns the requirements of a client's batch of `calls`, without their sessions.
+    fn of_all(calls: impl Iterator<Item = Self>) -> Self {
+        calls.fold(Self::of(Role::Client), |mut all, call| {
+            if call.role != Role::Client {
+                all.role = call.role;
+            }
+            all.keys.extend(call.keys);
+            all.blobs.extend(call.blobs);
+            all
+        })
     }
 
     fn in_session(self, session: u64) -> Self {
@@ -265,6 +278,11 @@ needs! {
         Needs::keys([(Right::Read, from), (Right::Delete, from), (Right::Write, to)]).in_request_session(it.request.as_ref())
     };
     ChangeNamesRequest: |it| Needs::keys(rights_for_changes(&it.changes)).in_request_session(it.request.as_ref());
+    ReadKeysRequest: |it| Needs::of_all(it.reads.iter().filter_map(|read| read.call.as_ref()).map(needs_of_read));
+    ChangeKeysRequest: |it| {
+        let calls = it.changes.iter().filter_map(|change| change.call.as_ref());
+        Needs::of_all(calls.map(needs_of_change)).in_request_session(it.request.as_ref())
+    };
     // The service omits the file of the same name if the sender may not look it up.
     FindNameRequest: |it| Needs::to_list(&it.marker, it.at_index);
     // The service omits a new key that the sender may not list.
@@ -408,6 +426,29 @@ fn right_for_lock<'a>(target: Option<&'a LockTarget>, lock: Option<&RangeLock>) 
     (Right::to_lock(target, lock), target.map_or("", |target| &target.key))
 }
 
+fn needs_of_read(call: &batched_read::Call) -> Needs<'_> {
+    match call {
+        batched_read::Call::LookUp(call) => call.needs(),
+        batched_read::Call::List(call) => call.needs(),
+        batched_read::Call::FindName(call) => call.needs(),
+        batched_read::Call::ListDirectory(call) => call.needs(),
+        batched_read::Call::ListVersions(call) => call.needs(),
+    }
+}
+
+fn needs_of_change(call: &batched_change::Call) -> Needs<'_> {
+    match call {
+        batched_change::Call::Delete(call) => call.needs(),
+        batched_change::Call::RemoveDirectory(call) => call.needs(),
+        batched_change::Call::RestoreVersion(call) => call.needs(),
+        batched_change::Call::CommitBlob(call) => call.needs(),
+        batched_change::Call::SetAttributes(call) => call.needs(),
+        batched_change::Call::Rename(call) => call.needs(),
+        batched_change::Call::ChangeNames(call) => call.needs(),
+        batched_change::Call::Purge(call) => call.needs(),
+    }
+}
+
 fn rights_for_changes(changes: &[NameChange]) -> Vec<(Right, &str)> {
     let require_role = changes.iter().filter_map(|one| one.change.as_ref()).flat_map(|change| match change {
         name_change::Change::Delete(delete) => delete.needs().keys,
@@ -459,6 +500,27 @@ mod tests {
         let both = ChangeNamesRequest { request, changes: vec![delete("a"), delete("b")] };
         assert_eq!(both.needs().session, Some(SessionId(7)));
         assert_eq!(both.needs().keys, [(Right::Delete, "a"), (Right::Delete, "b")]);
+    }
+
+    #[test]
+    fn joined_calls_need_all_their_rights_and_only_the_session_of_the_batch() {
+        use crate::wire::batched_change::Call;
+        let id = |client| Some(RequestId { client, ..RequestId::default() });
+        let source = crate::ids::BlobId::generate();
+        let calls = [
+            Call::Purge(crate::wire::PurgeRequest::default()),
+            Call::Delete(DeleteRequest { request: id(8), key: "a".into(), precondition: None }),
+            Call::CommitBlob(CommitBlobRequest {
+                key: "b".into(),
+                parts: vec![source.to_wire()],
+                ..Default::default()
+            }),
+        ];
+        let changes = calls.map(|call| crate::wire::BatchedChange { call: Some(call) }).into();
+        let batch = crate::wire::ChangeKeysRequest { request: id(7), changes };
+        let needs = batch.needs();
+        assert_eq!((needs.role, needs.session, needs.blobs), (Role::Administrator, Some(SessionId(7)), vec![source]));
+        assert_eq!(needs.keys, [(Right::Delete, "a"), (Right::Write, "b")]);
     }
 
     #[test]

@@ -14,7 +14,7 @@ use super::lifecycle::plan_advance_pass;
 use super::list::list_uncommitted;
 use super::namesake::check_no_namesake;
 use super::publication::{plan_commit_acl, plan_set_public};
-use super::purge::purge_versions;
+use super::purge::{plan_purged_key, purge_versions};
 use super::refused::plan_refused_version;
 use super::rename::{lacks_attributes, wait_for_attributes};
 use super::restore::{RestoreRequest, check_parents, plan_restore};
@@ -45,7 +45,7 @@ pub(crate) struct Blobs {
     pub(super) context: Context,
     transactions: Arc<TransactionTable>,
     /// The identity that the audit trail attributes deletions to.
-    requester: Requester,
+    pub(super) requester: Requester,
     /// The sender's rights, for keys that its request does not name. `None` means unrestricted access.
     pub(super) rights: Option<wire::Rights>,
 }
@@ -175,12 +175,12 @@ impl Blobs {
     }
 
     /// Makes the creator of a name wait for a transaction that locks the key, as mounts without reservations open them.
-    fn check_not_locked(&self, client: SessionId, key: &Key) -> Result<(), Refusal> {
+    pub(super) fn check_not_locked(&self, client: SessionId, key: &Key) -> Result<(), Refusal> {
         let holder = self.transactions.holder(key).filter(|holder| holder.session != client);
         holder.map_or(Ok(()), |_| Err(Refusal::key_reserved(key.as_str())))
     }
 
-    async fn commit_context(
+    pub(super) async fn commit_context(
         &self,
         id: RequestId,
         origin: CommitPermissions,
@@ -329,15 +329,24 @@ impl Blobs {
         let id = RequestId::try_from(request.request)?;
         let request = RestoreRequest::try_from(request)?;
         let context = self.commit_context(id, origin, Vec::new()).await?;
-        let plan = |session: &mut StoreSession, key_changes: &mut KeyChanges| {
-            self.context.ledger.check_free_space()?;
-            // The checks read a view, so that repairs and the times of directories do not conflict with the command.
-            let view = self.context.ledger.view()?;
-            check_parents(&State(session.view()), &request, rights)?;
-            let is_lost = |blob: &_| self.context.nodes.has_lost_data(&State(view.as_ref()), blob);
-            plan_restore(session, &request, &context, is_lost, key_changes)
-        };
-        self.change_keys(id, plan).await
+        self.change_keys(id, |session, key_changes| self.plan_restore(session, &request, &context, rights, key_changes))
+            .await
+    }
+
+    pub(super) fn plan_restore(
+        &self,
+        session: &mut StoreSession,
+        request: &RestoreRequest,
+        context: &CommitContext,
+        rights: Option<&wire::Rights>,
+        key_changes: &mut KeyChanges,
+    ) -> Result<wire::CommitBlobResponse, Failure> {
+        self.context.ledger.check_free_space()?;
+        // The checks read a view, so that repairs and the times of directories do not conflict with the command.
+        let view = self.context.ledger.view()?;
+        check_parents(&State(session.view()), request, rights)?;
+        let is_lost = |blob: &_| self.context.nodes.has_lost_data(&State(view.as_ref()), blob);
+        plan_restore(session, request, context, is_lost, key_changes)
     }
 
     /// Drops an unfinished version, or records that its writer has abandoned it.
@@ -358,17 +367,16 @@ impl Blobs {
     pub(crate) async fn purge(&self, request: wire::PurgeRequest) -> Result<wire::PurgeResponse, Failure> {
         let id = RequestId::try_from(request.request)?;
         let key = Key::try_from(request.key).map_err(Refusal::from)?;
-        let plan = |session: &mut StoreSession, key_changes: &mut KeyChanges| {
-            let deleted = State(session).exists(&keys::key(&key))?;
-            if deleted {
-                plan_delete(session, &key, Precondition::None, key_changes)?;
-            }
-            Ok(wire::PurgeResponse { deleted, ..wire::PurgeResponse::default() })
-        };
-        let file = State(self.context.ledger.view()?.as_ref()).entry(&key)?.map(|found| found.record.file);
-        let wire::PurgeResponse { deleted, applied_index, .. } = self.change_keys(id, plan).await?;
-        let purged = purge_versions(&self.context, &self.requester, &key, file).await?;
-        Ok(wire::PurgeResponse { deleted, applied_index: applied_index.max(purged.applied_index), ..purged })
+        let file = self.file_of(&key)?;
+        let mut purged =
+            self.change_keys(id, |session, key_changes| plan_purged_key(session, &key, key_changes)).await?;
+        purge_versions(&self.context, &self.requester, vec![(key, file)], vec![&mut purged]).await?;
+        Ok(purged)
+    }
+
+    /// Returns the number of the file that has `key` now.
+    pub(super) fn file_of(&self, key: &Key) -> Result<Option<u64>, Failure> {
+        Ok(State(self.context.ledger.view()?.as_ref()).entry(key)?.map(|found| found.record.file))
     }
 
     /// Looks up a key or a blob, with the segments, nodes and tokens needed to read it.

@@ -1,4 +1,4 @@
-//! Drops the history and the object versions of one key.
+//! Drops the history and the object versions of keys.
 //!
 //! A file that was renamed has versions under its earlier keys. They are dropped too, because the data would otherwise
 //! stay readable. A private directory whose contents remain leaves a gap, so that they do not return open to all users.
@@ -8,13 +8,14 @@ mod objects;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{BlobState, DELIMITER, Key, KeyEntry};
+use cairn_proto::records::{BlobState, DELIMITER, Key, KeyEntry, Precondition};
 use cairn_proto::security::Requester;
 use cairn_proto::wire::{self, GapCause};
 
-use objects::{drop_objects, objects_to_purge};
+use objects::{PurgedObjects, drop_objects, objects_to_purge};
 
 use super::unfinished::release_usage;
+use super::{KeyChanges, plan_delete};
 use crate::cluster::context::Context;
 use crate::state::failure::{Failure, StateError};
 use crate::state::history::{Gap, Snapshots, Version};
@@ -27,52 +28,91 @@ const VERSIONS_PER_COMMAND: usize = 256;
 /// Maximum number of snapshots that a response names.
 const NAMED_SNAPSHOTS_LIMIT: usize = 16;
 
-/// Drops all versions of `key` that no snapshot or lock holds. `file` is the one that the purge has deleted, which may
-/// have left no version there. A call that fails can be repeated.
+/// Plans the first step of a purge, which deletes `key` if it exists.
+pub(super) fn plan_purged_key(
+    session: &mut StoreSession,
+    key: &Key,
+    key_changes: &mut KeyChanges,
+) -> Result<wire::PurgeResponse, Failure> {
+    let deleted = State(session).exists(&keys::key(key))?;
+    if deleted {
+        plan_delete(session, key, Precondition::None, key_changes)?;
+    }
+    Ok(wire::PurgeResponse { deleted, ..wire::PurgeResponse::default() })
+}
+
+/// Drops all versions of the `purged` keys that no snapshot or lock holds, and completes the response for each. A key
+/// comes with the file that the purge has deleted, which may have left no version there. A call that fails can be
+/// repeated.
 pub(super) async fn purge_versions(
     context: &Context,
     requester: &Requester,
-    key: &Key,
-    file: Option<u64>,
-) -> Result<wire::PurgeResponse, Failure> {
-    let (ledger, purged_key) = (&context.ledger, key.clone());
+    purged: Vec<(Key, Option<u64>)>,
+    responses: Vec<&mut wire::PurgeResponse>,
+) -> Result<(), Failure> {
+    let ledger = &context.ledger;
     let list = move |state: &State<'_>| {
-        let versions = versions_to_purge(state, &purged_key)?;
-        let files = versions.iter().map(|version| version.entry.entry.file).chain(file);
-        Ok((objects_to_purge(state, &purged_key, files)?, versions))
+        let (mut keys, mut objects, mut versions) = (Vec::new(), Vec::new(), Vec::new());
+        for (key, file) in purged {
+            let own = versions_to_purge(state, &key)?;
+            let files = own.iter().map(|version| version.entry.entry.file).chain(file);
+            objects.push(objects_to_purge(state, &key, files)?);
+            versions.push(own);
+            keys.push(key);
+        }
+        Ok((keys, objects, versions))
     };
-    let (objects, versions) = ledger.scan(0, list).await?;
-    let objects = drop_objects(context, requester, &objects).await?;
+    let (keys, objects, versions) = ledger.scan(0, list).await?;
+    let (objects, objects_index) = drop_objects(context, requester, &objects).await?;
     // A locked version shows that the key existed anyway, and a gap leads a revert to it.
-    let gap = (!objects.locked.is_empty()).then_some(GapCause::Purged);
-    let mut purged = drop_versions(ledger, &versions, gap).await?;
-    // A version that remains may have been extended over a gap.
-    let keeps_gaps =
-        gap.is_some() || purged.held_versions > 0 || has_contents(&State(ledger.view()?.as_ref()), key.as_str())?;
-    if !keeps_gaps {
-        while ledger.transact(|session| Ok(plan_gap_removal(session, key)?)).await?.result {}
+    let gaps = objects.iter().map(|objects| (!objects.locked.is_empty()).then_some(GapCause::Purged));
+    let lists: Vec<_> = versions.iter().map(Vec::as_slice).zip(gaps).collect();
+    let (histories, history_index) = drop_lists(ledger, &lists).await?;
+    let mut erased = Vec::new();
+    for ((key, (_, gap)), history) in keys.iter().zip(&lists).zip(&histories) {
+        // A version that remains may have been extended over a gap.
+        if gap.is_none() && history.held == 0 && !has_contents(&State(ledger.view()?.as_ref()), key.as_str())? {
+            erased.push(key);
+        }
     }
+    while ledger.transact(|session| Ok(plan_gap_removal(session, &erased)?)).await?.result {}
     let view = ledger.view()?;
-    let current = State(view.as_ref()).entry(key)?.map(|found| found.record.blob);
+    for (position, ((response, objects), history)) in responses.into_iter().zip(objects).zip(histories).enumerate() {
+        let locked_versions: u64 = objects.locks_by_blob.values().sum();
+        *response = wire::PurgeResponse {
+            deleted: response.deleted,
+            dropped_versions: history.dropped + objects.dropped,
+            held_versions: history.held + locked_versions,
+            snapshots: history.holders.into_iter().take(NAMED_SNAPSHOTS_LIMIT).collect(),
+            renamed_blobs: count_renamed(&State(view.as_ref()), &keys[position], &versions[position], &objects)?,
+            applied_index: response.applied_index.max(objects_index).max(history_index),
+            locked_versions,
+            locked: objects.locked,
+        };
+    }
+    Ok(())
+}
+
+/// Counts the blobs of the purged `versions` and `objects` of `key` that remain under another key, or in its history.
+fn count_renamed(
+    state: &State<'_>,
+    key: &Key,
+    versions: &[Version],
+    objects: &PurgedObjects,
+) -> Result<u64, StateError> {
+    let current = state.entry(key)?.map(|found| found.record.blob);
     let mut held_by_blob: HashMap<BlobId, u64> = objects.locks_by_blob.clone();
-    for version in &versions {
-        let is_held = State(view.as_ref()).stored_version(&version.store_key())?.is_some();
+    for version in versions {
+        let is_held = state.stored_version(&version.store_key())?.is_some();
         *held_by_blob.entry(version.entry.entry.blob).or_default() += u64::from(is_held);
     }
+    let mut renamed = 0;
     for (id, held) in held_by_blob.into_iter().filter(|(id, _)| current != Some(*id)) {
-        let Some(found) = State(view.as_ref()).blob(id)? else { continue };
+        let Some(found) = state.blob(id)? else { continue };
         let references = found.record.versions + found.record.object_versions;
-        purged.renamed_blobs += u64::from(found.record.blob.state == BlobState::Live || references > held);
+        renamed += u64::from(found.record.blob.state == BlobState::Live || references > held);
     }
-    let locked_versions: u64 = objects.locks_by_blob.values().sum();
-    Ok(wire::PurgeResponse {
-        dropped_versions: purged.dropped_versions + objects.dropped,
-        held_versions: purged.held_versions + locked_versions,
-        locked_versions,
-        locked: objects.locked,
-        applied_index: purged.applied_index.max(objects.applied_index),
-        ..purged
-    })
+    Ok(renamed)
 }
 
 /// Returns whether `key` is a marker with current or former keys below it.
@@ -84,31 +124,47 @@ fn has_contents(state: &State<'_>, key: &str) -> Result<bool, StateError> {
     Ok(key.ends_with(DELIMITER) && (has_longer_key(keys::KEYS)? || has_longer_key(keys::HISTORY)?))
 }
 
-/// Deletes some gaps of `key`. Returns true if more may be left.
-fn plan_gap_removal(session: &mut StoreSession, key: &Key) -> Result<bool, StateError> {
-    let gaps = State(session).page(&keys::gaps(key.as_str()), &[], VERSIONS_PER_COMMAND)?;
-    for (at, _) in &gaps {
-        session.delete(at.clone());
+/// Deletes some gaps of the `erased` keys. Returns true if more may be left.
+fn plan_gap_removal(session: &mut StoreSession, erased: &[&Key]) -> Result<bool, StateError> {
+    let mut remaining = VERSIONS_PER_COMMAND;
+    for key in erased {
+        for (at, _) in State(session).page(&keys::gaps(key.as_str()), &[], remaining)? {
+            session.delete(at);
+            remaining -= 1;
+        }
+        if remaining == 0 {
+            return Ok(true);
+        }
     }
-    Ok(gaps.len() == VERSIONS_PER_COMMAND)
+    Ok(false)
 }
 
 /// Drops those of `versions` that still exist and that no snapshot holds. With a `gap`, their spans become unknown;
 /// without one, files are absent in them.
-pub(crate) async fn drop_versions(
+pub(crate) async fn drop_versions(ledger: &Ledger, versions: &[Version], gap: Option<GapCause>) -> Result<(), Failure> {
+    drop_lists(ledger, &[(versions, gap)]).await.map(drop)
+}
+
+/// Applies [`drop_versions`] to each list, in shared commands. Also returns the log index of the last one.
+async fn drop_lists(
     ledger: &Ledger,
-    versions: &[Version],
-    gap: Option<GapCause>,
-) -> Result<wire::PurgeResponse, Failure> {
-    let (mut purged, mut holders) = (wire::PurgeResponse::default(), BTreeSet::new());
-    let plan = |session: &mut StoreSession, batch: &[Version]| Ok(plan_batch(session, batch, gap)?);
-    for done in ledger.transact_batches(versions, VERSIONS_PER_COMMAND, plan).await? {
-        purged.dropped_versions += done.result.dropped;
-        purged.held_versions += done.result.held;
-        purged.applied_index = done.index;
-        holders.extend(done.result.holders);
+    lists: &[(&[Version], Option<GapCause>)],
+) -> Result<(Vec<PurgedHistory>, u64), Failure> {
+    let mut listed = Vec::new();
+    for (position, (versions, gap)) in lists.iter().enumerate() {
+        listed.extend(versions.iter().map(|version| (position, version, *gap)));
     }
-    Ok(wire::PurgeResponse { snapshots: holders.into_iter().take(NAMED_SNAPSHOTS_LIMIT).collect(), ..purged })
+    let plan = |session: &mut StoreSession, batch: &[Listed<'_>]| Ok(plan_batch(session, batch)?);
+    let (mut purged, mut index) = (vec![PurgedHistory::default(); lists.len()], 0);
+    for done in ledger.transact_batches(&listed, VERSIONS_PER_COMMAND, plan).await? {
+        index = done.index;
+        for (position, PurgedHistory { dropped, held, holders }) in done.result {
+            purged[position].dropped += dropped;
+            purged[position].held += held;
+            purged[position].holders.extend(holders);
+        }
+    }
+    Ok((purged, index))
 }
 
 /// Returns the versions of `key`, and those that its files had under earlier keys. They are in the order in which they
@@ -136,16 +192,21 @@ fn versions_to_purge(state: &State<'_>, key: &Key) -> Result<Vec<Version>, State
     Ok(versions.into_values().collect())
 }
 
-#[derive(Debug, Default)]
-struct PurgedBatch {
+/// A version to drop, with the position of its list and the gap that it leaves.
+type Listed<'a> = (usize, &'a Version, Option<GapCause>);
+
+#[derive(Debug, Clone, Default)]
+struct PurgedHistory {
     dropped: u64,
     held: u64,
     holders: BTreeSet<String>,
 }
 
-fn plan_batch(session: &mut StoreSession, batch: &[Version], gap: Option<GapCause>) -> Result<PurgedBatch, StateError> {
-    let (snapshots, mut purged) = (Snapshots::read(&State(session))?, PurgedBatch::default());
-    for listed in batch {
+/// Returns the results by the positions of the lists.
+fn plan_batch(session: &mut StoreSession, batch: &[Listed<'_>]) -> Result<BTreeMap<usize, PurgedHistory>, StateError> {
+    let (snapshots, mut results) = (Snapshots::read(&State(session))?, BTreeMap::<usize, PurgedHistory>::new());
+    for &(position, listed, gap) in batch {
+        let purged = results.entry(position).or_default();
         // The version may have expired or been extended since it was listed.
         let key = listed.key.as_str();
         let Some(version) = State(session).stored_version(&listed.store_key())? else { continue };
@@ -163,5 +224,5 @@ fn plan_batch(session: &mut StoreSession, batch: &[Version], gap: Option<GapCaus
             purged.dropped += 1;
         }
     }
-    Ok(purged)
+    Ok(results)
 }

@@ -1,6 +1,7 @@
 //! Tests of commit, delete and rename: their effects and their refusals.
 
 mod anchors;
+mod batches;
 mod change_names;
 mod full_disks;
 mod links_and_attributes;

@@ -1,5 +1,5 @@
-use cairn_proto::records::Precondition;
-use cairn_proto::wire::DirectoryOutcome;
+use cairn_proto::records::{Key, Precondition};
+use cairn_proto::wire::{DirectoryChangeResponse, DirectoryOutcome};
 
 use super::marker::{Marker, Occupancy};
 use crate::metadata::blobs::{KeyChanges, plan_delete};
@@ -22,4 +22,15 @@ pub(super) fn plan_remove(
             Ok(DirectoryOutcome::Done)
         }
     }
+}
+
+/// Like [`plan_remove`], for one change of a batch. Returns `None` unless the directory is removed.
+pub(crate) fn plan_batched_removal(
+    session: &mut StoreSession,
+    marker: &Key,
+    key_changes: &mut KeyChanges,
+) -> Result<Option<DirectoryChangeResponse>, Failure> {
+    let outcome = plan_remove(session, &Marker::try_from(marker.as_str())?, key_changes)?;
+    let response = DirectoryChangeResponse { outcome: outcome.into(), ..Default::default() };
+    Ok((outcome == DirectoryOutcome::Done).then_some(response))
 }

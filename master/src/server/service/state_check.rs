@@ -27,6 +27,8 @@ fn needs_current_state(path: &str) -> bool {
             method.starts_with("List")
                 || matches!(method, "RestoreVersion" | "DiscardUnfinished" | "Purge" | "CreateSnapshot")
         }
+        // The handler of `ReadKeys` checks each read.
+        "Batches" => method == "ChangeKeys",
         "KeyValue" | "ObjectVersions" => true,
         _ => false,
     }

@@ -243,6 +243,23 @@ replies!(
     QueueChangeResponse
 );
 
+impl Reply for wire::ChangeKeysResponse {
+    fn set_applied_index(&mut self, index: u64) {
+        use wire::batched_change_result::Response;
+        for response in self.results.iter_mut().filter_map(|result| result.response.as_mut()) {
+            match response {
+                Response::Delete(response) => response.set_applied_index(index),
+                Response::Directory(response) => response.set_applied_index(index),
+                Response::Commit(response) => response.set_applied_index(index),
+                Response::Attributes(response) => response.set_applied_index(index),
+                Response::Rename(response) => response.set_applied_index(index),
+                Response::Names(response) => response.set_applied_index(index),
+                Response::Purge(response) => response.set_applied_index(index),
+            }
+        }
+    }
+}
+
 /// The id of one mutation of one client, used to deduplicate retries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RequestId {

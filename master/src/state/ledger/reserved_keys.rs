@@ -44,6 +44,11 @@ impl Ledger {
         }
     }
 
+    /// Fails if another session may reserve `key`, or the file with the name of that marker.
+    pub(crate) fn check_not_reserved(&self, client: SessionId, key: &str) -> Result<(), Refusal> {
+        if is_reserved(&self.reserved_keys(), client, key) { Err(Refusal::key_reserved(key)) } else { Ok(()) }
+    }
+
     /// Fails if `command` creates a key that another session may reserve, or the marker of a directory with that name.
     /// Returns the keys that it writes and that `client` reserves.
     pub(super) fn check_reserved_keys(&self, client: SessionId, command: &Command) -> Result<Vec<String>, Failure> {
@@ -54,15 +59,16 @@ impl Ledger {
         for operation in command.operations() {
             let (Operation::Put { key: at, .. } | Operation::PutIf { key: at, .. }) = operation else { continue };
             let Some(key) = at.strip_prefix(keys::KEYS).and_then(|key| str::from_utf8(key).ok()) else { continue };
-            let mut names = std::iter::once(key).chain(key.strip_suffix(DELIMITER));
             if table.holds(client, key) {
                 own.push(key.to_owned());
-            } else if names.any(|name| table.obstacle(client, name).is_some())
-                && !State(self.view()?.as_ref()).exists(at)?
-            {
+            } else if is_reserved(&table, client, key) && !State(self.view()?.as_ref()).exists(at)? {
                 return Err(Refusal::key_reserved(key).into());
             }
         }
         Ok(own)
     }
+}
+
+fn is_reserved(table: &ReservationTable, client: SessionId, key: &str) -> bool {
+    std::iter::once(key).chain(key.strip_suffix(DELIMITER)).any(|name| table.obstacle(client, name).is_some())
 }

@@ -66,6 +66,8 @@ const CALLS: [(Audience, &[&str]); 9] = [
             "Metadata/GetStatus",
             // A request without keys needs no rights.
             "History/ListLostSettings",
+            "Batches/ReadKeys",
+            "Batches/ChangeKeys",
             "Directories/TouchDirectories",
             "ObjectVersions/DeleteObjects",
             "History/ResolvePoint",

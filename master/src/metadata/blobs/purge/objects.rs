@@ -24,14 +24,13 @@ const NAMED_VERSIONS_LIMIT: usize = 16;
 type VersionName = (u64, String);
 
 /// The object versions that a purge has dropped or kept.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct PurgedObjects {
     pub dropped: u64,
     /// The first of the locked versions.
     pub locked: Vec<wire::ListedVersion>,
     /// The blobs of all these versions, each with its number of locked ones.
     pub locks_by_blob: HashMap<BlobId, u64>,
-    pub applied_index: u64,
 }
 
 /// Returns the records of `key`, and the earlier ones of its files, which include `known_files`. The key's own come
@@ -72,13 +71,18 @@ pub(super) fn objects_to_purge(
     Ok(earlier.into_iter().chain(own).collect())
 }
 
-/// Drops those of `versions` that are obsolete and not locked.
+/// Drops the versions in `lists` that are obsolete and not locked. Returns the result for each list, and the log index
+/// of the last command.
 pub(super) async fn drop_objects(
     context: &Context,
     requester: &Requester,
-    mut versions: &[VersionName],
-) -> Result<PurgedObjects, Failure> {
-    let mut purged = PurgedObjects::default();
+    lists: &[Vec<VersionName>],
+) -> Result<(Vec<PurgedObjects>, u64), Failure> {
+    let mut listed = Vec::new();
+    for (position, list) in lists.iter().enumerate() {
+        listed.extend(list.iter().map(|name| (position, name)));
+    }
+    let (mut results, mut applied_index, mut versions) = (vec![PurgedObjects::default(); lists.len()], 0, &listed[..]);
     while !versions.is_empty() {
         let mut removals = Vec::new();
         let plan = |session: &mut StoreSession, count: usize| {
@@ -92,24 +96,29 @@ pub(super) async fn drop_objects(
         let done = context.ledger.transact_bounded(VERSIONS_PER_COMMAND.min(versions.len()), plan).await;
         log_removals(&context.ledger, requester, &removals, done.is_ok());
         let (index, (batch, count)) = done.map(|done| (done.index, done.result))?;
-        (purged.applied_index, versions) = (index, &versions[count..]);
-        purged.dropped += batch.dropped;
-        purged.locked.extend(batch.locked);
-        purged.locked.truncate(NAMED_VERSIONS_LIMIT);
-        for (blob, locks) in batch.locks_by_blob {
-            *purged.locks_by_blob.entry(blob).or_default() += locks;
+        (applied_index, versions) = (index, &versions[count..]);
+        for (position, part) in batch {
+            let purged = &mut results[position];
+            purged.dropped += part.dropped;
+            purged.locked.extend(part.locked);
+            purged.locked.truncate(NAMED_VERSIONS_LIMIT);
+            for (blob, locks) in part.locks_by_blob {
+                *purged.locks_by_blob.entry(blob).or_default() += locks;
+            }
         }
     }
-    Ok(purged)
+    Ok((results, applied_index))
 }
 
+/// Returns the results by the positions of the lists.
 fn plan_batch(
     session: &mut StoreSession,
-    batch: &[VersionName],
+    batch: &[(usize, &VersionName)],
     key_changes: &mut KeyChanges,
-) -> Result<PurgedObjects, Failure> {
-    let (now, mut purged) = (key_changes.time(session)?, PurgedObjects::default());
-    for (id, key) in batch {
+) -> Result<BTreeMap<usize, PurgedObjects>, Failure> {
+    let (now, mut results) = (key_changes.time(session)?, BTreeMap::<usize, PurgedObjects>::new());
+    for (position, (id, key)) in batch {
+        let purged = results.entry(*position).or_default();
         let Some(version) = State(session).object_version(key, *id)? else { continue };
         if !is_obsolete(&State(session), &version)? {
             continue;
@@ -125,5 +134,5 @@ fn plan_batch(
             purged.dropped += 1;
         }
     }
-    Ok(purged)
+    Ok(results)
 }

@@ -154,6 +154,11 @@ impl<'a> Session<'a> {
             }
             "purge $KEY" => encoded!(PurgeRequest { request, key }),
             "purge the bucket" => encoded!(PurgeRequest { request, key: MARKER.into() }),
+            "purge $KEY and the bucket" => {
+                let purge = |key| Some(wire::batched_change::Call::Purge(message!(PurgeRequest { key })));
+                let changes = [key, MARKER.into()].map(|key| wire::BatchedChange { call: purge(key) }).into();
+                encoded!(ChangeKeysRequest { request, changes })
+            }
             "rename $KEY" => encoded!(RenameRequest { request, from: key, to: "vault/moved".into() }),
             "rename the marker" => encoded!(RenameRequest { request, from: MARKER.into(), to: "moved/".into() }),
             "rename the directory" => rename_directory("vault/dir/", "vault/moved/"),
