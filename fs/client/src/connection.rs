@@ -50,6 +50,8 @@ pub(crate) struct Connection {
     pub(crate) sessions: Arc<SessionManager>,
     /// Stops the heartbeats when the client is dropped.
     _heartbeats: DropGuard,
+    /// The time before which calls are not joined, because a master has not known batches.
+    pub(crate) batches_from: Mutex<Option<Instant>>,
     pub(crate) nodes: Arc<NodePool>,
     pub(crate) write_path: WritePathSetting,
     pub(crate) write_budget: MemoryBudget,
@@ -108,6 +110,7 @@ impl Connection {
             key_cache: KeyCache::new(),
             sessions,
             _heartbeats: heartbeats,
+            batches_from: Mutex::default(),
             nodes,
             write_path: WritePathSetting::default(),
             write_budget: MemoryBudget::new(options.write_memory_bytes),
@@ -197,6 +200,9 @@ impl Connection {
         path: &'static str,
         request: AnyMessage,
     ) -> Result<Bytes, ClientError> {
+        if let Some(joined) = self.join_batch(kind, what, path, || Arc::clone(&request)).await {
+            return joined;
+        }
         self.masters
             .send(self.call(kind, what), true, path, request)
             .await
@@ -220,6 +226,10 @@ impl Connection {
         path: &'static str,
         request: &MutationBuilder<'_>,
     ) -> Result<Bytes, ClientError> {
+        let without_id = || request(wire::RequestId::default());
+        if let Some(joined) = self.join_batch(CallKind::Mutation, what, path, without_id).await {
+            return joined;
+        }
         let call = self.call(CallKind::Mutation, what);
         loop {
             let session = self.sessions.current_for_change(what, call.deadline).await?;

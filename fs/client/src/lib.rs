@@ -4,6 +4,7 @@
 //! documentation of `cairn-fs` has an example.
 
 mod admin;
+mod batches;
 mod blobs;
 mod buckets;
 pub mod cache;

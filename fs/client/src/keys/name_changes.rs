@@ -2,6 +2,7 @@
 //! once, even across a long outage of the masters.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::ids::BlobId;
@@ -14,7 +15,7 @@ use tokio::time::sleep;
 use crate::client::Client;
 use crate::connection::Connection;
 use crate::error::ClientError;
-use crate::master_calls::{CallError, CallKind};
+use crate::master_calls::{CallError, CallKind, decode};
 use crate::request_context::RequestContext;
 use crate::responses::refusal_in_batch;
 use crate::retry::RetryLog;
@@ -232,6 +233,11 @@ impl Connection {
 
     /// Sends a batch in the current client session, and again in a new one if no attempt can have been applied.
     async fn send_batch(&self, changes: Vec<wire::NameChange>) -> Result<wire::ChangeNamesResponse, ClientError> {
+        let without_id = || Arc::new(wire::ChangeNamesRequest { request: None, changes: changes.clone() }) as _;
+        let path = MetadataClient::CHANGE_NAMES.path();
+        if let Some(joined) = self.join_batch(CallKind::Mutation, OPERATION, path, without_id).await {
+            return decode(joined?);
+        }
         loop {
             let session = self.sessions.current_for_change(OPERATION, self.deadline()).await?;
             let slot = session.requests.take().await;

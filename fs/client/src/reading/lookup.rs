@@ -24,6 +24,28 @@ impl Client {
         none_if_not_found(self.connection.look_up_key(key, FetchedMetadata::default()).await)
     }
 
+    /// Like [`Client::look_up`], but opens no session, so nothing keeps the blob's chunks from being collected.
+    #[doc(hidden)]
+    pub async fn look_up_unprotected(&self, key: &Key) -> Result<Option<FoundBlob>, ClientError> {
+        let request = self.connection.lookup_request(wire::look_up_request::Target::Key(key.to_string()));
+        let found = self.connection.fetch_blob_or_marker(request, None, FetchedMetadata::default()).await;
+        none_if_not_found(found)?.map(|(found, _)| found.into_contents()).transpose()
+    }
+
+    /// Like [`Client::look_up`], for a client that only reads. It opens its first session only for data on the nodes,
+    /// which then costs a second lookup.
+    #[doc(hidden)]
+    pub async fn look_up_for_reading(&self, key: &Key) -> Result<Option<FoundBlob>, ClientError> {
+        let has_no_session = self.session_ids().borrow().is_none();
+        if has_no_session {
+            let found = self.look_up_unprotected(key).await?;
+            if found.iter().flat_map(FoundBlob::segments).all(|segment| segment.contents.is_some()) {
+                return Ok(found);
+            }
+        }
+        self.look_up(key).await
+    }
+
     /// Like [`Client::look_up`], but does not fetch the extent pages that the blob shares with the blob of `earlier`.
     /// The chunk locations and states of those pages may be outdated; readers refresh them on demand.
     pub async fn look_up_after(&self, key: &Key, earlier: &BlobReader) -> Result<Option<FoundBlob>, ClientError> {
@@ -104,11 +126,20 @@ impl Connection {
         &self,
         request: wire::LookUpRequest,
         known: Option<StampedEntry>,
-        mut fetched: FetchedMetadata,
+        fetched: FetchedMetadata,
     ) -> Result<(VersionLookup<FoundBlob>, u64), ClientError> {
         // Register the lookup first, so that a session that expires from now on is replaced.
         let _in_flight = self.open_segments.start_lookup();
         self.session().await?;
+        self.fetch_blob_or_marker(request, known, fetched).await
+    }
+
+    async fn fetch_blob_or_marker(
+        &self,
+        request: wire::LookUpRequest,
+        known: Option<StampedEntry>,
+        mut fetched: FetchedMetadata,
+    ) -> Result<(VersionLookup<FoundBlob>, u64), ClientError> {
         for _ in 0..LOOKUP_REQUESTS_LIMIT {
             // The response must not be older than the session, because the masters assume that nothing was open before
             // it.

@@ -1,4 +1,5 @@
 use cairn_proto::records::Key;
+use futures_util::future::join;
 
 use super::{small_layout, wait_until};
 use crate::testing::{FakeCluster, FakeNode, bytes, find, put, read_all};
@@ -16,6 +17,17 @@ async fn many_keys_are_found_on_a_master_that_looks_up_only_one() {
         let size = |found: &Option<FoundBlob>| Some(found.as_ref()?.entry().size_bytes);
         assert_eq!(found.iter().map(size).collect::<Vec<_>>(), sizes);
     }
+}
+
+/// The fake master has no batches, like one of 0.7.0.
+#[tokio::test(start_paused = true)]
+async fn joined_calls_continue_alone_on_a_master_without_batches() {
+    let cluster = FakeCluster::start(small_layout());
+    let (client, keys) = (cluster.client().await, ["a", "x"].map(|name| Key::try_from(name).unwrap()));
+    put(&client, "a", &bytes(1)).await.unwrap();
+    let found = client.in_batches(join(client.entry(&keys[0]), client.entry(&keys[1]))).await;
+    assert_eq!((found.0.unwrap().map(|entry| entry.size_bytes), found.1), (Some(1), Ok(None)));
+    assert!(client.connection.batches_from.lock().is_some());
 }
 
 #[tokio::test(start_paused = true)]
