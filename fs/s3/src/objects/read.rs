@@ -107,7 +107,7 @@ pub(super) async fn find(
     let find = async {
         require_found(store.client.version_attributes(&name.key, name.version).await.map_err(to_s3)?, name.version)
     };
-    store.in_bucket(&name.marker, find).await
+    store.find_in_bucket(&name.marker, find).await
 }
 
 /// The bytes that a request asks for.

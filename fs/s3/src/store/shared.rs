@@ -80,6 +80,11 @@ impl Store {
         bucket.and(result)
     }
 
+    /// Like [`Self::in_bucket`], for a lookup. Both share one request to the masters.
+    pub(crate) async fn find_in_bucket<T>(&self, marker: &Key, find: impl Future<Output = S3Result<T>>) -> S3Result<T> {
+        self.client.in_batches(self.in_bucket(marker, find)).await
+    }
+
     /// Looks up an object for reading.
     pub(crate) async fn open(&self, name: &ObjectName) -> S3Result<Versioned<Arc<FoundBlob>>> {
         let find = async {
@@ -88,7 +93,7 @@ impl Store {
                 name.version,
             )
         };
-        let (blob, version) = self.in_bucket(&name.marker, find).await?;
+        let (blob, version) = self.find_in_bucket(&name.marker, find).await?;
         Ok((Arc::new(blob), version))
     }
 

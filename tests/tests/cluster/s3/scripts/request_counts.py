@@ -7,14 +7,14 @@ from collections import Counter
 
 from fixture import DEADLINE_S, DEV_DIR, BucketTest, cairn
 
-# The requests of release 0.4.0, which had no versioning. They include the lookup of the access key.
+# No limit exceeds the requests of release 0.4.0, which had no versioning. Each includes the lookup of the access key.
 LIMITS = {
     "put_object": 3,
-    "get_object": 3,
-    "head_object": 3,
-    "copy_object": 5,
+    "get_object": 2,
+    "head_object": 2,
+    "copy_object": 4,
     "put_object_tagging": 4,
-    "get_object_tagging": 3,
+    "get_object_tagging": 2,
     "list_objects_v2": 3,
     "list_object_versions": 3,
     "get_bucket_versioning": 2,
