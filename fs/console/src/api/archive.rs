@@ -153,8 +153,8 @@ async fn write(view: &KeyView, plan: &Plan, output: &mut Output<'_>) -> Result<(
     let mut places = Vec::with_capacity(plan.members.len());
     for (members, sources) in plan.members.chunks(OPEN_FILES).zip(plan.sources.chunks(OPEN_FILES)) {
         let lookups: Vec<_> = sources.iter().map(|(key, entry)| open(view, key, entry)).collect();
-        for (member, reader) in members.iter().zip(future::try_join_all(lookups).await?) {
-            let offset = output.offset();
+        for (member, reader) in members.iter().zip(view.client().in_batches(future::join_all(lookups)).await) {
+            let (reader, offset) = (reader?, output.offset());
             member.put_header(&mut output.pending);
             let crc = if let Some(reader) = reader { copy(&reader, output).await? } else { 0 };
             member.put_trailer(&mut output.pending, crc);

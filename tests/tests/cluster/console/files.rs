@@ -239,11 +239,13 @@ fn check_sharing(cluster: &DevCluster, tab: &Tab) {
 }
 
 /// Returns the number of listings and lookups that the elected master has served.
-fn master_reads(cluster: &DevCluster) -> u64 {
+pub(super) fn master_reads(cluster: &DevCluster) -> u64 {
     let elected = cluster.elected();
     let master = cluster.daemons().into_iter().find(|daemon| daemon.name == elected).unwrap();
     let metrics = http::get(&master.http, "/metrics").unwrap().body;
-    let is_read = |line: &&str| ["\"List\"", "ListDirectory", "LookUp", "FindName"].iter().any(|it| line.contains(it));
+    let is_read = |line: &&str| {
+        ["\"List\"", "ListDirectory", "LookUp", "FindName", "ReadKeys"].iter().any(|it| line.contains(it))
+    };
     let counts =
         metrics.lines().filter(|line| line.starts_with("cairn_request_duration_seconds_count")).filter(is_read);
     counts.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum()

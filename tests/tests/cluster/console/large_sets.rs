@@ -5,7 +5,7 @@ use std::io::Read;
 use cairn_tests::{ClusterOptions, DevCluster};
 use serde_json::{Value, json};
 
-use super::files::create_keys;
+use super::files::{create_keys, master_reads};
 use super::tab::{Response, Tab, send, text};
 
 fn start_archive(tab: &Tab, fields: &Value) -> Response {
@@ -54,6 +54,22 @@ fn zip_has_one_state_or_ends_before_its_length() {
     }
     let (bytes, missing) = receive(start_archive(&tab, &whole));
     assert!(missing > 0 && !contains(&bytes, b"PK\x05\x06"));
+}
+
+#[test]
+fn zip_looks_up_its_files_in_batches() {
+    let cluster = DevCluster::start(ClusterOptions::small().s3());
+    let tab = Tab::of_administrator(&cluster);
+    tab.upload("set/0/file", b"contents");
+    for number in 1..=8 {
+        cluster.run(&["cp", "-r", "set", "half"]).expect_success();
+        cluster.run(&["mv", "-r", "half", &format!("set/{number}")]).expect_success();
+    }
+    let before = master_reads(&cluster);
+    let (bytes, missing) = receive(start_archive(&tab, &json!({"directory": "", "names": ["set/"]})));
+    assert!(missing == 0 && contains(&bytes, b"PK\x05\x06"));
+    let requests = master_reads(&cluster) - before;
+    assert!(requests <= 256 / 5, "{requests} requests for 256 files");
 }
 
 #[test]
