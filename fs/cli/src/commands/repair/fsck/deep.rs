@@ -12,27 +12,30 @@ use cairn_proto::records::{Key, Segment, UploadKey, prefix_pattern};
 use cairn_proto::wire::VersionEnd;
 use cairn_report::Failure;
 use cairn_undo::object_versions::VersionsOf;
-use futures_util::TryStreamExt;
 use futures_util::future::try_join_all;
+use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::report::{Problem, Report};
 use crate::output::Progress;
 
 /// Number of keys per list request.
 const KEYS_PER_PAGE: u32 = 1_000;
+/// Number of files that are verified concurrently. It hides the round trips of small files, and stays gentle on disks.
+const CONCURRENT_FILES: usize = 4;
 
 /// Reads every blob and adds each unreadable or corrupt blob or chunk to `report`.
 pub(super) async fn verify_all_blobs(client: &Client, report: &mut Report) -> Result<(), Failure> {
-    let mut progress = Progress::new("read", None);
+    let progress = Progress::new("read", None);
     for (prefix, has_uploads) in [("", false), (UploadKey::ROOT, true)] {
         let (mut after, mut has_more) = (None, true);
         while has_more {
             let page = client.list(&prefix_pattern(prefix), after.as_ref(), KEYS_PER_PAGE).await?;
-            for (key, _) in page.keys.iter().filter(|(key, _)| UploadKey::parse(key.as_str()).is_some() == has_uploads)
-            {
-                for problem in verify_blob(client, key, report, &mut progress).await? {
-                    report.add(problem);
-                }
+            let keys = page.keys.iter().map(|(key, _)| key);
+            let keys = keys.filter(|key| UploadKey::parse(key.as_str()).is_some() == has_uploads);
+            let checks: Vec<_> = keys.map(|key| verify_blob(client, key, &progress)).collect();
+            let mut checks = stream::iter(checks).buffered(CONCURRENT_FILES);
+            while let Some(verified) = checks.try_next().await? {
+                verified.add_to(report);
             }
             (has_more, after) = (page.continue_after.is_some(), page.continue_after);
         }
@@ -158,7 +161,7 @@ async fn check_chunks(
 ) -> Result<Vec<Problem>, ClientError> {
     let mut problems = Vec::new();
     for segment in segments {
-        // The chunks of a segment are on different nodes, so each node serves one read at a time.
+        // The chunks of a segment are on different nodes, so each node serves one read of a file at a time.
         let chunks = (0..segment.chunks.len()).filter(|chunk| segment.chunks[*chunk].place.is_some());
         let results = try_join_all(chunks.clone().map(|chunk| client.check_chunk(found, segment, chunk))).await?;
         for (chunk, result) in chunks.zip(results) {
@@ -170,32 +173,45 @@ async fn check_chunks(
     Ok(problems)
 }
 
-/// Verifies one blob and returns its problems. Returns none if the blob was deleted or replaced during the check.
-async fn verify_blob(
-    client: &Client,
-    key: &Key,
-    report: &mut Report,
-    progress: &mut Progress,
-) -> Result<Vec<Problem>, Failure> {
-    let Some(found) = client.look_up(key).await?.map(Arc::new) else { return Ok(Vec::new()) };
+/// The result of verifying the blob of one key.
+struct Verified<'a> {
+    key: &'a Key,
+    /// The size of the blob, if it was read whole.
+    read_bytes: Option<u64>,
+    problems: Vec<Problem>,
+    is_lost: bool,
+}
+
+impl Verified<'_> {
+    fn add_to(self, report: &mut Report) {
+        if let Some(bytes) = self.read_bytes {
+            report.count_read(self.key.as_str(), bytes);
+        }
+        if self.is_lost {
+            report.add_lost(self.key.as_str());
+        }
+        for problem in self.problems {
+            report.add(problem);
+        }
+    }
+}
+
+/// Verifies one blob. It has no problems if it was deleted or replaced during the check.
+async fn verify_blob<'a>(client: &Client, key: &'a Key, progress: &Progress) -> Result<Verified<'a>, Failure> {
+    let mut verified = Verified { key, read_bytes: None, problems: Vec::new(), is_lost: false };
+    let Some(found) = client.look_up(key).await?.map(Arc::new) else { return Ok(verified) };
     // Check the chunks first: reading the blob can trigger a repair, which would hide the damage from the report.
     let mut problems = check_chunks(client, key, &found, found.segments()).await?;
-    let read = read_rows(client, &found, progress).await;
-    let is_lost = read.is_err();
-    match read {
-        Ok(()) => report.count_read(key.as_str(), found.blob().size_bytes),
+    match read_rows(client, &found, &mut progress.part()).await {
+        Ok(()) => verified.read_bytes = Some(found.blob().size_bytes),
         Err(error @ ClientError::Corrupt { .. }) => problems.push(blob_problem("corrupt", key, &found, &error)),
         Err(error @ ClientError::TooFewChunks { .. }) => problems.push(blob_problem("unreadable", key, &found, &error)),
         Err(error) => return Err(error.into()),
     }
-    if problems.is_empty() || is_same(client.look_up(key).await?.as_ref(), &found) {
-        if is_lost {
-            report.add_lost(key.as_str());
-        }
-        Ok(problems)
-    } else {
-        Ok(Vec::new())
+    if !problems.is_empty() && is_same(client.look_up(key).await?.as_ref(), &found) {
+        (verified.problems, verified.is_lost) = (problems, verified.read_bytes.is_none());
     }
+    Ok(verified)
 }
 
 async fn read_rows(client: &Client, found: &Arc<FoundBlob>, progress: &mut Progress) -> Result<(), ClientError> {
