@@ -1,5 +1,7 @@
+use std::sync::Arc;
+
 use bytesize::ByteSize;
-use cairn_client::{Client, KeyView};
+use cairn_client::{Client, ClientError, KeyView};
 use cairn_proto::values;
 use cairn_report::{ExitStatus, Failure};
 use clap::Args;
@@ -66,7 +68,13 @@ impl CatArguments {
 
     async fn copy(&self, view: &KeyView, name: &Name) -> Result<(), Failure> {
         let key = self.source.key_of(name)?;
-        let reader = view.client().reader(self.source.find(view, &key).await?);
+        let found = if self.source.selects_past() {
+            self.source.find(view, &key).await?
+        } else {
+            let found = view.client().look_up_for_reading(&key).await?;
+            Arc::new(found.ok_or_else(|| ClientError::KeyNotFound { key: key.to_string() })?)
+        };
+        let reader = view.client().reader(found);
         let length = self.length.map_or(u64::MAX, |length| length.as_u64());
         let (mut at, end) = range(reader.size_bytes(), self.offset.as_u64(), length);
         while at < end {

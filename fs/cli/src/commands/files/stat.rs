@@ -109,7 +109,8 @@ impl StatArguments {
         let name = resolve(&mut self.cluster, &self.key, Role::Entry).await?;
         let key = Key::try_from(if name.may_be_file() { name.text() } else { name.prefix() })?;
         let fetch = async |client: &Client| {
-            let found = client.look_up(&key).await?.ok_or_else(|| ClientError::KeyNotFound { key: key.to_string() })?;
+            let found = client.look_up_unprotected(&key).await?;
+            let found = found.ok_or_else(|| ClientError::KeyNotFound { key: key.to_string() })?;
             let locks = client.lock_holders(&key).await?.into_iter().map(LockStatus::from).collect();
             let mut status = BlobStatus { locks, ..BlobStatus::of(&key, &found) };
             if status.pools.last().is_some_and(|pool| pool.is_default())
