@@ -32,6 +32,8 @@ pub(crate) struct Executor<'a> {
     client: &'a Client,
     reporter: &'a dyn Reporter,
     pub(crate) parents: ParentRestorer<'a>,
+    /// Called when the first action has changed a key, or has an unknown outcome.
+    pub(crate) on_first_change: Option<Box<dyn FnOnce() + Send + Sync + 'a>>,
     key_loop: KeyLoop<'a>,
     progress: Box<dyn Counter>,
     failed: BTreeSet<String>,
@@ -46,6 +48,7 @@ impl<'a> Executor<'a> {
             client,
             reporter,
             parents: ParentRestorer::new(client, reporter),
+            on_first_change: None,
             key_loop: KeyLoop::new(reporter, command, CONCURRENT_KEYS),
             progress: reporter.counter(subject),
             failed: BTreeSet::new(),
@@ -81,6 +84,10 @@ impl<'a> Executor<'a> {
         let (mut results, mut outcomes) = (concurrently(work), vec![Outcome::Failed; batch.len()]);
         while let Some((position, result)) = results.next().await {
             let action = &batch[position];
+            let may_have_changed = matches!(result, Ok(Outcome::Done { .. }) | Err(ClientError::OutcomeUnknown { .. }));
+            if let Some(announce) = self.on_first_change.take_if(|_| may_have_changed) {
+                announce();
+            }
             match result {
                 Ok(outcome) => {
                     self.progress.advance(usize::from(action.is_final && outcome != Outcome::Skipped));

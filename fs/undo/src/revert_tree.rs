@@ -115,6 +115,8 @@ pub struct TreeRevert<'a> {
     pattern: String,
     target: HeldState,
     start: HeldState,
+    /// The state `start` through `client`, so that one batch has the lookups of both states.
+    before: KeyView,
     /// Whether the history has the exact state of all keys in `target`.
     pub is_exact: bool,
     pub ignores_moves: bool,
@@ -139,14 +141,15 @@ impl<'a> TreeRevert<'a> {
         let first = entries(&start.view, &pattern).chain(entries(&target.view, &pattern)).boxed().try_next().await?;
         if prefix.is_empty() || first.is_some() {
             let is_exact = exactness.check(&target.view, Scope::Pattern(&pattern), reporter).await?;
-            let states = Comparison { wanted: &target.view, current: &start.view };
+            let before = client.view_at_index(start.index);
+            let states = Comparison { wanted: &target.view, current: &before };
             let moves = if ignores_moves || prefix.is_empty() {
                 BorderMoves::default()
             } else if target.view.versioned_point().is_some() {
                 reporter.warning(&"versions record no renames, so files that were moved in since then count as new");
                 BorderMoves::default()
             } else {
-                BorderMoves::find(states, prefix, reporter).await?
+                client.in_batches(BorderMoves::find(states, prefix, reporter)).await?
             };
             let top = if prefix.is_empty() { None } else { Some(Key::try_from(prefix)?) };
             let taken_names = find_taken_names(client, top.as_ref().map(|top| (top, span_at(target.index)))).await?;
@@ -158,6 +161,7 @@ impl<'a> TreeRevert<'a> {
                 pattern,
                 target,
                 start,
+                before,
                 is_exact,
                 ignores_moves,
                 moves,
@@ -204,8 +208,9 @@ impl<'a> TreeRevert<'a> {
         named.retain(|snapshot| !snapshot.name.is_empty() && snapshot.covers(self.prefix));
         for snapshot in named.into_iter().rev().take(UNDO_SNAPSHOTS_LIMIT) {
             let held = self.client.view_under("", &Point::State(snapshot.index)).await?;
-            let comparison = Comparison { wanted: &held, current: &self.start.view };
-            if comparison.differences(&self.pattern, |_, _| true).try_next().await?.is_none() {
+            let comparison = Comparison { wanted: &held, current: &self.before };
+            let mut differences = comparison.differences(&self.pattern, |_, _| true);
+            if self.client.in_batches(differences.try_next()).await?.is_none() {
                 return Ok(Ok(snapshot.name));
             }
         }
@@ -220,14 +225,18 @@ impl<'a> TreeRevert<'a> {
 
     /// Examines the differences, and passes each to `preview`. Fails if a right or `worm` forbids one of them, or if
     /// the tree would hide a file.
-    pub async fn survey(&self, mut preview: impl FnMut(PlannedChange<'_>)) -> Result<Survey, Failure> {
+    pub async fn survey(&self, preview: impl FnMut(PlannedChange<'_>)) -> Result<Survey, Failure> {
+        self.client.in_batches(self.examine(preview)).await
+    }
+
+    async fn examine(&self, mut preview: impl FnMut(PlannedChange<'_>)) -> Result<Survey, Failure> {
         let mut survey = Survey::default();
         let mut quotas = self.client.quotas().await?;
         quotas.retain(|quota| quota.prefix.starts_with(self.prefix));
         quotas.extend(self.client.quotas_over(self.prefix).await?);
         let mut quotas: Vec<_> = quotas.into_iter().map(|quota| (quota, Usage::default())).collect();
         let mut progress = self.reporter.counter("keys differ");
-        let mut differences = self.differences(&self.start.view, |_, _| true);
+        let mut differences = self.differences(&self.before, |_, _| true);
         while let Some((key, difference)) = differences.try_next().await? {
             let Some(action) = self.action(&key, &difference, Pass::default())? else { continue };
             action.check(self.client, "revert the tree").await?;
@@ -294,6 +303,10 @@ impl<'a> TreeRevert<'a> {
 
     /// Reverts the tree, and counts the reverted keys. The caller must first call [`Survey::check_quotas`].
     pub async fn apply(&self, survey: &Survey) -> Result<(Counts, Applied), Failure> {
+        self.client.in_batches(self.run_phases(survey)).await
+    }
+
+    async fn run_phases(&self, survey: &Survey) -> Result<(Counts, Applied), Failure> {
         let subject = format!("of {} reverted", plural(survey.counts.total(), "key"));
         let (mut executor, mut counts) =
             (Executor::new(self.client, self.reporter, "revert", &subject), Counts::default());
@@ -302,7 +315,7 @@ impl<'a> TreeRevert<'a> {
             executor.parents.restore_above(&Key::try_from(self.prefix)?, self.target.index).await?;
         }
         for phase in survey.phases.range(..Phase::Finish) {
-            self.run_phase(*phase, &self.start.view, &mut executor, &mut counts).await?;
+            self.run_phase(*phase, &self.before, &mut executor, &mut counts).await?;
         }
         let present = self.client.view();
         let mut files = self.compare(&present).differences(&self.pattern, |key, _| !is_marker(key));

@@ -53,7 +53,7 @@ impl Undelete<'_> {
     pub async fn restore_deleted(&self, deleted: &DeletedFiles<'_>) -> Result<(UndeleteReport, ExitStatus), Failure> {
         let keys =
             deleted.stream().map_ok(|(key, last)| (key, Deleted { span: span_of(&last), entry: Some(last.entry) }));
-        self.restore_all(keys.boxed(), false).await
+        self.client.in_batches(self.restore_all(keys.boxed(), false)).await
     }
 
     /// Restores the matching keys that existed at `point` and are missing now.
@@ -69,7 +69,7 @@ impl Undelete<'_> {
         let comparison = Comparison { wanted: &past.view, current: &present };
         let missing = comparison.differences(pattern, |_, difference| difference.current.is_none());
         let keys = missing.map_ok(|(key, found)| (key, Deleted { span: span_at(past.index), entry: found.wanted }));
-        let result = self.restore_all(keys.boxed(), true).await?;
+        let result = self.client.in_batches(self.restore_all(keys.boxed(), true)).await?;
         past.release().await.map(|()| result)
     }
 

@@ -251,7 +251,7 @@ impl<'a> Chosen<'a> {
         if changes_access && !Exactness::Waived.check(&past.view, Scope::Pattern(&pattern), reporter).await? {
             reporter.warning(&"check the modes and owners of these keys afterwards");
         }
-        let survey = Survey::take(writer, &events, change, *now).await?;
+        let survey = writer.in_batches(Survey::take(writer, &events, change, *now)).await?;
         let mut plan = Plan::new(&survey, &events, overwrites);
         let needs_overwrite = !overwrites
             && !plan.conflicts.is_empty()
@@ -358,16 +358,22 @@ pub struct CheckedUndo<'a>(&'a Preview<'a>);
 impl CheckedUndo<'_> {
     /// Applies the steps, and reports each failed key.
     pub async fn apply(self) -> Result<Outcome, Failure> {
+        self.apply_announcing(|| {}).await
+    }
+
+    /// Like [`Self::apply`], and calls `announce` as soon as a step has changed a key, or may have.
+    pub async fn apply_announcing(self, announce: impl FnOnce() + Send + Sync) -> Result<Outcome, Failure> {
         let Preview { chosen, writer, reporter, plan, needs_overwrite, .. } = self.0;
         let subject = format!("of {} done", plural(plan.actions.len() as u64, "step"));
         let mut executor = Executor::new(writer, *reporter, "undo", &subject);
+        executor.on_first_change = Some(Box::new(announce));
         let batches: Vec<&[Action]> = plan
             .actions
             .chunk_by(|one, next| one.rank() == next.rank())
             .flat_map(|rank| rank.chunks(BATCH_ACTIONS))
             .collect();
         for batch in batches {
-            executor.run_with_parents(batch).await?;
+            writer.in_batches(executor.run_with_parents(batch)).await?;
         }
         if !plan.settings.is_empty() {
             executor.parents.settings.restore(&plan.returned).await?;

@@ -11,5 +11,6 @@ mod library;
 mod name_rules;
 mod names;
 mod option_formats;
+mod tree_requests;
 mod trees;
 mod watch;

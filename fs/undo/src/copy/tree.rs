@@ -114,7 +114,7 @@ impl<'a> TreeCopy<'a> {
         };
         let mut pages = pages(entries(source, &patterns[0]));
         while let Some(page) = pages.try_next().await? {
-            run.copy_page(page).await?;
+            source.client().in_batches(run.copy_page(page)).await?;
         }
         Ok((run.report, run.key_loop.status()))
     }

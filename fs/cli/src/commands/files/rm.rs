@@ -9,7 +9,7 @@ use std::cmp::Reverse;
 use cairn_client::{Client, ClientError, NameChange, NameChangeKind};
 use cairn_proto::records::{Key, VersionId, parent_markers};
 use cairn_report::{ExitStatus, Failure};
-use cairn_undo::key_streams::is_marker;
+use cairn_undo::key_streams::{CONCURRENT_KEYS, is_marker};
 use clap::{ArgGroup, Args};
 use futures_util::{StreamExt, stream};
 
@@ -20,9 +20,6 @@ use crate::output::console;
 use purge::purge;
 use tree::TreeRemoval;
 use version::VersionRemoval;
-
-/// Number of keys purged concurrently.
-const CONCURRENT_PURGES: usize = 16;
 
 /// Arguments of `cairn rm`.
 #[derive(Debug, Args)]
@@ -132,11 +129,8 @@ impl RmArguments {
     /// Deletes keys that do not depend on each other, and returns the result for each, in order.
     async fn remove_all(&self, client: &Client, keys: impl Iterator<Item = &Key>) -> Vec<Result<(), Failure>> {
         if self.purge {
-            return stream::iter(keys)
-                .map(|key| purge(client, key, self.yes))
-                .buffered(CONCURRENT_PURGES)
-                .collect()
-                .await;
+            let purges = stream::iter(keys).map(|key| purge(client, key, self.yes)).buffered(CONCURRENT_KEYS);
+            return client.in_batches(purges.collect()).await;
         }
         let deletion = |key: &Key| NameChange { kind: NameChangeKind::Delete(key.clone()), file: 0, serial: 0 };
         let results = client.change_names(&keys.map(deletion).collect::<Vec<_>>()).await;

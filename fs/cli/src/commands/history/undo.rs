@@ -226,12 +226,15 @@ impl UndoArguments {
             });
         }
         if !report.actions.is_empty() {
-            let wider = place.widened(preview.keys());
-            console::message(format_args!("to undo:   cairn undo --change {own_number} --yes {wider}"));
             console::message(format_args!("to resume: {command}"));
-            report.undo = Some(own_number);
         }
-        let outcome = checked.apply().await?;
+        let (wider, mut undo) = (place.widened(preview.keys()), None);
+        let announce = || {
+            console::message(format_args!("to undo:   cairn undo --change {own_number} --yes {wider}"));
+            undo = Some(own_number);
+        };
+        let outcome = checked.apply_announcing(announce).await?;
+        report.undo = undo;
         let Outcome { applied, remainders } = &outcome;
         (report.preview, report.failed_keys, report.settings) = (false, applied.failed_keys, applied.settings);
         console::print_result(self.json, &report, || result_text(&report, preview.has_work(), remainders))?;

@@ -3,6 +3,7 @@
 //! Nothing is written outside the target. The names come from `tree_listing`. A subdirectory is entered only if it is a
 //! real directory, and files and links are renamed into place, which neither follows a link nor replaces a directory.
 
+use std::collections::VecDeque;
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io;
@@ -16,7 +17,8 @@ use cairn_mount::tree_names::name_of;
 use cairn_proto::records::{DELIMITER, Key, LINK_TARGET_LIMIT_BYTES, StampedEntry, prefix_pattern};
 use cairn_report::{ExitStatus, Failure, Reporter};
 use cairn_undo::Exactness;
-use futures_util::stream;
+use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
 use nix::fcntl::AT_FDCWD;
 use nix::sys::stat::{Mode, SFlag, UtimensatFlags, mknod, utimensat};
 use nix::sys::time::TimeSpec;
@@ -30,6 +32,10 @@ use crate::output::{Progress, console};
 
 /// The permissions that a directory has at least while it is filled.
 const OWNER_ONLY: u32 = 0o700;
+/// Number of files that one request looks up.
+const LOOKUP_FILES: usize = 32;
+/// Number of directories of which one request lists a page.
+const LISTED_DIRECTORIES: usize = 16;
 
 /// The source and destination of a download.
 pub(super) struct TreeDownload {
@@ -68,8 +74,8 @@ impl TreeDownload {
     async fn copy_all(&self, view: &KeyView) -> Result<ExitStatus, Failure> {
         let mut copy = TreeCopy::new("get", &self.name);
         let mut walk = RemoteWalk::start(view, self).await?;
-        let jobs = stream::unfold(&mut walk, |walk| async move { walk.next().await.map(|job| (job, walk)) });
-        copy.run(jobs, async |key, path, progress| fetch(view, key, &path?, progress).await).await?;
+        let jobs = stream::unfold(&mut walk, |walk| async move { walk.next().await.map(|jobs| (jobs, walk)) });
+        copy.run(jobs.flat_map(stream::iter), async |_, file, progress| fetch(view, file?, progress).await).await?;
         // Creating an entry changes the time of its directory, and a directory's mode may forbid entering it.
         for (key, marker, path, mode) in walk.marked.into_iter().rev() {
             let directory = stream::iter([(key.to_string(), path)]);
@@ -86,13 +92,19 @@ struct Unlisted {
     after: Option<Key>,
 }
 
-/// A depth-first walk that creates the local directories. It yields each file's key with its path, and the prefix of
-/// each directory that fails with the reason.
+/// A file to download.
+struct FoundFile {
+    blob: Arc<FoundBlob>,
+    path: PathBuf,
+}
+
+/// A depth-first walk that creates the local directories. It yields each file with its key, and each key or prefix that
+/// fails with the reason.
 struct RemoteWalk<'a> {
     view: &'a KeyView,
-    /// The files of the last page, in reverse order.
-    files: Vec<(Key, PathBuf)>,
-    /// At most one page of subdirectories for each ancestor of the current directory.
+    /// The files of the last pages, and the directories that have failed.
+    files: VecDeque<(String, Result<PathBuf, Failure>)>,
+    /// At most [`LISTED_DIRECTORIES`] pages of subdirectories for each level of the tree.
     unlisted: Vec<Unlisted>,
     /// The directories that get the attributes of their markers at the end, with their modes, parents first.
     marked: Vec<(Key, StampedEntry, PathBuf, u32)>,
@@ -113,7 +125,7 @@ impl<'a> RemoteWalk<'a> {
             let (shown, operand) = (name.name(prefix), name.operand(prefix));
             console::warning(format_args!("{shown} had no files at that time; see cairn versions -r {operand}"));
         }
-        let mut walk = Self { view, files: Vec::new(), unlisted: Vec::new(), marked: Vec::new() };
+        let mut walk = Self { view, files: VecDeque::new(), unlisted: Vec::new(), marked: Vec::new() };
         if !root.is_dir() {
             walk.enter(root, page.marker.take())?;
         }
@@ -121,20 +133,30 @@ impl<'a> RemoteWalk<'a> {
         Ok(walk)
     }
 
-    async fn next(&mut self) -> Option<(String, Result<PathBuf, Failure>)> {
-        loop {
-            if let Some((key, path)) = self.files.pop() {
-                return Some((key.to_string(), Ok(path)));
+    async fn next(&mut self) -> Option<Vec<(String, Result<FoundFile, Failure>)>> {
+        let view = self.view;
+        while self.files.is_empty() {
+            let directories = self.unlisted.split_off(self.unlisted.len().saturating_sub(LISTED_DIRECTORIES));
+            if directories.is_empty() {
+                return None;
             }
-            let directory = self.unlisted.pop()?;
-            if let Err(failure) = self.list(&directory).await {
-                return Some((directory.prefix, Err(failure)));
+            let listings = directories.iter().map(|it| list_named(view, &it.prefix, it.after.as_ref()));
+            let pages = view.client().in_batches(join_all(listings)).await;
+            for (directory, page) in directories.into_iter().zip(pages) {
+                if let Err(failure) = page.map_err(Failure::from).and_then(|page| self.add_page(&directory, page)) {
+                    self.files.push_back((directory.prefix, Err(failure)));
+                }
             }
         }
+        let files = self.files.drain(..self.files.len().min(LOOKUP_FILES));
+        let lookups = files.map(|(key, path)| async move {
+            let found = look_up(view, &key, path).await;
+            (key, found)
+        });
+        Some(view.client().in_batches(join_all(lookups)).await)
     }
 
-    async fn list(&mut self, Unlisted { prefix, path, after }: &Unlisted) -> Result<(), Failure> {
-        let mut page = list_named(self.view, prefix, after.as_ref()).await?;
+    fn add_page(&mut self, Unlisted { prefix, path, after }: &Unlisted, mut page: NamedPage) -> Result<(), Failure> {
         if after.is_none() {
             self.enter(path, page.marker.take())?;
         }
@@ -151,7 +173,7 @@ impl<'a> RemoteWalk<'a> {
 
     fn queue(&mut self, prefix: &str, path: &Path, page: NamedPage) {
         let NamedPage { files, directories, continue_after, .. } = page;
-        self.files.extend(files.into_iter().rev().map(|(key, name)| (key, path.join(name))));
+        self.files.extend(files.into_iter().map(|(key, name)| (key.to_string(), Ok(path.join(name)))));
         if continue_after.is_some() {
             self.unlisted.push(Unlisted { prefix: prefix.to_owned(), path: path.to_owned(), after: continue_after });
         }
@@ -200,9 +222,13 @@ async fn finish_directory(
     written.map(|()| Copied::Directory).map_err(Failure::file("set the extended attributes of", path))
 }
 
-async fn fetch(view: &KeyView, key: &str, path: &Path, mut progress: Progress) -> Result<Copied, Failure> {
-    let found = view.look_up(&Key::try_from(key)?).await?;
-    let blob = Arc::new(found.ok_or_else(|| ClientError::KeyNotFound { key: key.to_owned() })?);
+async fn look_up(view: &KeyView, key: &str, path: Result<PathBuf, Failure>) -> Result<FoundFile, Failure> {
+    let (path, found) = (path?, view.look_up(&Key::try_from(key)?).await?);
+    Ok(FoundFile { blob: Arc::new(found.ok_or_else(|| ClientError::KeyNotFound { key: key.to_owned() })?), path })
+}
+
+async fn fetch(view: &KeyView, FoundFile { blob, path }: FoundFile, mut progress: Progress) -> Result<Copied, Failure> {
+    let path = path.as_path();
     let (attributes, size_bytes) = (blob.entry().attributes, blob.entry().size_bytes);
     if attributes.is_symlink() {
         let target = view.client().reader(Arc::clone(&blob)).read(0, LINK_TARGET_LIMIT_BYTES).await?;

@@ -49,7 +49,9 @@ impl TreeRemoval<'_> {
         let (mut batches, mut progress) = (children_first(keys), Progress::counter("keys deleted"));
         while let Some(batch) = batches.try_next().await? {
             let remove = async |key: &Key, entry| self.remove(key, entry, prefix).await;
-            key_loop.run(stream::iter(batch), remove, |_, removed| removed.map(|()| progress.advance(1))).await?;
+            let removals =
+                key_loop.run(stream::iter(batch), remove, |_, removed| removed.map(|()| progress.advance(1)));
+            self.client.in_batches(removals).await?;
         }
         drop(progress);
         if is_versioned && key_loop.failed_keys() == 0 && bucket_of(prefix) != Some(prefix) {
