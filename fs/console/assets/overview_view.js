@@ -23,7 +23,9 @@ export async function overview_view(_query, signal) {
       sections.show({...view, queue_urls: new Map(names.map(name => [name, url_of("queue", {name})]))});
       fill(source, source_of(view));
     } catch (error) {
-      if (!signal.aborted) sections.show_failure("The cluster’s health is unknown", `${explain(error)} This page keeps trying.`);
+      // The gateway waits longer for the masters than this page does.
+      const why = options.signal.aborted ? "The masters or the gateway do not respond. Run cairn status to find the cause." : explain(error);
+      if (!signal.aborted) sections.show_failure("The cluster’s health is unknown", `${why} This page keeps trying.`);
     }
   }
 

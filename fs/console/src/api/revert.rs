@@ -97,15 +97,51 @@ pub(crate) async fn before_deletion(Call { user, input, .. }: Call) -> Reply {
     let [key] = input.parameters(["key"])?;
     let pattern = prefix_pattern(input::directory_key(&input::required("key", key)?)?.as_str());
     let deleted = DeletedFiles::new(&user.client, &pattern, None).await?;
-    let earliest = deleted.separate_deletions().await?.map_or(0, |found| found.before_last_index);
-    let (mut versions, mut first) = (deleted.stream(), None);
-    while let Some((_, last)) = versions.try_next().await? {
-        let end = last.until_index.filter(|index| *index > earliest).map(|index| (index, last.ended_at_ms));
-        first = first.into_iter().chain(end).min();
+    let start = deleted.separate_deletions().await?.map_or(0, |found| found.before_last_index);
+    let mut state = State::after(&deleted, start).await?;
+    // One script can delete a file, write others, and then delete them all.
+    if state.last_write_index > state.index {
+        let later = State::after(&deleted, state.last_write_index).await?;
+        if later.count_files(&deleted).await? >= state.count_files(&deleted).await? {
+            state = later;
+        }
     }
-    let (index, at_ms) =
-        first.ok_or_else(|| Code::NotFound.because("the history no longer has this deletion; search again"))?;
-    Ok(reply::json(&json!({"at": exact_point(index - 1), "when": at_ms})))
+    Ok(reply::json(&json!({"at": exact_point(state.index), "when": state.ended_at_ms})))
+}
+
+/// A state of a directory that a deletion has ended.
+struct State {
+    index: u64,
+    ended_at_ms: Option<u64>,
+    /// The index at which the newest of all deleted files was written.
+    last_write_index: u64,
+}
+
+impl State {
+    /// Returns the state before the first deletion after the log index `start`.
+    async fn after(deleted: &DeletedFiles<'_>, start: u64) -> Result<Self> {
+        let (mut versions, mut first, mut last_write_index) = (deleted.stream(), None, 0);
+        while let Some((key, last)) = versions.try_next().await? {
+            let end = last.until_index.filter(|index| *index > start).map(|index| (index - 1, last.ended_at_ms));
+            first = first.into_iter().chain(end).min();
+            if !is_marker(&key) {
+                last_write_index = last_write_index.max(last.since_index);
+            }
+        }
+        let (index, ended_at_ms) =
+            first.ok_or_else(|| Code::NotFound.because("the history no longer has this deletion; search again"))?;
+        Ok(Self { index, ended_at_ms, last_write_index })
+    }
+
+    /// Counts the deleted files whose last version the state has.
+    async fn count_files(&self, deleted: &DeletedFiles<'_>) -> Result<u64> {
+        let (mut versions, mut count) = (deleted.stream(), 0);
+        while let Some((key, last)) = versions.try_next().await? {
+            count +=
+                u64::from(!is_marker(&key) && last.since_index <= self.index && last.until_index > Some(self.index));
+        }
+        Ok(count)
+    }
 }
 
 pub(crate) async fn preview(Call { shared, user, mut input, .. }: Call) -> Reply {

@@ -10,7 +10,7 @@ use super::tab::{Tab, send, text};
 
 const BROWSER: &str = "Accept: text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8\r\n";
 /// The requests that daemons send by themselves.
-const PERIODIC: [&str; 5] = ["GetStats", "Heartbeat", "Touch", "Probe", "Report"];
+const PERIODIC: [&str; 7] = ["GetStats", "Status", "Lifecycle", "Heartbeat", "Touch", "Probe", "Report"];
 
 #[test]
 fn routes_replace_only_the_shown_files_and_advise_what_works() {
@@ -20,6 +20,7 @@ fn routes_replace_only_the_shown_files_and_advise_what_works() {
     check_requests_per_upload(&cluster, &tab);
     check_replacement(&tab);
     check_copy_beside_a_writer(&cluster, &tab);
+    check_state_before_deletion(&cluster, &tab);
     check_full_bucket(&cluster, &tab);
     check_failed_links(&cluster, &tab);
 }
@@ -42,7 +43,6 @@ fn check_requests_per_upload(cluster: &DevCluster, tab: &Tab) {
         tab.upload(&format!("photos/day/{number}"), &bytes);
     }
     let sent = requests(cluster) - before;
-    println!("{sent} requests for {UPLOADS} uploads");
     assert!((UPLOADS..=10 * UPLOADS).contains(&sent), "{sent} requests for {UPLOADS} uploads");
     assert!(tab.download(&json!({"key": "photos/day/7"})).bytes() == bytes);
 }
@@ -87,6 +87,23 @@ fn check_copy_beside_a_writer(cluster: &DevCluster, tab: &Tab) {
         let sizes: Vec<&Value> = versions["history"].as_array().unwrap().iter().map(|it| &it["size"]).collect();
         assert_eq!(sizes, [if outcome["failed"] == 0 { 6 } else { 0 }], "{outcome}");
     }
+}
+
+/// One command deletes a draft, writes other files, and deletes their directory.
+fn check_state_before_deletion(cluster: &DevCluster, tab: &Tab) {
+    let script = Tab { headers: "Cairn-Action: 7\r\n".to_owned(), ..tab.clone() };
+    let draft = script.upload("trip/draft", b"1");
+    script.ok("POST delete", &json!({"key": "trip/draft", "blob": draft["blob"]}));
+    for key in ["trip/a", "trip/b"] {
+        script.upload(key, b"2");
+    }
+    script.ok("POST delete", &json!({"key": "trip/"}));
+    let at = &tab.ok("GET deletion", &json!({"key": "trip/"}))["at"];
+    assert_eq!(tab.list(&json!({"prefix": "trip/", "at": at})), ["trip/a", "trip/b"]);
+    let restored = tab
+        .ok("POST revert", &json!({"key": "trip/", "at": at, "only_missing": true, "with_others": true, "plan": ""}));
+    assert_eq!(restored["failed"], 0);
+    assert_eq!(cluster.run(&["cat", "trip/draft", "trip/a", "trip/b"]).expect_success().text(), "122");
 }
 
 fn check_full_bucket(cluster: &DevCluster, tab: &Tab) {
