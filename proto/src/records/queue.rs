@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serialize};
 
 use crate::Refusal;
@@ -79,7 +80,7 @@ pub struct NotificationRule {
     pub target: String,
     /// S3's names of the events, such as `s3:ObjectCreated:*`.
     pub events: Vec<String>,
-    /// The required start of an object's name, which excludes the bucket.
+    /// The required start of an object's name, which excludes the bucket. See [`Self::covers`].
     pub prefix: String,
     /// The required end of an object's name.
     pub suffix: String,
@@ -114,10 +115,16 @@ impl NotificationRule {
         BucketSetting::new(BucketSettingKind::Notification, document.unwrap_or_default())
     }
 
-    /// Returns whether the rule covers the object `name`.
+    /// Returns whether the rule covers the object `name`. As in MinIO, `*` in a filter matches any text. S3 documents
+    /// filters as URL-encoded and MinIO takes them as they are, so either reading may match.
     #[must_use]
     pub fn covers(&self, name: &str) -> bool {
-        name.starts_with(&self.prefix) && name.ends_with(&self.suffix)
+        let (prefix, suffix) = (|| self.prefix.split('*'), || self.suffix.rsplit('*'));
+        let may_be_encoded = |filter: &str| filter.contains(['+', '%']);
+        (has_from_start(name, prefix())
+            || (may_be_encoded(&self.prefix) && has_from_start(name, prefix().map(decoded))))
+            && (has_from_end(name, suffix())
+                || (may_be_encoded(&self.suffix) && has_from_end(name, suffix().map(decoded))))
     }
 
     /// Returns whether the rule selects `event`.
@@ -127,6 +134,22 @@ impl NotificationRule {
         let matches = |wanted: &String| wanted.strip_suffix('*').map_or(wanted == name, |kind| name.starts_with(kind));
         self.events.iter().any(matches)
     }
+}
+
+fn decoded(text: &str) -> String {
+    percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned()
+}
+
+/// Returns whether `name` begins with the first of `parts`, and has the others after it in order.
+fn has_from_start(name: &str, mut parts: impl Iterator<Item: AsRef<str>>) -> bool {
+    let rest = parts.next().and_then(|first| name.strip_prefix(first.as_ref()));
+    rest.and_then(|rest| parts.try_fold(rest, |rest, part| Some(rest.split_once(part.as_ref())?.1))).is_some()
+}
+
+/// Returns whether `name` ends with the first of `parts`, and has the others before it in reverse order.
+fn has_from_end(name: &str, mut parts: impl Iterator<Item: AsRef<str>>) -> bool {
+    let rest = parts.next().and_then(|last| name.strip_suffix(last.as_ref()));
+    rest.and_then(|rest| parts.try_fold(rest, |rest, part| Some(rest.rsplit_once(part.as_ref())?.0))).is_some()
 }
 
 #[doc(hidden)]
@@ -163,6 +186,25 @@ mod tests {
         assert_eq!(selected("s3:ObjectCreated:*"), [true, false, false]);
         assert_eq!(selected("s3:ObjectRemoved:*"), [false, true, true]);
         assert_eq!(selected("s3:ObjectRemoved:Delete"), [false, true, false]);
+    }
+
+    #[test]
+    fn filters_match_as_written_or_decoded_and_have_wildcards() {
+        for (prefix, suffix, covered, other) in [
+            ("my+scans/", "", "my scans/a", "my-scans/a"),
+            ("c++/", "", "c++/a", "c+/a"),
+            ("year%3D2026/", "", "year=2026/a", "year=2027/a"),
+            ("100%/", "%20", "100%/a%20", "100%/a"),
+            ("", "-r%C3%A9sum%C3%A9.pdf", "ann-résumé.pdf", "ann-resume.pdf"),
+            ("photos/*", "*.jpg", "photos/a.jpg", "photos/a.jpg.txt"),
+            ("a/*/raw+files/", "", "a/b/raw files/c", "b/a/b/raw files/c"),
+            ("", "-v*.tar.*z", "a-v1.tar.gz", "a.tar.-v1z"),
+            ("a%2Ab", "", "a*b", "axb"),
+            ("ab", "bc", "abc", "ab"),
+        ] {
+            let rule = NotificationRule { prefix: prefix.to_owned(), suffix: suffix.to_owned(), ..Default::default() };
+            assert!(rule.covers(covered) && !rule.covers(other), "{rule:?}");
+        }
     }
 
     #[test]

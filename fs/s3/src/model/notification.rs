@@ -9,13 +9,11 @@ use uuid::Uuid;
 const ARN_FORM: &str = "arn:minio:sqs::NAME:webhook";
 /// The events that the masters record.
 const OCCURRING: [QueueEvent; 3] = [QueueEvent::Created, QueueEvent::Removed, QueueEvent::DeleteMarker];
-/// The ends of the events of S3 and MinIO that begin with `s3:ObjectCreated:`, and with `s3:ObjectRemoved:`.
-const CREATIONS: &str = "* Put Post Copy CompleteMultipartUpload PutTagging DeleteTagging PutRetention PutLegalHold";
-const REMOVALS: &str = "* Delete DeleteMarkerCreated DeleteAllVersions NoOP";
-/// The other kinds of events. They never occur, but `mc event add` names reads by default.
-const OTHER_KINDS: &str = "ObjectAccessed ObjectAcl ObjectRestore ObjectTagging ObjectTransition BucketCreated \
-    BucketRemoved IntelligentTiering LifecycleExpiration LifecycleTransition ReducedRedundancyLostObject Replication \
-    Scanner";
+/// The kinds of events whose operations Cairn lacks.
+const ABSENT_KINDS: &str = "ObjectRestore ObjectTransition IntelligentTiering LifecycleTransition \
+    ReducedRedundancyLostObject Replication Scanner";
+/// The kinds of events whose operations Cairn has, but does not report.
+const UNREPORTED_KINDS: &str = "ObjectAccessed ObjectAcl ObjectTagging BucketCreated BucketRemoved";
 
 /// Validates a configuration, whose rules may name only `webhooks`.
 pub(crate) fn rules_of(
@@ -46,14 +44,11 @@ fn rule_of(queue: dto::QueueConfiguration, webhooks: &[String]) -> S3Result<Noti
         events: queue.events.into_iter().map(String::from).collect(),
         ..NotificationRule::default()
     };
-    if let Some(unknown) = rule.events.iter().find(|event| !is_known(event)) {
-        return Err(s3_error!(InvalidArgument, "{unknown:.100} is not an event; use one such as s3:ObjectCreated:*"));
-    }
+    rule.events.iter().try_for_each(|event| check_event(&rule, event))?;
     if !OCCURRING.into_iter().any(|event| rule.selects(event)) {
         return Err(s3_error!(
             InvalidArgument,
-            "a rule has only events that never occur; add s3:ObjectCreated:* or s3:ObjectRemoved:*. Copies, forms and \
-             multipart uploads are reported as s3:ObjectCreated:Put"
+            "a rule has only events that never occur; add s3:ObjectCreated:* or s3:ObjectRemoved:*"
         ));
     }
     let (mut prefix, mut suffix) = (None, None);
@@ -88,14 +83,30 @@ fn target_of(arn: &str, webhooks: &[String]) -> S3Result<String> {
     })
 }
 
-fn is_known(event: &str) -> bool {
+/// Fails if the operations that `event` names can happen without an event from `rule`.
+fn check_event(rule: &NotificationRule, event: &str) -> S3Result<()> {
     let is_among = |words: &str, word: &str| words.split(' ').any(|known| known == word);
-    let Some(name) = event.strip_prefix("s3:") else { return false };
-    match name.split_once(':').unwrap_or((name, "")) {
-        ("ObjectCreated", end) => is_among(CREATIONS, end),
-        ("ObjectRemoved", end) => is_among(REMOVALS, end),
-        (kind, _) => is_among(OTHER_KINDS, kind),
+    let name = event.strip_prefix("s3:").unwrap_or_default();
+    let unreported = || s3_error!(InvalidArgument, "{event:.100} is never sent; remove it from the rule");
+    let reported_as: &[QueueEvent] = match name.split_once(':').unwrap_or((name, "")) {
+        ("ObjectCreated", "*" | "Put" | "Post" | "Copy" | "CompleteMultipartUpload") => &[QueueEvent::Created],
+        ("ObjectRemoved" | "LifecycleExpiration", "*") => &[QueueEvent::Removed, QueueEvent::DeleteMarker],
+        ("ObjectRemoved" | "LifecycleExpiration", "Delete" | "DeleteAllVersions") => &[QueueEvent::Removed],
+        ("ObjectRemoved" | "LifecycleExpiration", "DeleteMarkerCreated") => &[QueueEvent::DeleteMarker],
+        // `mc event add` names all reads by default.
+        ("ObjectAccessed", "*") | ("ObjectRemoved", "NoOP") => &[],
+        (kind, _) if is_among(ABSENT_KINDS, kind) => &[],
+        ("ObjectCreated", "PutTagging" | "DeleteTagging" | "PutRetention" | "PutLegalHold") => return Err(unreported()),
+        (kind, _) if is_among(UNREPORTED_KINDS, kind) => return Err(unreported()),
+        _ => {
+            return Err(s3_error!(InvalidArgument, "{event:.100} is not an event; use one such as s3:ObjectCreated:*"));
+        }
+    };
+    let missing: Vec<_> = reported_as.iter().filter(|sent| !rule.selects(**sent)).map(|sent| sent.s3_name()).collect();
+    if missing.is_empty() {
+        return Ok(());
     }
+    Err(s3_error!(InvalidArgument, "{event} is sent as {}; add that to the rule", missing.join(" and ")))
 }
 
 /// Returns a stored rule as S3 reports it.
