@@ -42,25 +42,37 @@ impl Delivery {
             self.stop.cancelled().await;
             sleep(REQUEST_STOP_GRACE).await;
         };
+        if self.stop.run_until_cancelled(self.webhook.wait_for_pause()).await.is_none() {
+            return FileOutcome::Abandoned;
+        }
         let (mut delay, turn_ends) = (FIRST_RETRY_DELAY, Instant::now() + TURN_LIMIT);
         let outcome = loop {
             let sent = tokio::select! {
                 sent = self.webhook.send(event.clone()) => sent,
                 () = grace() => return FileOutcome::Abandoned,
             };
-            match sent {
+            let failure = match sent {
                 Ok(()) => break FileOutcome::Done,
                 Err(SendError::Refused(cause)) => break FileOutcome::Failed(cause),
-                Err(SendError::Unreachable(cause)) => self.report_problem(&cause),
+                Err(SendError::Unreachable(cause)) => {
+                    self.report_problem(&cause);
+                    None
+                }
                 Err(SendError::Unavailable(cause)) => {
                     self.report_problem(&cause);
-                    if Instant::now() + delay > turn_ends {
-                        return FileOutcome::Failed(cause);
-                    }
+                    Some(cause)
                 }
-            }
-            if self.stop.run_until_cancelled(sleep(delay)).await.is_none() {
+            };
+            // The event keeps its claim during a pause, so that no other gateway sends it.
+            let wait = async {
+                sleep(delay).await;
+                self.webhook.wait_for_pause().await;
+            };
+            if self.stop.run_until_cancelled(wait).await.is_none() {
                 return FileOutcome::Abandoned;
+            }
+            if let Some(cause) = failure.filter(|_| Instant::now() + delay > turn_ends) {
+                return FileOutcome::Failed(cause);
             }
             delay = RETRY_DELAY_LIMIT.min(2 * delay);
         };
