@@ -38,6 +38,9 @@ pub(crate) enum Failure {
     /// The command was not committed, or its outcome is unknown.
     #[error(transparent)]
     Commit(#[from] CommitError),
+    /// The plan was stopped, because its command has outgrown the limit. Nothing was committed.
+    #[error("the request changes too many records for one command; send fewer changes at once")]
+    TooLarge,
 }
 
 impl From<ReadError> for Failure {
@@ -66,6 +69,7 @@ impl Failure {
                 Status::internal(error.to_string())
             }
             Self::Commit(CommitError::Deposed) => Refusal::NotElected { elected: elected.unwrap_or_default() }.into(),
+            Self::TooLarge => Refusal::invalid(Self::TooLarge.to_string()).into(),
             Self::Commit(error) => Refusal::NotReady { why: error.to_string() }.into(),
         }
     }

@@ -27,6 +27,8 @@ pub struct StoreSession {
     prefixes: Vec<Bytes>,
     writes: BTreeMap<Bytes, Write>,
     writes_at_index: Vec<(Bytes, Bytes)>,
+    /// The size of `writes` and `writes_at_index`.
+    written_bytes: usize,
     additions: Command,
 }
 
@@ -36,6 +38,15 @@ enum Write {
     Put(Bytes),
     Delete,
     Append(Bytes),
+}
+
+impl Write {
+    fn value_bytes(&self) -> usize {
+        match self {
+            Self::Put(value) | Self::Append(value) => value.len(),
+            Self::Delete => 0,
+        }
+    }
 }
 
 impl StoreSession {
@@ -48,6 +59,7 @@ impl StoreSession {
             prefixes: Vec::new(),
             writes: BTreeMap::new(),
             writes_at_index: Vec::new(),
+            written_bytes: 0,
             additions: Command::new(),
         }
     }
@@ -59,35 +71,42 @@ impl StoreSession {
 
     /// Writes a key.
     pub fn put(&mut self, key: impl Into<Bytes>, value: impl Into<Bytes>) {
-        self.writes.insert(key.into(), Write::Put(value.into()));
+        self.write(key.into(), Write::Put(value.into()));
     }
 
     /// Deletes a key.
     pub fn delete(&mut self, key: impl Into<Bytes>) {
-        self.writes.insert(key.into(), Write::Delete);
+        self.write(key.into(), Write::Delete);
     }
 
     /// Appends to a key's value.
     pub fn append(&mut self, key: impl Into<Bytes>, suffix: impl Into<Bytes>) {
         let (key, suffix) = (key.into(), suffix.into());
-        let write = match self.writes.remove(&key) {
+        let write = match self.writes.get(&key) {
             None => Write::Append(suffix),
-            Some(Write::Append(before)) => Write::Append(concat(&before, &suffix)),
-            Some(Write::Put(before)) => Write::Put(concat(&before, &suffix)),
+            Some(Write::Append(before)) => Write::Append(concat(before, &suffix)),
+            Some(Write::Put(before)) => Write::Put(concat(before, &suffix)),
             Some(Write::Delete) => Write::Put(suffix),
         };
-        self.writes.insert(key, write);
+        self.write(key, write);
+    }
+
+    fn write(&mut self, key: Bytes, write: Write) {
+        let key_bytes = key.len();
+        self.written_bytes += key_bytes + write.value_bytes();
+        self.written_bytes -= self.writes.insert(key, write).map_or(0, |replaced| key_bytes + replaced.value_bytes());
     }
 
     /// Writes the key made of `prefix` and the commit's big-endian log index. The session's reads do not see this
     /// write, because the index is not yet known.
     pub fn put_at_index(&mut self, prefix: impl Into<Bytes>, value: impl Into<Bytes>) {
-        let prefix = prefix.into();
+        let (prefix, value): (Bytes, Bytes) = (prefix.into(), value.into());
         debug_assert!(
             self.writes_at_index.iter().all(|(other, _)| *other != prefix),
             "a second write with this prefix would overwrite the first"
         );
-        self.writes_at_index.push((prefix, value.into()));
+        self.written_bytes += prefix.len() + value.len();
+        self.writes_at_index.push((prefix, value));
     }
 
     /// Adds to a counter when the command applies, so that concurrent commands do not conflict. The command fails if
@@ -139,7 +158,7 @@ impl StoreSession {
 
     /// Returns the combined size of the keys and values of the buffered writes, except for additions to counters.
     pub fn written_bytes(&self) -> usize {
-        self.write_sizes().sum()
+        self.written_bytes
     }
 
     /// Returns the factor by which the command must shrink to fit in `budget_bytes` and in the store's limit, or 1 if
@@ -151,10 +170,7 @@ impl StoreSession {
     }
 
     fn write_sizes(&self) -> impl Iterator<Item = usize> {
-        let written = self.writes.iter().map(|(key, write)| match write {
-            Write::Put(value) | Write::Append(value) => key.len() + value.len(),
-            Write::Delete => key.len(),
-        });
+        let written = self.writes.iter().map(|(key, write)| key.len() + write.value_bytes());
         written.chain(self.writes_at_index.iter().map(|(prefix, value)| prefix.len() + value.len()))
     }
 
@@ -165,6 +181,7 @@ impl StoreSession {
         self.conditions.clear();
         self.writes.clear();
         self.writes_at_index.clear();
+        self.written_bytes = 0;
         self.additions = Command::new();
     }
 

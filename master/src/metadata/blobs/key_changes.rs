@@ -35,7 +35,7 @@ use crate::state::quota::add_usage;
 use crate::state::records::DeletedRecord;
 use crate::state::uploads::UploadAccount;
 use crate::state::{State, damaged, encode, keys};
-use crate::store::StoreSession;
+use crate::store::{PREFIX_COMMAND_LIMIT_BYTES, StoreSession};
 
 /// Upper bound on what the file index adds for one file, apart from its key: a store key and a field of the blob.
 const INDEX_OVERHEAD_BYTES: usize = 25;
@@ -85,7 +85,12 @@ pub(crate) struct KeyChanges {
     blob_changes: BTreeMap<BlobId, BlobChange>,
     /// Whether the command writes records that clients omit when they size their batches.
     needs_large_limit: bool,
+    /// The size at which planning stops with [`Failure::TooLarge`].
+    size_limit_bytes: usize,
+    /// An upper bound on what the file index and the arrivals have written. It does not count against the limit.
     index_bytes: usize,
+    /// The size of the conditions on queued files that no write includes.
+    condition_bytes: usize,
     /// The rename whose keys this command must not change.
     pending_rename: Option<PendingRename>,
     /// The log index at which the changes take effect, or 0 for that of the command.
@@ -93,7 +98,8 @@ pub(crate) struct KeyChanges {
 }
 
 impl KeyChanges {
-    /// Runs `plan`, and adds the records that follow from its changes.
+    /// Runs `plan`, and adds the records that follow from its changes. Fails with [`Failure::TooLarge`] as soon as the
+    /// command exceeds its limit, so the memory of a plan does not depend on the request.
     pub(crate) fn collect<R>(
         session: &mut StoreSession,
         clock: &Arc<ClusterClock>,
@@ -120,7 +126,9 @@ impl KeyChanges {
             file_changes: BTreeMap::new(),
             blob_changes: BTreeMap::new(),
             needs_large_limit: false,
+            size_limit_bytes: PREFIX_COMMAND_LIMIT_BYTES,
             index_bytes: 0,
+            condition_bytes: 0,
             pending_rename,
             backdated_to: 0,
         };
@@ -151,9 +159,14 @@ impl KeyChanges {
         self.rules.quota_lengths.clear();
     }
 
-    /// Returns an upper bound on the bytes that the file index and the arrivals have added to the command so far.
-    pub(crate) fn index_bytes(&self) -> usize {
-        self.index_bytes
+    /// Lowers the limit of the command's size, which is otherwise the store's.
+    pub(crate) fn limit_size(&mut self, bytes: usize) {
+        self.size_limit_bytes = bytes;
+    }
+
+    fn check_size(&self, session: &StoreSession) -> Result<(), Failure> {
+        let fits = session.written_bytes() + self.condition_bytes <= self.size_limit_bytes + self.index_bytes;
+        if fits { Ok(()) } else { Err(Failure::TooLarge) }
     }
 
     /// Returns the blobs marked deleted so far.
@@ -200,6 +213,7 @@ impl KeyChanges {
         cause: RemovalCause,
     ) -> Result<(), Failure> {
         assert_eq!(updates.len(), user_attributes.len(), "each update has one set of attributes");
+        self.check_size(session)?;
         for update in updates {
             self.check_not_renaming(update.key)?;
             self.check_bucket_may_end(session, update)?;
@@ -340,7 +354,7 @@ impl KeyChanges {
         Ok(record.filter(|record| record.blob.state == BlobState::Live).ok_or_else(missing)?)
     }
 
-    fn finish(mut self, session: &mut StoreSession) -> Result<(), StateError> {
+    fn finish(mut self, session: &mut StoreSession) -> Result<(), Failure> {
         if self.rules.keeps_history && !self.changed.is_empty() {
             self.record_history(session)?;
         }
@@ -361,6 +375,7 @@ impl KeyChanges {
         }
         self.record_in_queues(session)?;
         self.record_moves(session)?;
-        self.allow_large_command(session)
+        self.check_size(session)?;
+        Ok(self.allow_large_command(session)?)
     }
 }

@@ -126,12 +126,15 @@ impl Directories {
         let origin = by.origin().cloned();
         let plan_command = move |session: &mut StoreSession| {
             planned_removals.lock().clear();
-            let (outcome, removed, index_bytes) = KeyChanges::collect(session, &clock, |session, key_changes| {
+            let mut removed = Vec::new();
+            let planned = KeyChanges::collect(session, &clock, |session, key_changes| {
                 key_changes.set_client(id.client, origin.clone());
-                Ok((plan(session, key_changes)?, key_changes.removals().to_vec(), key_changes.index_bytes()))
-            })?;
-            let fits = session.written_bytes() <= WRITES_LIMIT_BYTES + index_bytes;
-            let outcome = if fits { outcome } else { DirectoryOutcome::TooLarge };
+                key_changes.limit_size(WRITES_LIMIT_BYTES);
+                let outcome = plan(session, key_changes);
+                removed.extend_from_slice(key_changes.removals());
+                outcome
+            });
+            let outcome = if matches!(planned, Err(Failure::TooLarge)) { DirectoryOutcome::TooLarge } else { planned? };
             if outcome != DirectoryOutcome::Done {
                 session.discard();
                 if let (DirectoryOutcome::TooLarge, Some(request)) = (outcome, &rename)

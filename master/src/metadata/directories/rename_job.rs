@@ -2,6 +2,7 @@
 //! its keys, responds with the first batch, and moves the rest. Each step starts from the record, so any master can
 //! continue.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use cairn_proto::Origin;
@@ -74,11 +75,13 @@ fn check_not_reserved(
 pub(crate) struct RenameJob {
     context: Context,
     pending: WriteWatch,
+    /// The size with which the next batch is planned. It follows the last batch, so that few are planned twice.
+    batch_keys: AtomicUsize,
 }
 
 impl RenameJob {
     pub(super) fn new(context: Context) -> Self {
-        Self { pending: context.ledger.watch(keys::PENDING_RENAME), context }
+        Self { pending: context.ledger.watch(keys::PENDING_RENAME), context, batch_keys: KEYS_PER_BATCH.into() }
     }
 
     /// Commits steps until no rename is pending.
@@ -99,7 +102,8 @@ impl RenameJob {
             let (ledger, pending) = (self.context.ledger.clone(), pending.clone());
             Some(self.context.ledger.scan(0, move |state| Ok(RenameCheck::run(&ledger, state, &pending)?)).await?)
         };
-        let plan = |session: &mut StoreSession, limit| {
+        let plan = |session: &mut StoreSession, limit: usize| {
+            self.batch_keys.store(KEYS_PER_BATCH.min(limit + limit.div_ceil(4)), Ordering::Relaxed);
             // An earlier command with an unknown outcome may have applied since.
             if PendingRename::read(&State(session))?.as_ref() != Some(&pending) {
                 return Ok(());
@@ -109,7 +113,7 @@ impl RenameJob {
                 None => self.plan_batch(session, &pending, limit).map(drop),
             }
         };
-        self.context.ledger.transact_bounded(KEYS_PER_BATCH, plan).await?;
+        self.context.ledger.transact_bounded(self.batch_keys.load(Ordering::Relaxed), plan).await?;
         self.context.ledger.count_rename_step();
         Ok(true)
     }

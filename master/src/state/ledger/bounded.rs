@@ -3,7 +3,7 @@
 
 use super::{Ledger, TransactResult};
 use crate::state::failure::Failure;
-use crate::store::StoreSession;
+use crate::store::{PREFIX_COMMAND_LIMIT_BYTES, StoreSession};
 
 /// Size above which a command is planned again with fewer items.
 const COMMAND_BUDGET_BYTES: usize = 1 << 20;
@@ -18,11 +18,14 @@ impl Ledger {
     ) -> Result<TransactResult<T>, Failure> {
         loop {
             let attempt = |session: &mut StoreSession| {
-                let result = plan(session, limit)?;
-                let excess = session.excess_factor(COMMAND_BUDGET_BYTES);
-                if excess == 1 || limit <= 1 {
-                    return Ok(Ok(result));
-                }
+                let excess = match plan(session, limit) {
+                    Ok(result) => match session.excess_factor(COMMAND_BUDGET_BYTES) {
+                        excess if excess > 1 && limit > 1 => excess,
+                        _ => return Ok(Ok(result)),
+                    },
+                    Err(Failure::TooLarge) if limit > 1 => PREFIX_COMMAND_LIMIT_BYTES / COMMAND_BUDGET_BYTES,
+                    Err(failure) => return Err(failure),
+                };
                 session.discard();
                 Ok(Err(excess))
             };
@@ -57,7 +60,7 @@ impl Ledger {
 
 #[cfg(test)]
 mod tests {
-    use super::{COMMAND_BUDGET_BYTES, StoreSession};
+    use super::{COMMAND_BUDGET_BYTES, Failure, StoreSession};
 
     async fn batch_lengths(sizes: &[usize]) -> Vec<usize> {
         let items: Vec<_> = sizes.iter().enumerate().collect();
@@ -69,6 +72,12 @@ mod tests {
         };
         let done = crate::fakes::ledger().transact_batches(&items, 8, plan).await.unwrap();
         done.into_iter().map(|done| done.result).collect()
+    }
+
+    #[tokio::test]
+    async fn plan_that_is_stopped_for_its_size_gets_fewer_items() {
+        let plan = |_: &mut StoreSession, limit| if limit > 10 { Err(Failure::TooLarge) } else { Ok(limit) };
+        assert!(crate::fakes::ledger().transact_bounded(256, plan).await.unwrap().result > 1);
     }
 
     #[tokio::test]

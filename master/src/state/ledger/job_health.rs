@@ -36,7 +36,9 @@ impl JobHealth {
             Failure::State(StateError::Damaged(_)) => (FAULT_PERIOD, "run cairn fsck"),
             Failure::State(StateError::Read(_)) => (FAULT_PERIOD, "check the elected master's disk"),
             Failure::Refused(Refusal::NoSpace { .. }) => (FAULT_PERIOD, "free or add disk space"),
-            Failure::Refused(_) | Failure::Commit(_) => (TRANSIENT_PERIOD, "check the elected master's log"),
+            Failure::Refused(_) | Failure::Commit(_) | Failure::TooLarge => {
+                (TRANSIENT_PERIOD, "check the elected master's log")
+            }
         };
         self.add_failure(job, error.to_string(), next_step, period);
     }

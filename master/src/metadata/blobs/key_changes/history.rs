@@ -7,7 +7,7 @@ use cairn_proto::records::{BlobState, StampedEntry};
 use cairn_proto::wire::VersionEnd;
 
 use super::{KeyChanges, NetChange};
-use crate::state::failure::StateError;
+use crate::state::failure::Failure;
 use crate::state::history::{FormerKey, TimelinePart, TimelineRecord, Version};
 use crate::state::records::SessionRecord;
 use crate::state::{State, encode, keys};
@@ -26,7 +26,7 @@ impl KeyChanges {
         parts
     }
 
-    pub(super) fn record_history(&mut self, session: &mut StoreSession) -> Result<(), StateError> {
+    pub(super) fn record_history(&mut self, session: &mut StoreSession) -> Result<(), Failure> {
         let (at_ms, planned_on) = (self.now_ms, session.applied_index());
         let (origin, parts) = (self.origin.as_ref().map(|origin| origin.fields().clone()), self.timeline_parts());
         let mut timeline = TimelineRecord { at_ms, planned_on, origin, parts, ..TimelineRecord::default() };
@@ -38,6 +38,7 @@ impl KeyChanges {
         }
         let old_blobs: HashSet<BlobId> = self.changed.values().filter_map(|one| Some(one.before?.entry.blob)).collect();
         for (key, NetChange { before, after }) in &self.changed {
+            self.check_size(session)?;
             let Some((entry, written_at)) = before.zip(session.committed_version(&keys::key(key))?) else {
                 timeline.creates = true;
                 match after {

@@ -9,18 +9,20 @@ use cairn_proto::wire::{self, QueueEvent};
 
 use super::{KeyChanges, KeyUpdate};
 use crate::metadata::blobs::cached_pattern;
-use crate::state::failure::StateError;
+use crate::state::failure::{Failure, StateError};
 use crate::state::key_rules::KeyRules;
 use crate::state::objects::{VersionEdit, VersionEvent};
 use crate::state::queues::{FileRecord, QueueCounter, QueueEdit, QueueRecord};
 use crate::state::{State, damaged, keys};
 use crate::store::StoreSession;
 
+/// Upper bound on the store key of a queued file, apart from the file's key.
+const CONDITION_OVERHEAD_BYTES: usize = 24;
+
 /// The last change of a key or an object version in a command.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FileChange {
-    /// `None` for a version that a later one has made redundant.
-    event: Option<QueueEvent>,
+    event: QueueEvent,
     entry: Option<StampedEntry>,
     /// The blob that the key had before.
     replaced: Option<BlobId>,
@@ -48,18 +50,18 @@ impl KeyChanges {
             let [old, new] = [old, new].map(|entry| entry.filter(|entry| is_queueable(key.as_str(), Some(entry))));
             let [replaced, blob] = [old, new].map(|entry| entry.map(|entry| entry.entry.blob));
             if replaced != blob {
-                let event = Some(if new.is_some() { QueueEvent::Created } else { QueueEvent::Removed });
+                let event = if new.is_some() { QueueEvent::Created } else { QueueEvent::Removed };
                 let has_versions = edits.iter().any(|edit| edit.key() == key);
                 self.file_changes.insert((key.clone(), 0), FileChange { event, entry: new, replaced, has_versions });
             }
         }
         for edit in edits.iter().filter(|edit| self.rules.may_have_webhooks(edit.key().as_str())) {
+            // A null version comes after the one that it replaces, so its change takes that one's place.
             for (version, event) in edit.events() {
                 let (event, entry) = match (event, version.entry) {
-                    (VersionEvent::Added, Some(entry)) => (Some(QueueEvent::Created), Some(entry)),
-                    (VersionEvent::Added, None) => (Some(QueueEvent::DeleteMarker), None),
-                    (VersionEvent::Destroyed, _) => (Some(QueueEvent::Removed), None),
-                    (VersionEvent::Replaced, _) => (None, None),
+                    (VersionEvent::Added, Some(entry)) => (QueueEvent::Created, Some(entry)),
+                    (VersionEvent::Added, None) => (QueueEvent::DeleteMarker, None),
+                    (VersionEvent::Destroyed, _) => (QueueEvent::Removed, None),
                 };
                 if is_queueable(edit.key().as_str(), version.entry.as_ref()) {
                     let change = FileChange { event, entry, replaced: None, has_versions: false };
@@ -70,9 +72,10 @@ impl KeyChanges {
     }
 
     /// Writes the noted changes to their queues.
-    pub(super) fn record_in_queues(&mut self, session: &mut StoreSession) -> Result<(), StateError> {
+    pub(super) fn record_in_queues(&mut self, session: &mut StoreSession) -> Result<(), Failure> {
         let (mut edit, mut buckets) = (QueueEdit::default(), BucketRules::new());
         for ((key, version_id), change) in std::mem::take(&mut self.file_changes) {
+            self.check_size(session)?;
             let queues = queues_over(&State(session.view()), &self.rules, (&key, version_id), &change, &mut buckets)?;
             let blob = change.entry.filter(|_| !queues.is_empty()).map(|entry| State(session).blob(entry.entry.blob));
             let blob = blob.transpose()?.flatten().map(|found| found.record);
@@ -86,15 +89,18 @@ impl KeyChanges {
                 if let Some(old) = State(session).queued_file(queue.id(), key.as_str(), version_id)? {
                     edit.remove(session, queue.id(), &old);
                 }
-                let Some((event, rule)) = change.event.zip(rule) else { continue };
-                if event != QueueEvent::Created && edit.is_full_of_removals(&State(session.view()), queue.id())? {
-                    edit.add(queue.id(), QueueCounter::Dropped, 1);
+                let is_dropped = rule.is_some()
+                    && change.event != QueueEvent::Created
+                    && edit.is_full_of_removals(&State(session.view()), queue.id())?;
+                edit.add(queue.id(), QueueCounter::Dropped, is_dropped.into());
+                let Some(rule) = rule.filter(|_| !is_dropped) else {
+                    self.condition_bytes += CONDITION_OVERHEAD_BYTES + key.as_str().len();
                     continue;
-                }
+                };
                 let file = wire::QueuedFile {
                     key: key.to_string(),
                     version_id,
-                    event: event.into(),
+                    event: change.event.into(),
                     at_ms: self.now_ms,
                     entry: change.entry.map(Into::into),
                     rule,
@@ -111,7 +117,7 @@ impl KeyChanges {
 
 /// Returns whether a commit of the regular file `key` would add it to a queue.
 pub(crate) fn enters_queue(state: &State<'_>, rules: &KeyRules, key: &Key) -> Result<bool, StateError> {
-    let change = FileChange { event: Some(QueueEvent::Created), entry: None, replaced: None, has_versions: false };
+    let change = FileChange { event: QueueEvent::Created, entry: None, replaced: None, has_versions: false };
     let queues = queues_over(state, rules, (key, 0), &change, &mut BucketRules::new())?;
     Ok(queues.iter().any(|(_, rule)| rule.is_some()))
 }
@@ -132,7 +138,7 @@ fn queues_over(
             let at = keys::named(keys::QUEUES, &name);
             let queue = state.queue(&name)?.ok_or_else(|| damaged(&at, &"the queue is missing"))?;
             if cached_pattern(&queue.definition.pattern).map_err(|error| damaged(&at, &error))?.matches(key) {
-                let selects = change.event == Some(QueueEvent::Created) || queue.definition.counts_removals;
+                let selects = change.event == QueueEvent::Created || queue.definition.counts_removals;
                 found.push((queue, selects.then(String::new)));
             }
         }
@@ -147,7 +153,7 @@ fn queues_over(
     let mut targets: BTreeMap<&str, Option<String>> = BTreeMap::new();
     for rule in rules.iter().filter(|rule| rule.covers(&key[marker.len()..])) {
         let selecting = targets.entry(&rule.target).or_default();
-        if selecting.is_none() && change.event.is_some_and(|event| rule.selects(event)) {
+        if selecting.is_none() && rule.selects(change.event) {
             *selecting = Some(rule.id.clone());
         }
     }

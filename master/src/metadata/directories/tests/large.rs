@@ -3,16 +3,19 @@
 use std::time::Duration;
 
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{DIRECTORY_RENAME_LIMIT, Key};
+use cairn_proto::records::{ChangeTime, DIRECTORY_RENAME_LIMIT, Key};
 use cairn_proto::wire::DirectoryOutcome::Done;
 use cairn_proto::{MESSAGE_LIMIT_BYTES, Refusal, wire};
 use prost::Message;
 
-use super::{create, ledger, rename, with_keys};
+use super::{DAY, create, ledger, rename, rename_request, with_keys};
 use crate::fakes::{KeyClient, refusal};
+use crate::metadata::blobs::KeyChanges;
+use crate::metadata::directories::rename::DirectoryRename;
 use crate::metadata::watch::WatchRequest;
+use crate::state::failure::Failure;
 use crate::state::{State, encode, keys};
-use crate::store::Command;
+use crate::store::{Command, StoreSession};
 
 /// Fills `a/` with `count` empty files whose keys have `key_bytes` bytes. One command is faster than a commit each.
 pub(super) async fn filled(period: Duration, count: usize, key_bytes: usize) -> KeyClient {
@@ -60,6 +63,29 @@ async fn largest_rename_with_long_paths_is_watched_checked_and_expired() {
     client.pass(Duration::from_mins(2)).await;
     assert_eq!((counts(), client.world.count(keys::TIMELINE)), ([0, 0, DIRECTORY_RENAME_LIMIT], 0));
     assert!(client.index() > index + 10, "expiry needs many small commands");
+}
+
+#[tokio::test(start_paused = true)]
+async fn plan_of_a_rename_stops_at_its_size_limit() {
+    const LIMIT_BYTES: usize = 1 << 20;
+    // The keys themselves fit. Their history, their queued files, or the conditions on those do not.
+    for (period, pattern) in [(DAY, "c/*"), (Duration::ZERO, "b/*"), (Duration::ZERO, "a/*")] {
+        let client = filled(period, 400, 1000).await;
+        for number in 0..8 {
+            let (name, pattern) = (number.to_string(), pattern.to_owned());
+            let queue = Some(wire::Queue { name, pattern, attempts: 1, ..Default::default() });
+            let request = wire::CreateQueueRequest { request: client.id(), queue, adds_existing: false };
+            client.world.leader.queues.create(request).await.unwrap();
+        }
+        let rename = DirectoryRename::try_from(&rename_request(&client, "a/", "b/")).unwrap();
+        let mut session = StoreSession::new(ledger(&client).view().unwrap());
+        let planned = KeyChanges::collect(&mut session, &client.world.leader.context.clock, |session, key_changes| {
+            key_changes.limit_size(LIMIT_BYTES);
+            rename.plan(session, ChangeTime(1), key_changes)
+        });
+        assert!(matches!(planned, Err(Failure::TooLarge)), "{pattern}: {planned:?}");
+        assert!(session.written_bytes() < LIMIT_BYTES * 3 / 2, "{pattern}: {}", session.written_bytes());
+    }
 }
 
 #[tokio::test(start_paused = true)]
