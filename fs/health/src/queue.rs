@@ -15,7 +15,7 @@ pub struct QueueLine {
     pub failed: u64,
     /// The removals that were not recorded because too many were waiting.
     pub dropped: u64,
-    /// The waiting file that is due first, and the time for which it has been due.
+    /// The oldest of the next waiting files, and the time since it first became due.
     pub oldest_key: Option<String>,
     pub oldest_age_s: Option<u64>,
     pub workers: u32,

@@ -114,7 +114,7 @@ impl<'a> Position<'a> {
         parse().ok_or_else(|| damaged(at, &"the record's key names no queued file"))
     }
 
-    fn store_key(self) -> Bytes {
+    pub(crate) fn store_key(self) -> Bytes {
         [&self.queue.due_at(self.due_ms), self.key.as_bytes(), &[0], &self.version_id.to_be_bytes()].concat().into()
     }
 }

@@ -52,19 +52,28 @@ struct HeldFiles {
     running: JoinSet<(wire::FileResult, FileOutcome)>,
     running_keys: BTreeSet<String>,
     unreported: Vec<wire::FileResult>,
+    /// The worker's latest problem, unless the queue has been empty since.
+    problem: String,
 }
 
 impl QueueWorker {
     /// Runs `process` in a task for each file. It outlasts outages, and fails only if the queue is deleted, the access
     /// key is refused, or the results cannot be reported while it stops. The running tasks are then cancelled.
-    pub async fn run<F>(self, mut process: impl FnMut(wire::QueuedFile) -> F) -> Result<(), ClientError>
+    pub async fn run<F>(mut self, mut process: impl FnMut(wire::QueuedFile) -> F) -> Result<(), ClientError>
     where
         F: Future<Output = FileOutcome> + Send + 'static,
     {
         let (mut held, mut is_failing) = (HeldFiles::default(), false);
+        held.problem.clone_from(&self.problem.borrow_and_update());
         loop {
+            if self.problem.borrow().has_changed() {
+                held.problem.clone_from(&self.problem.borrow_and_update());
+            }
             match self.exchange(&mut held).await {
                 Ok(response) => {
+                    if response.is_empty {
+                        held.problem.clear();
+                    }
                     if std::mem::take(&mut is_failing) {
                         tracing::warn!(queue = self.queue, "the masters respond again");
                     }
@@ -99,13 +108,12 @@ impl QueueWorker {
             held.unreported.clear();
         }
         let free = self.jobs.min(QUEUE_BATCH_LIMIT).saturating_sub(held.running.len());
-        let problem = self.problem.borrow().clone();
         let request = wire::ClaimFilesRequest {
             session: client.connection.session().await?.id.0,
             name: name(),
             held_keys: held.running_keys.iter().cloned().collect(),
             limit: if self.stop.is_cancelled() { 0 } else { u32::try_from(free).expect("a batch is small") },
-            problem,
+            problem: held.problem.clone(),
         };
         let response = client.connection.send_idempotent("claim files", QueuesClient::CLAIM_FILES, request).await?;
         // A lookup of a claimed key must not return an earlier state.

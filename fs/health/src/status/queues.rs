@@ -52,11 +52,11 @@ fn delay(line: &QueueLine, webhook: Option<&str>) -> Option<String> {
     let age = duration(line.oldest_age_s.filter(|age_s| *age_s >= LONG_WAIT_S)?);
     let advice = match (webhook, line.workers) {
         (Some(target), 0) => format!("start a gateway that has the webhook {target} in its configuration"),
-        (Some(_), _) => format!("speed up its receiver; cairn queue show {name} lists the files"),
+        (Some(_), _) => format!("repair or speed up its receiver; cairn queue show {name} lists the files and errors"),
         (None, 0) => format!("start a worker with cairn queue run {name} -- COMMAND"),
         (None, _) => format!(
-            "cairn queue show {name} lists the running files. Restart a worker that hangs, or add one with cairn queue \
-             run {name} -- COMMAND"
+            "cairn queue show {name} lists the running files and the errors. End their cause, restart a worker that \
+             hangs, or add one with cairn queue run {name} -- COMMAND"
         ),
     };
     Some(format!("a file has waited for {age} in the queue {name}; {advice}"))

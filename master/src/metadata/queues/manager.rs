@@ -21,7 +21,7 @@ use crate::cluster::sessions::Sessions;
 use crate::state::cluster_clock::arrival_at;
 use crate::state::failure::{Failure, StateError};
 use crate::state::ledger::{RequestId, stopping};
-use crate::state::queues::{NEVER, Position, QueueCounter, QueueRecord};
+use crate::state::queues::{FileRecord, NEVER, QueueCounter, QueueRecord};
 use crate::state::{State, keys};
 use crate::store::StoreSession;
 
@@ -33,6 +33,8 @@ const QUEUES_PER_PAGE: usize = 256;
 const RETRIES_PER_COMMAND: usize = 1024;
 /// Maximum number of queues whose texts the cluster's status includes.
 const DESCRIBED_QUEUES_LIMIT: usize = 100;
+/// Number of a queue's next files among which the status finds the oldest. A file that is retried is not due first.
+const OLDEST_CANDIDATES: usize = 32;
 
 /// Handles the requests on queues during one election.
 #[derive(Clone)]
@@ -82,6 +84,7 @@ impl QueueManager {
         peer: Peer,
         request: wire::ListQueuesRequest,
     ) -> Result<wire::ListQueuesResponse, Failure> {
+        let date_ms = self.context.clock.unix_ms();
         self.with_claims(move |claims, state, now_ms| {
             let mut queues =
                 if request.name.is_empty() { state.queues()? } else { vec![worked_queue(state, &request.name, peer)?] };
@@ -89,7 +92,8 @@ impl QueueManager {
                 definition.name > request.start_after && check_worker(state, definition, peer).is_ok()
             });
             let has_more = queues.len() > QUEUES_PER_PAGE;
-            let page = queues.into_iter().take(QUEUES_PER_PAGE).map(|queue| status_of(claims, state, queue, now_ms));
+            let page =
+                queues.into_iter().take(QUEUES_PER_PAGE).map(|queue| status_of(claims, state, queue, now_ms, date_ms));
             Ok(wire::ListQueuesResponse { queues: page.collect::<Result<_, _>>()?, has_more })
         })
         .await
@@ -100,8 +104,9 @@ impl QueueManager {
         if State(self.context.ledger.view()?.as_ref()).page(keys::QUEUES, &[], 1)?.is_empty() {
             return Ok(Vec::new());
         }
-        self.with_claims(|claims, state, now_ms| {
-            let all = state.queues()?.into_iter().map(|queue| status_of(claims, state, queue, now_ms));
+        let date_ms = self.context.clock.unix_ms();
+        self.with_claims(move |claims, state, now_ms| {
+            let all = state.queues()?.into_iter().map(|queue| status_of(claims, state, queue, now_ms, date_ms));
             let mut all = all.collect::<Result<Vec<_>, _>>()?;
             all.iter_mut().skip(DESCRIBED_QUEUES_LIMIT).for_each(Self::redact);
             Ok(all)
@@ -234,10 +239,17 @@ fn status_of(
     state: &State<'_>,
     queue: QueueRecord,
     now_ms: u64,
+    date_ms: u64,
 ) -> Result<wire::QueueStatus, StateError> {
     let (id, claims) = (queue.id(), claims.of(queue.id()));
-    let (first, waiting) = (claims.first(state)?, state.queue_count(id, QueueCounter::Waiting)?);
-    let (oldest, in_memory) = (first.as_deref().map(Position::parse).transpose()?, claims.status());
+    let (first, waiting) = (claims.first(state, OLDEST_CANDIDATES)?, state.queue_count(id, QueueCounter::Waiting)?);
+    let with_age = |FileRecord { due_ms, file, .. }| {
+        // A failure moves the due time, so only the date of the change shows how long such a file has waited.
+        let retried_ms = if file.failures > 0 { date_ms.saturating_sub(file.at_ms) } else { 0 };
+        (retried_ms.saturating_sub(queue.definition.settle_ms).max(now_ms.saturating_sub(due_ms)), file.key)
+    };
+    let (oldest_age_ms, oldest_key) = first.into_iter().rev().map(with_age).max_by_key(|it| it.0).unwrap_or_default();
+    let in_memory = claims.status();
     Ok(wire::QueueStatus {
         queue: Some(queue.definition),
         waiting,
@@ -245,9 +257,11 @@ fn status_of(
         running: in_memory.running.min(waiting),
         failed: state.queue_count(id, QueueCounter::Failed)?,
         dropped: state.queue_count(id, QueueCounter::Dropped)?,
-        oldest_key: oldest.map_or_default(|position| position.key.to_owned()),
-        oldest_age_ms: oldest.map_or(0, |position| now_ms.saturating_sub(position.due_ms)),
+        oldest_key,
+        oldest_age_ms,
+        workers: in_memory.workers,
         adds_existing: is_filling(state, id)?,
-        ..in_memory
+        // A worker learns that its problem has ended only from its next file.
+        problem: if waiting == 0 { String::new() } else { in_memory.problem },
     })
 }

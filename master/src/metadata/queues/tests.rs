@@ -162,6 +162,22 @@ async fn failing_file_is_delayed_and_then_set_aside_until_a_retry_or_a_change() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn status_has_the_age_of_a_retried_file_and_no_problem_without_files() {
+    let client = KeyClient::with_queue(wire::Queue { retry_delay_ms: 60_000, ..queue(NAME, "*") }).await;
+    client.put("failing").await.unwrap();
+    client.finish(&client.claim_after(SECOND).await, "down").await;
+    client.pass(5 * SECOND).await;
+    client.put("new").await.unwrap();
+    let (session, name, problem) = (client.session.0, NAME.into(), "down".into());
+    let request = wire::ClaimFilesRequest { session, name, problem, ..Default::default() };
+    client.queues().claim(Peer::Administrator, request).await.unwrap();
+    let status = client.queue_status().await;
+    assert_eq!((&*status.oldest_key, status.oldest_age_ms / 1000, &*status.problem), ("failing", 5, "down"));
+    client.change(["failing", "new"].map(KeyClient::delete)).await;
+    assert_eq!(client.queue_status().await.problem, "");
+}
+
+#[tokio::test(start_paused = true)]
 async fn claims_survive_an_election_and_end_with_their_session() {
     let client = KeyClient::with_queue(queue(NAME, "*")).await;
     client.put_all(&["a", "b"]).await;
