@@ -220,9 +220,14 @@ impl ClusterArguments {
 
     /// Returns the variables that give a child process this cluster and this access key, from any working directory.
     pub(crate) fn resolved_variables(&self) -> Result<Vec<(&'static str, OsString)>, Failure> {
-        let masters = ("CAIRN_MASTERS", self.resolve_config()?.masters.join(",").into());
+        let masters = ("CAIRN_MASTERS", self.masters_text()?.into());
         let key = self.access_key_file()?.map(|file| ("CAIRN_ACCESS_KEY_FILE", file.into()));
         Ok(std::iter::once(masters).chain(key).collect())
+    }
+
+    /// Returns the addresses of the masters, as in `CAIRN_MASTERS`.
+    pub(crate) fn masters_text(&self) -> Result<String, Failure> {
+        Ok(self.resolve_config()?.masters.join(","))
     }
 
     /// Returns the absolute path of the access key, if it is read from a file.

@@ -2,3 +2,4 @@
 
 pub(crate) mod directory_note;
 pub(crate) mod object_versions;
+pub(crate) mod read_file;

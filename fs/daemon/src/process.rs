@@ -9,5 +9,8 @@ mod stop_signals;
 pub use child::{DAEMON_STOP_TIMEOUT, Process, StopOutcome, daemon_command, kill_with_parent};
 pub use directory_owner::become_directory_owner;
 pub use group_guard::GroupGuard;
-pub use startup::{NOTIFY_STDOUT, is_supervised, notify_ready, prepare_process, use_one_malloc_arena};
+pub use startup::{
+    NOTIFY_STDOUT, OpenFileLimits, is_supervised, notify_ready, prepare_process, raise_open_file_limit,
+    use_one_malloc_arena,
+};
 pub use stop_signals::StopSignals;

@@ -195,6 +195,74 @@ os.kill(detached, signal.SIGKILL)
 }
 
 #[test]
+fn command_deletes_or_renames_only_the_contents_that_it_got() {
+    let script = r#"
+run("queue", "create", "q", "scan*", "--settle", "0", "--attempts", "1")
+overwrite = f'printf later | {cairn} put - "$CAIRN_KEY"'
+for change, consume, second in [
+    (overwrite, 'rm "$CAIRN_KEY"', b"later"),
+    (f'printf + >>"{here}/log"; {cairn} mv log "$CAIRN_KEY"', 'rm -rf "$CAIRN_KEY"', b"+"),
+    (f'printf + >>"{here}/$CAIRN_KEY"', 'rm "$CAIRN_KEY"', b"first+"),
+    (overwrite, 'mv "$CAIRN_KEY" done', b"later"),
+    (f'{cairn} recode "$CAIRN_KEY" --layout 1+2', 'rm "$CAIRN_KEY"', None),
+]:
+    put("scan", b"first")
+    found = drain(f"{LOG}; [ -e changed ] || {{ {change}; touch changed; }}; {cairn} {consume}")
+    assert found == sorted(created("scan", data) for data in [b"first", second] if data), (change, consume, found)
+    assert stored("scan") is None
+    os.unlink("changed")
+assert stored("done") == b"later"
+"#;
+    run(ClusterOptions::small(), script);
+}
+
+#[test]
+fn no_process_of_a_command_takes_a_part_of_its_input_for_the_whole() {
+    let script = r#"
+run("queue", "create", "q", "*", "--settle", "0", "--attempts", "1")
+data = os.urandom(1 << 20)
+def sizes(end: str, *options: str) -> list[bytes]:
+    """Returns what a background process has counted, once it has ended. It reads only after its shell has ended."""
+    script = f"exec 3<&0; (while [ -e /proc/$$/fd/0 ]; do :; done; wc -c <&3) & {end}"
+    return subprocess.run([cairn, "queue", "run", "q", *options, "--", "sh", "-c", script], stdout=subprocess.PIPE).stdout.split()
+
+put("exits", data)
+assert sizes("exit 0", "--until-empty") == [b"1048576"]
+put("fails", data)
+assert sizes("exit 1", "--until-empty") == []
+for number in range(sized(5, 100)):
+    put(f"kills-{number}", data)
+    assert sizes("kill -9 $PPID; wait") == []
+"#;
+    run(ClusterOptions::small(), script);
+}
+
+#[test]
+fn most_jobs_work_with_the_usual_limit_of_open_files() {
+    let script = r#"
+import fcntl, resource
+os.mkdir("source")
+for number in range(256):
+    write(f"source/{number}", bytes(number))
+run("queue", "create", "q", "*", "--settle", "0", "--attempts", "1")
+for hard, at_once in [(2048, 256), (1024, 164)]:
+    run("put", "-r", "source", f"{hard}/")
+    # The limit of the commands is that of the worker's caller.
+    script = "ulimit -Sn >>runs; flock -s gate true"
+    with open("gate", "w") as gate:
+        fcntl.flock(gate, fcntl.LOCK_EX)
+        process = subprocess.Popen(
+            [cairn, "queue", "run", "q", "--jobs", "256", "--until-empty", "--", "sh", "-c", script],
+            preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_NOFILE, (1024, hard)),
+        )
+        until(lambda: process.poll() is not None or len(read("runs").split()) >= at_once)
+    assert process.wait() == 0 and read("runs").split() == [b"1024"] * 256
+    write("runs", b"")
+"#;
+    run(ClusterOptions::small(), script);
+}
+
+#[test]
 fn rotated_access_key_works_on_the_queue_and_its_command_gets_only_that_key() {
     let cluster = DevCluster::start(ClusterOptions::small().secure());
     let (directory, authority) = (cluster.scratch_dir("keys"), cluster.credentials("authority"));

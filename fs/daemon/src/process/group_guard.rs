@@ -1,7 +1,10 @@
 //! Ties the life of a process group to that of this process.
 
 use std::io;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
+
+use nix::unistd::getpid;
+use tokio::process::{Child, ChildStdin, Command};
 
 /// The command of `fcntl` that selects the signal of `O_ASYNC`. The crate `libc` omits it.
 const F_SETSIG: libc::c_int = 10;
@@ -14,27 +17,58 @@ const F_SETSIG: libc::c_int = 10;
 pub struct GroupGuard([OwnedFd; 2]);
 
 impl GroupGuard {
-    /// Guards the group of the child `leader`, which must not have been reaped.
-    pub fn new(leader: u32) -> io::Result<Self> {
-        let (group, (reader, writer)) = (libc::pid_t::try_from(leader).map_err(io::Error::other)?, io::pipe()?);
-        let guard = Self([reader.into(), writer.into()]);
-        guard.control(libc::F_SETOWN, -group)?;
-        guard.control(F_SETSIG, libc::SIGKILL)?;
-        guard.control(libc::F_SETFL, libc::O_ASYNC)?;
-        Ok(guard)
+    /// Starts `command` in a new group, which is guarded before the program runs. The child's standard input is a pipe.
+    /// If this process is killed, the group dies before it can read the end of that input.
+    pub fn spawn(mut command: Command) -> io::Result<(Self, Child)> {
+        let ((first, last), (reader, writer)) = (io::pipe()?, io::pipe()?);
+        // The kernel closes the files of a dead process by their numbers, upwards or downwards. So the input lies
+        // between the ends of the guard.
+        let input = move_above(writer.into(), &first)?;
+        let guard = Self([first.into(), move_above(last.into(), &input)?]);
+        let ends = guard.ends();
+        control(ends, F_SETSIG, libc::SIGKILL)?;
+        control(ends, libc::F_SETFL, libc::O_ASYNC)?;
+        let input = ChildStdin::from_std(input.into())?;
+        command.process_group(0).stdin(reader);
+        #[allow(unsafe_code)]
+        // SAFETY: the closure makes three system calls, and neither allocates nor locks. The child has the descriptors
+        // until it executes the program, and shares their owner with this process.
+        unsafe {
+            command.pre_exec(move || control(ends, libc::F_SETOWN, -getpid().as_raw()));
+        }
+        let mut child = command.spawn()?;
+        child.stdin = Some(input);
+        Ok((guard, child))
     }
 
     /// Lets the group continue.
     pub fn release(self) -> io::Result<()> {
-        self.control(libc::F_SETFL, 0)
+        control(self.ends(), libc::F_SETFL, 0)
     }
 
-    fn control(&self, command: libc::c_int, argument: libc::c_int) -> io::Result<()> {
-        self.0.iter().try_for_each(|end| {
-            #[allow(unsafe_code)]
-            // SAFETY: the descriptor is open, and each command that this file uses takes an integer.
-            let result = unsafe { libc::fcntl(end.as_raw_fd(), command, argument) };
-            if result == -1 { Err(io::Error::last_os_error()) } else { Ok(()) }
-        })
+    fn ends(&self) -> [RawFd; 2] {
+        self.0.each_ref().map(AsRawFd::as_raw_fd)
     }
+}
+
+fn control(ends: [RawFd; 2], command: libc::c_int, argument: libc::c_int) -> io::Result<()> {
+    ends.into_iter().try_for_each(|end| fcntl(end, command, argument).map(drop))
+}
+
+/// Returns `file` with a higher number than `other`.
+fn move_above(file: OwnedFd, other: &impl AsRawFd) -> io::Result<OwnedFd> {
+    if file.as_raw_fd() > other.as_raw_fd() {
+        return Ok(file);
+    }
+    let copy = fcntl(file.as_raw_fd(), libc::F_DUPFD_CLOEXEC, other.as_raw_fd())?;
+    #[allow(unsafe_code)]
+    // SAFETY: the descriptor is new, and has no other owner.
+    Ok(unsafe { OwnedFd::from_raw_fd(copy) })
+}
+
+fn fcntl(file: RawFd, command: libc::c_int, argument: libc::c_int) -> io::Result<libc::c_int> {
+    #[allow(unsafe_code)]
+    // SAFETY: each command that this file uses takes an integer.
+    let result = unsafe { libc::fcntl(file, command, argument) };
+    if result == -1 { Err(io::Error::last_os_error()) } else { Ok(result) }
 }

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use cairn_report::Failure;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use sd_notify::NotifyState;
+use tokio::process::Command;
 
 /// Variable by which `cairn server` requests the readiness notification on standard output.
 pub const NOTIFY_STDOUT: &str = "NOTIFY_STDOUT";
@@ -15,11 +16,29 @@ const MMAP_THRESHOLD_BYTES: libc::c_int = 32 << 20;
 /// Amount of free memory at the top of the heap above which glibc returns memory to the system.
 const TRIM_THRESHOLD_BYTES: libc::c_int = 256 << 20;
 
+/// The limits on the number of a process's open files.
+#[derive(Debug, Clone, Copy)]
+pub struct OpenFileLimits {
+    pub soft: u64,
+    pub hard: u64,
+}
+
+impl OpenFileLimits {
+    /// Gives the limits to the process of `command`. A program that uses `select` fails with a raised one.
+    pub fn apply_to(self, command: &mut Command) {
+        #[allow(unsafe_code)]
+        // SAFETY: the closure makes one system call, and neither allocates nor locks.
+        unsafe {
+            command.pre_exec(move || Ok(setrlimit(Resource::RLIMIT_NOFILE, self.soft, self.hard)?));
+        }
+    }
+}
+
 /// Checks the required CPU features, tunes the allocator and raises the open file limit.
 pub fn prepare_process() -> Result<(), Failure> {
     cairn_codec::require_cpu_features()?;
     set_memory_thresholds();
-    raise_open_file_limit()
+    raise_open_file_limit().map(drop)
 }
 
 /// Sets fixed `malloc` thresholds. Cells and rows are allocated and freed constantly, and glibc's dynamic thresholds
@@ -48,10 +67,11 @@ pub fn use_one_malloc_arena() {
 }
 
 /// Raises the open file limit to the hard limit. `RocksDB` keeps its table files open, and every peer needs a socket.
-fn raise_open_file_limit() -> Result<(), Failure> {
+/// Returns the limits from before.
+pub fn raise_open_file_limit() -> Result<OpenFileLimits, Failure> {
     let raise = || {
-        let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
-        setrlimit(Resource::RLIMIT_NOFILE, most, most)
+        let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
+        setrlimit(Resource::RLIMIT_NOFILE, hard, hard).map(|()| OpenFileLimits { soft, hard })
     };
     raise().map_err(|errno| Failure::System { action: "raise the open file limit", source: errno.into() })
 }

@@ -5,6 +5,7 @@ use clap::Args;
 
 use crate::connection::ClusterArguments;
 use crate::keys::directory_note::suggest_recursive;
+use crate::keys::read_file::ReadFile;
 use crate::names::{Name, Role, resolve_pair};
 use crate::output::console;
 
@@ -45,9 +46,13 @@ impl MvArguments {
         if self.new.is_empty() {
             return Err(InvalidKey::Empty.into());
         }
+        let read = ReadFile::among(std::iter::once(old.as_str()), &self.cluster)?;
         let rename = async |client: &Client| {
             let new =
                 if source.has_directory_form() { target.key()? } else { target.key_for(client, old.as_str()).await? };
+            if let Some(read) = &read {
+                return read.rename(client, &new, self.no_replace).await;
+            }
             let renamed = client.rename(&old, &new, self.no_replace).await.map_err(Failure::from);
             suggest_recursive(&client.view(), old.as_str(), renamed).await
         };

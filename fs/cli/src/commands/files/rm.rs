@@ -15,6 +15,7 @@ use futures_util::{StreamExt, stream};
 
 use crate::connection::ClusterArguments;
 use crate::keys::directory_note::{Contents, note_contents};
+use crate::keys::read_file::ReadFile;
 use crate::names::{Name, Role, resolve_all};
 use crate::output::console;
 use purge::purge;
@@ -65,9 +66,19 @@ pub(crate) struct RmArguments {
 impl RmArguments {
     /// Deletes the keys, continuing after failures. The last failure determines the exit code.
     pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
-        let names = resolve_all(&mut self.cluster, &self.keys, Role::Changed).await?;
+        let mut names = resolve_all(&mut self.cluster, &self.keys, Role::Changed).await?;
         if let Some(id) = self.version_id {
             return Box::pin(self.remove_version(&names, id)).await;
+        }
+        if let Some(read) = ReadFile::among(names.iter().map(Name::text), &self.cluster)? {
+            if self.recursive || self.purge {
+                Box::pin(self.cluster.with_client("rm", async |client| read.check(client).await)).await?;
+            } else if Box::pin(self.cluster.with_client("rm", async |client| read.delete(client).await)).await? {
+                names.retain(|name| name.text() != read.key.as_str());
+            }
+            if names.is_empty() {
+                return Ok(ExitStatus::Done);
+            }
         }
         let client = self.cluster.connect("rm").await?;
         let keys: Vec<_> = names.iter().map(Name::file).collect();

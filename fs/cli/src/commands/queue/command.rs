@@ -4,16 +4,17 @@ use std::ffi::{OsStr, OsString};
 use std::io::{self, ErrorKind};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::{ExitStatus, Stdio};
+use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use cairn_client::{BlobReader, Client, FileOutcome};
-use cairn_daemon::process::{GroupGuard, daemon_command, kill_with_parent};
-use cairn_proto::records::Key;
+use cairn_daemon::process::{GroupGuard, OpenFileLimits, daemon_command, raise_open_file_limit};
+use cairn_proto::records::{Key, KeyEntry};
 use cairn_proto::wire::{self, QueueEvent};
 use cairn_report::{Failure, escape, exact_duration, hide_secrets, quote};
+use futures_util::future::try_join;
 use nix::unistd::{AccessFlags, access};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, ChildStderr, ChildStdin};
@@ -21,6 +22,8 @@ use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use crate::connection::ClusterArguments;
+use crate::keys::read_file::ReadFile;
 use crate::output::console;
 
 /// Number of bytes per read of a file.
@@ -29,6 +32,10 @@ const READ_BYTES: u64 = 1 << 20;
 const ERROR_TAIL_BYTES: usize = 512;
 /// Time to wait for the end of standard error after the exit. A background process of the command may keep it open.
 const ERROR_DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
+/// Number of files that the worker holds for each command: its guard's two, its input, its errors and its process.
+const FILES_PER_COMMAND: u64 = 5;
+/// Number of open files that are left for connections, and for the start of a command.
+const RESERVED_FILES: u64 = 200;
 
 /// The command of a worker.
 pub(super) struct FileCommand {
@@ -38,6 +45,9 @@ pub(super) struct FileCommand {
     words: Vec<OsString>,
     /// The variables that give the command the worker's cluster and access key.
     variables: Vec<(&'static str, OsString)>,
+    masters: String,
+    /// The limits with which the worker was started. The commands get them too.
+    file_limits: OpenFileLimits,
     timeout: Option<Duration>,
     running: AtomicUsize,
     /// Stops the worker if the program cannot start, which is no fault of a file.
@@ -54,9 +64,10 @@ struct RunningCommand {
 }
 
 impl RunningCommand {
-    /// Kills the process group, unless the command has exited.
-    fn end(self, has_exited: bool) -> Result<(), String> {
-        let released = if has_exited { self.group.release() } else { Ok(()) };
+    /// Kills the process group, unless the command has exited and its input has ended.
+    fn end(mut self) -> Result<(), String> {
+        let has_ended = self.input.is_none() && matches!(self.child.try_wait(), Ok(Some(_)));
+        let released = if has_ended { self.group.release() } else { Ok(()) };
         released.map_err(|error| format!("cannot release the command's processes: {error}"))
     }
 }
@@ -67,7 +78,7 @@ impl FileCommand {
         client: Client,
         queue: wire::Queue,
         words: Vec<OsString>,
-        variables: Vec<(&'static str, OsString)>,
+        cluster: &ClusterArguments,
         timeout: Option<Duration>,
         stop: CancellationToken,
     ) -> Result<Self, Failure> {
@@ -83,12 +94,20 @@ impl FileCommand {
             client,
             queue,
             words,
-            variables,
+            variables: cluster.resolved_variables()?,
+            masters: cluster.masters_text()?,
+            file_limits: raise_open_file_limit()?,
             timeout,
             running: AtomicUsize::new(0),
             stop,
             start_error: Mutex::new(None),
         })
+    }
+
+    /// Returns the number of commands for which the worker can open enough files.
+    pub(super) fn jobs_limit(&self) -> usize {
+        let jobs = self.file_limits.hard.saturating_sub(RESERVED_FILES) / FILES_PER_COMMAND;
+        usize::try_from(jobs.max(1)).unwrap_or(usize::MAX)
     }
 
     pub(super) fn is_running(&self) -> bool {
@@ -113,20 +132,22 @@ impl FileCommand {
     }
 
     async fn run(&self, file: &wire::QueuedFile) -> Result<FileOutcome, String> {
-        let reader = if file.event() == QueueEvent::Created {
+        let found = if file.event() == QueueEvent::Created {
             let key = Key::try_from(file.key.as_str()).map_err(|error| error.to_string())?;
             match self.client.look_up(&key).await {
                 // A change since the claim has its own record, which this result leaves in the queue.
                 Ok(None) => return Ok(FileOutcome::Done),
                 Ok(Some(found)) if !found.entry().attributes.is_regular() => return Ok(FileOutcome::Done),
-                Ok(Some(found)) => Some(self.client.reader(Arc::new(found))),
+                Ok(Some(found)) => Some(found),
                 Err(error) if error.is_outage() => return Ok(FileOutcome::Abandoned),
                 Err(error) => return Err(error.to_string()),
             }
         } else {
             None
         };
-        match self.start(file, reader.as_ref().map_or(0, BlobReader::size_bytes)) {
+        let entry = found.as_ref().map(|found| *found.entry());
+        let reader = found.map(|found| self.client.reader(Arc::new(found)));
+        match self.start(file, entry) {
             Ok(running) => self.supervise(running, reader).await.map(|()| FileOutcome::Done),
             Err(error) => {
                 *self.start_error.lock().await = Some(error);
@@ -136,36 +157,33 @@ impl FileCommand {
         }
     }
 
-    fn start(&self, file: &wire::QueuedFile, size_bytes: u64) -> io::Result<RunningCommand> {
+    fn start(&self, file: &wire::QueuedFile, entry: Option<KeyEntry>) -> io::Result<RunningCommand> {
         let mut command = daemon_command(Path::new(&self.words[0]));
-        command.args(&self.words[1..]).stdin(Stdio::piped()).stderr(Stdio::piped());
+        command.args(&self.words[1..]).stderr(Stdio::piped()).kill_on_drop(true);
         command.envs(self.variables.iter().cloned());
         command.env("CAIRN_QUEUE", &self.queue.name).env("CAIRN_KEY", &file.key);
-        command.env("CAIRN_EVENT", file.event().name()).env("CAIRN_SIZE", size_bytes.to_string());
-        // These two cover the time until the guard exists.
-        kill_with_parent(&mut command);
-        let mut child = command.kill_on_drop(true).spawn()?;
-        let group = GroupGuard::new(child.id().expect("the child has not been awaited"))?;
+        command.env("CAIRN_EVENT", file.event().name());
+        command.env("CAIRN_SIZE", entry.map_or(0, |entry| entry.size_bytes).to_string());
+        command.env(ReadFile::VARIABLE, entry.map_or_default(|entry| ReadFile::describe(&entry, &self.masters)));
+        self.file_limits.apply_to(&mut command);
+        let (group, mut child) = GroupGuard::spawn(command)?;
         Ok(RunningCommand { group, input: child.stdin.take(), child })
     }
 
-    /// Feeds the command until it exits. Returns the cause unless it succeeds.
+    /// Feeds the command and waits for its exit. Returns the cause unless it succeeds.
     async fn supervise(&self, mut running: RunningCommand, reader: Option<BlobReader>) -> Result<(), String> {
         let (mut errors, mut tail) = (running.child.stderr.take(), Vec::new());
         let limit = self.timeout.unwrap_or(Duration::MAX);
+        // A background process may still read the input after the exit.
+        let work = try_join(feed(&mut running.input, reader), succeeded(&mut running.child));
         let ended = tokio::select! {
-            exited = running.child.wait() => exited.map_err(|error| format!("cannot wait for the command: {error}")),
-            Err(cause) = feed(&mut running.input, reader) => Err(cause),
+            worked = work => worked.map(drop),
             Err(cause) = relay_errors(&mut errors, &mut tail) => Err(cause),
             () = sleep(limit) => Err(format!("the command was killed after {}", exact_duration(limit))),
         };
-        running.end(ended.is_ok())?;
+        running.end()?;
         let relayed = timeout(ERROR_DRAIN_TIMEOUT, relay_errors(&mut errors, &mut tail)).await.unwrap_or(Ok(()));
-        let cause = match ended.and_then(|status| relayed.map(|()| status)) {
-            Ok(status) if status.success() => return Ok(()),
-            Ok(status) => exit_text(status),
-            Err(cause) => cause,
-        };
+        let Err(cause) = ended.and(relayed) else { return Ok(()) };
         let tail = String::from_utf8_lossy(&tail);
         Err(if tail.trim().is_empty() { cause } else { format!("{cause}: {}", hide_secrets(tail.trim())) })
     }
@@ -180,10 +198,13 @@ fn is_program(name: &OsStr) -> bool {
     std::env::var_os("PATH").is_none_or(|all| std::env::split_paths(&all).any(|one| is_executable(&one.join(name))))
 }
 
-fn exit_text(status: ExitStatus) -> String {
+/// Waits for the exit of `child`. Returns the cause unless it succeeds.
+async fn succeeded(child: &mut Child) -> Result<(), String> {
+    let status = child.wait().await.map_err(|error| format!("cannot wait for the command: {error}"))?;
     match status.code() {
-        Some(code) => format!("exit code {code}"),
-        None => format!("killed by signal {}", status.signal().unwrap_or_default()),
+        Some(0) => Ok(()),
+        Some(code) => Err(format!("exit code {code}")),
+        None => Err(format!("killed by signal {}", status.signal().unwrap_or_default())),
     }
 }
 

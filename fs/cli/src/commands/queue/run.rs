@@ -26,7 +26,7 @@ pub(super) struct RunArguments {
     /// The queue's name
     pub(super) name: String,
 
-    /// Number of files to process at the same time
+    /// Maximum number of files to process at the same time
     #[arg(long, short, value_name = "N", default_value = "1")]
     #[arg(value_parser = RangedU64ValueParser::<usize>::new().range(1..=QUEUE_BATCH_LIMIT as u64))]
     jobs: usize,
@@ -59,12 +59,18 @@ impl RunArguments {
         }
         let stop = CancellationToken::new();
         let timeout = Some(self.timeout).filter(|timeout| !timeout.is_zero());
-        let (words, variables) = (self.command.clone(), self.cluster.resolved_variables()?);
-        let command = Arc::new(FileCommand::new(client.clone(), queue, words, variables, timeout, stop.clone())?);
+        let (words, cluster) = (self.command.clone(), &self.cluster);
+        let command = Arc::new(FileCommand::new(client.clone(), queue, words, cluster, timeout, stop.clone())?);
+        let jobs = self.jobs.min(command.jobs_limit());
+        if jobs < self.jobs {
+            console::warning(format_args!(
+                "running up to {jobs} commands at once; for more, raise the hard limit of open files (ulimit -Hn)"
+            ));
+        }
         let worker = QueueWorker {
             client: client.clone(),
             queue: self.name.clone(),
-            jobs: self.jobs,
+            jobs,
             ends_when_empty: self.until_empty,
             stop: stop.clone(),
             problem: watch::channel(String::new()).1,
