@@ -272,9 +272,11 @@ impl Scrubber {
     }
 
     fn set_records_damage(&self, why: Option<String>) {
-        let advice = "the node's metadata records are damaged; stop the node, move its `db` directory aside, and \
+        let if_damaged = "the node's metadata records are damaged; stop the node, move its `db` directory aside, and \
          restart it to have its chunks rebuilt";
         self.state.lock().faults.damaged_records = why.map(|why| {
+            let unreadable = |remedy| format!("the node cannot read its metadata records; {remedy}");
+            let advice = cairn_disk::remedy(&why).map_or_else(|| if_damaged.to_owned(), unreadable);
             tracing::error!(why, "{advice}");
             format!("{advice} ({why})")
         });

@@ -66,10 +66,7 @@ pub enum RunError {
         error: std::io::Error,
     },
     /// The store cannot be opened.
-    #[error(
-        "cannot use {}: {error}; if the cause is damage, {advice}",
-        dir.display(), advice = store::IF_DAMAGE_LASTS
-    )]
+    #[error("cannot use {}: {error}; {}", dir.display(), open_advice(.error))]
     Open {
         /// The master's directory.
         dir: PathBuf,
@@ -96,6 +93,11 @@ pub enum RunError {
     /// A background task panicked or was cancelled.
     #[error("a background task of the master ended unexpectedly: {0}")]
     Task(#[from] tokio::task::JoinError),
+}
+
+fn open_advice(error: &OpenError) -> String {
+    let if_damaged = || format!("if the cause is damage, {}", store::IF_DAMAGE_LASTS);
+    cairn_disk::remedy(&error.to_string()).map_or_else(if_damaged, str::to_owned)
 }
 
 /// Runs a master in the given environment until `shutdown` completes.

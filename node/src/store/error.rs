@@ -6,11 +6,7 @@ use super::format::key::Position;
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum StoreError {
     /// The database cannot be opened.
-    #[error(
-        "cannot open {dir}: {why}. Restore the damaged files, or move the directory aside and restart the \
-         node to have its chunks rebuilt from other nodes. Keep the old directory until `cairn fsck` reports \
-         no missing data"
-    )]
+    #[error("cannot open {dir}: {why}{}", open_advice(why))]
     Open {
         /// The directory that cannot be opened.
         dir: String,
@@ -120,4 +116,13 @@ pub enum StoreError {
         /// The check that failed.
         why: String,
     },
+}
+
+fn open_advice(why: &str) -> String {
+    match cairn_disk::remedy(why) {
+        Some(remedy) => format!("; {remedy}"),
+        None => ". Restore the damaged files, or move the directory aside and restart the node to have its chunks \
+                 rebuilt from other nodes. Keep the old directory until `cairn fsck` reports no missing data"
+            .to_owned(),
+    }
 }

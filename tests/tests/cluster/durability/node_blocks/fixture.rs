@@ -19,7 +19,7 @@ const RESERVE_BYTES: u64 = 24 << 20;
 /// A cluster in which each node has a small disk, and a copy of every file.
 pub(super) struct SmallNodes {
     // Declared first, so that the disks are unmounted before their parent directory is removed.
-    _disks: Vec<SmallDisk>,
+    pub(super) disks: Vec<SmallDisk>,
     pub(super) cluster: BareCluster,
     /// The contents of the files that must be readable.
     pub(super) files: BTreeMap<String, Vec<u8>>,
@@ -40,7 +40,7 @@ impl SmallNodes {
         cairn(&cluster, &["ready", "--wait"]).expect_success();
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let client = runtime.block_on(Client::connect(ClientOptions::new(cluster.addresses(), "test"))).unwrap();
-        let started = Self { _disks: disks, cluster, files: BTreeMap::new(), client, runtime };
+        let started = Self { disks, cluster, files: BTreeMap::new(), client, runtime };
         wait::until_true("all nodes are active", DEADLINE, || {
             started.nodes(&["status", "--json"]).iter().filter(|node| node["state"] == "active").count() == nodes
         });

@@ -33,3 +33,22 @@ fn deleting_small_files_frees_a_full_disk() {
         wait::until_true("the node accepts a file", DEADLINE, || nodes.put("new", FILE_BYTES).is_ok());
     }
 }
+
+#[test]
+fn node_that_cannot_start_on_a_full_disk_asks_for_space() {
+    if !SmallDisk::is_usable() {
+        return;
+    }
+    let mut nodes = SmallNodes::start(BareCluster::with_masters(1, "1+0", DaemonMode::Cairn), 1, 16 << 20);
+    nodes.put("kept", FILE_BYTES).unwrap();
+    nodes.cluster.kill(NODE);
+    nodes.disks[0].fill_up_to(0);
+    nodes.cluster.start(NODE);
+    assert!(!nodes.cluster.wait_end(NODE).success());
+    let log = nodes.cluster.read_log(NODE);
+    assert!(log.contains("free space on its disk") && !log.contains("aside"), "{log}");
+    nodes.disks[0].empty();
+    nodes.cluster.start(NODE);
+    wait::until_true("the file is readable", DEADLINE, || nodes.cairn(&["get", "kept", "/dev/null"]).succeeded());
+    nodes.assert_readable("kept");
+}
