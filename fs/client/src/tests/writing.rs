@@ -270,6 +270,18 @@ async fn full_nodes_fail_the_write_with_no_space() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn full_relay_fails_the_write_of_copies_with_no_space() {
+    let cluster = FakeCluster::start(Layout::new(1, 1, 4096, 1 << 20).unwrap());
+    cluster.master.state.lock().relayed = vec![cairn_proto::wire::RelayedChunk { chunk: 1, via_chunk: 0 }];
+    let client = cluster.client().await;
+    for node in &cluster.nodes {
+        node.fail(NodeFault::RefusesWrites(Refusal::NodeRefusesWrites { why: "full".to_owned() }));
+    }
+    let error = put(&client, "key", &bytes(1_000_000)).await.unwrap_err();
+    assert!(matches!(error, ClientError::NoSpace { .. }), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn layout_with_one_code_chunk_allows_no_hole() {
     let cluster = FakeCluster::start(Layout::new(2, 1, 4096, 1 << 20).unwrap());
     let client = cluster.client().await;

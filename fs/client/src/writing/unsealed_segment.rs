@@ -154,7 +154,11 @@ impl UnsealedSegment {
         let describe = |loss: &Loss| format!("{} ({})", loss.name, loss.failure);
         let failures = losses.iter().map(describe).collect::<Vec<_>>().join(", ");
         let unplaced = losses.iter().filter(|loss| matches!(loss.failure, TargetFailure::NotPlaced)).count();
-        let full = losses.iter().filter(|loss| loss.failure.is_full()).count();
+        let is_full = |loss: &&Loss| match &loss.failure {
+            TargetFailure::RelayLost(relay) => losses.iter().any(|it| it.name == *relay && it.failure.is_full()),
+            failure => failure.is_full(),
+        };
+        let full = losses.iter().filter(is_full).count();
         Err(if full > 0 && full + unplaced == losses.len() {
             ClientError::NoSpace { why: self.transaction.full_pool.lock().clone().unwrap_or(failures) }
         } else {

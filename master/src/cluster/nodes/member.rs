@@ -15,6 +15,9 @@ use crate::state::host::locality_of;
 /// A node that refuses writes and has less free space than this counts as full. Nodes refuse writes before their last
 /// MiB is used.
 const FULL_BELOW_BYTES: u64 = 2 << 20;
+/// Parts of the refusals of a full node. Its figures may show free space, because they are measured at another moment,
+/// omit the inodes, and change before a failed write is retried.
+const LACK_OF_SPACE: [&str; 4] = ["storage limit reached", "disk is nearly full", "free inodes", "No space left"];
 
 /// A registered node: its record and its health.
 #[derive(Debug, Clone, PartialEq)]
@@ -139,8 +142,12 @@ impl Member {
 
     /// Returns true if the node is active and refuses writes only because it lacks free space.
     fn is_full(&self, now: Instant, timing: &NodeTiming) -> bool {
-        let refuses = self.health.stats().is_some_and(|stats| !stats.refusing_writes.is_empty());
-        refuses && self.state(now, timing) == NodeState::Active && self.device_space().largest_bytes < FULL_BELOW_BYTES
+        let refusal = self.health.stats().map_or("", |stats| &stats.refusing_writes);
+        let lacks_space = || {
+            LACK_OF_SPACE.iter().any(|cause| refusal.contains(cause))
+                || self.device_space().largest_bytes < FULL_BELOW_BYTES
+        };
+        !refusal.is_empty() && self.state(now, timing) == NodeState::Active && lacks_space()
     }
 
     /// Returns the capacity and the free space, summed over the node's devices.

@@ -123,6 +123,17 @@ async fn full_nodes_cause_no_space() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn nodes_that_refuse_for_lack_of_space_cause_no_space_whatever_their_figures() {
+    let world = TestCluster::new(6).await;
+    let session = world.session().await;
+    for (number, why) in [(1, "disk write failed: No space left on device"), (2, "storage limit reached: 9 of 9")] {
+        world.nodes.with(number, |node| node.refusing_writes = why.to_owned());
+    }
+    world.poll_nodes().await;
+    assert!(matches!(refusal(world.open(session, 1, "a", false).await), Refusal::NoSpace { .. }));
+}
+
+#[tokio::test(start_paused = true)]
 async fn preconditions_are_checked_when_opening() {
     let world = TestCluster::new(6).await;
     let session = world.session().await;

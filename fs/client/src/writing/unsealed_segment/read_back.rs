@@ -169,6 +169,10 @@ async fn read_cells(
                         IfUnreachable::Fail => false,
                     };
                 if !retries {
+                    // A node that has refused cells for lack of space is no source either.
+                    if let Err(full @ ClientError::NoSpace { .. }) = unsealed.check_losses() {
+                        return Err(full);
+                    }
                     return Err(ClientError::TargetsLost { segment, layout: layout.to_string(), failures: causes });
                 }
                 log.record_failure(format_args!("cannot read back a row of segment {segment}"), &causes);
