@@ -74,6 +74,21 @@ assert stored(str(number - 1)) == 6 * piece
 }
 
 #[test]
+fn s93_copy_that_gets_enospc_is_no_lost_write() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    let _nodes = mounts.cluster().restart_nodes_with_limit("8MiB");
+    mounts.run(
+        r#"
+with mounted() as path, tempfile.NamedTemporaryFile() as source:
+    source.write(os.urandom(24 << 20))
+    refused = subprocess.run(["cp", source.name, f"{path}/copy"], capture_output=True)
+    assert b"No space left" in refused.stderr, refused
+assert stored("copy") is None and json.loads(run("status", "--json"))["lost_writes"] == []
+"#,
+    );
+}
+
+#[test]
 #[ignore = "extends s21_refusal_keeps_earlier_appends_but_no_part_of_a_replacement"]
 fn s21_log_that_fills_the_nodes_keeps_its_earlier_appends() {
     let Some(mounts) = TwoMounts::start() else { return };

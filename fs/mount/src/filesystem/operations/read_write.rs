@@ -121,6 +121,7 @@ impl FileSystem {
             writer.session.check_handle(writer.role)?;
         }
         let written = state.write(offset, &data, drops_privileges).await;
+        state.note_write_result(&written);
         // The kernel keeps the written pages locked until it has the reply, so they cannot be dropped here.
         let cached = (writer.usage.pages == Pages::Kept).then_some(writer.inode);
         self.files.unlock(&writer.session, state, cached).await;
@@ -187,6 +188,7 @@ impl FileSystem {
         session.check_handle(*role)?;
         let offsets = range.to_offset..range.to_offset.saturating_add(range.length);
         let shared = state.share(blob, offsets, drops_privileges).await;
+        state.note_write_result(&shared);
         self.files.unlock(session, state, None).await;
         shared
     }

@@ -4,7 +4,7 @@ use cairn_client::{BlobCommit, ClientError, Precondition, SessionFence};
 use cairn_proto::records::Key;
 use tokio::time::Instant;
 
-use super::SessionState;
+use super::{SessionGuard, SessionState};
 use crate::filesystem::posix::FsError;
 use crate::filesystem::writing::contents::{CommitTarget, FrozenContents};
 
@@ -43,6 +43,18 @@ pub(super) struct PendingChanges {
     was_late: bool,
     /// The client session in which the first of the changes was accepted.
     fence: Option<SessionFence>,
+}
+
+impl SessionGuard<'_> {
+    /// Records the `result` that a write returns to its program. A lack of space loses nothing if it fails the only
+    /// writer of a file with no earlier contents to keep, as in a `cp`: that program knows that it has no file.
+    pub(crate) fn note_write_result<T>(&mut self, result: &Result<T, FsError>) {
+        let is_whole_file = self.pending.kind == ChangeKind::Other && self.committed.is_none();
+        let has_failed = result.as_ref().is_err_and(FsError::is_no_space) && self.check().is_err();
+        if has_failed && is_whole_file && self.session.has_one_writer() {
+            self.pending.are_acknowledged = false;
+        }
+    }
 }
 
 impl SessionState {
