@@ -142,7 +142,10 @@ fn spread_advice(status: &GetStatusResponse) -> String {
         return "do not stop a host until they have moved; see cairn heal status".to_owned();
     }
     let domains = space_limit(status).unwrap_or_else(|| "the other domains".to_owned());
-    format!("no writable node has space for their moves; do not stop a host; add disks to {domains}, or delete files")
+    format!(
+        "no writable node has space for their moves; do not stop a host; add disks to {domains}, or delete and purge \
+         files"
+    )
 }
 
 fn unreadable_files(status: &GetStatusResponse) -> Option<Problem> {

@@ -59,7 +59,7 @@ pub(crate) enum DrainBlocker {
     /// The other nodes lack free space.
     #[error(
         "the other nodes lack free space for {chunks} of the chunks to move ({bytes} bytes); add a node or \
-         delete files first"
+         delete and purge files first"
     )]
     NoSpace {
         /// Number of chunks that fit on no other node.

@@ -119,9 +119,14 @@ fn blocker(pool: Pool, is_only: bool, chunks: Option<usize>, nodes: &[Candidate]
     let total = |bytes: fn(&Candidate) -> u64| nodes.iter().map(bytes).fold(0, u64::saturating_add);
     let reserve = if pool.is_default() { DEFAULT_POOL_RESERVE } else { NAMED_POOL_RESERVE };
     if !is_only && total(|node| node.free_bytes) < total(|node| node.limit_bytes) / reserve {
-        return Some(format!("less than {} % of the pool {pool} is free; delete files, or add disks", 100 / reserve));
+        return Some(format!(
+            "less than {} % of the pool {pool} is free; add disks, or delete and purge files",
+            100 / reserve
+        ));
     }
-    check_nodes(nodes, &[], chunks, 1).err().map(|_| format!("the pool {pool} is full; delete files, or add disks"))
+    check_nodes(nodes, &[], chunks, 1)
+        .err()
+        .map(|_| format!("the pool {pool} is full; add disks, or delete and purge files"))
 }
 
 #[cfg(test)]

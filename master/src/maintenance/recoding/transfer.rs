@@ -58,7 +58,7 @@ impl Transfer<'_> {
         let free: Vec<u64> = self.context.nodes.candidates_in(pool).0.iter().map(|node| node.free_bytes).collect();
         if placeable_bytes(&free, &self.layout) < needed {
             return Err(Refusal::NoSpace {
-                what: format!("it does not fit in the pool {pool}; delete files, or add disks"),
+                what: format!("it does not fit in the pool {pool}; add disks, or delete and purge files"),
             });
         }
         Ok(())
