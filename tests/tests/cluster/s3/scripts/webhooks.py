@@ -19,6 +19,7 @@ from rights import printed_key
 CREATED, REMOVED = "s3:ObjectCreated:*", "s3:ObjectRemoved:*"
 PUT, DELETE, MARKER = "s3:ObjectCreated:Put", "s3:ObjectRemoved:Delete", "s3:ObjectRemoved:DeleteMarkerCreated"
 SECRET = "hush-hush"
+PAUSE_S = 3
 MOUNT = Path(os.environ["TEST_MOUNT"])
 
 
@@ -33,6 +34,7 @@ class Handler(BaseHTTPRequestHandler):
             self.server.events.append(event)
         self.send_response(status)
         self.send_header("Location", "/moved")
+        self.send_header("Retry-After", str(PAUSE_S))
         self.send_header("Content-Length", str(len(SECRET)))
         self.end_headers()
         self.wfile.write(SECRET.encode())
@@ -144,7 +146,8 @@ class WebhookTest(BucketTest):
 class Rules(WebhookTest):
     def test_rules_are_read_back_and_removed(self):
         self.start_gateway(stored={"url": self.receiver().url})
-        named = rule("stored", PUT, "s3:ObjectAccessed:*", prefix="a b/", suffix=".jpg") | {"Id": "photos"}
+        events = [PUT, "s3:ObjectCreated:Copy", "s3:ObjectAccessed:*"]
+        named = rule("stored", *events, prefix="a+b/", suffix=".jpg") | {"Id": "photos"}
         self.notify(named, rule("stored"))
         first, second = self.rules()
         self.assertTrue(second.pop("Id"))
@@ -164,6 +167,10 @@ class Rules(WebhookTest):
             [valid | {"QueueArn": self.receiver().url}],
             [rule("unused0", "s3:ObjectCreated:Copy", "s3:ObjectAccessed:*")],
             [rule("unused0", CREATED, "s3:ObjectRemove:*")],
+            [rule("unused0", "s3:ObjectCreated:Copy", REMOVED)],
+            [rule("unused0", "s3:ObjectCreated:CompleteMultipartUpload", DELETE)],
+            [rule("unused0", CREATED, "s3:LifecycleExpiration:*")],
+            [rule("unused0", CREATED, "s3:ObjectTagging:Put")],
             [rule("unused0", infix="a")],
             [rule("unused0", prefix="a", Prefix="b")],
             [rule("unused0", prefix="a" * 1025)],
@@ -247,8 +254,53 @@ class Events(WebhookTest):
         self.assertEqual([removal["versionId"], creation["versionId"]], [ids[2], ids[1]])
         self.assertLess(removal["sequencer"], creation["sequencer"])
 
+    @unittest.skipUnless(MOUNT.is_mount(), "FUSE is not usable")
+    def test_version_that_an_append_replaces_is_reported_as_deleted(self):
+        receiver = self.listen("appends")
+        self.s3.put_bucket_versioning(Bucket=self.bucket, VersioningConfiguration={"Status": "Enabled"})
+        path = MOUNT / self.bucket / "log"
+        path.write_bytes(b"first")
+        (first,) = map(object_of, receiver.take(1))
+        with path.open("ab") as log:
+            log.write(b"second")
+        events = [(event["EventName"], object_of(event)["versionId"]) for event in receiver.take(2)]
+        self.assertEqual(events, [(DELETE, first["versionId"]), (PUT, self.head("log")["VersionId"])])
+
+    def test_encoded_filters_and_wildcards_select_their_objects(self):
+        receiver = self.listen("filters")
+        prefixes = ["my+scans/", "c++/", "year%3D2026/", "photos/*"]
+        self.notify(*(rule("filters", prefix=prefix) for prefix in prefixes), rule("filters", suffix="*.jpg"))
+        names = ["my scans/a", "c++/a", "year=2026/a", "photos/a", "a.jpg"]
+        for name in ["other", *names]:
+            self.put(name)
+        self.assertEqual(summary(receiver.take(len(names))), [(PUT, name) for name in names])
+
 
 class Delivery(WebhookTest):
+    def test_no_request_is_sent_in_a_requested_pause(self):
+        receiver, times = self.receiver().start(), []
+
+        def status_of(_):
+            times.append(time.monotonic())
+            return 429 if len(times) == 1 else 200
+
+        receiver.status_of = status_of
+        self.start_gateway(pausing={"url": receiver.url})
+        self.notify(rule("pausing"))
+        self.put("a")
+        wait_until("the gateway pauses", lambda: "requested a pause" in self.gateway.log.read_text())
+        self.put("b")
+        self.assertEqual(summary(receiver.take(2)), [(PUT, "a"), (PUT, "b")])
+        self.assertGreaterEqual(times[1] - times[0], PAUSE_S)
+
+    def test_problem_ends_with_the_last_waiting_event(self):
+        self.start_gateway(vanishing={"url": self.receiver().url})
+        self.notify(rule("vanishing", CREATED))
+        self.put("a")
+        self.wait_for_problem("Connection refused")
+        self.s3.delete_object(**self.at("a"))
+        self.assertNotIn("Connection refused", cairn("queue", "show", "webhook:vanishing"))
+
     def test_late_receiver_gets_all_events_and_delays_no_other(self):
         late, photos = self.receiver(), self.receiver().start()
         webhooks = {"late": {"url": late.url}, "photos": {"url": photos.url}}
