@@ -187,8 +187,8 @@ impl StoreSession {
 
     /// Runs `step`, and discards its writes if it fails. Its conditions stay.
     pub(crate) fn attempt<T, E>(&mut self, step: impl FnOnce(&mut Self) -> Result<T, E>) -> Result<T, E> {
-        let before = (self.writes.clone(), self.writes_at_index.clone(), self.additions.clone());
-        step(self).inspect_err(|_| (self.writes, self.writes_at_index, self.additions) = before)
+        let before = (self.writes.clone(), self.writes_at_index.clone(), self.additions.clone(), self.written_bytes);
+        step(self).inspect_err(|_| (self.writes, self.writes_at_index, self.additions, self.written_bytes) = before)
     }
 
     /// Returns true if the session has buffered writes.
