@@ -74,7 +74,8 @@ def update(count):
     for number in itertools.islice(numbers, count):
         database.execute("update t set b = randomblob(800) where rowid = ?", (number * 997 % 2000 + 1,))
 
-update(6)
+# These pay for the change to short rows.
+update(10)
 before = written_bytes()
 update(10)
 assert 0 < written_bytes() - before <= 10 * 250 * 1024, written_bytes() - before

@@ -15,10 +15,12 @@ const TAIL_EXTENTS: Range<usize> = 32..65;
 /// The sizes of the extents into which a log merges its rows, one after the other. Each step copies every row once, and
 /// each extent adds to the size of every commit. The rows of the first step are still buffered.
 const LOG_EXTENT_BYTES: [u64; 3] = [256 << 10, 4 << 20, 32 << 20];
-/// A file with short rows that is overwritten may have this many extents, or one for each
-/// [`OVERWRITTEN_EXTENT_BYTES`]. More would slow its commits and its opens, and fewer would need larger copies.
+/// The number of extents above which a file with short rows that is being overwritten merges its cheap groups.
 const OVERWRITTEN_EXTENTS: usize = 512;
-const OVERWRITTEN_EXTENT_BYTES: u64 = 64 << 10;
+/// The size of the largest cheap group. An overwrite adds two extents, so it pays for half of an ordinary row.
+const CHEAP_GROUP_BYTES: u64 = 1 << 20;
+/// The most cheap groups that one commit merges.
+const CHEAP_GROUPS_LIMIT: usize = 4;
 /// The number of neighbouring extents that become one if a file exceeds its limit.
 const GROUP_EXTENTS: usize = 16;
 
@@ -26,24 +28,34 @@ const GROUP_EXTENTS: usize = 16;
 /// `limit` extents.
 pub(super) fn plan_merges(runs: &[Run], layout: &Layout, is_overwritten: bool, limit: usize) -> Vec<Range<u64>> {
     let row_size_bytes = layout.row_size_bytes() as u64;
-    let (tail, limit) = match (is_log_layout(layout), is_overwritten) {
+    let early = match (is_log_layout(layout), is_overwritten) {
         // The next overwrites would split a merged tail, so it would be copied again and again.
-        (true, true) => (None, limit.min(overwritten_limit(runs, row_size_bytes))),
-        (true, false) => (log_tail(runs, row_size_bytes), limit),
-        (false, _) => (small_tail(runs, row_size_bytes), limit),
+        (true, true) => cheap_groups(runs, row_size_bytes),
+        (true, false) => Vec::from_iter(log_tail(runs, row_size_bytes)),
+        (false, _) => Vec::from_iter(small_tail(runs, row_size_bytes)),
     };
-    let tail = tail.filter(|tail| runs.len() - tail.len() < limit);
-    let merged = tail.map_or_else(|| smallest_groups(runs, limit), |tail| vec![tail]);
+    let remaining = runs.len() - early.iter().map(|group| group.len() - 1).sum::<usize>();
+    let merged = if remaining <= limit { early } else { smallest_groups(runs, limit) };
     merged.into_iter().map(|group| runs[group.start].first..runs[group.end - 1].end()).collect()
 }
 
-/// Returns the limit on the extents of an overwritten file with short rows. It must not fill holes.
-fn overwritten_limit(runs: &[Run], row_size_bytes: u64) -> usize {
-    if runs.iter().any(|run| run.place == RowLocation::Hole) {
-        return usize::MAX;
+/// Returns the smallest groups of sealed runs, in order, while there are too many runs and a group is cheap to copy.
+fn cheap_groups(runs: &[Run], row_size_bytes: u64) -> Vec<Range<usize>> {
+    let wanted = runs.len().saturating_sub(OVERWRITTEN_EXTENTS).div_ceil(GROUP_EXTENTS - 1).min(CHEAP_GROUPS_LIMIT);
+    let mut groups: Vec<Range<usize>> = Vec::new();
+    for _ in 0..wanted {
+        let sizes = runs.windows(GROUP_EXTENTS).enumerate().filter_map(|(start, group)| {
+            let bytes = (group[GROUP_EXTENTS - 1].end() - group[0].first) * row_size_bytes;
+            let is_cheap = bytes <= CHEAP_GROUP_BYTES
+                && group.iter().all(|run| matches!(run.place, RowLocation::Sealed { .. }))
+                && groups.iter().all(|chosen| chosen.start.abs_diff(start) >= GROUP_EXTENTS);
+            is_cheap.then_some((bytes, start))
+        });
+        let Some((_, start)) = sizes.min() else { break };
+        groups.push(start..start + GROUP_EXTENTS);
     }
-    let size_bytes = runs.last().map_or(0, Run::end) * row_size_bytes;
-    usize::try_from(size_bytes / OVERWRITTEN_EXTENT_BYTES).unwrap_or(usize::MAX).max(OVERWRITTEN_EXTENTS)
+    groups.sort_by_key(|group| group.start);
+    groups
 }
 
 /// Returns the small sealed runs that repeated appends have left before the commit's own rows, if there are enough.
@@ -162,17 +174,19 @@ mod tests {
 
     #[test]
     fn s112_database_with_short_rows_has_few_extents_and_copies_less_than_a_long_row_per_commit() {
-        let (layout, commits) = (log_layout(&Layout::DEFAULT).unwrap(), 1500);
-        let (mut map, mut copied) = (file_of(2000), 0);
-        for commit in 0..commits {
-            // An insert changes the header, a page of an index, and the last page.
-            for (open_row, row) in [0, 1 + commit * 7919 % 1998, 1999 + commit / 4].into_iter().enumerate() {
-                map.set(row, RowLocation::Open { row: open_row as u64 });
+        let (layout, commits) = (log_layout(&Layout::DEFAULT).unwrap(), 1000);
+        // Each commit changes the header, adds a row, and may change a random one.
+        for (changed_rows, most_extents) in [(1, 512), (1999, 750)] {
+            let (mut map, mut copied) = (file_of(2000), 0);
+            for commit in 0..commits {
+                for (row, open_row) in [0, commit * 7919 % changed_rows, 2000 + commit].into_iter().zip(0..) {
+                    map.set(row, RowLocation::Open { row: open_row });
+                }
+                copied += commit_in(&layout, true, &mut map, PAGED_EXTENTS_LIMIT);
+                assert!(map.runs().len() <= most_extents, "{} extents", map.runs().len());
             }
-            copied += commit_in(&layout, true, &mut map, PAGED_EXTENTS_LIMIT);
-            assert!(map.runs().len() as u64 <= (map.rows() / 4).max(512));
+            assert!(copied < 8 * commits, "{copied} rows");
         }
-        assert!(copied < 8 * commits, "{copied} rows");
     }
 
     #[test]
