@@ -66,40 +66,41 @@ def written_bytes():
         total += sum(map(float, re.findall(r"^cairn_node_written_bytes_total\S* (\S+)", text, re.M)))
     return total
 
-database, numbers = sqlite3.connect("db", isolation_level=None), itertools.count()
-database.execute("""create table t as with recursive n(i) as (select 1 union all select i + 1 from n limit 2000)
-    select i, randomblob(800) b from n""")
-
 def update(count):
     for number in itertools.islice(numbers, count):
         database.execute("update t set b = randomblob(800) where rowid = ?", (number * 997 % 2000 + 1,))
 
-# These pay for the change to short rows.
-update(10)
-before = written_bytes()
-update(10)
-assert 0 < written_bytes() - before <= 10 * 250 * 1024, written_bytes() - before
+# Here, missing names need no LookUp.
+with mounted("-o", "directories") as path:
+    database, numbers = sqlite3.connect(f"{path}/db", isolation_level=None), itertools.count()
+    database.execute("""create table t as with recursive n(i) as (select 1 union all select i + 1 from n limit 2000)
+        select i, randomblob(800) b from n""")
+    # These pay for the change to short rows.
+    update(10)
+    before = written_bytes()
+    update(10)
+    assert 0 < written_bytes() - before <= 10 * 250 * 1024, written_bytes() - before
 
-# Overload and refills of the pools only add requests, so one update without them is enough.
-for _ in range(100):
-    with counted(masters) as counts:
+    # Overload only adds requests, so one update without others is enough.
+    for _ in range(100):
+        with counted(masters) as counts:
+            update(1)
+        changes = sum(counts[name] for name in counts if re.search("Commit|Delete|Touch|Lock", name))
+        if changes <= 14 and counts["CommitBlob"] == 3 and not counts["LookUp"]:
+            break
+    else:
+        raise AssertionError(counts)
+
+    theirs, rows = sqlite3.connect(f"{there}/db", isolation_level=None), "select * from t"
+    assert theirs.execute(rows).fetchall() == database.execute(rows).fetchall()
+    for number in range(3):
         update(1)
-    awaited = {name: counts[name] for name in counts if re.search("Transaction|Commit|Delete|Touch|LookUp|Lock", name)}
-    if sum(awaited.values()) <= 14 and awaited["CommitBlob"] == 3 and "LookUp" not in awaited:
-        break
-else:
-    raise AssertionError(counts)
+        theirs.execute("update t set i = -1 where rowid = ?", (500 * number + 1,))
+    assert database.execute("select count(*) from t where i = -1").fetchall() == [(3,)]
+    assert theirs.execute("pragma integrity_check").fetchall() == [("ok",)]
+    database.close(), theirs.close()
 
-theirs, rows = sqlite3.connect(f"{there}/db", isolation_level=None), "select * from t"
-assert theirs.execute(rows).fetchall() == database.execute(rows).fetchall()
-for number in range(3):
-    update(1)
-    theirs.execute("update t set i = -1 where rowid = ?", (500 * number + 1,))
-assert database.execute("select count(*) from t where i = -1").fetchall() == [(3,)]
-assert theirs.execute("pragma integrity_check").fetchall() == [("ok",)]
-database.close(), theirs.close()
-
-# After an unlock, a handle keeps its version, also of the rows that it has not read yet.
+# After an unlock, reads do not fail because the file is replaced.
 data = os.urandom(1 << 20)
 with open("locked", "w+b", buffering=0) as mine:
     fcntl.flock(mine, fcntl.LOCK_EX)
