@@ -7,6 +7,7 @@ use cairn_proto::records::Key;
 use cairn_proto::security::Delegation;
 use cairn_proto::wire;
 use cairn_proto::wire::metadata_client::MetadataClient;
+use futures_util::future::{OptionFuture, join};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -138,7 +139,9 @@ impl Client {
     /// already opened a transaction fail with [`ClientError::SessionLost`]. Call this last: a clone that is used
     /// afterwards opens a new session without heartbeats, which soon expires.
     pub async fn close(self) {
-        self.connection.sessions.close().await;
+        // Otherwise the next change would wait for a lease that nobody releases.
+        let leases = self.connection.end_leases().map(|number| self.connection.report_release(number));
+        join(self.connection.sessions.close(), OptionFuture::from(leases)).await;
         if let Some(cache) = self.connection.disk_cache.get() {
             cache.flush().await;
         }

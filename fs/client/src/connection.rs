@@ -9,6 +9,8 @@ use cairn_codec::{Coder, Layout};
 use cairn_proto::records::{Key, StampedEntry};
 use cairn_proto::security::{Delegation, Peer, Protection};
 use cairn_proto::transport::{AnyMessage, Method, WireMessage};
+use cairn_proto::wire::directories_client::DirectoriesClient;
+use cairn_proto::wire::metadata_client::MetadataClient;
 use cairn_proto::{Backoff, wire};
 use lru::LruCache;
 use parking_lot::Mutex;
@@ -16,7 +18,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tokio_util::sync::DropGuard;
 
-use crate::cache::{CellCache, DiskCache, KeyCache, OwnChanges, OwnTrees, SlotTable};
+use crate::cache::{
+    BlobResponses, CellCache, DiskCache, ExaminedDirectories, KeyCache, OwnChanges, OwnTrees, ReadLeases, SlotTable,
+};
 use crate::error::ClientError;
 use crate::master_calls::{Call, CallError, CallKind, MasterClient, UnansweredLimits, decode};
 use crate::node_connections::NodePool;
@@ -46,6 +50,11 @@ pub(crate) struct Connection {
     pub(crate) open_segments: Arc<OpenSegments>,
     pub(crate) own_changes: OwnChanges,
     pub(crate) own_trees: Mutex<OwnTrees>,
+    pub(crate) read_leases: Mutex<ReadLeases>,
+    /// The number under which this client's watch receives the recalls of its leases.
+    pub(crate) lease_holder: u64,
+    pub(crate) examined: Mutex<ExaminedDirectories>,
+    pub(crate) blob_responses: Mutex<BlobResponses>,
     pub(crate) key_cache: KeyCache,
     pub(crate) sessions: Arc<SessionManager>,
     /// Stops the heartbeats when the client is dropped.
@@ -107,6 +116,10 @@ impl Connection {
             open_segments,
             own_changes: OwnChanges::default(),
             own_trees: Mutex::default(),
+            read_leases: Mutex::default(),
+            lease_holder: rand::random::<u64>().max(1),
+            examined: Mutex::default(),
+            blob_responses: Mutex::default(),
             key_cache: KeyCache::new(),
             sessions,
             _heartbeats: heartbeats,
@@ -261,7 +274,12 @@ impl Connection {
             let error = match session.requests.take_before(call.deadline, call.what).await {
                 Ok(slot) => match self.masters.send(extended(call), false, path, request(slot.id())).await {
                     Err(error) if error.awaits_rename() => error,
-                    response => return response,
+                    response => {
+                        if response.is_err() || !is_tracked_by_key_cache(path) {
+                            self.read_leases.lock().doubt();
+                        }
+                        return response;
+                    }
                 },
                 // The rename itself keeps its id while the masters check its keys.
                 Err(error) => CallError::GaveUp(error),
@@ -326,6 +344,23 @@ impl Connection {
         self.changed(applied_index);
         self.cache_entry(key, applied_index, entry)
     }
+}
+
+/// Returns true if the callers of the mutation at `path` report every key that it changes to the key cache. The masters
+/// recall no lease for its holder's own changes, so after any other mutation the leases wait for the watch.
+fn is_tracked_by_key_cache(path: &str) -> bool {
+    [
+        MetadataClient::COMMIT_BLOB.path(),
+        MetadataClient::DELETE.path(),
+        MetadataClient::RENAME.path(),
+        MetadataClient::SET_ATTRIBUTES.path(),
+        MetadataClient::CHANGE_NAMES.path(),
+        MetadataClient::CHANGE_USER_ATTRIBUTES.path(),
+        DirectoriesClient::REMOVE_DIRECTORY.path(),
+        DirectoriesClient::RENAME_DIRECTORY.path(),
+        DirectoriesClient::TOUCH_DIRECTORIES.path(),
+    ]
+    .contains(&path)
 }
 
 /// A memory limit shared by all users of a client. Callers wait while it is exhausted.

@@ -3,8 +3,9 @@
 
 mod changes;
 mod following;
-mod leases;
+mod leased_lookups;
 mod listing;
+mod own_leases;
 
 pub use changes::{DirectoryChange, DirectoryTouch};
 pub use following::{Anchor, FollowedKey};

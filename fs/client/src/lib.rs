@@ -19,6 +19,7 @@ mod history;
 mod key_filter;
 mod key_value;
 mod keys;
+mod leases;
 mod locks;
 mod log_layout;
 mod master_calls;
@@ -46,6 +47,7 @@ mod session_fence;
 mod testing;
 #[cfg(test)]
 mod tests;
+mod uptime;
 mod write_path;
 mod writing;
 

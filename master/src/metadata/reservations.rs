@@ -18,12 +18,15 @@ use crate::cluster::transactions::TransactionTable;
 use crate::metadata::access::permits;
 use crate::metadata::blobs::{check_no_namesake, follow_directory};
 use crate::state::failure::Failure;
+use crate::state::format::is_usable;
 use crate::state::key_reservations::{RESERVATIONS_LIMIT, Reservation, ReservationRecord};
 use crate::state::key_rules::KeyRules;
 use crate::state::ledger::Ledger;
 use crate::state::{State, encode, keys};
 use crate::store::{Command, CommitError, Expected};
 
+/// Masters without this state format do not wait for their predecessor's leases on keys outside any directory.
+const WATCHED_TREES_FORMAT: u8 = 11;
 /// Maximum number of keys that a session adds to its record per heartbeat, each by a command. It then adds prefixes.
 const KEYS_PER_HEARTBEAT_LIMIT: usize = 4;
 /// Maximum number of heartbeats for which a busy session keeps a prefix, so that its record covers only recent work.
@@ -73,9 +76,16 @@ impl ReservationManager {
         self.ledger.reserved_keys().forget(session);
     }
 
-    /// Registers or leases a tree for a live session.
+    /// Registers or leases a tree for a live session, or releases leases.
     pub(crate) fn lease_tree(&self, request: &wire::LeaseTreeRequest) -> Result<wire::LeaseTreeResponse, Failure> {
-        self.check_session(&State(self.ledger.view()?.as_ref()), SessionId(request.session))?;
+        let view = self.ledger.view()?;
+        let state = State(view.as_ref());
+        if !request.releases {
+            self.check_session(&state, SessionId(request.session))?;
+        }
+        if request.watched.is_some() && !is_usable(state, WATCHED_TREES_FORMAT, &self.ledger.member_formats())? {
+            return Ok(wire::LeaseTreeResponse::default());
+        }
         self.ledger.lease_tree(request)
     }
 

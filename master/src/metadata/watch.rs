@@ -9,7 +9,7 @@ use cairn_proto::records::Pattern;
 use cairn_proto::wire::ChangeKind;
 use cairn_proto::{MESSAGE_LIMIT_BYTES, Refusal, wire};
 use prost::Message;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, sleep_until};
 
 use crate::clock::Clock;
@@ -42,6 +42,8 @@ pub(crate) struct Watcher {
     leader_status: watch::Receiver<LeaderStatus>,
     pattern: Pattern,
     joins_parts: bool,
+    /// Signals the recalls of the client's tree leases, if it takes any.
+    recalls: Option<Arc<Notify>>,
     /// The unsent parts of the current response.
     parts: VecDeque<wire::WatchResponse>,
     /// The log index up to which all changes were scanned.
@@ -62,6 +64,7 @@ impl Watcher {
             history,
             pattern: request.pattern,
             joins_parts: request.joins_parts,
+            recalls: (request.holder != 0).then(|| context.ledger.subscribe_to_recalls(request.holder)),
             parts: VecDeque::new(),
             progress_at: now,
             next_read_at: now,
@@ -70,9 +73,24 @@ impl Watcher {
         }
     }
 
-    /// Waits for the next message, which contains changes or only progress. Fails if this master is no longer elected,
-    /// or if unread changes were dropped from the history.
+    /// Waits for the next message, which contains changes, a recall or only progress. Fails if this master is no longer
+    /// elected, or if unread changes were dropped from the history.
     pub(crate) async fn next(&mut self) -> Result<wire::WatchResponse, Failure> {
+        let Some(recalls) = self.recalls.clone() else { return self.next_changes().await };
+        // A recall would end a response that is sent in parts.
+        let (applied_index, is_between_responses) = (self.position, self.parts.is_empty());
+        let message = tokio::select! {
+            biased;
+            () = recalls.notified(), if is_between_responses => {
+                wire::WatchResponse { applied_index, recalls_leases: true, ..Default::default() }
+            }
+            message = self.next_changes() => message?,
+        };
+        Ok(wire::WatchResponse { offers_leases: true, ..message })
+    }
+
+    /// Waits for changes or progress. The call is cancel safe.
+    async fn next_changes(&mut self) -> Result<wire::WatchResponse, Failure> {
         loop {
             if let Some(part) = self.parts.pop_front() {
                 return Ok(part);
@@ -113,7 +131,7 @@ impl Watcher {
         if !changes.is_empty() && !page.is_cut {
             self.next_read_at = now + BATCH_INTERVAL;
         }
-        Ok(Some(wire::WatchResponse { changes, applied_index: self.position, continues: false }))
+        Ok(Some(wire::WatchResponse { changes, applied_index: self.position, ..Default::default() }))
     }
 
     /// Waits until any key changes, the election status changes, or a progress message is due.
@@ -130,7 +148,7 @@ impl Watcher {
 
 /// Splits a response into parts that fit the message limit. The last part has only the log index.
 fn split(message: &wire::WatchResponse) -> VecDeque<wire::WatchResponse> {
-    let part = |changes: &[_]| wire::WatchResponse { changes: changes.to_vec(), applied_index: 0, continues: true };
+    let part = |changes: &[_]| wire::WatchResponse { changes: changes.to_vec(), continues: true, ..Default::default() };
     let last = wire::WatchResponse { applied_index: message.applied_index, ..Default::default() };
     message.changes.chunks(PART_CHANGES).map(part).chain([last]).collect()
 }
@@ -165,6 +183,8 @@ pub(crate) struct WatchRequest {
     pub after: Option<u64>,
     /// Whether the client joins a response that is sent in parts.
     pub joins_parts: bool,
+    /// The number under which the client takes tree leases, or 0.
+    pub holder: u64,
 }
 
 impl TryFrom<wire::WatchRequest> for WatchRequest {
@@ -176,6 +196,7 @@ impl TryFrom<wire::WatchRequest> for WatchRequest {
             pattern: Pattern::new(&request.pattern).map_err(invalid)?,
             after: request.after_index,
             joins_parts: request.joins_parts,
+            holder: request.holder,
         })
     }
 }

@@ -24,10 +24,10 @@ use cairn_proto::ids::SessionId;
 use fail::fail_point;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, timeout};
 
 use self::prefix_reservation::PrefixReservations;
-use self::tree_leases::{TreeLeases, changed_entries};
+use self::tree_leases::{ChangeScope, TreeLeases};
 use crate::state::failure::Failure;
 use crate::state::key_reservations::ReservationTable;
 use crate::state::totals::plan_totals;
@@ -52,7 +52,7 @@ pub(crate) struct Ledger {
     queue: CommandQueue,
     reservations: Arc<PrefixReservations>,
     reserved_keys: Arc<Mutex<ReservationTable>>,
-    tree_leases: Arc<Mutex<TreeLeases>>,
+    tree_leases: Arc<TreeLeases>,
     unsettled_commands: Arc<AtomicU64>,
     rename_steps: Arc<AtomicU64>,
     jobs: Arc<JobHealth>,
@@ -104,13 +104,14 @@ impl Ledger {
     pub(crate) fn new(store: Arc<dyn Store>, epoch: Epoch) -> Self {
         let (queue, latest_index, acknowledged_below) = (CommandQueue::default(), Arc::default(), Arc::default());
         let (reservations, reserved_keys, unsettled_commands, jobs) = Default::default();
+        let tree_leases = Arc::new(TreeLeases::new(epoch, store.as_ref()));
         Self {
             store,
             epoch,
             queue,
             reservations,
             reserved_keys,
-            tree_leases: Arc::new(Mutex::new(TreeLeases::new(epoch, Instant::now()))),
+            tree_leases,
             unsettled_commands,
             rename_steps: Arc::default(),
             jobs,
@@ -213,7 +214,7 @@ impl Ledger {
     pub(crate) async fn commit(&self, command: Command) -> Result<u64, CommitError> {
         let mut turn = self.queue.enter(Claims::of(&command));
         turn.acquire().await;
-        self.propose(command).await
+        self.propose(None, command).await
     }
 
     /// Runs `plan` on a `StoreSession`, and commits its writes on condition that no record it read has changed.
@@ -284,19 +285,8 @@ impl Ledger {
                 return Ok(None);
             }
         }
-        let changed = changed_entries(&command);
-        if let Some(end) = self.revoke_tree_leases(client, &changed) {
-            drop(turn.take());
-            sleep_until(end).await;
-            return Ok(None);
-        }
         let own_keys = client.map(|client| self.check_reserved_keys(client, &command)).transpose()?;
-        let proposed = self.propose(command).await;
-        // A tree may have been registered while the command was in flight.
-        if let Some(end) = self.revoke_tree_leases(client, &changed) {
-            sleep_until(end).await;
-        }
-        match proposed {
+        match self.propose(client, command).await {
             Ok(index) => {
                 if let Some((client, own_keys)) = client.zip(own_keys) {
                     self.release_created_keys(client, &own_keys);
@@ -311,11 +301,16 @@ impl Ledger {
         }
     }
 
-    async fn propose(&self, command: Command) -> Result<u64, CommitError> {
+    /// Commits the command of `client`, or of a job. Every command passes here, so none can break a tree lease.
+    async fn propose(&self, client: Option<SessionId>, command: Command) -> Result<u64, CommitError> {
+        let change = self.tree_leases.recall(client, ChangeScope::of(&command)).await;
         fail_point!("command-planned");
         let committed = self.store.commit(self.epoch, command).await;
         if !matches!(committed, Ok(_) | Err(CommitError::ConditionFailed { .. })) {
             self.unsettled_commands.fetch_add(1, Ordering::SeqCst);
+        }
+        if !matches!(committed, Err(CommitError::OutcomeUnknown { .. })) {
+            change.settle(committed.as_ref().ok().map(|committed| committed.index));
         }
         let index = committed?.index;
         self.latest_index.fetch_max(index, Ordering::SeqCst);

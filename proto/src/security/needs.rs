@@ -221,7 +221,10 @@ needs! {
     HeartbeatRequest: |it| Needs::of(Role::Client).in_session(it.session);
     ReserveKeyRequest: |it| Needs::keys([(Right::Write, it.key.as_str())]).in_session(it.session);
     LeaseTreeRequest: |it| {
-        Needs::keys([(Right::List, it.marker.as_str()), (Right::Write, it.marker.as_str())]).in_session(it.session)
+        let right = if it.watched.is_some() { Right::Read } else { Right::Write };
+        let rights = [(Right::List, it.marker.as_str()), (right, it.marker.as_str())];
+        // Only the holder knows its random number.
+        if it.releases { Needs::of(Role::Client) } else { Needs::keys(rights).in_session(it.session) }
     };
     // The service restores only the keys that the sender may write.
     ReportReservationsRequest: |it| Needs::of(Role::Client).in_session(it.session);

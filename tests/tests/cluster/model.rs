@@ -9,6 +9,7 @@ mod disaster;
 mod driver;
 mod faults;
 mod generator;
+mod leases;
 mod pools;
 mod queue;
 mod settings;
@@ -35,6 +36,8 @@ use subject::Subject;
 const QUICK_SEEDS: Range<u64> = 1..2;
 const FULL_SEEDS: Range<u64> = 0..2;
 const CONCURRENT_SEEDS: usize = 6;
+/// The number of steps after which the mount gets a lease, which needs a second without changes.
+const STEPS_PER_LEASE: usize = 8;
 
 #[test]
 fn cluster_agrees_with_the_model() {
@@ -69,6 +72,9 @@ fn run(seed: u64, log: &mut Vec<String>) {
     let (mut subject, mut model, mut findings) = (Subject::start(has_pools), Model::new(), 0);
     for (number, step) in steps.iter().enumerate() {
         log.push(format!("{number:4} {step:?}"));
+        if number % STEPS_PER_LEASE == 0 {
+            leases::take(&subject, number == 0);
+        }
         let before = model.clone();
         model.apply(step);
         driver::perform(&mut subject, step, &before, &model).unwrap_or_else(|error| panic!("{error}"));

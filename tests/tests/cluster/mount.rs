@@ -21,6 +21,7 @@ mod killed_mount;
 mod last_close;
 mod late_lengths;
 mod late_responses;
+mod leases;
 mod links_and_attributes;
 mod locks;
 mod memory_limit;

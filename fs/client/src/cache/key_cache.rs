@@ -2,13 +2,14 @@
 mod tests;
 
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{Key, KeyChange, StampedEntry, UploadKey, parent_markers};
+use cairn_proto::records::{DELIMITER, Key, KeyChange, StampedEntry, UploadKey, parent_markers};
 use lru::LruCache;
 use parking_lot::Mutex;
 
 use super::WeightedLru;
+use super::absent_names::{AbsentNames, ListedBounds};
 use super::listing_cache::ListingCache;
-use crate::name_page::PageDetail;
+use crate::name_page::{DirectoryPage, PageDetail};
 
 /// Memory limit of the cache, enough for about 30,000 keys.
 const KNOWN_LIMIT_BYTES: u64 = 8 << 20;
@@ -39,6 +40,7 @@ struct CacheState {
     /// Highest log index of any response or change.
     highest_index: u64,
     listings: ListingCache,
+    absent: AbsentNames,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -66,6 +68,7 @@ impl KeyCache {
                 displaced_index: 0,
                 highest_index: 0,
                 listings: ListingCache::new(),
+                absent: AbsentNames::new(),
             }),
         }
     }
@@ -73,6 +76,33 @@ impl KeyCache {
     /// Returns the cached entry of `key`, if the watch is connected.
     pub(crate) fn get(&self, key: &Key) -> Option<StampedEntry> {
         self.state.lock().known.peek(key).map(|known| known.stamped)
+    }
+
+    /// Works like [`Self::get`], and returns `Some(None)` if no key has the name. A marker stands for its directory.
+    #[allow(clippy::option_option, reason = "the outer one is whether the cache knows the result")]
+    pub(crate) fn find(&self, key: &Key) -> Option<Option<StampedEntry>> {
+        let mut state = self.state.lock();
+        let known = state.known.promote(key).map(|known| Some(known.stamped));
+        known.or_else(|| state.absent.contains(key.as_str()).then_some(None))
+    }
+
+    /// Records that `key` did not exist at `index` or later. That says nothing about the directory of a marker.
+    pub(crate) fn mark_missing(&self, key: &Key, index: u64) {
+        self.state.lock().mark_missing(key, index);
+    }
+
+    /// Records that no key began with `marker` at `index`.
+    pub(crate) fn mark_directory_missing(&self, marker: &Key, index: u64) {
+        self.state.lock().mark_absent(marker, index);
+    }
+
+    /// Records that the directory of a page had no other names within its bounds at `index`.
+    pub(crate) fn mark_others_missing(&self, bounds: ListedBounds<'_>, page: &DirectoryPage, index: u64) {
+        let mut state = self.state.lock();
+        if state.is_watched(bounds.directory) {
+            let names = page.keys.iter().map(|(key, _)| key).chain(page.directories.iter().map(|(marker, _)| marker));
+            state.absent.insert_page(bounds, names.map(Key::as_str), index);
+        }
     }
 
     /// Returns the file number and the blob of `key`, even if only the watch has reported them.
@@ -92,8 +122,11 @@ impl KeyCache {
     pub(crate) fn insert(&self, key: &Key, index: u64, stamped: StampedEntry) {
         let mut state = self.state.lock();
         state.listings.outdate(key);
+        state.absent.note(key.as_str(), index);
         if index > state.displaced_index && state.may_cache(key, index, stamped.entry.blob) {
             state.keep(key, CachedKey { index, stamped });
+        } else if state.known.peek(key).is_some_and(|known| known.index < index) {
+            state.change(key, LastChange { index, version: None });
         }
     }
 
@@ -118,6 +151,7 @@ impl KeyCache {
     pub(crate) fn mark_changed(&self, key: &Key, index: u64) {
         let mut state = self.state.lock();
         state.listings.outdate(key);
+        state.absent.note(key.as_str(), index);
         state.change(key, LastChange { index, version: None });
     }
 
@@ -126,6 +160,7 @@ impl KeyCache {
         let mut state = self.state.lock();
         state.listings.outdate_all();
         let stale_through = index.map_or(state.highest_index, |index| index.saturating_sub(1));
+        state.absent.clear(stale_through + 1);
         // Older responses may still arrive, for keys that are not cached yet.
         state.evicted_index = state.evicted_index.max(stale_through);
         let is_affected = |key: &Key| prefixes.iter().any(|prefix| key.as_str().starts_with(prefix));
@@ -155,6 +190,7 @@ impl KeyCache {
     pub(crate) fn resume(&self, prefix: &str, index: u64) {
         let mut state = self.state.lock();
         state.forget();
+        state.absent.restart(prefix, index);
         state.evicted_index = state.evicted_index.max(index.saturating_sub(1));
         state.watch(prefix);
     }
@@ -164,7 +200,11 @@ impl KeyCache {
         let mut state = self.state.lock();
         for change in changes {
             state.listings.outdate(&change.key);
+            state.absent.note(change.key.as_str(), change.index);
             state.apply(change);
+            if change.event.entry().is_none() {
+                state.mark_missing(&change.key, change.index);
+            }
         }
         state.watch(prefix);
     }
@@ -187,6 +227,18 @@ impl CacheState {
     /// Returns whether a watch reports the changes of `key`. That of a prefix above the uploads omits their keys.
     fn is_watched(&self, key: &str) -> bool {
         self.watched.iter().any(|prefix| key.starts_with(prefix.as_str()) && !UploadKey::is_hidden(key, prefix))
+    }
+
+    fn mark_missing(&mut self, key: &Key, index: u64) {
+        if !key.as_str().ends_with(DELIMITER) {
+            self.mark_absent(key, index);
+        }
+    }
+
+    fn mark_absent(&mut self, name: &Key, index: u64) {
+        if self.is_watched(name.as_str()) {
+            self.absent.insert(name.as_str(), index);
+        }
     }
 
     fn may_cache(&self, key: &Key, index: u64, blob: BlobId) -> bool {
@@ -242,6 +294,7 @@ impl CacheState {
         self.listings.outdate_all();
         self.known = WeightedLru::default();
         self.changed.clear();
+        self.absent.clear(self.highest_index);
         self.evicted_index = self.evicted_index.max(self.highest_index);
     }
 }

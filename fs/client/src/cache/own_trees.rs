@@ -20,6 +20,8 @@ const RENEWAL_INTERVAL: Duration = Duration::from_millis(125);
 pub(crate) struct OwnTrees {
     trees: VecDeque<Tree>,
     last_id: u64,
+    /// The leases of the requests that were sent until then have ended.
+    recalled_at: Option<Duration>,
     hasher: RandomState,
 }
 
@@ -74,8 +76,23 @@ impl OwnTrees {
             self.trees.retain(|tree| tree.request.id != request.id);
         } else if let Some(tree) = self.trees.iter_mut().find(|tree| tree.request.id == request.id) {
             tree.request.ticket = response.ticket;
-            tree.leased_until = tree.leased_until.max(sent + Duration::from_millis(response.lease_ms.into()));
+            if self.recalled_at < Some(sent) {
+                tree.leased_until = tree.leased_until.max(sent + Duration::from_millis(response.lease_ms.into()));
+            }
         }
+    }
+
+    /// Ends all leases, including those of the requests in flight. The tickets of unchanged trees stay valid.
+    pub(crate) fn end_leases(&mut self, now: Duration) {
+        self.recalled_at = Some(now);
+        for tree in &mut self.trees {
+            (tree.leased_until, tree.next_renewal) = (Duration::ZERO, now);
+        }
+    }
+
+    /// Returns true if `key` is in one of the trees, whether or not that is leased.
+    pub(crate) fn contains(&self, key: &str) -> bool {
+        self.trees.iter().any(|tree| tree.contains(key))
     }
 
     /// Records that `keys` may exist.
@@ -110,7 +127,11 @@ mod tests {
     fn names_are_known_only_during_the_lease() {
         let (mut trees, now) = (OwnTrees::default(), Duration::ZERO);
         let key = |text: &str| Key::try_from(text).unwrap();
-        let granted = |lease_ms| wire::LeaseTreeResponse { ticket: Some(wire::TreeTicket::default()), lease_ms };
+        let granted = |lease_ms| wire::LeaseTreeResponse {
+            ticket: Some(wire::TreeTicket::default()),
+            lease_ms,
+            ..Default::default()
+        };
         let registration = trees.plan(&key("a/"), now).unwrap();
         trees.note([&key("a/b/c")]);
         trees.apply(&registration, &granted(0), now);
@@ -121,6 +142,11 @@ mod tests {
         assert_eq!(known, [None, Some(false), Some(true), Some(true)]);
         assert_eq!(trees.may_exist("a/x", now + Duration::from_millis(100)), None);
 
+        trees.end_leases(now);
+        trees.apply(&renewal, &granted(100), now);
+        assert_eq!(trees.may_exist("a/x", now), None, "the recall has overtaken the response");
+
+        let now = now + Duration::from_millis(1);
         trees.plan(&key("a/"), now).unwrap();
         trees.apply(&renewal, &granted(100), now);
         assert_eq!(trees.may_exist("a/x", now), None, "the lease belongs to the former tree");

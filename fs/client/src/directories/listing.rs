@@ -3,6 +3,7 @@ use cairn_proto::transport::{Method, WireMessage};
 use cairn_proto::wire;
 use cairn_proto::wire::directories_client::DirectoriesClient;
 
+use crate::cache::ListedBounds;
 use crate::error::ClientError;
 use crate::keys::{KeyView, Scope};
 use crate::master_calls::CallKind;
@@ -54,7 +55,7 @@ impl KeyView {
         with_blob: bool,
     ) -> Result<(FoundName, Option<wire::LookUpResponse>), ClientError> {
         if self.index().is_none()
-            && let Some([file, entry]) = self.client().connection.leased_entries(marker)
+            && let Some([file, entry]) = self.client().find_leased(marker).await
         {
             let directory = entry.is_some().then_some(FoundDirectory { marker: entry });
             return Ok((FoundName { file, directory }, None));
@@ -74,6 +75,18 @@ impl KeyView {
         let directory = response.directory.map(checked_directory).transpose()?.map(|(_, found)| found);
         if self.index().is_none() {
             let file = Key::try_from(file_name).ok().map(|key| (key, file));
+            if directory.is_none() {
+                connection.key_cache.mark_directory_missing(marker, response.applied_index);
+            }
+            if let Some((key, entry)) = &file {
+                if entry.is_none() {
+                    connection.key_cache.mark_missing(key, response.applied_index);
+                }
+                // An open needs its request even after a page.
+                if response.blob.is_none() {
+                    connection.record_examination(key, entry.is_some() || directory.is_some());
+                }
+            }
             for (key, entry) in file.into_iter().chain([(marker.clone(), directory.and_then(|found| found.marker))]) {
                 match entry {
                     Some(entry) => connection.key_cache.insert(&key, response.applied_index, entry),
@@ -148,6 +161,11 @@ impl KeyView {
         page.entries.directories = response.directories.into_iter().map(checked_directory).collect::<Result<_, _>>()?;
         if self.index().is_none() && !dates_versions {
             self.cache_entries(response.applied_index, &page.entries, detail);
+            if detail == PageDetail::NeededEntries {
+                let last = page.entries.continue_after.as_ref().map(Key::as_str);
+                let bounds = ListedBounds { directory: prefix, after: start_after.map_or("", Key::as_str), last };
+                connection.key_cache.mark_others_missing(bounds, &page.entries, response.applied_index);
+            }
         }
         Ok(page)
     }

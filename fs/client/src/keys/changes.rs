@@ -32,6 +32,7 @@ impl Client {
         let response = self.connection.mutate("delete the key", MetadataClient::DELETE, request);
         let applied_index = self.connection.invalidate_on_error(&[key], response.await)?.applied_index;
         self.connection.changed_keys(&[key], applied_index);
+        self.connection.key_cache.mark_missing(key, applied_index);
         Ok(())
     }
 

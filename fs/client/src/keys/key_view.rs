@@ -138,13 +138,18 @@ impl KeyView {
     /// Returns the entry of `key`, or `None` if the key does not exist.
     pub async fn entry(&self, key: &Key) -> Result<Option<StampedEntry>, ClientError> {
         let connection = &self.client.connection;
+        let seen_index = self.client.observed_index();
         let response = self.look_up_entry("look up the key", key, false).await?;
         self.check_key_known(key).await?;
         match (response, self.index) {
-            (Some(response), None) => connection.cache_entry(key, response.applied_index, response.entry).map(Some),
+            (Some(response), None) => {
+                connection.record_examination(key, true);
+                connection.cache_entry(key, response.applied_index, response.entry).map(Some)
+            }
             (Some(response), Some(_)) => Ok(Some(checked_entry(key.as_str(), response.entry)?.1)),
             (None, None) => {
                 connection.key_cache.invalidate(key);
+                connection.record_missing_key(key, seen_index);
                 Ok(None)
             }
             (None, Some(_)) => Ok(None),

@@ -66,6 +66,8 @@ pub struct KeyWatch {
     received_at: Instant,
     /// The prefix under which the watch keeps the client's key cache valid.
     cached_prefix: Option<String>,
+    /// Whether the client takes leases on the keys under that prefix.
+    takes_leases: bool,
     /// Changes that arrived with the first message, to be returned after the start event.
     queued: Option<WatchEvent>,
     backoff: Backoff,
@@ -85,16 +87,17 @@ impl Client {
             is_disconnected: false,
             received_at: Instant::now(),
             cached_prefix: pattern.is_empty().then(String::new),
+            takes_leases: false,
             queued: None,
             backoff: Backoff::for_request(),
         }
     }
 
-    /// Watches the keys that start with `prefix`, and enables the key cache for them.
+    /// Watches the keys that start with `prefix`, and enables the key cache and leases for them.
     #[doc(hidden)]
     pub fn watch_prefix(&self, prefix: &str) -> KeyWatch {
         let mut watch = self.watch(&prefix_pattern(prefix));
-        watch.cached_prefix = Some(prefix.to_owned());
+        (watch.cached_prefix, watch.takes_leases) = (Some(prefix.to_owned()), true);
         watch
     }
 
@@ -136,6 +139,9 @@ impl KeyWatch {
         if let Some(prefix) = &self.cached_prefix {
             self.connection.key_cache.suspend(prefix);
         }
+        if self.takes_leases {
+            self.connection.read_leases.lock().suspend();
+        }
     }
 
     async fn receive(&mut self) -> Result<WatchEvent, ClientError> {
@@ -144,7 +150,8 @@ impl KeyWatch {
                 Some(messages) => messages,
                 none => {
                     self.parts.clear();
-                    none.insert(open(&self.connection, &self.pattern, self.position).await?)
+                    let holder = if self.takes_leases { self.connection.lease_holder } else { 0 };
+                    none.insert(open(&self.connection, &self.pattern, self.position, holder).await?)
                 }
             };
             let received = timeout(IDLE_TIMEOUT, messages.message()).await;
@@ -153,7 +160,10 @@ impl KeyWatch {
                 self.parts.append(&mut message.changes);
                 if !message.continues {
                     let changes = std::mem::take(&mut self.parts);
-                    return self.take(wire::WatchResponse { changes, ..message });
+                    let (offers_leases, recalls_leases) = (message.offers_leases, message.recalls_leases);
+                    let event = self.take(wire::WatchResponse { changes, ..message })?;
+                    self.update_leases(offers_leases, recalls_leases);
+                    return Ok(event);
                 }
                 if self.parts.len() > JOINED_CHANGES_LIMIT {
                     self.messages = None;
@@ -167,6 +177,20 @@ impl KeyWatch {
                 self.handle_stream_end(status)?;
             }
             self.backoff.wait(Instant::now() + OPEN_TIMEOUT).await;
+        }
+    }
+
+    /// Passes a message on to the leases, after the key cache has its changes.
+    fn update_leases(&self, are_offered: bool, are_recalled: bool) {
+        let Some(prefix) = self.cached_prefix.as_ref().filter(|_| self.takes_leases) else { return };
+        if are_recalled && let Some(number) = self.connection.end_leases() {
+            let connection = Arc::clone(&self.connection);
+            cairn_proto::spawn(async move { connection.report_release(number).await });
+        }
+        let mut leases = self.connection.read_leases.lock();
+        match self.position.filter(|_| are_offered) {
+            Some(position) => leases.follow(prefix, position),
+            None => leases.suspend(),
         }
     }
 
@@ -242,8 +266,9 @@ async fn open(
     connection: &Connection,
     pattern: &str,
     after_index: Option<u64>,
+    holder: u64,
 ) -> Result<(MessageStream<wire::WatchResponse>, KeyFilter), ClientError> {
-    let mut request = wire::WatchRequest { pattern: pattern.to_owned(), after_index, joins_parts: true };
+    let mut request = wire::WatchRequest { pattern: pattern.to_owned(), after_index, joins_parts: true, holder };
     let filter = KeyFilter::widen(&mut request.pattern)?;
     loop {
         let call = Call { what: OPERATION, deadline: Instant::now() + OPEN_TIMEOUT, kind: CallKind::Idempotent };

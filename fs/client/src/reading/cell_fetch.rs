@@ -494,6 +494,7 @@ impl BlobView {
         if !Arc::ptr_eq(&current, seen) {
             return Ok(current);
         }
+        connection.blob_responses.lock().remove(current.blob().id);
         match connection.look_up_by_id(current.stamped_entry()).await {
             Ok(found) if found.blob().extents == current.blob().extents && found.layout() == current.layout() => {
                 let found = Arc::new(found);

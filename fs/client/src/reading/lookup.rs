@@ -97,8 +97,12 @@ impl Connection {
     /// Looks up the blob of `key` and caches its entry.
     async fn look_up_key(&self, key: &Key, fetched: FetchedMetadata) -> Result<FoundBlob, ClientError> {
         let target = wire::look_up_request::Target::Key(key.as_str().to_owned());
-        let (found, applied_index) =
-            self.invalidate_on_error(&[key], self.look_up(self.lookup_request(target), None, fetched).await)?;
+        let seen_index = self.open_segments.applied_index();
+        let found = self.look_up(self.lookup_request(target), None, fetched).await;
+        if matches!(found, Err(ClientError::KeyNotFound { .. })) {
+            self.record_missing_key(key, seen_index);
+        }
+        let (found, applied_index) = self.invalidate_on_error(&[key], found)?;
         self.key_cache.insert(key, applied_index, found.stamped_entry());
         Ok(found)
     }
@@ -151,6 +155,7 @@ impl Connection {
             if let Some(marker) = version.filter(|version| version.is_delete_marker) {
                 return Ok((VersionLookup::DeleteMarker(marker), applied_index));
             }
+            self.keep_response(&response);
             fetched.add(&mut response).map_err(ClientError::invalid_response)?;
             if response.blob.as_ref().is_none_or(|blob| fetched.has_pages_of(blob)) {
                 let found = FoundBlob::from_wire(response, fetched, known, &self.open_segments)?;
@@ -161,8 +166,14 @@ impl Connection {
     }
 
     /// Returns the blob of a single response, or `None` if it needs further ones for its extent pages.
-    pub(crate) fn complete_blob(&self, mut response: wire::LookUpResponse) -> Result<Option<FoundBlob>, ClientError> {
+    pub(crate) fn complete_blob(&self, response: wire::LookUpResponse) -> Result<Option<FoundBlob>, ClientError> {
         self.open_segments.observe_index(response.applied_index);
+        self.keep_response(&response);
+        self.open_response(response)
+    }
+
+    /// Works like [`Self::complete_blob`], for a response that has been received earlier.
+    pub(crate) fn open_response(&self, mut response: wire::LookUpResponse) -> Result<Option<FoundBlob>, ClientError> {
         let mut fetched = FetchedMetadata::default();
         fetched.add(&mut response).map_err(ClientError::invalid_response)?;
         let is_complete = response.blob.as_ref().is_none_or(|blob| fetched.has_pages_of(blob));

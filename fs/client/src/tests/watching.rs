@@ -24,7 +24,7 @@ fn change(index: u64, name: &str, kind: ChangeKind) -> wire::KeyChange {
 }
 
 fn message(applied_index: u64, changes: Vec<wire::KeyChange>) -> wire::WatchResponse {
-    wire::WatchResponse { changes, applied_index, continues: false }
+    wire::WatchResponse { changes, applied_index, ..Default::default() }
 }
 
 fn created(index: u64, name: &str) -> wire::WatchResponse {

@@ -511,8 +511,8 @@ impl Filesystem for Adapter {
         self.run_empty(Self::on_inode("release", inode).by_kernel(), operation, reply);
     }
 
-    fn opendir(&self, _request: &Request, inode: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
-        self.open_listing(inode, flags, reply);
+    fn opendir(&self, request: &Request, inode: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
+        self.open_listing(request.pid(), inode, flags, reply);
     }
 
     fn readdir(&self, request: &Request, inode: INodeNo, handle: FileHandle, position: u64, reply: ReplyDirectory) {

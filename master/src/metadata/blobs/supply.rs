@@ -184,7 +184,7 @@ impl Blobs {
             self.plan_moves(session, std::iter::once(&supply.old.blob.id).chain(&copies))?;
             Ok(supplied)
         };
-        let committed = ledger.transact(plan).await;
+        let committed = ledger.changing_extents(ledger.transact(plan)).await;
         // A command that timed out may have applied too.
         for (sealed, _) in supply.data.all_sealed() {
             self.context.nodes.check_spread(sealed);

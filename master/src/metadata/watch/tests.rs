@@ -14,7 +14,7 @@ use crate::state::keys;
 use crate::store::{Command, Epoch, LeaderStatus, Store};
 
 fn watch(world: &TestCluster, pattern: &str, after_index: Option<u64>) -> Watcher {
-    let request = wire::WatchRequest { pattern: pattern.to_owned(), after_index, joins_parts: false };
+    let request = wire::WatchRequest { pattern: pattern.to_owned(), after_index, ..Default::default() };
     world.leader.watchers.admit(WatchRequest::try_from(request).unwrap()).unwrap()
 }
 

@@ -1,192 +1,205 @@
-//! Leases on directory trees in which only one session has changed keys. While a lease runs, other commands on those
-//! keys wait, so its holder can answer lookups from its own changes. No mutation relies on a lease.
+//! Leases on directory trees. While a lease runs, other sessions' commands on those keys wait, so its holder can answer
+//! lookups itself. No mutation relies on a lease.
 
-use std::collections::HashMap;
-use std::time::Duration;
+mod activity;
+mod table;
+#[cfg(test)]
+mod tests;
+
+use std::collections::HashSet;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_proto::ids::SessionId;
-use cairn_proto::records::{DELIMITER, Key};
+use cairn_proto::records::{DELIMITER, KEY_LIMIT_BYTES, Key};
 use cairn_proto::{Refusal, wire};
-use tokio::time::Instant;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
 
+use self::table::{Applicant, LeaseTable};
 use super::Ledger;
 use crate::state::failure::Failure;
 use crate::state::pending_rename::PendingRename;
 use crate::state::{State, keys};
-use crate::store::{Command, Epoch, Operation};
+use crate::store::{Command, Epoch, Operation, Store};
 
-/// The time for which a lease delays other commands. A later release must not raise it, because a new master waits
-/// this long for the leases of its predecessor.
-const LEASE_PERIOD: Duration = Duration::from_millis(500);
-/// The time for which the holder may use a lease. The rest of the period allows for clocks that run at different rates.
+/// The time for which the holder may use a lease. The rest of its period allows for clocks that run at different rates.
 const USABLE_MS: u32 = 450;
-/// The time for which a session gets no lease after it has delayed a command.
-const EXCLUSION_PERIOD: Duration = Duration::from_mins(1);
-/// Maximum number of trees. At the limit, those without a running lease are dropped.
-const TREES_LIMIT: usize = 4096;
 
-struct Tree {
-    holder: SessionId,
-    /// The number with which the holder renews the lease, or `None` after another command has reached the tree.
-    ticket: Option<u64>,
-    leased_until: Instant,
+/// The lookups whose results a command can change.
+#[derive(Debug, Default)]
+pub(super) struct ChangeScope {
+    /// The store keys of the directories above the changed keys, including the root.
+    trees: HashSet<Bytes>,
+    /// Whether it changes rights or the extents of blobs, which concern any tree.
+    is_global: bool,
 }
 
-/// The trees of one election. Does no I/O.
+impl ChangeScope {
+    pub(super) fn of(command: &Command) -> Self {
+        let mut scope = Self::default();
+        for operation in command.operations() {
+            if let Operation::Put { key, .. } | Operation::PutIf { key, .. } | Operation::Delete { key } = operation {
+                scope.is_global |= key.starts_with(keys::ACCESS_KEYS);
+                if key.starts_with(keys::KEYS) {
+                    let is_directory = |length: &usize| *length == keys::KEYS.len() || key[length - 1] == b'/';
+                    let lengths = (keys::KEYS.len()..key.len()).filter(is_directory);
+                    scope.trees.extend(lengths.map(|length| key.slice(..length)));
+                }
+            }
+        }
+        scope
+    }
+
+    fn is_empty(&self) -> bool {
+        self.trees.is_empty() && !self.is_global
+    }
+}
+
+/// The leases of one election.
 pub(super) struct TreeLeases {
-    /// The trees by the store keys of their markers.
-    trees: HashMap<Bytes, Tree>,
-    last_ticket: u64,
-    excluded_until: HashMap<SessionId, Instant>,
-    /// The end of all leases that earlier masters may have granted.
-    inherited_until: Instant,
+    table: Mutex<LeaseTable>,
+    released: Notify,
+}
+
+/// A command in flight, during which other sessions get no lease on its keys. If it is dropped without
+/// [`Self::settle`], the command may still apply.
+pub(super) struct PendingChange<'a> {
+    leases: &'a TreeLeases,
+    client: Option<SessionId>,
+    scope: ChangeScope,
+    /// Orders the commands by their start. `None` if the command concerns no lease, or has ended.
+    sequence: Option<u64>,
 }
 
 impl TreeLeases {
-    pub(super) fn new(epoch: Epoch, now: Instant) -> Self {
-        let inherited_until = if epoch.0 > 1 { now + LEASE_PERIOD } else { now };
-        Self { trees: HashMap::new(), last_ticket: 0, excluded_until: HashMap::new(), inherited_until }
+    pub(super) fn new(epoch: Epoch, store: &dyn Store) -> Self {
+        // No watch reaches the highest index, so a master that cannot read its state leases no watched tree.
+        let applied_index = store.view().map_or(u64::MAX, |view| view.applied_index());
+        Self { table: Mutex::new(LeaseTable::new(epoch, applied_index, Instant::now())), released: Notify::new() }
     }
 
-    /// Starts to track a tree, without a lease. Returns its ticket.
-    fn register(&mut self, holder: SessionId, marker: Bytes, now: Instant) -> Option<u64> {
-        if self.trees.len() >= TREES_LIMIT {
-            self.trees.retain(|_, tree| now < tree.leased_until);
+    /// Recalls the leases that a command of `client` would break, and waits until they are released or have expired.
+    pub(super) async fn recall(&self, client: Option<SessionId>, scope: ChangeScope) -> PendingChange<'_> {
+        let sequence = (!scope.is_empty()).then(|| self.table.lock().activity.begin(client, &scope));
+        let change = PendingChange { leases: self, client, scope, sequence };
+        if change.sequence.is_none() {
+            return change;
         }
-        let is_leased = self.trees.get(&marker).is_some_and(|tree| now < tree.leased_until);
-        if is_leased || self.is_excluded(holder, now) || self.trees.len() >= TREES_LIMIT {
-            return None;
-        }
-        self.last_ticket += 1;
-        let ticket = Some(self.last_ticket);
-        self.trees.insert(marker, Tree { holder, ticket, leased_until: now });
-        ticket
-    }
-
-    /// Grants a lease if only `holder` has changed the tree since it got `ticket`.
-    fn renew(&mut self, holder: SessionId, marker: &[u8], ticket: u64, now: Instant) -> bool {
-        let is_excluded = self.is_excluded(holder, now);
-        match self.trees.get_mut(marker) {
-            Some(tree) if !is_excluded && tree.holder == holder && tree.ticket == Some(ticket) => {
-                tree.leased_until = now + LEASE_PERIOD;
-                true
-            }
-            _ => false,
-        }
-    }
-
-    fn is_excluded(&self, session: SessionId, now: Instant) -> bool {
-        self.excluded_until.get(&session).is_some_and(|until| now < *until)
-    }
-
-    /// Revokes the tickets of other sessions' trees above the `changed` store keys. Returns the end of their leases, if
-    /// any is running.
-    fn revoke(&mut self, client: Option<SessionId>, changed: &[Bytes], now: Instant) -> Option<Instant> {
-        let mut end = now;
-        for marker in changed.iter().flat_map(|key| markers_above(key)) {
-            end = end.max(self.inherited_until);
-            let Some(tree) = self.trees.get_mut(marker).filter(|tree| Some(tree.holder) != client) else { continue };
-            end = end.max(tree.leased_until);
-            if tree.ticket.take().is_some() && now < tree.leased_until {
-                self.excluded_until.retain(|_, until| now < *until);
-                self.excluded_until.insert(tree.holder, now + EXCLUSION_PERIOD);
+        loop {
+            let released = self.released.notified();
+            let Some(end) = self.table.lock().recall(client, &change.scope, Instant::now()) else { return change };
+            if timeout_at(end, released).await.is_err() {
+                tracing::debug!("a change has waited for the end of a tree lease");
             }
         }
-        (now < end).then_some(end)
+    }
+}
+
+impl PendingChange<'_> {
+    /// Records that the command has applied at `index`, or will never apply.
+    pub(super) fn settle(mut self, index: Option<u64>) {
+        if let Some(sequence) = self.sequence.take() {
+            self.leases.table.lock().activity.settle(sequence, self.client, &self.scope, index, Instant::now());
+        }
+    }
+}
+
+impl Drop for PendingChange<'_> {
+    fn drop(&mut self) {
+        if self.sequence.is_some() {
+            self.leases.table.lock().activity.abandon(self.client, &self.scope, Instant::now());
+        }
     }
 }
 
 impl Ledger {
-    /// Registers an empty tree, or grants a lease on a registered one. The caller must then check that this master is
+    /// Registers an empty tree, grants a lease, or releases leases. The caller must then check that this master is
     /// still elected.
     pub(crate) fn lease_tree(&self, request: &wire::LeaseTreeRequest) -> Result<wire::LeaseTreeResponse, Failure> {
-        if !request.marker.ends_with(DELIMITER) {
+        if request.releases {
+            self.tree_leases.table.lock().release(request.holder, request.number);
+            self.tree_leases.released.notify_waiters();
+            return Ok(wire::LeaseTreeResponse::default());
+        }
+        let applicant =
+            Applicant { session: SessionId(request.session), holder: request.holder, number: request.number };
+        match &request.watched {
+            Some(watched) => self.lease_watched_tree(applicant, &request.marker, watched),
+            None => self.lease_own_tree(applicant, &request.marker, request.ticket),
+        }
+    }
+
+    fn lease_watched_tree(
+        &self,
+        applicant: Applicant,
+        widest: &str,
+        wire::WatchedTree { position, narrowest }: &wire::WatchedTree,
+    ) -> Result<wire::LeaseTreeResponse, Failure> {
+        if !narrowest.starts_with(widest) || narrowest.len() > KEY_LIMIT_BYTES {
+            let why = format!("`narrowest` must begin with `marker`, and have at most {KEY_LIMIT_BYTES} bytes");
+            return Err(Refusal::invalid(format!("cannot lease the tree: {why}")).into());
+        }
+        let applied_index = self.view()?.applied_index();
+        let below = narrowest.match_indices(DELIMITER).map(|(at, _)| &narrowest[..=at]);
+        let mut prefixes = std::iter::once(widest).chain(below.filter(|directory| directory.len() > widest.len()));
+        let (mut table, now) = (self.tree_leases.table.lock(), Instant::now());
+        let granted = prefixes.find(|prefix| {
+            // A prefix that ends within a name counts as its whole directory.
+            let directory = prefix.rfind(DELIMITER).map_or("", |at| &prefix[..=at]);
+            table.lease_watched(applicant, keys::named(keys::KEYS, directory), *position, now)
+        });
+        Ok(granted.map_or_default(|prefix| wire::LeaseTreeResponse {
+            ticket: None,
+            lease_ms: USABLE_MS,
+            prefix: prefix.to_owned(),
+            blobs_since: table.activity.last_global_index(),
+            applied_index,
+        }))
+    }
+
+    fn lease_own_tree(
+        &self,
+        applicant: Applicant,
+        name: &str,
+        ticket: Option<wire::TreeTicket>,
+    ) -> Result<wire::LeaseTreeResponse, Failure> {
+        if !name.ends_with(DELIMITER) {
             return Err(Refusal::invalid("cannot lease the tree: its marker must end in /").into());
         }
-        let marker = keys::key(&Key::try_from(request.marker.as_str()).map_err(Refusal::from)?);
-        let (holder, epoch) = (SessionId(request.session), self.epoch.0);
-        if let Some(ticket) = request.ticket {
+        let marker = keys::key(&Key::try_from(name).map_err(Refusal::from)?);
+        let (table, epoch) = (&self.tree_leases.table, self.epoch.0);
+        if let Some(ticket) = ticket {
             let is_granted =
-                ticket.epoch == epoch && self.tree_leases.lock().renew(holder, &marker, ticket.number, Instant::now());
-            let granted = wire::LeaseTreeResponse { ticket: Some(ticket), lease_ms: USABLE_MS };
+                ticket.epoch == epoch && table.lock().lease_own(applicant, marker, ticket.number, Instant::now());
+            let granted = wire::LeaseTreeResponse { ticket: Some(ticket), lease_ms: USABLE_MS, ..Default::default() };
             return Ok(if is_granted { granted } else { wire::LeaseTreeResponse::default() });
         }
-        // A command that this view lacks finds the tree after it has applied.
-        let number = self.tree_leases.lock().register(holder, marker.clone(), Instant::now());
+        // A command that this view lacks begins after the registration, and revokes its ticket.
+        let number = table.lock().register(applicant, marker.clone(), Instant::now());
         let view = self.view()?;
         let state = State(view.as_ref());
-        let is_empty = PendingRename::read(&state)?.is_none_or(|pending| !pending.overlaps(&request.marker))
+        let is_empty = PendingRename::read(&state)?.is_none_or(|pending| !pending.overlaps(name))
             && state.page(&marker, &keys::successor(&marker), 1)?.is_empty();
         let ticket = number.filter(|_| is_empty).map(|number| wire::TreeTicket { epoch, number });
-        Ok(wire::LeaseTreeResponse { ticket, lease_ms: 0 })
+        Ok(wire::LeaseTreeResponse { ticket, ..Default::default() })
     }
 
-    /// Stops the renewal of the leases that a command on `changed` would break. Returns the time until which it waits.
-    pub(super) fn revoke_tree_leases(&self, client: Option<SessionId>, changed: &[Bytes]) -> Option<Instant> {
-        self.tree_leases.lock().revoke(client, changed, Instant::now())
-    }
-}
-
-/// Returns the store keys of the entries that `command` writes or deletes.
-pub(super) fn changed_entries(command: &Command) -> Vec<Bytes> {
-    let mut changed = Vec::new();
-    for operation in command.operations() {
-        if let Operation::Put { key, .. } | Operation::PutIf { key, .. } | Operation::Delete { key } = operation
-            && key.starts_with(keys::KEYS)
-        {
-            changed.push(key.clone());
-        }
-    }
-    changed
-}
-
-fn markers_above(key: &[u8]) -> impl Iterator<Item = &[u8]> {
-    (keys::KEYS.len() + 1..key.len()).map(move |length| &key[..length]).filter(|start| start.ends_with(b"/"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{Bytes, EXCLUSION_PERIOD, Epoch, Instant, Key, LEASE_PERIOD, SessionId, TreeLeases, keys};
-
-    const HOLDER: SessionId = SessionId(1);
-
-    fn at(key: &str) -> Bytes {
-        keys::key(&Key::try_from(key).unwrap())
+    /// Returns the signal for the recalls of `holder`. It replaces the signal of an earlier watch.
+    pub(crate) fn subscribe_to_recalls(&self, holder: u64) -> Arc<Notify> {
+        self.tree_leases.table.lock().subscribe(holder)
     }
 
-    #[test]
-    fn lease_delays_only_other_commands_in_its_tree_and_only_once() {
-        let now = Instant::now();
-        let mut leases = TreeLeases::new(Epoch(1), now);
-        let ticket = leases.register(HOLDER, at("a/"), now).unwrap();
-        assert!(leases.renew(HOLDER, &at("a/"), ticket, now));
-        assert_eq!(leases.register(SessionId(2), at("a/"), now), None);
-        assert_eq!(leases.revoke(Some(HOLDER), &[at("a/b/c")], now), None);
-        assert_eq!(leases.revoke(None, &[at("a"), at("a/"), at("ab/c")], now), None);
-        for rival in [Some(SessionId(2)), None] {
-            assert_eq!(leases.revoke(rival, &[at("a/b/c")], now), Some(now + LEASE_PERIOD));
-        }
-        assert_eq!(leases.register(HOLDER, at("b/"), now + LEASE_PERIOD), None);
-        assert!(!leases.renew(HOLDER, &at("a/"), ticket, now + EXCLUSION_PERIOD));
-        assert!(leases.register(HOLDER, at("b/"), now + EXCLUSION_PERIOD).is_some());
-    }
-
-    #[test]
-    fn change_between_leases_prevents_the_next_one_without_waiting() {
-        let now = Instant::now();
-        let mut leases = TreeLeases::new(Epoch(1), now);
-        let ticket = leases.register(HOLDER, at("a/"), now).unwrap();
-        assert_eq!(leases.revoke(None, &[at("a/b")], now), None);
-        assert!(!leases.renew(HOLDER, &at("a/"), ticket, now));
-    }
-
-    #[test]
-    fn new_master_waits_for_the_leases_of_its_predecessor() {
-        let now = Instant::now();
-        let mut leases = TreeLeases::new(Epoch(2), now);
-        assert_eq!(leases.revoke(None, &[at("a")], now), None);
-        assert_eq!(leases.revoke(None, &[at("a/b")], now), Some(now + LEASE_PERIOD));
-        assert_eq!(leases.revoke(None, &[at("a/b")], now + LEASE_PERIOD), None);
+    /// Runs `commit`, which gives existing blobs other extents without a change of their keys. The holders of leases
+    /// then look all blobs up again.
+    pub(crate) async fn changing_extents<T>(
+        &self,
+        commit: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        let change = self.tree_leases.recall(None, ChangeScope { is_global: true, ..ChangeScope::default() }).await;
+        let committed = commit.await?;
+        change.settle(Some(self.latest_index()));
+        Ok(committed)
     }
 }

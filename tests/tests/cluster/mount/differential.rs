@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use cairn_proto::transport::ReservedAddress;
 use cairn_tests::sample::seeds;
 use cairn_tests::scale::sized;
 use cairn_tests::tools::BULK_DEADLINE;
@@ -15,7 +16,7 @@ use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, fuse, http};
 const QUICK_SEEDS: Range<u64> = 0..1;
 const FULL_SEEDS: Range<u64> = 0..8;
 /// The time that each seed adds to the cluster's watchdog.
-const LIFETIME_PER_SEED: Duration = Duration::from_secs(30);
+const LIFETIME_PER_SEED: Duration = Duration::from_secs(60);
 
 #[test]
 fn two_mounts_behave_like_a_local_directory() {
@@ -25,8 +26,11 @@ fn two_mounts_behave_like_a_local_directory() {
     let seeds = seeds("CAIRN_DIFFERENTIAL_SEEDS").unwrap_or_else(|| sized(QUICK_SEEDS, FULL_SEEDS));
     let lifetime = seeds.clone().map(|_| LIFETIME_PER_SEED).sum();
     let cluster = DevCluster::start(ClusterOptions::small().extend_lifetime(lifetime));
-    let [a, b] = [("a", "write_path=relay"), ("b", "write_path=auto")]
-        .map(|(name, path)| cluster.mount_with(name, &["-o", "directories", "-o", path]));
+    let reserved = [(); 2].map(|()| ReservedAddress::on_loopback().unwrap());
+    let metrics = reserved.each_ref().map(|reserved| reserved.address().to_string());
+    let [a, b] = [("a", "relay", &metrics[0]), ("b", "auto", &metrics[1])].map(|(name, path, address)| {
+        cluster.mount_with(name, &["-o", &format!("directories,write_path={path},http={address}")])
+    });
     fs::write(a.path().join("relayed"), vec![1; 1 << 20]).unwrap();
     let relayed = |daemon: &str| http::metric(daemon, "cairn_node_relayed_bytes_total") > Some(0);
     assert!(
@@ -37,11 +41,13 @@ fn two_mounts_behave_like_a_local_directory() {
         let mut python = Command::new("python3");
         python.args(["-B", "tests/cluster/mount/differential/compare.py"]).args([a.path(), b.path()]);
         python.env("CAIRN", cluster.cairn(&[]).get_program()).env("CLUSTER", cluster.dir());
-        python.env("CAIRN_MASTERS", cluster.masters());
+        python.env("CAIRN_MASTERS", cluster.masters()).env("MOUNT_METRICS", metrics.join(" "));
         python.env("PID_A", a.process().id().to_string()).env("PID_B", b.process().id().to_string());
         let finished = CommandOutput::run(python.arg(seed.to_string()), BULK_DEADLINE);
         assert!(finished.succeeded(), "seed {seed} failed:\n{}{}", finished.text(), finished.stderr);
     }
+    let has_leased = |address: &String| http::metric(address, "cairn_mount_leased_lookups_total") > Some(0);
+    assert!(metrics.iter().all(has_leased), "inconclusive: a mount has had no lease");
     assert_rows_were_shared(&cluster, a.path());
     CommandOutput::run(&mut cluster.cairn(&["fsck", "--deep"]), BULK_DEADLINE).expect_success();
 }

@@ -98,9 +98,10 @@ fn s33_ls_fetches_only_names_and_stat_fetches_pages() {
     run_counting(&mounts, &format!("{HELPERS}{COUNTS}"));
 }
 
-/// The first 64 names of a listing always have attributes, so all other kinds of entries sort after 100 files.
+/// The first 64 names that `ls` lists always have attributes, so all other kinds of entries sort after 100 files.
 const KINDS: &str = r#"
 TREE = ("-o", "directories")
+write("/proc/self/comm", b"ls")
 with mounted(*TREE) as path:
     os.mkdir(f"{path}/d")
     for number in range(100):
@@ -144,6 +145,14 @@ for command in "ls -l", "du -a", "find", "rsync -r --list-only":
         shell(f"{command} {path}/d/" + " -size +0" * (command == "find"))
         calls = served(fuse)
         assert calls["readdirplus"] > 0 and calls["lookup"] < 30, (command, calls)
+
+# So does another program that reads all names first, unless the directory has been listed before.
+for earlier, holds in ("true", lambda lookups: lookups < 30), ("ls", lambda lookups: lookups > 64):
+    with mounted_with_metrics(*TREE) as (path, fuse):
+        shell(f"{earlier} {path}/d")
+        script = "import os\nfor name in os.listdir(): os.lstat(name)"
+        subprocess.run([sys.executable, "-S", "-c", script], cwd=f"{path}/d", check=True)
+        assert holds(served(fuse)["lookup"]), (earlier, served(fuse))
 
 with mounted(*TREE) as path, mounted(*TREE) as other, open(f"{path}/d/a00") as locked:
     with open(f"{path}/d/open", "wb", buffering=0) as written:

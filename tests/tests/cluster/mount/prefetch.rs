@@ -134,7 +134,7 @@ for option in "cto", "nocto":
     expect(lambda: traffic(read_half_at_random, "-o", option), lambda counts: max(counts) <= 55)
 expect(lambda: traffic(only_open), lambda counts: counts == (100, 0))
 # One request looks up many files, and no cell is fetched twice, even without a cache.
-expect(lambda: traffic(read_all, "-o", "cache_size=0"), lambda counts: 100 < counts[0] <= 120 and counts[1] == 100)
+expect(lambda: traffic(read_all, "-o", "cache_size=0"), lambda counts: counts[0] <= 120 and counts[1] == 100)
 # The second pass needs neither the masters nor the nodes.
 expect(lambda: traffic(lambda paths: read_all(2 * paths[:50]), "-o", "nocto"), lambda counts: counts[0] <= 20)
 "#;

@@ -77,7 +77,7 @@ def count_requests():
     expect(lambda: read(f"{path}/cold"), FindName=1)
     expect(lambda: os.stat(f"{path}/cold"))
     expect(lambda: read(f"{path}/cold"), LookUp=1)
-    # An open never uses the blob of an earlier system call, and a missing name is never cached.
+    # Without a lease, an open uses no blob of an earlier system call, and no name counts as missing.
     expect(lambda: (os.stat(f"{path}/examined"), read(f"{path}/examined")), FindName=1, LookUp=1)
     expect(lambda: [os.path.exists(f"{path}/missing") for _ in range(2)], FindName=2)
     with counted(fuse) as calls:

@@ -3,6 +3,7 @@
 mod audit;
 mod authorities;
 mod file_identity;
+mod leases;
 mod malformed;
 mod prefetch;
 mod revocation;

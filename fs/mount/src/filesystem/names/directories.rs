@@ -234,6 +234,11 @@ impl Namespace {
         self.directories.record_listing(directory, self.store.observed_index());
     }
 
+    /// Returns true if no program has listed `directory` since the kernel has looked it up.
+    pub(crate) fn is_unlisted(&self, directory: Inode) -> bool {
+        self.directories.get(directory).is_ok_and(|record| !record.was_listed())
+    }
+
     /// Returns the attributes of a directory without contacting the store.
     pub(crate) fn known_directory(&self, inode: Inode) -> Result<FileAttributes, FsError> {
         Ok(self.shown(inode, &self.directories.get(inode)?))

@@ -28,12 +28,16 @@ const PREFETCH_TTL: Duration = Duration::from_secs(1);
 /// The number of first entries that always have attributes. A small directory then needs one request for any use, and
 /// in a large one the kernel sees whether the program uses them.
 const SAMPLE_ENTRIES: u32 = 64;
+/// The same for a program that may read all names before it uses them. Only the first reply can then save its lookups.
+const LARGE_SAMPLE_ENTRIES: u32 = 1000;
 
 /// The expected use of a listing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ListingUse {
     /// Attributes are fetched only if the kernel requests them.
     Unknown,
+    /// The same, after a large sample.
+    MayLookUp,
     /// Every entry has its attributes.
     Attributes,
 }
@@ -183,7 +187,7 @@ impl Listing {
 
     /// Returns the detail of the pages that follow the first.
     fn detail(&self, scope: &ListingScope<'_>, with_attributes: bool) -> PageDetail {
-        let defers = !with_attributes && self.usage == ListingUse::Unknown && scope.names.can_defer_attributes();
+        let defers = !with_attributes && self.usage != ListingUse::Attributes && scope.names.can_defer_attributes();
         if defers { PageDetail::NamesAfter(0) } else { PageDetail::Entries }
     }
 
@@ -208,8 +212,9 @@ impl Listing {
         self.starts.truncate(behind);
         let (start, after) = self.starts.pop().or_else(|| self.cached_start(position)).unwrap_or((DOT_ENTRIES, None));
         // The kernel requests attributes at the start of every listing.
+        let sample = if self.usage == ListingUse::MayLookUp { LARGE_SAMPLE_ENTRIES } else { SAMPLE_ENTRIES };
         let detail = match self.detail(scope, with_attributes && after.is_some()) {
-            PageDetail::NamesAfter(_) if after.is_none() => PageDetail::NamesAfter(SAMPLE_ENTRIES),
+            PageDetail::NamesAfter(_) if after.is_none() => PageDetail::NamesAfter(sample),
             detail => detail,
         };
         self.fetch(scope, start, after, detail).await
@@ -266,7 +271,7 @@ impl Listing {
             let stamps = scope.stamps();
             (scope.page_after(after.cloned(), detail).await?, stamps)
         };
-        let is_sample = detail == PageDetail::NamesAfter(SAMPLE_ENTRIES);
+        let is_sample = matches!(detail, PageDetail::NamesAfter(1..));
         if let Some(after) = listed.entries.continue_after.clone().filter(|_| !is_sample) {
             self.prefetch(scope, after, detail);
             // A spawned task does not run until this thread yields. The prefetch should be sent before this page is

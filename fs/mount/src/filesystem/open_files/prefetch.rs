@@ -1,7 +1,7 @@
 //! Read-ahead across files: fetches the blobs and the first bytes of the files that a program is about to open.
 //!
 //! A guess never decides which version an open gets. A prefetched blob is used only if its entry equals the one that
-//! the masters return for this open or, with `nocto`, the one that the watch keeps current.
+//! the masters or a lease show for this open or, with `nocto`, the one that the watch keeps current.
 
 mod listed_files;
 mod planner;
@@ -114,7 +114,7 @@ impl Prefetcher {
                 return Ok(Some(held.blob));
             }
         }
-        let current = if found.is_some() { found } else { self.store.open(key).await? };
+        let current = if found.is_some() { found } else { self.store.open_for_reader(key).await? };
         let Some(current) = current else { return Ok(None) };
         self.keep(key, now, current.as_ref());
         let arrived = prefetched.and_then(|mut prefetched| prefetched.blob.try_recv().ok());

@@ -6,7 +6,10 @@ use std::time::Instant;
 use super::FileSystem;
 use crate::filesystem::names::{DirectoryEntry, DirectoryReader, ListingUse};
 use crate::filesystem::open_files::Handle;
-use crate::filesystem::posix::{FsError, Inode};
+use crate::filesystem::posix::{FsError, Inode, read_process_file};
+
+/// The programs that list a directory for its names, or else examine each name as they read it.
+const PLAIN_LISTERS: [&str; 7] = ["ls", "sh", "bash", "dash", "zsh", "fish", "busybox"];
 
 /// The result of opening a directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,6 +23,14 @@ pub(crate) struct OpenedDirectory {
 }
 
 impl FileSystem {
+    /// Returns the expected use of a listing of `directory` that `thread` opens with `opendir`.
+    /// After an earlier listing, the kernel has the entries that programs use.
+    pub(crate) fn expected_use(&self, directory: Inode, thread: u32) -> ListingUse {
+        let program = self.names.is_unlisted(directory).then(|| read_process_file(thread, "comm")).flatten();
+        let may_look_up = program.is_some_and(|program| !PLAIN_LISTERS.contains(&program.trim_end()));
+        if may_look_up { ListingUse::MayLookUp } else { ListingUse::Unknown }
+    }
+
     /// Opens a directory. Unless `may_cache`, the kernel neither uses nor fills its copy of the listing.
     pub(crate) fn open_listing(&self, inode: Inode, may_cache: bool, usage: ListingUse) -> OpenedDirectory {
         let listing = self.kernel.begin_listing(inode, Instant::now(), !may_cache || self.sessions.has_live());

@@ -237,8 +237,15 @@ impl FileSystem {
         if !self.options.directories && self.store.known_stamped_entry(name).is_none() {
             self.names.fetch_listed(name).await;
         }
-        let is_asked = self.kernel.is_watched() && self.store.known_stamped_entry(name).is_none();
-        if is_asked && self.recent.predicts_open() && self.store.check_rights(name, &[Right::Read]).await.is_ok() {
+        let is_unknown = || self.store.known_stamped_entry(name).is_none();
+        let is_missing = !self.options.directories && is_unknown() && self.store.is_known_missing(name).await;
+        if is_missing {
+            tracing::trace!(%name, "a lease shows that the key is missing");
+        } else if self.kernel.is_watched()
+            && is_unknown()
+            && self.recent.predicts_open()
+            && self.store.check_rights(name, &[Right::Read]).await.is_ok()
+        {
             if let Some(blob) = self.store.open(name).await? {
                 return Ok((Some(committed(name, blob.stamped_entry())), Some(blob)));
             }

@@ -49,6 +49,12 @@ pub(crate) trait BlobStore: StoreActivity {
     async fn follow_key(&self, key: &Key, anchor: Anchor) -> Result<FollowedKey>;
     /// Opens the blob that `key` points to. The blob stays readable until the returned value is dropped.
     async fn open(&self, key: &Key) -> Result<Option<Arc<dyn Blob>>>;
+    /// Works like [`BlobStore::open`] without a request. Returns `None` unless a lease shows the result.
+    async fn open_leased(&self, key: &Key) -> Result<Option<Arc<dyn Blob>>>;
+
+    /// Returns true if a lease shows that `key` does not exist on a flat mount. May cache the entries around it.
+    async fn is_known_missing(&self, key: &Key) -> bool;
+
     /// Works like [`BlobStore::open`], and gives the blob the attributes and the change time of `shown`.
     async fn open_showing(&self, key: &Key, shown: StampedEntry) -> Result<Option<Arc<dyn Blob>>>;
     /// Works like [`BlobStore::open`], and may reuse the metadata of `earlier`, an earlier version of the file.

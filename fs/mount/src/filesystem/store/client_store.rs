@@ -131,6 +131,18 @@ impl BlobStore for ClientStore {
         Ok(self.view.look_up(&self.prefix.prepend(key)?).await?.map(|found| self.blob_of(found)))
     }
 
+    async fn open_leased(&self, key: &Key) -> Result<Option<Arc<dyn Blob>>, ClientError> {
+        if self.view.index().is_some() {
+            return Ok(None);
+        }
+        Ok(self.client.look_up_leased(&self.prefix.prepend(key)?).await?.map(|found| self.blob_of(found)))
+    }
+
+    async fn is_known_missing(&self, key: &Key) -> bool {
+        let Ok(key) = self.prefix.prepend(key) else { return false };
+        self.view.index().is_none() && self.client.is_known_missing(&key).await
+    }
+
     async fn open_after(&self, key: &Key, earlier: &dyn Blob) -> Result<Option<Arc<dyn Blob>>, ClientError> {
         if self.view.index().is_some() {
             return self.open(key).await;

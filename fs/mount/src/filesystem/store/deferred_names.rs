@@ -113,6 +113,16 @@ impl Store {
         self.backend.open(key).await
     }
 
+    /// Works like [`Self::open`], without a request if a lease shows the result.
+    pub(crate) async fn open_for_reader(&self, key: &Key) -> Result<Option<Arc<dyn Blob>>, ClientError> {
+        if self.pending.shown_entry(key).is_none()
+            && let Some(blob) = self.backend.open_leased(key).await?
+        {
+            return Ok(Some(blob));
+        }
+        self.open(key).await
+    }
+
     pub(crate) async fn open_after(&self, key: &Key, earlier: &dyn Blob) -> Result<Option<Arc<dyn Blob>>, ClientError> {
         if self.pending.shown_entry(key).is_some() {
             self.open(key).await

@@ -11,11 +11,11 @@ use crate::fuse::directory_nodes::Naming;
 
 /// Handlers for OPENDIR, READDIR and READDIRPLUS.
 impl Adapter {
-    pub(super) fn open_listing(&self, inode: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
+    pub(super) fn open_listing(&self, thread: u32, inode: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
         // `find`, `du`, `tar` and `rm -r` read all names before the first `stat`, so the kernel cannot predict it. They
         // pass this flag, which `opendir` does not.
-        let usage = if flags.0 & nix::libc::O_NOFOLLOW == 0 { ListingUse::Unknown } else { ListingUse::Attributes };
-        let directory = self.nodes.inode(inode);
+        let (directory, walks) = (self.nodes.inode(inode), flags.0 & nix::libc::O_NOFOLLOW != 0);
+        let usage = if walks { ListingUse::Attributes } else { self.files.expected_use(directory, thread) };
         let may_cache = !self.nodes.is_shared(directory) && !self.guards_listing();
         let opened = self.files.open_listing(directory, may_cache, usage);
         reply.opened(FileHandle(opened.handle), listing_flags(&opened));

@@ -1,7 +1,8 @@
 """Usage: compare.py MOUNT_A MOUNT_B SEED
 
 Runs the steps of a seed in a local directory and on two mounts with directories. If a result differs, prints a
-shortened script that shows a difference, and exits with 1. Needs the variables for outages that `prelude.sh` names.
+shortened script that shows a difference, and exits with 1. Needs the variables for outages that `prelude.sh` names,
+and those that `leases.py` names.
 """
 
 import sys
@@ -11,11 +12,14 @@ import time
 from contextlib import closing
 from pathlib import Path
 
+from leases import take_leases
 from reference import Reference
 from shell import PRELUDE, Shell
 from steps import generate
 
 ACTIONS = 60
+# The number of commands after which both mounts get a lease, which needs a second without changes.
+COMMANDS_PER_LEASE = 32
 # The time after which a failing script is printed without further shortening.
 SHORTENING_LIMIT_S = 60
 
@@ -36,7 +40,13 @@ def find_difference(mounts, script):
     name = Path(tempfile.mkdtemp(dir=mounts[0])).name
     lines = [f". {PRELUDE}"]
     with closing(Shell(*(mount / name for mount in mounts))) as shell:
-        for command, expected in script:
+        is_down = False
+        for number, (command, expected) in enumerate(script):
+            if number % COMMANDS_PER_LEASE == 0 and not is_down:
+                take_leases(mounts, must_succeed=number == 0)
+                lines.append("# Both mounts take leases.")
+            verb = command.partition(" ")[0]
+            is_down = verb in ("outage", "strand") or (is_down and verb not in ("recovered", "rescue"))
             lines.append(command)
             if (seen := shell.run(command)) != expected:
                 comment = f"local directory: {expected}\nmounts: {seen}\n{shell.errors()}"

@@ -78,6 +78,10 @@ impl DirectoryRecord {
         }
     }
 
+    pub(crate) const fn was_listed(&self) -> bool {
+        self.listed.is_some()
+    }
+
     /// Returns true if no change has been reported since the record was last compared with the store.
     pub(crate) fn is_verified(&self) -> bool {
         self.verified_at >= self.outdated_at

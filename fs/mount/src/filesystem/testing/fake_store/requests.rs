@@ -360,6 +360,14 @@ impl BlobStore for FakeStore {
         Ok(())
     }
 
+    async fn open_leased(&self, _key: &Key) -> Result<Option<Arc<dyn Blob>>> {
+        Ok(None)
+    }
+
+    async fn is_known_missing(&self, _key: &Key) -> bool {
+        false
+    }
+
     async fn is_hidden_by_lease(&self, _key: &Key) -> Result<bool> {
         Ok(false)
     }

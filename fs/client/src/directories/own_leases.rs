@@ -1,33 +1,32 @@
 //! Leases the trees that this client is filling, and answers lookups in them.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use cairn_proto::records::{DELIMITER, Key, StampedEntry};
 use cairn_proto::security::Right;
 use cairn_proto::wire;
-use cairn_proto::wire::reservations_client::ReservationsClient;
-use nix::libc;
 use tokio::time::Instant;
 
 use crate::cache::TreeRequest;
 use crate::client::Client;
 use crate::connection::Connection;
 use crate::error::ClientError;
-use crate::master_calls::{Call, CallKind};
-
-/// Timeout of a request for a lease.
-const LEASE_DEADLINE: Duration = Duration::from_secs(2);
+use crate::leases::LEASE_DEADLINE;
+use crate::uptime::uptime;
 
 impl Client {
     /// Returns true if `key` exists although a lease reports it as missing, and then drops the lease. That happens only
     /// if the lease has just ended, or if this host's clock stood still.
     #[doc(hidden)]
     pub async fn is_hidden_by_lease(&self, key: &Key) -> Result<bool, ClientError> {
-        let may_exist = self.connection.own_trees.lock().may_exist(key.as_str(), uptime());
-        let is_hidden = may_exist == Some(false) && self.view().entry(key).await?.is_some();
+        let connection = &self.connection;
+        let may_exist = connection.own_trees.lock().may_exist(key.as_str(), uptime());
+        let is_missing = may_exist == Some(false)
+            || (connection.is_leased(key.as_str()) && connection.key_cache.find(key) == Some(None));
+        let is_hidden = is_missing && self.view().entry(key).await?.is_some();
         if is_hidden {
-            self.connection.own_trees.lock().forget(key);
+            connection.own_trees.lock().forget(key);
+            connection.read_leases.lock().end();
         }
         Ok(is_hidden)
     }
@@ -47,7 +46,7 @@ impl Client {
 
 impl Connection {
     /// Returns the entries of the file and of the directory that `marker` names, if a lease shows them to be current.
-    pub(super) fn leased_entries(&self, marker: &Key) -> Option<[Option<StampedEntry>; 2]> {
+    pub(super) fn own_entries(&self, marker: &Key) -> Option<[Option<StampedEntry>; 2]> {
         let entry = |key: &str| {
             let may_exist = self.own_trees.lock().may_exist(key, uptime())?;
             if may_exist { self.key_cache.get(&Key::try_from(key).ok()?).map(Some) } else { Some(None) }
@@ -73,19 +72,13 @@ impl Connection {
         if !(session.may(Right::List, marker) && session.may(Right::Write, marker)) {
             return Ok(None);
         }
-        let request = wire::LeaseTreeRequest { session: session.id.0, marker: marker.to_string(), ticket: *ticket };
-        let call = Call { what: "lease the directory", deadline, kind: CallKind::Idempotent };
-        let response = self.masters.call(call, ReservationsClient::LEASE_TREE, request).await;
-        response.map(Some).map_err(|error| error.into_client_error(call.what))
+        let request = wire::LeaseTreeRequest {
+            session: session.id.0,
+            marker: marker.to_string(),
+            ticket: *ticket,
+            number: self.read_leases.lock().next_number(),
+            ..Default::default()
+        };
+        self.send_lease_request(request, deadline).await.map(Some)
     }
-}
-
-/// Returns the time since the host started. Unlike an `Instant`, it advances while the host sleeps.
-#[allow(unsafe_code, reason = "the standard library does not offer this clock")]
-fn uptime() -> Duration {
-    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: `time` is valid for writing, and the call keeps no pointer to it.
-    let result = unsafe { libc::clock_gettime(libc::CLOCK_BOOTTIME, &raw mut time) };
-    assert_eq!(result, 0, "Linux has CLOCK_BOOTTIME");
-    nix::sys::time::TimeSpec::from(time).into()
 }
