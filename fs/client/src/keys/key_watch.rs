@@ -141,6 +141,7 @@ impl KeyWatch {
         }
         if self.takes_leases {
             self.connection.read_leases.lock().suspend();
+            self.connection.open_segments.set_watch_position(None);
         }
     }
 
@@ -187,8 +188,10 @@ impl KeyWatch {
             let connection = Arc::clone(&self.connection);
             cairn_proto::spawn(async move { connection.report_release(number).await });
         }
+        let position = self.position.filter(|_| are_offered);
+        self.connection.open_segments.set_watch_position(position);
         let mut leases = self.connection.read_leases.lock();
-        match self.position.filter(|_| are_offered) {
+        match position {
             Some(position) => leases.follow(prefix, position),
             None => leases.suspend(),
         }

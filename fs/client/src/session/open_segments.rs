@@ -19,6 +19,8 @@ struct SegmentUses {
     committed_pages: HashMap<BlobId, HashSet<PageId>>,
     /// Number of lookups in flight, by the lowest log index that their responses can have.
     lookups_in_flight: BTreeMap<u64, usize>,
+    /// The position of the watch, while a lease can open the blobs that the key cache had there.
+    watch_position: Option<u64>,
 }
 
 /// Guard that marks a lookup as in flight.
@@ -38,6 +40,11 @@ impl OpenSegments {
     /// Returns the highest log index seen. Later responses must not be older.
     pub(crate) fn applied_index(&self) -> u64 {
         self.state.lock().applied_index
+    }
+
+    /// Limits the index of reports to `position`. The key cache may not show a later deletion by this client yet.
+    pub(crate) fn set_watch_position(&self, position: Option<u64>) {
+        self.state.lock().watch_position = position;
     }
 
     /// Registers a lookup. Hold the guard from before the request is sent until its segments are passed to
@@ -83,6 +90,7 @@ impl OpenSegments {
     pub(crate) fn report(&self) -> (HashSet<SegmentId>, u64, Vec<BlobId>) {
         let state = self.state.lock();
         let as_of = state.lookups_in_flight.keys().next().copied().unwrap_or(state.applied_index);
+        let as_of = state.watch_position.map_or(as_of, |position| position.min(as_of));
         let segments = state.uses.values().flat_map(|(_, segments)| segments).copied().collect();
         (segments, as_of, state.uses.keys().copied().collect())
     }
@@ -146,5 +154,7 @@ mod tests {
         drop(later);
         open.observe_index(8);
         assert_eq!(open.report().1, 9);
+        open.set_watch_position(Some(7));
+        assert_eq!(open.report().1, 7);
     }
 }

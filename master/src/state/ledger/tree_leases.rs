@@ -8,6 +8,7 @@ mod tests;
 
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use cairn_proto::ids::SessionId;
@@ -198,8 +199,11 @@ impl Ledger {
         commit: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
         let change = self.tree_leases.recall(None, ChangeScope { is_global: true, ..ChangeScope::default() }).await;
-        let committed = commit.await?;
-        change.settle(Some(self.latest_index()));
-        Ok(committed)
+        let unsettled = self.unsettled_commands.load(Ordering::SeqCst);
+        let committed = commit.await;
+        if committed.is_ok() || self.unsettled_commands.load(Ordering::SeqCst) == unsettled {
+            change.settle(committed.is_ok().then(|| self.latest_index()));
+        }
+        committed
     }
 }

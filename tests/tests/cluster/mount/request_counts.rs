@@ -56,6 +56,8 @@ with tempfile.TemporaryDirectory() as source:
     run("put", "-r", source, "p/")
 
 def expect(action, **expected):
+    # Only lookups in quick succession earn a lease.
+    time.sleep(0.5)
     with counted(masters) as counts:
         action()
     counts = {name: counts[name] for name in ("FindName", "LookUp", "List", "ListDirectory") if counts[name]}

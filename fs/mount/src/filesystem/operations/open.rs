@@ -111,8 +111,8 @@ impl FileSystem {
         let _held = self.names.hold_names(&[(parent, name)]).await?;
         let removals = self.names.removals();
         let key = self.names.keys_of(parent, name).await?.file()?;
-        // Such an open must keep the data of an existing file, so it does not rely on a clock. Right after a lock, as for
-        // the journal of a database, the mount has just waited for all earlier changes.
+        // Such an open must keep the data of an existing file, so it does not rely on a clock. Right after a lock, as
+        // for the journal of a database, the mount has just waited for all earlier changes.
         let keeps_data = !(mode.is_exclusive || mode.truncates || mode.appends);
         let follows_lock = || {
             self.locks

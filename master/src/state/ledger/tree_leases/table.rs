@@ -97,6 +97,11 @@ impl LeaseTable {
         let recalls = Arc::new(Notify::new());
         self.holders.entry(holder).or_default().recalls = Arc::downgrade(&recalls);
         self.holders.retain(|_, holder| holder.recalls.strong_count() > 0);
+        // The previous watch may have ended before it sent a recall.
+        let is_awaited = |lease: &Lease| lease.applicant.holder == holder && lease.recalled_at.is_some();
+        if self.trees.values().flatten().any(is_awaited) {
+            recalls.notify_one();
+        }
         recalls
     }
 

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_proto::ids::SessionId;
-use cairn_proto::wire;
+use cairn_proto::{Refusal, wire};
 use futures_util::FutureExt;
 use tokio::sync::Notify;
 use tokio::time::{Instant, advance};
@@ -79,6 +79,8 @@ async fn change_waits_until_the_holder_has_released_every_lease() {
     let mut change = Box::pin(master.change(WRITER, at("a/b/f")));
     assert!(change.as_mut().now_or_never().is_none() && master.recalls.notified().now_or_never().is_some());
     assert_eq!(master.lease(3, ["a/", "a/b/"]), None);
+    let reconnected = master.ledger.subscribe_to_recalls(READER);
+    assert!(reconnected.notified().now_or_never().is_some());
     master.release(1);
     assert!(change.as_mut().now_or_never().is_none());
     master.release(2);
@@ -147,6 +149,12 @@ async fn changes_of_rights_and_of_extents_recall_all_leases_and_outdate_the_blob
     assert_eq!(start.elapsed(), LEASE_PERIOD);
     advance(EXCLUSION_PERIOD).await;
     assert_eq!(master.lease_at(index, 3, ["a/", "a/"]).blobs_since, index);
+
+    master.release(3);
+    let refused = async { Err::<(), _>(Refusal::invalid("refused").into()) };
+    master.ledger.changing_extents(refused).await.unwrap_err();
+    advance(QUIET_PERIOD).await;
+    assert_eq!(master.lease_at(index, 4, ["a/", "a/"]).blobs_since, index);
 }
 
 #[tokio::test(start_paused = true)]
