@@ -173,7 +173,7 @@ impl MoveEdit {
             let file =
                 wire::QueuedFile { key: blob.to_string(), event: QueueEvent::Created.into(), ..Default::default() };
             let due_ms = self.time.deadline_after(delay).run_ms.min(NEVER - 1);
-            self.edit.insert(session, new.queue(), FileRecord { due_ms, file, moving: Some(new) });
+            self.edit.insert(session, new.queue(), FileRecord { due_ms, file, moving: Some(new), follows: 0 });
         }
         Ok(false)
     }

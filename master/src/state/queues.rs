@@ -55,6 +55,10 @@ pub(crate) struct FileRecord {
     /// Present in an internal queue, where the file's key is the id of a blob.
     #[prost(message, optional, tag = "3")]
     pub moving: Option<MoveRecord>,
+    /// The version of this key whose removal was waiting when this file was added, or 0. A failure clears it. It only
+    /// saves events, so a master that does not know it may drop it.
+    #[prost(uint64, tag = "4")]
+    pub follows: u64,
 }
 
 /// A blob in an internal queue.
@@ -173,10 +177,10 @@ impl State<'_> {
         version_id: u64,
     ) -> Result<Option<FileRecord>, StateError> {
         let Some(found) = self.message::<FileRecord>(&queue.file(key, version_id))? else { return Ok(None) };
-        let FileRecord { due_ms, file, moving } = found.record;
+        let file = found.record.file;
         let index = if file.index == 0 { found.version } else { file.index };
         let file = wire::QueuedFile { key: key.to_owned(), version_id, index, revision: found.version, ..file };
-        Ok(Some(FileRecord { due_ms, file, moving }))
+        Ok(Some(FileRecord { file, ..found.record }))
     }
 
     /// Returns the file at a position that this view has.
@@ -247,10 +251,10 @@ impl FileRecord {
     /// Returns the record of a new change. A file whose writer was killed has failed from the start.
     pub(crate) fn of_change(file: wire::QueuedFile, due_ms: u64, killed_by_signal: u32) -> Self {
         if killed_by_signal == 0 {
-            return Self { due_ms, file, moving: None };
+            return Self { due_ms, file, moving: None, follows: 0 };
         }
         let error = format!("its writer was killed by signal {killed_by_signal}, so the file may be incomplete");
-        Self { due_ms: NEVER, file: wire::QueuedFile { error, ..file }, moving: None }
+        Self { due_ms: NEVER, file: wire::QueuedFile { error, ..file }, moving: None, follows: 0 }
     }
 
     fn position(&self, queue: QueueId) -> Bytes {

@@ -47,7 +47,7 @@ pub(crate) fn plan_finish(
             edit.insert(
                 session,
                 queue.id(),
-                FileRecord { due_ms: due_after(&queue.definition, failures, now_ms), file, ..record },
+                FileRecord { due_ms: due_after(&queue.definition, failures, now_ms), file, follows: 0, ..record },
             );
         }
     }

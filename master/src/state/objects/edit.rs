@@ -31,8 +31,9 @@ struct RecordChange {
 pub(crate) enum VersionEvent {
     /// The version is new, or its contents are current again.
     Added,
-    /// This includes a version that an append or a new null version has replaced.
     Destroyed,
+    /// A new version has taken the place of this one, which was added only once.
+    Replaced,
 }
 
 /// Changes to the versions of one key that are not written yet. `KeyChanges` writes them with the key's entry.
@@ -308,10 +309,14 @@ impl VersionEdit {
 
     /// Returns the versions that the edit adds or drops, in order of their ids.
     pub(crate) fn events(&self) -> impl Iterator<Item = (&ObjectVersion, VersionEvent)> {
-        let states = self.records.iter().map(|(id, one)| {
-            (one.before.as_ref().or(self.unrecorded.as_ref().filter(|_| *id == FIRST_ID)), one.after.as_ref())
-        });
-        states.filter_map(|states| match states {
+        let states = || {
+            self.records.iter().map(|(id, one)| {
+                (one.before.as_ref().or(self.unrecorded.as_ref().filter(|_| *id == FIRST_ID)), one.after.as_ref())
+            })
+        };
+        let adds = states().any(|(before, after)| before.is_none() && after.is_some());
+        states().filter_map(move |states| match states {
+            (Some(old), None) if adds && old.covered.is_none() => Some((old, VersionEvent::Replaced)),
             (Some(old), None) => Some((old, VersionEvent::Destroyed)),
             (Some(old), Some(new)) if !old.is_latest() && new.is_latest() && new.entry.is_some() => {
                 Some((new, VersionEvent::Added))

@@ -12,7 +12,7 @@ use crate::metadata::blobs::cached_pattern;
 use crate::state::failure::{Failure, StateError};
 use crate::state::key_rules::KeyRules;
 use crate::state::objects::{VersionEdit, VersionEvent};
-use crate::state::queues::{FileRecord, QueueCounter, QueueEdit, QueueRecord};
+use crate::state::queues::{FileRecord, QueueCounter, QueueEdit, QueueId, QueueRecord};
 use crate::state::{State, damaged, keys};
 use crate::store::StoreSession;
 
@@ -28,6 +28,8 @@ pub(super) struct FileChange {
     replaced: Option<BlobId>,
     /// True for the change of a key whose versions have changes of their own.
     has_versions: bool,
+    /// True for the removal of a version that the next one replaces, as in an append.
+    is_superseded: bool,
 }
 
 /// Returns whether queues take the file of an entry. They ignore directories, uploads, links and special files.
@@ -52,19 +54,21 @@ impl KeyChanges {
             if replaced != blob {
                 let event = if new.is_some() { QueueEvent::Created } else { QueueEvent::Removed };
                 let has_versions = edits.iter().any(|edit| edit.key() == key);
-                self.file_changes.insert((key.clone(), 0), FileChange { event, entry: new, replaced, has_versions });
+                let change = FileChange { event, entry: new, replaced, has_versions, is_superseded: false };
+                self.file_changes.insert((key.clone(), 0), change);
             }
         }
         for edit in edits.iter().filter(|edit| self.rules.may_have_webhooks(edit.key().as_str())) {
             // A null version comes after the one that it replaces, so its change takes that one's place.
             for (version, event) in edit.events() {
+                let is_superseded = event == VersionEvent::Replaced;
                 let (event, entry) = match (event, version.entry) {
                     (VersionEvent::Added, Some(entry)) => (QueueEvent::Created, Some(entry)),
                     (VersionEvent::Added, None) => (QueueEvent::DeleteMarker, None),
-                    (VersionEvent::Destroyed, _) => (QueueEvent::Removed, None),
+                    (VersionEvent::Destroyed | VersionEvent::Replaced, _) => (QueueEvent::Removed, None),
                 };
                 if is_queueable(edit.key().as_str(), version.entry.as_ref()) {
-                    let change = FileChange { event, entry, replaced: None, has_versions: false };
+                    let change = FileChange { event, entry, replaced: None, has_versions: false, is_superseded };
                     self.file_changes.insert((edit.key().clone(), version.version_id().to_wire()), change);
                 }
             }
@@ -74,6 +78,8 @@ impl KeyChanges {
     /// Writes the noted changes to their queues.
     pub(super) fn record_in_queues(&mut self, session: &mut StoreSession) -> Result<(), Failure> {
         let (mut edit, mut buckets) = (QueueEdit::default(), BucketRules::new());
+        // The version of the waiting removal that the next version of a key follows.
+        let mut removals: BTreeMap<(QueueId, Key), u64> = BTreeMap::new();
         for ((key, version_id), change) in std::mem::take(&mut self.file_changes) {
             self.check_size(session)?;
             let queues = queues_over(&State(session.view()), &self.rules, (&key, version_id), &change, &mut buckets)?;
@@ -88,6 +94,11 @@ impl KeyChanges {
                 self.needs_large_limit = true;
                 if let Some(old) = State(session).queued_file(queue.id(), key.as_str(), version_id)? {
                     edit.remove(session, queue.id(), &old);
+                    // A log would otherwise add a removal with each append, faster than they can be sent.
+                    if change.is_superseded && is_unsent(&State(session), queue.id(), &old)? {
+                        removals.insert((queue.id(), key.clone()), old.follows);
+                        continue;
+                    }
                 }
                 let is_dropped = rule.is_some()
                     && change.event != QueueEvent::Created
@@ -107,7 +118,11 @@ impl KeyChanges {
                     ..Default::default()
                 };
                 let due_ms = self.arrival.run_ms + queue.definition.settle_ms;
-                edit.insert(session, queue.id(), FileRecord::of_change(file, due_ms, signal));
+                let follows = removals.remove(&(queue.id(), key.clone())).unwrap_or_default();
+                if change.is_superseded {
+                    removals.insert((queue.id(), key.clone()), version_id);
+                }
+                edit.insert(session, queue.id(), FileRecord { follows, ..FileRecord::of_change(file, due_ms, signal) });
             }
         }
         edit.finish(session);
@@ -115,9 +130,22 @@ impl KeyChanges {
     }
 }
 
+/// Returns true if no worker can have claimed `record`, because an earlier file of its key is still waiting.
+fn is_unsent(state: &State<'_>, queue: QueueId, record: &FileRecord) -> Result<bool, StateError> {
+    let turn = |record: &FileRecord| (record.due_ms, record.file.version_id);
+    let earlier = (record.follows != 0).then(|| state.queued_file(queue, &record.file.key, record.follows));
+    Ok(earlier.transpose()?.flatten().is_some_and(|earlier| turn(&earlier) < turn(record)))
+}
+
 /// Returns whether a commit of the regular file `key` would add it to a queue.
 pub(crate) fn enters_queue(state: &State<'_>, rules: &KeyRules, key: &Key) -> Result<bool, StateError> {
-    let change = FileChange { event: QueueEvent::Created, entry: None, replaced: None, has_versions: false };
+    let change = FileChange {
+        event: QueueEvent::Created,
+        entry: None,
+        replaced: None,
+        has_versions: false,
+        is_superseded: false,
+    };
     let queues = queues_over(state, rules, (key, 0), &change, &mut BucketRules::new())?;
     Ok(queues.iter().any(|(_, rule)| rule.is_some()))
 }

@@ -266,6 +266,18 @@ class Events(WebhookTest):
         events = [(event["EventName"], object_of(event)["versionId"]) for event in receiver.take(2)]
         self.assertEqual(events, [(DELETE, first["versionId"]), (PUT, self.head("log")["VersionId"])])
 
+    @unittest.skipUnless(MOUNT.is_mount(), "FUSE is not usable")
+    def test_appends_to_unsent_versions_merge(self):
+        receiver = self.listen("logs")
+        self.s3.put_bucket_versioning(Bucket=self.bucket, VersioningConfiguration={"Status": "Enabled"})
+        self.gateway.stop()
+        for _ in range(10):
+            with (MOUNT / self.bucket / "log").open("ab") as log:
+                log.write(b"line")
+        self.assertEqual(json.loads(cairn("queue", "show", "webhook:logs", "--json"))["waiting"], 2)
+        self.start_gateway(logs={"url": receiver.url})
+        self.assertEqual(summary(receiver.take(2)), [(DELETE, "log"), (PUT, "log")])
+
     def test_encoded_filters_and_wildcards_select_their_objects(self):
         receiver = self.listen("filters")
         prefixes = ["my+scans/", "c++/", "year%3D2026/", "photos/*"]
