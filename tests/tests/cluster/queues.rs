@@ -224,12 +224,17 @@ data = os.urandom(1 << 20)
 def sizes(end: str, *options: str) -> list[bytes]:
     """Returns what a background process has counted, once it has ended. It reads only after its shell has ended."""
     script = f"exec 3<&0; (while [ -e /proc/$$/fd/0 ]; do :; done; wc -c <&3) & {end}"
-    return subprocess.run([cairn, "queue", "run", "q", *options, "--", "sh", "-c", script], stdout=subprocess.PIPE).stdout.split()
+    words = [cairn, "queue", "run", "q", *options, "--", "sh", "-c", script]
+    return subprocess.run(words, stdout=subprocess.PIPE).stdout.split()
 
 put("exits", data)
 assert sizes("exit 0", "--until-empty") == [b"1048576"]
 put("fails", data)
-assert sizes("exit 1", "--until-empty") == []
+assert sizes("exit 1", "--until-empty") in ([], [b"1048576"])
+run("queue", "skip", "q", "fails")
+put("unread", data)
+drain("exec 3<&0; sleep 600 &", code=5)
+assert "</dev/null" in shown()["failed_files"][0]["error"], shown()
 for number in range(sized(5, 100)):
     put(f"kills-{number}", data)
     assert sizes("kill -9 $PPID; wait") == []

@@ -2,7 +2,7 @@
 //! because newer ones would leave the queue unprocessed.
 
 use cairn_client::{Client, ClientError};
-use cairn_proto::records::{Key, KeyEntry, Precondition, StampedEntry};
+use cairn_proto::records::{DELIMITER, Key, KeyEntry, Precondition, StampedEntry};
 use cairn_report::Failure;
 
 use crate::connection::ClusterArguments;
@@ -53,6 +53,12 @@ impl ReadFile {
         } else {
             Err(changed())
         }
+    }
+
+    /// Returns whether a directory has the name of the file.
+    pub(crate) async fn has_directory(&self, client: &Client) -> Result<bool, ClientError> {
+        let Ok(marker) = Key::try_from(format!("{}{DELIMITER}", self.key)) else { return Ok(false) };
+        Ok(client.view().find_name(&marker).await?.directory.is_some())
     }
 
     /// Deletes the file if it is unchanged. Returns false if it does not exist.

@@ -70,22 +70,15 @@ impl RmArguments {
         if let Some(id) = self.version_id {
             return Box::pin(self.remove_version(&names, id)).await;
         }
-        if let Some(read) = ReadFile::among(names.iter().map(Name::text), &self.cluster)? {
-            if self.recursive || self.purge {
-                Box::pin(self.cluster.with_client("rm", async |client| read.check(client).await)).await?;
-            } else if Box::pin(self.cluster.with_client("rm", async |client| read.delete(client).await)).await? {
-                names.retain(|name| name.text() != read.key.as_str());
-            }
-            if names.is_empty() {
-                return Ok(ExitStatus::Done);
-            }
+        let mut status = Box::pin(self.remove_read_file(&mut names)).await?;
+        if names.is_empty() {
+            return Ok(status);
         }
         let client = self.cluster.connect("rm").await?;
         let keys: Vec<_> = names.iter().map(Name::file).collect();
         let single_keys = keys.iter().flatten().filter(|_| !self.recursive);
         let mut results = self.remove(&client, single_keys).await.into_iter();
         let contents = if self.purge { Contents::CurrentAndFormer } else { Contents::Current };
-        let mut status = ExitStatus::Done;
         for (name, key) in names.iter().zip(keys) {
             let (text, is_key) = (name.given(), key.is_ok());
             let result = match key {
@@ -107,6 +100,26 @@ impl RmArguments {
         }
         client.close().await;
         Ok(status)
+    }
+
+    /// Deletes the file that a queue's worker has read, if it is among `names`, and takes it out of them. A purge and
+    /// the deletion of a tree have no precondition, so for those it only checks the file.
+    async fn remove_read_file(&self, names: &mut Vec<Name>) -> Result<ExitStatus, Failure> {
+        let Some(read) = ReadFile::among(names.iter().map(Name::text), &self.cluster)? else {
+            return Ok(ExitStatus::Done);
+        };
+        let remove = async |client: &Client| {
+            if self.purge || (self.recursive && read.has_directory(client).await?) {
+                return read.check(client).await.map(|_| true);
+            }
+            names.retain(|name| name.text() != read.key.as_str());
+            read.delete(client).await
+        };
+        if self.cluster.with_client("rm", remove).await? || self.force {
+            return Ok(ExitStatus::Done);
+        }
+        let missing = ClientError::KeyNotFound { key: read.key.to_string() };
+        Ok(console::key_failure("rm", read.key.as_str(), &Failure::Client(missing)))
     }
 
     async fn remove_version(&self, names: &[Name], id: VersionId) -> Result<ExitStatus, Failure> {

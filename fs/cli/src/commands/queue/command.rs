@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use cairn_client::{BlobReader, Client, FileOutcome};
 use cairn_daemon::process::{GroupGuard, OpenFileLimits, daemon_command, raise_open_file_limit};
 use cairn_proto::records::{Key, KeyEntry};
@@ -32,6 +33,8 @@ const READ_BYTES: u64 = 1 << 20;
 const ERROR_TAIL_BYTES: usize = 512;
 /// Time to wait for the end of standard error after the exit. A background process of the command may keep it open.
 const ERROR_DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
+/// Time for which the background processes of a command that has exited may leave its input unread.
+const UNREAD_INPUT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of files that the worker holds for each command: its guard's two, its input, its errors and its process.
 const FILES_PER_COMMAND: u64 = 5;
 /// Number of open files that are left for connections, and for the start of a command.
@@ -175,7 +178,9 @@ impl FileCommand {
         let (mut errors, mut tail) = (running.child.stderr.take(), Vec::new());
         let limit = self.timeout.unwrap_or(Duration::MAX);
         // A background process may still read the input after the exit.
-        let work = try_join(feed(&mut running.input, reader), succeeded(&mut running.child));
+        let has_exited = CancellationToken::new();
+        let exit = async { succeeded(&mut running.child).await.inspect(|()| has_exited.cancel()) };
+        let work = try_join(feed(&mut running.input, reader, &has_exited), exit);
         let ended = tokio::select! {
             worked = work => worked.map(drop),
             Err(cause) = relay_errors(&mut errors, &mut tail) => Err(cause),
@@ -209,13 +214,31 @@ async fn succeeded(child: &mut Child) -> Result<(), String> {
 }
 
 /// Writes the contents to `input`, and closes it. After a failure, it stays open.
-async fn feed(input: &mut Option<ChildStdin>, reader: Option<BlobReader>) -> Result<(), String> {
-    let mut at = 0;
+async fn feed(
+    input: &mut Option<ChildStdin>,
+    reader: Option<BlobReader>,
+    has_exited: &CancellationToken,
+) -> Result<(), String> {
+    let (mut at, mut unwritten) = (0, Bytes::new());
     while let Some((pipe, reader)) = input.as_mut().zip(reader.as_ref()).filter(|(_, it)| at < it.size_bytes()) {
-        let wanted = usize::try_from((reader.size_bytes() - at).min(READ_BYTES)).expect("1 MiB fits in usize");
-        let bytes = reader.read(at, wanted).await.map_err(|error| format!("cannot read the file: {error}"))?;
-        match pipe.write_all(&bytes).await {
-            Ok(()) => at += bytes.len() as u64,
+        if unwritten.is_empty() {
+            let wanted = usize::try_from((reader.size_bytes() - at).min(READ_BYTES)).expect("1 MiB fits in usize");
+            unwritten = reader.read(at, wanted).await.map_err(|error| format!("cannot read the file: {error}"))?;
+        }
+        let is_unread = async {
+            has_exited.cancelled().await;
+            sleep(UNREAD_INPUT_TIMEOUT).await;
+        };
+        let written = tokio::select! {
+            biased;
+            written = pipe.write_buf(&mut unwritten) => written,
+            () = is_unread => {
+                let cause = "a background process keeps the input open without reading it; start it with </dev/null";
+                return Err(cause.to_owned());
+            }
+        };
+        match written {
+            Ok(length) => at += length as u64,
             // The command needs no more of the contents.
             Err(error) if error.kind() == ErrorKind::BrokenPipe => break,
             Err(error) => return Err(format!("cannot write to the command: {error}")),
