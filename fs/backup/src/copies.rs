@@ -1,12 +1,11 @@
 //! Access to the copies of the blobs, wherever a backup keeps them.
 
-mod plain_files;
-
 use std::path::PathBuf;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use cairn_client::BlobReader;
+use futures_util::TryStreamExt;
 use futures_util::stream::BoxStream;
 
 use crate::error::BackupError;
@@ -32,19 +31,55 @@ pub(crate) trait CopyWriter: Sync {
     async fn store(&self, file: &SavedFile, reader: &BlobReader) -> Result<(), BackupError>;
 }
 
-#[async_trait]
 pub(crate) trait CopyReader: Send + Sync {
+    /// Returns whether any bytes of `file` are stored here.
+    fn has(&self, file: &SavedFile) -> bool;
+
     /// Returns the place of the copy, for messages.
     fn location(&self, file: &SavedFile) -> PathBuf;
 
-    /// Reads a copy from its start. The caller must compare the bytes with the file's fingerprint.
+    /// Reads a copy from its start.
     fn read<'a>(&'a self, file: &'a SavedFile) -> CopyParts<'a>;
+}
 
-    /// Returns whether `file` has the contents of `existing`, whose size is the same.
-    async fn matches(&self, file: &SavedFile, existing: &Fingerprint) -> Result<bool, BackupError>;
+/// The copies of the backups that one restore reads. A blob never changes, so any copy of it will do.
+pub(crate) struct Copies(pub(crate) Vec<Box<dyn CopyReader>>);
+
+impl Copies {
+    /// A file without data has no copy in packs, and reads as a hole there. So packs must come first.
+    fn reader_of(&self, file: &SavedFile) -> &dyn CopyReader {
+        let (first, others) = self.0.split_first().expect("a restore reads a backup");
+        others.iter().find(|other| other.has(file) && !first.has(file)).unwrap_or(first).as_ref()
+    }
+
+    pub(crate) fn location(&self, file: &SavedFile) -> PathBuf {
+        self.reader_of(file).location(file)
+    }
+
+    /// Reads a copy from its start. The caller must compare the bytes with the file's fingerprint.
+    pub(crate) fn read<'a>(&'a self, file: &'a SavedFile) -> CopyParts<'a> {
+        self.reader_of(file).read(file)
+    }
+
+    /// Returns whether `file` has the contents of `existing`, whose size is the same. Reads the copy only if the
+    /// digests are over rows of different lengths, so a repeated restore resumes.
+    pub(crate) async fn matches(&self, file: &SavedFile, existing: &Fingerprint) -> Result<bool, BackupError> {
+        let saved = file.fingerprint();
+        if saved.row_bytes == existing.row_bytes {
+            return Ok(saved == *existing);
+        }
+        let (mut parts, mut check) = (self.read(file), existing.check());
+        while let Some(part) = parts.try_next().await? {
+            match part {
+                CopyPart::Data(bytes) => check.add(&bytes),
+                CopyPart::Hole(length) => check.add_zeros(length).map_err(|fault| self.unusable(file, &fault))?,
+            }
+        }
+        Ok(check.finish().is_ok())
+    }
 
     /// Returns the error for a copy that cannot be restored.
-    fn unusable(&self, file: &SavedFile, fault: CopyError) -> BackupError {
+    pub(crate) fn unusable(&self, file: &SavedFile, fault: &CopyError) -> BackupError {
         BackupError::Unusable { path: self.location(file), why: format!("{fault}; try an earlier backup") }
     }
 }

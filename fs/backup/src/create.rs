@@ -1,27 +1,20 @@
 //! Saves the keys of a scope as a new backup.
 
 mod copier;
-mod ownership;
 mod version_join;
 mod version_saver;
 
-use std::fs::File;
-use std::time::SystemTime;
-
-use cairn_client::{Client, ClientError};
-use cairn_proto::ids::ClusterId;
+use cairn_client::Client;
 use cairn_proto::records::Key;
 use cairn_proto::wire::GetStatusResponse;
 use serde::Serialize;
 
-use crate::directory::{BackupDirectory, Notify};
 use crate::error::{BackupError, push_key_bounded};
-use crate::list::format::{Header, Record, SavedValue, Unsaved};
+use crate::list::format::{Record, SavedValue, Unsaved};
 use crate::list::saved_file::SavedFile;
 use crate::list::saved_version::VersionCounts;
 use crate::list::writer::ListWriter;
-use crate::locks;
-use crate::prune::{PruneOutcome, Pruner, Retention};
+use crate::messages::Notify;
 use crate::scope::Scope;
 pub(crate) use copier::Copier;
 use copier::CopyOutcome;
@@ -32,7 +25,7 @@ use version_saver::{VersionOutcome, VersionSaver};
 pub struct CreateReport {
     pub files: u64,
     pub bytes: u64,
-    /// Number of files and versions that were copied because the directory had no intact copy.
+    /// Number of files and versions that were copied because the target had no intact copy.
     pub copied_files: u64,
     pub copied_bytes: u64,
     pub removed_blobs: u64,
@@ -41,11 +34,13 @@ pub struct CreateReport {
     pub not_pruned: Option<String>,
     /// Number of key-value entries saved.
     pub values: u64,
-    /// Path of the new backup's list.
+    /// The URL or path of the new backup.
     pub backup: String,
     pub complete: bool,
     pub unsaved_files: u64,
     pub unsaved: Vec<String>,
+    #[serde(flatten)]
+    pub versions: VersionCounts,
 }
 
 /// A backup in progress: its list writer and running totals.
@@ -53,46 +48,6 @@ struct NewBackup<'a> {
     notify: Notify,
     list: &'a mut ListWriter,
     created: CreateReport,
-    versions: VersionCounts,
-}
-
-/// A published backup. It keeps other writers out of its directory until it is dropped.
-pub struct FinishedBackup {
-    pub report: CreateReport,
-    #[doc(hidden)]
-    pub versions: VersionCounts,
-    _lock: File,
-}
-
-/// Writes a backup. Returns `None`, and writes no list, if a prefix or key matches nothing.
-/// Calls `on_progress` with the size of each saved file.
-pub async fn create(
-    client: &Client,
-    directory: &BackupDirectory,
-    scope: &Scope,
-    switch_to: Option<ClusterId>,
-    on_progress: impl FnMut(u64),
-) -> Result<Option<FinishedBackup>, BackupError> {
-    directory.create()?;
-    let lock = locks::lock_for_writing(directory)?;
-    let status = client.status().await?;
-    let cluster = ClusterId::from_wire(&status.cluster).map_err(|error| ClientError::protocol("master", error))?;
-    ownership::claim(directory, client, cluster, scope, switch_to).await?;
-    directory.remove_unfinished_lists()?;
-    directory.restrict_permissions()?;
-
-    let path = directory.next_list(SystemTime::now())?;
-    let mut list = ListWriter::create(&path, &Header::of_cluster(client, cluster, scope).await?)?;
-    let copier = Copier { client, copies: directory, scope, scratch: directory.root() };
-    let Some((report, versions)) = save(&copier, &status, &mut list, directory.notifier(), on_progress).await? else {
-        return Ok(None);
-    };
-    list.publish()?;
-    Ok(Some(FinishedBackup {
-        report: CreateReport { backup: path.display().to_string(), ..report },
-        versions,
-        _lock: lock,
-    }))
 }
 
 /// Copies the scope, and adds its records to `list`. Returns `None` if a prefix or key matches nothing.
@@ -102,18 +57,18 @@ pub(crate) async fn save(
     list: &mut ListWriter,
     notify: Notify,
     mut on_progress: impl FnMut(u64),
-) -> Result<Option<(CreateReport, VersionCounts)>, BackupError> {
+) -> Result<Option<CreateReport>, BackupError> {
     let created = CreateReport { complete: true, ..CreateReport::default() };
-    let mut backup = NewBackup { notify, list, created, versions: VersionCounts::default() };
+    let mut backup = NewBackup { notify, list, created };
     if status.older_state.is_some() || !status.unreviewed_nodes.is_empty() {
         let why = "recovery of the masters was still in progress, so recent files may be missing; see cairn status";
         backup.add_unsaved(Unsaved { key: None, why: why.to_owned() })?;
     }
     backup.add_values(copier.client, copier.scope).await?;
     backup.add_files(copier, &mut on_progress).await?;
-    let NewBackup { created, versions, .. } = backup;
+    let (versions, created) = (backup.created.versions, backup.created);
     let is_empty = created.files + created.values + created.unsaved_files == 0 && versions == VersionCounts::default();
-    Ok((*copier.scope == Scope::All || !is_empty).then_some((created, versions)))
+    Ok((*copier.scope == Scope::All || !is_empty).then_some(created))
 }
 
 impl NewBackup<'_> {
@@ -182,10 +137,10 @@ impl NewBackup<'_> {
                 self.created.bytes += file.size;
             }
             Record::Noncurrent(ref file) => {
-                self.versions.noncurrent_versions += 1;
-                self.versions.noncurrent_bytes += file.size;
+                self.created.versions.noncurrent_versions += 1;
+                self.created.versions.noncurrent_bytes += file.size;
             }
-            Record::DeleteMarker(_) => self.versions.delete_markers += 1,
+            Record::DeleteMarker(_) => self.created.versions.delete_markers += 1,
             Record::Value(_) => self.created.values += 1,
             Record::Bucket(_) => {}
         }
@@ -200,24 +155,5 @@ impl NewBackup<'_> {
             push_key_bounded(&mut self.created.unsaved, key);
         }
         self.list.add(&Record::Unsaved(unsaved))
-    }
-}
-
-impl FinishedBackup {
-    /// Applies `retention`. If pruning is unsafe now, reports the reason and leaves it to the next run.
-    pub fn prune(&mut self, directory: &BackupDirectory, retention: Retention) -> Result<(), BackupError> {
-        let report = &mut self.report;
-        let pruner =
-            Pruner { directory, scratch: directory.root(), retention, only_newest_series: true, deletes: true };
-        match if report.complete { pruner.run()? } else { PruneOutcome::Blocked("this backup is partial".to_owned()) } {
-            PruneOutcome::Done(removal) => {
-                (report.removed_backups, report.removed_blobs) = (removal.backups.len() as u64, removal.blobs);
-            }
-            PruneOutcome::Blocked(why) => {
-                directory.notify(format_args!("backup create: --keep deleted nothing: {why}"));
-                report.not_pruned = Some(why);
-            }
-        }
-        Ok(())
     }
 }

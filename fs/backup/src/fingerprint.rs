@@ -71,30 +71,18 @@ impl Fingerprint {
         CopyVerifier { expected: self, row: Vec::new(), rows: 0, size: 0, digest: Digest::ZERO }
     }
 
-    /// Reads the whole file at `path`, and fails unless it matches. Calls `on_read` with the length of each read.
-    pub(crate) fn check_copy(&self, path: &Path, mut on_read: impl FnMut(u64)) -> Result<(), CopyError> {
+    /// Reads the whole file at `path`, and fails unless it matches.
+    pub(crate) fn check_copy(&self, path: &Path) -> Result<(), CopyError> {
         let mut copy = File::open(path)?;
         let (mut cursor, mut buffer) = (HoleCursor::new(&copy.metadata()?), vec![0; self.read_bytes()]);
         let mut check = self.check();
         loop {
             match cursor.read(&mut copy, &mut buffer)? {
-                Piece::Data(length) => {
-                    check.add(&buffer[..length]);
-                    on_read(length as u64);
-                }
-                Piece::Hole(length) => {
-                    check.add_zeros(length)?;
-                    on_read(length);
-                }
+                Piece::Data(length) => check.add(&buffer[..length]),
+                Piece::Hole(length) => check.add_zeros(length)?,
                 Piece::End => return check.finish(),
             }
         }
-    }
-
-    /// Runs [`Self::check_copy`] on the blocking thread pool.
-    pub(crate) async fn check_copy_in_background(&self, path: &Path) -> Result<(), CopyError> {
-        let (expected, path) = (self.clone(), path.to_owned());
-        cairn_proto::spawn_blocking(move || expected.check_copy(&path, drop)).await.map_err(io::Error::from)?
     }
 }
 

@@ -1,5 +1,6 @@
 //! Stores the contents of a backup in the cluster.
 
+pub(crate) mod administration;
 mod buckets;
 mod cluster_settings;
 pub(crate) mod dates;
@@ -9,6 +10,7 @@ mod placement;
 pub(crate) mod plan;
 mod pool_sizes;
 mod privacy;
+mod relocation;
 mod report;
 mod restorer;
 mod supply;
@@ -16,36 +18,35 @@ mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::pin::pin;
 use std::time::{Duration, SystemTime};
 
 use cairn_client::Client;
-use cairn_disk::parent_of;
 use cairn_proto::records::{Pool, VersioningMode, bucket_of};
 use cairn_proto::wire::{GetStatusResponse, ListPublicResponse};
 use futures_util::{StreamExt, stream};
 
-use crate::copies::CopyReader;
-use crate::directory::{BackupDirectory, Notify};
+use crate::copies::Copies;
 use crate::error::BackupError;
 use crate::list::cluster_settings::SettingTexts;
 use crate::list::format::{Record, VERSIONS_FORMAT};
 use crate::list::reader::{ListInfo, ListReader};
 use crate::list::saved_file::SavedFile;
-use crate::list::saved_version::{SavedBucket, VersionCounts};
-use crate::locks;
+use crate::list::saved_rule::SavedRule;
+use crate::list::saved_version::SavedBucket;
+use crate::messages::Messages;
 use crate::scope::Scope;
+use administration::SavedSettings;
 use buckets::{read_modes, restore_bucket};
 use cluster_settings::Moment;
-pub use cluster_settings::SettingCounts;
 use notifications::restore_rules;
 use parents::{Depth, restore_parents};
 use plan::RestorePlan;
 use pool_sizes::PoolSizes;
 use privacy::Privacy;
 use report::{RecordOutcome, Tally};
-pub use report::{RestoreProblem, RestoreReport};
+pub use report::{RestoreProblem, RestoreReport, SettingCounts, WantedSettings};
 use restorer::{RestoreOutcome, Restorer};
 use versions::{WantedVersion, store_current, store_version};
 
@@ -81,68 +82,66 @@ pub struct RestoreOptions {
     pub salvage: bool,
     /// Whether to ignore the saved settings of buckets.
     pub no_bucket_settings: bool,
+    /// Whether to restore only the current files, without their version ids and locks.
+    pub no_versions: bool,
+    pub settings: WantedSettings,
     /// The pools that replace those of the saved placement rules.
     pub new_pools: BTreeMap<Pool, Pool>,
     /// Lifecycle rules with a date up to this time, or up to the cluster's date, are restored as disabled.
     pub started: SystemTime,
 }
 
-/// A restore whose lists are selected and validated. Nothing is pruned until it is dropped.
+/// The backups from which a restore may read.
+pub(crate) struct Sources {
+    /// The path and the name of each list, newest first.
+    pub(crate) lists: Vec<(PathBuf, String)>,
+    pub(crate) copies: Copies,
+    pub(crate) settings: Option<SavedSettings>,
+    /// The damage of each backup that was passed over.
+    pub(crate) skipped: Vec<String>,
+    /// The temporary files that some of the paths open.
+    pub(crate) files: Vec<File>,
+}
+
+/// A restore whose lists are selected and validated.
 pub struct Restore {
-    directory: BackupDirectory,
-    /// The copies at a target. `directory` is then only the name of its backup.
-    remote: Option<Box<dyn CopyReader>>,
+    messages: Messages,
     options: RestoreOptions,
-    lists: Vec<PathBuf>,
+    sources: Sources,
     plan: RestorePlan,
     /// One for each source of the plan.
     privacy: Vec<Privacy>,
-    with_versions: bool,
-    /// The lock of a directory, or a downloaded list.
-    _lock: Option<File>,
+    /// The saved placement rules, if the keys return under other names.
+    rules_of_originals: Option<Vec<SavedRule>>,
 }
 
-// Releases promise these traits. Only `remote` lacks them, and the released interface never sets it.
-impl std::panic::UnwindSafe for Restore {}
-impl std::panic::RefUnwindSafe for Restore {}
-
 impl Restore {
-    /// Plans a restore from `backup`, which is a backup directory or one of its lists.
-    pub fn plan(backup: &Path, options: RestoreOptions, notify: Notify) -> Result<Self, BackupError> {
-        let directory = BackupDirectory::new(if backup.is_dir() { backup } else { parent_of(backup) }, notify);
-        let lock = locks::lock_for_reading(&directory);
-        let lists = if backup.is_dir() { directory.required_lists()? } else { vec![backup.to_owned()] };
-        let plan = select_lists(&options, backup, &directory, &lists)?;
-        let privacy = plan.sources.iter().map(Privacy::of).collect::<Result<_, _>>()?;
-        Ok(Self { directory, remote: None, options, lists, plan, privacy, with_versions: true, _lock: lock })
-    }
-
-    /// Plans a restore of the backup `name` at a target. `list` is a temporary file, which `path` opens.
-    #[cfg(feature = "s3")]
-    pub(crate) fn of_download(
-        name: BackupDirectory,
-        (list, path): (File, PathBuf),
-        copies: Box<dyn CopyReader>,
-        options: RestoreOptions,
-    ) -> Result<Self, BackupError> {
-        let info = ListInfo::read(&path);
-        if let Some(damage) = &info.damage {
-            return Err(name.error(format!("nothing was restored: {damage}")));
+    /// Selects the lists to restore and validates them in full, before anything is stored.
+    pub(crate) fn new(mut sources: Sources, options: RestoreOptions, messages: Messages) -> Result<Self, BackupError> {
+        let lists = sources.lists.iter().map(|(path, name)| ListInfo { name: name.clone(), ..ListInfo::read(path) });
+        let plan = if options.salvage {
+            RestorePlan { sources: lists.take(1).collect(), skipped: Vec::new() }
+        } else {
+            RestorePlan::new(lists, &options.wanted)
+        };
+        sources.skipped.extend(plan.skipped.iter().filter_map(|list| list.damage.clone()));
+        let next_step = match plan.sources.last() {
+            None if plan.skipped.is_empty() => {
+                Some("restore that object at the target, or name an earlier backup from cairn backup list".to_owned())
+            }
+            None => Some("specify another list, or restore the readable lines with --salvage".to_owned()),
+            Some(earlier) => options
+                .overwrite
+                .then(|| format!("to overwrite files from an earlier backup, name it: {}", earlier.name)),
+        };
+        if let Some((damage, next_step)) = sources.skipped.first().zip(next_step) {
+            return Err(messages.error(format!("nothing was restored: {damage}; {next_step}")));
         }
-        let privacy = vec![Privacy::of(&info)?];
-        let plan = RestorePlan { sources: vec![info], skipped: Vec::new() };
-        let (remote, lists) = (Some(copies), vec![path]);
-        Ok(Self { directory: name, remote, options, lists, plan, privacy, with_versions: true, _lock: Some(list) })
-    }
-
-    /// Limits the restore to the current files, without their version ids and locks.
-    #[doc(hidden)]
-    pub fn omit_versions(&mut self) {
-        self.with_versions = false;
+        let privacy = plan.sources.iter().map(Privacy::of).collect::<Result<_, _>>()?;
+        Ok(Self { messages, options, sources, plan, privacy, rules_of_originals: None })
     }
 
     /// Returns a wanted key of the backup that does not begin with `directory`, if there is one.
-    #[doc(hidden)]
     pub fn key_outside(&self, directory: &str) -> Result<Option<String>, BackupError> {
         for list in &self.plan.sources {
             // Only a salvaged list has damaged lines, and the restore reports them.
@@ -156,36 +155,58 @@ impl Restore {
         Ok(None)
     }
 
-    /// Returns a problem for each damaged list that may hold newer data.
-    pub fn skipped_lists(&self) -> impl Iterator<Item = RestoreProblem> {
-        let damages = self.plan.skipped.iter().filter_map(|list| list.damage.as_ref());
-        damages.map(|damage| RestoreProblem::Incomplete(format!("{damage}; restoring an earlier backup instead")))
-    }
-
-    /// Stores the wanted keys, and calls `on_progress` with the bytes stored for each. Continues after a failed key,
-    /// unless the error affects every key. Also restores the cluster settings if `with_settings` is set.
+    /// Stores the wanted keys and settings, and calls `on_progress` with the bytes stored for each key. Continues after
+    /// a failed key, unless the error affects every key.
     pub async fn run(
         &self,
         client: &Client,
-        with_settings: bool,
         mut on_problem: impl FnMut(RestoreProblem),
         on_progress: impl FnMut(u64),
-    ) -> Result<(RestoreReport, VersionCounts, Option<SettingCounts>), BackupError> {
-        let (none, notify) = (SettingTexts::default(), self.directory.notifier());
-        let newest = self.plan.sources.first().and_then(|list| list.header.as_ref());
-        let (saved, mut counts) = (newest.map_or(&none, |it| &it.settings), with_settings.then(SettingCounts::default));
-        let (rules, new_pools) = (placement::wanted_rules(&self.plan, &self.options.wanted), &self.options.new_pools);
-        placement::restore(client, rules, new_pools, &self.directory, counts.as_mut(), &mut on_problem).await?;
-        if let Some(counts) = &mut counts {
-            cluster_settings::restore(client, saved, Moment::BeforeFiles, notify, counts, &mut on_problem).await?;
-        } else if let names @ [_, ..] = &cluster_settings::restorable(client, saved).await?[..] {
-            notify(format_args!("backup restore: only --settings restores these settings: {}", names.join(", ")));
+    ) -> Result<RestoreReport, BackupError> {
+        for damage in &self.sources.skipped {
+            on_problem(RestoreProblem::Incomplete(format!("{damage}; restoring an earlier backup instead")));
         }
-        let (report, versions) = Box::pin(self.restore_keys(client, &mut on_problem, on_progress)).await?;
-        if let Some(counts) = &mut counts {
-            cluster_settings::restore(client, saved, Moment::AfterFiles, notify, counts, &mut on_problem).await?;
+        let RestoreOptions { wanted: keys, new_pools, overwrite, .. } = &self.options;
+        let (none, notify, wanted) = (SettingTexts::default(), self.messages.notifier, self.wanted_settings());
+        let saved = self.plan.sources.first().and_then(|list| list.header.as_ref()).map_or(&none, |it| &it.settings);
+        let (rules, mut counts) = (placement::wanted_rules(&self.plan, keys), SettingCounts::default());
+        if let Some(rules) = &self.rules_of_originals {
+            placement::check_confined(client, rules, new_pools, keys, &self.messages).await?;
+        } else {
+            let counts = (wanted == WantedSettings::All).then_some(&mut counts);
+            placement::restore(client, rules, new_pools, &self.messages, counts, &mut on_problem).await?;
         }
-        Ok((report, versions, counts))
+        if wanted == WantedSettings::Nothing {
+            if self.options.settings == WantedSettings::Protection
+                && let names @ [_, ..] = &cluster_settings::restorable(client, saved).await?[..]
+            {
+                notify(format_args!("backup restore: only --settings restores these settings: {}", names.join(", ")));
+            }
+            return Box::pin(self.restore_keys(client, on_problem, on_progress)).await;
+        }
+        let (before, after) = ((wanted, Moment::BeforeFiles), (wanted, Moment::AfterFiles));
+        cluster_settings::restore(client, saved, before, notify, &mut counts, &mut on_problem).await?;
+        let mut report = Box::pin(self.restore_keys(client, &mut on_problem, on_progress)).await?;
+        cluster_settings::restore(client, saved, after, notify, &mut counts, &mut on_problem).await?;
+        report.settings = Some(counts);
+        // These come last, so that no quota refuses a file, no queue gets one, and a first snapshot has them all.
+        match &self.sources.settings {
+            Some(saved) => saved.restore(client, (wanted, *overwrite), notify, &mut report, on_problem).await?,
+            None => notify(format_args!(
+                "backup restore: this backup has no access keys, quotas, snapshot schedules or queues"
+            )),
+        }
+        Ok(report)
+    }
+
+    /// The settings concern the whole cluster, so the restore of a part changes them only on request.
+    fn wanted_settings(&self) -> WantedSettings {
+        let is_whole =
+            self.options.wanted == Scope::All && self.plan.sources.iter().any(|it| *it.scope() == Scope::All);
+        match self.options.settings {
+            WantedSettings::Protection if !is_whole => WantedSettings::Nothing,
+            wanted => wanted,
+        }
     }
 
     async fn restore_keys(
@@ -193,20 +214,18 @@ impl Restore {
         client: &Client,
         on_problem: impl FnMut(RestoreProblem),
         on_progress: impl FnMut(u64),
-    ) -> Result<(RestoreReport, VersionCounts), BackupError> {
+    ) -> Result<RestoreReport, BackupError> {
         let public = privacy::list_public(client).await?;
         let status = client.status().await?;
         let pool_sizes = PoolSizes::read(client, &status).await?;
         let restorer = self.restorer(client, &status, &public, &pool_sizes).await?;
         let (wanted, plan) = (&self.options.wanted, &self.plan);
-        let name = |list: &ListInfo| {
-            if self.remote.is_some() { self.directory.root() } else { &list.path }.display().to_string()
-        };
-        let backups = plan.sources.iter().map(name).collect();
+        let lists: Vec<PathBuf> = self.sources.lists.iter().map(|(path, _)| path.clone()).collect();
+        let backups = plan.sources.iter().map(|list| list.name.clone()).collect();
         let report = RestoreReport { backups, ..RestoreReport::default() };
-        let mut tally = Tally { report, versions: VersionCounts::default(), on_problem, on_progress };
+        let mut tally = Tally { report, on_problem, on_progress };
         let buckets = self.saved_buckets()?;
-        restore_parents(&restorer, plan, &self.lists, wanted, Depth::TopLevel, &mut tally.report.directories).await?;
+        restore_parents(&restorer, plan, &lists, wanted, Depth::TopLevel, &mut tally.report.directories).await?;
         self.run_pass(&restorer, Pass::Buckets, &buckets, |outcome| tally.count(outcome)).await?;
         for (bucket, is_selected) in buckets.values() {
             if let Some(outcome) = restore_bucket(&restorer, bucket, *is_selected).await.transpose() {
@@ -216,19 +235,17 @@ impl Restore {
         let modes = read_modes(client, buckets.keys().cloned()).await?;
         let disputed_dates = &dates::disputed_dates(client, modes.keys().next(), self.options.started).await?;
         let restorer = Restorer { modes: &modes, disputed_dates, ..restorer };
-        restore_parents(&restorer, plan, &self.lists, wanted, Depth::Nested, &mut tally.report.directories).await?;
+        restore_parents(&restorer, plan, &lists, wanted, Depth::Nested, &mut tally.report.directories).await?;
         for pass in [Pass::Latest, Pass::Noncurrent] {
             self.run_pass(&restorer, pass, &buckets, |outcome| tally.count(outcome)).await?;
         }
         self.restore_notification_rules(&restorer, |outcome| tally.count(outcome)).await?;
         self.omitted_versions().for_each(&mut tally.on_problem);
         if *wanted != Scope::All && tally.is_empty() {
-            (tally.on_problem)(RestoreProblem::NoMatch(match self.remote {
-                Some(_) => format!("nothing in this backup matches {wanted}; cairn backup list shows the earlier ones"),
-                None => no_match_message(&self.directory, wanted)?,
-            }));
+            let why = "nothing in this backup matches the prefix or key; cairn backup list shows the earlier backups";
+            (tally.on_problem)(RestoreProblem::NoMatch(why.to_owned()));
         }
-        Ok((tally.report, tally.versions))
+        Ok(tally.report)
     }
 
     fn selects(&self, source: usize, key: &str) -> bool {
@@ -236,7 +253,7 @@ impl Restore {
     }
 
     fn restores_versions_of(&self, list: &ListInfo) -> bool {
-        self.with_versions && list.may_have_versions()
+        !self.options.no_versions && list.may_have_versions()
     }
 
     fn saved_buckets(&self) -> Result<SavedBuckets, BackupError> {
@@ -335,16 +352,22 @@ impl Restore {
 
     /// Returns a problem for each list that an earlier release wrote after a backup with versions.
     fn omitted_versions(&self) -> impl Iterator<Item = RestoreProblem> {
-        self.plan.sources.iter().filter(|list| self.with_versions && !list.covers_versions()).filter_map(|list| {
-            let earlier = self.lists.iter().skip_while(|path| **path != list.path).skip(1).find(|path| {
-                let header = ListReader::header_of(path).filter(|header| header.format >= VERSIONS_FORMAT);
-                header.is_some_and(|it| it.scope.overlaps(list.scope()) && it.scope.overlaps(&self.options.wanted))
-            })?;
-            let (list, earlier) = (list.path.display(), earlier.display());
-            Some(RestoreProblem::Incomplete(format!(
-                "an earlier release wrote {list} without object versions; the newest backup with them is {earlier}"
-            )))
-        })
+        self.plan.sources.iter().filter(|list| !self.options.no_versions && !list.covers_versions()).filter_map(
+            |list| {
+                let (_, earlier) = self.sources.lists.iter().skip_while(|(path, _)| *path != list.path).skip(1).find(
+                    |(path, _)| {
+                        let header = ListReader::header_of(path).filter(|header| header.format >= VERSIONS_FORMAT);
+                        header.is_some_and(|it| {
+                            it.scope.overlaps(list.scope()) && it.scope.overlaps(&self.options.wanted)
+                        })
+                    },
+                )?;
+                let list = &list.name;
+                Some(RestoreProblem::Incomplete(format!(
+                    "an earlier release wrote {list} without object versions; the newest backup with them is {earlier}"
+                )))
+            },
+        )
     }
 
     async fn restorer<'a>(
@@ -360,8 +383,8 @@ impl Restore {
         let is_write_once = client.is_write_once().await?;
         Ok(Restorer {
             client,
-            directory: &self.directory,
-            copies: self.remote.as_deref().unwrap_or(&self.directory),
+            messages: &self.messages,
+            copies: &self.sources.copies,
             overwrite: self.options.overwrite,
             is_write_once,
             salvage: self.options.salvage,
@@ -376,30 +399,6 @@ impl Restore {
             disputed_dates: &(Duration::ZERO..Duration::ZERO),
         })
     }
-}
-
-/// Selects the lists to restore and validates them in full, before anything is stored.
-fn select_lists(
-    options: &RestoreOptions,
-    backup: &Path,
-    directory: &BackupDirectory,
-    lists: &[PathBuf],
-) -> Result<RestorePlan, BackupError> {
-    if options.salvage {
-        return Ok(RestorePlan { sources: vec![ListInfo::read(&lists[0])], skipped: Vec::new() });
-    }
-    // Report a wrong path as a file error, not as a damaged list.
-    backup.metadata().map_err(BackupError::file("open", backup))?;
-    let plan = RestorePlan::new(lists.iter().map(|path| ListInfo::read(path)), &options.wanted);
-    let Some(damage) = plan.skipped.first().and_then(|list| list.damage.as_ref()) else { return Ok(plan) };
-    let next_step = match plan.sources.last() {
-        None => "specify another list, or restore the readable lines with --salvage".to_owned(),
-        Some(earlier) if options.overwrite => {
-            format!("to overwrite files from an earlier backup, specify its list: {}", earlier.path.display())
-        }
-        Some(_) => return Ok(plan),
-    };
-    Err(directory.error(format!("nothing was restored: {damage}; {next_step}")))
 }
 
 async fn restore_record(restorer: &Restorer<'_>, record: Result<Record, BackupError>) -> Option<RecordOutcome> {
@@ -435,19 +434,4 @@ async fn with_original(
     let outcome = outcome?;
     restorer.supply_original(file).await?;
     Ok(outcome)
-}
-
-/// Returns the error message for a prefix or key that matched nothing. Suggests the newest list that has a match.
-fn no_match_message(directory: &BackupDirectory, wanted: &Scope) -> Result<String, BackupError> {
-    let has_match = |list: &Path| {
-        let is_match = |record: Record| {
-            !matches!(record, Record::Unsaved(_) | Record::Bucket(_))
-                && record.key().is_some_and(|key| wanted.contains(key))
-        };
-        ListReader::open(list).is_ok_and(|mut records| records.any(|record| record.is_ok_and(is_match)))
-    };
-    Ok(match directory.lists()?.into_iter().find(|list| has_match(list)) {
-        Some(list) => format!("nothing in this backup matches {wanted}; restore from {} instead", list.display()),
-        None => format!("no backup in {} has a match for {wanted}", directory.root().display()),
-    })
 }

@@ -4,12 +4,12 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Lines, Seek, Write};
-use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::error::BackupError;
+use crate::table::temporary_error;
 
 /// Maximum number of records held in memory. A record takes at most about 1.2 KiB, mostly for the key.
 const MAX_RECORDS_IN_MEMORY: usize = if cfg!(test) { 4 } else { 8192 };
@@ -17,12 +17,9 @@ const MAX_RECORDS_IN_MEMORY: usize = if cfg!(test) { 4 } else { 8192 };
 const MAX_EXTRA_BYTES: usize = 8 << 20;
 /// Number of runs per level that are merged into one longer run. This limits the number of open files.
 const MERGE_FAN_IN: usize = if cfg!(test) { 3 } else { 32 };
-/// The action for error messages, which read "cannot ACTION DIRECTORY".
-const ACTION: &str = "use a temporary file in";
 
 /// An external sorter that spills sorted runs of records to unnamed temporary files.
 pub(crate) struct Sorter<T> {
-    scratch: PathBuf,
     pending: Vec<T>,
     extra_bytes: usize,
     /// A run of level N + 1 is merged from [`MERGE_FAN_IN`] runs of level N.
@@ -31,7 +28,6 @@ pub(crate) struct Sorter<T> {
 
 /// An iterator that merges sorted runs and yields the records in ascending order.
 pub(crate) struct SortedRecords<T> {
-    scratch: PathBuf,
     runs: Vec<Run<T>>,
     /// The first unread record of each run, with the run's index.
     heads: BinaryHeap<Reverse<(T, usize)>>,
@@ -43,9 +39,8 @@ enum Run<T> {
 }
 
 impl<T: Ord + Serialize + DeserializeOwned> Sorter<T> {
-    /// Creates a sorter whose temporary files are in the directory `scratch`.
-    pub(crate) fn new(scratch: &Path) -> Self {
-        Self { scratch: scratch.to_owned(), pending: Vec::new(), extra_bytes: 0, levels: Vec::new() }
+    pub(crate) fn new() -> Self {
+        Self { pending: Vec::new(), extra_bytes: 0, levels: Vec::new() }
     }
 
     pub(crate) fn push(&mut self, record: T) -> Result<(), BackupError> {
@@ -60,33 +55,33 @@ impl<T: Ord + Serialize + DeserializeOwned> Sorter<T> {
             return Ok(());
         }
         self.extra_bytes = 0;
-        self.spill().map_err(BackupError::file(ACTION, &self.scratch))
+        self.spill().map_err(temporary_error)
     }
 
     pub(crate) fn finish(mut self) -> Result<SortedRecords<T>, BackupError> {
         self.pending.sort_unstable();
         let runs = self.levels.into_iter().flatten().map(Run::from_file).chain([Run::Memory(self.pending.into_iter())]);
-        SortedRecords::new(&self.scratch, runs.collect()).map_err(BackupError::file(ACTION, &self.scratch))
+        SortedRecords::new(runs.collect()).map_err(temporary_error)
     }
 
     fn spill(&mut self) -> io::Result<()> {
         self.pending.sort_unstable();
-        let mut run = write_run(&self.scratch, self.pending.drain(..).map(Ok))?;
+        let mut run = write_run(self.pending.drain(..).map(Ok))?;
         for level in &mut self.levels {
             level.push(run);
             if level.len() < MERGE_FAN_IN {
                 return Ok(());
             }
-            let mut merged = SortedRecords::<T>::new(&self.scratch, level.drain(..).map(Run::from_file).collect())?;
-            run = write_run(&self.scratch, std::iter::from_fn(|| merged.pop().transpose()))?;
+            let mut merged = SortedRecords::<T>::new(level.drain(..).map(Run::from_file).collect())?;
+            run = write_run(std::iter::from_fn(|| merged.pop().transpose()))?;
         }
         self.levels.push(vec![run]);
         Ok(())
     }
 }
 
-fn write_run<T: Serialize>(scratch: &Path, records: impl Iterator<Item = io::Result<T>>) -> io::Result<File> {
-    let mut run = BufWriter::new(tempfile::tempfile_in(scratch)?);
+fn write_run<T: Serialize>(records: impl Iterator<Item = io::Result<T>>) -> io::Result<File> {
+    let mut run = BufWriter::new(tempfile::tempfile()?);
     for record in records {
         serde_json::to_writer(&mut run, &record?)?;
         run.write_all(b"\n")?;
@@ -110,12 +105,12 @@ impl<T: DeserializeOwned> Run<T> {
 }
 
 impl<T: Ord + DeserializeOwned> SortedRecords<T> {
-    fn new(scratch: &Path, mut runs: Vec<Run<T>>) -> io::Result<Self> {
+    fn new(mut runs: Vec<Run<T>>) -> io::Result<Self> {
         let mut heads = BinaryHeap::new();
         for (index, run) in runs.iter_mut().enumerate() {
             heads.extend(run.read()?.map(|record| Reverse((record, index))));
         }
-        Ok(Self { scratch: scratch.to_owned(), runs, heads })
+        Ok(Self { runs, heads })
     }
 
     /// Returns the next record without consuming it.
@@ -134,7 +129,7 @@ impl<T: Ord + DeserializeOwned> Iterator for SortedRecords<T> {
     type Item = Result<T, BackupError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.pop().map_err(|error| BackupError::file(ACTION, &self.scratch)(error)).transpose()
+        self.pop().map_err(temporary_error).transpose()
     }
 }
 
@@ -147,8 +142,7 @@ mod tests {
     proptest! {
         #[test]
         fn sorter_sorts_within_memory_and_file_limits(mut records in proptest::collection::vec("[ab\n]{0,3}", 0..200)) {
-            let scratch = tempfile::tempdir().unwrap();
-            let mut sorter = Sorter::new(scratch.path());
+            let mut sorter = Sorter::new();
             for record in &records {
                 sorter.push(record.clone()).unwrap();
                 prop_assert!(sorter.pending.len() < MAX_RECORDS_IN_MEMORY);

@@ -112,7 +112,6 @@ impl CopyArguments {
     }
 
     /// Returns the cluster arguments without a limit, and the limit in bytes per second for another link; 0 for none.
-    #[cfg(feature = "s3")]
     pub(crate) fn split(self) -> (ClusterArguments, u64) {
         (self.cluster, self.bandwidth.map_or(0, |limit| limit.as_u64()))
     }

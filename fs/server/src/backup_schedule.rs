@@ -2,32 +2,39 @@
 
 use std::ffi::OsString;
 use std::num::NonZeroU32;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use cairn_backup::{BackupError, Location, Target, TargetConfig};
+use cairn_proto::security::{Credentials, Protection};
 use cairn_proto::values;
 use cairn_proto::wire::{BackupOptions, ReportFileBackupResponse};
-use cairn_report::{KeepFor, duration_in_words};
+use cairn_report::{Failure, KeepFor, duration_in_words};
 use chrono::{NaiveTime, Timelike};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::failure::ServerFailure;
+
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_INTERVAL: Duration = Duration::from_hours(366 * 24);
 const MAX_TARGET_BYTES: usize = 517;
+/// Time for which `config check` waits for the target.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 const DAY_S: u64 = 86_400;
 /// The period in which all data at a target is read back, unless another is set.
 #[doc(hidden)]
 pub const DEFAULT_VERIFICATION_PERIOD: &str = "30days";
 
-/// Scheduled backups of all files. The elected master assigns each run to one of the hosts that have this table.
+/// Scheduled backups of the whole cluster. The elected master assigns each run to one of the hosts that have this table.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct BackupSchedule {
-    /// The target, such as `s3://vault/site`.
+    /// The target: a directory that exists, or `s3://BUCKET/PREFIX`.
     target: String,
-    /// File with the target's endpoint, credentials and encryption key.
-    pub(crate) target_config: PathBuf,
+    /// File with the encryption key, and with the endpoint and the credentials of a bucket. Without it, the backups in a
+    /// directory are not encrypted, and so omit the S3 secrets and the metadata.
+    target_config: Option<PathBuf>,
     /// Time between the starts of two backups.
     #[serde(default = "one_day", with = "humantime_serde")]
     #[schemars(with = "String")]
@@ -42,7 +49,7 @@ pub(crate) struct BackupSchedule {
     keep_for: Option<String>,
     /// Limit of the bytes per second to the target, such as `10MiB`.
     bandwidth: Option<String>,
-    /// Access key file for reading the cluster. By default, `administrator.pem` of `security`.
+    /// Access key file for reading the cluster. By default, the runs use the masters' credentials.
     pub(crate) access_key: Option<PathBuf>,
 }
 
@@ -58,22 +65,80 @@ fn time_of_day(text: &str) -> Option<u32> {
 
 impl BackupSchedule {
     pub(crate) fn target(&self) -> &str {
-        self.target.trim_end_matches('/')
+        &self.target
+    }
+
+    /// Gives the target the name that its runs report, with a path that is relative to `directory`.
+    pub(crate) fn resolve_target(&mut self, directory: &Path) -> Result<(), ServerFailure> {
+        self.target = self.location(directory).map_err(ServerFailure::Settings)?.to_string();
+        Ok(())
+    }
+
+    /// The status shows the target, so an error must not repeat one that has credentials.
+    fn location(&self, directory: &Path) -> Result<Location, String> {
+        let location = Location::parse(Path::new(&self.target), directory)
+            .map_err(|why| format!("invalid backup.target: {why}"))?;
+        if location.names_one_backup() || location.to_string().len() > MAX_TARGET_BYTES {
+            return Err(format!(
+                "backup.target must name a target and not one backup, in at most {MAX_TARGET_BYTES} bytes"
+            ));
+        }
+        Ok(location)
+    }
+
+    /// Reads the target's files, as each run does. Blocks on disk I/O.
+    pub(crate) fn read_config(&self) -> Result<TargetConfig, Failure> {
+        let location = self.location(Path::new("")).map_err(Failure::usage)?;
+        // A run would create the directory, on the wrong disk if its share is not mounted.
+        if let Some(directory) = location.directory() {
+            std::fs::read_dir(directory).map_err(|error| {
+                Failure::usage(format!(
+                    "cannot use backup.target {location}: {error}; mount its disk, or create it for the server's user"
+                ))
+            })?;
+        }
+        TargetConfig::read(location, self.target_config.as_deref()).map_err(Failure::usage)
+    }
+
+    /// Loads every file that a run needs. Sends no request.
+    pub(crate) fn open(&self) -> Result<Target, Failure> {
+        if let Some(file) = &self.access_key {
+            Protection::new(&Credentials::read(file)?, false)?;
+        }
+        Target::new(self.read_config()?, 0, |_| ()).map_err(Failure::usage)
+    }
+
+    /// Fails if the target refuses the settings. Returns a warning if it does not respond.
+    pub(crate) async fn probe(&self) -> Result<Option<String>, Failure> {
+        match tokio::time::timeout(PROBE_TIMEOUT, self.open()?.check_access()).await {
+            Ok(Ok(())) => Ok(None),
+            Ok(Err(BackupError::NotReady(_))) | Err(_) => Ok(Some(format!(
+                "{} does not respond, so its credentials, bucket and key were not checked; see cairn backup list",
+                self.target
+            ))),
+            Ok(Err(error)) => Err(Failure::usage(error)),
+        }
+    }
+
+    /// Returns the start of the arguments of `cairn backup VERB`.
+    fn command(&self, verb: &str) -> impl Iterator<Item = OsString> {
+        let config = self.target_config.iter().flat_map(|path| ["--target-config".into(), path.into()]);
+        ["backup", verb, self.target(), "--json"].map(OsString::from).into_iter().chain(config)
     }
 
     pub(crate) fn paths(&mut self) -> impl Iterator<Item = &mut PathBuf> {
-        std::iter::once(&mut self.target_config).chain(&mut self.access_key)
+        self.target_config.iter_mut().chain(&mut self.access_key)
     }
 
     /// Opens no file: one that is missing or wrong fails only the runs, and the status shows that.
     pub(crate) fn check(&self) -> Result<(), String> {
-        if !cfg!(feature = "s3") {
-            return Err("[backup] needs a build of cairn with the cargo feature s3; install the package".to_owned());
-        }
-        // The status shows the target, so it must not have credentials.
-        if !self.target.starts_with("s3://") || self.target.contains(['@', '?']) || self.target.len() > MAX_TARGET_BYTES
-        {
-            return Err("backup.target must be s3://BUCKET/PREFIX; the credentials belong in target_config".to_owned());
+        if self.location(Path::new(""))?.directory().is_none() {
+            if !cfg!(feature = "s3") {
+                return Err(
+                    "an s3:// target needs a build of cairn with the cargo feature s3; install the package".to_owned()
+                );
+            }
+            self.target_config.as_ref().ok_or("an s3:// target needs backup.target_config")?;
         }
         if !(MIN_INTERVAL..=MAX_INTERVAL).contains(&self.every) {
             return Err("backup.every must be between 1s and 366days".to_owned());
@@ -100,8 +165,7 @@ impl BackupSchedule {
         let options =
             [format!("--sectors={}", assignment.sectors), format!("--last-backup={}", assignment.last_backup)];
         let options = options.into_iter().chain(self.bandwidth.as_ref().map(|limit| format!("--bandwidth={limit}")));
-        let command = ["backup", "verify", self.target(), "--json", "--target-config"].map(OsString::from);
-        command.into_iter().chain([self.target_config.clone().into()]).chain(options.map(OsString::from)).collect()
+        self.command("verify").chain(options.map(OsString::from)).collect()
     }
 
     fn keep_for(&self) -> Result<Option<KeepFor>, String> {
@@ -133,8 +197,6 @@ impl BackupSchedule {
             self.keep_for.as_ref().map(|time| format!("--keep-for={time}")),
             self.bandwidth.as_ref().map(|limit| format!("--bandwidth={limit}")),
         ];
-        let command = ["backup", "create", self.target(), "--json", "--target-config"].map(OsString::from);
-        let options = options.into_iter().flatten().map(OsString::from);
-        command.into_iter().chain([self.target_config.clone().into()]).chain(options).collect()
+        self.command("create").chain(options.into_iter().flatten().map(OsString::from)).collect()
     }
 }

@@ -93,7 +93,7 @@ pub struct ServerConfig {
     /// First port of a block of 200. It must be the same on all hosts, and cannot be changed later.
     #[serde(default = "default_base_port")]
     pub(crate) base_port: u16,
-    /// Schedules encrypted backups of all files to an S3 bucket.
+    /// Schedules backups of the files, the settings and the metadata to a directory or an S3 bucket.
     pub(crate) backup: Option<BackupSchedule>,
     /// Further settings of the master; see `cairn config reference master`.
     #[serde(default)]
@@ -237,8 +237,11 @@ impl ServerConfig {
         for path in disks.chain(&mut self.security).chain(&mut self.encryption_key) {
             *path = absolute(&directory.join(&*path))?;
         }
-        for path in self.backup.iter_mut().flat_map(BackupSchedule::paths) {
-            *path = absolute(&directory.join(&*path))?;
+        if let Some(backup) = &mut self.backup {
+            backup.resolve_target(directory)?;
+            for path in backup.paths() {
+                *path = absolute(&directory.join(&*path))?;
+            }
         }
         for key in ["access_key", "tls_certificate", "tls_key", "cache_dir"] {
             if let Some(Value::String(path)) = self.gateway.get_mut(key) {

@@ -150,6 +150,9 @@ pub(crate) fn gateway(host: &Host) -> Table {
 pub(crate) fn check(host: &Host) -> Result<(), Failure> {
     check_settings(host)?;
     check_credentials(host)?;
+    if let Some(schedule) = &host.config.backup {
+        schedule.open()?;
+    }
     #[cfg(feature = "s3")]
     if host.config.s3 {
         let GatewayFile { config: gateway, declarations, .. } = parse("gateway", gateway(host))?;

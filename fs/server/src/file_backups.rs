@@ -14,7 +14,6 @@ use tokio::process::ChildStderr;
 use tokio::time::{Instant, sleep};
 
 use crate::backup_schedule::BackupSchedule;
-use crate::backup_store::backup_store;
 use crate::state::ServerState;
 
 /// Maximum time between reports. The master gives up the run of a host that is silent for much longer.
@@ -51,8 +50,7 @@ pub(crate) async fn run(state: &ServerState, program: &Path) {
     let mut runner = Runner { state, schedule, program, store: String::new(), pause };
     loop {
         // Each run reads the file again. While it is unusable, the failures belong to the store that it last named.
-        let store = backup_store(schedule.target_config.clone()).await;
-        if !store.is_empty() {
+        if let Ok(Some(store)) = runner.read_store().await {
             runner.store = store;
         }
         if let Some(assignment) = send(state, runner.report(FileBackupEvent::Idle)).await.filter(|it| it.is_assigned) {
@@ -63,6 +61,14 @@ pub(crate) async fn run(state: &ServerState, program: &Path) {
 }
 
 impl Runner<'_> {
+    /// Returns the name of the target's store. Fails if no run could start.
+    async fn read_store(&self) -> io::Result<Option<String>> {
+        let schedule = self.schedule.clone();
+        let read =
+            move || schedule.read_config().map(|config| config.store_name()).map_err(|failure| failure.to_string());
+        cairn_proto::spawn_blocking(read).await?.map_err(io::Error::other)
+    }
+
     fn report(&self, event: FileBackupEvent) -> ReportFileBackupRequest {
         ReportFileBackupRequest {
             target: self.schedule.target().to_owned(),
@@ -121,9 +127,10 @@ impl Runner<'_> {
 
     /// Returns the report of the run's end.
     async fn back_up(&self) -> io::Result<ReportFileBackupRequest> {
+        self.read_store().await?;
         let (host, mut arguments) = (&self.state.host, self.schedule.arguments());
         arguments.extend(["--masters".into(), host.master_addresses().join(",").into()]);
-        if let Some(key) = self.schedule.access_key.clone().or_else(|| Some(host.credentials()?.administrator())) {
+        if let Some(key) = self.schedule.access_key.clone().or_else(|| Some(host.credentials()?.master())) {
             arguments.extend(["--access-key".into(), key.into()]);
         }
         let (output, failure) = self.run_command("backup", arguments).await?;

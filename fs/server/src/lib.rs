@@ -8,7 +8,6 @@
 mod agreement;
 mod arrival;
 mod backup_schedule;
-mod backup_store;
 mod backups;
 mod config;
 mod daemon;
@@ -62,8 +61,6 @@ use host::Host;
 
 #[doc(hidden)]
 pub use backup_schedule::DEFAULT_VERIFICATION_PERIOD;
-#[doc(hidden)]
-pub use backup_store::backup_store;
 pub use config::{CONFIG_FILE, ConfigOverrides, SECURITY_DIR, ServerConfig};
 pub use daemon::ServerOutput;
 pub use host_list::{HostList, parse_host};
@@ -89,8 +86,11 @@ pub async fn serve(config: ServerConfig, output: ServerOutput) -> Result<(), Fai
 }
 
 /// Fails if a server cannot start with `config` on this host. Does not access the disks or the other hosts.
-pub async fn check(config: ServerConfig) -> Result<(), Failure> {
+/// Returns a warning if the target of its backups cannot be checked now.
+pub async fn check(config: ServerConfig) -> Result<Option<String>, Failure> {
     let host = Host::resolve_with(config, &[]).await?;
     Disk::all_of(&host.config)?;
-    daemon_config::check(&host)
+    daemon_config::check(&host)?;
+    let Some(schedule) = &host.config.backup else { return Ok(None) };
+    schedule.probe().await
 }

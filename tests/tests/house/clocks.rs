@@ -8,14 +8,13 @@ const WALL_CLOCK: &str = concat!("SystemTime::", "now");
 
 /// Paths that may read the wall clock, for displayed times, file modification times, certificates, signatures, and the
 /// early refusal of a past date.
-const ALLOWED_PATHS: [&str; 17] = [
+const ALLOWED_PATHS: [&str; 16] = [
     "fs/client/src/blobs/put_options.rs",
     "fs/client/src/history/timeline.rs",
     "master/src/clock.rs",
     "fs/mount/src/fuse/adapter.rs",
     "fs/mount/src/filesystem/posix/attributes.rs",
     "fs/mount/src/filesystem/writing/session.rs",
-    "fs/backup/src/create.rs",
     "fs/cli/src/",
     "fs/console/src/clock.rs",
     "fs/s3/src/daemon/declared.rs",

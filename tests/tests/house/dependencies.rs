@@ -42,6 +42,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 19] = [
             "cairn-node",
             "cairn-client",
             "cairn-mount",
+            "cairn-backup",
             "cairn-report",
             "cairn-health",
             "cairn-daemon",

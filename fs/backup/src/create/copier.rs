@@ -1,6 +1,6 @@
 //! Copies the selected files from a temporary snapshot into a backup.
 
-use std::path::Path;
+use std::pin::pin;
 use std::sync::Arc;
 
 use cairn_client::{Client, ClientError, FoundBlob, KeyView};
@@ -18,6 +18,8 @@ use crate::scope::Scope;
 pub(super) const CONCURRENT_FILES: usize = 16;
 /// Number of keys per list request.
 pub(super) const LIST_PAGE_SIZE: u32 = 1000;
+/// Number of keys per lookup request.
+const LOOKUP_KEYS: usize = 64;
 
 /// The result of backing up one key.
 pub(super) enum CopyOutcome {
@@ -31,8 +33,6 @@ pub(crate) struct Copier<'a> {
     pub(crate) client: &'a Client,
     pub(crate) copies: &'a dyn CopyWriter,
     pub(crate) scope: &'a Scope,
-    /// The directory for temporary files.
-    pub(crate) scratch: &'a Path,
 }
 
 impl Copier<'_> {
@@ -62,9 +62,14 @@ impl Copier<'_> {
         snapshot: &KeyView,
         record: &mut impl FnMut(CopyOutcome) -> Result<(), BackupError>,
     ) -> Result<(), BackupError> {
-        let save = async |key: Key| {
+        // A single lookup follows for a file with many extents, and tells which key has made a batch fail.
+        let look_up = async |keys: Vec<Key>| {
+            let found = snapshot.look_up_many(&keys).await.unwrap_or_default();
+            stream::iter(keys.into_iter().zip(found.into_iter().chain(std::iter::repeat_with(|| None))))
+        };
+        let save = async |(key, found): (Key, Option<FoundBlob>)| {
             let saved = async {
-                let found = snapshot.look_up(&key).await?;
+                let found = if found.is_some() { found } else { snapshot.look_up(&key).await? };
                 self.save(key.as_str(), found.ok_or_else(|| ClientError::KeyNotFound { key: key.to_string() })?).await
             };
             saved.await.or_else(|failure| unsaved(key.to_string(), failure))
@@ -72,7 +77,8 @@ impl Copier<'_> {
         let (pattern, mut after) = (self.scope.pattern(), None);
         loop {
             let page = snapshot.list(&pattern, after.as_ref(), LIST_PAGE_SIZE).await?;
-            let mut outcomes = stream::iter(page.keys).map(|(key, _)| save(key)).buffer_unordered(CONCURRENT_FILES);
+            let files = stream::iter(page.keys).map(|(key, _)| key).chunks(LOOKUP_KEYS).then(look_up).flatten();
+            let mut outcomes = pin!(files.map(save).buffer_unordered(CONCURRENT_FILES));
             while let Some(outcome) = outcomes.try_next().await? {
                 record(outcome)?;
             }

@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn saved_state_stays_current_and_no_listed_version_is_omitted() {
-        let (scratch, saved, other) = (tempfile::tempdir().unwrap(), BlobId::generate(), BlobId::generate());
+        let (saved, other) = (BlobId::generate(), BlobId::generate());
         let file = || JoinInput::File(Box::new(SavedFile::example("b/k", saved)));
         let listed = |number, blob: Option<BlobId>| {
             let version = SavedVersion::of(&ObjectVersion { number, ..ObjectVersion::default() });
@@ -124,7 +124,7 @@ mod tests {
             (vec![listed(3, Some(other))], false, "old 3"),
             (vec![listed(3, Some(other)), JoinInput::UnsavedFile], true, "old 3"),
         ] {
-            let mut sorter = Sorter::new(scratch.path());
+            let mut sorter = Sorter::new();
             sorter.push(("b/next".to_owned(), listed(9, None))).unwrap();
             for input in inputs {
                 sorter.push(("b/k".to_owned(), input)).unwrap();

@@ -43,7 +43,7 @@ pub(super) enum VersionOutcome {
 impl<'a> VersionSaver<'a> {
     pub(super) fn new(copier: &'a Copier<'a>) -> Self {
         let buckets = bucket_of(copier.scope.start()).map(|marker| (marker.to_owned(), BucketContents::Files));
-        let (inputs, buckets) = (Sorter::new(copier.scratch), buckets.into_iter().collect());
+        let (inputs, buckets) = (Sorter::new(), buckets.into_iter().collect());
         Self { copier, inputs, buckets, has_all_files: true }
     }
 

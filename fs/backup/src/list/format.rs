@@ -13,15 +13,15 @@ use serde::{Deserialize, Serialize};
 use super::cluster_settings::SettingTexts;
 use super::saved_file::{SavedFile, from_hex, to_hex};
 use super::saved_rule::SavedRule;
-use super::saved_setting::{SavedSetting, suspends_acls};
+use super::saved_setting::suspends_acls;
 use super::saved_version::{SavedBucket, SavedDeletion};
 use crate::scope::Scope;
 
-/// The list format of a new backup whose records all fit it.
-pub(crate) const FORMAT: u32 = 2;
+/// The first list format with a header.
+pub(crate) const HEADER_FORMAT: u32 = 2;
 /// The first list format with object versions.
 pub(crate) const VERSIONS_FORMAT: u32 = 3;
-/// The first list format with notification rules.
+/// The first list format with notification rules, and that of a new list.
 pub(crate) const NOTIFICATIONS_FORMAT: u32 = 4;
 /// The format of a list whose header has a placement rule with `only`, and the highest one.
 pub(crate) const PLACEMENT_FORMAT: u32 = 5;
@@ -91,7 +91,7 @@ impl Header {
     pub(crate) fn new(cluster: String, scope: Scope) -> Self {
         let settings = SettingTexts::default();
         Self {
-            format: FORMAT,
+            format: NOTIFICATIONS_FORMAT,
             cluster,
             scope,
             covers_versions: true,
@@ -108,7 +108,7 @@ impl Header {
         };
         let settings = SettingTexts::of_cluster(client).await?;
         let placement = SavedRule::read_all(client, scope).await?;
-        let format = if placement.iter().any(|rule| rule.only) { PLACEMENT_FORMAT } else { FORMAT };
+        let format = if placement.iter().any(|rule| rule.only) { PLACEMENT_FORMAT } else { NOTIFICATIONS_FORMAT };
         Ok(Self { format, settings, suspends_acls, placement, ..Self::new(cluster.to_string(), scope.clone()) })
     }
 }
@@ -121,20 +121,6 @@ impl Record {
             Self::DeleteMarker(marker) => Some(&marker.key),
             Self::Value(value) => Some(&value.key),
             Self::Unsaved(unsaved) => unsaved.key.as_deref(),
-        }
-    }
-
-    /// Returns the lowest list format that can hold the record.
-    pub(crate) fn format(&self) -> u32 {
-        match self {
-            Self::File(file) if file.bucket_settings.iter().any(SavedSetting::notifies) => NOTIFICATIONS_FORMAT,
-            Self::File(file)
-                if file.version.is_none() && file.bucket_settings.iter().all(SavedSetting::fits_format_2) =>
-            {
-                FORMAT
-            }
-            Self::Value(_) | Self::Unsaved(_) => FORMAT,
-            Self::File(_) | Self::Bucket(_) | Self::Noncurrent(_) | Self::DeleteMarker(_) => VERSIONS_FORMAT,
         }
     }
 

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use cairn_proto::VALUE_LIMIT_BYTES;
 use cairn_proto::records::{KEY_LIMIT_BYTES, PLACEMENT_RULES_LIMIT};
 
-use super::format::{FORMAT, Frame, Header, NOTIFICATIONS_FORMAT, PLACEMENT_FORMAT, Record, VERSIONS_FORMAT};
+use super::format::{Frame, HEADER_FORMAT, Header, NOTIFICATIONS_FORMAT, PLACEMENT_FORMAT, Record, VERSIONS_FORMAT};
 use super::saved_file::SavedFile;
 use crate::error::BackupError;
 use crate::scope::Scope;
@@ -33,6 +33,8 @@ pub(crate) struct ListReader {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ListInfo {
     pub(crate) path: PathBuf,
+    /// The URL or path of the backup.
+    pub(crate) name: String,
     /// The list's header. `None` in format 1, or if the first line is damaged.
     pub(crate) header: Option<Header>,
     /// The first error found, as a message that includes the list's path.
@@ -43,7 +45,8 @@ pub(crate) struct ListInfo {
 
 impl ListInfo {
     pub(crate) fn read(path: &Path) -> Self {
-        let mut info = Self { path: path.to_owned(), header: None, damage: None, is_partial: false };
+        let name = path.display().to_string();
+        let mut info = Self { path: path.to_owned(), name, header: None, damage: None, is_partial: false };
         let mut read = || {
             let mut reader = ListReader::open(path)?;
             let outcome = reader.try_for_each(|record| {
@@ -88,15 +91,6 @@ impl ListReader {
         reader.header
     }
 
-    /// Returns an iterator over the records that have a copy: files and noncurrent versions.
-    pub(crate) fn files(self) -> impl Iterator<Item = Result<SavedFile, BackupError>> {
-        self.filter_map(|record| match record {
-            Ok(Record::File(file) | Record::Noncurrent(file)) => Some(Ok(file)),
-            Ok(Record::Value(_) | Record::Unsaved(_) | Record::Bucket(_) | Record::DeleteMarker(_)) => None,
-            Err(failure) => Some(Err(failure)),
-        })
-    }
-
     /// Reads one line. Returns `None` for a line that is not a record, and at the end.
     fn read_line(&mut self) -> Result<Option<Record>, BackupError> {
         let mut line = Vec::new();
@@ -135,7 +129,7 @@ impl ListReader {
     fn accept_frame(&mut self, frame: Frame) -> Result<(), String> {
         match frame {
             Frame::Backup(_) if self.lines > 1 => Err("unexpected header after the first line".to_owned()),
-            Frame::Backup(Header { format, .. }) if !(FORMAT..=PLACEMENT_FORMAT).contains(&format) => {
+            Frame::Backup(Header { format, .. }) if !(HEADER_FORMAT..=PLACEMENT_FORMAT).contains(&format) => {
                 Err(format!("unknown format {format}; upgrade cairn to read it"))
             }
             Frame::Backup(header) => {
@@ -194,11 +188,12 @@ mod tests {
             Record::File(SavedFile::example("a\n\"b", BlobId::generate())),
             Record::Unsaved(Unsaved { key: Some("c".into()), why: "lost".into() }),
         ];
-        let mut list = ListWriter::create(&path, &Header::new("c".into(), Scope::Prefix("p".into()))).unwrap();
+        let mut list = ListWriter::new(Header::new("c".into(), Scope::Prefix("p".into()))).unwrap();
         for record in &records {
             list.add(record).unwrap();
         }
-        list.publish().unwrap();
+        let written = list.finish().unwrap();
+        fs::copy(crate::table::path_of(&written), &path).unwrap();
         assert_eq!(ListReader::open(&path).unwrap().map(Result::unwrap).collect::<Vec<_>>(), records);
         let info = ListInfo::read(&path);
         assert_eq!((info.scope(), &info.damage, info.is_partial), (&Scope::Prefix("p".into()), &None, true));

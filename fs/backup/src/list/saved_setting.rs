@@ -91,11 +91,6 @@ impl SavedSetting {
         self.kind == BucketSettingKind::Notification.name()
     }
 
-    /// Returns whether list format 2 can hold the setting.
-    pub(crate) fn fits_format_2(&self) -> bool {
-        !self.expires_versions && self.to_wire().kind() <= BucketSettingKind::Ownership
-    }
-
     /// Disables the lifecycle rules whose `Date` is not after `now`, because they would delete the restored objects.
     /// Gateways store the rules in one form, with escaped text and without white space between the elements.
     pub(crate) fn with_past_rules_disabled(settings: &[Self], now: SystemTime) -> Vec<Self> {

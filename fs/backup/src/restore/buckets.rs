@@ -46,7 +46,7 @@ pub(super) async fn restore_bucket(
         }
         client.set_bucket_setting(&marker, setting, None).await?;
         let (key, kind) = (&saved.key, setting.kind().name());
-        restorer.directory.notify(format_args!("backup restore: {key:?}: {kind} is now {}", setting.document));
+        restorer.messages.notify(format_args!("backup restore: {key:?}: {kind} is now {}", setting.document));
     }
     Ok(None)
 }

@@ -5,23 +5,11 @@ use cairn_client::Client;
 use cairn_proto::values;
 use cairn_proto::wire::{ClusterSettings, OverwritePolicy};
 use cairn_report::duration_in_words;
-use serde::Serialize;
 
-use super::report::RestoreProblem;
-use crate::directory::Notify;
+use super::report::{RestoreProblem, SettingCounts, WantedSettings};
 use crate::error::{BackupError, affects_every_key};
 use crate::list::cluster_settings::{PUBLIC_ACCESS, SettingTexts};
-
-#[derive(Debug, Clone, Copy, Default, Serialize)]
-#[non_exhaustive]
-pub struct SettingCounts {
-    pub restored: u64,
-    pub present: u64,
-    /// Number of settings that exist and differ, or could not be stored.
-    pub left: u64,
-    /// Number of cluster settings that a restore leaves to the administrator, or that the backup lacks.
-    pub skipped: u64,
-}
+use crate::messages::Notify;
 
 #[derive(Clone, Copy)]
 enum Rule {
@@ -96,11 +84,11 @@ pub(super) async fn restorable(client: &Client, saved: &SettingTexts) -> Result<
     Ok(RULES.into_iter().filter(applies).map(|(name, _)| name).collect())
 }
 
-/// Applies the `saved` settings that are due at `moment`, and names each one that the cluster does not get.
+/// Applies the `saved` settings that are due at `moment`, and names each `wanted` one that the cluster does not get.
 pub(super) async fn restore(
     client: &Client,
     saved: &SettingTexts,
-    moment: Moment,
+    (wanted, moment): (WantedSettings, Moment),
     notify: Notify,
     counts: &mut SettingCounts,
     mut on_problem: impl FnMut(RestoreProblem),
@@ -111,6 +99,11 @@ pub(super) async fn restore(
         let command = format!("cairn settings set --{} '{text}'", name.replace('_', "-"));
         match choose_step(rule, text, current.get(name).unwrap_or_default()) {
             Step::Present => counts.present += 1,
+            step if wanted != WantedSettings::All
+                && (matches!(step, Step::Skip(_)) || matches!(rule, Rule::AnyTime(_))) =>
+            {
+                counts.skipped += 1;
+            }
             Step::Skip(why) => {
                 counts.skipped += 1;
                 notify(format_args!("backup restore: skipped the setting {name}: {why}; to apply it, run: {command}"));
@@ -124,6 +117,7 @@ pub(super) async fn restore(
                 Err(error) => {
                     counts.left += 1;
                     on_problem(RestoreProblem::NotStored(format!("setting {name} = {text}"), error));
+                    notify(format_args!("backup restore: to restore without the settings, use --no-settings"));
                 }
             },
         }

@@ -32,7 +32,7 @@ pub(super) async fn restore_rules(
         ensure_queue(client, target).await?;
     }
     client.set_bucket_setting(&key, saved, None).await?;
-    restorer.directory.notify(format_args!(
+    restorer.messages.notify(format_args!(
         "backup restore: {marker:?}: the restored notification rules report later changes; the gateways need these \
          webhooks: {}",
         targets.join(", ")

@@ -10,11 +10,11 @@ use serde::Serialize;
 use super::plan::RestorePlan;
 use super::restorer::{RestoreOutcome, Restorer};
 use super::versions::store_current;
-use crate::directory::BackupDirectory;
 use crate::error::BackupError;
 use crate::list::format::Record;
 use crate::list::reader::{ListInfo, ListReader};
 use crate::list::saved_file::SavedFile;
+use crate::messages::Messages;
 use crate::scope::Scope;
 
 /// Markers by key, each with the attributes that it gets if no backup has its own.
@@ -46,17 +46,17 @@ pub(super) async fn restore_parents(
     report: &mut RestoredParents,
 ) -> Result<(), BackupError> {
     let restorer = Restorer { overwrite: false, ..*restorer };
-    let (directory, mut missing) = (restorer.directory, Placeholders::new());
+    let (messages, mut missing) = (restorer.messages, Placeholders::new());
     for (key, attributes) in unselected_parents(plan, wanted, depth)? {
         let entry = restorer.client.entry(&Key::try_from(key.as_str())?).await;
-        if unless_denied(directory, &key, entry.map_err(BackupError::from))?.is_some_and(|entry| entry.is_none()) {
+        if unless_denied(messages, &key, entry.map_err(BackupError::from))?.is_some_and(|entry| entry.is_none()) {
             missing.insert(key, attributes);
         }
     }
     let saved = take_saved(lists, &mut missing)?;
     // Innermost last, because a marker makes the directories above it exist.
     for (key, attributes) in missing {
-        if unless_denied(directory, &key, close_if_absent(&restorer, &key, attributes).await)? == Some(true) {
+        if unless_denied(messages, &key, close_if_absent(&restorer, &key, attributes).await)? == Some(true) {
             report.closed_directories.push(key);
         }
     }
@@ -64,7 +64,7 @@ pub(super) async fn restore_parents(
         let has_versioning = bucket_of(&marker.key).is_some_and(|bucket| restorer.modes.get(bucket) != Some(&None));
         let stored =
             if has_versioning { store_current(&restorer, &marker).await } else { restorer.store_file(&marker).await };
-        let outcome = unless_denied(directory, &marker.key, stored)?;
+        let outcome = unless_denied(messages, &marker.key, stored)?;
         report.parents += u64::from(matches!(outcome, Some(RestoreOutcome::StoredFile { .. })));
     }
     Ok(())
@@ -141,7 +141,7 @@ pub(super) async fn close_if_absent(
     }
     match client.writer(Key::try_from(marker)?, Precondition::Absent, None).commit(attributes).await {
         Ok(_) => {
-            restorer.directory.notify(format_args!(
+            restorer.messages.notify(format_args!(
                 "backup restore: no backup covers {marker:?}, so it has mode 700; change it with chown and chmod"
             ));
             Ok(true)
@@ -153,12 +153,12 @@ pub(super) async fn close_if_absent(
 
 /// Warns and returns `None` if the access key's rights begin below `marker`.
 fn unless_denied<T>(
-    directory: &BackupDirectory,
+    messages: &Messages,
     marker: &str,
     result: Result<T, BackupError>,
 ) -> Result<Option<T>, BackupError> {
     if let Err(BackupError::Client(ClientError::AccessDenied { .. })) = result {
-        directory.notify(format_args!(
+        messages.notify(format_args!(
             "backup restore: this access key may not restore the parent {marker:?}; check its mode and owner"
         ));
         return Ok(None);

@@ -10,12 +10,11 @@ use cairn_proto::records::Pool;
 use cairn_proto::wire::StatusScope;
 use cairn_report::quote;
 
-use super::cluster_settings::SettingCounts;
 use super::plan::RestorePlan;
-use super::report::RestoreProblem;
-use crate::directory::BackupDirectory;
+use super::report::{RestoreProblem, SettingCounts};
 use crate::error::{BackupError, affects_every_key};
 use crate::list::saved_rule::SavedRule;
+use crate::messages::Messages;
 use crate::scope::Scope;
 
 /// Returns the saved rules for the `wanted` keys, in the order of their prefixes.
@@ -35,7 +34,7 @@ pub(super) async fn restore(
     client: &Client,
     saved: Vec<SavedRule>,
     new_pools: &BTreeMap<Pool, Pool>,
-    directory: &BackupDirectory,
+    messages: &Messages,
     mut counts: Option<&mut SettingCounts>,
     mut on_problem: impl FnMut(RestoreProblem),
 ) -> Result<(), BackupError> {
@@ -61,7 +60,7 @@ pub(super) async fn restore(
                     Some(format!("this cluster has no pool {}", rule.pool))
                 };
                 if let Some(cause) = cause {
-                    return Err(directory.error(format!(
+                    return Err(messages.error(format!(
                         "nothing was restored: the files of {name} must stay in the pool {old} (--only), but {cause}. \
                          An administrator can name another pool with --pool {old}=NAME, or give up the rule with \
                          --pool {old}=default"
@@ -83,7 +82,7 @@ pub(super) async fn restore(
         notes.extend(skipped.map(|why| format!("skipped the placement rule for {name}: {why}")));
     }
     for note in notes {
-        directory.notify(format_args!("backup restore: {note}"));
+        messages.notify(format_args!("backup restore: {note}"));
     }
     for rule in missing {
         let name = spelling(&rule.prefix);
@@ -91,7 +90,7 @@ pub(super) async fn restore(
             Ok(()) => {
                 found.restored += 1;
                 let only = if rule.only { ", with --only" } else { "" };
-                directory.notify(format_args!("backup restore: {name} is now in the pool {}{only}", rule.pool));
+                messages.notify(format_args!("backup restore: {name} is now in the pool {}{only}", rule.pool));
             }
             Err(error) if rule.only || affects_every_key(&error) => return Err(error.into()),
             Err(error) => {
@@ -104,6 +103,27 @@ pub(super) async fn restore(
         **counts = found;
     }
     Ok(())
+}
+
+/// Fails if a `saved` rule with `only` confines keys that would be restored under `to`, unless the cluster confines
+/// those too, or `new_pools` gives the rule up.
+pub(super) async fn check_confined(
+    client: &Client,
+    saved: &[SavedRule],
+    new_pools: &BTreeMap<Pool, Pool>,
+    to: &Scope,
+    messages: &Messages,
+) -> Result<(), BackupError> {
+    let is_binding = |rule: &&SavedRule| rule.only && !new_pools.get(&rule.pool).is_some_and(|new| new.is_default());
+    let Some(SavedRule { prefix, pool, .. }) = saved.iter().find(is_binding) else { return Ok(()) };
+    if SavedRule::read_all(client, to).await?.iter().any(|rule| rule.only && rule.scope().covers(to)) {
+        return Ok(());
+    }
+    Err(messages.error(format!(
+        "nothing was restored: the files of {} must stay in the pool {pool} (--only), and no such rule covers {to}. \
+         Restore them inside one, or give up the rule with --pool {pool}=default",
+        spelling(prefix)
+    )))
 }
 
 /// Returns the reason why the masters would refuse `rule`.

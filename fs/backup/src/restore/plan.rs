@@ -54,6 +54,7 @@ mod tests {
         let scopes = [prefix("a/"), prefix("a/b"), prefix("c/"), Scope::All, Scope::All, Scope::All];
         let lists = scopes.into_iter().enumerate().map(|(index, scope)| ListInfo {
             path: index.to_string().into(),
+            name: String::new(),
             header: Some(Header::new(String::new(), scope)),
             damage: (index == 3).then(String::new),
             is_partial: false,

@@ -7,17 +7,17 @@ use cairn_client::{Client, ClientError};
 use cairn_proto::records::{Key, PublicBlock, bucket_of};
 use cairn_proto::wire::{BucketSetting, BucketSettingKind, ListPublicResponse, PublicAction, PublicGrant};
 
-use crate::directory::Notify;
 use crate::error::BackupError;
 use crate::list::cluster_settings::PUBLIC_ACCESS;
 use crate::list::format::Record;
 use crate::list::reader::{ListInfo, ListReader};
 use crate::list::saved_file::SavedFile;
 use crate::list::saved_setting::{SavedSetting, suspends_acls};
+use crate::messages::Notify;
 use crate::scope::Scope;
 
-pub(super) const EXPOSED_MESSAGE: &str = "the object was private at the backup, but the bucket's present policy would \
-    publish it; delete that policy, or run: cairn settings set --public-access off; then restore again";
+pub(super) const EXPOSED_MESSAGE: &str = "the bucket's present policy would publish the object, which was not public under \
+    this key; delete that policy, or run: cairn settings set --public-access off; then restore again";
 
 /// The limits on public access in the cluster of one backup.
 pub(super) struct Privacy {

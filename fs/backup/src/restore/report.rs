@@ -23,10 +23,36 @@ pub struct RestoreReport {
     pub unsaved_files: u64,
     /// Number of files restored with the default layout instead of their saved layout.
     pub changed_layouts: u64,
-    /// Paths of the lists that were restored.
+    /// The URLs or paths of the backups that were restored.
     pub backups: Vec<String>,
     #[serde(flatten)]
     pub directories: RestoredParents,
+    #[serde(flatten)]
+    pub versions: VersionCounts,
+    /// `None` if the restore has left the settings alone.
+    pub settings: Option<SettingCounts>,
+    /// The names of the restored access keys that work again, even if they were revoked after the backup.
+    pub enabled_access_keys: Vec<String>,
+}
+
+#[derive(Debug, Clone, Copy, Default, Serialize)]
+pub struct SettingCounts {
+    pub restored: u64,
+    pub present: u64,
+    /// Number of settings that exist and differ, or could not be stored.
+    pub left: u64,
+    /// Number of settings that a restore leaves to the administrator, or that the backup lacks.
+    pub skipped: u64,
+}
+
+/// The settings that a restore stores.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WantedSettings {
+    Nothing,
+    /// In a restore of all keys, those that protect or limit data and that the cluster lacks.
+    Protection,
+    /// Also the access keys, the queues and all placement rules.
+    All,
 }
 
 /// A fault after which a restore continues.
@@ -57,7 +83,6 @@ pub(super) enum RecordOutcome {
 /// The running totals of a restore, and the receivers of its problems and progress.
 pub(super) struct Tally<P, G> {
     pub(super) report: RestoreReport,
-    pub(super) versions: VersionCounts,
     pub(super) on_problem: P,
     pub(super) on_progress: G,
 }
@@ -65,20 +90,20 @@ pub(super) struct Tally<P, G> {
 impl<P: FnMut(RestoreProblem), G: FnMut(u64)> Tally<P, G> {
     pub(super) fn count(&mut self, outcome: RecordOutcome) -> Result<(), BackupError> {
         use RecordOutcome::Attempted;
-        let Self { report, versions, on_problem, on_progress } = self;
+        let Self { report, on_problem, on_progress } = self;
         match outcome {
             Attempted(Ok(RestoreOutcome::StoredFile { size, lost_layout, is_current }), _) => {
                 if is_current {
                     report.files += 1;
                     report.bytes += size;
                 } else {
-                    versions.noncurrent_versions += 1;
-                    versions.noncurrent_bytes += size;
+                    report.versions.noncurrent_versions += 1;
+                    report.versions.noncurrent_bytes += size;
                 }
                 on_progress(size);
                 report.changed_layouts += u64::from(lost_layout);
             }
-            Attempted(Ok(RestoreOutcome::StoredDeleteMarker), _) => versions.delete_markers += 1,
+            Attempted(Ok(RestoreOutcome::StoredDeleteMarker), _) => report.versions.delete_markers += 1,
             Attempted(Ok(RestoreOutcome::StoredValue), _) => report.values += 1,
             Attempted(Ok(RestoreOutcome::Present), _) => report.present += 1,
             Attempted(Ok(RestoreOutcome::Conflict(why)), key) => {
@@ -103,6 +128,6 @@ impl<P: FnMut(RestoreProblem), G: FnMut(u64)> Tally<P, G> {
     /// Returns true if the backup had no data for the selected keys.
     pub(super) fn is_empty(&self) -> bool {
         let RestoreReport { files, values, present, left, .. } = self.report;
-        files + values + present + left == 0 && self.versions == VersionCounts::default()
+        files + values + present + left == 0 && self.report.versions == VersionCounts::default()
     }
 }

@@ -14,14 +14,14 @@ use cairn_proto::records::{ETag, Key, KeyEntry, Segment, UserAttributeChange, Us
 use cairn_proto::wire::{BucketSetting, BucketSettingKind, ListPublicResponse, VersionImport};
 use futures_util::TryStreamExt;
 
-use crate::copies::{CopyPart, CopyReader};
-use crate::directory::BackupDirectory;
+use crate::copies::{Copies, CopyPart};
 use crate::error::BackupError;
 use crate::fingerprint::Fingerprint;
 use crate::list::format::SavedValue;
 use crate::list::saved_file::SavedFile;
 use crate::list::saved_setting::SavedSetting;
 use crate::list::saved_version::SavedVersion;
+use crate::messages::Messages;
 use crate::restore::dates::lifecycle_date;
 use crate::restore::pool_sizes::PoolSizes;
 use crate::restore::privacy::{EXPOSED_MESSAGE, Privacy};
@@ -30,8 +30,8 @@ use crate::scope::Scope;
 #[expect(clippy::struct_excessive_bools, reason = "the options and facts are independent")]
 pub(super) struct Restorer<'a> {
     pub(super) client: &'a Client,
-    pub(super) directory: &'a BackupDirectory,
-    pub(super) copies: &'a dyn CopyReader,
+    pub(super) messages: &'a Messages,
+    pub(super) copies: &'a Copies,
     pub(super) overwrite: bool,
     pub(super) is_write_once: bool,
     /// Whether an older version may become current if the latest is missing.
@@ -108,7 +108,7 @@ impl Restorer<'_> {
 
     pub(super) async fn store_value(&self, saved: &SavedValue) -> Result<RestoreOutcome, BackupError> {
         let key = Key::try_from(saved.key.as_str())?;
-        let value = saved.bytes().map_err(|why| self.directory.error(why))?;
+        let value = saved.bytes().map_err(|why| self.messages.error(why))?;
         match self.client.get_value(&key).await? {
             Some(existing) if existing == value => Ok(RestoreOutcome::Present),
             Some(_) if !self.overwrite => Ok(RestoreOutcome::Conflict(CONFLICT_MESSAGE)),
@@ -144,11 +144,11 @@ impl Restorer<'_> {
     }
 
     fn user_attributes(&self, file: &SavedFile) -> Result<UserAttributes, BackupError> {
-        file.user_attributes().map_err(|why| self.directory.error(why))
+        file.user_attributes().map_err(|why| self.messages.error(why))
     }
 
     fn etag(&self, file: &SavedFile) -> Result<Option<ETag>, BackupError> {
-        file.etag().map_err(|why| self.directory.error(why))
+        file.etag().map_err(|why| self.messages.error(why))
     }
 
     async fn set_user_attributes(&self, key: &Key, file: &SavedFile, found: &FoundBlob) -> Result<(), BackupError> {
@@ -160,7 +160,7 @@ impl Restorer<'_> {
         match self.client.change_user_attributes(key, found.entry().file, &change).await {
             Ok(_) => Ok(()),
             Err(UserAttributeError::Client(error)) => Err(error.into()),
-            Err(fault) => Err(self.directory.error(fault.to_string())),
+            Err(fault) => Err(self.messages.error(fault.to_string())),
         }
     }
 
@@ -193,7 +193,7 @@ impl Restorer<'_> {
 
     /// Returns whether `file` was private, and its bucket would publish it now.
     pub(super) async fn would_expose(&self, file: &SavedFile) -> Result<bool, ClientError> {
-        self.privacy.would_expose(self.client, self.public, file, self.directory.notifier()).await
+        self.privacy.would_expose(self.client, self.public, file, self.messages.notifier).await
     }
 
     /// Returns the saved settings, and disables the lifecycle rules whose date has passed here or in the cluster.
@@ -215,16 +215,16 @@ impl Restorer<'_> {
         is_public: bool,
     ) -> Result<(), ClientError> {
         if let Some(why) = self.withheld_acl(file, is_public).await? {
-            self.directory.notify(format_args!("backup restore: {:?} stays private, without its ACL: {why}", file.key));
+            self.messages.notify(format_args!("backup restore: {:?} stays private, without its ACL: {why}", file.key));
         } else if file.public != is_public {
             if file.public {
-                self.privacy.warn_if_unknown(self.directory.notifier());
+                self.privacy.warn_if_unknown(self.messages.notifier);
             }
             self.client.set_public(key, entry.blob, file.public, None).await?;
         }
         if !self.restores_settings_of(file) {
             if !file.bucket_settings.is_empty() {
-                self.directory.notify(format_args!("backup restore: {:?} was restored without its settings", file.key));
+                self.messages.notify(format_args!("backup restore: {:?} was restored without its settings", file.key));
             }
             return Ok(());
         }
@@ -232,15 +232,15 @@ impl Restorer<'_> {
         let (saved, wanted) = (marker_settings(file), self.settings_to_store(file).await?);
         if wanted != saved {
             let notice = "lifecycle rules with a past Date are disabled, because they would delete restored objects";
-            self.directory.notify(format_args!("backup restore: {:?}: {notice}", file.key));
+            self.messages.notify(format_args!("backup restore: {:?}: {notice}", file.key));
         }
         let wanted = self.without_new_grants(wanted, &current);
         if let Some(why) = self.privacy.forbids_all().filter(|_| wanted.len() < saved.len()) {
             let key = &file.key;
-            self.directory
+            self.messages
                 .notify(format_args!("backup restore: {key:?} stays private, without its policy or ACL: {why}"));
         } else if wanted.iter().any(SavedSetting::publishes) {
-            self.privacy.warn_if_unknown(self.directory.notifier());
+            self.privacy.warn_if_unknown(self.messages.notifier);
         }
         let mut lacks_block = false;
         for kind in &restore_order(&wanted) {
@@ -251,7 +251,7 @@ impl Restorer<'_> {
                 let saved = saved.unwrap_or_else(|| BucketSetting::new(*kind, String::new()));
                 let stored = self.client.set_bucket_setting(key, &saved, None).await;
                 if let (Ok(()), Some(effect)) = (&stored, effect_of(&saved)) {
-                    self.directory.notify(format_args!("backup restore: {:?}: {effect}", file.key));
+                    self.messages.notify(format_args!("backup restore: {:?}: {effect}", file.key));
                 }
                 lacks_block |= stored.is_err() && *kind == BucketSettingKind::PublicAccessBlock;
                 result = result.and(stored);
@@ -423,12 +423,12 @@ impl Restorer<'_> {
                     writer.write(&bytes).await?;
                 }
                 CopyPart::Hole(length) => {
-                    check.add_zeros(length).map_err(|fault| self.copies.unusable(file, fault))?;
+                    check.add_zeros(length).map_err(|fault| self.copies.unusable(file, &fault))?;
                     writer.write_zeros(length).await?;
                 }
             }
         }
-        check.finish().map_err(|fault| self.copies.unusable(file, fault))
+        check.finish().map_err(|fault| self.copies.unusable(file, &fault))
     }
 }
 

@@ -75,7 +75,7 @@ impl Restorer<'_> {
             && self.has_same_bytes(file, &found).await?
             && self.report(file, self.supply(file, &found).await)?
         {
-            self.directory.notify(format_args!("backup restore: also repaired the original of {:?}", file.key));
+            self.messages.notify(format_args!("backup restore: also repaired the original of {:?}", file.key));
         }
         Ok(())
     }
@@ -87,7 +87,7 @@ impl Restorer<'_> {
             Err(error) if ends_restore(&error) => Err(error),
             Err(BackupError::Client(ClientError::AccessDenied { .. } | ClientError::BlobNotFound { .. })) => Ok(false),
             Err(error) => {
-                self.directory.notify(format_args!("backup restore: cannot repair {:?} in place: {error}", file.key));
+                self.messages.notify(format_args!("backup restore: cannot repair {:?} in place: {error}", file.key));
                 Ok(false)
             }
         }
@@ -118,7 +118,7 @@ impl Restorer<'_> {
                 (end, held) = match parts.try_next().await? {
                     Some(CopyPart::Data(bytes)) => (end + bytes.len() as u64, Some(bytes)),
                     Some(CopyPart::Hole(length)) => (end + length, None),
-                    None => return Err(self.copies.unusable(file, CopyError::Damaged)),
+                    None => return Err(self.copies.unusable(file, &CopyError::Damaged)),
                 };
             }
             writer.write_row(row).await?;

@@ -134,7 +134,7 @@ impl WantedVersion<'_> {
             Ok(Stored::AsVersion(RestoreOutcome::Conflict(why))) => {
                 let (key, id) = (self.key, self.version.id());
                 restorer
-                    .directory
+                    .messages
                     .notify(format_args!("backup restore: version {id} of {key:?} differs from the backup"));
                 Ok(Stored::AsVersion(RestoreOutcome::Conflict(why)))
             }
@@ -198,8 +198,8 @@ impl WantedVersion<'_> {
             _ if !self.is_latest && !restorer.salvage => match self.file {
                 Some(file) if restorer.would_expose(file).await? => conflict(EXPOSED_MESSAGE),
                 _ => Err(self.refused(
-                    "the key's latest version was not restored; restore that first, or use an earlier backup; from a \
-                     directory, --salvage lets an older version become current",
+                    "the key's latest version was not restored; restore that first, or use an earlier backup; \
+                     --salvage lets an older version become current",
                 )),
             },
             _ => {

@@ -2,13 +2,13 @@
 
 use std::path::Path;
 
-use cairn_client::{Client, ClientError};
+use cairn_client::Client;
 use cairn_mount::fuse::mounted_at;
 use cairn_proto::ids::ClusterId;
+use cairn_report::Failure;
 
 use crate::connection::{ClusterArguments, cluster_of};
 use crate::mount_description::MountDescription;
-use crate::output::console;
 
 /// A backup destination inside a Cairn mount.
 pub(crate) struct MountedTarget {
@@ -27,14 +27,15 @@ impl MountedTarget {
             mount.is_cairn().then(|| MountDescription::of(&mount))
         };
         let cluster = match cairn_proto::spawn_blocking(describe).await.ok()?? {
+            Some(MountDescription { cluster: Some(id), .. }) => id.parse().ok(),
             Some(mount) => Box::pin(ClusterArguments::of_mount(mount).cluster_id()).await.ok(),
             None => None,
         };
         Some(Self { path: path.display().to_string(), cluster })
     }
 
-    /// Returns the warning for a backup of the cluster `source`, unless the mount is known to show another cluster.
-    pub(crate) fn warning(&self, source: ClusterId) -> Option<String> {
+    /// Returns the objection to a backup of the cluster `source`, unless the mount is known to show another cluster.
+    pub(crate) fn objection(&self, source: ClusterId) -> Option<String> {
         let place = match self.cluster {
             Some(cluster) if cluster != source => return None,
             Some(_) => "a mount of the same cluster, so",
@@ -44,12 +45,8 @@ impl MountedTarget {
     }
 }
 
-/// Prints a warning if `path` may be stored in the cluster of `client`.
-pub(crate) async fn warn_if_inside_cluster(client: &Client, path: &Path) -> Result<(), ClientError> {
-    if let Some(target) = MountedTarget::find(path).await
-        && let Some(warning) = target.warning(cluster_of(client).await?)
-    {
-        console::warning(warning);
-    }
-    Ok(())
+/// Fails if `path` may be stored in the cluster of `client`.
+pub(crate) async fn refuse_if_inside_cluster(client: &Client, path: &Path) -> Result<(), Failure> {
+    let Some(target) = MountedTarget::find(path).await else { return Ok(()) };
+    target.objection(cluster_of(client).await?).map_or(Ok(()), |why| Err(Failure::other(why)))
 }

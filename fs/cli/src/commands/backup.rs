@@ -1,15 +1,13 @@
 //! `cairn backup`: backs up and restores files and key-value entries. The engine is in `cairn_backup`.
 
+mod actions;
 mod arguments;
-mod directory;
-#[cfg(feature = "s3")]
 mod monitored_run;
 mod report;
-#[cfg(feature = "s3")]
-mod target;
 
 use std::path::Path;
 
+use cairn_backup::Location;
 use cairn_client::Client;
 use cairn_proto::wire::{BackupNumbers, FileBackupEvent, ReportFileBackupRequest, ReportFileBackupResponse};
 use cairn_report::{ExitStatus, Failure};
@@ -36,20 +34,20 @@ pub(crate) struct BackupArguments {
 
 #[derive(Debug, Subcommand)]
 enum BackupCommand {
-    /// Back up files, object versions and key-value entries to a directory or an S3 bucket
+    /// Back up files, object versions, key-value entries and settings to a directory or an S3 bucket
     ///
-    /// Copies only new data. In a directory, it verifies the existing copies; for a bucket, it encrypts contents and
-    /// names. If a file cannot be read, the command saves all other files, reports the key and exits with code 5.
+    /// Copies only new data, and says what the backup contains and omits. If a file cannot be read, the command saves all
+    /// other files, reports the key and exits with code 5.
     Create(CreateArguments),
-    /// Read all backups in a directory or at a target, and check every byte
+    /// Read all backups at a target, and check every byte
     Verify(VerifyArguments),
-    /// Restore files, object versions and key-value entries from a backup
+    /// Restore files, object versions, key-value entries and protective settings from a backup
     ///
     /// Versions keep their ids and locks, so nobody can delete one with compliance retention before its date.
     Restore(RestoreArguments),
-    /// Permanently delete old backups and unused blobs, without making a new backup
+    /// Permanently delete old backups and their data, without making a new backup
     Prune(PruneArguments),
-    /// List the backups at an s3:// target, newest first
+    /// List the backups at a target, newest first
     List(ListArguments),
     /// Accept that the backups which the status names are damaged, so that they stop degrading the health
     Acknowledge(AcknowledgeArguments),
@@ -59,16 +57,15 @@ enum BackupCommand {
 
 impl BackupArguments {
     pub(crate) fn invocation(self) -> Invocation {
-        let (verb, place, target) = match &self.command {
-            BackupCommand::Create(it) => ("create", &*it.directory, Some(&it.target)),
-            BackupCommand::Verify(it) => ("verify", &*it.directory, Some(&it.target)),
-            BackupCommand::Restore(it) => ("restore", &*it.backup, Some(&it.target)),
-            BackupCommand::Prune(it) => ("prune", &*it.directory, Some(&it.target)),
-            BackupCommand::List(it) => ("list", &*it.url, Some(&it.target)),
-            BackupCommand::Acknowledge(it) => ("acknowledge", Path::new(&it.url), None),
-            BackupCommand::Forget(it) => ("forget", Path::new(&it.url), None),
+        let (verb, place) = match &self.command {
+            BackupCommand::Create(it) => ("create", &*it.target.name),
+            BackupCommand::Verify(it) => ("verify", &*it.target.name),
+            BackupCommand::Restore(it) => ("restore", &*it.target.name),
+            BackupCommand::Prune(it) => ("prune", &*it.target.name),
+            BackupCommand::List(it) => ("list", &*it.target.name),
+            BackupCommand::Acknowledge(it) => ("acknowledge", Path::new(&it.url)),
+            BackupCommand::Forget(it) => ("forget", Path::new(&it.url)),
         };
-        let config = target.map_or(Ok(None), |target| target.config_for(place)).map(|it| it.map(Path::to_owned));
         let text = place.display().to_string();
         // A mistaken URL may have credentials.
         let subject = if text.contains("://") && text.contains(['@', '?']) {
@@ -77,28 +74,14 @@ impl BackupArguments {
             format!("backup {verb} {text}")
         };
         Invocation::new(subject, async move {
-            match (self.command, config?) {
-                (BackupCommand::Create(it), None) => directory::create(it).await,
-                (BackupCommand::Verify(it), None) => directory::verify(&it),
-                (BackupCommand::Restore(it), None) => directory::restore(it).await,
-                (BackupCommand::Prune(it), None) => directory::prune(&it),
-                (BackupCommand::List(_), None) => Err(Failure::usage(
-                    "only an s3:// target is listed; in a directory, each keys-TIME.jsonl is a backup",
-                )),
-                (BackupCommand::Acknowledge(it), _) => acknowledge(it).await,
-                (BackupCommand::Forget(it), _) => forget(it).await,
-                #[cfg(feature = "s3")]
-                (BackupCommand::Create(it), Some(config)) => target::create(it, &config).await,
-                #[cfg(feature = "s3")]
-                (BackupCommand::Verify(it), Some(config)) => target::verify(&it, &config).await,
-                #[cfg(feature = "s3")]
-                (BackupCommand::Restore(it), Some(config)) => target::restore(it, &config).await,
-                #[cfg(feature = "s3")]
-                (BackupCommand::Prune(it), Some(config)) => target::prune(&it, &config).await,
-                #[cfg(feature = "s3")]
-                (BackupCommand::List(it), Some(config)) => target::list(&it, &config).await,
-                #[cfg(not(feature = "s3"))]
-                (_, Some(_)) => Err(Failure::BuiltWithoutS3),
+            match self.command {
+                BackupCommand::Create(it) => Box::pin(actions::create(it)).await,
+                BackupCommand::Verify(it) => Box::pin(actions::verify(&it)).await,
+                BackupCommand::Restore(it) => Box::pin(actions::restore(it)).await,
+                BackupCommand::Prune(it) => Box::pin(actions::prune(&it)).await,
+                BackupCommand::List(it) => actions::list(&it).await,
+                BackupCommand::Acknowledge(it) => acknowledge(it).await,
+                BackupCommand::Forget(it) => forget(it).await,
             }
         })
     }
@@ -111,7 +94,9 @@ async fn send_event(
     url: &str,
     event: FileBackupEvent,
 ) -> Result<ReportFileBackupResponse, Failure> {
-    let target = url.trim_end_matches('/').to_owned();
+    // `URL@STORE` is no location.
+    let location = Location::parse(Path::new(url), Path::new(""));
+    let target = location.map_or_else(|_| url.to_owned(), |location| location.to_string());
     let request = ReportFileBackupRequest { target, event: event.into(), ..Default::default() };
     let send = async |client: &Client| client.report_file_backup(request).await;
     Some(cluster.with_client(purpose, send).await?)

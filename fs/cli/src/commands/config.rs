@@ -147,7 +147,7 @@ async fn check(path: &Path) -> Result<ConfigKind, Failure> {
         ConfigKind::Gateway => return Err(Failure::BuiltWithoutS3),
         ConfigKind::Server => {
             let config = ServerConfig::load(Some(path))?;
-            cairn_server::check(config.clone()).await?;
+            Box::pin(cairn_server::check(config.clone())).await?.into_iter().for_each(console::warning);
             config.durations_in_words().into_iter().for_each(console::message);
         }
         ConfigKind::Client => {

@@ -30,6 +30,7 @@ use recover::RecoverArguments;
 use restore::RestoreArguments;
 use verify::VerifyArguments;
 
+pub(crate) use backup::download_metadata;
 pub(crate) use restore::RestoredBackup;
 pub(crate) use verify::SUSPENDED_KEYS;
 

@@ -1,7 +1,7 @@
 //! Health checks of the backups. A backup counts only while there is recent evidence that it restores.
 
 use cairn_proto::wire::{BackupNumbers, FileBackupStatus, GetStatusResponse, HostBackups};
-use cairn_report::{duration, escape};
+use cairn_report::{duration, escape, quote};
 
 use super::problem::{Problem, ProblemKind};
 
@@ -23,8 +23,9 @@ fn damaged(FileBackupStatus { target, damaged, damage, .. }: &FileBackupStatus) 
     (!damaged.is_empty()).then(|| {
         format!(
             "{} at {target} cannot be fully restored: {damage}. Later backups reuse nothing that is damaged, and cairn \
-             backup verify names the files; end the cause at the store, then run: cairn backup acknowledge {target}",
-            BackupNumbers::text(damaged)
+             backup verify names the files; end the cause at the store, then run: cairn backup acknowledge {}",
+            BackupNumbers::text(damaged),
+            quote(target)
         )
     })
 }
@@ -34,9 +35,10 @@ fn overdue(FileBackupStatus { target, age_s, running_on, error, overdue, .. }: &
         Some(age) => format!("the last complete backup to {target} is {} old", duration(*age)),
         None => format!("no backup to {target} has completed"),
     };
+    let quoted = quote(target);
     let advice = match (error.as_str(), running_on.as_str()) {
         ("", "") => {
-            format!("nothing runs it; restore the table [backup] or the timer, or run: cairn backup forget {target}")
+            format!("nothing runs it; restore the table [backup] or the timer, or run: cairn backup forget {quoted}")
         }
         ("", host) => format!(
             "one is running on {host}; if runs take this long, raise backup.every or the bandwidth; if it hangs, \
@@ -44,7 +46,7 @@ fn overdue(FileBackupStatus { target, age_s, running_on, error, overdue, .. }: &
         ),
         (error, _) => format!(
             "the last run reported: {error}. If the schedule has ended or moved to another store, run: cairn \
-             backup forget {target}"
+             backup forget {quoted}"
         ),
     };
     overdue.then(|| format!("{state}; {advice}"))

@@ -59,8 +59,7 @@ pub(super) fn install(config: &mut ServerConfig, is_new: bool, user: &User) -> R
     copy(&source.master(), &target.master(), Readers::Service(user))?;
     copy(&source.node(), &target.node(), Readers::Service(user))?;
     let (from, to) = (source.administrator(), target.administrator());
-    let has_administrators_backup = config.backup.as_ref().is_some_and(|backup| backup.access_key.is_none());
-    let is_needed = has_administrators_backup || (config.s3 && !config.gateway.contains_key("access_key"));
+    let is_needed = config.s3 && !config.gateway.contains_key("access_key");
     let is_shared = |file: fs::Metadata| file.gid() == user.gid.as_raw() && file.mode() & 0o040 != 0;
     if is_new {
         copy(&from, &to, Readers::Group(user))?;

@@ -60,7 +60,7 @@ for zone, utc in [("CEST", "00:30"), ("CET", "01:30")]:
 }
 
 #[test]
-fn backups_into_their_own_cluster_cause_a_warning() {
+fn backups_into_their_own_cluster_are_refused() {
     const WARNING: &str = "is in a mount of the same cluster";
     if !fuse::is_usable() {
         return;
@@ -79,8 +79,8 @@ fn backups_into_their_own_cluster_cause_a_warning() {
     for (cluster, name) in [(&own, "own"), (&other, "other")] {
         for [command, verb] in [["backup", "create"], ["master", "backup"]] {
             let path = mount.path().join(format!("{name}-{command}"));
-            let done = cluster.run(&[command, verb, path.to_str().unwrap()]).expect_success();
-            assert_eq!([WARNING, "warning"].map(|text| done.stderr.contains(text)), [name == "own"; 2], "{done}");
+            let done = cluster.run(&[command, verb, path.to_str().unwrap()]).expect_code(i32::from(name == "own"));
+            assert_eq!([done.stderr.contains(WARNING), !path.exists()], [name == "own"; 2], "{done}");
         }
     }
 

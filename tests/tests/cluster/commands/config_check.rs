@@ -158,9 +158,33 @@ fn no_error_repeats_a_secret() {
 }
 
 #[test]
+fn check_loads_what_a_scheduled_backup_needs() {
+    let host = Host::new();
+    let server = "disks = ['disk']\nbackup.target = 'files'\nbackup.target_config = 'key.toml'";
+    fs::create_dir(host.path("files")).unwrap();
+    fs::write(host.path("vault.key"), "ab".repeat(32)).unwrap();
+    for (name, key) in [("key", "vault.key"), ("lost", "absent.key"), ("short", "key.toml")] {
+        fs::write(host.path(&format!("{name}.toml")), format!("encryption_key = '{key}'")).unwrap();
+    }
+    host.check(server, "").expect_success();
+    for (change, cause) in [
+        ("backup.target = 'unmounted'", "mount its disk"),
+        ("backup.target = 's3://'", "s3://BUCKET/PREFIX"),
+        ("backup.target = 's3://vault'", "missing field `endpoint`"),
+        ("backup.target_config = 'absent.toml'", "absent.toml"),
+        ("backup.target_config = 'lost.toml'", "that encryption_key names"),
+        ("backup.target_config = 'short.toml'", "an encryption key needs"),
+        ("backup.access_key = 'absent.pem'", "absent.pem"),
+    ] {
+        let refused = host.check(server, change).expect_failure();
+        assert!(refused.stderr.contains(cause), "{refused}");
+    }
+}
+
+#[test]
 fn durations_that_protect_data_are_repeated_in_words() {
     let host = Host::new();
-    let server = "disks = ['disk']\nbackup.target = 's3://vault'\nbackup.target_config = 'vault.toml'";
+    let server = "disks = ['disk']\nbackup.target = 'security'";
     for (base, changes, words) in [
         (server, "backup.every = '10M'", "every 304 days"),
         (server, "backup.keep_for = '1min'", "kept for 1 minute"),

@@ -119,5 +119,5 @@ fn restore_files(subject: &mut Subject, backup: &Model, after: &Model) {
         let options: &[&str] = if is_directory(key) { &["-r", "--yes"] } else { &[] };
         subject.run(&[&["rm", key.as_str()], options].concat());
     }
-    subject.run(&["backup", "restore", FILE_BACKUP, "--overwrite"]);
+    subject.run(&["backup", "restore", FILE_BACKUP, "--overwrite", "--no-settings"]);
 }

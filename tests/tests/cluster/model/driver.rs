@@ -303,7 +303,7 @@ fn set_quota(subject: &Subject, prefix: &str, bytes: usize) -> Outcome {
 }
 
 fn restore_files(subject: &Subject, scope: &str, overwrites: bool) -> Outcome {
-    let mut arguments = vec!["backup", "restore", FILE_BACKUP];
+    let mut arguments = vec!["backup", "restore", FILE_BACKUP, "--no-settings"];
     if !scope.is_empty() {
         arguments.extend([if is_directory(scope) { "--prefix" } else { "--key" }, scope]);
     }

@@ -26,15 +26,14 @@ const POOLS: &str = "pools";
 const THREE_HOSTS: &str = "three_hosts";
 const SEPARATE_DAEMONS: &str = "separate_daemons";
 /// Pages without a scenario. The first three describe no task on a cluster. `make release-check` tests the container
-/// image and the chart. The tests in `s3` and `console` cover the last four pages.
-const EXEMPT_PAGES: [&str; 9] = [
+/// image and the chart. The tests in `s3` and `console` cover the last three pages.
+const EXEMPT_PAGES: [&str; 8] = [
     "README.md",
     "changelog.md",
     "contributing.md",
     "container.md",
     "kubernetes.md",
     "minio.md",
-    "off-site.md",
     "webhooks.md",
     "console.md",
 ];

@@ -1,8 +1,8 @@
 //! Goal: a restore recovers the files in the backup, and also newer files if the nodes still have their chunks.
 
-mod damage;
 mod earlier_format;
 mod fixture;
+mod format;
 mod interruptions;
 mod notifications;
 mod renames;
@@ -127,10 +127,10 @@ fn backup_restores_to_another_cluster() {
     tools::assert_get_matches(&other, &files[0]);
 
     let damage =
-        format!("f=$(find '{directory}/blobs' -type f -size +200k | head -1); printf x | dd of=\"$f\" conv=notrunc");
+        format!("f=$(find '{directory}/packs' -type f -size +200k | head -1); printf x | dd of=\"$f\" conv=notrunc");
     CommandOutput::run(Command::new("bash").args(["-c", &damage]), DEADLINE).expect_success();
     let damaged = other.run(&["backup", "verify", directory]).expect_code(1);
-    assert!(damaged.stderr.contains("large-"), "{damaged}");
+    assert!(damaged.stderr.contains("cannot restore it"), "{damaged}");
 }
 
 #[test]

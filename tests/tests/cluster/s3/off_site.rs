@@ -1,4 +1,4 @@
-//! Backups of one cluster to an S3 target. The runner's cluster is the target, and `scripts/off_site` has the checks.
+//! Backups of one cluster to a bucket or a directory. The runner's cluster has the bucket, and `scripts/off_site` has the checks.
 
 use cairn_tests::{ClusterOptions, DevCluster, fuse};
 
@@ -39,6 +39,21 @@ fn drill(class: &str) {
 #[test]
 fn lost_cluster_is_restored_from_a_second_one() {
     drill("ToCairn");
+}
+
+#[test]
+fn lost_cluster_is_restored_from_a_directory() {
+    drill("ToDirectory");
+}
+
+#[test]
+fn suite_passes_for_a_bucket() {
+    run(&ScriptRunner::start(ClusterOptions::small()), &start_source(), &["suite.InBucket"]);
+}
+
+#[test]
+fn suite_passes_for_a_directory() {
+    run(&ScriptRunner::start(ClusterOptions::small()), &start_source(), &["suite.InDirectory"]);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use bytesize::ByteSize;
-use cairn_backup::{RestoreOptions, Retention, Scope};
+use cairn_backup::{Location, RestoreOptions, Retention, Scope, TargetConfig, WantedSettings};
 use cairn_proto::ids::ClusterId;
 use cairn_proto::records::Pool;
 use cairn_proto::values;
@@ -23,10 +23,6 @@ use crate::names::{Name, Role, resolve, resolve_scope};
     cairn backup create /srv/backup/photos --prefix photos/\n  \
     cairn backup create s3://vault/site --target-config vault.toml --keep-for 30d")]
 pub(super) struct CreateArguments {
-    /// Backup directory, which is created if it is missing, or s3://BUCKET/PREFIX
-    #[arg(value_name = "TARGET")]
-    pub(super) directory: PathBuf,
-
     #[command(flatten)]
     pub(super) target: TargetArguments,
 
@@ -42,13 +38,13 @@ pub(super) struct CreateArguments {
     #[arg(long, value_name = "TIME")]
     pub(super) keep_for: Option<KeepFor>,
 
-    /// Send all data to an s3:// target again, instead of reusing that of earlier backups
-    #[arg(long, requires = "target_config")]
+    /// Send all data again, instead of reusing that of earlier backups
+    #[arg(long)]
     pub(super) full: bool,
 
-    /// State that a timer repeats this command every TIME: the cluster's health then covers the s3:// target, and each
+    /// State that a timer repeats this command every TIME: the cluster's health then covers the target, and each
     /// run first checks the earlier backups; needs an administrator
-    #[arg(long, value_name = "TIME", value_parser = values::period, requires = "target_config")]
+    #[arg(long, value_name = "TIME", value_parser = values::period)]
     pub(super) every: Option<Duration>,
 
     /// With --every, read a share of the stored data back in each run, so that all is read within TIME; or off
@@ -56,8 +52,8 @@ pub(super) struct CreateArguments {
     #[arg(default_value = cairn_server::DEFAULT_VERIFICATION_PERIOD)]
     pub(super) verify_within: Duration,
 
-    /// Continue these backups with the cluster that has this id, after a restore to that cluster; a directory keeps
-    /// the backups of the old cluster, and at an s3:// target they expire as usual
+    /// Continue these backups with the cluster that has this id, after a restore to that cluster; the backups of
+    /// the old cluster expire as usual
     #[arg(long, value_name = "CLUSTER_ID")]
     pub(super) switch_to: Option<ClusterId>,
 
@@ -73,19 +69,15 @@ pub(super) struct CreateArguments {
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  cairn backup verify /srv/backup/files")]
 pub(super) struct VerifyArguments {
-    /// Backup directory, s3://BUCKET/PREFIX, or the URL of one backup there
-    #[arg(value_name = "TARGET")]
-    pub(super) directory: PathBuf,
-
     #[command(flatten)]
     pub(super) target: TargetArguments,
 
-    /// Limit the downloads from an s3:// target to SIZE per second; 0 for no limit
-    #[arg(long, value_name = "SIZE", value_parser = values::bandwidth, requires = "target_config")]
+    /// Limit the reads from the target to SIZE per second; 0 for no limit
+    #[arg(long, value_name = "SIZE", value_parser = values::bandwidth)]
     pub(super) bandwidth: Option<ByteSize>,
 
     /// Make the check of a scheduled run, and read only the sectors with these bits
-    #[arg(long, hide = true, requires = "target_config")]
+    #[arg(long, hide = true)]
     pub(super) sectors: Option<u64>,
 
     /// The URL of a backup that has existed at the target
@@ -103,11 +95,9 @@ pub(super) struct VerifyArguments {
 #[command(after_help = "Examples:\n  \
     cairn backup restore /srv/backup/files\n  \
     cairn backup restore /srv/backup/files --key photos/a.jpg --overwrite\n  \
+    cairn backup restore /srv/backup/files --prefix photos/ --to photos-restored/\n  \
     cairn backup restore s3://vault/site --target-config vault.toml --settings")]
 pub(super) struct RestoreArguments {
-    /// Backup directory or s3://BUCKET/PREFIX, for its newest backup; or the keys-TIME.jsonl file or the URL of one backup
-    pub(super) backup: PathBuf,
-
     #[command(flatten)]
     pub(super) target: TargetArguments,
 
@@ -127,8 +117,9 @@ pub(super) struct RestoreArguments {
     #[arg(long = "pool", value_name = "OLD=NEW", value_parser = parse_new_pool)]
     new_pools: Vec<(Pool, Pool)>,
 
-    /// Restore the readable lines of a damaged list; keys and attributes may be wrong, and the exit code is 1
-    #[arg(long, conflicts_with_all = ["overwrite", "target_config"])]
+    /// Let an older version become current if the latest is damaged, and restore the readable lines of a damaged
+    /// keys-TIME.jsonl, whose keys and attributes may be wrong; the exit code is 1
+    #[arg(long, conflicts_with = "overwrite")]
     pub(super) salvage: bool,
 
     /// Leave the settings of S3 buckets as they are, so that no saved policy or lifecycle rule takes effect
@@ -139,10 +130,23 @@ pub(super) struct RestoreArguments {
     #[arg(long)]
     pub(super) no_versions: bool,
 
-    /// Also restore the stricter cluster settings and all placement rules, and from an s3:// target the access keys,
-    /// quotas, snapshot schedules and queues
+    /// Also restore the access keys, even those that were revoked after the backup, the queues and all placement rules;
+    /// without this, a restore of all keys brings back the stricter settings, the quotas and the snapshot schedules
     #[arg(long)]
     pub(super) settings: bool,
+
+    /// Leave the cluster's settings, quotas and snapshot schedules as they are
+    #[arg(long, conflicts_with = "settings")]
+    no_settings: bool,
+
+    /// Restore the current files of --prefix or --key under this name instead; makes nothing public, and changes no
+    /// setting
+    #[arg(long, value_name = "NAME", requires = "ScopeArguments", conflicts_with_all = ["settings", "salvage"])]
+    to: Option<String>,
+
+    /// Only write the masters' metadata to this new file, for cairn server recover --backup; needs no cluster
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["ScopeArguments", "settings", "overwrite"])]
+    pub(super) metadata_to: Option<PathBuf>,
 
     /// Print the result as JSON
     #[arg(long)]
@@ -158,14 +162,10 @@ pub(super) struct RestoreArguments {
     cairn backup prune /srv/backup/files --keep 3\n  \
     cairn backup prune /srv/backup/files --keep 3 --yes")]
 pub(super) struct PruneArguments {
-    /// Backup directory, or s3://BUCKET/PREFIX
-    #[arg(value_name = "TARGET")]
-    pub(super) directory: PathBuf,
-
     #[command(flatten)]
     pub(super) target: TargetArguments,
 
-    /// Number of complete backups to keep for each cluster and each prefix or key
+    /// Number of complete backups to keep; the two newest always stay
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     #[arg(required_unless_present_any = ["keep_for", "unfinished"])]
     pub(super) keep: Option<u32>,
@@ -174,8 +174,8 @@ pub(super) struct PruneArguments {
     #[arg(long, value_name = "TIME")]
     pub(super) keep_for: Option<KeepFor>,
 
-    /// Also delete the data of unfinished runs at an s3:// target; a run that is still running then fails
-    #[arg(long, requires = "target_config")]
+    /// Also delete the data of unfinished runs; a run that is still running then fails
+    #[arg(long)]
     pub(super) unfinished: bool,
 
     /// Permanently delete the old backups; without this flag, only show what would be deleted
@@ -211,34 +211,22 @@ impl ScopeArguments {
     }
 }
 
-/// The option that every command needs for an `s3://` target.
+/// The arguments that name a target.
 #[derive(Debug, Args)]
 pub(super) struct TargetArguments {
-    /// File with the endpoint, the credentials and the encryption key of an s3:// target
+    /// A directory or s3://BUCKET/PREFIX; restore, verify and list also accept one backup from cairn backup list
+    #[arg(value_name = "TARGET")]
+    pub(super) name: PathBuf,
+
+    /// File with the encryption key, and for an s3:// target with the endpoint and the credentials
     #[arg(long, value_name = "FILE")]
     target_config: Option<PathBuf>,
 }
 
 impl TargetArguments {
-    /// Returns the configuration file if `place` is a target, or `None` if it is a directory.
-    pub(super) fn config_for(&self, place: &Path) -> Result<Option<&Path>, Failure> {
-        let text = place.to_string_lossy();
-        let is_scheme =
-            |scheme: &str| !scheme.is_empty() && scheme.chars().all(|letter| letter.is_ascii_alphanumeric());
-        match (text.split_once("://").filter(|(scheme, _)| is_scheme(scheme)), self.target_config.as_deref()) {
-            (None, None) if text.starts_with("s3:") => Err(Failure::usage(
-                "a target has the form s3://BUCKET/PREFIX; for a directory of that name, start the path with ./",
-            )),
-            (None, None) => Ok(None),
-            (Some(("s3", _)), Some(config)) => Ok(Some(config)),
-            (Some(("s3", _)), None) => Err(Failure::usage(
-                "an s3:// target needs --target-config FILE; for a directory of that name, start the path with ./",
-            )),
-            (Some(_), _) => Err(Failure::usage(
-                "a backup is in a directory or at s3://BUCKET/PREFIX; for a directory of that name, start the path with ./",
-            )),
-            (None, Some(_)) => Err(Failure::usage("--target-config needs a target of the form s3://BUCKET/PREFIX")),
-        }
+    pub(super) fn read(&self) -> Result<TargetConfig, Failure> {
+        let location = Location::parse(&self.name, Path::new("")).map_err(Failure::usage)?;
+        TargetConfig::read(location, self.target_config.as_deref()).map_err(Failure::usage)
     }
 }
 
@@ -265,15 +253,45 @@ fn retention(keep: Option<u32>, keep_for: Option<&KeepFor>) -> Result<Retention,
 impl RestoreArguments {
     /// Returns the options, and the prefix if it is bare. That selects its siblings too, so that a check can find them.
     pub(super) async fn options(&mut self) -> Result<(RestoreOptions, Option<Name>), Failure> {
-        let Self { overwrite, default_layout, salvage, no_bucket_settings, .. } = *self;
+        let Self { overwrite, default_layout, salvage, no_bucket_settings, no_versions, .. } = *self;
+        let settings = match (self.settings, self.no_settings) {
+            (true, _) => WantedSettings::All,
+            (_, true) => WantedSettings::Nothing,
+            _ => WantedSettings::Protection,
+        };
         let (scope, name) = self.scope.resolve(&mut self.copying).await?;
         let (bare, started) = (name.filter(|name| !name.has_directory_form()), SystemTime::now());
         let wanted = bare.as_ref().map_or(scope, |name| Scope::Prefix(name.text().to_owned()));
         let new_pools = self.new_pools.iter().copied().collect();
         Ok((
-            RestoreOptions { wanted, overwrite, default_layout, salvage, no_bucket_settings, new_pools, started },
+            RestoreOptions {
+                wanted,
+                overwrite,
+                default_layout,
+                salvage,
+                no_bucket_settings,
+                no_versions,
+                settings,
+                new_pools,
+                started,
+            },
             bare,
         ))
+    }
+
+    /// Returns the keys that `--to` renames, and their new start.
+    pub(super) async fn relocation(&mut self) -> Result<Option<(Scope, String)>, Failure> {
+        let Some(text) = &self.to else { return Ok(None) };
+        let from = self.scope.resolve(&mut self.copying).await?.0;
+        let role = if matches!(from, Scope::Key(_)) { Role::Entry } else { Role::Prefix };
+        let name = resolve(self.copying.cluster_mut(), text, role).await?;
+        let to = match &from {
+            Scope::Key(key) if !name.may_be_file() => name.key_inside(key)?.to_string(),
+            Scope::Key(_) => name.key()?.to_string(),
+            _ if name.prefix().is_empty() => return Err(Failure::usage("--to needs a directory below the top level")),
+            _ => name.prefix().to_owned(),
+        };
+        Ok(Some((from, to)))
     }
 }
 
@@ -285,11 +303,8 @@ fn parse_new_pool(text: &str) -> Result<(Pool, Pool), String> {
 
 /// Arguments of `cairn backup list`.
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  cairn backup list s3://vault/site --target-config vault.toml")]
+#[command(after_help = "Example:\n  cairn backup list /srv/backup/files")]
 pub(super) struct ListArguments {
-    /// The target, as s3://BUCKET/PREFIX
-    pub(super) url: PathBuf,
-
     #[command(flatten)]
     pub(super) target: TargetArguments,
 

@@ -2,15 +2,12 @@
 //!
 //! No failure here fails the backup.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
-use cairn_backup::CreateReport;
-use cairn_backup::off_site::Target;
+use cairn_backup::{CreateReport, Target};
 use cairn_client::Client;
 use cairn_proto::wire::{BackupOptions, FileBackupEvent, ReportFileBackupRequest, ReportFileBackupResponse};
 
-use super::arguments::CreateArguments;
 use crate::output::console;
 
 /// Maximum length of a reported error.
@@ -27,14 +24,14 @@ fn whole_ms(time: Duration) -> u64 {
 }
 
 impl MonitoredRun {
-    pub(super) async fn new(arguments: &CreateArguments, config: &Path) -> Self {
-        let options = BackupOptions { verify_within_ms: whole_ms(arguments.verify_within), at_s: None };
+    pub(super) fn new((every, verify_within): (Option<Duration>, Duration), target: &Target, store: String) -> Self {
+        let options = BackupOptions { verify_within_ms: whole_ms(verify_within), at_s: None };
         let base = ReportFileBackupRequest {
-            target: arguments.directory.to_string_lossy().trim_end_matches('/').to_owned(),
-            store: cairn_server::backup_store(config.to_owned()).await,
+            target: target.location().to_string(),
+            store,
             host: "a client".to_owned(),
-            interval_ms: arguments.every.map_or(0, whole_ms),
-            options: arguments.every.map(|_| options),
+            interval_ms: every.map_or(0, whole_ms),
+            options: every.map(|_| options),
             ..ReportFileBackupRequest::default()
         };
         Self { base, started: Instant::now() }

@@ -4,16 +4,15 @@ use std::fmt;
 use std::path::Path;
 
 use cairn_backup::{
-    BackupError, CreateReport, PruneReport, Restore, RestoreProblem, RestoreReport, Scope, SettingCounts, VerifyReport,
-    VersionCounts,
+    BackupError, Contents, CreateReport, PruneReport, Restore, RestoreProblem, RestoreReport, Scope, SettingCounts,
+    VerifyReport, VersionCounts,
 };
-use cairn_client::{Client, ClientError};
-use cairn_proto::wire::Snapshot;
-use cairn_report::{ExitStatus, Failure, KeepFor, duration_in_words, plural, size};
+use cairn_client::ClientError;
+use cairn_report::{ExitStatus, Failure, KeepFor, duration_in_words, plural, quote, size};
 use serde::Serialize;
 
 use crate::names::Name;
-use crate::output::{Progress, console};
+use crate::output::console;
 
 pub(super) fn failure_of(error: BackupError) -> Failure {
     match error {
@@ -27,37 +26,6 @@ pub(super) fn failure_of(error: BackupError) -> Failure {
 
 pub(super) fn notify(message: fmt::Arguments<'_>) {
     console::message(format_args!("cairn: {message}"));
-}
-
-/// Warns if locked snapshots hold keys of `scope`. Nobody can delete them, so their lost files keep the health critical.
-pub(super) async fn warn_of_locked_snapshots(client: &Client, scope: &Scope) {
-    match client.snapshots().await {
-        Ok(snapshots) => locked_snapshots_warning(&snapshots, scope).into_iter().for_each(console::warning),
-        // The backup itself reports a cluster that is unavailable.
-        Err(error) => tracing::debug!(%error, "cannot list the snapshots"),
-    }
-}
-
-fn locked_snapshots_warning(snapshots: &[Snapshot], scope: &Scope) -> Option<String> {
-    let overlaps = |prefix: &str| match scope {
-        Scope::All => true,
-        Scope::Prefix(own) => own.starts_with(prefix) || prefix.starts_with(own),
-        Scope::Key(key) => key.starts_with(prefix),
-    };
-    let count = snapshots.iter().filter(|it| it.locked_until_ms.is_some() && overlaps(&it.prefix)).count();
-    (count > 0).then(|| {
-        format!(
-            "this backup omits the files that only snapshots hold, and the cluster has {}; to be able to repair \
-             those files, keep the earlier backups until the locks end",
-            plural(count as u64, "locked snapshot")
-        )
-    })
-}
-
-/// Returns a function that advances a progress bar by some bytes. The bar disappears when the function is dropped.
-pub(super) fn progress(subject: &'static str) -> impl FnMut(u64) {
-    let mut progress = Progress::new(subject, None);
-    move |bytes| progress.advance(usize::try_from(bytes).unwrap_or(usize::MAX))
 }
 
 /// Prints the report and returns `status`.
@@ -81,7 +49,7 @@ fn status_of(problem: RestoreProblem) -> ExitStatus {
 }
 
 pub(super) fn verify_status(report: &VerifyReport) -> ExitStatus {
-    if report.backups == 0 || report.damaged_files > 0 || !report.damaged_lists.is_empty() {
+    if report.damaged_files + report.damaged_packs > 0 || !report.damaged_lists.is_empty() {
         ExitStatus::Failed
     } else if report.restores_partially {
         ExitStatus::NotReady
@@ -135,26 +103,27 @@ fn worst_status(one: ExitStatus, other: ExitStatus) -> ExitStatus {
     std::cmp::max_by_key(one, other, rank)
 }
 
-#[derive(Serialize)]
-pub(super) struct WithVersions<'a, R> {
-    #[serde(flatten)]
-    pub(super) report: &'a R,
-    #[serde(flatten)]
-    pub(super) versions: VersionCounts,
-}
-
-#[derive(Serialize)]
-pub(super) struct WithSettings<R> {
-    #[serde(flatten)]
-    pub(super) report: R,
-    pub(super) settings: Option<SettingCounts>,
-}
-
-/// Returns a further line for the result of a restore with `--settings`.
-pub(super) fn settings_text(counts: Option<SettingCounts>) -> String {
-    let Some(SettingCounts { restored, present, left, skipped, .. }) = counts else { return String::new() };
+/// Returns the further lines for the result of a restore that has stored settings.
+fn settings_text(report: &RestoreReport) -> String {
+    let Some(SettingCounts { restored, present, left, skipped }) = report.settings else { return String::new() };
     let restored = plural(restored, "setting");
-    format!("\n{restored} restored; {present} already present; {left} not restored; {skipped} skipped")
+    let counts = format!("\n{restored} restored; {present} already present; {left} not restored; {skipped} skipped");
+    if report.enabled_access_keys.is_empty() {
+        return counts;
+    }
+    let names: Vec<_> = report.enabled_access_keys.iter().map(|name| quote(name)).collect();
+    format!(
+        "{counts}\nthese access keys work again as they did at the backup, even if you have revoked them since: {}; to \
+         revoke one, run: cairn access-key disable NAME",
+        names.join(", ")
+    )
+}
+
+/// Returns the further lines for the result of `create`.
+pub(super) fn contents_text(contents: &Contents) -> String {
+    let words = |parts: &[&str]| parts.join(", ").replace('_', " ").replace("s3", "S3");
+    let omits = contents.omits.iter().map(|omission| format!("omits: {} ({})", words(&omission.parts), omission.why));
+    std::iter::once(format!("\ncontains: {}", words(&contents.contains))).chain(omits).collect::<Vec<_>>().join("\n")
 }
 
 fn versions_text(counts: VersionCounts, verb: &str) -> Option<String> {
@@ -164,7 +133,7 @@ fn versions_text(counts: VersionCounts, verb: &str) -> Option<String> {
         .then(|| format!("{versions} ({}) and {markers} {verb}", size(counts.noncurrent_bytes)))
 }
 
-pub(super) fn create_text(report: &CreateReport, versions: VersionCounts, unit: &str) -> String {
+pub(super) fn create_text(report: &CreateReport) -> String {
     let (bytes, copied_bytes) = (size(report.bytes), size(report.copied_bytes));
     let parts = [
         Some(format!(
@@ -172,38 +141,39 @@ pub(super) fn create_text(report: &CreateReport, versions: VersionCounts, unit: 
             plural(report.files, "file"),
             report.copied_files
         )),
-        versions_text(versions, "saved"),
+        versions_text(report.versions, "saved"),
         (report.values > 0).then(|| plural(report.values, "key-value entry")),
         (report.removed_backups > 0).then(|| format!("{} removed", plural(report.removed_backups, "old backup"))),
-        (report.removed_blobs > 0).then(|| format!("{} removed", plural(report.removed_blobs, &format!("old {unit}")))),
+        (report.removed_blobs > 0).then(|| format!("{} removed", plural(report.removed_blobs, "old object"))),
         (report.unsaved_files > 0).then(|| format!("{} not saved", plural(report.unsaved_files, "file"))),
         (!report.complete).then(|| "the backup is partial".to_owned()),
     ];
     parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
 }
 
-pub(super) fn verify_text(report: &VerifyReport, unit: &str) -> String {
+pub(super) fn verify_text(report: &VerifyReport) -> String {
     let VerifyReport { backups, blobs, damaged_files, .. } = report;
     let parts = [
         Some(format!(
             "{}, {} ({}); damaged: {damaged_files}",
             plural(*backups, "backup"),
-            plural(*blobs, unit),
+            plural(*blobs, "object"),
             size(report.bytes)
         )),
+        (report.damaged_packs > 0).then(|| format!("damaged packs: {}", report.damaged_packs)),
         (!report.damaged_lists.is_empty()).then(|| format!("damaged lists: {}", report.damaged_lists.len())),
         (!report.partial_lists.is_empty()).then(|| format!("partial backups: {}", report.partial_lists.len())),
     ];
     parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
 }
 
-pub(super) fn restore_text(report: &RestoreReport, versions: VersionCounts) -> String {
+pub(super) fn restore_text(report: &RestoreReport) -> String {
     let RestoreReport { present, left, .. } = report;
     let (files, bytes) = (plural(report.files, "file"), size(report.bytes));
     let parents = report.directories.parents;
     let parts = [
         Some(format!("{files} ({bytes}) restored; {present} already present; {left} not restored")),
-        versions_text(versions, "restored"),
+        versions_text(report.versions, "restored"),
         (parents > 0).then(|| format!("{} restored", plural(parents, "parent directory"))),
         (report.values > 0).then(|| format!("{} restored", plural(report.values, "key-value entry"))),
         (report.unsaved_files > 0).then(|| format!("{} missing from the backup", plural(report.unsaved_files, "file"))),
@@ -211,7 +181,7 @@ pub(super) fn restore_text(report: &RestoreReport, versions: VersionCounts) -> S
             .then(|| format!("{} changed to the default layout", plural(report.changed_layouts, "file"))),
         (!report.backups.is_empty()).then(|| format!("from {}", report.backups.join(", "))),
     ];
-    parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
+    parts.into_iter().flatten().collect::<Vec<_>>().join("; ") + &settings_text(report)
 }
 
 /// Returns a further line for a result, which repeats `--keep-for` in words.
@@ -226,21 +196,10 @@ pub(super) fn skip_pruning(report: &mut CreateReport, why: String) {
     report.not_pruned = Some(why);
 }
 
-pub(super) fn prune_text(report: &PruneReport, unit: &str) -> String {
+pub(super) fn prune_text(report: &PruneReport) -> String {
     let PruneReport { backups, blobs, bytes, .. } = report;
     let outcome = if report.removed { "were deleted" } else { "would be deleted; to delete them, add --yes" };
-    let (backup_count, blob_count) = (plural(backups.len() as u64, "backup"), plural(*blobs, unit));
+    let (backup_count, blob_count) = (plural(backups.len() as u64, "backup"), plural(*blobs, "object"));
     let total = format!("{backup_count} and {blob_count} ({}) {outcome}", size(*bytes));
     [backups.as_slice(), &[total]].concat().join("\n")
-}
-
-#[test]
-fn only_locked_snapshots_of_the_scope_cause_a_warning() {
-    let snapshot =
-        |prefix: &str, locked_until_ms| Snapshot { prefix: prefix.to_owned(), locked_until_ms, ..Snapshot::default() };
-    let snapshots = [snapshot("", None), snapshot("a/b/", Some(1))];
-    let warning = |scope| locked_snapshots_warning(&snapshots, &scope);
-    assert!(warning(Scope::All).unwrap().contains("has 1 locked snapshot;"));
-    assert!(warning(Scope::Prefix("a/".into())).is_some() && warning(Scope::Key("a/b/c".into())).is_some());
-    assert_eq!([warning(Scope::Prefix("b/".into())), warning(Scope::Key("a/".into()))], [None, None]);
 }

@@ -1,3 +1,4 @@
+use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -12,7 +13,7 @@ use clap::Args;
 use serde::Serialize;
 
 use super::verify::verify;
-use crate::arguments::backup_target::warn_if_inside_cluster;
+use crate::arguments::backup_target::refuse_if_inside_cluster;
 use crate::connection::QueryArguments;
 use crate::output::Progress;
 
@@ -46,7 +47,22 @@ impl BackupArguments {
 }
 
 async fn write(client: &Client, path: &Path) -> Result<BackupOutput, Failure> {
-    warn_if_inside_cluster(client, path).await?;
+    refuse_if_inside_cluster(client, path).await?;
+    let (file, contents, output) = download(client, path).await?;
+    check_replaceable(client, path, &contents).await?;
+    file.finish().map_err(Failure::file("write", path))?;
+    Ok(output)
+}
+
+/// Returns a verified backup of the masters in a temporary file without a name.
+pub(crate) async fn download_metadata(client: &Client) -> Result<File, Failure> {
+    let directory = tempfile::tempdir().map_err(Failure::file("create a directory in", std::env::temp_dir()))?;
+    let path = directory.path().join("masters");
+    download(client, &path).await?.0.finish().and_then(|()| File::open(&path)).map_err(Failure::file("write", &path))
+}
+
+/// Writes and verifies a backup, which appears at `path` once the caller finishes it.
+async fn download(client: &Client, path: &Path) -> Result<(BackupWriter, BackupContents, BackupOutput), Failure> {
     let made_at_ms = SystemClock.unix_ms();
     let header = BackupHeader { made_at_ms, program: VERSION.to_owned() };
     let mut file = BackupWriter::create(path, &header).map_err(Failure::file("create", path))?;
@@ -68,9 +84,7 @@ async fn write(client: &Client, path: &Path) -> Result<BackupOutput, Failure> {
             }
             other => other,
         })?;
-    check_replaceable(client, path, &contents).await?;
-    file.finish().map_err(Failure::file("write", path))?;
-    Ok(BackupOutput { file: path.to_owned(), bytes, made_at_ms })
+    Ok((file, contents, BackupOutput { file: path.to_owned(), bytes, made_at_ms }))
 }
 
 /// Fails if `path` may hold a valid backup that `new` does not supersede. After a disaster, a scheduled run would

@@ -63,7 +63,7 @@ async fn watch_backup_target(config: &Config, store: Weak<ReplicatedStore>) -> I
     let Some(dir) = &config.backup.dir else { match std::future::pending::<Infallible>().await {} };
     loop {
         if let Some(target) = MountedTarget::find(dir).await
-            && let Some(warning) = store.upgrade().and_then(|store| target.warning(store.cluster()?))
+            && let Some(warning) = store.upgrade().and_then(|store| target.objection(store.cluster()?))
         {
             tracing::warn!("backup.dir {warning}");
         }

@@ -108,8 +108,8 @@ def _(form):
     is_bare = form.directory.endswith(form.name)
     assert not is_bare or "-private/f" in form.run(*create, form.directory, code=2)
     form.run(*create, form.directory + "/" * is_bare)
-    saved = shell(f"cat {local}/{form.id}.backup/keys-*").decode()
-    assert f'"{form.key}/f"' in saved and "-private" not in saved, saved
+    saved = shell(f"{cairn} backup list {local}/{form.id}.backup --json").decode()
+    assert saved.count('"scope"') == saved.count(f'"scope":{{"prefix":"{form.key}/"}}') == 1, saved
 
 @command("rm")
 def _(form):

@@ -1,5 +1,6 @@
 //! Tests of the reports on pools, and of the next steps that they print.
 
+use super::scheduled_backups::{create_store, describe_store};
 use super::{Hosts, REDUNDANT};
 
 /// Three disks of 1 GiB, and two of 600 MiB. The layouts are 1+2 and 1+1.
@@ -76,8 +77,23 @@ fn pool_appears_in_every_report_only_once_it_exists() {
 }
 
 #[test]
-fn restore_confines_files_before_it_writes_them() {
-    Hosts::with(1, |hosts| {
+fn restore_from_a_directory_confines_files_before_it_writes_them() {
+    check_restored_rules(1, "saved");
+}
+
+#[test]
+fn restore_from_a_bucket_confines_files_before_it_writes_them() {
+    check_restored_rules(2, "s3://vault/site --target-config /tmp/vault.toml");
+}
+
+/// A second host is the S3 store.
+fn check_restored_rules(host_count: u8, target: &str) {
+    Hosts::with(host_count, |hosts| {
+        if host_count > 1 {
+            create_store(hosts, 2);
+            describe_store(hosts, 1, 2);
+        }
+        let run = |hosts: &Hosts, script: &str| run(hosts, &format!("saved='{target}'; {script}"));
         hosts.set_masters(1, "127.0.0.1:7001");
         hosts.run(1, DISKS);
         // The default pool gets one master, so it survives more than the other.
@@ -88,23 +104,25 @@ fn restore_confines_files_before_it_writes_them() {
             "cairn placement set patients/ --pool lab --only --accept-lower-tolerance
             cairn placement set work/ --pool lab --for 1d --accept-lower-tolerance
             for key in a patients/scan work/env; do cairn put /usr/bin/env $key; done; echo note | cairn put - patients/note
-            cairn backup create saved; head -1 saved/keys-* | grep '\"format\":5'
-            cairn backup restore saved 2>notes; [ $(grep -c placement notes) = 0 ]; stop; rm -r /mnt/{disk,ssd}?/*",
+            cairn backup create $saved
+            cairn backup restore $saved 2>notes; [ $(grep -c placement notes) = 0 ]; stop; rm -r /mnt/{disk,ssd}?/*",
         );
         start(hosts, "/mnt/disk1 /mnt/disk2 /mnt/ssd{1,2} --pool=vault=/mnt/ssd{1,2}", 4);
         run(
             hosts,
-            "refused 1 'this cluster has no pool lab' backup restore saved --settings; grep -e '--pool lab=NAME' error
-            refused 1 'this cluster has no pool valut' backup restore saved --pool lab=valut
+            "refused 1 'this cluster has no pool lab' backup restore $saved --settings; grep -e '--pool lab=NAME' error
+            refused 1 'this cluster has no pool valut' backup restore $saved --pool lab=valut
             [ -z \"$(cairn ls)\" ]; cairn placement list | grep 'No placement rules'
-            cairn backup restore saved --prefix work/ 2>notes; grep 'skipped the placement rule for work/' notes
+            cairn backup restore $saved --prefix work/ 2>notes; grep 'skipped the placement rule for work/' notes
             cairn stat work/env | grep -x 'Pool     default'
-            cairn backup restore saved --pool lab=vault 2>notes; grep 'work/: only --settings' notes
+            cairn backup restore $saved --pool lab=vault 2>notes; grep 'work/: only --settings' notes
             for key in scan note; do cairn stat patients/$key | grep -x 'Pool     vault'; done
             cairn placement list | grep -E '^ patients/ +vault +only +0 files'; cairn cat patients/scan | cmp - /usr/bin/env
-            cairn backup restore saved --pool lab=vault --settings; cairn placement list | grep '^ work/ *vault *for 1 day'
+            refused 1 'no such rule covers' backup restore $saved --prefix patients/ --to open/
+            cairn backup restore $saved --key patients/scan --to patients/old; cairn stat patients/old | grep -x 'Pool     vault'
+            cairn backup restore $saved --pool lab=vault --settings; cairn placement list | grep '^ work/ *vault *for 1 day'
             cairn rm -r patients/ --yes; cairn placement remove patients/ --yes
-            cairn backup restore saved --pool lab=default; cairn stat patients/scan | grep -x 'Pool     default'",
+            cairn backup restore $saved --pool lab=default; cairn stat patients/scan | grep -x 'Pool     default'",
         );
     });
 }

@@ -1,22 +1,14 @@
 //! Goal: a backup directory written by an earlier release can be verified, fully restored and used for new backups.
 
-use std::fs::{self, File};
-use std::io::{BufWriter, Write};
-use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::fs;
+use std::path::PathBuf;
 use std::process::Command;
 
-use cairn_proto::ids::BlobId;
-use cairn_tests::scale::Scale;
-use cairn_tests::tools::BULK_DEADLINE;
-use cairn_tests::{COMMAND_DEADLINE, CommandOutput, wait};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput};
+use serde_json::{Value, json};
 
-use super::fixture::{Fixture, assert_stderr_contains, files_of, key, paths_in};
-
-/// Lines in the long list per small file of the test scale.
-const LINES_PER_SMALL_FILE: u64 = 40;
-/// Memory that the long list may add to a run.
-const ADDED_MEMORY_LIMIT_BYTES: u64 = 8 << 20;
+use super::fixture::{Contents, Fixture, assert_stderr_contains, flip_bit, key, large};
+use super::format::{contents_of, lines_of, stream};
 
 #[test]
 fn sample_backup_verifies_restores_and_accepts_new_backups() {
@@ -44,64 +36,71 @@ fn sample_backup_verifies_restores_and_accepts_new_backups() {
     check.args(["--check", "--strict"]).arg(sample.with_extension("sha256")).current_dir(restored);
     CommandOutput::run(&mut check, COMMAND_DEADLINE).expect_success();
 
-    fixture.backup("create", &["--keep", "1", "--switch-to", &fixture.cluster_id()]).expect_success();
-    assert_eq!((fixture.lists().len(), fixture.copies().len()), (3, 10));
-    fixture.backup("verify", &[]).expect_success();
-    for path in [fixture.directory.join("blobs"), fixture.lists().remove(0)] {
-        assert_eq!(path.metadata().unwrap().permissions().mode() & 0o077, 0, "{}", path.display());
-    }
+    let continued = fixture.backup("create", &["--keep", "1", "--switch-to", &fixture.cluster_id()]).expect_success();
+    let count = || fixture.backup("verify", &["--json"]).expect_success().json::<Value>()["backups"].take();
+    assert_eq!(count(), 3);
+    let advice = continued.stderr.lines().find_map(|line| line.split_once("run: ")).unwrap().1;
+    CommandOutput::run(Command::new("sh").args(["-c", advice]), COMMAND_DEADLINE).expect_success();
+    assert_eq!(count(), 1);
 }
 
-/// Rewrites a list in format 1, and adds `extra_lines` files whose blobs do not exist.
-fn rewrite_in_format_1(list: &Path, extra_lines: u64) {
-    let mut files = files_of(list);
-    let mut output = BufWriter::new(File::create(list).unwrap());
-    for file in &mut files {
-        file.as_object_mut().unwrap().remove("layout");
-        writeln!(output, "{file}").unwrap();
+/// Adds a backup as 0.7.0 wrote it, and returns its list.
+fn back_up_as_earlier(fixture: &Fixture, day: u32) -> PathBuf {
+    let other = fixture.directory.with_file_name(format!("day-{day}"));
+    let created: Value = fixture.backup_at("create", &other, &["--json"]).expect_success().json();
+    let backup = PathBuf::from(created["backup"].as_str().unwrap());
+    for file in lines_of(&backup) {
+        let Some(uuid) = file["uuid"].as_str() else { continue };
+        let shard = fixture.directory.join("blobs").join(&uuid[uuid.len() - 2..]);
+        fs::create_dir_all(&shard).unwrap();
+        fs::write(shard.join(uuid), contents_of(&backup, &stream(&backup, "pieces"), &file)).unwrap();
     }
-    let (line, uuid) = (files[0].to_string(), files[0]["uuid"].as_str().unwrap());
-    for _ in 0..extra_lines {
-        writeln!(output, "{}", line.replace(uuid, &BlobId::generate().to_string())).unwrap();
-    }
-    output.flush().unwrap();
-}
-
-/// Runs `create --keep 1`, and returns the peak of its resident memory.
-fn peak_bytes_of_create(fixture: &Fixture) -> u64 {
-    let mut run = fixture.spawn("create", &["--keep", "1"]);
-    let (status, mut peak_kib) = (format!("/proc/{}/status", run.process().id()), 0);
-    let end = wait::until("the backup ends", BULK_DEADLINE, || {
-        // The line is gone once the process has ended.
-        let text = fs::read_to_string(&status).unwrap();
-        if let Some(line) = text.lines().find_map(|line| line.strip_prefix("VmHWM:")) {
-            peak_kib = line.trim_end_matches("kB").trim().parse().unwrap();
-        }
-        run.exit_status()
-    });
-    assert!(end.success(), "{}", run.read_log());
-    peak_kib * 1024
+    let list = fixture.directory.join(format!("keys-2020-01-0{day}T00-00-00.000Z.jsonl"));
+    fs::write(&list, stream(&backup, "files")).unwrap();
+    list
 }
 
 #[test]
-#[ignore = "extends sample_backup_verifies_restores_and_accepts_new_backups"]
-fn format_1_directory_is_reused_in_bounded_memory() {
-    let mut fixture = Fixture::small();
-    fixture.put("kept", b"kept");
-    let mut peaks = Vec::new();
-    for extra_lines in [10_000, 10_000 + LINES_PER_SMALL_FILE * Scale::from_environment().small_files] {
-        fixture.directory.set_file_name(format!("files-{extra_lines}"));
-        fixture.put("deleted", b"deleted");
-        fixture.backup("create", &[]).expect_success();
-        fixture.remove("deleted");
-        rewrite_in_format_1(&fixture.lists()[0], extra_lines);
-        for path in
-            paths_in(&fixture.directory).iter().filter(|path| path.ends_with("cluster") || path.ends_with("readers"))
-        {
-            fs::remove_file(path).unwrap();
-        }
-        peaks.push(peak_bytes_of_create(&fixture));
-        assert_eq!((fixture.lists().len(), fixture.copies().len()), (1, 1));
-    }
-    assert!(peaks[1] < peaks[0] + ADDED_MEMORY_LIMIT_BYTES, "peaks of {peaks:?} bytes");
+fn earlier_directory_is_continued_and_its_damage_blocks_no_other_backup() {
+    let fixture = Fixture::small();
+    let mut files = Contents::from([("first".into(), large(1)), ("second".into(), b"2".to_vec())]);
+    fixture.put_all(&files);
+    let intact = back_up_as_earlier(&fixture, 1);
+    fixture.put("third", b"3");
+    let list = back_up_as_earlier(&fixture, 2);
+    assert_stderr_contains(&fixture.backup("prune", &["--keep", "1", "--yes"]).expect_code(1), "rm -r");
+    assert_stderr_contains(
+        &fixture.another(ClusterOptions::small()).backup("create", &[]).expect_code(1),
+        "another cluster",
+    );
+
+    fs::write(&list, fs::read_to_string(&list).unwrap().replace("\"first\"", "first")).unwrap();
+    let verified: Value = fixture.backup("verify", &["--json"]).expect_code(1).json();
+    assert_eq!((&verified["damaged_lists"], &verified["blobs"]), (&json!([list]), &json!(2)));
+    fixture.remove_all();
+    assert_stderr_contains(&fixture.backup("restore", &["--overwrite"]).expect_code(1), intact.to_str().unwrap());
+    assert_stderr_contains(&fixture.backup_at("restore", &list, &[]).expect_code(1), "--salvage");
+    assert_stderr_contains(&fixture.backup_at("restore", &list, &["--salvage"]).expect_code(1), "the list is damaged");
+    assert_eq!(fixture.keys(), ["second", "third"].map(key));
+    fixture.remove_all();
+    assert_stderr_contains(&fixture.backup("restore", &[]).expect_code(5), "restoring an earlier backup");
+    fixture.assert_holds(&files);
+    fs::remove_file(list).unwrap();
+
+    // One restore reads both formats.
+    files.insert("second".into(), large(2));
+    fixture.put_all(&files);
+    fixture.backup("create", &["--key", "second"]).expect_success();
+    fixture.remove_all();
+    fixture.backup("restore", &[]).expect_success();
+    fixture.assert_holds(&files);
+    assert_eq!(fixture.backup("list", &["--json"]).expect_success().json::<Value>()[1]["backup"], json!(intact));
+
+    let text = fs::read_to_string(intact).unwrap();
+    let line: Value = serde_json::from_str(text.lines().find(|line| line.contains("\"first\"")).unwrap()).unwrap();
+    let uuid = line["uuid"].as_str().unwrap();
+    flip_bit(&fixture.directory.join("blobs").join(&uuid[uuid.len() - 2..]).join(uuid), 0);
+    assert_stderr_contains(&fixture.backup("verify", &[]).expect_code(1), "\"first\"");
+    fixture.remove("first");
+    assert_stderr_contains(&fixture.backup("restore", &[]).expect_code(1), "the copy is damaged");
 }

@@ -8,9 +8,10 @@ use std::sync::Arc;
 use cairn_fs::client::{Client, ClientOptions, Precondition};
 use cairn_proto::records::{Attributes, Key};
 use cairn_proto::security::{Credentials, Protection};
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, ForegroundDaemon, wait, workload};
+use cairn_tests::{
+    COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, ForegroundDaemon, http, wait, workload,
+};
 use futures_util::{StreamExt, stream};
-use serde_json::Value;
 use tokio::runtime::Runtime;
 
 /// Larger than the inline data limit and than one row.
@@ -40,20 +41,12 @@ pub(super) fn large(seed: u64) -> Vec<u8> {
     workload::random_bytes(seed, LARGE_BYTES)
 }
 
-/// Returns the paths in a directory, sorted.
+/// Returns the paths in a directory, sorted; none if it is missing.
 pub(super) fn paths_in(directory: &Path) -> Vec<PathBuf> {
-    let mut paths: Vec<PathBuf> = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).collect();
+    let mut paths: Vec<PathBuf> =
+        fs::read_dir(directory).into_iter().flatten().map(|entry| entry.unwrap().path()).collect();
     paths.sort();
     paths
-}
-
-/// Returns the lines of a list that describe files.
-pub(super) fn files_of(list: &Path) -> Vec<Value> {
-    let text = fs::read_to_string(list).unwrap();
-    text.lines()
-        .map(|line| serde_json::from_str::<Value>(line).unwrap())
-        .filter(|line| line["key"].is_string())
-        .collect()
 }
 
 /// Flips one bit of a file in place.
@@ -181,33 +174,22 @@ impl Fixture {
         assert!(found == *expected, "some bytes differ");
     }
 
-    /// Returns the lists, oldest first.
-    pub(super) fn lists(&self) -> Vec<PathBuf> {
-        let is_list = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "jsonl");
-        paths_in(&self.directory).into_iter().filter(is_list).collect()
+    /// Returns the number of the requests to all `daemons` whose labels contain `text`.
+    pub(super) fn requests(&self, daemons: &str, text: &str) -> u64 {
+        let selected = self.cluster.daemons().into_iter().filter(|daemon| daemon.name.starts_with(daemons));
+        let metrics: String = selected.map(|daemon| http::get(&daemon.http, "/metrics").unwrap().body).collect();
+        let counts = metrics.lines().filter(|line| line.starts_with("cairn_request_duration_seconds_count"));
+        counts
+            .filter(|line| line.contains(text))
+            .map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap())
+            .sum()
     }
 
-    /// Returns the finished copies. Temporary files have a dot in their names.
-    pub(super) fn copies(&self) -> Vec<PathBuf> {
-        let blobs = self.directory.join("blobs");
-        let shards = if blobs.exists() { paths_in(&blobs) } else { Vec::new() };
-        let is_copy = |path: &PathBuf| !path.file_name().unwrap().to_str().unwrap().contains('.');
-        shards.iter().flat_map(|shard| paths_in(shard)).filter(is_copy).collect()
-    }
-
-    pub(super) fn wait_for_copies(&self, count: usize) {
-        wait::until_true("the backup has copied blobs", COMMAND_DEADLINE, || self.copies().len() >= count);
-    }
-
-    /// Returns the path of the copy that a line of a list names.
-    pub(super) fn copy_of(&self, file: &Value) -> PathBuf {
-        let uuid = file["uuid"].as_str().unwrap();
-        self.directory.join("blobs").join(&uuid[uuid.len() - 2..]).join(uuid)
-    }
-
-    /// Reads the newest backup straight from the directory.
-    pub(super) fn saved_contents(&self) -> Contents {
-        let read = |file: Value| (file["key"].as_str().unwrap().to_owned(), fs::read(self.copy_of(&file)).unwrap());
-        files_of(self.lists().last().unwrap()).into_iter().map(read).collect()
+    /// Starts a slow backup, and waits until it reads data. Its moment is fixed by then.
+    pub(super) fn spawn_create(&self, options: &[&str]) -> ForegroundDaemon {
+        let before = self.requests("node", "GetChunk");
+        let run = self.spawn("create", &[&["--bandwidth", "2MB"], options].concat());
+        wait::until_true("the backup reads data", COMMAND_DEADLINE, || self.requests("node", "GetChunk") > before);
+        run
     }
 }

@@ -1,7 +1,5 @@
 //! Goal: a restore and an undo return the notification rules of a bucket, or report them. Only an undo sends events.
 
-use std::fs;
-
 use cairn_proto::records::NotificationRule;
 use cairn_proto::wire::{BucketSetting, BucketSettingKind, Queue};
 use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, wait};
@@ -42,17 +40,12 @@ impl Fixture {
         keys.sort();
         keys
     }
-
-    fn newest_list_has_format(&self, format: u32) -> bool {
-        fs::read_to_string(self.lists().last().unwrap()).unwrap().contains(&format!("\"format\":{format},"))
-    }
 }
 
 #[test]
 fn rules_follow_the_files_and_replace_others_only_with_overwrite() {
     let source = Fixture::with_notifying_bucket(ClusterOptions::small());
     source.backup("create", &[]).expect_success();
-    assert!(source.newest_list_has_format(4));
 
     let fixture = source.another(ClusterOptions::small());
     fixture.backup("restore", &["--no-bucket-settings"]).expect_success();
@@ -72,7 +65,6 @@ fn rules_follow_the_files_and_replace_others_only_with_overwrite() {
 
     source.set_rules(&NotificationRule::setting(&[]));
     source.backup("create", &[]).expect_success();
-    assert!(source.newest_list_has_format(2));
     fixture.backup("restore", &["--overwrite"]).expect_success();
     assert_eq!(fixture.rules(), Some(rules("saved")));
 }

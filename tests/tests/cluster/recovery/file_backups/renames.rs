@@ -1,4 +1,5 @@
-//! Goal: a file that is renamed while a backup runs is in that backup exactly once.
+//! Goal: a file that is renamed while a backup runs is in that backup exactly once, and unchanged files cost few
+//! requests.
 
 use std::thread;
 
@@ -13,6 +14,8 @@ const FILLER_FILES: u64 = 1010;
 const SLOW_FILES: u64 = 24;
 /// Backups made while a file is renamed back and forth.
 const RACING_BACKUPS: usize = 2;
+/// Maximum number of requests to the masters for 1,000 unchanged files.
+const REQUESTS_LIMIT: u64 = 200;
 /// The files that change during a backup. Each contains its name.
 const CHANGED_FILES: [&str; 4] = ["z-renamed", "z-rewritten", "z-replaced", "z-deleted"];
 
@@ -29,8 +32,7 @@ fn back_up_during_renames(fixture: &Fixture) -> Contents {
     for name in CHANGED_FILES {
         fixture.put(name, name.as_bytes());
     }
-    let mut run = fixture.spawn("create", &["--keep", "1", "--bandwidth", "4MB"]);
-    fixture.wait_for_copies(1);
+    let mut run = fixture.spawn_create(&["--keep", "1"]);
     run.process().signal(Signal::SIGSTOP);
     fixture.rename("z-renamed", "a-renamed");
     fixture.rename("z-rewritten", "a-rewritten");
@@ -57,9 +59,16 @@ fn back_up_during_renames(fixture: &Fixture) -> Contents {
 
 #[test]
 fn backup_saves_the_files_as_they_were_at_its_start() {
-    let saved = back_up_during_renames(&Fixture::small());
+    let fixture = Fixture::small();
+    let saved = back_up_during_renames(&fixture);
     for name in CHANGED_FILES {
         assert_eq!(saved[name], name.as_bytes());
     }
     assert_eq!(saved.len() as u64, SLOW_FILES + FILLER_FILES + 4);
+
+    let requests = || fixture.requests("master", "") - fixture.requests("master", "Raft");
+    let before = requests();
+    fixture.backup("create", &[]).expect_success();
+    let used = requests() - before;
+    assert!(used <= REQUESTS_LIMIT, "an unchanged backup has sent {used} requests");
 }

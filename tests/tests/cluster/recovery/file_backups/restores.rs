@@ -1,6 +1,6 @@
 //! Goal: a restore recovers contents, attributes, layouts and key-value entries, and only its owner can read a backup.
 
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 
 use cairn_proto::VALUE_LIMIT_BYTES;
 use cairn_proto::records::Attributes;
@@ -38,7 +38,10 @@ fn restored_key_gets_its_saved_parents_or_closed_ones() {
     }
     fixture.backup("create", &["--prefix", "home/a/"]).expect_success();
     fixture.remove_all();
-    assert_stderr_contains(&fixture.backup("restore", &["--key", "home/a/absent"]).expect_code(3), "no backup");
+    assert_stderr_contains(
+        &fixture.backup("restore", &["--key", "home/a/absent"]).expect_code(3),
+        "nothing in this backup",
+    );
     assert_eq!(fixture.keys(), []);
 
     let entry = |name| fixture.runtime.block_on(fixture.client.entry(&key(name))).unwrap().unwrap();
@@ -61,8 +64,19 @@ fn only_the_owner_can_read_a_backup() {
     let fixture = Fixture::small();
     fixture.put("secret", b"secret");
     fixture.backup("create", &[]).expect_success();
-    for path in [paths_in(&fixture.directory), fixture.copies(), vec![fixture.directory.clone()]].concat() {
+    for path in
+        [paths_in(&fixture.directory), fixture.lists(), fixture.objects("packs"), vec![fixture.directory.clone()]]
+            .concat()
+    {
         assert_eq!(path.metadata().unwrap().permissions().mode() & 0o077, 0, "{}", path.display());
+    }
+
+    // A run by root must not lock out the user whose schedule has begun the directory.
+    if nix::unistd::geteuid().is_root() {
+        chown(fixture.directory.join("store"), Some(7), Some(7)).unwrap();
+        fixture.backup("create", &["--key", "secret"]).expect_success();
+        let newest = fixture.lists().pop().unwrap();
+        assert!(newest.ancestors().take(4).all(|path| path.metadata().unwrap().uid() == 7));
     }
 }
 

@@ -5,7 +5,8 @@ use std::fs;
 use cairn_tests::{COMMAND_DEADLINE, ClusterOptions};
 use serde_json::{Value, json};
 
-use super::fixture::{Contents, Fixture, assert_stderr_contains, files_of, flip_bit, key, large};
+use super::fixture::{Contents, Fixture, assert_stderr_contains, key, large};
+use super::format::{damage_copy, lines_of};
 
 #[test]
 fn unreadable_file_is_reported_and_its_earlier_version_is_kept() {
@@ -25,8 +26,9 @@ fn unreadable_file_is_reported_and_its_earlier_version_is_kept() {
     assert_stderr_contains(&partial, "\"a-scratch\" was not saved");
     assert_eq!(partial.json::<Value>()["unsaved"], json!(["a-scratch"]));
     assert_eq!(fixture.saved_contents(), good);
+    assert_stderr_contains(&fixture.backup("create", &[]).expect_code(5), "was not saved");
     fixture.backup("prune", &["--keep", "1", "--yes"]).expect_success();
-    assert_eq!(fixture.lists().len(), 2);
+    assert_eq!(fixture.lists().len(), 3);
     assert_stderr_contains(&fixture.backup("verify", &[]).expect_code(5), "a-scratch");
 
     fixture.cluster.restart_daemons(&[node]);
@@ -34,14 +36,11 @@ fn unreadable_file_is_reported_and_its_earlier_version_is_kept() {
     assert_stderr_contains(&fixture.backup("restore", &[]).expect_code(5), "a-scratch");
     fixture.assert_holds(&good);
     fixture.backup("restore", &["--prefix", "good*"]).expect_success();
-    assert_stderr_contains(
-        &fixture.backup("restore", &["--key", "a-scratch"]).expect_code(5),
-        earlier.to_str().unwrap(),
-    );
+    assert_stderr_contains(&fixture.backup("restore", &["--key", "a-scratch"]).expect_code(5), "an earlier backup");
     fixture.backup_at("restore", &earlier, &["--key", "a-scratch"]).expect_success();
     assert_eq!(fixture.get("a-scratch"), b"earlier");
     fixture.backup("create", &["--keep", "1"]).expect_success();
-    assert_eq!((fixture.lists().len(), fixture.copies().len()), (1, 3));
+    assert_eq!(fixture.lists().len(), 2);
 }
 
 #[test]
@@ -53,20 +52,15 @@ fn a_directory_refuses_another_cluster_until_it_is_switched() {
     let new = old.another(ClusterOptions::small());
     let refused = new.backup("create", &["--keep", "1"]).expect_code(1);
     assert_stderr_contains(&refused, &format!("--switch-to {}", new.cluster_id()));
-    fs::remove_file(old.directory.join("cluster")).unwrap();
-    assert_stderr_contains(&new.backup("create", &["--keep", "1"]).expect_code(1), "another cluster");
+    assert_stderr_contains(&new.backup("create", &["--key", "a"]).expect_code(1), "another cluster");
     assert_stderr_contains(&new.backup("create", &["--switch-to", &old.cluster_id()]).expect_code(1), "--masters");
     new.backup("restore", &[]).expect_success();
     new.assert_holds(&files);
 
-    let of_old_cluster = old.lists().remove(0);
-    new.backup("create", &["--keep", "1", "--switch-to", &new.cluster_id()]).expect_success();
-    assert_stderr_contains(&new.backup("create", &["--keep", "1"]).expect_success(), of_old_cluster.to_str().unwrap());
-    assert_eq!((new.lists().len(), new.copies().len()), (2, 4));
+    let switched = new.backup("create", &["--json", "--switch-to", &new.cluster_id()]).expect_success();
+    assert!(switched.json::<Value>()["sent_bytes"].as_u64() < Some(10_000), "{switched}");
+    new.backup("create", &[]).expect_success();
     assert_stderr_contains(&old.backup("create", &[]).expect_code(1), "another cluster");
-    fs::remove_file(of_old_cluster).unwrap();
-    new.backup("create", &["--keep", "1"]).expect_success();
-    assert_eq!((new.lists().len(), new.copies().len()), (1, 2));
     new.backup("verify", &[]).expect_success();
 }
 
@@ -77,9 +71,8 @@ fn prefix_backup_expires_only_backups_of_the_same_scope() {
         fixture.put(name, name.as_bytes());
     }
     fixture.backup("create", &[]).expect_success();
-    let whole = fixture.lists().remove(0);
     fixture.remove("photos/deleted");
-    for version in ["1", "2"] {
+    for version in ["1", "2", "3"] {
         fixture.put("photos/x", version.as_bytes());
         fixture.backup("create", &["--prefix", "photos/", "--keep", "1"]).expect_success();
     }
@@ -90,14 +83,15 @@ fn prefix_backup_expires_only_backups_of_the_same_scope() {
         &fixture.backup("create", &["--key", "letters/a", "--keep", "1"]).expect_code(3),
         "nothing matches",
     );
-    assert_eq!((fixture.lists().len(), fixture.copies().len()), (3, 4));
+    let listed: Vec<Value> = fixture.backup("list", &["--json"]).expect_success().json();
+    let (scopes, photos) = (Vec::from_iter(listed.iter().map(|backup| &backup["scope"])), json!({"prefix": "photos/"}));
+    assert_eq!(json!(scopes), json!([{"key": "letters/a"}, photos, photos, "all"]));
+    assert_eq!(fixture.backup("verify", &["--json"]).expect_success().json::<Value>()["backups"], 4);
 
     fixture.backup("restore", &[]).expect_success();
     fixture.assert_holds(&expected);
-    assert_stderr_contains(
-        &fixture.backup("restore", &["--key", "photos/deleted"]).expect_code(3),
-        whole.to_str().unwrap(),
-    );
+    assert_stderr_contains(&fixture.backup("restore", &["--key", "photos/deleted"]).expect_code(3), "backup list");
+    fixture.backup_at("restore", &fixture.lists()[0], &["--key", "photos/deleted"]).expect_success();
 }
 
 #[test]
@@ -120,18 +114,25 @@ fn a_backup_of_restored_masters_is_partial_and_expires_nothing() {
         &fixture.backup("create", &["--keep", "1"]).expect_code(5),
         "recovery of the masters was still in progress",
     );
-    assert_eq!((fixture.lists().len(), fixture.copies().len()), (2, 1));
+    assert_eq!(fixture.lists().len(), 2);
 }
 
 #[test]
-fn damaged_copy_fails_prune_and_restore() {
+fn damaged_copy_expires_no_backup_and_is_not_reused() {
     let fixture = Fixture::small();
-    for version in 0..2 {
+    for version in 0..3 {
         fixture.put("file", &large(version));
         fixture.backup("create", &[]).expect_success();
     }
-    flip_bit(&fixture.copy_of(&files_of(&fixture.lists()[1])[0]), 80);
-    assert_stderr_contains(&fixture.backup("prune", &["--keep", "1", "--yes"]).expect_code(1), "nothing was deleted");
-    assert_eq!((fixture.lists().len(), fixture.copies().len()), (2, 2));
-    assert_stderr_contains(&fixture.backup("restore", &[]).expect_code(1), "damaged");
+    for backup in &fixture.lists()[1..] {
+        damage_copy(backup, &lines_of(backup)[1]);
+    }
+    assert_stderr_contains(&fixture.backup("prune", &["--keep", "1", "--yes"]).expect_success(), "expires no other");
+    assert_eq!((fixture.lists().len(), fixture.objects("packs").len()), (3, 3));
+    fixture.remove_all();
+    assert_stderr_contains(&fixture.backup("restore", &[]).expect_code(1), "has been altered");
+
+    fixture.put("file", &large(2));
+    assert_stderr_contains(&fixture.backup("create", &[]).expect_success(), "sending its data again");
+    assert!(fixture.saved_contents()["file"] == large(2));
 }

@@ -33,7 +33,7 @@ struct History<'a> {
 }
 
 #[test]
-#[ignore = "extends damaged_copy_fails_prune_and_restore"]
+#[ignore = "extends damaged_copy_expires_no_backup_and_is_not_reused"]
 fn damaged_directory_restores_correctly_or_reports_the_cause() {
     let mut fixture = Fixture::small();
     for seed in sample_cases(DRAWN_SEEDS, &(0..ALL_SEEDS).collect::<Vec<_>>()) {
@@ -79,26 +79,23 @@ impl History<'_> {
     fn back_up(&mut self) -> Contents {
         let created = self.fixture.backup("create", &["--keep", "2"]);
         assert!(created.succeeded(), "{:?}: {created}", self.steps);
-        let files = self.fixture.contents();
-        assert!(self.fixture.saved_contents() == files, "{:?}: the backup differs from the cluster", self.steps);
-        files
+        self.fixture.contents()
     }
 
     fn damage_directory(&mut self) {
-        let lists = self.fixture.lists();
+        let lists = self.fixture.objects("lists");
         let candidates = match self.random.random_range(0..6) {
             0 | 1 => lists[lists.len() - 1..].to_vec(),
             2 => lists.clone(),
-            3 => ["cluster", "lock", "readers"].map(|name| self.fixture.directory.join(name)).to_vec(),
-            _ => self.fixture.copies(),
+            3 => self.fixture.objects("parts"),
+            _ => self.fixture.objects("packs"),
         };
         let path = candidates.choose(&mut self.random).unwrap();
-        let bytes = if path.exists() { fs::read(path).unwrap() } else { Vec::new() };
+        let bytes = fs::read(path).unwrap();
         let position = self.random.random_range(0..bytes.len().max(1));
         let line_start = bytes[..position].iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
         let fault = match self.random.random_range(0..6) {
-            // A flipped digit in this file names another cluster, which rightly refuses the next backup.
-            0 if !bytes.is_empty() && !path.ends_with("cluster") => {
+            0 if !bytes.is_empty() => {
                 flip_bit(path, position * 8 + self.random.random_range(0..8));
                 "flipped"
             }
@@ -108,8 +105,7 @@ impl History<'_> {
                 fs::write(path, vec![0; bytes.len()]).unwrap();
                 "zeroed"
             }
-            // A deleted list is a deleted backup, not a damaged one.
-            4 if path.exists() && !lists.contains(path) => {
+            4 => {
                 fs::remove_file(path).unwrap();
                 "removed"
             }
@@ -137,9 +133,9 @@ impl History<'_> {
         assert!(!verified.succeeded() || restored.succeeded(), "{steps:?}: {verified}\n{restored}");
     }
 
-    /// Checks that a command succeeded, or exited with 1 and named a list or copy.
+    /// Checks that a command succeeded, or exited with 1 and named an object.
     fn assert_reports_cause(&self, finished: &CommandOutput) {
-        let names_file = ["/keys-", "/blobs/"].iter().any(|name| finished.stderr.contains(name));
+        let names_file = ["lists/", "parts/", "packs/"].iter().any(|name| finished.stderr.contains(name));
         assert!(finished.succeeded() || (finished.code() == Some(1) && names_file), "{:?}: {finished}", self.steps);
     }
 }

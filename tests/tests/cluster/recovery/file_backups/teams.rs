@@ -1,10 +1,9 @@
 //! Goal: a team backs up and restores its prefix with no rights on other keys.
 
-use std::fs;
-
 use cairn_tests::ClusterOptions;
 
 use super::fixture::{Fixture, assert_stderr_contains, key, large};
+use super::format::stream;
 
 #[test]
 fn a_team_backs_up_and_restores_its_prefix_with_its_own_access_key() {
@@ -27,7 +26,7 @@ fn a_team_backs_up_and_restores_its_prefix_with_its_own_access_key() {
     as_team("create", &["--prefix", "team/", "--keep", "1"]).expect_success();
     assert_stderr_contains(&as_team("create", &[]).expect_code(1), "may not list \"\"");
     assert_eq!(fixture.saved_contents().keys().collect::<Vec<_>>(), ["team/a", "team/b"]);
-    assert!(!fs::read_to_string(&fixture.lists()[0]).unwrap().contains("secret"));
+    assert!(!stream(&fixture.lists()[0], "files").contains("secret"));
     fixture.remove_all();
     put_value("team/a", "changed").unwrap();
     as_team("restore", &["--key", "team/b"]).expect_success();

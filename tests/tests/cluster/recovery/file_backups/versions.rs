@@ -3,7 +3,6 @@
 mod lost_data;
 
 use std::fs;
-use std::path::Path;
 use std::sync::Arc;
 
 use cairn_fs::client::{LockChange, ObjectDeletion, Precondition, VersionAuthority, VersionLookup};
@@ -15,7 +14,8 @@ use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, wait};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use super::fixture::{Fixture, assert_stderr_contains, flip_bit, key, large};
+use super::fixture::{Fixture, assert_stderr_contains, key, large};
+use super::format::{damage_copy, lines_of, stream};
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
@@ -81,10 +81,6 @@ impl Fixture {
 
 fn retention(mode: RetentionMode, version: ObjectVersion, days: u64) -> LockChange {
     LockChange::Retention(Retention { mode: mode.into(), until_ms: version.created_at_ms + days * DAY_MS })
-}
-
-fn lines_of(list: &Path) -> Vec<Value> {
-    fs::read_to_string(list).unwrap().lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
 /// Stores every kind of version in a locked and a suspended bucket.
@@ -292,31 +288,29 @@ fn versions_are_copied_once_verified_and_pruned_only_when_unused() {
     fixture.put("vault/", b"");
     fixture.put("vault/a", b"1");
     fixture.backup("create", &[]).expect_success();
-    let plain = fs::read_to_string(&fixture.lists()[0]).unwrap();
-    assert_eq!(lines_of(&fixture.lists()[0])[0]["backup"]["format"], 2);
+    let plain = stream(&fixture.lists()[0], "files");
     fixture.set("vault/", Versioning, "enabled");
     fixture.put("vault/a", b"2");
     let saved: Value = fixture.backup("create", &["--json", "--keep", "1"]).expect_success().json();
-    assert_eq!([&saved["copied_files"], &saved["removed_backups"], &saved["removed_blobs"]], [1, 1, 0]);
-    let lines = lines_of(&fixture.lists()[0]);
-    assert_eq!(lines[0]["backup"]["format"], 3);
+    assert_eq!([&saved["copied_files"], &saved["noncurrent_versions"]], [1, 1]);
 
-    // A newer list, as an earlier release writes it.
+    // A newer list, as a release without versions writes it.
     let body = plain[..plain.rfind("{\"end\"").unwrap()].replace(",\"covers_versions\":true", "");
-    let list = format!("{body}{{\"end\":{{\"blake3\":\"{}\"}}}}\n", blake3::hash(body.as_bytes()));
-    fs::write(fixture.directory.join("keys-2200-01-01T00-00-00.000Z.jsonl"), list).unwrap();
-    fixture.backup("prune", &["--keep", "1", "--yes"]).expect_success();
-    assert_eq!((fixture.lists().len(), fixture.copies().len()), (2, 3));
+    let list = fixture.directory.join("keys-2200-01-01T00-00-00.000Z.jsonl");
+    fs::write(&list, format!("{body}{{\"end\":{{\"blake3\":\"{}\"}}}}\n", blake3::hash(body.as_bytes()))).unwrap();
     assert_stderr_contains(&fixture.backup("restore", &[]).expect_code(5), "without object versions");
-    fs::remove_file(&fixture.lists()[1]).unwrap();
+    fs::remove_file(list).unwrap();
 
-    flip_bit(&fixture.copy_of(lines.iter().find_map(|line| line.get("noncurrent")).unwrap()), 0);
+    let newest = fixture.lists().pop().unwrap();
+    damage_copy(&newest, lines_of(&newest).iter().find_map(|line| line.get("noncurrent")).unwrap());
     assert_stderr_contains(&fixture.backup("verify", &[]).expect_code(1), "vault/a");
     fixture.backup("create", &[]).expect_success();
-    fixture.backup("verify", &[]).expect_success();
     fixture.destroy("vault/a", VersionId::Null);
-    fixture.backup("create", &["--keep", "1"]).expect_success();
-    assert_eq!(fixture.copies().len(), 2);
+    for _ in 0..2 {
+        fixture.backup("create", &["--keep", "1"]).expect_success();
+    }
+    fixture.backup("verify", &[]).expect_success();
+    assert_eq!(fixture.objects("packs").len(), 1);
 }
 
 #[test]
@@ -325,8 +319,7 @@ fn changes_during_a_backup_and_a_killed_restore_lose_no_version() {
     fixture.create_versioned("vault/");
     let versions: Vec<ObjectVersion> = (0..24).map(|seed| fixture.put_version(name, &large(seed))).collect();
     let expected = fixture.describe(name);
-    let mut run = fixture.spawn("create", &["--bandwidth", "4MB"]);
-    fixture.wait_for_copies(1);
+    let mut run = fixture.spawn_create(&[]);
     run.process().signal(Signal::SIGSTOP);
     fixture.put(name, b"added");
     for index in [0, 23] {
@@ -376,10 +369,11 @@ fn versions_that_cannot_be_restored_fail_the_run() {
     assert_eq!((target.get(name), target.settings("vault/").len()), (b"3".to_vec(), 0));
 
     destroy_all();
-    flip_bit(&fixture.copy_of(lines_of(&fixture.lists()[0]).iter().find(|line| line["key"] == name).unwrap()), 0);
+    let backup = fixture.lists().remove(0);
+    damage_copy(&backup, lines_of(&backup).iter().find(|line| line["key"] == name).unwrap());
     assert_stderr_contains(&fixture.backup("restore", &[]).expect_code(1), "--salvage");
     assert!(fixture.versions(name).is_empty());
-    assert_stderr_contains(&fixture.backup("restore", &["--salvage"]).expect_code(1), "damaged");
+    assert_stderr_contains(&fixture.backup("restore", &["--salvage"]).expect_code(1), "altered");
     assert_eq!((fixture.get(name), fixture.versions(name).len()), (b"2".to_vec(), 2));
 }
 

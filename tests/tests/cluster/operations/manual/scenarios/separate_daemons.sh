@@ -7,7 +7,7 @@ cp /usr/bin/env /srv/cairn/
 is_intact env
 curl --silent --fail --retry 6 http://10.0.0.1:7091/readyz
 
-# Run fs/docs/metadata-backup.md
+# Run fs/docs/backup.md: Back up only the metadata
 
 # Run fs/docs/backup.md
 
@@ -42,7 +42,7 @@ until cairn node remove n2 --yes --force; do sleep 0.5; done
 # The recovery needs every node, including n6, which the backup does not list.
 until [ "$(count ' active ' cairn node list)" = 5 ]; do sleep 0.2; done
 
-# Run fs/docs/metadata-backup.md: Recover newer files
+# Run fs/docs/backup.md: Recover newer files
 cairn ready --wait
 is_intact env
 is_intact after-backup

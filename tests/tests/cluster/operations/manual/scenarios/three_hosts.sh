@@ -86,7 +86,7 @@ curl --silent --fail --request PUT --data info "http://$(hostname -i):7091/log"
 # Run fs/docs/troubleshooting.md
 test "$(count status tar -tf /tmp/bundle.tar)" -gt 0
 
-# Run fs/docs/metadata-backup.md
+# Run fs/docs/backup.md: Back up only the metadata
 
 # Run fs/docs/backup.md
 cairn rm env
@@ -99,6 +99,10 @@ cairn backup restore /srv/backup/files 2>skipped || status=$?
 test $status = 4
 grep photos/env skipped
 test "$(cairn cat photos/env)" = changed
+
+# Run fs/docs/backup.md: Restore beside the present files
+is_intact photos-restored/env
+cairn rm -r photos-restored/ --yes
 
 # Run fs/docs/backup.md: Replace changed files
 is_intact photos/env

@@ -1,1 +1,1 @@
-"""Backups to an S3 target. The cluster of `fixture` is the target, and `source` is the cluster that is backed up."""
+"""Backups to a bucket or a directory. The cluster of `fixture` has the bucket, and `source` is the cluster that is backed up."""

@@ -1,6 +1,7 @@
 """A restore publishes nothing that was private, and brings back the stricter settings of the cluster."""
 
 import json
+import zlib
 from typing import Any
 
 from fixture import allow, client, policy
@@ -46,10 +47,10 @@ class ClusterSettings(TargetTest):
         self.back_up()
         for place in self.places:
             self.lose_everything("--history", "1d", "--collection-grace", "1s", "--repair-grace", "2h")
-            source("backup", "restore", *place, saying="only --settings.*public_access.*history.*stays private")
+            source("backup", "restore", *place, "--prefix", self.prefix, saying="only --settings.*public_access.*stays private")
             self.assert_private("in/by-acl", "by-policy")
             self.assertTrue(settings()["public_access"])
-            source("backup", "restore", *place)
+            source("backup", "restore", *place, "--no-settings")
 
             source("rm", f"{self.prefix}in/by-acl")
             source("put", self.config, f"{self.prefix}in/by-acl")
@@ -70,7 +71,8 @@ class ClusterSettings(TargetTest):
                 self.site.put_bucket_policy(**publish)
                 source("backup", "restore", *place, "--key", f"{self.prefix}plain", code=4, saying="would publish")
                 self.assertNotIn("plain", source("ls", self.prefix + "*"))
-                source("backup", "restore", *place, "--overwrite")
+                source("backup", "restore", *place, "--key", f"{self.prefix}in/by-acl", "--to", f"{self.prefix}plain", code=4)
+                source("backup", "restore", *place, "--overwrite", "--no-settings")
                 self.assert_private("plain")
         self.site.put_bucket_policy(**publish)
         self.back_up()
@@ -84,8 +86,8 @@ class ClusterSettings(TargetTest):
     def test_every_setting_is_saved_and_none_is_loosened(self) -> None:
         source("settings", "set", "--cell-size", "32KiB")
         self.back_up()
-        [path] = (self.scratch / "backups").glob("keys-*")
-        saved = json.loads(path.read_text().splitlines()[0])["backup"]["settings"]
+        [path] = (self.scratch / "backups/parts").glob("*-files-0")
+        saved = json.loads(zlib.decompress(path.read_bytes()[41:-16]).splitlines()[0])["backup"]["settings"]
         self.assertEqual(sorted(saved), sorted(line.split()[0] for line in source("settings").splitlines()[1:]))
         source("settings", "set", *STRICT, "--history", "2d", "--cell-size", "64KiB")
         before, skipped = settings(), ["public_access", "log_deletions", "history", "cell_size", "overwrite"]

@@ -1,4 +1,4 @@
-"""The commands of `fs/docs/off-site.md` bring back a destroyed cluster. Each step runs with a new source."""
+"""The commands of `fs/docs/backup.md` bring back a destroyed cluster. Each step runs with a new source."""
 
 import datetime
 import hashlib
@@ -46,6 +46,7 @@ def describe_bucket(s3: Any) -> dict[str, object]:
     return described | {
         "markers": [(marker["Key"], marker["VersionId"]) for marker in listing["DeleteMarkers"]],
         "lock": s3.get_object_lock_configuration(Bucket="records")["ObjectLockConfiguration"],
+        "rules": s3.get_bucket_lifecycle_configuration(Bucket="records")["Rules"],
         "tags": s3.get_bucket_tagging(Bucket="records")["TagSet"],
     }
 
@@ -54,12 +55,14 @@ def describe_all(key: AccessKey) -> str:
     """Reads the bucket with an access key that only the backup brings into the second source."""
     schedules = [json.loads(line) for line in source("snapshot", "schedules", "--json").splitlines()]
     settings = source("quota", "list"), re.findall(r"'(?:name|keep|every\w*|prefix)': [^,]*", repr(schedules))
+    strict = [json.loads(source("settings", "--json"))[name] for name in ["public_access", "log_deletions"]]
     queue = source("queue", "show", "index", "--json")
-    return repr([describe_tree(MOUNT / "tree"), describe_bucket(client(gateway()[0], key)), settings, queue])
+    return repr([describe_tree(MOUNT / "tree"), describe_bucket(client(gateway()[0], key)), settings, strict, queue])
 
 
 class ToCairn(unittest.TestCase):
     maxDiff = None
+    target = "s3://vault/site"
 
     def open_target(self) -> tuple[str, AccessKey]:
         return HTTP, DEV_KEY
@@ -81,6 +84,8 @@ class ToCairn(unittest.TestCase):
         s3, until = client(*gateway()), datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=1)
         s3.create_bucket(Bucket="records", ObjectLockEnabledForBucket=True)
         s3.put_bucket_tagging(Bucket="records", Tagging={"TagSet": [{"Key": "team", "Value": "law"}]})
+        rule = {"ID": "old", "Status": "Enabled", "Filter": {"Prefix": "tmp/"}, "Expiration": {"Days": 9}}
+        s3.put_bucket_lifecycle_configuration(Bucket="records", LifecycleConfiguration={"Rules": [rule]})
         for size in [10, 100_000]:
             lock = {"ObjectLockMode": "COMPLIANCE", "ObjectLockRetainUntilDate": until}
             s3.put_object(Bucket="records", Key="deed", Body=content(size), ContentType="text/plain", **lock)
@@ -88,6 +93,7 @@ class ToCairn(unittest.TestCase):
         s3.delete_object(Bucket="records", Key="deleted")
         source("access-key", "enable", "administrator.cairn", "--expires", "1d")
         source("access-key", "s3-secret", "administrator.cairn")
+        source("settings", "set", "--public-access", "off", "--log-deletions", "on")
         source("quota", "set", "records/", "--bytes", "1GiB")
         source("snapshot", "schedule", "daily", "--every", "1d", "--keep", 3)
         reader = printed_key(source("access-key", "create", "reader", "--all", "records/", "--s3", "--json"))
@@ -95,23 +101,26 @@ class ToCairn(unittest.TestCase):
         return reader
 
     def back_up(self) -> None:
+        reader = self.fill_source()
+        (SAFE / "before").write_text(json.dumps([reader, describe_all(reader)]))
+        self.run_first_backup()
+
+    def run_first_backup(self) -> None:
         endpoint, key = self.open_target()
         client(endpoint, key).create_bucket(Bucket="vault", ObjectLockEnabledForBucket=True)
         rule = {"ObjectLockEnabled": "Enabled", "Rule": {"DefaultRetention": {"Mode": "GOVERNANCE", "Days": 1}}}
         client(endpoint, key).put_object_lock_configuration(Bucket="vault", ObjectLockConfiguration=rule)
-        reader = self.fill_source()
-        (SAFE / "before").write_text(json.dumps([reader, describe_all(reader)]))
-        (commands,) = code_blocks("fs/docs/off-site.md", "Make the first backup")
+        (commands,) = code_blocks("fs/docs/backup.md", "Back up to an S3 store")
         names = {"https://s3.example.com": endpoint, "SECRET_ACCESS_KEY": key.secret, "ACCESS_KEY_ID": key.id}
         shell(commands, names | {"/etc/cairn": SAFE})
 
     def restore(self) -> None:
         config = SAFE / "vault.toml"
         config.write_text(re.sub(r"http://[\d.:]+", self.open_target()[0], config.read_text()))
-        (commands,) = code_blocks("fs/docs/off-site.md", "Restore")
+        (commands,) = code_blocks("fs/docs/backup.md", "Restore a lost cluster")
         source("access-key", "create", "reader", "--read", "other/", "--s3", "--json")
-        self.assertIn("another one has the same name", shell(commands, {"/etc/cairn": SAFE}))
-        again = ["backup", "restore", "s3://vault/site", "--target-config", config, "--settings"]
+        self.assertIn("another one has the same name", shell(commands, {"/etc/cairn": SAFE, "s3://vault/site": self.target}))
+        again = ["backup", "restore", self.target, "--target-config", config, "--settings"]
         source(*again, saying="administrator.pem was disabled or had an expiry")
         source(*again, saying="the S3 secret of administrator.cairn is not restored")
         reader, before = json.loads((SAFE / "before").read_text())
@@ -123,10 +132,21 @@ class ToCairn(unittest.TestCase):
         source("queue", "create", "index", "other/")
         source(*again, "--overwrite", code=4, saying="queue index.*run cairn queue delete")
 
-        create = ["backup", "create", "s3://vault/site", "--target-config", config, "--json"]
+        create = ["backup", "create", self.target, "--target-config", config, "--json"]
         source(*create, code=1, saying="another cluster")
         switched = json.loads(source(*create, "--switch-to", json.loads(source("status", "--json"))["cluster"]))
-        self.assertLess(switched["sent_bytes"], switched["bytes"] // 20)
+        metadata = SAFE / "masters"
+        source("backup", "restore", self.target, "--target-config", config, "--metadata-to", metadata)
+        source("master", "verify", metadata)
+        self.assertLess(switched["sent_bytes"], metadata.stat().st_size + switched["bytes"] // 20)
+
+
+class ToDirectory(ToCairn):
+    target = str(SAFE / "files")
+
+    def run_first_backup(self) -> None:
+        (commands,) = code_blocks("fs/docs/backup.md", "Encrypt a directory")
+        shell(commands, {"/etc/cairn": SAFE, "/srv/backup/vault": self.target})
 
 
 class ToMinio(ToCairn):

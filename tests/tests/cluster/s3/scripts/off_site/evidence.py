@@ -11,14 +11,10 @@ from typing import Any
 from fixture import DEADLINE_S, FULL
 
 from .memory_store import MemoryStore, Response, error
-from .source import TargetTest, shell, source, start
+from .source import TargetTest, shell, source, start, status
 
 HOURLY = ["--every", "1h"]
 READS_ALL = [*HOURLY, "--verify-within", "1h"]
-
-
-def status() -> Any:
-    return json.loads(start("status", "--json").communicate(timeout=DEADLINE_S)[0])
 
 
 def problems() -> dict[str, str]:

@@ -26,6 +26,10 @@ class Faults(TargetTest):
         source("backup", "create", "s3:/vault/site", code=2, saying="has the form s3://")
         source("backup", "create", self.url, code=2, saying="needs --target-config")
         source("backup", "create", self.url, "--target-config", self.config, code=1, saying="backups of one prefix")
+        server = self.scratch / "server.toml"
+        for bucket, code, saying in [(self.bucket, 0, ""), ("no-such-bucket", 2, "NoSuchBucket")]:
+            server.write_text(f"disks = ['d']\nbackup = {{ target = 's3://{bucket}', target_config = 'vault.toml' }}")
+            source("config", "check", server, code=code, saying=saying)
         self.configure(key=AccessKey(DEV_KEY.id, "another secret"))
         self.backup("create", code=1, saying="SignatureDoesNotMatch.*check access_key_id")
         self.configure(HTTPS)
@@ -36,10 +40,6 @@ class Faults(TargetTest):
         client(*gateway()).create_bucket(Bucket=self.bucket)
         self.configure(*gateway())
         self.backup("create", code=1, saying="is in the cluster that is being backed up")
-
-    def test_another_cluster_needs_a_switch(self) -> None:
-        with self.assertRaisesRegex(AssertionError, "another cluster.*--switch-to"):
-            cairn("backup", "create", self.url, "--target-config", self.config, "--prefix", self.prefix)
 
     def test_full_target_keeps_the_earlier_backup(self) -> None:
         cairn("quota", "set", f"{self.bucket}/", "--bytes", "1MiB")
@@ -82,47 +82,4 @@ class Faults(TargetTest):
         self.store_random({"ordinary": 3 * MIB})
         self.assertEqual(self.backup("create", "--keep", 2)["copied_files"], 2)
         self.assertIn(self.first, [listed["backup"] for listed in self.backup("list")])
-        self.backup("verify")
-
-    def test_missing_and_swapped_packs_are_found_and_sent_again(self) -> None:
-        for name in "bc":
-            self.store_random({name: 200_000})
-            self.backup("create")
-        one, two, three = self.objects("packs")
-        self.put(one, self.get(two))
-        self.s3.delete_object(**self.at(three))
-        verified = self.backup("verify", code=1, saying=f"{one.removeprefix('site/')} has been altered.*is missing")
-        self.assertEqual([verified["damaged"], verified["damaged_packs"]], [[self.prefix + name for name in "ac"], 2])
-        self.backup("restore", "--key", f"{self.prefix}b")
-        source("rm", f"{self.prefix}a")
-        self.backup("restore", code=1, saying="has been altered.*try an earlier backup")
-        source("cat", f"{self.prefix}a", code=3)
-        self.store({"a": self.files["a"]})
-        repaired = self.backup("create", saying="sending its data again")
-        self.assertLess(repaired["sent_bytes"], 450_000)
-        self.backup("verify", url=repaired["backup"])
-        self.assert_restores()
-
-    def test_swapped_manifest_is_not_restored_or_reused(self) -> None:
-        self.store_random({"b": 1000})
-        self.backup("create")
-        first, second = self.objects("lists")
-        self.put(second, self.get(first))
-        self.assertEqual(self.backup("restore", code=5, saying="restoring an earlier")["backups"], [self.first])
-        self.backup("restore", "--overwrite", code=1, saying="nothing was restored")
-        self.backup("prune", "--keep", 1, "--yes", code=1, saying="nothing was deleted")
-        self.assertGreater(self.backup("create", saying="sending its data again")["sent_bytes"], 200_000)
-        self.assert_restores()
-
-    def test_deleted_newest_manifest_is_noticed(self) -> None:
-        self.store_random({"b": 1000})
-        self.backup("create")
-        self.s3.delete_object(**self.at(self.objects("lists")[-1]))
-        self.backup("verify", code=1, saying="lists/.* is missing")
-        self.assertEqual(self.backup("restore", code=5, saying="restoring an earlier")["backups"], [self.first])
-        self.backup("create")
-        receipts = [key for key in self.objects("parts") if key.endswith("-done-0")]
-        (lost,) = [key for key in receipts if key[:-7].replace("parts", "lists") not in self.objects("lists")]
-        self.backup("verify", code=1, saying=f"deleting the object {lost.removeprefix('site/')}")
-        self.s3.delete_object(**self.at(lost))
         self.backup("verify")

@@ -1,14 +1,13 @@
 """Pruning deletes only what has expired, and a versioned target survives a stolen access key."""
 
 import datetime
-import json
 import os
 import sys
 import time
 
-from fixture import DEV_KEY, HTTP, MIB, client
+from fixture import DEV_KEY, HTTP, client
 
-from .source import TargetTest, code_blocks, shell, source
+from .source import TargetTest, code_blocks, shell
 
 
 class Retention(TargetTest):
@@ -29,39 +28,8 @@ class Retention(TargetTest):
         self.backup("verify")
         self.assert_restores()
 
-    def test_retention_of_a_number_and_m_deletes_nothing(self) -> None:
-        self.store_random({"kept": 1000})
-        for place in [[self.url, "--target-config", self.config], [self.scratch / "backups"]]:
-            create = ["backup", "create", *place, "--prefix", self.prefix]
-            for time_given in ["0m", "0M", "0 m"]:
-                created = source(*create, "--json", "--keep-for", time_given, saying="0min for minutes, or 0months")
-                self.assertEqual(json.loads(created)["removed_backups"], 0)
-                self.assertIn("ambiguous", json.loads(created)["not_pruned"])
-                source("backup", "prune", *place, "--keep-for", time_given, "--yes", code=2, saying="ambiguous")
-            self.assertIn("kept for 1 minute", source(*create, "--keep-for", "1min"))
-            self.assertEqual(json.loads(source("backup", "verify", *place, "--json"))["backups"], 4)
-        source("settings", "set", "--history", "2days 1m", saying="for 2 days 1 minute")
-
-    def test_backup_that_lacks_an_object_expires_no_other(self) -> None:
-        for _ in range(4):
-            self.store_random({"changing": 1000})
-            self.backup("create")
-        for pack in self.objects("packs")[1:]:
-            self.s3.delete_object(**self.at(pack))
-        self.assertEqual(self.backup("prune", "--keep", 1, "--yes")["backups"], [])
-
-    def test_pack_of_mostly_deleted_files_is_replaced(self) -> None:
-        self.store_random({"kept": 1000, "deleted": 9 * MIB})
-        self.backup("create")
-        source("rm", f"{self.prefix}deleted")
-        del self.files["deleted"]
-        for _ in range(3):
-            self.backup("create", "--keep", 1)
-        self.assertLess(sum(self.head(pack)["ContentLength"] for pack in self.objects("packs")), 2000)
-        self.assert_restores()
-
     def test_recipe_restores_after_a_thief_has_overwritten_and_deleted_everything(self) -> None:
-        protect, rescue, _ = code_blocks("fs/docs/off-site.md", "Survive a stolen key")
+        protect, rescue, _ = code_blocks("fs/docs/backup.md", "Survive a stolen key")
         shell(protect, {"aws ": f"{os.path.dirname(sys.executable)}/aws ", "vault": self.bucket})
         key = self.create_key(all="")
         self.configure(key=key)

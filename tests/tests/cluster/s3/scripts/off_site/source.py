@@ -35,6 +35,10 @@ def source(*arguments: object, code: int = 0, saying: str = "") -> str:
     return finish(start(*arguments), code, saying)
 
 
+def status() -> Any:
+    return json.loads(start("status", "--json").communicate(timeout=DEADLINE_S)[0])
+
+
 def gateway() -> tuple[str, AccessKey]:
     """Returns the endpoint and the access key of the source's own gateway."""
     values = dict(re.findall(r"(AWS_\w+)='?([^'\n]+)", (DIRECTORY / "s3.env").read_text()))
@@ -82,9 +86,13 @@ class TargetTest(RightsTest):
     def store_random(self, sizes: dict[str, int]) -> None:
         self.store({name: content(size, secrets.token_hex(4)) for name, size in sizes.items()})
 
+    def place(self, url: str = "") -> list[object]:
+        """Returns the arguments that name the target, or one backup there."""
+        return [url or self.url, "--target-config", self.config]
+
     def begin(self, verb: str, *options: object, url: str = "") -> subprocess.Popen[str]:
         scope = ["--prefix", self.prefix] if verb == "create" else []
-        return start("backup", verb, url or self.url, "--target-config", self.config, "--json", *scope, *options)
+        return start("backup", verb, *self.place(url), "--json", *scope, *options)
 
     def backup(self, verb: str, *options: object, url: str = "", code: int = 0, saying: str = "") -> Any:
         return json.loads(finish(self.begin(verb, *options, url=url), code, saying) or "null")

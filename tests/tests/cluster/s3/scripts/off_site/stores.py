@@ -24,7 +24,7 @@ class Stores(TargetTest):
         self.mock.lacks, named = {"path style"}, self.mock.endpoint.replace("127.0.0.1", "localhost")
         self.backup("list", code=1, saying="addressing_style")
         self.configure(self.mock.endpoint, addressing_style="virtual")
-        self.backup("list", code=1, saying="needs an endpoint with a DNS name")
+        self.backup("list", code=2, saying="needs an endpoint with a DNS name")
         self.configure(named, addressing_style="host")
         self.backup("list", code=2, saying='must be "path" or "virtual"')
         self.configure(named, addressing_style="virtual")
@@ -49,6 +49,15 @@ class Stores(TargetTest):
         self.store_random({"changing": 1000})
         self.backup("create", saying="listings have no ETags")
         self.assert_restores()
+
+    def test_listing_that_may_be_incomplete_is_an_error(self) -> None:
+        self.store_random({"a": 1000})
+        self.backup("create")
+        for token in ["", "<NextContinuationToken></NextContinuationToken>", "<NextContinuationToken>1</NextContinuationToken>"]:
+            page = f"<ListBucketResult><IsTruncated>true</IsTruncated>{token}</ListBucketResult>".encode()
+            self.mock.intercept = lambda _method, key: None if key else (200, page, {})
+            for verb in ["list", "restore", "create"]:
+                self.backup(verb, code=1, saying="listing may be incomplete")
 
     def test_passing_errors_are_retried(self) -> None:
         failures = [error(409, "OperationAborted"), error(400, "IncompleteBody")]

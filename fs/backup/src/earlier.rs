@@ -1,0 +1,75 @@
+//! Reads the backups that 0.7.0 and earlier releases wrote into a directory: a list `keys-TIME.jsonl` for each, and a
+//! plain file under `blobs/` for each blob. Nothing writes or deletes them.
+
+mod copies;
+mod verify;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use cairn_disk::{if_exists, parent_of};
+
+use crate::error::BackupError;
+use crate::list::reader::ListReader;
+
+const LIST_PREFIX: &str = "keys-";
+const LIST_SUFFIX: &str = ".jsonl";
+/// Number of trailing characters of a blob id that name its subdirectory.
+const SHARD_CHARACTERS: usize = 2;
+
+#[derive(Clone, Default)]
+pub(crate) struct EarlierBackups {
+    root: PathBuf,
+    /// Newest first. Those that a user has renamed come last.
+    pub(crate) lists: Vec<PathBuf>,
+}
+
+impl EarlierBackups {
+    /// Returns the backups in the directory `path`, or the one whose list it is.
+    pub(crate) fn at(path: &Path) -> Result<Self, BackupError> {
+        if path.is_file() {
+            return Ok(Self { root: parent_of(path).to_owned(), lists: vec![path.to_owned()] });
+        }
+        let mut lists = Vec::new();
+        for entry in fs::read_dir(path).map_err(BackupError::file("read", path))? {
+            let entry = entry.map_err(BackupError::file("read", path))?.path();
+            lists.extend(list_name(&entry).is_some().then_some(entry));
+        }
+        lists.sort_by_cached_key(|path| std::cmp::Reverse((list_time(path), path.clone())));
+        Ok(Self { root: path.to_owned(), lists })
+    }
+
+    fn blob(&self, uuid: &str) -> PathBuf {
+        let shard = uuid.get(uuid.len().saturating_sub(SHARD_CHARACTERS)..).unwrap_or_default();
+        self.root.join("blobs").join(shard).join(uuid)
+    }
+
+    /// Returns the id of the cluster that wrote the backups. The first releases did not record it.
+    pub(crate) fn owner(&self) -> Result<Option<String>, BackupError> {
+        let path = self.root.join("cluster");
+        let recorded = if_exists(fs::read_to_string(&path)).map_err(BackupError::file("read", path))?;
+        let from_lists = || self.lists.iter().find_map(|list| Some(ListReader::header_of(list)?.cluster));
+        Ok(recorded.map(|text| text.trim().to_owned()).or_else(from_lists))
+    }
+
+    /// Returns the advice for backups that no retention deletes.
+    pub(crate) fn advice(&self) -> String {
+        let root = cairn_report::quote(&self.root.to_string_lossy()).into_owned();
+        format!(
+            "the backups of an earlier release can be restored, but never expire; once you no longer need them, run: \
+             rm -r {root}/keys-*.jsonl {root}/blobs"
+        )
+    }
+}
+
+fn list_name(path: &Path) -> Option<&str> {
+    path.file_name()?.to_str()?.strip_prefix(LIST_PREFIX)?.strip_suffix(LIST_SUFFIX)
+}
+
+/// Returns the time in the name of a list, or the start of 1970 if a user has renamed it.
+pub(crate) fn list_time(path: &Path) -> SystemTime {
+    let parse =
+        |(date, time): (&str, &str)| humantime::parse_rfc3339(&format!("{date}T{}", time.replace('-', ":"))).ok();
+    list_name(path).and_then(|name| name.split_once('T')).and_then(parse).unwrap_or(SystemTime::UNIX_EPOCH)
+}

@@ -1,0 +1,188 @@
+//! Authenticated encryption. Each message has a key of its own, derived from a random salt, so its nonce can be fixed.
+//!
+//! An unencrypted target has messages of the same size, with a checksum in place of the salt and zeros for the tag.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce};
+use ring::hkdf::{HKDF_SHA256, Salt};
+
+const VERSION: u8 = 1;
+const ID_BYTES: usize = 8;
+/// The size of the version and the key's id before the message of an object.
+pub(crate) const HEADER_BYTES: usize = 1 + ID_BYTES;
+const SALT_BYTES: usize = 32;
+const TAG_BYTES: usize = 16;
+/// The number of bytes that a message has besides its contents.
+pub(crate) const OVERHEAD_BYTES: usize = SALT_BYTES + TAG_BYTES;
+
+/// One key of a key file.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Key {
+    id: [u8; ID_BYTES],
+    /// Empty for an unencrypted target, whose id is all zeros.
+    secret: Arc<[u8]>,
+}
+
+/// The keys of a key file. The first encrypts, and the others only decrypt.
+pub(crate) struct Keys(Vec<Key>);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OpenError {
+    UnknownKey,
+    /// The object is intact, but has no encryption, so anyone could have written it.
+    Unencrypted,
+    /// The object needs a key, and none is given.
+    Encrypted,
+    Altered,
+}
+
+impl Key {
+    fn new(secret: Vec<u8>) -> Self {
+        let mut id = [0; 32];
+        let derived = Salt::new(HKDF_SHA256, &[]).extract(&secret);
+        derived.expand(&[b"cairn backup key id"], HKDF_SHA256).and_then(|it| it.fill(&mut id)).expect("32 bytes fit");
+        Self { id: std::array::from_fn(|index| id[index]), secret: secret.into() }
+    }
+
+    fn none() -> Self {
+        Self { id: [0; ID_BYTES], secret: Arc::default() }
+    }
+
+    pub(crate) fn encrypts(&self) -> bool {
+        !self.secret.is_empty()
+    }
+
+    fn derive(&self, salt: &[u8]) -> LessSafeKey {
+        let derived = Salt::new(HKDF_SHA256, salt).extract(&self.secret);
+        LessSafeKey::new(derived.expand(&[b"cairn backup 1"], &AES_256_GCM).expect("32 bytes fit").into())
+    }
+
+    /// Appends the salt, the ciphertext and the tag to `output`. The message opens only with the same `context`.
+    fn encrypt(&self, context: &[u8], plain: &[u8], output: &mut Vec<u8>) {
+        let (salt, start) = (rand::random::<[u8; SALT_BYTES]>(), output.len() + SALT_BYTES);
+        output.reserve(plain.len() + OVERHEAD_BYTES);
+        output.extend_from_slice(&salt);
+        output.extend_from_slice(plain);
+        let tag = self.derive(&salt).seal_in_place_separate_tag(nonce(), Aad::from(context), &mut output[start..]);
+        output.extend_from_slice(tag.expect("a message is far below the limit of AES-GCM").as_ref());
+    }
+
+    fn decrypt(&self, context: &[u8], message: &[u8]) -> Result<Vec<u8>, OpenError> {
+        let (salt, sealed) = message.split_at_checked(SALT_BYTES).ok_or(OpenError::Altered)?;
+        let mut plain = sealed.to_vec();
+        let opened = self.derive(salt).open_in_place(nonce(), Aad::from(context), &mut plain);
+        let length = opened.map_err(|_| OpenError::Altered)?.len();
+        plain.truncate(length);
+        Ok(plain)
+    }
+
+    /// Returns the message of a piece with this `hash`.
+    pub(crate) fn seal_piece(&self, hash: &blake3::Hash, plain: &[u8]) -> Vec<u8> {
+        if !self.encrypts() {
+            return [&hash.as_bytes()[..], plain, &[0; TAG_BYTES]].concat();
+        }
+        let mut message = Vec::new();
+        self.encrypt(hash.as_bytes(), plain, &mut message);
+        message
+    }
+
+    pub(crate) fn open_piece<'a>(&self, hash: &blake3::Hash, message: &'a [u8]) -> Result<Cow<'a, [u8]>, OpenError> {
+        if self.encrypts() {
+            return self.decrypt(hash.as_bytes(), message).map(Cow::Owned);
+        }
+        unframe(message, |plain| Some(blake3::hash(plain)).filter(|found| found == hash)).map(Cow::Borrowed)
+    }
+
+    /// Seals the contents of the object `name`, after a header that tells a wrong key from damage.
+    pub(crate) fn seal_object(&self, name: &str, plain: &[u8]) -> Vec<u8> {
+        let mut output = [&[VERSION][..], &self.id].concat();
+        if self.encrypts() {
+            self.encrypt(name.as_bytes(), plain, &mut output);
+        } else {
+            output.append(&mut self.seal_piece(&checksum(name, plain), plain));
+        }
+        output
+    }
+
+    fn open_message(&self, name: &str, message: &[u8]) -> Result<Vec<u8>, OpenError> {
+        if self.encrypts() {
+            return self.decrypt(name.as_bytes(), message);
+        }
+        unframe(message, |plain| Some(checksum(name, plain))).map(<[u8]>::to_vec)
+    }
+}
+
+fn checksum(name: &str, plain: &[u8]) -> blake3::Hash {
+    blake3::Hasher::new().update(name.as_bytes()).update(b"\n").update(plain).finalize()
+}
+
+/// Returns the contents of an unencrypted message, if `expected` returns its checksum for them.
+fn unframe(message: &[u8], expected: impl FnOnce(&[u8]) -> Option<blake3::Hash>) -> Result<&[u8], OpenError> {
+    let (stored, rest) = message.split_first_chunk::<SALT_BYTES>().ok_or(OpenError::Altered)?;
+    let plain = rest.strip_suffix(&[0; TAG_BYTES]);
+    plain.filter(|plain| expected(plain).is_some_and(|hash| hash == *stored)).ok_or(OpenError::Altered)
+}
+
+impl Keys {
+    pub(crate) fn new(secrets: Vec<Vec<u8>>) -> Self {
+        assert!(!secrets.is_empty(), "a key file has a key");
+        Self(secrets.into_iter().map(Key::new).collect())
+    }
+
+    /// Returns the keys of an unencrypted target.
+    pub(crate) fn none() -> Self {
+        Self(vec![Key::none()])
+    }
+
+    pub(crate) fn first(&self) -> &Key {
+        &self.0[0]
+    }
+
+    /// Opens the result of [`Key::seal_object`].
+    pub(crate) fn open_object(&self, name: &str, object: &[u8]) -> Result<(&Key, Vec<u8>), OpenError> {
+        let Some(([VERSION, id @ ..], message)) = object.split_first_chunk::<{ 1 + ID_BYTES }>() else {
+            return Err(OpenError::Altered);
+        };
+        if let Some(key) = self.0.iter().find(|key| key.id == *id) {
+            return Ok((key, key.open_message(name, message)?));
+        }
+        Err(match self.first().encrypts() {
+            // Only the id is damaged.
+            _ if self.0.iter().any(|key| key.open_message(name, message).is_ok()) => OpenError::Altered,
+            true if Key::none().open_message(name, message).is_ok() => OpenError::Unencrypted,
+            true => OpenError::UnknownKey,
+            false => OpenError::Encrypted,
+        })
+    }
+}
+
+fn nonce() -> Nonce {
+    Nonce::assume_unique_for_key([0; 12])
+}
+
+#[test]
+fn object_opens_only_unchanged_under_its_name_and_key() {
+    let (old, rotated) = (Keys::new(vec![vec![1; 32]]), Keys::new(vec![vec![2; 64], vec![1; 32]]));
+    let object = old.first().seal_object("a", b"text");
+    let open = |keys: &Keys, name, object: &[u8]| keys.open_object(name, object).map(|(_, plain)| plain);
+    assert_eq!(open(&rotated, "a", &object), Ok(b"text".to_vec()));
+    assert_eq!(open(&old, "b", &object), Err(OpenError::Altered));
+    assert_eq!(open(&old, "a", &rotated.first().seal_object("a", b"text")), Err(OpenError::UnknownKey));
+    assert_ne!(old.first().seal_object("a", b"text"), object);
+    let (none, plain) = (Keys::none(), Key::none().seal_object("a", b"text"));
+    assert_eq!([open(&none, "a", &plain), open(&none, "b", &plain)], [Ok(b"text".to_vec()), Err(OpenError::Altered)]);
+    assert_eq!(
+        [open(&old, "a", &plain), open(&none, "a", &object)],
+        [Err(OpenError::Unencrypted), Err(OpenError::Encrypted)]
+    );
+    for (keys, object) in [(old, object), (none, plain)] {
+        for position in 0..object.len() {
+            let mut flipped = object.clone();
+            flipped[position] ^= 1;
+            assert_eq!(open(&keys, "a", &flipped), Err(OpenError::Altered));
+            assert_eq!(open(&keys, "a", &object[..position]), Err(OpenError::Altered));
+        }
+    }
+}
