@@ -30,6 +30,9 @@ pub struct MemoryStore {
     confirms_reads: AtomicBool,
     changes: Arc<ChangeHistory>,
     shortage: Mutex<Option<String>>,
+    /// What the masters have reported.
+    #[cfg(test)]
+    pub(crate) member_formats: Mutex<Vec<Option<u32>>>,
 }
 
 #[derive(Default)]
@@ -55,6 +58,8 @@ impl MemoryStore {
             confirms_reads: AtomicBool::new(true),
             changes: Arc::default(),
             shortage: Mutex::default(),
+            #[cfg(test)]
+            member_formats: Mutex::new(vec![Some(super::STATE_FORMAT.into())]),
         };
         store.set_leader_status(leader_status);
         store
@@ -174,6 +179,11 @@ impl Inner {
 impl Store for MemoryStore {
     async fn commit(&self, epoch: Epoch, command: Command) -> Result<Committed, CommitError> {
         self.run(epoch, &command)
+    }
+
+    #[cfg(test)]
+    fn member_formats(&self) -> Vec<Option<u32>> {
+        self.member_formats.lock().clone()
     }
 
     fn view(&self) -> Result<Box<dyn View>, ReadError> {

@@ -24,6 +24,7 @@ use crate::metadata::access::{log_removals, permits};
 use crate::state::State;
 use crate::state::failure::{Failure, StateError};
 use crate::state::format::is_usable;
+use crate::state::keys;
 use crate::state::ledger::RequestId;
 use crate::store::StoreSession;
 
@@ -37,6 +38,9 @@ const COMMAND_BUDGET_BYTES: usize = 4 << 20;
 /// Plans the deletion of a directory's marker. Returns `None` if the directory is not empty.
 pub(crate) type PlanRemoval =
     fn(&mut StoreSession, &Key, &mut KeyChanges) -> Result<Option<wire::DirectoryChangeResponse>, Failure>;
+
+/// A purged key with the number of its file, and its result.
+type Purge<'a> = ((Key, Option<u64>), &'a mut wire::BatchedChangeResult);
 
 /// A validated change.
 struct Change {
@@ -81,9 +85,6 @@ impl Blobs {
         plan_removal: PlanRemoval,
     ) -> Result<wire::ChangeKeysResponse, Failure> {
         let (id, ledger) = (RequestId::try_from(request.request)?, &self.context.ledger);
-        if !is_usable(State(ledger.view()?.as_ref()), BATCHES_FORMAT, &ledger.member_formats())? {
-            return Err(Refusal::GroupRefused { why: "a batch needs support from all masters".to_owned() }.into());
-        }
         let mut changes = Vec::with_capacity(request.changes.len());
         for wire::BatchedChange { call } in request.changes {
             changes.push(match self.parse_change(id, call, requires_source).await {
@@ -97,13 +98,17 @@ impl Blobs {
         let (planned, planned_removals) = (Arc::clone(&batch), Arc::clone(&removals));
         let plan = move |session: &mut StoreSession| {
             planned_removals.lock().clear();
+            // Only a new request gets here, so a master that cannot use batches still replays an applied one.
+            if !is_usable(State(session.view()), BATCHES_FORMAT, &planned.blobs.context.ledger.member_formats())? {
+                return Err(Refusal::GroupRefused { why: "a batch needs support from all masters".to_owned() }.into());
+            }
             let collected = KeyChanges::collect(session, &planned.blobs.context.clock, |session, key_changes| {
                 Ok((planned.plan(session, key_changes)?, key_changes.removals().to_vec()))
             });
             let (results, removed) = match collected {
-                // The single calls show which key has the damaged record.
-                Err(Failure::State(StateError::Damaged(error))) => Err(Refusal::invalid(error.to_string()).into()),
-                collected => collected,
+                Ok(_) | Err(Failure::Refused(_) | Failure::State(StateError::Read(_))) => collected,
+                // The single calls show which key has a damaged record, or too many.
+                Err(failure) => Err(Refusal::invalid(failure.to_string()).into()),
             }?;
             if session.excess_factor(COMMAND_BUDGET_BYTES) > 1 {
                 return Err(Refusal::invalid("the changes do not fit in one command").into());
@@ -204,6 +209,11 @@ impl Batch {
         Ok(Some(match kind {
             Kind::Delete(precondition) => Response::Delete(plan_delete(session, key, *precondition, key_changes)?),
             Kind::RemoveDirectory => {
+                // The removal scans the view, which lacks the keys that this batch has created.
+                let contents = keys::key(key);
+                if session.written_keys().any(|written| written.starts_with(&contents)) {
+                    return Ok(None);
+                }
                 return Ok((self.plan_removal)(session, key, key_changes)?.map(Response::Directory));
             }
             Kind::Restore(restore, context) => {
@@ -237,28 +247,45 @@ impl Batch {
 
     /// Does what the applied calls do after their commands.
     async fn finish(&self, results: &mut [wire::BatchedChangeResult]) -> Result<(), Failure> {
-        let (mut keys, mut responses) = (Vec::new(), Vec::new());
+        let mut purges = Vec::new();
         for (change, result) in self.changes.iter().zip(results) {
-            match (change, &mut result.response) {
-                (Some(Change { kind: Kind::Copy(commit, _), .. }), Some(_)) => {
-                    self.blobs.close_transactions(self.client, commit);
-                }
-                (Some(Change { key, kind: Kind::Purge(file) }), Some(Response::Purge(response))) => {
-                    keys.push((key.clone(), *file));
-                    responses.push(response);
-                }
+            match change.as_ref().filter(|_| result.response.is_some()) {
+                Some(Change { kind: Kind::Copy(commit, _), .. }) => self.blobs.close_transactions(self.client, commit),
+                Some(Change { key, kind: Kind::Purge(file) }) => purges.push(((key.clone(), *file), result)),
                 _ => {}
             }
         }
-        if keys.is_empty() {
+        if purges.is_empty() || self.purge(&mut purges).await? {
             return Ok(());
         }
-        match purge_versions(&self.blobs.context, &self.blobs.requester, keys, responses).await {
-            // After any other refusal, the client would assume that no key is deleted.
-            Err(Failure::Refused(refusal)) if !matches!(refusal, Refusal::NotReady { .. }) => {
-                Err(Refusal::OutcomeUnknown { why: refusal.to_string() }.into())
+        // One key must not keep the versions of the others. Its own call reports the reason.
+        for purge in purges.chunks_mut(1) {
+            if !self.purge(purge).await? {
+                purge[0].1.response = None;
             }
-            purged => purged,
+        }
+        Ok(())
+    }
+
+    /// Drops the versions of purged keys, and completes their results. Returns false if one of them prevents that.
+    async fn purge(&self, purges: &mut [Purge<'_>]) -> Result<bool, Failure> {
+        let (mut keys, mut responses) = (Vec::new(), Vec::new());
+        for (key, result) in purges {
+            if let Some(Response::Purge(response)) = &mut result.response {
+                keys.push(key.clone());
+                responses.push(response);
+            }
+        }
+        match purge_versions(&self.blobs.context, &self.blobs.requester, keys, responses).await {
+            Ok(()) => Ok(true),
+            Err(
+                failure @ (Failure::Refused(Refusal::NotReady { .. })
+                | Failure::State(StateError::Read(_))
+                | Failure::Commit(_)),
+            ) => Err(failure),
+            // After any other refusal, the client would assume that no key is deleted.
+            Err(Failure::Refused(refusal)) => Err(Refusal::OutcomeUnknown { why: refusal.to_string() }.into()),
+            Err(_) => Ok(false),
         }
     }
 }

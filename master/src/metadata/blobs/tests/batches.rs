@@ -91,6 +91,33 @@ async fn batch_replaces_only_what_the_sender_may_delete() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn master_that_cannot_use_batches_still_replays_one() {
+    let client = KeyClient::new(Duration::from_hours(1)).await;
+    client.put("a").await.unwrap();
+    let (blobs, new_request) = (&client.world.leader.blobs, || request(&client, [delete("a", Precondition::None)]));
+    let first = new_request();
+    let results = apply(blobs, first.clone()).await;
+    client.world.store.member_formats.lock().push(None);
+    assert_eq!(apply(blobs, first).await, results);
+    let refused = blobs.apply_batch(new_request(), false, |_, _, _| Ok(None)).await.unwrap_err();
+    assert!(refused.to_string().contains("needs support from all masters"), "{refused}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn batch_removes_no_directory_in_which_it_has_created_a_key() {
+    let client = KeyClient::new(Duration::from_hours(1)).await;
+    client.put("a").await.unwrap();
+    let remove = |marker: &str| {
+        Call::RemoveDirectory(wire::RemoveDirectoryRequest { marker: marker.into(), ..Default::default() })
+    };
+    let request = request(&client, [Call::CommitBlob(copy(&client, "a", "d/x").await), remove("d/"), remove("e/")]);
+    let blobs = &client.world.leader.blobs;
+    let response = blobs.apply_batch(request, false, |_, _, _| Ok(Some(wire::DirectoryChangeResponse::default())));
+    let results: Vec<_> = response.await.unwrap().results.into_iter().map(|result| result.response).collect();
+    assert_eq!(applied(&results), [true, false, true]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn purges_share_their_commands_and_keep_their_own_results() {
     let client = KeyClient::new(Duration::from_hours(1)).await;
     client.put("held").await.unwrap();
