@@ -20,19 +20,20 @@ use cairn_proto::wire::history_client::HistoryClient;
 use cairn_proto::wire::metadata_client::MetadataClient;
 use cairn_proto::{BATCH_CALLS_LIMIT, wire};
 use futures_util::future::{BoxFuture, join};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
 use crate::client::Client;
 use crate::connection::Connection;
-use crate::error::{ClientError, UNKNOWN_CALL};
+use crate::error::ClientError;
 use crate::master_calls::CallKind;
 
 /// Maximum size of a call in a batch. A full batch then fits in one message.
 const CALL_LIMIT_BYTES: usize = 16 << 10;
-/// Time for which calls go alone after a master has not known batches.
-const UPGRADE_CHECK_INTERVAL: Duration = Duration::from_mins(1);
+/// Time for which calls go alone after the masters have refused a batch.
+const REFUSAL_PAUSE: Duration = Duration::from_mins(1);
 
 tokio::task_local! {
     static QUEUES: Queues;
@@ -137,7 +138,9 @@ impl Connection {
     ) -> Joined {
         let queues = QUEUES.try_with(Queues::clone).ok().filter(|it| std::ptr::eq(&raw const *it.connection, self))?;
         // A mount checks the permissions of each call that it relays.
-        if self.masters.relay.get().is_some() || self.batches_from.lock().is_some_and(|from| Instant::now() < from) {
+        if self.masters.relay.get().is_some()
+            || self.batches_from(kind).lock().is_some_and(|from| Instant::now() < from)
+        {
             return None;
         }
         let message = Some(request().to_bytes()).filter(|message| message.len() <= CALL_LIMIT_BYTES)?;
@@ -150,6 +153,10 @@ impl Connection {
             queues.reads.send(Queued { call: read_of(path, message)?, kind, what, caller }).ok()?;
             result.await.ok()?
         }
+    }
+
+    fn batches_from(&self, kind: CallKind) -> &Mutex<Option<Instant>> {
+        if kind == CallKind::Mutation { &self.change_batches_from } else { &self.read_batches_from }
     }
 
     async fn send_reads(&self, batch: Vec<Queued<Read>>) {
@@ -182,8 +189,8 @@ impl Connection {
 
     /// Lets the calls of a refused batch continue alone. Without a definite response, they all fail.
     fn fail_batch<C>(&self, batch: Vec<Queued<C>>, error: ClientError) {
-        if matches!(&error, ClientError::Refused { why, .. } if why == UNKNOWN_CALL) {
-            *self.batches_from.lock() = Some(Instant::now() + UPGRADE_CHECK_INTERVAL);
+        if matches!(error, ClientError::Refused { .. }) {
+            *self.batches_from(batch[0].kind).lock() = Some(Instant::now() + REFUSAL_PAUSE);
         }
         let is_unknown = error.is_no_answer() || matches!(error, ClientError::Protocol { .. });
         reply(batch, std::iter::repeat(is_unknown.then_some(Err(error))));

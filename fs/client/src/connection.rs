@@ -59,8 +59,10 @@ pub(crate) struct Connection {
     pub(crate) sessions: Arc<SessionManager>,
     /// Stops the heartbeats when the client is dropped.
     _heartbeats: DropGuard,
-    /// The time before which calls are not joined, because a master has not known batches.
-    pub(crate) batches_from: Mutex<Option<Instant>>,
+    /// The time before which reads are not joined, because the masters have refused a batch of them.
+    pub(crate) read_batches_from: Mutex<Option<Instant>>,
+    /// The same for changes.
+    pub(crate) change_batches_from: Mutex<Option<Instant>>,
     pub(crate) nodes: Arc<NodePool>,
     pub(crate) write_path: WritePathSetting,
     pub(crate) write_budget: MemoryBudget,
@@ -123,7 +125,8 @@ impl Connection {
             key_cache: KeyCache::new(),
             sessions,
             _heartbeats: heartbeats,
-            batches_from: Mutex::default(),
+            read_batches_from: Mutex::default(),
+            change_batches_from: Mutex::default(),
             nodes,
             write_path: WritePathSetting::default(),
             write_budget: MemoryBudget::new(options.write_memory_bytes),
@@ -252,6 +255,16 @@ impl Connection {
                     if Instant::now() < call.deadline =>
                 {
                     session.mark_expired();
+                }
+                // The calls of a refused batch are sent again, so the refusal must also hold for the earlier attempt.
+                Err(CallError::Refused { refusal, maybe_ran: true })
+                    if path == wire::batches_client::BatchesClient::CHANGE_KEYS.path()
+                        && !matches!(
+                            refusal,
+                            cairn_proto::Refusal::GroupRefused { .. } | cairn_proto::Refusal::InvalidRequest { .. }
+                        ) =>
+                {
+                    return Err(ClientError::OutcomeUnknown { what, why: refusal.to_string() });
                 }
                 response => return response.map_err(|error| error.into_client_error(what)),
             }

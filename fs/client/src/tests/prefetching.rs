@@ -27,7 +27,7 @@ async fn joined_calls_continue_alone_on_a_master_without_batches() {
     put(&client, "a", &bytes(1)).await.unwrap();
     let found = client.in_batches(join(client.entry(&keys[0]), client.entry(&keys[1]))).await;
     assert_eq!((found.0.unwrap().map(|entry| entry.size_bytes), found.1), (Some(1), Ok(None)));
-    assert!(client.connection.batches_from.lock().is_some());
+    assert!(client.connection.read_batches_from.lock().is_some());
 }
 
 #[tokio::test(start_paused = true)]
