@@ -157,6 +157,9 @@ export async function remove(entries, place) {
   }
 }
 
+/** @type {() => HTMLElement} */
+export const settings_notice = () => el("p.notice", {}, "This also restores S3 settings, which can make files public.");
+
 /** @type {(key: string, at: string, versioning: string | null) => Promise<void>} Makes an earlier version current. */
 export async function restore(key, at, versioning) {
   /** @type {Entry | null} */
@@ -165,6 +168,8 @@ export async function restore(key, at, versioning) {
     await ask({title: "This file exists", body: [el("p", {}, `${replacement_obstacle()} Download or copy the version instead.`)]});
     return;
   }
+  // A version of an object returns without its ACL.
+  const has_settings = !at.startsWith("object:") && (await call("POST", "revert/preview", {key, at, only_missing: false})).settings > 0;
   const effect = current ? ` replaces the current file, which was modified on ${date_text(current.modified_ms ?? 0)}.`
     : " returns under its former name.";
   const action = new_action();
@@ -172,7 +177,8 @@ export async function restore(key, at, versioning) {
   let warnings = [];
   const is_done = await ask({
     title: "Restore this version?",
-    body: [el("p", {}, "This version of ", user_text(name_of(key)), effect), current && await undo_notice(versioning, undo_place([key]))],
+    body: [el("p", {}, "This version of ", user_text(name_of(key)), effect), has_settings && settings_notice(),
+      current && await undo_notice(versioning, undo_place([key]))],
     confirm: "Restore",
     submit: async () => { ({warnings} = await call("POST", "restore", {key, at, blob: current?.blob ?? null}, {action})); },
   });

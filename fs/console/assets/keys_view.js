@@ -151,7 +151,9 @@ async function extend({id, name}) {
   const lifetime = choice(LIFETIMES_MS, 30 * DAY_MS), [confirm_field, confirm] = confirmation();
   const is_done = await ask({
     title: "Extend this access key?",
-    body: [el("p", {}, "The mounts, S3 clients and shared links of ", user_text(name), " work again."), field("Expires", lifetime), confirm_field],
+    body: [el("p", {}, "The mounts, S3 clients and shared links of ", user_text(name), " work again."),
+      el("p.notice", {}, "This also enables an access key that was disabled on purpose. If its secret has leaked, create a new one instead."),
+      field("Expires", lifetime), confirm_field],
     confirm: "Extend",
     submit: () => call("PUT", "key/disabled",
       {id, disabled: false, expires_at_ms: lifetime.value === "0" ? 0 : now_ms() + Number(lifetime.value), confirm: confirm.value.trim()}),

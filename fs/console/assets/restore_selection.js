@@ -4,7 +4,7 @@ import {ApiError, call, explain, has_code} from "./api.js";
 import {Batch, PartlyDone, subject_of} from "./batch.js";
 import {ask} from "./dialog.js";
 import {el, fill, user_text} from "./dom.js";
-import {undo_notice, undo_place} from "./file_actions.js";
+import {settings_notice, undo_notice, undo_place} from "./file_actions.js";
 import {common_parent, is_directory} from "./routes.js";
 import {may_replace} from "./session.js";
 import {count, plural} from "./status_page.js";
@@ -40,7 +40,7 @@ async function describe(previews, keys, versioning) {
   return [
     ...(lists.length > 0 ? lists : [el("p", {}, unchanged)]),
     previews.some(({has_gaps}) => has_gaps) && el("p.notice", {}, "The history no longer has every change, so some files may return in an older state, or not at all."),
-    previews.some(({settings}) => settings > 0) && el("p.notice", {}, "This also restores S3 settings, which can make files public."),
+    previews.some(({settings}) => settings > 0) && settings_notice(),
     totals[0] + totals[1] > 0 && await undo_notice(versioning, undo_place(keys)),
     others > 0 && el("div", {}, el("p.notice", {}, `This state is missing ${plural(others, "item")} that the directory had at other times:`),
       file_list(previews, OTHERS, directory)),
@@ -58,6 +58,8 @@ export async function restore_selection(entries, at, versioning) {
   const with_others = el("input"), others_option = Object.assign(checkbox("Also bring back these, in their last versions", with_others), {hidden: true});
   /** @type {Map<Entry, string>} A second attempt keeps its state, although the first has brought back some files. */
   const points = new Map();
+  /** @type {Set<Entry>} The deleted directories whose state lacks files. */
+  const lacking = new Set();
   const inexact = inexact_consent();
   let loading = new AbortController(), left_out = 0;
   /** @type {{only_missing: boolean, plans: Map<Entry, Preview>} | null} The preview that the user sees. */
@@ -72,8 +74,10 @@ export async function restore_selection(entries, at, versioning) {
     try {
       for (const entry of [...batch.pending]) {
         points.set(entry, points.get(entry) ?? at ?? entry.at ?? (await before_deletion(entry.key, signal)).at);
-        const request = {key: entry.key, at: points.get(entry), only_missing: wanted.only_missing};
-        wanted.plans.set(entry, await call("POST", "revert/preview", request, {signal}));
+        const request = {key: entry.key, at: points.get(entry), only_missing: wanted.only_missing, was_gone: lacking.has(entry)};
+        const preview = await call("POST", "revert/preview", request, {signal});
+        if (preview.counts[OTHERS] > 0) lacking.add(entry);
+        wanted.plans.set(entry, preview);
       }
       const parts = await describe([...wanted.plans.values()], keys, versioning);
       if (signal.aborted) return;
@@ -91,11 +95,11 @@ export async function restore_selection(entries, at, versioning) {
     const confirmed = shown;
     if (!confirmed) throw new ApiError("invalid", "Nothing was restored, because the preview is not ready.");
     if (!inexact.label.hidden && !inexact.box.checked) throw new ApiError("inexact", "Nothing was restored. Accept older or missing files, or choose another moment.");
-    batch.pending = batch.pending.filter(entry => confirmed.plans.get(entry)?.has_work);
+    batch.pending = batch.pending.filter(entry => confirmed.plans.get(entry)?.has_work || (with_others.checked && lacking.has(entry)));
     await batch.run(async entry => {
       const preview = confirmed.plans.get(entry), others = preview?.counts[OTHERS] ?? 0;
       const choices = {only_missing: confirmed.only_missing, inexact: inexact.box.checked, with_others: with_others.checked && others > 0};
-      const request = {key: entry.key, at: points.get(entry), plan: preview?.plan, ...choices};
+      const request = {key: entry.key, at: points.get(entry), plan: preview?.plan, was_gone: lacking.has(entry), ...choices};
       const {failed, failed_settings, problems} = await call("POST", "revert", request, {action: batch.action}).catch(error => {
         // A directory is restored file by file.
         if (is_directory(entry.key) && !has_code(error, "changed", "inexact") && !batch.affected.has(entry)) batch.affected.set(entry, "unknown");

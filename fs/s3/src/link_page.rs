@@ -21,7 +21,7 @@ pub(super) fn replace(mut response: Response<Body>, message: Option<&str>) -> Re
         _ if message == Some(EXPIRED_LINK) => "This link has expired. Ask its sender for a new one.",
         StatusCode::NOT_FOUND => "The file of this link was deleted or moved. Ask its sender for a new link.",
         StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN => {
-            "This link is incomplete, or no longer valid. Check that you have all of it, or ask its sender for a new one."
+            "This link is incomplete, or no longer valid. Copy all of it, or ask its sender for a new one."
         }
         status if status.is_server_error() => "The file is unavailable now. Try again later.",
         _ => return response,

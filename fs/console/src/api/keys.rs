@@ -135,7 +135,7 @@ struct StateChange {
 
 pub(crate) async fn set_disabled(mut call: Call) -> Reply {
     let StateChange { id, disabled, expires_at_ms, confirm: secret } = call.input.document().await?;
-    if !disabled {
+    if !disabled || expires_at_ms.is_some() {
         confirm(&call, &input::required("confirm", secret)?).await?;
     }
     let id = input::parsed("id", &id)?;

@@ -2,7 +2,8 @@
 //! or of `cairn undelete --at` if only missing files return.
 
 use cairn_client::{Client, KeyView, Point, Scope};
-use cairn_proto::records::{Attributes, Key, prefix_pattern};
+use cairn_proto::records::{Attributes, Key, bucket_of, prefix_pattern};
+use cairn_proto::security::Right;
 use cairn_report::Reporter;
 use cairn_undo::key_streams::{entries, is_marker, merge};
 use cairn_undo::{DeletedFiles, Exactness, PlannedChange, Replaceable, TreeRevert, Undelete, exact_point, revert_file};
@@ -22,9 +23,12 @@ use crate::reply::{self, Reply};
 
 /// Maximum number of keys that a preview names for each effect.
 const NAMED_LIMIT: usize = 500;
+/// Number of returning keys whose S3 settings are looked up together.
+const SETTINGS_BATCH: usize = 1000;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
+#[expect(clippy::struct_excessive_bools, reason = "the choices are independent")]
 struct Wanted {
     key: String,
     at: String,
@@ -35,6 +39,9 @@ struct Wanted {
     /// Whether a deleted directory also gets the deleted files that the state lacks.
     #[serde(default)]
     with_others: bool,
+    /// Whether the directory was gone before an earlier attempt restored a part of it.
+    #[serde(default)]
+    was_gone: bool,
     /// The fingerprint of the preview that the user has confirmed.
     plan: Option<String>,
 }
@@ -57,12 +64,20 @@ struct Steps {
     named: [Vec<String>; 5],
     /// The number of S3 settings that return.
     settings: u64,
+    /// The returning keys whose settings are not counted yet, each with its log index.
+    uncounted: Vec<(Key, u64)>,
     hash: Context,
 }
 
 impl Steps {
     fn new() -> Self {
-        Self { counts: [0; 5], named: Default::default(), settings: 0, hash: Context::new(&SHA256) }
+        Self {
+            counts: [0; 5],
+            named: Default::default(),
+            settings: 0,
+            uncounted: Vec::new(),
+            hash: Context::new(&SHA256),
+        }
     }
 
     fn add(&mut self, effect: Effect, key: &Key) {
@@ -73,9 +88,21 @@ impl Steps {
         self.hash.update(format!("{effect:?} {key}\0").as_bytes());
     }
 
+    /// Notes that `key` returns from the log `index`, with the public ACL or the bucket settings that it had.
+    async fn add_settings(&mut self, client: &Client, key: Key, index: u64) -> Result<()> {
+        self.uncounted.push((key, index));
+        if self.uncounted.len() < SETTINGS_BATCH { Ok(()) } else { self.count_settings(client).await }
+    }
+
+    async fn count_settings(&mut self, client: &Client) -> Result<()> {
+        let lost = client.lost_settings(&std::mem::take(&mut self.uncounted)).await?;
+        self.settings += lost.iter().map(|lost| lost.bucket_settings.len().max(1) as u64).sum::<u64>();
+        Ok(())
+    }
+
     /// Returns the preview if there is no `plan`, and `None` if `plan` confirms these steps.
     fn preview(self, plan: Option<&str>, has_work: bool, has_gaps: bool) -> Result<Option<Value>> {
-        let Self { counts, named, settings, mut hash } = self;
+        let Self { counts, named, settings, mut hash, .. } = self;
         hash.update(&settings.to_be_bytes());
         let fingerprint = hex_simd::encode_to_string(hash.finish(), AsciiCase::Lower);
         match plan {
@@ -155,7 +182,7 @@ pub(crate) async fn apply(Call { shared, user, mut input, .. }: Call) -> Reply {
 }
 
 async fn run(shared: &Shared, user: &User, wanted: Wanted) -> Reply {
-    let Wanted { key, at, only_missing, inexact, with_others, plan } = wanted;
+    let Wanted { key, at, only_missing, inexact, with_others, was_gone, plan } = wanted;
     let key = input::key(&key)?;
     let At::Past(point) = At::parse(Some(&at))? else {
         return Err(Code::Invalid.because("choose a moment or a snapshot to restore from"));
@@ -166,7 +193,7 @@ async fn run(shared: &Shared, user: &User, wanted: Wanted) -> Reply {
     let past = own.as_ref().unwrap_or(&user.client).view_under(key.as_str(), &point).await?;
     // A preview reports the gaps.
     let exactness = Exactness::waived_if(inexact || plan.is_none());
-    let restore = Restore { key, point, past, exactness, with_others, plan, messages: Messages::default() };
+    let restore = Restore { key, point, past, exactness, with_others, was_gone, plan, messages: Messages::default() };
     Ok(reply::json(&if !is_marker(&restore.key) {
         Box::pin(restore.file(only_missing)).await?
     } else if only_missing {
@@ -183,6 +210,7 @@ struct Restore {
     past: KeyView,
     exactness: Exactness,
     with_others: bool,
+    was_gone: bool,
     plan: Option<String>,
     messages: Messages,
 }
@@ -207,6 +235,8 @@ impl Restore {
         if has_work {
             steps.add(if current.is_some() { Effect::Replace } else { Effect::Return }, &self.key);
             steps.hash.update(current.map_or_default(|file| file.entry.blob.to_string()).as_bytes());
+            steps.add_settings(client, self.key.clone(), self.index()).await?;
+            self.finish_settings(&mut steps).await?;
         }
         let has_gaps = has_gaps(&self.past, Scope::Key(&self.key)).await?;
         if let Some(preview) = steps.preview(self.plan.as_deref(), has_work, has_gaps)? {
@@ -227,6 +257,7 @@ impl Restore {
             let mut steps = self.missing().await?;
             let has_work = steps.counts[Effect::Return as usize] > 0;
             self.add_others(&mut steps).await?;
+            self.finish_settings(&mut steps).await?;
             let has_gaps = has_gaps(&self.past, Scope::Pattern(&pattern)).await?;
             return Ok(steps.preview(None, has_work, has_gaps)?.unwrap_or_default());
         }
@@ -240,6 +271,23 @@ impl Restore {
         self.finish(failed.max(counts[Effect::Return as usize]), report.settings.unrestored).await
     }
 
+    fn index(&self) -> u64 {
+        self.past.index().unwrap_or_default()
+    }
+
+    /// Counts the remaining S3 settings, with those of a deleted bucket above the key, which returns too.
+    async fn finish_settings(&self, steps: &mut Steps) -> Result<()> {
+        let client = self.past.client();
+        if let Some(bucket) = bucket_of(self.key.as_str()).filter(|bucket| *bucket != self.key.as_str()) {
+            let bucket = Key::try_from(bucket)?;
+            let is_visible = client.check_rights(&bucket, &[Right::Read, Right::List]).await.is_ok();
+            if is_visible && client.view().entry(&bucket).await?.is_none() {
+                steps.add_settings(client, bucket, self.index()).await?;
+            }
+        }
+        steps.count_settings(client).await
+    }
+
     /// Lists the keys of the state that do not exist now.
     async fn missing(&self) -> Result<Steps> {
         let (present, pattern, mut steps) =
@@ -248,6 +296,7 @@ impl Restore {
         while let Some((key, (_, current))) = keys.try_next().await? {
             if current.is_none() {
                 steps.add(Effect::Return, &key);
+                steps.add_settings(self.past.client(), key, self.index()).await?;
             }
         }
         Ok(steps)
@@ -256,15 +305,16 @@ impl Restore {
     /// Adds the deleted keys that the state lacks, if the whole directory is gone. The user then expects all its files.
     async fn add_others(&self, steps: &mut Steps) -> Result<()> {
         let (client, pattern) = (self.past.client(), prefix_pattern(self.key.as_str()));
-        let is_gone = entries(&client.view(), &pattern).try_next().await?.is_none();
+        let is_gone = self.was_gone || entries(&client.view(), &pattern).try_next().await?.is_none();
         if !is_gone || client.cluster_settings().await?.history_ms() == 0 {
             return Ok(());
         }
         let deleted = DeletedFiles::new(client, &pattern, None).await?;
         let mut keys = merge(entries(&self.past, &pattern), deleted.stream());
-        while let Some((key, (former, _))) = keys.try_next().await? {
-            if former.is_none() {
+        while let Some((key, states)) = keys.try_next().await? {
+            if let (None, Some(last)) = states {
                 steps.add(Effect::Other, &key);
+                steps.add_settings(client, key, last.since_index).await?;
             }
         }
         Ok(())
@@ -316,6 +366,7 @@ impl Restore {
             self.add_access(&mut steps).await?;
         }
         self.add_others(&mut steps).await?;
+        self.finish_settings(&mut steps).await?;
         let result = if let Some(preview) = steps.preview(self.plan.as_deref(), !survey.is_empty(), !revert.is_exact)? {
             preview
         } else {

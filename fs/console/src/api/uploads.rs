@@ -1,8 +1,8 @@
 //! Uploads. A small file takes one request.
 //!
-//! Other files go in parts. They have the keys of S3's multipart uploads, so any gateway can continue one, its parts count
-//! against the file's quotas, and an abandoned one expires. The masters open those keys to the writers of the file,
-//! and delete the parts once the upload has ended.
+//! Other files go in parts. They have the keys of S3's multipart uploads, so any gateway can continue one, its parts
+//! count against the file's quotas, and an abandoned one expires. The masters open those keys to the writers of the
+//! file, and delete the parts once the upload has ended.
 
 use std::sync::Arc;
 
@@ -45,8 +45,8 @@ const CONCURRENT_PARTS: usize = 16;
 const WHOLE_LIMIT_BYTES: usize = 1 << 20;
 const QUOTA_ADVICE: &str = "have the quota raised, or delete files; unfinished uploads count too";
 const VERSIONED_QUOTA_ADVICE: &str = "the bucket keeps deleted and replaced files as versions, which count too; have \
-    the quota raised, or destroy versions: cairn versions -r lists them, and cairn rm KEY --version-id ID --yes destroys \
-    one; unfinished uploads also count";
+    the quota raised, or destroy versions: cairn versions -r lists them, and cairn rm KEY --version-id ID --yes \
+    destroys one; unfinished uploads also count";
 /// Maximum length of a content type.
 const CONTENT_TYPE_LIMIT_BYTES: usize = 255;
 

@@ -1,9 +1,10 @@
 //! Goal: the console's routes replace only what the user has seen, report what applies, and send few requests.
 
 use std::thread;
+use std::time::Instant;
 
 use cairn_fs::client::{Attributes, ClientError, Key, Precondition};
-use cairn_tests::{ClusterOptions, DevCluster, http, numbered_keys};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, http, numbered_keys};
 use serde_json::{Value, json};
 
 use super::tab::{Tab, send, text};
@@ -21,6 +22,7 @@ fn routes_replace_only_the_shown_files_and_advise_what_works() {
     check_replacement(&tab);
     check_copy_beside_a_writer(&cluster, &tab);
     check_state_before_deletion(&cluster, &tab);
+    check_preview_of_public_bucket(&tab);
     check_full_bucket(&cluster, &tab);
     check_failed_links(&cluster, &tab);
 }
@@ -71,7 +73,10 @@ fn check_copy_beside_a_writer(cluster: &DevCluster, tab: &Tab) {
     let masters: Vec<String> = cluster.masters().split(',').map(str::to_owned).collect();
     let write = |client: cairn_fs::client::Client, race: u32| async move {
         let marker = Key::try_from(format!("copy-{race}/")).unwrap();
-        while client.entry(&marker).await?.is_none() {}
+        let deadline = Instant::now() + COMMAND_DEADLINE;
+        while client.entry(&marker).await?.is_none() {
+            assert!(Instant::now() < deadline, "the copy has not created its directory");
+        }
         let writer = client.writer(Key::try_from(format!("{marker}file")).unwrap(), Precondition::Absent, None);
         match writer.commit(Attributes { mode: 0o644, ..Attributes::default() }).await {
             Ok(_) | Err(ClientError::KeyExists { .. }) => Ok(()),
@@ -100,10 +105,27 @@ fn check_state_before_deletion(cluster: &DevCluster, tab: &Tab) {
     script.ok("POST delete", &json!({"key": "trip/"}));
     let at = &tab.ok("GET deletion", &json!({"key": "trip/"}))["at"];
     assert_eq!(tab.list(&json!({"prefix": "trip/", "at": at})), ["trip/a", "trip/b"]);
-    let restored = tab
-        .ok("POST revert", &json!({"key": "trip/", "at": at, "only_missing": true, "with_others": true, "plan": ""}));
+    // A second attempt still knows the draft, although the directory is back.
+    let mut request = json!({"key": "trip/", "at": at, "only_missing": true, "was_gone": true, "plan": ""});
+    tab.ok("POST revert", &request);
+    assert_eq!(tab.ok("POST revert/preview", &request)["named"][4], json!(["trip/draft"]));
+    request["with_others"] = true.into();
+    let restored = tab.ok("POST revert", &request);
     assert_eq!(restored["failed"], 0);
     assert_eq!(cluster.run(&["cat", "trip/draft", "trip/a", "trip/b"]).expect_success().text(), "122");
+}
+
+fn check_preview_of_public_bucket(tab: &Tab) {
+    tab.upload("leak/file", b"1");
+    tab.ok("PUT bucket/public", &json!({"name": "leak", "public": true}));
+    tab.ok("POST delete", &json!({"key": "leak/"}));
+    let at = &tab.ok("GET deletion", &json!({"key": "leak/"}))["at"];
+    for key in ["leak/", "leak/file"] {
+        let preview = tab.ok("POST revert/preview", &json!({"key": key, "at": at, "only_missing": true}));
+        assert_eq!(preview["settings"], 1, "{key}");
+    }
+    let fields = json!({"id": tab.id, "disabled": true, "expires_at_ms": 0});
+    assert_eq!(tab.error("PUT key/disabled", &fields), "invalid", "a new expiry needs the user's secret");
 }
 
 fn check_full_bucket(cluster: &DevCluster, tab: &Tab) {

@@ -20,7 +20,8 @@ def expired(token: str) -> str:
     """Returns `token` with an expiry in the past. The holder of the secret can sign that."""
     claims = json.loads(base64.urlsafe_b64decode(token.split(".")[0] + "=="))
     text = encoded(json.dumps(claims | {"expires_at_ms": 1}).encode())
-    return text + "." + encoded(hmac.digest(DEV_KEY.secret.encode(), f"cairn console sign-in\n{text}".encode(), "sha256"))
+    tag = hmac.digest(DEV_KEY.secret.encode(), f"cairn console sign-in\n{text}".encode(), "sha256")
+    return f"{text}.{encoded(tag)}"
 
 
 class Sessions(ConsoleTest):
