@@ -8,7 +8,7 @@ const WALL_CLOCK: &str = concat!("SystemTime::", "now");
 
 /// Paths that may read the wall clock, for displayed times, file modification times, certificates, signatures, and the
 /// early refusal of a past date.
-const ALLOWED_PATHS: [&str; 16] = [
+const ALLOWED_PATHS: [&str; 17] = [
     "fs/client/src/blobs/put_options.rs",
     "fs/client/src/history/timeline.rs",
     "master/src/clock.rs",
@@ -22,6 +22,7 @@ const ALLOWED_PATHS: [&str; 16] = [
     "fs/s3/src/objects/copy.rs",
     "fs/s3/src/store/write_plan.rs",
     "fs/s3/src/uploads/lifecycle.rs",
+    "fs/s3/src/webhooks/endpoint.rs",
     "fs/undo/src/settings.rs",
     "proto/src/security/authority.rs",
     "tests/src/s3_client/signature.rs",
