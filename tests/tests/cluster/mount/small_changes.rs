@@ -57,20 +57,22 @@ fn s67_s88_synced_append_waits_only_for_its_seal_and_its_commit() {
 const UPDATES: &str = r#"
 import itertools, sqlite3
 
-def written_bytes():
+def metric(addresses, pattern):
     total = 0
-    for address in nodes:
+    for address in addresses:
         with contextlib.closing(http.client.HTTPConnection(address)) as connection:
             connection.request("GET", "/metrics")
             text = connection.getresponse().read().decode()
-        total += sum(map(float, re.findall(r"^cairn_node_written_bytes_total\S* (\S+)", text, re.M)))
+        total += sum(map(float, re.findall(rf"^{pattern}\S* (\S+)", text, re.M)))
     return total
+
+written_bytes = lambda: metric(nodes, "cairn_node_written_bytes_total")
+found_blobs = lambda: metric(masters, r'cairn_request_duration_seconds_count(?=\S*code="Ok")\S*method="LookUp"')
 
 def update(count):
     for number in itertools.islice(numbers, count):
         database.execute("update t set b = randomblob(800) where rowid = ?", (number * 997 % 2000 + 1,))
 
-# Here, missing names need no LookUp.
 with mounted("-o", "directories") as path:
     database, numbers = sqlite3.connect(f"{path}/db", isolation_level=None), itertools.count()
     database.execute("""create table t as with recursive n(i) as (select 1 union all select i + 1 from n limit 2000)
@@ -83,10 +85,11 @@ with mounted("-o", "directories") as path:
 
     # Overload only adds requests, so one update without others is enough.
     for _ in range(100):
+        before = found_blobs()
         with counted(masters) as counts:
             update(1)
         changes = sum(counts[name] for name in counts if re.search("Commit|Delete|Touch|Lock", name))
-        if changes <= 14 and counts["CommitBlob"] == 3 and not counts["LookUp"]:
+        if changes <= 14 and counts["CommitBlob"] == 3 and 0 < before == found_blobs():
             break
     else:
         raise AssertionError(counts)

@@ -64,8 +64,8 @@ impl WritePattern {
         resent >= RESENT_MINIMUM_BYTES && size_bytes <= row_size + self.resent_bytes
     }
 
-    /// Counts a small overwrite whose commit is about to store `stored_bytes`. Returns true if the file should get short
-    /// rows. Earlier commits must have paid for the copy, so a journal whose header is rewritten once keeps its rows.
+    /// Counts a small overwrite whose commit is about to store `stored_bytes`. Returns true if the file should get
+    /// short rows. Earlier commits must have paid for the copy, so a single overwrite never changes the layout.
     fn record_overwrite(&mut self, stored_bytes: u64, size_bytes: u64) -> bool {
         let resent = stored_bytes.saturating_sub(self.uncommitted_bytes);
         let is_due = resent >= RESENT_MINIMUM_BYTES && size_bytes <= self.resent_bytes;
