@@ -32,6 +32,9 @@ pub(crate) trait CopyWriter: Sync {
 }
 
 pub(crate) trait CopyReader: Send + Sync {
+    /// Returns whether these are the copies of the backup with this name.
+    fn is_of(&self, backup: &str) -> bool;
+
     /// Returns whether any bytes of `file` are stored here.
     fn has(&self, file: &SavedFile) -> bool;
 
@@ -42,14 +45,20 @@ pub(crate) trait CopyReader: Send + Sync {
     fn read<'a>(&'a self, file: &'a SavedFile) -> CopyParts<'a>;
 }
 
-/// The copies of the backups that one restore reads. A blob never changes, so any copy of it will do.
-pub(crate) struct Copies(pub(crate) Vec<Box<dyn CopyReader>>);
+/// The copies from which the files of one backup are restored.
+#[derive(Clone, Copy)]
+pub(crate) struct Copies<'a> {
+    pub(crate) readers: &'a [Box<dyn CopyReader>],
+    pub(crate) backup: &'a str,
+}
 
-impl Copies {
-    /// A file without data has no copy in packs, and reads as a hole there. So packs must come first.
-    fn reader_of(&self, file: &SavedFile) -> &dyn CopyReader {
-        let (first, others) = self.0.split_first().expect("a restore reads a backup");
-        others.iter().find(|other| other.has(file) && !first.has(file)).unwrap_or(first).as_ref()
+impl<'a> Copies<'a> {
+    /// A blob never changes, so another backup's copy will do, as for a parent directory. A file without data has none
+    /// in packs, which come first and read it as a hole.
+    fn reader_of(&self, file: &SavedFile) -> &'a dyn CopyReader {
+        let own = self.readers.iter().filter(|reader| reader.is_of(self.backup));
+        let mut candidates = own.chain(self.readers).filter(|reader| self.readers.len() == 1 || reader.has(file));
+        candidates.next().unwrap_or(&self.readers[0]).as_ref()
     }
 
     pub(crate) fn location(&self, file: &SavedFile) -> PathBuf {
@@ -57,7 +66,7 @@ impl Copies {
     }
 
     /// Reads a copy from its start. The caller must compare the bytes with the file's fingerprint.
-    pub(crate) fn read<'a>(&'a self, file: &'a SavedFile) -> CopyParts<'a> {
+    pub(crate) fn read(&self, file: &'a SavedFile) -> CopyParts<'a> {
         self.reader_of(file).read(file)
     }
 

@@ -57,7 +57,7 @@ impl EarlierBackups {
     pub(crate) fn advice(&self) -> String {
         let root = cairn_report::quote(&self.root.to_string_lossy()).into_owned();
         format!(
-            "the backups of an earlier release can be restored, but never expire; once you no longer need them, run: \
+            "the backups of an earlier release never expire; once new ones have replaced them all, run: \
              rm -r {root}/keys-*.jsonl {root}/blobs"
         )
     }

@@ -27,7 +27,7 @@ use cairn_proto::records::{Pool, VersioningMode, bucket_of};
 use cairn_proto::wire::{GetStatusResponse, ListPublicResponse};
 use futures_util::{StreamExt, stream};
 
-use crate::copies::Copies;
+use crate::copies::{Copies, CopyReader};
 use crate::error::BackupError;
 use crate::list::cluster_settings::SettingTexts;
 use crate::list::format::{Record, VERSIONS_FORMAT};
@@ -95,7 +95,7 @@ pub struct RestoreOptions {
 pub(crate) struct Sources {
     /// The path and the name of each list, newest first.
     pub(crate) lists: Vec<(PathBuf, String)>,
-    pub(crate) copies: Copies,
+    pub(crate) copies: Vec<Box<dyn CopyReader>>,
     pub(crate) settings: Option<SavedSettings>,
     /// The damage of each backup that was passed over.
     pub(crate) skipped: Vec<String>,
@@ -166,7 +166,7 @@ impl Restore {
         for damage in &self.sources.skipped {
             on_problem(RestoreProblem::Incomplete(format!("{damage}; restoring an earlier backup instead")));
         }
-        let RestoreOptions { wanted: keys, new_pools, overwrite, .. } = &self.options;
+        let RestoreOptions { wanted: keys, new_pools, .. } = &self.options;
         let (none, notify, wanted) = (SettingTexts::default(), self.messages.notifier, self.wanted_settings());
         let saved = self.plan.sources.first().and_then(|list| list.header.as_ref()).map_or(&none, |it| &it.settings);
         let (rules, mut counts) = (placement::wanted_rules(&self.plan, keys), SettingCounts::default());
@@ -187,11 +187,16 @@ impl Restore {
         let (before, after) = ((wanted, Moment::BeforeFiles), (wanted, Moment::AfterFiles));
         cluster_settings::restore(client, saved, before, notify, &mut counts, &mut on_problem).await?;
         let mut report = Box::pin(self.restore_keys(client, &mut on_problem, on_progress)).await?;
-        cluster_settings::restore(client, saved, after, notify, &mut counts, &mut on_problem).await?;
+        if report.left == 0 || wanted == WantedSettings::All {
+            cluster_settings::restore(client, saved, after, notify, &mut counts, &mut on_problem).await?;
+        } else if cluster_settings::restorable(client, saved).await?.contains(&cluster_settings::LAST) {
+            // Otherwise no later restore could replace the keys that were left.
+            notify(format_args!("backup restore: overwrite = worm returns once no key is left, or with --settings"));
+        }
         report.settings = Some(counts);
         // These come last, so that no quota refuses a file, no queue gets one, and a first snapshot has them all.
         match &self.sources.settings {
-            Some(saved) => saved.restore(client, (wanted, *overwrite), notify, &mut report, on_problem).await?,
+            Some(saved) => saved.restore(client, wanted, &self.options, notify, &mut report, on_problem).await?,
             None => notify(format_args!(
                 "backup restore: this backup has no access keys, quotas, snapshot schedules or queues"
             )),
@@ -304,8 +309,11 @@ impl Restore {
             if !is_needed {
                 continue;
             }
-            let restorer =
-                Restorer { modes: if with_versions { restorer.modes } else { &NO_MODES }, privacy, ..*restorer };
+            let (modes, copies) = (
+                if with_versions { restorer.modes } else { &NO_MODES },
+                Copies { backup: &list.name, ..restorer.copies },
+            );
+            let restorer = Restorer { modes, copies, privacy, ..*restorer };
             let is_public_bucket =
                 |key: &str| bucket_of(key) == Some(key) && privacy::may_publish(restorer.public, key);
             let records = ListReader::open(&list.path)?.filter(|record| {
@@ -334,8 +342,7 @@ impl Restore {
         restorer: &Restorer<'_>,
         mut count: impl FnMut(RecordOutcome) -> Result<(), BackupError>,
     ) -> Result<(), BackupError> {
-        let is_needed = |list: &ListInfo| !self.options.no_bucket_settings && list.may_have_notification_rules();
-        for (index, list) in self.plan.sources.iter().enumerate().filter(|(_, list)| is_needed(list)) {
+        for (index, list) in self.plan.sources.iter().enumerate().filter(|_| !self.options.no_bucket_settings) {
             // Only a salvaged list has damaged lines, and the restore of its files reports them.
             for record in ListReader::open(&list.path)?.flatten() {
                 if let Record::File(file) = record
@@ -384,7 +391,7 @@ impl Restore {
         Ok(Restorer {
             client,
             messages: &self.messages,
-            copies: &self.sources.copies,
+            copies: Copies { readers: &self.sources.copies, backup: "" },
             overwrite: self.options.overwrite,
             is_write_once,
             salvage: self.options.salvage,

@@ -11,6 +11,7 @@ use cairn_proto::values;
 use cairn_proto::wire::{BackupOptions, ReportFileBackupResponse};
 use cairn_report::{Failure, KeepFor, duration_in_words};
 use chrono::{NaiveTime, Timelike};
+use nix::unistd::AccessFlags;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -26,14 +27,14 @@ const DAY_S: u64 = 86_400;
 #[doc(hidden)]
 pub const DEFAULT_VERIFICATION_PERIOD: &str = "30days";
 
-/// Scheduled backups of the whole cluster. The elected master assigns each run to one of the hosts that have this table.
+/// Scheduled backups of the cluster. The elected master assigns each run to one of the hosts that have this table.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct BackupSchedule {
     /// The target: a directory that exists, or `s3://BUCKET/PREFIX`.
     target: String,
-    /// File with the encryption key, and with the endpoint and the credentials of a bucket. Without it, the backups in a
-    /// directory are not encrypted, and so omit the S3 secrets and the metadata.
+    /// File with the encryption key, and with the endpoint and the credentials of a bucket. Without it, the backups in
+    /// a directory are not encrypted, and so omit the S3 secrets and the metadata.
     target_config: Option<PathBuf>,
     /// Time between the starts of two backups.
     #[serde(default = "one_day", with = "humantime_serde")]
@@ -68,6 +69,10 @@ impl BackupSchedule {
         &self.target
     }
 
+    pub(crate) fn directory(&self) -> Option<&Path> {
+        Some(Path::new(&self.target)).filter(|path| path.is_absolute())
+    }
+
     /// Gives the target the name that its runs report, with a path that is relative to `directory`.
     pub(crate) fn resolve_target(&mut self, directory: &Path) -> Result<(), ServerFailure> {
         self.target = self.location(directory).map_err(ServerFailure::Settings)?.to_string();
@@ -91,7 +96,7 @@ impl BackupSchedule {
         let location = self.location(Path::new("")).map_err(Failure::usage)?;
         // A run would create the directory, on the wrong disk if its share is not mounted.
         if let Some(directory) = location.directory() {
-            std::fs::read_dir(directory).map_err(|error| {
+            nix::unistd::access(directory, AccessFlags::R_OK | AccessFlags::W_OK | AccessFlags::X_OK).map_err(|error| {
                 Failure::usage(format!(
                     "cannot use backup.target {location}: {error}; mount its disk, or create it for the server's user"
                 ))

@@ -225,6 +225,12 @@ impl ServerConfig {
         used.collect::<Table>().to_string()
     }
 
+    /// Returns the target of the scheduled backups, if that is a directory.
+    #[must_use]
+    pub fn backup_directory(&self) -> Option<&Path> {
+        self.backup.as_ref()?.directory()
+    }
+
     /// Repeats the configured durations that protect data in words.
     #[doc(hidden)]
     pub fn durations_in_words(&self) -> Vec<String> {

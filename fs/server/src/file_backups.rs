@@ -7,6 +7,7 @@ use std::process::{Output, Stdio};
 use std::time::Duration;
 
 use cairn_daemon::process::{daemon_command, kill_with_parent};
+use cairn_disk::{create_data_dir, if_exists};
 use cairn_proto::wire::{BackupCheck, FileBackupEvent, ReportFileBackupRequest, ReportFileBackupResponse};
 use serde::Deserialize;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
@@ -14,6 +15,7 @@ use tokio::process::ChildStderr;
 use tokio::time::{Instant, sleep};
 
 use crate::backup_schedule::BackupSchedule;
+use crate::disk::RUN_DIR;
 use crate::state::ServerState;
 
 /// Maximum time between reports. The master gives up the run of a host that is silent for much longer.
@@ -23,6 +25,7 @@ const REPORTS_PER_INTERVAL: u32 = 8;
 /// Maximum length of a line of the command's messages, and of a reported error.
 const MAX_LINE_BYTES: u64 = 64 << 10;
 const MAX_ERROR_BYTES: usize = 1024;
+const TEMPORARY_DIR: &str = "backup";
 
 /// The fields of the command's result that the report needs.
 #[derive(Deserialize)]
@@ -50,7 +53,7 @@ pub(crate) async fn run(state: &ServerState, program: &Path) {
     let mut runner = Runner { state, schedule, program, store: String::new(), pause };
     loop {
         // Each run reads the file again. While it is unusable, the failures belong to the store that it last named.
-        if let Ok(Some(store)) = runner.read_store().await {
+        if let Ok(store) = runner.read_store().await {
             runner.store = store;
         }
         if let Some(assignment) = send(state, runner.report(FileBackupEvent::Idle)).await.filter(|it| it.is_assigned) {
@@ -62,10 +65,12 @@ pub(crate) async fn run(state: &ServerState, program: &Path) {
 
 impl Runner<'_> {
     /// Returns the name of the target's store. Fails if no run could start.
-    async fn read_store(&self) -> io::Result<Option<String>> {
+    async fn read_store(&self) -> io::Result<String> {
         let schedule = self.schedule.clone();
-        let read =
-            move || schedule.read_config().map(|config| config.store_name()).map_err(|failure| failure.to_string());
+        let read = move || {
+            let name = schedule.read_config().map_err(|failure| failure.to_string())?.store_name();
+            name.ok_or_else(|| format!("cannot use {}; check its endpoint, or mount its disk", schedule.target()))
+        };
         cairn_proto::spawn_blocking(read).await?.map_err(io::Error::other)
     }
 
@@ -127,7 +132,6 @@ impl Runner<'_> {
 
     /// Returns the report of the run's end.
     async fn back_up(&self) -> io::Result<ReportFileBackupRequest> {
-        self.read_store().await?;
         let (host, mut arguments) = (&self.state.host, self.schedule.arguments());
         arguments.extend(["--masters".into(), host.master_addresses().join(",").into()]);
         if let Some(key) = self.schedule.access_key.clone().or_else(|| Some(host.credentials()?.master())) {
@@ -138,6 +142,9 @@ impl Runner<'_> {
             Ok(Outcome { complete: true, backup, not_pruned, .. }) if output.status.success() => {
                 let error = not_pruned.map_or_default(|why| format!("old backups were not pruned: {why}"));
                 ReportFileBackupRequest { backup, error: shortened(error), ..self.report(FileBackupEvent::Completed) }
+            }
+            Ok(Outcome { unsaved_files: 0, .. }) => {
+                self.failure("the backup is partial; the server's log has the cause".to_owned())
             }
             Ok(Outcome { unsaved_files, .. }) => self.failure(format!(
                 "the backup is partial, with {unsaved_files} unsaved files; the server's log has the causes"
@@ -150,12 +157,21 @@ impl Runner<'_> {
     async fn run_command(&self, job: &str, arguments: Vec<OsString>) -> io::Result<(Output, String)> {
         // A master of another cluster may have assigned the run.
         self.state.status().await.map_err(|failure| io::Error::other(failure.to_string()))?;
+        // A bare mount point would look like a target that has lost all backups.
+        self.read_store().await?;
         let mut command = daemon_command(self.program);
         command.args(arguments);
         // The temporary files have the names of all keys. A disk has space for them, and is encrypted if the data is.
+        // A killed run leaves its copy of the metadata there.
+        let empty = |root: &Path| {
+            let path = root.join(RUN_DIR).join(TEMPORARY_DIR);
+            if_exists(std::fs::remove_dir_all(&path)).and_then(|_| create_data_dir(&path)).map(|()| path)
+        };
         for number in self.state.disks.keys() {
-            if let Ok(disk) = self.state.usable_disk(*number).await {
-                command.env("TMPDIR", disk.root());
+            if let Ok(disk) = self.state.usable_disk(*number).await
+                && let Ok(path) = disk.access("write to", empty).await
+            {
+                command.env("TMPDIR", path);
                 break;
             }
         }

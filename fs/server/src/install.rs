@@ -15,6 +15,7 @@ use cairn_report::Failure;
 use nix::unistd::{Uid, User};
 use tokio::process::Command;
 
+use crate::backup_schedule::BackupSchedule;
 use crate::config::{CONFIG_FILE, ConfigOverrides, SECURITY_DIR, ServerConfig};
 use crate::device::device_of;
 use crate::disk::{Contents, Disk};
@@ -85,6 +86,7 @@ impl Installer {
             let why = format!("the service may not write to {disk}; mount the disk below /mnt, /srv or /var/lib");
             return Err(ServerFailure::Settings(why).into());
         }
+        check_backup_access(&mut config, &user)?;
         let contents = Disk::contents_of_all(&disks).await?;
         let is_founded = admission.is_none() && needs_authority(&config, &contents, previous.is_some());
         let mut cluster = None;
@@ -222,6 +224,25 @@ fn service_key(path: &Path, user: &User) -> Result<KeyFile, Failure> {
     create_public_dir(parent_of(copy))?;
     let device = device_of(parent_of(copy)).map_err(Failure::file("read", parent_of(copy)))?;
     Ok(key.stored_at(copy, device))
+}
+
+/// Fails if the service could not write to the directory of its backups, or read their files.
+fn check_backup_access(config: &mut ServerConfig, user: &User) -> Result<(), Failure> {
+    let directory = config.backup_directory().map(|path| (path.to_owned(), "-w", &PROTECTED_DIRS[..]));
+    let files =
+        config.backup.iter_mut().flat_map(BackupSchedule::paths).map(|path| (path.clone(), "-r", &HIDDEN_DIRS[..]));
+    for (path, access, closed) in directory.into_iter().chain(files) {
+        let mut test = std::process::Command::new("test");
+        let test = test.arg(access).arg(&path).uid(user.uid.as_raw()).gid(user.gid.as_raw()).status();
+        if !test.map_err(Failure::file("check", &path))?.success() || closed.iter().any(|dir| path.starts_with(dir)) {
+            let (name, closed) = (path.display(), closed.join(", "));
+            let why = format!(
+                "the service cannot use {name} of [backup]; it must exist, belong to {USER}, and be outside {closed}"
+            );
+            return Err(ServerFailure::Settings(why).into());
+        }
+    }
+    Ok(())
 }
 
 async fn run_program(program: &str, arguments: &[&str], next_step: &str) -> Result<(), ServerFailure> {

@@ -12,6 +12,10 @@ use crate::error::BackupError;
 use crate::list::saved_file::SavedFile;
 
 impl CopyReader for EarlierBackups {
+    fn is_of(&self, backup: &str) -> bool {
+        self.lists.iter().any(|list| list.as_os_str() == backup)
+    }
+
     fn has(&self, file: &SavedFile) -> bool {
         self.blob(&file.uuid).exists()
     }

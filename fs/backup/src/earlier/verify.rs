@@ -56,7 +56,10 @@ impl EarlierBackups {
                 report.bytes += if outcome.is_ok() { fingerprint.size } else { 0 };
             }
             if let Some(fault) = outcome.as_ref().err().filter(|_| previous.as_ref() != Some(&reference)) {
-                notify(format_args!("backup verify {key:?}: {}: {fault}; make a new backup", path.display()));
+                notify(format_args!(
+                    "backup verify {key:?}: {}: {fault}; make a new backup, then remove the lists with this key",
+                    path.display()
+                ));
                 report.damaged_files += 1;
                 push_key_bounded(&mut report.damaged, key);
             }

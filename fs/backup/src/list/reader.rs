@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use cairn_proto::VALUE_LIMIT_BYTES;
 use cairn_proto::records::{KEY_LIMIT_BYTES, PLACEMENT_RULES_LIMIT};
 
-use super::format::{Frame, HEADER_FORMAT, Header, NOTIFICATIONS_FORMAT, PLACEMENT_FORMAT, Record, VERSIONS_FORMAT};
+use super::format::{Frame, HEADER_FORMAT, Header, PLACEMENT_FORMAT, Record, VERSIONS_FORMAT};
 use super::saved_file::SavedFile;
 use crate::error::BackupError;
 use crate::scope::Scope;
@@ -66,10 +66,6 @@ impl ListInfo {
 
     pub(crate) fn may_have_versions(&self) -> bool {
         self.header.as_ref().map_or(self.damage.is_some(), |header| header.format >= VERSIONS_FORMAT)
-    }
-
-    pub(crate) fn may_have_notification_rules(&self) -> bool {
-        self.header.as_ref().map_or(self.damage.is_some(), |header| header.format >= NOTIFICATIONS_FORMAT)
     }
 
     pub(crate) fn covers_versions(&self) -> bool {

@@ -11,6 +11,7 @@ use cairn_proto::wire::{AccessKey, ImportS3KeyRequest, Queue, QuotaLimits, Snaps
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
+use super::RestoreOptions;
 use super::report::{RestoreProblem, RestoreReport, WantedSettings};
 use crate::error::{BackupError, affects_every_key};
 use crate::list::saved_file::{from_hex, to_hex};
@@ -20,8 +21,8 @@ use crate::table::{read_lines, temporary_error, write_lines};
 const CONFLICT_MESSAGE: &str = "the setting exists and differs from the backup; replace it with --overwrite";
 const REVOKED_MESSAGE: &str = "the access key is disabled in this cluster, and a restore never enables one; if you \
     want it back, run cairn access-key enable";
-const NO_SECRETS_MESSAGE: &str = "an unencrypted backup has no S3 secrets; give each restored access key that needs one \
-    a new one with: cairn access-key s3-secret NAME";
+const NO_SECRETS_MESSAGE: &str = "an unencrypted backup has neither S3 secrets nor imported or declared S3 ids; give \
+    each restored access key that needs one a new secret with: cairn access-key s3-secret NAME";
 const QUEUE_CONFLICT_MESSAGE: &str = "the queue exists and differs from the backup; a restore never drops its waiting \
     files, so to replace it, run cairn queue delete and restore again";
 const EMPTY_QUEUE_MESSAGE: &str =
@@ -128,7 +129,8 @@ impl SavedSettings {
     pub(super) async fn restore(
         &self,
         client: &Client,
-        (wanted, overwrite): (WantedSettings, bool),
+        wanted: WantedSettings,
+        options: &RestoreOptions,
         notify: Notify,
         report: &mut RestoreReport,
         mut on_problem: impl FnMut(RestoreProblem),
@@ -146,10 +148,21 @@ impl SavedSettings {
         let only_in_cluster = existing.iter().filter(|(setting, _)| !self.messages.contains_key(setting));
         let other_keys = only_in_cluster.filter_map(|((kind, _), message)| access_key(*kind, message));
         let other_names: BTreeSet<String> = other_keys.map(|key| key.name).collect();
-        let mut withheld = 0;
+        let (snapshots, mut withheld) = (client.snapshots().await?, 0);
         for (setting @ (kind, name), message) in &self.messages {
-            if !is_all && matches!(kind, Kind::AccessKey | Kind::Queue) {
-                withheld += u64::from(!existing.contains_key(setting));
+            // A schedule would delete the snapshots that it has left behind, and a trial must leave no lock.
+            let is_harmful = || {
+                snapshots.iter().any(|it| it.schedule == *name || it.name.starts_with(&format!("{name}-")))
+                    || options.no_versions && locks(message)
+            };
+            if !is_all && (matches!(kind, Kind::AccessKey | Kind::Queue) || *kind == Kind::Schedule && is_harmful()) {
+                if *kind == Kind::Schedule && !existing.contains_key(setting) {
+                    notify(format_args!(
+                        "backup restore: only --settings restores the snapshot schedule {name}, which would delete \
+                         or lock snapshots"
+                    ));
+                }
+                withheld += u64::from(*kind != Kind::Schedule && !existing.contains_key(setting));
                 continue;
             }
             if *kind == Kind::AccessKey && *name == Peer::ADMINISTRATOR_KEY.to_string() {
@@ -162,6 +175,7 @@ impl SavedSettings {
             let subject = match kind {
                 Kind::AccessKey => format!("access key {:?} ({name})", key.as_ref().map_or("", |key| &key.name)),
                 Kind::Quota => format!("quota of {name}"),
+                Kind::Schedule if locks(message) => format!("snapshot schedule {name} with its lock"),
                 Kind::Schedule => format!("snapshot schedule {name}"),
                 Kind::Queue => format!("queue {name}"),
             };
@@ -180,7 +194,7 @@ impl SavedSettings {
                     RestoreProblem::Conflict(subject, REVOKED_MESSAGE)
                 }
                 Some(_) if *kind == Kind::Queue => RestoreProblem::Conflict(subject, QUEUE_CONFLICT_MESSAGE),
-                Some(_) if !overwrite => RestoreProblem::Conflict(subject, CONFLICT_MESSAGE),
+                Some(_) if !options.overwrite => RestoreProblem::Conflict(subject, CONFLICT_MESSAGE),
                 current => match store(client, *kind, name, message, current.is_some() && has_secrets).await {
                     Ok(()) => {
                         counts.restored += 1;
@@ -216,6 +230,10 @@ impl SavedSettings {
         }
         Ok(())
     }
+}
+
+fn locks(schedule: &[u8]) -> bool {
+    SnapshotSchedule::decode(schedule).is_ok_and(|schedule| schedule.lock_ms > 0)
 }
 
 /// Returns `None` for a setting of another kind, and for an invalid message, which [`store`] refuses.

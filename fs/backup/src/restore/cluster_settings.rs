@@ -35,7 +35,7 @@ const RULES: [(&str, Rule); 10] = [
     (LAST, Rule::Strict("worm", |change| change.overwrite = Some(OverwritePolicy::Worm.into()))),
 ];
 /// The setting that follows the files, because `worm` would refuse those that replace another.
-const LAST: &str = "overwrite";
+pub(super) const LAST: &str = "overwrite";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Moment {

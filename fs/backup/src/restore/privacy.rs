@@ -16,8 +16,8 @@ use crate::list::saved_setting::{SavedSetting, suspends_acls};
 use crate::messages::Notify;
 use crate::scope::Scope;
 
-pub(super) const EXPOSED_MESSAGE: &str = "the bucket's present policy would publish the object, which was not public under \
-    this key; delete that policy, or run: cairn settings set --public-access off; then restore again";
+pub(super) const EXPOSED_MESSAGE: &str = "the bucket's present policy would publish the object, which was not \
+    public under this key; delete that policy, or run: cairn settings set --public-access off; then restore again";
 
 /// The limits on public access in the cluster of one backup.
 pub(super) struct Privacy {

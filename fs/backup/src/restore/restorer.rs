@@ -31,7 +31,7 @@ use crate::scope::Scope;
 pub(super) struct Restorer<'a> {
     pub(super) client: &'a Client,
     pub(super) messages: &'a Messages,
-    pub(super) copies: &'a Copies,
+    pub(super) copies: Copies<'a>,
     pub(super) overwrite: bool,
     pub(super) is_write_once: bool,
     /// Whether an older version may become current if the latest is missing.

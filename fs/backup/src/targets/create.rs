@@ -23,7 +23,7 @@ use super::protocol::{is_confirmed, next_number};
 use super::storage::{Backup, Target};
 use super::store::Damage;
 use crate::create::{Copier, CreateReport, save};
-use crate::earlier::list_time;
+use crate::earlier::{EarlierBackups, list_time};
 use crate::error::BackupError;
 use crate::list::format::Header;
 use crate::list::writer::ListWriter;
@@ -69,7 +69,9 @@ impl Target {
         let cluster = ClusterId::from_wire(&status.cluster).map_err(|error| ClientError::protocol("master", error))?;
         // The response tells the client the log index.
         client.view().list(&scope.pattern(), None, 1).await?;
-        let started = self.follow_other_series(cluster, options).await?;
+        self.refuse_unencrypted().await?;
+        let (series, earlier) = self.series().await?;
+        let started = self.follow_other_series((series, &earlier), cluster, options).await?;
         let (run, parent) = self.begin(cluster, client.observed_index(), options).await?;
         self.refuse_own_cluster(client, run).await?;
         let reusable = reusable::find(self, run, parent, options.is_full).await?;
@@ -100,7 +102,14 @@ impl Target {
         let (pieces, packs) = packer.finish().await?;
         let mut files = vec![(FILES_STREAM, list.finish()?), (PIECES_STREAM, pieces), (PACKS_STREAM, packs)];
         files.extend(settings.as_ref().map(SavedSettings::to_file).transpose()?.map(|file| (SETTINGS_STREAM, file)));
-        let failure = metadata.map(|file| files.push((METADATA_STREAM, file))).err().filter(|_| no_secrets.is_none());
+        match metadata {
+            Ok(file) => files.push((METADATA_STREAM, file)),
+            Err(_) if no_secrets.is_some() => {}
+            Err(why) => {
+                (self.notify)(format_args!("backup create: the metadata was not saved: {why}"));
+                report.complete = false;
+            }
+        }
         let mut streams = BTreeMap::new();
         for (name, file) in files {
             streams.insert(name.to_owned(), self.put_stream(run, name, &file).await?);
@@ -119,24 +128,21 @@ impl Target {
         };
         self.publish(run, &manifest).await?;
         report.backup = self.url(&run.manifest());
-        // The files restore without the metadata, so only this run counts as partial.
-        if let Some(why) = failure {
-            (self.notify)(format_args!("backup create: the metadata was not saved: {why}"));
-            report.complete = false;
+        if report.complete && *scope == Scope::All && !earlier.lists.is_empty() {
+            (self.notify)(format_args!("backup create: {}", earlier.advice()));
         }
         Ok(Some(Created { report, contents, encrypted, settings: settings.is_some() }))
     }
 
-    /// Returns the number of the snapshots that hold keys of `scope`, and warns of locked ones. Nobody can delete those,
-    /// so their lost files keep the health critical.
+    /// Counts the snapshots that hold keys of `scope`. Warns of locked ones, whose lost files keep the health critical.
     async fn count_snapshots(&self, client: &Client, scope: &Scope) -> Result<u64, BackupError> {
         let mut snapshots: Vec<Snapshot> = client.snapshots().await?;
         snapshots
             .retain(|it| !it.name.is_empty() && !it.prefix_hidden && scope.overlaps(&Scope::Prefix(it.prefix.clone())));
         if let locked @ 1.. = snapshots.iter().filter(|it| it.locked_until_ms.is_some()).count() {
             (self.notify)(format_args!(
-                "backup create: this backup omits the files that only snapshots hold, and the cluster has {}; to be able \
-                 to repair those files, keep the earlier backups until the locks end",
+                "backup create: this backup omits the files that only snapshots hold, and the cluster has {}; to be \
+                 able to repair those files, keep the earlier backups until the locks end",
                 cairn_report::plural(locked as u64, "locked snapshot")
             ));
         }
@@ -147,13 +153,10 @@ impl Target {
     /// gone back. Fails if the newest backup of all is in one of them, and is not known to be of `cluster`.
     async fn follow_other_series(
         &self,
+        (series, earlier): (Vec<Self>, &EarlierBackups),
         cluster: ClusterId,
         options: &CreateOptions,
     ) -> Result<SystemTime, BackupError> {
-        let (series, earlier) = self.series().await?;
-        if !earlier.lists.is_empty() {
-            (self.notify)(format_args!("backup create: {}", earlier.advice()));
-        }
         let mut newest =
             earlier.lists.first().map(|list| earlier.owner().map(|owner| (list_time(list), owner))).transpose()?;
         if newest.is_none() && series.iter().all(|other| other.location == self.location) {
@@ -254,6 +257,15 @@ impl Target {
         }
     }
 
+    /// Fails if files have been deleted from a directory during the run.
+    async fn require_packs(&self, backup: &Backup) -> Result<(), BackupError> {
+        let listed = self.packs().await?;
+        let damage = self.packs_of(backup).await?.map_or_else(Some, |named| {
+            named.iter().find(|(id, _)| !listed.contains_key(id)).map(|(id, _)| Damage::Missing(id.object()))
+        });
+        damage.map_or(Ok(()), |damage| Err(self.error(format!("{damage}, so no backup was made; run it again"))))
+    }
+
     async fn publish(&self, run: RunId, manifest: &Manifest) -> Result<(), BackupError> {
         let plain = serde_json::to_vec(manifest).expect("the manifest has only text and numbers");
         // A run that is overtaken already would only add a backup that lacks its data.
@@ -261,6 +273,9 @@ impl Target {
         if is_confirmed(run.number, runs.iter().map(|(run, _)| run.number)) {
             if runs.iter().any(|(earlier, _)| earlier.number + 1 == run.number) {
                 self.put_sealed(&run.link(), &[]).await?;
+            }
+            if self.location.directory().is_some() {
+                self.require_packs(&Backup { run, manifest: manifest.clone(), key: self.keys.first().clone() }).await?;
             }
             self.put_sealed(&run.manifest(), &plain).await?;
             runs = self.runs().await?;

@@ -5,8 +5,8 @@ use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -29,7 +29,9 @@ const TEMPORARY_LIFETIME: Duration = Duration::from_hours(24);
 pub(super) struct Directory {
     root: PathBuf,
     limit: Option<Arc<RateLimit>>,
-    traffic: Mutex<Traffic>,
+    traffic: Arc<Mutex<Traffic>>,
+    /// The root since the first write. While it is open, its disk cannot be unmounted.
+    held: Arc<OnceLock<File>>,
     was_full: AtomicBool,
 }
 
@@ -49,8 +51,8 @@ pub(super) fn identity(root: &Path) -> io::Result<String> {
     Ok(fs::read_to_string(path)?.trim().to_owned())
 }
 
-/// Gives a new file of the series at `root` to the user who has begun the backups there. Otherwise one run by root would
-/// lock a server's schedule out.
+/// Gives a new file of the series at `root` to the user who has begun the backups there. Otherwise one run by root
+/// would lock a server's schedule out.
 fn keep_owner(root: &Path, file: &File) -> io::Result<()> {
     let target = root.parent().filter(|parent| parent.ends_with(SCOPES)).map_or(root, parent_of);
     let Some(owner) = if_exists(fs::symlink_metadata(target.join(IDENTITY_FILE)))? else { return Ok(()) };
@@ -70,10 +72,12 @@ pub(super) fn create(root: &Path, directory: &Path) -> io::Result<()> {
         .try_for_each(|path| keep_owner(root, &File::open(path)?).and_then(|()| sync_dir(parent_of(path))))
 }
 
-fn write(root: &Path, name: &str, body: &[Bytes]) -> io::Result<()> {
+fn write(root: &Path, held: &OnceLock<File>, name: &str, body: &[Bytes]) -> io::Result<()> {
     let (path, is_manifest) = (root.join(name), name.starts_with(LISTS));
-    // The root is not created again, because its share may have been unmounted.
-    fs::metadata(root)?;
+    let (opened, now) = (File::open(root)?, fs::metadata(root)?);
+    if held.get_or_init(|| opened).metadata()?.dev() != now.dev() {
+        return Err(io::Error::other("its disk has been unmounted during the run"));
+    }
     create(root, parent_of(&path))?;
     let mut draft = AtomicFile::create(&path)?;
     keep_owner(root, draft.as_file())?;
@@ -133,8 +137,8 @@ fn delete(root: &Path, names: &[String]) -> io::Result<()> {
 }
 
 impl Directory {
-    pub(super) fn new(root: &Path, limit: Option<Arc<RateLimit>>) -> Self {
-        Self { root: root.to_owned(), limit, traffic: Mutex::default(), was_full: AtomicBool::new(false) }
+    pub(super) fn new(root: &Path, limit: Option<Arc<RateLimit>>, traffic: Arc<Mutex<Traffic>>) -> Self {
+        Self { root: root.to_owned(), limit, traffic, held: Arc::default(), was_full: AtomicBool::new(false) }
     }
 
     /// Runs `work` with the root on a blocking thread.
@@ -152,7 +156,8 @@ impl Directory {
 impl Store for Directory {
     async fn put(&self, name: &str, body: Vec<Bytes>) -> Result<Option<String>, BackupError> {
         let (object, size) = (name.to_owned(), body.iter().map(|bytes| bytes.len() as u64).sum::<u64>());
-        match self.access(move |root| write(root, &object, &body)).await {
+        let held = Arc::clone(&self.held);
+        match self.access(move |root| write(root, &held, &object, &body)).await {
             Ok(()) => {
                 self.traffic.lock().sent_bytes += size;
                 Ok(None)
@@ -171,15 +176,22 @@ impl Store for Directory {
 
     async fn get(&self, name: &str, range: Option<Range<u64>>) -> Fetched<Bytes> {
         // A longer file is damaged, which the caller notices in its start too.
-        let (object, range) = (name.to_owned(), range.unwrap_or(0..MAX_OBJECT_BYTES as u64));
-        let bytes = match self.access(move |root| read(&root.join(object), range)).await {
+        let range = range.unwrap_or(0..MAX_OBJECT_BYTES as u64);
+        let attempt = async || {
+            let (object, range) = (name.to_owned(), range.clone());
+            self.access(move |root| read(&root.join(object), range)).await
+        };
+        let mut result = attempt().await;
+        // Only the file is to blame if it fails before and after a listing that works.
+        if result.is_err() {
+            self.list(LISTS).await?;
+            result = attempt().await;
+        }
+        let bytes = match result {
             Ok(bytes) => bytes,
-            // Only the file is to blame if its directory still works.
-            Err(error) if error.kind() != ErrorKind::PermissionDenied && self.list(LISTS).await.is_ok() => {
-                return Ok(Err(match error.kind() {
-                    ErrorKind::NotFound => Damage::Missing(name.to_owned()),
-                    _ => Damage::Unreadable(name.to_owned(), error.to_string()),
-                }));
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Err(Damage::Missing(name.to_owned()))),
+            Err(error) if error.kind() != ErrorKind::PermissionDenied => {
+                return Ok(Err(Damage::Unreadable(name.to_owned(), error.to_string())));
             }
             Err(error) => return Err(BackupError::file("read", self.root.join(name))(error)),
         };

@@ -142,6 +142,10 @@ impl PieceReader {
 }
 
 impl CopyReader for PackedCopies {
+    fn is_of(&self, backup: &str) -> bool {
+        self.backup == backup
+    }
+
     fn has(&self, file: &SavedFile) -> bool {
         // The read reports a failure.
         self.extents(file).map_or(true, |mut extents| extents.next().is_some())

@@ -9,7 +9,7 @@ use super::inventory::Found;
 use super::pieces::{PRUNED_MESSAGE, PackedCopies};
 use super::storage::{Backup, Target};
 use super::store::{Fetched, intact};
-use crate::copies::Copies;
+use crate::copies::CopyReader;
 use crate::earlier::list_time;
 use crate::error::BackupError;
 use crate::messages::Messages;
@@ -29,7 +29,7 @@ impl Target {
     /// Plans a restore of the newest backups whose lists are intact, or of the one that the location names.
     pub async fn plan_restore(&self, options: RestoreOptions) -> Result<Restore, BackupError> {
         let (series, earlier) = self.series().await?;
-        let (mut lists, mut copies, mut settings) = (Vec::new(), Copies(Vec::new()), None);
+        let (mut lists, mut copies, mut settings) = (Vec::new(), Vec::<Box<dyn CopyReader>>::new(), None);
         let (mut skipped, mut files) = (Vec::new(), Vec::new());
         let wants_settings = match options.settings {
             WantedSettings::Protection => options.wanted == Scope::All,
@@ -40,14 +40,14 @@ impl Target {
             let path = path_of(&download.files);
             download.copies.plan_reads(&path, &options.wanted)?;
             lists.push((download.backup.manifest.time(), path, target.url(&download.backup.run.manifest())));
-            copies.0.push(Box::new(download.copies));
+            copies.push(Box::new(download.copies));
             files.push(download.files);
             settings = settings.or(download.settings);
         }
         lists.extend(earlier.lists.iter().map(|path| (list_time(path), path.clone(), path.display().to_string())));
         lists.sort_by_key(|(time, ..)| Reverse(*time));
         if !earlier.lists.is_empty() {
-            copies.0.push(Box::new(earlier));
+            copies.push(Box::new(earlier));
         }
         let lists = lists.into_iter().map(|(_, path, name)| (path, name)).collect();
         let messages = Messages { place: self.location.to_string().into(), notifier: self.notify };

@@ -3,7 +3,8 @@
 //! A run reuses only the packs of the backup before it. So each prefix or key has a *series* of its own, which is a
 //! target below `scopes/`. An encrypted target has one series, because a reader must trust nothing without its key.
 
-use std::fs;
+use std::path::Path;
+use std::{fs, io};
 
 use cairn_disk::if_exists;
 
@@ -36,17 +37,8 @@ impl Target {
         let Some(root) = self.plain_root.as_ref().filter(|_| !self.location.names_one_backup()) else {
             return Ok((vec![self.clone()], EarlierBackups::default()));
         };
-        let (earlier, scopes, mut series) = (EarlierBackups::at(root)?, root.join(SCOPES), Vec::new());
-        if root.is_file() {
-            return Ok((series, earlier));
-        }
-        let mut paths = vec![root.clone()];
-        for entry in if_exists(fs::read_dir(&scopes)).map_err(BackupError::file("read", &scopes))?.into_iter().flatten()
-        {
-            paths.extend(Some(entry.map_err(BackupError::file("read", &scopes))?.path()).filter(|path| path.is_dir()));
-        }
-        for path in paths {
-            let target = if self.location.directory() == Some(&path) { self.clone() } else { self.in_directory(path) };
+        let (earlier, mut series) = (EarlierBackups::at(root)?, Vec::new());
+        for target in self.possible_series(root)? {
             if !target.runs().await?.is_empty() || !target.list(PARTS, RunId::of_receipt).await?.is_empty() {
                 series.push(target);
             }
@@ -57,14 +49,41 @@ impl Target {
         Ok((series, earlier))
     }
 
-    /// Returns the series to prune. Fails if all backups are those of earlier releases.
+    fn possible_series(&self, root: &Path) -> Result<Vec<Self>, BackupError> {
+        let scopes = root.join(SCOPES);
+        let list = || fs::read_dir(&scopes)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>();
+        let further = if root.is_dir() { if_exists(list()).map_err(BackupError::file("read", &scopes))? } else { None };
+        let paths = std::iter::once(root.to_owned()).chain(further.unwrap_or_default());
+        Ok(paths.filter(|path| path.is_dir()).map(|path| self.in_directory(path)).collect())
+    }
+
+    /// Fails if a first encrypted backup would hide the unencrypted ones in its directory.
+    pub(super) async fn refuse_unencrypted(&self) -> Result<(), BackupError> {
+        let Some(root) = self.location.directory().filter(|_| self.is_encrypted()) else { return Ok(()) };
+        let mut plain = self.clone();
+        plain.plain_root = Some(root.to_owned());
+        let (series, earlier) = plain.series().await?;
+        if earlier.lists.is_empty() && series.iter().all(|other| other.location == self.location) {
+            return Ok(());
+        }
+        Err(self.error("it has backups that are not encrypted; use another directory for encrypted ones"))
+    }
+
+    /// Returns the series to prune, and names the data that no prune deletes. Fails if there is no such series.
     pub async fn prunable_series(&self) -> Result<Vec<Self>, BackupError> {
         let (series, earlier) = self.series().await?;
-        if series.is_empty() {
-            return Err(self.error(format!("nothing was deleted: {}", earlier.advice())));
+        for target in self.plain_root.as_deref().map(|root| self.possible_series(root)).transpose()?.unwrap_or_default()
+        {
+            if let Err(error) = target.refuse_only_unfinished().await {
+                (self.notify)(format_args!("backup prune: {error}"));
+            }
         }
         if !earlier.lists.is_empty() {
-            (self.notify)(format_args!("backup prune: {}", earlier.advice()));
+            let why = "only the release that has written the backups keys-TIME.jsonl can prune them";
+            if series.is_empty() {
+                return Err(self.error(format!("nothing was deleted: {why}")));
+            }
+            (self.notify)(format_args!("backup prune: {why}"));
         }
         Ok(series)
     }

@@ -44,7 +44,9 @@ pub struct Target {
     pub(super) plain_root: Option<PathBuf>,
     /// The packs that this command has stored or read intact, with their sizes.
     pub(super) intact_packs: Arc<Mutex<HashMap<PackId, u64>>>,
+    /// The limit and the counts that the series of a directory share.
     limit: Option<Arc<RateLimit>>,
+    traffic: Arc<Mutex<Traffic>>,
     store: Arc<dyn Store>,
     has_met_damage: Arc<AtomicBool>,
 }
@@ -63,8 +65,9 @@ impl Target {
     /// limit.
     pub fn new(config: TargetConfig, bandwidth: u64, notify: Notify) -> Result<Self, BackupError> {
         let (TargetConfig { location, keys, bucket }, limit) = (config, RateLimit::unless_zero(bandwidth));
+        let traffic = Arc::default();
         let store: Arc<dyn Store> = match (&location.place, bucket) {
-            (Place::Directory(root), _) => Arc::new(Directory::new(root, limit.clone())),
+            (Place::Directory(root), _) => Arc::new(Directory::new(root, limit.clone(), Arc::clone(&traffic))),
             #[cfg(feature = "s3")]
             (Place::Bucket { bucket, prefix }, Some(config)) => {
                 Arc::new(super::s3::Bucket::new((bucket, prefix), &config, limit.clone(), notify)?)
@@ -76,12 +79,12 @@ impl Target {
         };
         let plain_root = location.directory().filter(|_| !keys.first().encrypts()).map(PathBuf::from);
         let (keys, intact_packs, has_met_damage) = (Arc::new(keys), Arc::default(), Arc::default());
-        Ok(Self { location, keys, notify, plain_root, intact_packs, limit, store, has_met_damage })
+        Ok(Self { location, keys, notify, plain_root, intact_packs, limit, traffic, store, has_met_damage })
     }
 
     /// Returns the target in another directory, with the same options.
     pub(super) fn in_directory(&self, root: PathBuf) -> Self {
-        let store = Arc::new(Directory::new(&root, self.limit.clone()));
+        let store = Arc::new(Directory::new(&root, self.limit.clone(), Arc::clone(&self.traffic)));
         Self { location: Location { place: Place::Directory(root), backup: None }, store, ..self.clone() }
     }
 

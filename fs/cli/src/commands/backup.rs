@@ -36,8 +36,8 @@ pub(crate) struct BackupArguments {
 enum BackupCommand {
     /// Back up files, object versions, key-value entries and settings to a directory or an S3 bucket
     ///
-    /// Copies only new data, and says what the backup contains and omits. If a file cannot be read, the command saves all
-    /// other files, reports the key and exits with code 5.
+    /// Copies only new data, and says what the backup contains and omits. If a file cannot be read, the command saves
+    /// all other files, reports the key and exits with code 5.
     Create(CreateArguments),
     /// Read all backups at a target, and check every byte
     Verify(VerifyArguments),

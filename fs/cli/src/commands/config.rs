@@ -9,6 +9,7 @@ use cairn_report::{ExitStatus, Failure};
 use cairn_server::{self, ServerConfig};
 use clap::{Args, Subcommand, ValueEnum};
 
+use crate::arguments::backup_target::MountedTarget;
 use crate::connection::ClientConfigFile;
 use crate::output::console;
 
@@ -148,6 +149,13 @@ async fn check(path: &Path) -> Result<ConfigKind, Failure> {
         ConfigKind::Server => {
             let config = ServerConfig::load(Some(path))?;
             Box::pin(cairn_server::check(config.clone())).await?.into_iter().for_each(console::warning);
+            if let Some(directory) = config.backup_directory()
+                && MountedTarget::find(directory).await.is_some()
+            {
+                console::warning(
+                    "backup.target is in a Cairn mount; every run fails unless that shows another cluster",
+                );
+            }
             config.durations_in_words().into_iter().for_each(console::message);
         }
         ConfigKind::Client => {

@@ -46,9 +46,12 @@ impl Samples {
         let cluster = DevCluster::start(ClusterOptions::one_master().nodes(4).layout("2+2"));
         let directory = cluster.scratch_dir("backup");
         self.unpack("locked-files", &directory);
-        for action in ["verify", "restore"] {
-            run(cluster.cairn(&["backup", action]).arg(&directory));
-        }
+        run(cluster.cairn(&["backup", "verify"]).arg(&directory));
+        // Since format 7, the sample records `encryption = required`, which these disks cannot get.
+        let (restored, lacks_protection) =
+            (cluster.run(&["backup", "restore", directory.to_str().unwrap()]), self.0 >= 7);
+        let restored = restored.expect_code(i32::from(lacks_protection));
+        assert_eq!(restored.stderr.contains("cannot require encryption"), lacks_protection, "{restored}");
         assert_versions_and_locks(self, |arguments| cluster.run(arguments));
     }
 }

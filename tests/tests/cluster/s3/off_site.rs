@@ -1,4 +1,5 @@
-//! Backups of one cluster to a bucket or a directory. The runner's cluster has the bucket, and `scripts/off_site` has the checks.
+//! Backups of one cluster to a bucket or a directory. The runner's cluster has the bucket, and `scripts/off_site` has
+//! the checks.
 
 use cairn_tests::{ClusterOptions, DevCluster, fuse};
 

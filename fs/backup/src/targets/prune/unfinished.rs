@@ -46,12 +46,13 @@ impl Target {
     }
 
     /// Fails if the target has packs but no backup, so that there is nothing to copy.
-    pub(super) async fn refuse_only_unfinished(&self) -> Result<(), BackupError> {
+    pub(in crate::targets) async fn refuse_only_unfinished(&self) -> Result<(), BackupError> {
         if self.runs().await?.is_empty() && !self.packs().await?.is_empty() {
-            return Err(self.error(
-                "the target has no finished backup, only the data of unfinished runs, with which the next run resumes; \
-                 to free that space, continue with another directory or prefix, and delete this one",
-            ));
+            return Err(self.error(format!(
+                "no run has finished with the data in {}, with which the next one resumes; to free that space, delete \
+                 only the objects there, while no backup runs",
+                self.url(PACKS)
+            )));
         }
         Ok(())
     }

@@ -68,7 +68,7 @@ fn earlier_directory_is_continued_and_its_damage_blocks_no_other_backup() {
     let intact = back_up_as_earlier(&fixture, 1);
     fixture.put("third", b"3");
     let list = back_up_as_earlier(&fixture, 2);
-    assert_stderr_contains(&fixture.backup("prune", &["--keep", "1", "--yes"]).expect_code(1), "rm -r");
+    assert_stderr_contains(&fixture.backup("prune", &["--keep", "1", "--yes"]).expect_code(1), "nothing was deleted");
     assert_stderr_contains(
         &fixture.another(ClusterOptions::small()).backup("create", &[]).expect_code(1),
         "another cluster",

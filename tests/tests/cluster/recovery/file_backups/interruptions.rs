@@ -3,6 +3,7 @@
 use cairn_tests::power_cut_disk::{PowerCutDisk, ProcessState};
 use cairn_tests::small_disk::SmallDisk;
 use cairn_tests::{COMMAND_DEADLINE, wait};
+use nix::sys::signal::Signal;
 
 use super::fixture::{Contents, Fixture, assert_stderr_contains, large};
 
@@ -57,6 +58,20 @@ fn a_full_disk_fails_the_run_and_prune_frees_it() {
     assert!(fixture.saved_contents()["file"] == large(2));
     fixture.backup("create", &["--keep", "1"]).expect_success();
     assert!(fixture.saved_contents()["file"] == large(3));
+}
+
+#[test]
+fn run_fails_if_a_pack_that_it_reuses_is_deleted_meanwhile() {
+    let fixture = Fixture::small();
+    fixture.put("reused", &large(99));
+    fixture.backup("create", &[]).expect_success();
+    fixture.put_all(&large_files(24));
+    let mut run = fixture.spawn_create(&[]);
+    run.process().signal(Signal::SIGSTOP);
+    std::fs::remove_file(&fixture.objects("packs")[0]).unwrap();
+    run.process().signal(Signal::SIGCONT);
+    assert_eq!(run.wait_for_exit(COMMAND_DEADLINE).code(), Some(1), "{}", run.read_log());
+    assert_eq!(fixture.lists().len(), 1);
 }
 
 #[test]

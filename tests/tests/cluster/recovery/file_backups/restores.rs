@@ -4,7 +4,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 
 use cairn_proto::VALUE_LIMIT_BYTES;
 use cairn_proto::records::Attributes;
-use cairn_tests::{ClusterOptions, workload};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, wait, workload};
 use serde_json::Value;
 
 use super::fixture::{Contents, Fixture, PRIVATE, assert_stderr_contains, key, large, paths_in};
@@ -57,6 +57,27 @@ fn restored_key_gets_its_saved_parents_or_closed_ones() {
     fixture.runtime.block_on(fixture.client.set_attributes(&key("home/a/"), entry("home/a/").blob, public)).unwrap();
     fixture.backup("restore", &["--key", "home/a/other", "--overwrite"]).expect_success();
     assert_eq!(entry("home/a/").attributes, public);
+}
+
+#[test]
+fn default_protection_blocks_no_repair_and_deletes_no_snapshot() {
+    let fixture = Fixture::small();
+    let run = |line: &str| fixture.cluster.run(&line.split(' ').collect::<Vec<_>>()).expect_success().text();
+    fixture.put("file", b"saved");
+    run("settings set --overwrite worm");
+    run("snapshot schedule daily --every 1d --keep 1");
+    wait::until_true("the schedule has a snapshot", COMMAND_DEADLINE, || run("snapshot list").contains("daily-"));
+    fixture.backup("create", &[]).expect_success();
+    run("snapshot unschedule daily");
+    run("settings set --overwrite replace --yes");
+    run("rm file");
+    fixture.put("file", b"changed");
+
+    assert_stderr_contains(&fixture.backup("restore", &[]).expect_code(4), "worm returns once no key is left");
+    let restored = fixture.backup("restore", &["--overwrite"]).expect_success();
+    assert_stderr_contains(&restored, "overwrite is now worm");
+    assert_stderr_contains(&restored, "only --settings restores the snapshot schedule daily");
+    assert!(fixture.get("file") == b"saved" && !run("snapshot schedules").contains("daily"));
 }
 
 #[test]

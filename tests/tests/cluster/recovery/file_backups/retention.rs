@@ -135,4 +135,11 @@ fn damaged_copy_expires_no_backup_and_is_not_reused() {
     fixture.put("file", &large(2));
     assert_stderr_contains(&fixture.backup("create", &[]).expect_success(), "sending its data again");
     assert!(fixture.saved_contents()["file"] == large(2));
+
+    // Each series restores from its own packs.
+    let whole = fixture.lists().pop().unwrap();
+    damage_copy(&whole, &lines_of(&whole)[1]);
+    fixture.backup("create", &["--key", "file"]).expect_success();
+    fixture.remove_all();
+    fixture.backup("restore", &[]).expect_success();
 }

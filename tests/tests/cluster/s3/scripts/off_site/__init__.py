@@ -1,1 +1,1 @@
-"""Backups to a bucket or a directory. The cluster of `fixture` has the bucket, and `source` is the cluster that is backed up."""
+"""Backups to a bucket or a directory. The cluster of `fixture` has the bucket, and `source` is backed up."""

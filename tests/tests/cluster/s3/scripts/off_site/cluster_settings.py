@@ -47,7 +47,8 @@ class ClusterSettings(TargetTest):
         self.back_up()
         for place in self.places:
             self.lose_everything("--history", "1d", "--collection-grace", "1s", "--repair-grace", "2h")
-            source("backup", "restore", *place, "--prefix", self.prefix, saying="only --settings.*public_access.*stays private")
+            saying = "only --settings.*public_access.*stays private"
+            source("backup", "restore", *place, "--prefix", self.prefix, saying=saying)
             self.assert_private("in/by-acl", "by-policy")
             self.assertTrue(settings()["public_access"])
             source("backup", "restore", *place, "--no-settings")
@@ -71,7 +72,8 @@ class ClusterSettings(TargetTest):
                 self.site.put_bucket_policy(**publish)
                 source("backup", "restore", *place, "--key", f"{self.prefix}plain", code=4, saying="would publish")
                 self.assertNotIn("plain", source("ls", self.prefix + "*"))
-                source("backup", "restore", *place, "--key", f"{self.prefix}in/by-acl", "--to", f"{self.prefix}plain", code=4)
+                beside = ["--key", f"{self.prefix}in/by-acl", "--to", f"{self.prefix}plain"]
+                source("backup", "restore", *place, *beside, code=4)
                 source("backup", "restore", *place, "--overwrite", "--no-settings")
                 self.assert_private("plain")
         self.site.put_bucket_policy(**publish)

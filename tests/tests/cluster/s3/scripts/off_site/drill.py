@@ -119,7 +119,8 @@ class ToCairn(unittest.TestCase):
         config.write_text(re.sub(r"http://[\d.:]+", self.open_target()[0], config.read_text()))
         (commands,) = code_blocks("fs/docs/backup.md", "Restore a lost cluster")
         source("access-key", "create", "reader", "--read", "other/", "--s3", "--json")
-        self.assertIn("another one has the same name", shell(commands, {"/etc/cairn": SAFE, "s3://vault/site": self.target}))
+        names = {"/etc/cairn": SAFE, "s3://vault/site": self.target}
+        self.assertIn("another one has the same name", shell(commands, names))
         again = ["backup", "restore", self.target, "--target-config", config, "--settings"]
         source(*again, saying="administrator.pem was disabled or had an expiry")
         source(*again, saying="the S3 secret of administrator.cairn is not restored")

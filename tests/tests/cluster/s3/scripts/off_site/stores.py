@@ -53,7 +53,7 @@ class Stores(TargetTest):
     def test_listing_that_may_be_incomplete_is_an_error(self) -> None:
         self.store_random({"a": 1000})
         self.backup("create")
-        for token in ["", "<NextContinuationToken></NextContinuationToken>", "<NextContinuationToken>1</NextContinuationToken>"]:
+        for token in ["", *(f"<NextContinuationToken>{text}</NextContinuationToken>" for text in ["", "1"])]:
             page = f"<ListBucketResult><IsTruncated>true</IsTruncated>{token}</ListBucketResult>".encode()
             self.mock.intercept = lambda _method, key: None if key else (200, page, {})
             for verb in ["list", "restore", "create"]:

@@ -7,6 +7,7 @@ import zlib
 from pathlib import Path
 
 from fixture import CERTIFICATE, FULL, HTTPS, MIB, cairn, content, wait_until
+from rights import printed_key
 
 from .source import TargetTest, code_blocks, shell, source, status
 
@@ -79,7 +80,8 @@ class InBucket(TargetTest):
         count = 10_000 if FULL else 200
         self.store_random({f"small-{number}": 1000 for number in range(count)} | {"large": 5 * MIB})
         first = self.backup("create")
-        self.assertLess(first["requests"], 14 if self.encrypts else 18)
+        # A run in a directory also lists the other series, and reads the packs that it reuses.
+        self.assertLess(first["requests"], 14 if self.encrypts else 24)
         self.store_random({f"small-{number}": 20_000 for number in range(8)})
         self.store({"large": self.files["large"] + b"appended", "copy": self.files["large"][: 4 * MIB]})
         source("mv", f"{self.prefix}small-9", f"{self.prefix}renamed")
@@ -87,7 +89,7 @@ class InBucket(TargetTest):
         second = self.backup("create")
         self.assertEqual(second["copied_files"], 10)
         self.assertLess(second["sent_bytes"], 8 * 20_000 + MIB + count * LIST_BYTES_PER_FILE)
-        self.assertLess(second["requests"], 18 if self.encrypts else 26)
+        self.assertLess(second["requests"], 18 if self.encrypts else 36)
 
         source("rm", f"{self.prefix}renamed")
         one = self.backup("restore", "--key", f"{self.prefix}renamed")
@@ -148,7 +150,8 @@ class InBucket(TargetTest):
         earlier = set(self.objects("packs"))
         self.store_random({"large": 20 * MIB})
         killed = self.begin("create", "--bandwidth", "8MiB")
-        wait_until("a full pack is stored", lambda: any(it.endswith("0") for it in set(self.objects("packs")) - earlier))
+        is_full = lambda pack: pack.endswith("0") and pack not in earlier
+        wait_until("a full pack is stored", lambda: any(map(is_full, self.objects("packs"))))
         killed.kill()
         killed.communicate()
         self.backup("verify")
@@ -174,7 +177,8 @@ class InBucket(TargetTest):
         beside = f"{self.bucket}-old/"
         self.assertIsNone(self.backup("restore", "--prefix", self.prefix, "--to", beside)["settings"])
         self.backup("restore", "--key", f"{self.prefix}a", "--to", f"{beside}b")
-        self.assertEqual([source("cat", key) for key in [f"{self.prefix}a", f"{beside}a", f"{beside}b"]], ["changed", "saved", "saved"])
+        contents = [source("cat", key) for key in [f"{self.prefix}a", f"{beside}a", f"{beside}b"]]
+        self.assertEqual(contents, ["changed", "saved", "saved"])
         self.backup("restore", "--key", f"{self.prefix}a", "--to", self.prefix, code=4, saying="--overwrite")
         self.backup("restore", "--to", beside, code=2, saying="--prefix")
         source("rm", "-r", beside, "--yes")
@@ -185,7 +189,7 @@ class InBucket(TargetTest):
         quota, name = ["quota", "set", self.prefix, "--bytes", "1GiB"], f"app-{self.bucket}"
         for command in [quota, ["snapshot", "create", "audit"], ["settings", "set", "--overwrite", "worm"]]:
             source(*command)
-        secret = json.loads(source("access-key", "create", name, "--all", self.prefix, "--s3", "--json"))["s3_secret_access_key"]
+        secret = printed_key(source("access-key", "create", name, "--all", self.prefix, "--s3", "--json")).secret
         printed = source("backup", "create", *self.place())
         self.assertRegex(printed, r"contains: .*access keys, quotas.*\nomits: snapshots, .*have 1 snapshot")
         self.assertEqual("omits: S3 secrets, metadata (the backup is not encrypted" in printed, not self.encrypts)
@@ -249,3 +253,4 @@ class InDirectory(InBucket):
         for verb in ["create", "restore", "verify"]:
             source("backup", verb, encrypted[0], code=1, saying="is encrypted.*--target-config")
             source("backup", verb, self.path(""), *encrypted[1:], code=1, saying="is not encrypted")
+        source("backup", "create", self.url, *encrypted[1:], code=1, saying="has backups that are not encrypted")
