@@ -275,7 +275,7 @@ mod tests {
         let threads =
             DeviceThreads { runtime: runtime.handle().clone(), probe: Weak::new(), fatal: FatalSignal::new() };
         let device = Arc::new(OnlineDevice::new("disk", &store, Some(threads), 0));
-        let ((begin, begun), (sync, disk)) = (oneshot::channel(), mpsc::channel());
+        let ((begin, started), (sync, disk)) = (oneshot::channel(), mpsc::channel());
         assert_eq!(device.write_thread(), WriteThread::Caller);
         let slow = device.run_for(WriteThread::Caller, |_| async move {
             begin.send(()).unwrap();
@@ -283,7 +283,7 @@ mod tests {
             Ok(())
         });
         let other = async {
-            begun.await.unwrap();
+            started.await.unwrap();
             assert_eq!(device.write_thread(), WriteThread::Writer);
             device.run(|_| async { Ok(()) }).await.unwrap();
             sync.send(()).unwrap();

@@ -72,7 +72,7 @@ impl Client {
         let is_leased = connection.is_leased(key.as_str());
         if let Some(known) = read() {
             connection.demand_lease(key.as_str());
-            return Some(known).filter(|_| is_leased).inspect(|_| LEASED_LOOKUPS.inc());
+            return is_leased.then_some(known).inspect(|_| LEASED_LOOKUPS.inc());
         }
         let page = connection.examined.lock().due(directory, is_flat, uptime())?;
         connection.demand_lease(key.as_str());

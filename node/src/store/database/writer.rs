@@ -264,13 +264,13 @@ mod tests {
         assert!(store.system_record("direct").unwrap().is_some());
 
         let before = rocks.latest_sequence_number();
-        let mut writes = Box::pin(try_join_all(["a", "b", "c"].map(|it| writer.write(put(it), Durability::Synced))));
+        let mut queued = Box::pin(try_join_all(["a", "b", "c"].map(|it| writer.write(put(it), Durability::Synced))));
         {
             let _direct_write = writer.log.turn.lock();
-            assert!(writes.as_mut().now_or_never().is_none());
+            assert!(queued.as_mut().now_or_never().is_none());
             assert!(writer.write_if_idle(&put("late"), Durability::Synced).is_none());
         }
-        writes.await.unwrap();
+        queued.await.unwrap();
         let batches = rocks.get_updates_since(before).unwrap().map(|batch| batch.unwrap().0);
         assert_eq!(batches.filter(|sequence| *sequence > before).count(), 1);
         assert_eq!(["a", "c", "late"].map(|it| store.system_record(it).unwrap().is_some()), [true, true, false]);
