@@ -1,11 +1,8 @@
 //! Goal: the commands copy, list and rename trees faithfully, and a download stays inside its target.
 
-use std::time::Duration;
-
 use cairn_fs::client::{Client, ClientOptions, Credentials, Protection};
+use cairn_tests::tools::BULK_DEADLINE;
 use cairn_tests::{ClusterOptions, CommandOutput, DevCluster};
-
-const DEADLINE: Duration = Duration::from_mins(3);
 
 /// Python helpers. `describe` returns everything about a local tree that a copy must keep.
 const PRELUDE: &str = r"
@@ -44,7 +41,7 @@ pub(super) fn run_script(cluster: &DevCluster, name: &str, script: &str) {
             None => python.env_remove(name),
         };
     }
-    CommandOutput::run(python.env("CAIRN", cairn.get_program()), DEADLINE).expect_success();
+    CommandOutput::run(python.env("CAIRN", cairn.get_program()), BULK_DEADLINE).expect_success();
 }
 
 const ROUND_TRIP: &str = r"
