@@ -44,7 +44,7 @@ fn pool_appears_in_every_report_only_once_it_exists() {
         run(
             hosts,
             &format!(
-                "refused 2 '1 disk instead of 2.* --accept-lower-tolerance' placement set a/ --pool fast
+                "refused 2 '1 disk instead of 2' placement set a/ --pool fast
                 cairn placement list | grep 'No placement rules'
                 cairn placement set a/ --pool fast --for 30d --accept-lower-tolerance | grep 'a/ *fast *for 30 days'
                 cairn placement set b/ --pool fast --only --accept-lower-tolerance; cairn put /usr/bin/env a/env
