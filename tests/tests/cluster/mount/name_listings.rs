@@ -60,7 +60,8 @@ for command in "ls", "ls -d top/d/":
     assert cost <= 40, (command, cost)
 
 # With attributes, a listing takes 20 pages. A tree also looks up the directory, and the last name of each page.
-for options, below, with_attributes in (["top/d/"], "", 20), (["top/", "-o", "directories"], "/d", 40):
+# Under a lease, those lookups fetch up to two further pages.
+for options, below, with_attributes in (["top/d/"], "", 20), (["top/", "-o", "directories"], "/d", 42):
     def plain(path: str) -> float:
         return bytes_per_name(f"ls {path}{below}")
 
