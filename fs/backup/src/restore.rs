@@ -313,7 +313,7 @@ impl Restore {
                 if with_versions { restorer.modes } else { &NO_MODES },
                 Copies { backup: &list.name, ..restorer.copies },
             );
-            let restorer = Restorer { modes, copies, privacy, ..*restorer };
+            let restorer = Restorer { copies, modes, privacy, ..*restorer };
             let is_public_bucket =
                 |key: &str| bucket_of(key) == Some(key) && privacy::may_publish(restorer.public, key);
             let records = ListReader::open(&list.path)?.filter(|record| {
