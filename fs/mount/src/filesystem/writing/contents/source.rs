@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use cairn_client::is_log_layout;
 use cairn_proto::records::ExtentPage;
 
 use super::row_map::{RowLocation, RowMap};
@@ -20,10 +21,12 @@ pub(super) struct EarlierSource {
 
 impl Contents {
     /// Returns a blob that has the sealed `row`. The last commit then stays readable as after
-    /// [`Contents::pin_source_blob`].
+    /// [`Contents::pin_source_blob`]. Only a file with short rows reuses an earlier source, because that keeps all of
+    /// its overwritten rows from being collected.
     pub(super) async fn source_of(&mut self, target: &CommitTarget, row: u64) -> Result<Arc<dyn Blob>, FsError> {
         let place = self.rows.place(row).filter(|place| matches!(place, RowLocation::Sealed { .. }));
         if let (None, Some(earlier), Some(place)) = (&self.source, &self.earlier_source, place)
+            && is_log_layout(&self.layout)
             && earlier.rows.place(row) == Some(place)
             && self.layout.row_length(earlier.blob.entry().size_bytes, row) >= self.row_length(row)
         {
