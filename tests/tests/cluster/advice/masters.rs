@@ -6,7 +6,9 @@ use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
 use cairn_tests::host_readings::HostReadings;
 use cairn_tests::status::ClusterStatus;
 use cairn_tests::value_load::ValueLoad;
+use cairn_tests::{COMMAND_DEADLINE, wait};
 use nix::sys::signal::Signal;
+use serde_json::Value;
 
 use super::daemons::{MASTERS, add_master, configure, follower, start, with_nodes};
 
@@ -46,6 +48,13 @@ fn master_that_was_reverted_to_a_copy_is_replaced() {
     operator.assert_healthy();
 
     operator.store("newer", 100, "");
+    // The leader notices only the loss of entries that the follower has acknowledged.
+    let indexes = || {
+        let masters: Vec<Value> = cluster.run(&["master", "list", "--json"]).expect_success().json();
+        masters.into_iter().map(|master| master["applied_index"].as_u64())
+    };
+    let stored = indexes().max().flatten().unwrap();
+    wait::until_true("all masters have the file", COMMAND_DEADLINE, || indexes().all(|index| index >= Some(stored)));
     cluster.kill(&reverted);
     fs::remove_dir_all(cluster.data(&reverted)).unwrap();
     fs::rename(cluster.root().join("copy"), cluster.data(&reverted)).unwrap();
