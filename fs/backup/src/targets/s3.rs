@@ -63,6 +63,7 @@ pub(super) struct Bucket {
 
 impl Bucket {
     pub(super) fn new(
+        url: String,
         (bucket, prefix): (&str, &str),
         config: &BucketConfig,
         limit: Option<Arc<RateLimit>>,
@@ -94,7 +95,7 @@ impl Bucket {
             notify,
             etag_warning: Once::new(),
             transport,
-            url: format!("s3://{bucket}/{prefix}").trim_end_matches('/').to_owned(),
+            url,
             prefix: prefix.to_owned(),
             timeout: endpoint.timeout,
             outage: OnceLock::new(),

@@ -69,9 +69,13 @@ impl Target {
         let store: Arc<dyn Store> = match (&location.place, bucket) {
             (Place::Directory(root), _) => Arc::new(Directory::new(root, limit.clone(), Arc::clone(&traffic))),
             #[cfg(feature = "s3")]
-            (Place::Bucket { bucket, prefix }, Some(config)) => {
-                Arc::new(super::s3::Bucket::new((bucket, prefix), &config, limit.clone(), notify)?)
-            }
+            (Place::Bucket { bucket, prefix }, Some(config)) => Arc::new(super::s3::Bucket::new(
+                location.to_string(),
+                (bucket, prefix),
+                &config,
+                limit.clone(),
+                notify,
+            )?),
             _ => {
                 let why = "this build of cairn lacks the cargo feature s3; install the package".to_owned();
                 return Err(BackupError::Unusable { path: location.to_string().into(), why });

@@ -43,7 +43,7 @@ fn open(arguments: &TargetArguments, bandwidth: u64) -> Result<Target, Failure> 
 
 /// Opens a target for a copy from or to the cluster. The bandwidth limits the link to a bucket, or else the cluster's.
 fn open_for_copy(arguments: &TargetArguments, copying: CopyArguments) -> Result<(Target, ClusterArguments), Failure> {
-    let is_bucket = arguments.name.to_string_lossy().starts_with("s3://");
+    let is_bucket = arguments.location()?.directory().is_none();
     let (cluster, bandwidth) = if is_bucket { copying.split() } else { (copying.cluster(), 0) };
     Ok((open(arguments, bandwidth)?, cluster))
 }

@@ -224,9 +224,12 @@ pub(super) struct TargetArguments {
 }
 
 impl TargetArguments {
+    pub(super) fn location(&self) -> Result<Location, Failure> {
+        Location::parse(&self.name, Path::new("")).map_err(Failure::usage)
+    }
+
     pub(super) fn read(&self) -> Result<TargetConfig, Failure> {
-        let location = Location::parse(&self.name, Path::new("")).map_err(Failure::usage)?;
-        TargetConfig::read(location, self.target_config.as_deref()).map_err(Failure::usage)
+        TargetConfig::read(self.location()?, self.target_config.as_deref()).map_err(Failure::usage)
     }
 }
 
