@@ -30,7 +30,7 @@ pub struct MemoryStore {
     confirms_reads: AtomicBool,
     changes: Arc<ChangeHistory>,
     shortage: Mutex<Option<String>>,
-    /// What the masters have reported.
+    /// The state format that each master has reported.
     #[cfg(test)]
     pub(crate) member_formats: Mutex<Vec<Option<u32>>>,
 }

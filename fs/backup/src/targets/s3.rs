@@ -198,7 +198,7 @@ impl Bucket {
         }
     }
 
-    /// Follows the pages itself, because the S3 library would follow a repeated token for ever.
+    /// Follows the pages itself, because the S3 library does not detect a repeated token.
     async fn list_all(&self, start: &str) -> Result<BTreeMap<Path, ObjectMeta>, Fault> {
         let (mut objects, mut tokens, mut page_token, mut fruitless) = (BTreeMap::new(), HashSet::new(), None, 0);
         loop {

@@ -9,7 +9,7 @@ use lru::LruCache;
 
 /// Maximum number of directories whose lookups are counted.
 const DIRECTORIES_LIMIT: NonZeroUsize = NonZeroUsize::new(256).expect("not 0");
-/// The pause after which the lookups in a directory count anew, and after which a tree is no longer being examined.
+/// Idle time that resets a directory's lookup count, and ends the examination of a tree.
 const IDLE_LIMIT: Duration = Duration::from_secs(2);
 /// The lookups before the first page. Within a tree that is being examined, one is enough.
 const FIRST_LOOKUPS: u32 = 3;
