@@ -1,15 +1,10 @@
 //! Tracks how current a mount's caches and write sessions are, for requests that must see all earlier changes.
 
 use std::collections::HashMap;
-use std::time::Duration;
 
 use cairn_proto::records::Key;
 use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, watch};
-use tokio::time::Instant;
-
-/// The time within which a create counts as the step that follows a lock.
-const NEXT_STEP_LIMIT: Duration = Duration::from_millis(500);
 
 /// The position of the watch, and the write sessions that it has not outdated.
 #[derive(Default)]
@@ -20,8 +15,6 @@ pub(crate) struct WatchProgress {
     compared: Mutex<HashMap<Key, u64>>,
     /// Held while sessions are compared, because a session is marked before it is up to date.
     pub(crate) comparison: AsyncMutex<()>,
-    /// The process whose lock has last waited for the watch, and the end of that wait.
-    caught_up: Mutex<Option<(u32, Instant)>>,
 }
 
 impl WatchProgress {
@@ -38,16 +31,6 @@ impl WatchProgress {
         let mut position = self.position.subscribe();
         let reached = position.wait_for(|position| position.is_none_or(|position| position >= index)).await;
         reached.is_ok_and(|position| position.is_some())
-    }
-
-    /// Records that the mount shows all changes from before the lock that `process` is getting.
-    pub(crate) fn record_catch_up(&self, process: u32) {
-        *self.caught_up.lock() = Some((process, Instant::now()));
-    }
-
-    /// Returns the process of [`Self::record_catch_up`] once, if that has just been called.
-    pub(crate) fn take_caught_up(&self) -> Option<u32> {
-        self.caught_up.lock().take().filter(|(_, at)| at.elapsed() < NEXT_STEP_LIMIT).map(|(process, _)| process)
     }
 
     /// Marks `sessions`, and no others, as compared. Returns the numbers of those that were not marked yet.

@@ -221,7 +221,6 @@ impl FileSystem {
                     held.grant = Some(Grant { inode: attempt.inode, key: target.key, pid: request.pid });
                     (held.ranges, held.lease) = (held.ranges.with(wanted), Some((number, lease)));
                     self.catch_up_names(watch_index).await?;
-                    locks.progress.record_catch_up(request.pid);
                 }
                 Acquired::Conflict => return Ok(Some(target)),
                 Acquired::Limit(limit) => {

@@ -111,16 +111,9 @@ impl FileSystem {
         let _held = self.names.hold_names(&[(parent, name)]).await?;
         let removals = self.names.removals();
         let key = self.names.keys_of(parent, name).await?.file()?;
-        // Such an open must keep the data of an existing file, so it does not rely on a clock. Right after a lock, as
-        // for the journal of a database, the mount has just waited for all earlier changes.
+        // Such an open must keep the data of an existing file, so it does not rely on a clock.
         let keeps_data = !(mode.is_exclusive || mode.truncates || mode.appends);
-        let follows_lock = || {
-            self.locks
-                .progress
-                .take_caught_up()
-                .is_some_and(|locker| self.callers.process_of(mode.caller) == Some(locker))
-        };
-        if keeps_data && !follows_lock() && while_caller_waits(self.store.is_hidden_by_lease(&key)).await? {
+        if keeps_data && while_caller_waits(self.store.is_hidden_by_lease(&key)).await? {
             return Err(FsError::LookAgain);
         }
         self.store.renew_lease(&key).await?;
