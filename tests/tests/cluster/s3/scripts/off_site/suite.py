@@ -108,7 +108,7 @@ class InBucket(TargetTest):
                 self.assertFalse(self.encrypts and secret in data or secret in key.encode(), key)
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_bytes(data)
-        (program,) = code_blocks("fs/docs/reference/backups.md", "Format")
+        (program,) = code_blocks("fs/backup/DESIGN.md", "Format")
         for name, data in self.files.items():
             command = [sys.executable, "-c", program, self.scratch / "copy/site", self.prefix + name]
             command += [self.key_file] if self.encrypts else []
