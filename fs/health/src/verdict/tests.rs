@@ -1,3 +1,5 @@
+mod manual;
+
 use cairn_proto::wire::{
     ClusterPlan, Device, DiskInfo, DiskRoom, DiskTolerance, FileBackupStatus, GetStatusResponse, HostBackups,
     HostFault, Layout, MasterState, MasterStatus, MasterStep, MasterStepKind, NodeInfo, NodeState, OfflineDevice,
