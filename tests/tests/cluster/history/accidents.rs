@@ -92,7 +92,9 @@ for project, accident in zip(projects, accidents):
 
 #[test]
 fn recipes_of_the_manual_keep_the_data() {
-    let page = std::fs::read_to_string(workspace_root().join("fs/docs/undo.md")).unwrap();
+    let read = |name| std::fs::read_to_string(workspace_root().join("fs/docs").join(name)).unwrap();
+    // A scenario of the manual runs the sections on versioning.
+    let page = read("undo.md") + read("snapshots.md").split_once("## Keep and lock versions").unwrap().0;
     let script = r##"
 sections = {text.splitlines()[0]: re.findall(r"```\w+\n(.*?)```", text, re.S) for text in re.split(r"\n#+ ", "\n" + page)[1:]}
 def recipe(title: str, **values: str) -> str:
@@ -129,15 +131,14 @@ project.check(expected, rows)
 recipe("Copy a tree", **{"datasets/2026": "project", " notes.txt": " project/notes.txt", "14:05": point, "2h": point})
 for copy in ["work/trial/notes.txt", "project-before/notes.txt", "notes-old.txt"]:
     assert stored(copy) == read("project/notes.txt"), copy
-sections["Schedules"] = [sections["Snapshots"].pop()]
-recipe("Snapshots"), project.check(expected, rows)
+recipe("Keep snapshots, copies and locked versions"), project.check(expected, rows)
 recipe("Delete permanently"), run("undo", "project", code=3), run("versions", "project/live.db", code=3)
 
 project = Project("locked")
 expected, listed = files("locked"), lambda: re.findall(r"daily-[\w-]+", run("snapshot", "list"))
 with project.live():
     rows = project.rows
-    recipe("Schedules"), until(listed)
+    recipe("Schedule and lock snapshots"), until(listed)
 run("rm", "-r", "locked", "--purge", "--yes", code=5), run("snapshot", "delete", min(listed()), "--yes", code=1)
 until(lambda: not os.path.exists("locked"))
 run("revert", "-r", "locked", "--at", min(listed()), "--yes"), project.check(expected, rows)

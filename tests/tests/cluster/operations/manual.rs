@@ -22,21 +22,13 @@ const DEADLINE: Duration = Duration::from_mins(4);
 const DIAGNOSIS: &str = "set +e; cairn master list; cairn heal status; cairn status; cairn ready --redundant";
 const ONE_HOST: &str = "one_host";
 const ENCRYPTION: &str = "encryption";
-const POOLS: &str = "pools";
+const NEWCOMER: &str = "newcomer";
 const THREE_HOSTS: &str = "three_hosts";
 const SEPARATE_DAEMONS: &str = "separate_daemons";
 /// Pages without a scenario. The first three describe no task on a cluster. `make release-check` tests the container
-/// image and the chart. The tests in `s3` and `console` cover the last three pages.
-const EXEMPT_PAGES: [&str; 8] = [
-    "README.md",
-    "changelog.md",
-    "contributing.md",
-    "container.md",
-    "kubernetes.md",
-    "minio.md",
-    "webhooks.md",
-    "console.md",
-];
+/// image and the chart. The tests in `s3` and `console` cover the last two pages.
+const EXEMPT_PAGES: [&str; 7] =
+    ["README.md", "changelog.md", "contributing.md", "container.md", "kubernetes.md", "minio.md", "console.md"];
 
 #[test]
 fn pages_work_on_one_host() {
@@ -44,8 +36,8 @@ fn pages_work_on_one_host() {
 }
 
 #[test]
-fn page_on_pools_works() {
-    run_scenario(POOLS);
+fn newcomer_installs_shares_places_undoes_and_restores() {
+    run_scenario(NEWCOMER);
 }
 
 #[test]
@@ -80,7 +72,7 @@ fn two_hosts_survive_the_loss_of_the_second() {
 
 #[test]
 fn opening_block_of_every_task_page_is_in_a_scenario() {
-    let scenarios = [ONE_HOST, THREE_HOSTS, SEPARATE_DAEMONS, ENCRYPTION, POOLS].map(read_script).concat();
+    let scenarios = [ONE_HOST, THREE_HOSTS, SEPARATE_DAEMONS, ENCRYPTION, NEWCOMER].map(read_script).concat();
     for path in page::list("fs/docs") {
         let name = path.rsplit('/').next().unwrap();
         let directive = format!("{RUN}{path}");
@@ -133,17 +125,22 @@ fn run_script(script: &str) {
     });
 }
 
-/// Runs a step on all its machines concurrently.
+/// Runs a step on all its machines, concurrently unless the step is sequential.
 fn run_step(machines: &SimulatedMachines, prelude: &str, step: &Step) {
+    let run_on = |name: &String| {
+        let output = machines.run(name, &format!("{prelude}{}", step.script), DEADLINE);
+        assert!(output.succeeded(), "on {name}: {output}");
+        for text in &step.expected_output {
+            assert!(output.text().contains(text), "the output on {name} lacks {text:?}: {output}");
+        }
+    };
     std::thread::scope(|scope| {
         for name in &step.machines {
-            scope.spawn(move || {
-                let output = machines.run(name, &format!("{prelude}{}", step.script), DEADLINE);
-                assert!(output.succeeded(), "on {name}: {output}");
-                for text in &step.expected_output {
-                    assert!(output.text().contains(text), "the output on {name} lacks {text:?}: {output}");
-                }
-            });
+            if step.is_sequential {
+                run_on(name);
+            } else {
+                scope.spawn(move || run_on(name));
+            }
         }
     });
 }

@@ -43,14 +43,14 @@ fn settle(hosts: &Hosts, voters: &str) {
 #[test]
 fn cluster_outlives_its_hardware() {
     Hosts::with(CLIENT, |hosts| {
-        // "One host"
+        // "Install a cluster"
         hosts.run(CLIENT, "cairn security init /srv/security");
         install(hosts, 1, "h1", "/mnt/disk{1..3}");
         point_client_at(hosts, "h1");
         hosts.run(CLIENT, &format!("{REDUNDANT}; {VERIFIER}"));
         settle(hosts, "h1 h1-disk2 h1-disk3");
 
-        // "Replace and add hardware"
+        // "Repair a cluster"
         hosts.run(CLIENT, "touch /tmp/outage");
         hosts.run(1, "mv /mnt/disk1 /mnt/failed; mkdir /mnt/disk1");
         hosts.wait_for_log(1, "master \\(was killed\\|exited\\)");

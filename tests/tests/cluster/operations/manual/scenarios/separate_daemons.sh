@@ -42,7 +42,7 @@ until cairn node remove n2 --yes --force; do sleep 0.5; done
 # The recovery needs every node, including n6, which the backup does not list.
 until [ "$(count ' active ' cairn node list)" = 5 ]; do sleep 0.2; done
 
-# Run fs/docs/backup.md: Recover newer files
+# Run fs/docs/repair.md: Recover newer files
 cairn ready --wait
 is_intact env
 is_intact after-backup

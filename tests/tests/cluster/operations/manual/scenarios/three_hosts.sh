@@ -10,19 +10,18 @@ settle
 test "$(count :7001 cairn master list)" = 3
 cairn put /usr/bin/env env
 
-# Run fs/docs/access.md
-is_intact photos/env --access-key web.pem
-fails cairn cat env --access-key web.pem
-test "$(count 'photos/.*10.* GiB' cairn quota list)" = 1
-
-# Run fs/docs/access.md: Rights
+# Run fs/docs/access.md: Access keys for programs
 # Expect env
 fails test -e /srv/photos/env
+is_intact photos/env --access-key web.pem
+fails cairn cat env --access-key web.pem
 
 # Run fs/docs/access.md: S3 secrets
 # Expect AWS_SECRET_ACCESS_KEY=
 
 # Run fs/docs/access.md: Quotas
+test "$(count 'photos/.*10.* GiB' cairn quota list)" = 1
+cairn quota remove photos/
 test "$(count photos/ cairn quota list)" = 0
 
 # Run fs/docs/access.md: Revoke access
@@ -44,7 +43,7 @@ cairn undo project --all --yes
 # The mount learns of the change through its watch.
 until diff -r /usr/share/doc/cairn /mnt/cairn/project; do sleep 0.2; done
 
-# Run fs/docs/undo.md: Snapshots
+# Run fs/docs/snapshots.md
 # Expect before-edit
 test "$(count notes.txt cairn ls)" = 0
 test "$(count before-edit cairn snapshot list)" = 0
@@ -87,29 +86,32 @@ curl --silent --fail --request PUT --data info "http://$(hostname -i):7091/log"
 test "$(count status tar -tf /tmp/bundle.tar)" -gt 0
 
 # Run fs/docs/backup.md: Back up only the metadata
-
+cairn put /usr/bin/env projects/env
 # Run fs/docs/backup.md
 cairn rm env
 
 # Run fs/docs/backup.md: Restore files
 is_intact env
-echo changed >/mnt/cairn/photos/env
+echo changed >/mnt/cairn/projects/env
 status=0
 cairn backup restore /srv/backup/files 2>skipped || status=$?
 test $status = 4
-grep photos/env skipped
-test "$(cairn cat photos/env)" = changed
+grep projects/env skipped
+test "$(cairn cat projects/env)" = changed
 
 # Run fs/docs/backup.md: Restore beside the present files
-is_intact photos-restored/env
-cairn rm -r photos-restored/ --yes
+is_intact projects-restored/env
+cairn rm -r projects-restored/ --yes
 
 # Run fs/docs/backup.md: Replace changed files
-is_intact photos/env
+is_intact projects/env
 settle
 
 # On a:
 cp /usr/bin/env logo.png
+cairn server install --s3 --security /srv/backup/security
+# On the client:
+settle
 # Run fs/docs/s3.md
 fails curl --silent --fail http://127.0.0.1:9000/site/logo.png
 # Run fs/docs/s3.md: Publish an image
@@ -120,6 +122,7 @@ is_intact site/logo.png
 # On a:
 cp /var/lib/cairn-server.pid before-upgrade.pid
 # Run fs/docs/upgrade.md
+# On the client:
 cairn master verify /srv/backup/before-upgrade
 is_intact env
 # On a:
@@ -129,7 +132,8 @@ test "$(</var/lib/cairn-server.pid)" != "$(<before-upgrade.pid)"
 node_ids c-disk1 >failed-node
 # On c:
 swap_first_disk
-# Run fs/docs/hardware.md
+# Run fs/docs/repair.md
+# On the client:
 test "$(count "$(<failed-node)" node_ids c-disk1)" = 0
 test "$(count ' voter' cairn master list)" = 3
 is_intact env
@@ -138,9 +142,12 @@ is_intact env
 systemctl stop cairn-server
 rm -r /etc/cairn/{server.toml,security}
 chown -R 1234 /mnt/disk{1..4}
-# Run fs/docs/hardware.md: Reinstall a host
+# Run fs/docs/repair.md: Reinstall a host
+# On the client:
 test "$(count . node_ids '.-disk.')" = 12
 node_ids c-disk4 >moved-node
+
+# Run fs/docs/hardware.md
 
 # On c:
 systemctl stop cairn-server
@@ -148,6 +155,7 @@ mv /mnt/disk4 /srv/moved
 # On a:
 mount --bind /srv/moved /mnt/disk5
 # Run fs/docs/hardware.md: Move a disk to another host
+# On the client:
 node_ids a-disk5 | cmp - moved-node
 
 # Run fs/docs/hardware.md: Change the addresses
@@ -158,9 +166,11 @@ cairn server install --hosts a,b,c
 settle
 
 # Run fs/docs/hardware.md: Add a disk
+# On the client:
 node_ids b-disk5
 
 # Run fs/docs/hardware.md: Add a host
+# On the client:
 test "$(count . node_ids 'd-disk.')" = 4
 is_intact env
 

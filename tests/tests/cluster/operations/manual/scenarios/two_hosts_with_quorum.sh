@@ -9,7 +9,8 @@ fails cairn server recover --yes 2>&1
 # Expect the masters have a quorum
 systemctl start cairn-server
 
-# Run fs/docs/backup.md: Replace the lost host
+# Run fs/docs/repair.md: Replace a host
+# On the client:
 cairn put /usr/bin/env new
 is_intact new
 is_intact env
