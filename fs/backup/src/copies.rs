@@ -5,10 +5,11 @@ use std::path::PathBuf;
 use async_trait::async_trait;
 use bytes::Bytes;
 use cairn_client::BlobReader;
+use cairn_report::Failure;
 use futures_util::TryStreamExt;
 use futures_util::stream::BoxStream;
 
-use crate::error::BackupError;
+use crate::error::unusable;
 use crate::fingerprint::{CopyError, Fingerprint};
 use crate::list::saved_file::SavedFile;
 
@@ -19,16 +20,16 @@ pub(crate) enum CopyPart {
     Hole(u64),
 }
 
-pub(crate) type CopyParts<'a> = BoxStream<'a, Result<CopyPart, BackupError>>;
+pub(crate) type CopyParts<'a> = BoxStream<'a, Result<CopyPart, Failure>>;
 
 #[async_trait]
 pub(crate) trait CopyWriter: Sync {
     /// Makes an existing copy part of the new backup. Returns false if the file must be stored, which is only possible
     /// if it `is_readable`.
-    async fn reuse(&self, file: &SavedFile, is_readable: bool) -> Result<bool, BackupError>;
+    async fn reuse(&self, file: &SavedFile, is_readable: bool) -> Result<bool, Failure>;
 
     /// Copies the blob of `file`. A failure leaves nothing that [`Self::reuse`] would accept.
-    async fn store(&self, file: &SavedFile, reader: &BlobReader) -> Result<(), BackupError>;
+    async fn store(&self, file: &SavedFile, reader: &BlobReader) -> Result<(), Failure>;
 }
 
 pub(crate) trait CopyReader: Send + Sync {
@@ -72,7 +73,7 @@ impl<'a> Copies<'a> {
 
     /// Returns whether `file` has the contents of `existing`, whose size is the same. Reads the copy only if the
     /// digests are over rows of different lengths, so a repeated restore resumes.
-    pub(crate) async fn matches(&self, file: &SavedFile, existing: &Fingerprint) -> Result<bool, BackupError> {
+    pub(crate) async fn matches(&self, file: &SavedFile, existing: &Fingerprint) -> Result<bool, Failure> {
         let saved = file.fingerprint();
         if saved.row_bytes == existing.row_bytes {
             return Ok(saved == *existing);
@@ -88,7 +89,7 @@ impl<'a> Copies<'a> {
     }
 
     /// Returns the error for a copy that cannot be restored.
-    pub(crate) fn unusable(&self, file: &SavedFile, fault: &CopyError) -> BackupError {
-        BackupError::Unusable { path: self.location(file), why: format!("{fault}; try an earlier backup") }
+    pub(crate) fn unusable(&self, file: &SavedFile, fault: &CopyError) -> Failure {
+        unusable(self.location(file), format!("{fault}; try an earlier backup"))
     }
 }

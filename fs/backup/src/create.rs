@@ -7,14 +7,14 @@ mod version_saver;
 use cairn_client::Client;
 use cairn_proto::records::Key;
 use cairn_proto::wire::GetStatusResponse;
+use cairn_report::Failure;
 use serde::Serialize;
 
-use crate::error::{BackupError, push_key_bounded};
+use crate::error::{Notify, push_key_bounded};
 use crate::list::format::{Record, SavedValue, Unsaved};
 use crate::list::saved_file::SavedFile;
 use crate::list::saved_version::VersionCounts;
 use crate::list::writer::ListWriter;
-use crate::messages::Notify;
 use crate::scope::Scope;
 pub(crate) use copier::Copier;
 use copier::CopyOutcome;
@@ -57,7 +57,7 @@ pub(crate) async fn save(
     list: &mut ListWriter,
     notify: Notify,
     mut on_progress: impl FnMut(u64),
-) -> Result<Option<CreateReport>, BackupError> {
+) -> Result<Option<CreateReport>, Failure> {
     let created = CreateReport { complete: true, ..CreateReport::default() };
     let mut backup = NewBackup { notify, list, created };
     if status.older_state.is_some() || !status.unreviewed_nodes.is_empty() {
@@ -72,7 +72,7 @@ pub(crate) async fn save(
 }
 
 impl NewBackup<'_> {
-    async fn add_values(&mut self, client: &Client, scope: &Scope) -> Result<(), BackupError> {
+    async fn add_values(&mut self, client: &Client, scope: &Scope) -> Result<(), Failure> {
         if let Scope::Key(key) = scope {
             let value = client.get_value(&Key::try_from(key.as_str())?).await?;
             return value.map_or(Ok(()), |value| self.add_value(key.clone(), &value));
@@ -90,15 +90,15 @@ impl NewBackup<'_> {
         }
     }
 
-    fn add_value(&mut self, key: String, value: &[u8]) -> Result<(), BackupError> {
+    fn add_value(&mut self, key: String, value: &[u8]) -> Result<(), Failure> {
         self.add(Record::Value(SavedValue::new(key, value)))
     }
 
-    async fn add_files(&mut self, copier: &Copier<'_>, on_progress: &mut impl FnMut(u64)) -> Result<(), BackupError> {
+    async fn add_files(&mut self, copier: &Copier<'_>, on_progress: &mut impl FnMut(u64)) -> Result<(), Failure> {
         let snapshot = copier.hold().await?;
         let mut versions = VersionSaver::new(copier);
         versions.list().await?;
-        let add_file = |outcome: CopyOutcome| -> Result<(), BackupError> {
+        let add_file = |outcome: CopyOutcome| -> Result<(), Failure> {
             let record = self.count_copy(outcome, &mut *on_progress).map_or_else(Record::Unsaved, Record::File);
             versions.intercept(record)?.map_or(Ok(()), |record| self.add(record))
         };
@@ -129,7 +129,7 @@ impl NewBackup<'_> {
         Ok(file)
     }
 
-    fn add(&mut self, record: Record) -> Result<(), BackupError> {
+    fn add(&mut self, record: Record) -> Result<(), Failure> {
         match record {
             Record::Unsaved(unsaved) => return self.add_unsaved(unsaved),
             Record::File(ref file) => {
@@ -147,7 +147,7 @@ impl NewBackup<'_> {
         self.list.add(&record)
     }
 
-    fn add_unsaved(&mut self, unsaved: Unsaved) -> Result<(), BackupError> {
+    fn add_unsaved(&mut self, unsaved: Unsaved) -> Result<(), Failure> {
         (self.notify)(format_args!("backup create: {unsaved}"));
         self.created.complete = false;
         if let Some(key) = &unsaved.key {

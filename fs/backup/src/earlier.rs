@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use cairn_disk::{if_exists, parent_of};
+use cairn_report::Failure;
 
-use crate::error::BackupError;
 use crate::list::reader::ListReader;
 
 const LIST_PREFIX: &str = "keys-";
@@ -27,13 +27,13 @@ pub(crate) struct EarlierBackups {
 
 impl EarlierBackups {
     /// Returns the backups in the directory `path`, or the one whose list it is.
-    pub(crate) fn at(path: &Path) -> Result<Self, BackupError> {
+    pub(crate) fn at(path: &Path) -> Result<Self, Failure> {
         if path.is_file() {
             return Ok(Self { root: parent_of(path).to_owned(), lists: vec![path.to_owned()] });
         }
         let mut lists = Vec::new();
-        for entry in fs::read_dir(path).map_err(BackupError::file("read", path))? {
-            let entry = entry.map_err(BackupError::file("read", path))?.path();
+        for entry in fs::read_dir(path).map_err(Failure::file("read", path))? {
+            let entry = entry.map_err(Failure::file("read", path))?.path();
             lists.extend(list_name(&entry).is_some().then_some(entry));
         }
         lists.sort_by_cached_key(|path| std::cmp::Reverse((list_time(path), path.clone())));
@@ -46,9 +46,9 @@ impl EarlierBackups {
     }
 
     /// Returns the id of the cluster that wrote the backups. The first releases did not record it.
-    pub(crate) fn owner(&self) -> Result<Option<String>, BackupError> {
+    pub(crate) fn owner(&self) -> Result<Option<String>, Failure> {
         let path = self.root.join("cluster");
-        let recorded = if_exists(fs::read_to_string(&path)).map_err(BackupError::file("read", path))?;
+        let recorded = if_exists(fs::read_to_string(&path)).map_err(Failure::file("read", path))?;
         let from_lists = || self.lists.iter().find_map(|list| Some(ListReader::header_of(list)?.cluster));
         Ok(recorded.map(|text| text.trim().to_owned()).or_else(from_lists))
     }

@@ -1,40 +1,20 @@
-//! Errors that end an operation, and the handling of those that concern only one key.
+//! Messages, and the errors that end an operation or concern only one key.
 
-use std::io;
+use std::fmt;
 use std::path::PathBuf;
 
 use cairn_client::ClientError;
-use cairn_proto::records::InvalidKey;
+use cairn_report::Failure;
 
 /// Maximum number of keys in one array of a report. Every key still gets its own message.
 const LISTED_KEYS_LIMIT: usize = 10_000;
 
-/// An error in creating, verifying, restoring or pruning backups.
-#[derive(Debug, thiserror::Error)]
-pub enum BackupError {
-    /// A request to the cluster failed.
-    #[error(transparent)]
-    Client(#[from] ClientError),
-    /// A key is invalid.
-    #[error(transparent)]
-    Key(#[from] InvalidKey),
-    /// An operation on a local file failed.
-    #[error("cannot {action} {}: {source}", .path.display())]
-    File { action: &'static str, path: PathBuf, source: io::Error },
-    /// A directory, list or copy is missing, damaged or otherwise unusable.
-    #[error("cannot use {}: {why}", .path.display())]
-    Unusable { path: PathBuf, why: String },
-    /// The cluster cannot list its keys consistently now, or the target does not respond.
-    #[error("not ready: {0}")]
-    NotReady(String),
-}
+/// Receives each message that does not end an operation, such as `backup verify: ...`.
+pub(crate) type Notify = fn(fmt::Arguments<'_>);
 
-impl BackupError {
-    /// Returns a `map_err` closure that wraps an I/O error as [`Self::File`].
-    pub(crate) fn file(action: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
-        let path = path.into();
-        move |source| Self::File { action, path, source }
-    }
+/// Returns the error for a target, a list, a copy or a configuration that is missing, damaged or wrong.
+pub(crate) fn unusable(path: impl Into<PathBuf>, why: impl Into<String>) -> Failure {
+    Failure::Backup { path: path.into(), why: why.into() }
 }
 
 /// Returns true if the error would recur for every remaining key, so the command should stop.
@@ -46,10 +26,10 @@ pub(crate) fn affects_every_key(error: &ClientError) -> bool {
 }
 
 /// Returns whether a restore must stop instead of reporting `error` for one key.
-pub(crate) fn ends_restore(error: &BackupError) -> bool {
+pub(crate) fn ends_restore(error: &Failure) -> bool {
     match error {
-        BackupError::Client(error) => affects_every_key(error),
-        other => matches!(other, BackupError::NotReady(_)),
+        Failure::Client(error) => affects_every_key(error),
+        other => matches!(other, Failure::NotReady(_) | Failure::Command { .. }),
     }
 }
 

@@ -13,7 +13,6 @@ mod earlier;
 mod error;
 mod fingerprint;
 mod list;
-mod messages;
 mod restore;
 mod scope;
 mod sorter;
@@ -22,7 +21,6 @@ mod targets;
 mod verify_report;
 
 pub use create::CreateReport;
-pub use error::BackupError;
 #[cfg(any(test, fuzzing))]
 pub use list::fuzz_target::fuzz_backup_list;
 pub use list::saved_file::{SpecialFile, to_hex};

@@ -25,17 +25,17 @@ use std::time::{Duration, SystemTime};
 use cairn_client::Client;
 use cairn_proto::records::{Pool, VersioningMode, bucket_of};
 use cairn_proto::wire::{GetStatusResponse, ListPublicResponse};
+use cairn_report::Failure;
 use futures_util::{StreamExt, stream};
 
 use crate::copies::{Copies, CopyReader};
-use crate::error::BackupError;
+use crate::error::Notify;
 use crate::list::cluster_settings::SettingTexts;
 use crate::list::format::{Record, VERSIONS_FORMAT};
 use crate::list::reader::{ListInfo, ListReader};
 use crate::list::saved_file::SavedFile;
 use crate::list::saved_rule::SavedRule;
 use crate::list::saved_version::SavedBucket;
-use crate::messages::Messages;
 use crate::scope::Scope;
 use administration::SavedSettings;
 use buckets::{read_modes, restore_bucket};
@@ -105,7 +105,7 @@ pub(crate) struct Sources {
 
 /// A restore whose lists are selected and validated.
 pub struct Restore {
-    messages: Messages,
+    notify: Notify,
     options: RestoreOptions,
     sources: Sources,
     plan: RestorePlan,
@@ -117,7 +117,7 @@ pub struct Restore {
 
 impl Restore {
     /// Selects the lists to restore and validates them in full, before anything is stored.
-    pub(crate) fn new(mut sources: Sources, options: RestoreOptions, messages: Messages) -> Result<Self, BackupError> {
+    pub(crate) fn new(mut sources: Sources, options: RestoreOptions, notify: Notify) -> Result<Self, Failure> {
         let lists = sources.lists.iter().map(|(path, name)| ListInfo { name: name.clone(), ..ListInfo::read(path) });
         let plan = if options.salvage {
             RestorePlan { sources: lists.take(1).collect(), skipped: Vec::new() }
@@ -135,14 +135,14 @@ impl Restore {
                 .then(|| format!("to overwrite files from an earlier backup, name it: {}", earlier.name)),
         };
         if let Some((damage, next_step)) = sources.skipped.first().zip(next_step) {
-            return Err(messages.error(format!("nothing was restored: {damage}; {next_step}")));
+            return Err(Failure::other(format!("nothing was restored: {damage}; {next_step}")));
         }
         let privacy = plan.sources.iter().map(Privacy::of).collect::<Result<_, _>>()?;
-        Ok(Self { messages, options, sources, plan, privacy, rules_of_originals: None })
+        Ok(Self { notify, options, sources, plan, privacy, rules_of_originals: None })
     }
 
     /// Returns a wanted key of the backup that does not begin with `directory`, if there is one.
-    pub fn key_outside(&self, directory: &str) -> Result<Option<String>, BackupError> {
+    pub fn key_outside(&self, directory: &str) -> Result<Option<String>, Failure> {
         for list in &self.plan.sources {
             // Only a salvaged list has damaged lines, and the restore reports them.
             for record in ListReader::open(&list.path)?.flatten() {
@@ -162,19 +162,19 @@ impl Restore {
         client: &Client,
         mut on_problem: impl FnMut(RestoreProblem),
         on_progress: impl FnMut(u64),
-    ) -> Result<RestoreReport, BackupError> {
+    ) -> Result<RestoreReport, Failure> {
         for damage in &self.sources.skipped {
             on_problem(RestoreProblem::Incomplete(format!("{damage}; restoring an earlier backup instead")));
         }
         let RestoreOptions { wanted: keys, new_pools, .. } = &self.options;
-        let (none, notify, wanted) = (SettingTexts::default(), self.messages.notifier, self.wanted_settings());
+        let (none, notify, wanted) = (SettingTexts::default(), self.notify, self.wanted_settings());
         let saved = self.plan.sources.first().and_then(|list| list.header.as_ref()).map_or(&none, |it| &it.settings);
         let (rules, mut counts) = (placement::wanted_rules(&self.plan, keys), SettingCounts::default());
         if let Some(rules) = &self.rules_of_originals {
-            placement::check_confined(client, rules, new_pools, keys, &self.messages).await?;
+            placement::check_confined(client, rules, new_pools, keys).await?;
         } else {
             let counts = (wanted == WantedSettings::All).then_some(&mut counts);
-            placement::restore(client, rules, new_pools, &self.messages, counts, &mut on_problem).await?;
+            placement::restore(client, rules, new_pools, notify, counts, &mut on_problem).await?;
         }
         if wanted == WantedSettings::Nothing {
             if self.options.settings == WantedSettings::Protection
@@ -219,7 +219,7 @@ impl Restore {
         client: &Client,
         on_problem: impl FnMut(RestoreProblem),
         on_progress: impl FnMut(u64),
-    ) -> Result<RestoreReport, BackupError> {
+    ) -> Result<RestoreReport, Failure> {
         let public = privacy::list_public(client).await?;
         let status = client.status().await?;
         let pool_sizes = PoolSizes::read(client, &status).await?;
@@ -261,7 +261,7 @@ impl Restore {
         !self.options.no_versions && list.may_have_versions()
     }
 
-    fn saved_buckets(&self) -> Result<SavedBuckets, BackupError> {
+    fn saved_buckets(&self) -> Result<SavedBuckets, Failure> {
         let mut buckets = SavedBuckets::new();
         for (index, list) in self.plan.sources.iter().enumerate().filter(|(_, list)| self.restores_versions_of(list)) {
             let (mut saved, mut needed) = (Vec::new(), BTreeSet::new());
@@ -290,8 +290,8 @@ impl Restore {
         restorer: &Restorer<'_>,
         pass: Pass,
         buckets: &SavedBuckets,
-        mut count: impl FnMut(RecordOutcome) -> Result<(), BackupError>,
-    ) -> Result<(), BackupError> {
+        mut count: impl FnMut(RecordOutcome) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
         // When salvaging, the first readable version of a key may become current, and the list has the newest first.
         let concurrency = if pass == Pass::Noncurrent && restorer.salvage { 1 } else { CONCURRENT_RECORDS };
         for (index, list) in self.plan.sources.iter().enumerate() {
@@ -340,8 +340,8 @@ impl Restore {
     async fn restore_notification_rules(
         &self,
         restorer: &Restorer<'_>,
-        mut count: impl FnMut(RecordOutcome) -> Result<(), BackupError>,
-    ) -> Result<(), BackupError> {
+        mut count: impl FnMut(RecordOutcome) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
         for (index, list) in self.plan.sources.iter().enumerate().filter(|_| !self.options.no_bucket_settings) {
             // Only a salvaged list has damaged lines, and the restore of its files reports them.
             for record in ListReader::open(&list.path)?.flatten() {
@@ -383,14 +383,14 @@ impl Restore {
         status: &GetStatusResponse,
         public: &'a ListPublicResponse,
         pool_sizes: &'a PoolSizes,
-    ) -> Result<Restorer<'a>, BackupError> {
+    ) -> Result<Restorer<'a>, Failure> {
         let may_have_lost_data = status.lost_blobs > 0
             || status.counts_age_s.is_some()
             || status.history.is_some_and(|history| history.lost_versions > 0);
         let is_write_once = client.is_write_once().await?;
         Ok(Restorer {
             client,
-            messages: &self.messages,
+            notify: self.notify,
             copies: Copies { readers: &self.sources.copies, backup: "" },
             overwrite: self.options.overwrite,
             is_write_once,
@@ -408,7 +408,7 @@ impl Restore {
     }
 }
 
-async fn restore_record(restorer: &Restorer<'_>, record: Result<Record, BackupError>) -> Option<RecordOutcome> {
+async fn restore_record(restorer: &Restorer<'_>, record: Result<Record, Failure>) -> Option<RecordOutcome> {
     Some(match record {
         Ok(Record::Bucket(_)) => return None,
         Ok(Record::Noncurrent(file)) => {
@@ -436,8 +436,8 @@ async fn restore_record(restorer: &Restorer<'_>, record: Result<Record, BackupEr
 async fn with_original(
     restorer: &Restorer<'_>,
     file: &SavedFile,
-    outcome: Result<RestoreOutcome, BackupError>,
-) -> Result<RestoreOutcome, BackupError> {
+    outcome: Result<RestoreOutcome, Failure>,
+) -> Result<RestoreOutcome, Failure> {
     let outcome = outcome?;
     restorer.supply_original(file).await?;
     Ok(outcome)

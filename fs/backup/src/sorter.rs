@@ -5,10 +5,10 @@ use std::collections::BinaryHeap;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Lines, Seek, Write};
 
+use cairn_report::Failure;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::error::BackupError;
 use crate::table::temporary_error;
 
 /// Maximum number of records held in memory. A record takes at most about 1.2 KiB, mostly for the key.
@@ -43,12 +43,12 @@ impl<T: Ord + Serialize + DeserializeOwned> Sorter<T> {
         Self { pending: Vec::new(), extra_bytes: 0, levels: Vec::new() }
     }
 
-    pub(crate) fn push(&mut self, record: T) -> Result<(), BackupError> {
+    pub(crate) fn push(&mut self, record: T) -> Result<(), Failure> {
         self.push_large(record, 0)
     }
 
     /// Adds a record that takes `extra_bytes` more than an ordinary one.
-    pub(crate) fn push_large(&mut self, record: T, extra_bytes: usize) -> Result<(), BackupError> {
+    pub(crate) fn push_large(&mut self, record: T, extra_bytes: usize) -> Result<(), Failure> {
         self.pending.push(record);
         self.extra_bytes += extra_bytes;
         if self.pending.len() < MAX_RECORDS_IN_MEMORY && self.extra_bytes < MAX_EXTRA_BYTES {
@@ -58,7 +58,7 @@ impl<T: Ord + Serialize + DeserializeOwned> Sorter<T> {
         self.spill().map_err(temporary_error)
     }
 
-    pub(crate) fn finish(mut self) -> Result<SortedRecords<T>, BackupError> {
+    pub(crate) fn finish(mut self) -> Result<SortedRecords<T>, Failure> {
         self.pending.sort_unstable();
         let runs = self.levels.into_iter().flatten().map(Run::from_file).chain([Run::Memory(self.pending.into_iter())]);
         SortedRecords::new(runs.collect()).map_err(temporary_error)
@@ -126,7 +126,7 @@ impl<T: Ord + DeserializeOwned> SortedRecords<T> {
 }
 
 impl<T: Ord + DeserializeOwned> Iterator for SortedRecords<T> {
-    type Item = Result<T, BackupError>;
+    type Item = Result<T, Failure>;
 
     fn next(&mut self) -> Option<Self::Item> {
         self.pop().map_err(temporary_error).transpose()

@@ -6,7 +6,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
-use crate::error::BackupError;
+use cairn_report::Failure;
 
 pub(crate) struct Table {
     file: File,
@@ -15,7 +15,7 @@ pub(crate) struct Table {
     rows: u64,
 }
 
-pub(crate) fn temporary_file() -> Result<File, BackupError> {
+pub(crate) fn temporary_file() -> Result<File, Failure> {
     tempfile::tempfile().map_err(temporary_error)
 }
 
@@ -24,12 +24,12 @@ pub(crate) fn path_of(file: &File) -> PathBuf {
     format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }
 
-pub(crate) fn temporary_error(error: io::Error) -> BackupError {
-    BackupError::file("use a temporary file in", std::env::temp_dir())(error)
+pub(crate) fn temporary_error(error: io::Error) -> Failure {
+    Failure::file("use a temporary file in", std::env::temp_dir())(error)
 }
 
 /// Returns a temporary file with `lines`.
-pub(crate) fn write_lines(lines: impl Iterator<Item = Result<String, BackupError>>) -> Result<File, BackupError> {
+pub(crate) fn write_lines(lines: impl Iterator<Item = Result<String, Failure>>) -> Result<File, Failure> {
     let mut output = BufWriter::new(temporary_file()?);
     for line in lines {
         writeln!(output, "{}", line?).map_err(temporary_error)?;
@@ -38,13 +38,13 @@ pub(crate) fn write_lines(lines: impl Iterator<Item = Result<String, BackupError
 }
 
 /// Returns the lines of a temporary file, from its start.
-pub(crate) fn read_lines(mut file: &File) -> impl Iterator<Item = Result<String, BackupError>> {
+pub(crate) fn read_lines(mut file: &File) -> impl Iterator<Item = Result<String, Failure>> {
     let failed = file.rewind().err().map(Err);
     failed.into_iter().chain(BufReader::new(file).lines()).map(|line| line.map_err(temporary_error))
 }
 
 impl Table {
-    pub(crate) fn new(file: File) -> Result<Self, BackupError> {
+    pub(crate) fn new(file: File) -> Result<Self, Failure> {
         let width = read_lines(&file).next().transpose()?.map_or(1, |line| line.len() + 1);
         let rows = file.metadata().map_err(temporary_error)?.len() / width as u64;
         Ok(Self { file, width, rows })
@@ -54,7 +54,7 @@ impl Table {
         &self.file
     }
 
-    fn row(&self, index: u64) -> Result<String, BackupError> {
+    fn row(&self, index: u64) -> Result<String, Failure> {
         let mut line = vec![0; self.width - 1];
         self.file.read_exact_at(&mut line, index * self.width as u64).map_err(temporary_error)?;
         String::from_utf8(line).map_err(|_| temporary_error(io::ErrorKind::InvalidData.into()))
@@ -65,7 +65,7 @@ impl Table {
         &self,
         prefix: String,
         parse: fn(&str) -> Option<T>,
-    ) -> Result<impl Iterator<Item = Result<T, BackupError>> + Send + Sync + Clone, BackupError> {
+    ) -> Result<impl Iterator<Item = Result<T, Failure>> + Send + Sync + Clone, Failure> {
         let (mut low, mut high) = (0, self.rows);
         while low < high {
             let middle = low.midpoint(high);

@@ -5,7 +5,7 @@ use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use cairn_backup::{BackupError, Location, Target, TargetConfig};
+use cairn_backup::{Location, Target, TargetConfig};
 use cairn_proto::security::{Credentials, Protection};
 use cairn_proto::values;
 use cairn_proto::wire::{BackupOptions, ReportFileBackupResponse};
@@ -117,7 +117,7 @@ impl BackupSchedule {
     pub(crate) async fn probe(&self) -> Result<Option<String>, Failure> {
         match tokio::time::timeout(PROBE_TIMEOUT, self.open()?.check_access()).await {
             Ok(Ok(())) => Ok(None),
-            Ok(Err(BackupError::NotReady(_))) | Err(_) => Ok(Some(format!(
+            Ok(Err(Failure::NotReady(_))) | Err(_) => Ok(Some(format!(
                 "{} does not respond, so its credentials, bucket and key were not checked; see cairn backup list",
                 self.target
             ))),

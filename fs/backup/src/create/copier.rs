@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use cairn_client::{Client, ClientError, FoundBlob, KeyView};
 use cairn_proto::records::Key;
+use cairn_report::Failure;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use crate::copies::CopyWriter;
-use crate::error::{BackupError, affects_every_key};
+use crate::error::affects_every_key;
 use crate::list::format::Unsaved;
 use crate::list::saved_file::SavedFile;
 use crate::list::saved_setting::SavedSetting;
@@ -37,9 +38,9 @@ pub(crate) struct Copier<'a> {
 
 impl Copier<'_> {
     /// Takes a temporary snapshot of the scope.
-    pub(super) async fn hold(&self) -> Result<KeyView, BackupError> {
+    pub(super) async fn hold(&self) -> Result<KeyView, Failure> {
         let why = "the elected master has created no temporary snapshot; upgrade all masters, and run the backup again";
-        self.client.view().hold(self.scope.start()).await?.ok_or_else(|| BackupError::NotReady(why.to_owned()))
+        self.client.view().hold(self.scope.start()).await?.ok_or_else(|| Failure::NotReady(why.to_owned()))
     }
 
     /// Saves every file in the scope and passes each outcome to `record`. Fails on an error from the masters or the
@@ -47,8 +48,8 @@ impl Copier<'_> {
     pub(super) async fn save_all(
         &self,
         snapshot: KeyView,
-        mut record: impl FnMut(CopyOutcome) -> Result<(), BackupError>,
-    ) -> Result<(), BackupError> {
+        mut record: impl FnMut(CopyOutcome) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
         self.save_snapshot(&snapshot, &mut record).await?;
         if snapshot.release().await? {
             return Ok(());
@@ -60,8 +61,8 @@ impl Copier<'_> {
     async fn save_snapshot(
         &self,
         snapshot: &KeyView,
-        record: &mut impl FnMut(CopyOutcome) -> Result<(), BackupError>,
-    ) -> Result<(), BackupError> {
+        record: &mut impl FnMut(CopyOutcome) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
         // A single lookup follows for a file with many extents, and tells which key has made a batch fail.
         let look_up = async |keys: Vec<Key>| {
             let found = snapshot.look_up_many(&keys).await.unwrap_or_default();
@@ -90,7 +91,7 @@ impl Copier<'_> {
     }
 
     /// Ensures that the backup has a copy of the blob.
-    pub(super) async fn save(&self, key: &str, found: FoundBlob) -> Result<CopyOutcome, BackupError> {
+    pub(super) async fn save(&self, key: &str, found: FoundBlob) -> Result<CopyOutcome, Failure> {
         let mut file = SavedFile::of(key, &found);
         file.bucket_settings = SavedSetting::read_all(self.client, key, found.entry().file).await?;
         if self.copies.reuse(&file, found.is_readable()).await? {
@@ -107,9 +108,9 @@ impl Copier<'_> {
 }
 
 /// Turns a failure that concerns only `key` into an outcome, so that the backup continues.
-pub(super) fn unsaved(key: String, failure: BackupError) -> Result<CopyOutcome, BackupError> {
+pub(super) fn unsaved(key: String, failure: Failure) -> Result<CopyOutcome, Failure> {
     match failure {
-        BackupError::Client(error) if !affects_every_key(&error) => {
+        Failure::Client(error) if !affects_every_key(&error) => {
             Ok(CopyOutcome::Unsaved(Unsaved { key: Some(key), why: error.to_string() }))
         }
         failure => Err(failure),

@@ -5,9 +5,9 @@
 
 use std::cmp::Reverse;
 
+use cairn_report::Failure;
 use serde::{Deserialize, Serialize};
 
-use crate::error::BackupError;
 use crate::list::saved_file::SavedFile;
 use crate::list::saved_version::{SavedDeletion, SavedVersion};
 use crate::sorter::SortedRecords;
@@ -40,7 +40,7 @@ impl VersionJoin {
         Self { inputs, has_all_files, previous_key: String::new() }
     }
 
-    fn advance(&mut self) -> Result<Option<Joined>, BackupError> {
+    fn advance(&mut self) -> Result<Option<Joined>, Failure> {
         loop {
             let Some((key, input)) = self.inputs.peek() else { return Ok(None) };
             let latest = *key != self.previous_key;
@@ -64,7 +64,7 @@ impl VersionJoin {
         }
     }
 
-    fn take_version_of(&mut self, file: &SavedFile) -> Result<Option<SavedVersion>, BackupError> {
+    fn take_version_of(&mut self, file: &SavedFile) -> Result<Option<SavedVersion>, Failure> {
         let next = self.inputs.peek().filter(|(key, _)| *key == file.key);
         let Some((_, JoinInput::Listed(Reverse(newest), blob))) = next else { return Ok(None) };
         if blob.as_ref() != Some(&file.uuid) {
@@ -77,7 +77,7 @@ impl VersionJoin {
 }
 
 impl Iterator for VersionJoin {
-    type Item = Result<Joined, BackupError>;
+    type Item = Result<Joined, Failure>;
 
     fn next(&mut self) -> Option<Self::Item> {
         self.advance().transpose()

@@ -7,11 +7,11 @@ use std::pin::pin;
 use cairn_client::{Client, ClientError, FoundBlob, VersionLookup};
 use cairn_proto::records::{Key, LockSetting, VersioningMode, bucket_of};
 use cairn_proto::wire::{BucketSetting, ListObjectVersionsRequest};
+use cairn_report::Failure;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::copier::{CONCURRENT_FILES, Copier, CopyOutcome, LIST_PAGE_SIZE, unsaved};
 use super::version_join::{JoinInput, Joined, VersionJoin};
-use crate::error::BackupError;
 use crate::list::format::{Record, Unsaved};
 use crate::list::saved_setting::SavedSetting;
 use crate::list::saved_version::{SavedBucket, SavedVersion};
@@ -49,7 +49,7 @@ impl<'a> VersionSaver<'a> {
 
     /// Lists the versions. The state of the files must be fixed by now; otherwise an object without a version record
     /// could be overwritten, and be neither listed nor saved as a file.
-    pub(super) async fn list(&mut self) -> Result<(), BackupError> {
+    pub(super) async fn list(&mut self) -> Result<(), Failure> {
         let mut request = ListObjectVersionsRequest {
             prefix: self.copier.scope.start().to_owned(),
             is_exact: matches!(self.copier.scope, Scope::Key(_)),
@@ -87,7 +87,7 @@ impl<'a> VersionSaver<'a> {
     }
 
     /// Keeps the record of a file until [`Self::finish`] if its key may have versions. Returns any other record.
-    pub(super) fn intercept(&mut self, mut record: Record) -> Result<Option<Record>, BackupError> {
+    pub(super) fn intercept(&mut self, mut record: Record) -> Result<Option<Record>, Failure> {
         match record {
             Record::File(file) if self.may_have_versions(&file.key) => {
                 let bytes = file.user_attribute_bytes();
@@ -110,8 +110,8 @@ impl<'a> VersionSaver<'a> {
     /// Passes the buckets, the intercepted files and all other versions to `record`, newest first for each key.
     pub(super) async fn finish(
         self,
-        mut record: impl FnMut(VersionOutcome) -> Result<(), BackupError>,
-    ) -> Result<(), BackupError> {
+        mut record: impl FnMut(VersionOutcome) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
         let copier = self.copier;
         for (marker, contents) in self.buckets {
             if let Some(bucket) = read_bucket(copier.client, marker, contents).await? {
@@ -129,11 +129,7 @@ impl<'a> VersionSaver<'a> {
 
 /// Returns the settings of a bucket with versioning. If it is outside the access key's rights or has been deleted,
 /// returns the settings that its `contents` need.
-async fn read_bucket(
-    client: &Client,
-    key: String,
-    contents: BucketContents,
-) -> Result<Option<SavedBucket>, BackupError> {
+async fn read_bucket(client: &Client, key: String, contents: BucketContents) -> Result<Option<SavedBucket>, Failure> {
     let Ok(marker) = Key::try_from(key.as_str()) else { return Ok(None) };
     let (mode, lock) = match client.bucket_versioning(&marker).await {
         Ok(found) => (found.mode, found.lock),
@@ -146,7 +142,7 @@ async fn read_bucket(
     Ok(mode.map(|mode| SavedBucket { key, versioning: mode.name().to_owned(), object_lock }))
 }
 
-async fn save(copier: &Copier<'_>, joined: Result<Joined, BackupError>) -> Result<Option<VersionOutcome>, BackupError> {
+async fn save(copier: &Copier<'_>, joined: Result<Joined, Failure>) -> Result<Option<VersionOutcome>, Failure> {
     Ok(match joined? {
         Joined::Current(file) => Some(VersionOutcome::Record(Record::File(*file))),
         Joined::DeleteMarker(marker) => Some(VersionOutcome::Record(Record::DeleteMarker(marker))),
@@ -161,7 +157,7 @@ async fn save_noncurrent(
     copier: &Copier<'_>,
     key: &str,
     version: SavedVersion,
-) -> Result<Option<CopyOutcome>, BackupError> {
+) -> Result<Option<CopyOutcome>, Failure> {
     let saved = match find(copier.client, key, &version).await {
         Ok(Some(found)) => copier.save(key, found).await,
         Ok(None) => return Ok(None),
@@ -180,7 +176,7 @@ async fn save_noncurrent(
     Ok(Some(outcome))
 }
 
-async fn find(client: &Client, key: &str, version: &SavedVersion) -> Result<Option<FoundBlob>, BackupError> {
+async fn find(client: &Client, key: &str, version: &SavedVersion) -> Result<Option<FoundBlob>, Failure> {
     Ok(match client.look_up_object_version(&Key::try_from(key)?, Some(version.id())).await? {
         // A null version with another number has replaced the listed one.
         VersionLookup::Found(found, Some(stored)) if stored.number == version.number => Some(found),

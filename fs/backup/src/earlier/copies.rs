@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 
 use cairn_disk::{HoleCursor, Piece};
+use cairn_report::Failure;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::fs::File;
 
 use super::EarlierBackups;
 use crate::copies::{CopyPart, CopyParts, CopyReader};
-use crate::error::BackupError;
 use crate::list::saved_file::SavedFile;
 
 impl CopyReader for EarlierBackups {
@@ -25,7 +25,7 @@ impl CopyReader for EarlierBackups {
     }
 
     fn read<'a>(&'a self, file: &'a SavedFile) -> CopyParts<'a> {
-        let failed = move |action| move |error| BackupError::file(action, self.location(file))(error);
+        let failed = move |action| move |error| Failure::file(action, self.location(file))(error);
         let read_bytes = file.fingerprint().read_bytes();
         let next = move |(mut copy, mut cursor): (File, HoleCursor)| async move {
             let mut buffer = vec![0; read_bytes];
@@ -39,7 +39,7 @@ impl CopyReader for EarlierBackups {
         let open = async move {
             let copy = File::open(self.location(file)).await.map_err(failed("open"))?;
             let cursor = HoleCursor::new(&copy.metadata().await.map_err(failed("stat"))?);
-            Ok::<_, BackupError>(stream::try_unfold((copy, cursor), next))
+            Ok::<_, Failure>(stream::try_unfold((copy, cursor), next))
         };
         stream::once(open).try_flatten().boxed()
     }

@@ -1,11 +1,12 @@
 //! Reads and checks every list and copy.
 
+use cairn_report::Failure;
+
 use super::EarlierBackups;
-use crate::error::{BackupError, push_key_bounded};
+use crate::error::{Notify, push_key_bounded};
 use crate::fingerprint::Fingerprint;
 use crate::list::format::Record;
 use crate::list::reader::{ListInfo, ListReader};
-use crate::messages::Notify;
 use crate::sorter::Sorter;
 use crate::verify_report::VerifyReport;
 
@@ -14,7 +15,7 @@ type Reference = (String, Fingerprint, String);
 
 impl EarlierBackups {
     /// Adds the findings to `report`, which has those of the later backups.
-    pub(crate) fn verify(&self, report: &mut VerifyReport, notify: Notify) -> Result<(), BackupError> {
+    pub(crate) fn verify(&self, report: &mut VerifyReport, notify: Notify) -> Result<(), Failure> {
         let mut references = Sorter::new();
         for path in &self.lists {
             let list = ListInfo::read(path);

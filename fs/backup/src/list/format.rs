@@ -131,7 +131,8 @@ impl Record {
             Self::File(file) | Self::Noncurrent(file) => file.validate()?,
             Self::Bucket(bucket) => bucket.validate()?,
             Self::DeleteMarker(marker) => marker.validate()?,
-            Self::Value(_) | Self::Unsaved(_) => {}
+            Self::Value(value) => drop(value.bytes()?),
+            Self::Unsaved(_) => {}
         }
         Ok(self)
     }

@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 
 use cairn_proto::VALUE_LIMIT_BYTES;
 use cairn_proto::records::{KEY_LIMIT_BYTES, PLACEMENT_RULES_LIMIT};
+use cairn_report::Failure;
 
 use super::format::{Frame, HEADER_FORMAT, Header, PLACEMENT_FORMAT, Record, VERSIONS_FORMAT};
 use super::saved_file::SavedFile;
-use crate::error::BackupError;
+use crate::error::unusable;
 use crate::scope::Scope;
 
 /// Maximum line length: enough for a hex-encoded value, or a header with all placement rules, whose prefixes JSON can
@@ -51,7 +52,7 @@ impl ListInfo {
             let mut reader = ListReader::open(path)?;
             let outcome = reader.try_for_each(|record| {
                 info.is_partial |= matches!(record?, Record::Unsaved(_));
-                Ok::<_, BackupError>(())
+                Ok::<_, Failure>(())
             });
             info.header = reader.header;
             outcome
@@ -74,8 +75,8 @@ impl ListInfo {
 }
 
 impl ListReader {
-    pub(crate) fn open(path: &Path) -> Result<Self, BackupError> {
-        let input = BufReader::new(File::open(path).map_err(BackupError::file("open", path))?);
+    pub(crate) fn open(path: &Path) -> Result<Self, Failure> {
+        let input = BufReader::new(File::open(path).map_err(Failure::file("open", path))?);
         let checksum = blake3::Hasher::new();
         Ok(Self { path: path.to_owned(), input, checksum, lines: 0, header: None, is_finished: false })
     }
@@ -88,11 +89,11 @@ impl ListReader {
     }
 
     /// Reads one line. Returns `None` for a line that is not a record, and at the end.
-    fn read_line(&mut self) -> Result<Option<Record>, BackupError> {
+    fn read_line(&mut self) -> Result<Option<Record>, Failure> {
         let mut line = Vec::new();
         let read = (&mut self.input).take(LINE_LIMIT_BYTES).read_until(b'\n', &mut line);
         self.is_finished = !matches!(read, Ok(1..));
-        read.map_err(|error| BackupError::file("read", &self.path)(error))?;
+        read.map_err(|error| Failure::file("read", &self.path)(error))?;
         if line.is_empty() {
             return match (self.lines, &self.header) {
                 (0, _) => Err(self.damaged("the file is empty")),
@@ -143,13 +144,13 @@ impl ListReader {
         }
     }
 
-    fn damaged(&self, why: &str) -> BackupError {
-        BackupError::Unusable { path: self.path.clone(), why: format!("the list is damaged: {why}") }
+    fn damaged(&self, why: &str) -> Failure {
+        unusable(&self.path, format!("the list is damaged: {why}"))
     }
 }
 
 impl Iterator for ListReader {
-    type Item = Result<Record, BackupError>;
+    type Item = Result<Record, Failure>;
 
     fn next(&mut self) -> Option<Self::Item> {
         while !self.is_finished {

@@ -110,8 +110,8 @@ impl SavedFile {
         if self.special.is_some() && self.size > 0 {
             return Err("a FIFO or socket must be empty".to_owned());
         }
-        self.user_attributes()?;
-        self.etag()?;
+        self.decode_user_attributes()?;
+        self.etag.as_deref().map(str::parse::<ETag>).transpose().map_err(|error| error.to_string())?;
         self.version.iter().try_for_each(SavedVersion::validate)?;
         for setting in &self.bucket_settings {
             setting.to_wire().check(&self.key).map_err(|error| error.to_string())?;
@@ -131,8 +131,11 @@ impl SavedFile {
         attributes.with_kind(self.special.map_or(ordinary, SpecialFile::kind))
     }
 
-    /// Decodes the extended attributes. Fails with the reason if they are invalid.
-    pub(crate) fn user_attributes(&self) -> Result<UserAttributes, String> {
+    pub(crate) fn user_attributes(&self) -> UserAttributes {
+        self.decode_user_attributes().expect("the reader returns only valid lines")
+    }
+
+    fn decode_user_attributes(&self) -> Result<UserAttributes, String> {
         let decode = |saved: &SavedAttribute| {
             Some(wire::UserAttribute { name: from_hex(&saved.name_hex)?.into(), value: from_hex(&saved.hex)?.into() })
         };
@@ -146,9 +149,9 @@ impl SavedFile {
         self.xattrs.iter().map(|saved| size_of::<SavedAttribute>() + saved.name_hex.len() + saved.hex.len()).sum()
     }
 
-    /// Decodes the ETag of a file that was written through S3. Fails with the reason if it is invalid.
-    pub(crate) fn etag(&self) -> Result<Option<ETag>, String> {
-        self.etag.as_deref().map(str::parse::<ETag>).transpose().map_err(|error| error.to_string())
+    /// Returns the ETag of a file that was written through S3.
+    pub(crate) fn etag(&self) -> Option<ETag> {
+        self.etag.as_ref().map(|text| text.parse().expect("the reader returns only valid lines"))
     }
 
     pub(crate) fn layout(&self) -> Result<Option<Layout>, InvalidLayout> {

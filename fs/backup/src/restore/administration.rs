@@ -8,14 +8,14 @@ use cairn_client::{Client, ClientError};
 use cairn_proto::ids::AccessKeyId;
 use cairn_proto::security::Peer;
 use cairn_proto::wire::{AccessKey, ImportS3KeyRequest, Queue, QuotaLimits, SnapshotSchedule};
+use cairn_report::Failure;
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
 use super::RestoreOptions;
 use super::report::{RestoreProblem, RestoreReport, WantedSettings};
-use crate::error::{BackupError, affects_every_key};
+use crate::error::{Notify, affects_every_key};
 use crate::list::saved_file::{from_hex, to_hex};
-use crate::messages::Notify;
 use crate::table::{read_lines, temporary_error, write_lines};
 
 const CONFLICT_MESSAGE: &str = "the setting exists and differs from the backup; replace it with --overwrite";
@@ -108,15 +108,15 @@ impl SavedSettings {
         Ok(Self { messages: settings, has_secrets })
     }
 
-    pub(crate) fn to_file(&self) -> Result<File, BackupError> {
+    pub(crate) fn to_file(&self) -> Result<File, Failure> {
         write_lines(self.messages.iter().map(|((kind, name), message)| {
             let line = Line { kind: *kind, name: name.clone(), hex: to_hex(message) };
             Ok(serde_json::to_string(&line).expect("the line has only text"))
         }))
     }
 
-    pub(crate) fn read(file: &File, has_secrets: bool) -> Result<Self, BackupError> {
-        let parse = |line: Result<String, BackupError>| {
+    pub(crate) fn read(file: &File, has_secrets: bool) -> Result<Self, Failure> {
+        let parse = |line: Result<String, Failure>| {
             let line = serde_json::from_str::<Line>(&line?).ok();
             let setting = line.and_then(|line| Some(((line.kind, line.name), from_hex(&line.hex)?)));
             setting.ok_or_else(|| temporary_error(io::Error::other("a setting is of a later release; upgrade cairn")))
@@ -134,7 +134,7 @@ impl SavedSettings {
         notify: Notify,
         report: &mut RestoreReport,
         mut on_problem: impl FnMut(RestoreProblem),
-    ) -> Result<(), BackupError> {
+    ) -> Result<(), Failure> {
         let (is_all, counts) = (wanted == WantedSettings::All, report.settings.get_or_insert_default());
         let has_secrets = self.has_secrets && is_all;
         let existing = match Self::read_cluster(client, has_secrets).await {

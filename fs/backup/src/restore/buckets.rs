@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 
 use cairn_client::{Client, ClientError};
 use cairn_proto::records::{Attributes, CLOSED_MODE, DEFAULT_OWNER, Key, VersioningMode, prefix_pattern};
+use cairn_report::Failure;
 
 use super::parents::close_if_absent;
 use super::restorer::{RestoreOutcome, Restorer};
-use crate::error::BackupError;
 use crate::list::saved_version::SavedBucket;
 
 const CONFLICT_MESSAGE: &str =
@@ -22,7 +22,7 @@ pub(super) async fn restore_bucket(
     restorer: &Restorer<'_>,
     saved: &SavedBucket,
     is_selected: bool,
-) -> Result<Option<RestoreOutcome>, BackupError> {
+) -> Result<Option<RestoreOutcome>, Failure> {
     if restorer.settings_scope.is_none() {
         return Ok(None);
     }
@@ -46,7 +46,7 @@ pub(super) async fn restore_bucket(
         }
         client.set_bucket_setting(&marker, setting, None).await?;
         let (key, kind) = (&saved.key, setting.kind().name());
-        restorer.messages.notify(format_args!("backup restore: {key:?}: {kind} is now {}", setting.document));
+        (restorer.notify)(format_args!("backup restore: {key:?}: {kind} is now {}", setting.document));
     }
     Ok(None)
 }
@@ -63,7 +63,7 @@ async fn is_empty(client: &Client, marker: &Key) -> Result<bool, ClientError> {
 pub(super) async fn read_modes(
     client: &Client,
     markers: impl Iterator<Item = String>,
-) -> Result<BTreeMap<String, Option<VersioningMode>>, BackupError> {
+) -> Result<BTreeMap<String, Option<VersioningMode>>, Failure> {
     let mut modes = BTreeMap::new();
     for marker in markers {
         let mode = match client.bucket_versioning(&Key::try_from(marker.as_str())?).await {

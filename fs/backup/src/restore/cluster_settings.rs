@@ -4,12 +4,11 @@
 use cairn_client::Client;
 use cairn_proto::values;
 use cairn_proto::wire::{ClusterSettings, OverwritePolicy};
-use cairn_report::duration_in_words;
+use cairn_report::{Failure, duration_in_words};
 
 use super::report::{RestoreProblem, SettingCounts, WantedSettings};
-use crate::error::{BackupError, affects_every_key};
+use crate::error::{Notify, affects_every_key};
 use crate::list::cluster_settings::{PUBLIC_ACCESS, SettingTexts};
-use crate::messages::Notify;
 
 #[derive(Clone, Copy)]
 enum Rule {
@@ -75,7 +74,7 @@ fn choose_step(rule: Rule, saved: &str, current: &str) -> Step {
 }
 
 /// Returns the names of the `saved` settings that `--settings` would change.
-pub(super) async fn restorable(client: &Client, saved: &SettingTexts) -> Result<Vec<&'static str>, BackupError> {
+pub(super) async fn restorable(client: &Client, saved: &SettingTexts) -> Result<Vec<&'static str>, Failure> {
     let current = SettingTexts::of_cluster(client).await?;
     let applies = |(name, rule): &(&str, Rule)| {
         let texts = saved.get(name).zip(current.get(name));
@@ -92,7 +91,7 @@ pub(super) async fn restore(
     notify: Notify,
     counts: &mut SettingCounts,
     mut on_problem: impl FnMut(RestoreProblem),
-) -> Result<(), BackupError> {
+) -> Result<(), Failure> {
     let current = SettingTexts::of_cluster(client).await?;
     for (name, rule) in RULES.into_iter().filter(|(name, _)| (*name == LAST) == (moment == Moment::AfterFiles)) {
         let Some(text) = saved.get(name) else { continue };
@@ -113,7 +112,7 @@ pub(super) async fn restore(
                     counts.restored += 1;
                     notify(format_args!("backup restore: the setting {name} is now {words}"));
                 }
-                Err(BackupError::Client(error)) if affects_every_key(&error) => return Err(error.into()),
+                Err(Failure::Client(error)) if affects_every_key(&error) => return Err(error.into()),
                 Err(error) => {
                     counts.left += 1;
                     on_problem(RestoreProblem::NotStored(format!("setting {name} = {text}"), error));
@@ -139,11 +138,11 @@ pub(super) async fn restore(
 }
 
 /// Fails also if the master does not store this value.
-async fn store(client: &Client, change: ClusterSettings, name: &str, text: &str) -> Result<(), BackupError> {
+async fn store(client: &Client, change: ClusterSettings, name: &str, text: &str) -> Result<(), Failure> {
     if SettingTexts::of(client.change_cluster_settings(change).await?).get(name) == Some(text) {
         return Ok(());
     }
-    Err(BackupError::NotReady("the masters have stored another value; see cairn settings".to_owned()))
+    Err(Failure::NotReady("the masters have stored another value; see cairn settings".to_owned()))
 }
 
 #[test]

@@ -3,9 +3,9 @@
 use cairn_client::{Client, ClientError};
 use cairn_proto::records::{Key, NotificationRule};
 use cairn_proto::wire::{BucketSetting, BucketSettingKind, Queue};
+use cairn_report::Failure;
 
 use super::restorer::{RestoreOutcome, Restorer};
-use crate::error::BackupError;
 
 const CONFLICT_MESSAGE: &str = "the bucket has other notification rules; replace them with --overwrite";
 
@@ -16,7 +16,7 @@ pub(super) async fn restore_rules(
     restorer: &Restorer<'_>,
     marker: &str,
     saved: &BucketSetting,
-) -> Result<Option<RestoreOutcome>, BackupError> {
+) -> Result<Option<RestoreOutcome>, Failure> {
     let (client, key) = (restorer.client, Key::try_from(marker)?);
     let current = client.bucket_settings(&key, &[BucketSettingKind::Notification]).await?;
     match current.settings.first() {
@@ -32,7 +32,7 @@ pub(super) async fn restore_rules(
         ensure_queue(client, target).await?;
     }
     client.set_bucket_setting(&key, saved, None).await?;
-    restorer.messages.notify(format_args!(
+    (restorer.notify)(format_args!(
         "backup restore: {marker:?}: the restored notification rules report later changes; the gateways need these \
          webhooks: {}",
         targets.join(", ")

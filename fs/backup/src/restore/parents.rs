@@ -5,16 +5,16 @@ use std::path::PathBuf;
 
 use cairn_client::{ClientError, Precondition};
 use cairn_proto::records::{Attributes, CLOSED_MODE, DEFAULT_OWNER, Key, bucket_of, parent_markers, prefix_pattern};
+use cairn_report::Failure;
 use serde::Serialize;
 
 use super::plan::RestorePlan;
 use super::restorer::{RestoreOutcome, Restorer};
 use super::versions::store_current;
-use crate::error::BackupError;
+use crate::error::Notify;
 use crate::list::format::Record;
 use crate::list::reader::{ListInfo, ListReader};
 use crate::list::saved_file::SavedFile;
-use crate::messages::Messages;
 use crate::scope::Scope;
 
 /// Markers by key, each with the attributes that it gets if no backup has its own.
@@ -44,19 +44,19 @@ pub(super) async fn restore_parents(
     wanted: &Scope,
     depth: Depth,
     report: &mut RestoredParents,
-) -> Result<(), BackupError> {
+) -> Result<(), Failure> {
     let restorer = Restorer { overwrite: false, ..*restorer };
-    let (messages, mut missing) = (restorer.messages, Placeholders::new());
+    let (notify, mut missing) = (restorer.notify, Placeholders::new());
     for (key, attributes) in unselected_parents(plan, wanted, depth)? {
         let entry = restorer.client.entry(&Key::try_from(key.as_str())?).await;
-        if unless_denied(messages, &key, entry.map_err(BackupError::from))?.is_some_and(|entry| entry.is_none()) {
+        if unless_denied(notify, &key, entry.map_err(Failure::from))?.is_some_and(|entry| entry.is_none()) {
             missing.insert(key, attributes);
         }
     }
     let saved = take_saved(lists, &mut missing)?;
     // Innermost last, because a marker makes the directories above it exist.
     for (key, attributes) in missing {
-        if unless_denied(messages, &key, close_if_absent(&restorer, &key, attributes).await)? == Some(true) {
+        if unless_denied(notify, &key, close_if_absent(&restorer, &key, attributes).await)? == Some(true) {
             report.closed_directories.push(key);
         }
     }
@@ -64,7 +64,7 @@ pub(super) async fn restore_parents(
         let has_versioning = bucket_of(&marker.key).is_some_and(|bucket| restorer.modes.get(bucket) != Some(&None));
         let stored =
             if has_versioning { store_current(&restorer, &marker).await } else { restorer.store_file(&marker).await };
-        let outcome = unless_denied(messages, &marker.key, stored)?;
+        let outcome = unless_denied(notify, &marker.key, stored)?;
         report.parents += u64::from(matches!(outcome, Some(RestoreOutcome::StoredFile { .. })));
     }
     Ok(())
@@ -72,7 +72,7 @@ pub(super) async fn restore_parents(
 
 /// Returns the parents of the restored files that lie above `wanted` or above the scope of a list. A placeholder
 /// belongs to the owner of the files below it, and has no owner if theirs differ.
-fn unselected_parents(plan: &RestorePlan, wanted: &Scope, depth: Depth) -> Result<Placeholders, BackupError> {
+fn unselected_parents(plan: &RestorePlan, wanted: &Scope, depth: Depth) -> Result<Placeholders, Failure> {
     let mut parents = Placeholders::new();
     for list in &plan.sources {
         let start = if wanted.covers(list.scope()) { list.scope().start() } else { wanted.start() };
@@ -101,7 +101,7 @@ fn unselected_parents(plan: &RestorePlan, wanted: &Scope, depth: Depth) -> Resul
 }
 
 /// Returns the newest saved marker of each `missing` directory. Leaves in `missing` those that no intact list covers.
-fn take_saved(lists: &[PathBuf], missing: &mut Placeholders) -> Result<Vec<SavedFile>, BackupError> {
+fn take_saved(lists: &[PathBuf], missing: &mut Placeholders) -> Result<Vec<SavedFile>, Failure> {
     let mut saved = Vec::new();
     for path in lists {
         if missing.is_empty() {
@@ -131,7 +131,7 @@ pub(super) async fn close_if_absent(
     restorer: &Restorer<'_>,
     marker: &str,
     attributes: Attributes,
-) -> Result<bool, BackupError> {
+) -> Result<bool, Failure> {
     let client = restorer.client;
     match client.list(&prefix_pattern(marker), None, 1).await {
         Ok(page) if !page.keys.is_empty() => return Ok(false),
@@ -141,7 +141,7 @@ pub(super) async fn close_if_absent(
     }
     match client.writer(Key::try_from(marker)?, Precondition::Absent, None).commit(attributes).await {
         Ok(_) => {
-            restorer.messages.notify(format_args!(
+            (restorer.notify)(format_args!(
                 "backup restore: no backup covers {marker:?}, so it has mode 700; change it with chown and chmod"
             ));
             Ok(true)
@@ -152,13 +152,9 @@ pub(super) async fn close_if_absent(
 }
 
 /// Warns and returns `None` if the access key's rights begin below `marker`.
-fn unless_denied<T>(
-    messages: &Messages,
-    marker: &str,
-    result: Result<T, BackupError>,
-) -> Result<Option<T>, BackupError> {
-    if let Err(BackupError::Client(ClientError::AccessDenied { .. })) = result {
-        messages.notify(format_args!(
+fn unless_denied<T>(notify: Notify, marker: &str, result: Result<T, Failure>) -> Result<Option<T>, Failure> {
+    if let Err(Failure::Client(ClientError::AccessDenied { .. })) = result {
+        notify(format_args!(
             "backup restore: this access key may not restore the parent {marker:?}; check its mode and owner"
         ));
         return Ok(None);

@@ -8,13 +8,12 @@ use cairn_client::prefix_spelling::ends_inside_name;
 use cairn_client::{Client, ClientError};
 use cairn_proto::records::Pool;
 use cairn_proto::wire::StatusScope;
-use cairn_report::quote;
+use cairn_report::{Failure, quote};
 
 use super::plan::RestorePlan;
 use super::report::{RestoreProblem, SettingCounts};
-use crate::error::{BackupError, affects_every_key};
+use crate::error::{Notify, affects_every_key};
 use crate::list::saved_rule::SavedRule;
-use crate::messages::Messages;
 use crate::scope::Scope;
 
 /// Returns the saved rules for the `wanted` keys, in the order of their prefixes.
@@ -34,10 +33,10 @@ pub(super) async fn restore(
     client: &Client,
     saved: Vec<SavedRule>,
     new_pools: &BTreeMap<Pool, Pool>,
-    messages: &Messages,
+    notify: Notify,
     mut counts: Option<&mut SettingCounts>,
     mut on_problem: impl FnMut(RestoreProblem),
-) -> Result<(), BackupError> {
+) -> Result<(), Failure> {
     if saved.is_empty() {
         return Ok(());
     }
@@ -60,7 +59,7 @@ pub(super) async fn restore(
                     Some(format!("this cluster has no pool {}", rule.pool))
                 };
                 if let Some(cause) = cause {
-                    return Err(messages.error(format!(
+                    return Err(Failure::other(format!(
                         "nothing was restored: the files of {name} must stay in the pool {old} (--only), but {cause}. \
                          An administrator can name another pool with --pool {old}=NAME, or give up the rule with \
                          --pool {old}=default"
@@ -82,7 +81,7 @@ pub(super) async fn restore(
         notes.extend(skipped.map(|why| format!("skipped the placement rule for {name}: {why}")));
     }
     for note in notes {
-        messages.notify(format_args!("backup restore: {note}"));
+        notify(format_args!("backup restore: {note}"));
     }
     for rule in missing {
         let name = spelling(&rule.prefix);
@@ -90,7 +89,7 @@ pub(super) async fn restore(
             Ok(()) => {
                 found.restored += 1;
                 let only = if rule.only { ", with --only" } else { "" };
-                messages.notify(format_args!("backup restore: {name} is now in the pool {}{only}", rule.pool));
+                notify(format_args!("backup restore: {name} is now in the pool {}{only}", rule.pool));
             }
             Err(error) if rule.only || affects_every_key(&error) => return Err(error.into()),
             Err(error) => {
@@ -112,14 +111,13 @@ pub(super) async fn check_confined(
     saved: &[SavedRule],
     new_pools: &BTreeMap<Pool, Pool>,
     to: &Scope,
-    messages: &Messages,
-) -> Result<(), BackupError> {
+) -> Result<(), Failure> {
     let is_binding = |rule: &&SavedRule| rule.only && !new_pools.get(&rule.pool).is_some_and(|new| new.is_default());
     let Some(SavedRule { prefix, pool, .. }) = saved.iter().find(is_binding) else { return Ok(()) };
     if SavedRule::read_all(client, to).await?.iter().any(|rule| rule.only && rule.scope().covers(to)) {
         return Ok(());
     }
-    Err(messages.error(format!(
+    Err(Failure::other(format!(
         "nothing was restored: the files of {} must stay in the pool {pool} (--only), and no such rule covers {to}. \
          Restore them inside one, or give up the rule with --pool {pool}=default",
         spelling(prefix)

@@ -6,14 +6,14 @@ use std::sync::Once;
 use cairn_client::{Client, ClientError};
 use cairn_proto::records::{Key, PublicBlock, bucket_of};
 use cairn_proto::wire::{BucketSetting, BucketSettingKind, ListPublicResponse, PublicAction, PublicGrant};
+use cairn_report::Failure;
 
-use crate::error::BackupError;
+use crate::error::Notify;
 use crate::list::cluster_settings::PUBLIC_ACCESS;
 use crate::list::format::Record;
 use crate::list::reader::{ListInfo, ListReader};
 use crate::list::saved_file::SavedFile;
 use crate::list::saved_setting::{SavedSetting, suspends_acls};
-use crate::messages::Notify;
 use crate::scope::Scope;
 
 pub(super) const EXPOSED_MESSAGE: &str = "the bucket's present policy would publish the object, which was not \
@@ -69,7 +69,7 @@ impl Privacy {
         }
     }
 
-    pub(super) fn of(list: &ListInfo) -> Result<Self, BackupError> {
+    pub(super) fn of(list: &ListInfo) -> Result<Self, Failure> {
         let header = list.header.as_ref();
         let outer = bucket_of(list.scope().start()).filter(|_| header.is_some_and(|header| header.suspends_acls));
         let (mut suspending, mut grants) = (BTreeSet::from_iter(outer.map(str::to_owned)), BTreeMap::new());

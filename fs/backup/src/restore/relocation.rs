@@ -1,11 +1,11 @@
 //! Restores keys under other names, by rewriting their lists. The copies are found by blob, so they stay as they are.
 
 use cairn_proto::records::Key;
+use cairn_report::Failure;
 
 use super::plan::RestorePlan;
 use super::privacy::Privacy;
 use super::{Restore, WantedSettings};
-use crate::error::BackupError;
 use crate::list::cluster_settings::{PUBLIC_ACCESS, SettingTexts};
 use crate::list::format::{Header, Record, Unsaved};
 use crate::list::reader::{ListInfo, ListReader};
@@ -16,7 +16,7 @@ use crate::table::path_of;
 impl Restore {
     /// Limits the restore to the current files and values in `from`, and replaces that start of their keys with `to`.
     /// They are private, and no setting of the cluster or of a bucket changes.
-    pub fn relocate(&mut self, from: &Scope, to: &str) -> Result<(), BackupError> {
+    pub fn relocate(&mut self, from: &Scope, to: &str) -> Result<(), Failure> {
         let rename = |key: &str| format!("{to}{}", &key[from.start().len()..]);
         let rename_scope = |scope: &Scope| match if from.covers(scope) { scope } else { from } {
             Scope::Key(key) => Scope::Key(rename(key)),

@@ -1,10 +1,11 @@
 //! The results of a restore.
 
+use cairn_report::Failure;
 use serde::Serialize;
 
 use super::parents::RestoredParents;
 use super::restorer::RestoreOutcome;
-use crate::error::{BackupError, ends_restore};
+use crate::error::ends_restore;
 use crate::list::format::Unsaved;
 use crate::list::saved_version::VersionCounts;
 
@@ -62,12 +63,12 @@ pub enum RestoreProblem {
     #[error("{0}")]
     Incomplete(String),
     #[error("{0}")]
-    DamagedLine(BackupError),
+    DamagedLine(Failure),
     /// The key exists and was left unchanged.
     #[error("{0:?}: {1}")]
     Conflict(String, &'static str),
     #[error("{0:?}: {1}")]
-    NotStored(String, BackupError),
+    NotStored(String, Failure),
     /// The backup has none of the wanted keys.
     #[error("{0}")]
     NoMatch(String),
@@ -75,9 +76,9 @@ pub enum RestoreProblem {
 
 /// The result of processing one line of a backup list.
 pub(super) enum RecordOutcome {
-    Attempted(Result<RestoreOutcome, BackupError>, String),
+    Attempted(Result<RestoreOutcome, Failure>, String),
     Unsaved(Unsaved),
-    DamagedLine(BackupError),
+    DamagedLine(Failure),
 }
 
 /// The running totals of a restore, and the receivers of its problems and progress.
@@ -88,7 +89,7 @@ pub(super) struct Tally<P, G> {
 }
 
 impl<P: FnMut(RestoreProblem), G: FnMut(u64)> Tally<P, G> {
-    pub(super) fn count(&mut self, outcome: RecordOutcome) -> Result<(), BackupError> {
+    pub(super) fn count(&mut self, outcome: RecordOutcome) -> Result<(), Failure> {
         use RecordOutcome::Attempted;
         let Self { report, on_problem, on_progress } = self;
         match outcome {

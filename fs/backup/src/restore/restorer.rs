@@ -10,18 +10,18 @@ use cairn_client::{
     UserAttributeError,
 };
 use cairn_codec::Layout;
-use cairn_proto::records::{ETag, Key, KeyEntry, Segment, UserAttributeChange, UserAttributes, VersioningMode};
+use cairn_proto::records::{Key, KeyEntry, Segment, UserAttributeChange, VersioningMode};
 use cairn_proto::wire::{BucketSetting, BucketSettingKind, ListPublicResponse, VersionImport};
+use cairn_report::Failure;
 use futures_util::TryStreamExt;
 
 use crate::copies::{Copies, CopyPart};
-use crate::error::BackupError;
+use crate::error::Notify;
 use crate::fingerprint::Fingerprint;
 use crate::list::format::SavedValue;
 use crate::list::saved_file::SavedFile;
 use crate::list::saved_setting::SavedSetting;
 use crate::list::saved_version::SavedVersion;
-use crate::messages::Messages;
 use crate::restore::dates::lifecycle_date;
 use crate::restore::pool_sizes::PoolSizes;
 use crate::restore::privacy::{EXPOSED_MESSAGE, Privacy};
@@ -30,7 +30,7 @@ use crate::scope::Scope;
 #[expect(clippy::struct_excessive_bools, reason = "the options and facts are independent")]
 pub(super) struct Restorer<'a> {
     pub(super) client: &'a Client,
-    pub(super) messages: &'a Messages,
+    pub(super) notify: Notify,
     pub(super) copies: Copies<'a>,
     pub(super) overwrite: bool,
     pub(super) is_write_once: bool,
@@ -106,9 +106,9 @@ impl Restorer<'_> {
         !self.default_layout && layout.chunks() <= self.pool_sizes.nodes_for(&file.key)
     }
 
-    pub(super) async fn store_value(&self, saved: &SavedValue) -> Result<RestoreOutcome, BackupError> {
+    pub(super) async fn store_value(&self, saved: &SavedValue) -> Result<RestoreOutcome, Failure> {
         let key = Key::try_from(saved.key.as_str())?;
-        let value = saved.bytes().map_err(|why| self.messages.error(why))?;
+        let value = saved.bytes().expect("the reader returns only valid lines");
         match self.client.get_value(&key).await? {
             Some(existing) if existing == value => Ok(RestoreOutcome::Present),
             Some(_) if !self.overwrite => Ok(RestoreOutcome::Conflict(CONFLICT_MESSAGE)),
@@ -120,7 +120,7 @@ impl Restorer<'_> {
     }
 
     /// Restores a file by an ordinary write. A precondition ensures that only the compared file is replaced.
-    pub(super) async fn store_file(&self, file: &SavedFile) -> Result<RestoreOutcome, BackupError> {
+    pub(super) async fn store_file(&self, file: &SavedFile) -> Result<RestoreOutcome, Failure> {
         let key = Key::try_from(file.key.as_str())?;
         let Some(found) = self.client.look_up(&key).await? else { return self.create(key, file).await };
         let mut comparison = self.compare(file, &found).await?;
@@ -143,16 +143,8 @@ impl Restorer<'_> {
         }
     }
 
-    fn user_attributes(&self, file: &SavedFile) -> Result<UserAttributes, BackupError> {
-        file.user_attributes().map_err(|why| self.messages.error(why))
-    }
-
-    fn etag(&self, file: &SavedFile) -> Result<Option<ETag>, BackupError> {
-        file.etag().map_err(|why| self.messages.error(why))
-    }
-
-    async fn set_user_attributes(&self, key: &Key, file: &SavedFile, found: &FoundBlob) -> Result<(), BackupError> {
-        let saved = self.user_attributes(file)?;
+    async fn set_user_attributes(&self, key: &Key, file: &SavedFile, found: &FoundBlob) -> Result<(), Failure> {
+        let saved = file.user_attributes();
         if saved == *found.user_attributes() {
             return Ok(());
         }
@@ -160,7 +152,9 @@ impl Restorer<'_> {
         match self.client.change_user_attributes(key, found.entry().file, &change).await {
             Ok(_) => Ok(()),
             Err(UserAttributeError::Client(error)) => Err(error.into()),
-            Err(fault) => Err(self.messages.error(fault.to_string())),
+            Err(fault) => {
+                Err(ClientError::Refused { what: "set the extended attributes", why: fault.to_string() }.into())
+            }
         }
     }
 
@@ -193,7 +187,7 @@ impl Restorer<'_> {
 
     /// Returns whether `file` was private, and its bucket would publish it now.
     pub(super) async fn would_expose(&self, file: &SavedFile) -> Result<bool, ClientError> {
-        self.privacy.would_expose(self.client, self.public, file, self.messages.notifier).await
+        self.privacy.would_expose(self.client, self.public, file, self.notify).await
     }
 
     /// Returns the saved settings, and disables the lifecycle rules whose date has passed here or in the cluster.
@@ -215,16 +209,16 @@ impl Restorer<'_> {
         is_public: bool,
     ) -> Result<(), ClientError> {
         if let Some(why) = self.withheld_acl(file, is_public).await? {
-            self.messages.notify(format_args!("backup restore: {:?} stays private, without its ACL: {why}", file.key));
+            (self.notify)(format_args!("backup restore: {:?} stays private, without its ACL: {why}", file.key));
         } else if file.public != is_public {
             if file.public {
-                self.privacy.warn_if_unknown(self.messages.notifier);
+                self.privacy.warn_if_unknown(self.notify);
             }
             self.client.set_public(key, entry.blob, file.public, None).await?;
         }
         if !self.restores_settings_of(file) {
             if !file.bucket_settings.is_empty() {
-                self.messages.notify(format_args!("backup restore: {:?} was restored without its settings", file.key));
+                (self.notify)(format_args!("backup restore: {:?} was restored without its settings", file.key));
             }
             return Ok(());
         }
@@ -232,15 +226,14 @@ impl Restorer<'_> {
         let (saved, wanted) = (marker_settings(file), self.settings_to_store(file).await?);
         if wanted != saved {
             let notice = "lifecycle rules with a past Date are disabled, because they would delete restored objects";
-            self.messages.notify(format_args!("backup restore: {:?}: {notice}", file.key));
+            (self.notify)(format_args!("backup restore: {:?}: {notice}", file.key));
         }
         let wanted = self.without_new_grants(wanted, &current);
         if let Some(why) = self.privacy.forbids_all().filter(|_| wanted.len() < saved.len()) {
             let key = &file.key;
-            self.messages
-                .notify(format_args!("backup restore: {key:?} stays private, without its policy or ACL: {why}"));
+            (self.notify)(format_args!("backup restore: {key:?} stays private, without its policy or ACL: {why}"));
         } else if wanted.iter().any(SavedSetting::publishes) {
-            self.privacy.warn_if_unknown(self.messages.notifier);
+            self.privacy.warn_if_unknown(self.notify);
         }
         let mut lacks_block = false;
         for kind in &restore_order(&wanted) {
@@ -251,7 +244,7 @@ impl Restorer<'_> {
                 let saved = saved.unwrap_or_else(|| BucketSetting::new(*kind, String::new()));
                 let stored = self.client.set_bucket_setting(key, &saved, None).await;
                 if let (Ok(()), Some(effect)) = (&stored, effect_of(&saved)) {
-                    self.messages.notify(format_args!("backup restore: {:?}: {effect}", file.key));
+                    (self.notify)(format_args!("backup restore: {:?}: {effect}", file.key));
                 }
                 lacks_block |= stored.is_err() && *kind == BucketSettingKind::PublicAccessBlock;
                 result = result.and(stored);
@@ -261,9 +254,9 @@ impl Restorer<'_> {
     }
 
     /// Restores a file whose key is missing. Also succeeds if a concurrent restore has stored the same file.
-    async fn create(&self, key: Key, file: &SavedFile) -> Result<RestoreOutcome, BackupError> {
+    async fn create(&self, key: Key, file: &SavedFile) -> Result<RestoreOutcome, Failure> {
         let outcome = self.upload(key.clone(), file, Precondition::Absent, None).await;
-        if matches!(outcome, Err(BackupError::Client(ClientError::KeyExists { .. })))
+        if matches!(outcome, Err(Failure::Client(ClientError::KeyExists { .. })))
             && let Some(found) = self.client.look_up(&key).await?
             && choose_action(self.compare(file, &found).await?, false) == Action::Keep
         {
@@ -272,10 +265,10 @@ impl Restorer<'_> {
         outcome
     }
 
-    pub(super) async fn compare(&self, file: &SavedFile, found: &FoundBlob) -> Result<Comparison, BackupError> {
+    pub(super) async fn compare(&self, file: &SavedFile, found: &FoundBlob) -> Result<Comparison, Failure> {
         // Only a commit changes the type or sets an ETag, so a difference in either counts as other contents.
         let same_type = found.entry().attributes.kind() == file.attributes().kind();
-        let has_etag = self.etag(file)?.is_none_or(|saved| found.stamped_entry().etag == Some(saved));
+        let has_etag = file.etag().is_none_or(|saved| found.stamped_entry().etag == Some(saved));
         let same_bytes = self.has_same_bytes(file, found).await? && same_type && has_etag;
         let (existing, mut saved) = (found.entry().attributes, file.attributes());
         // Deleting a file changes the time of its directory, which must not make the file's restore report a conflict.
@@ -287,15 +280,13 @@ impl Restorer<'_> {
             same_acl && (!self.restores_settings_of(file) || self.has_settings_of(file, found.entry().file).await?);
         Ok(Comparison {
             same_bytes,
-            same_attributes: existing == saved
-                && same_settings
-                && *found.user_attributes() == self.user_attributes(file)?,
+            same_attributes: existing == saved && same_settings && *found.user_attributes() == file.user_attributes(),
             is_readable: same_bytes && self.has_enough_chunks(found).await?,
         })
     }
 
     /// Returns true if enough chunks of an existing file are readable.
-    pub(super) async fn has_enough_chunks(&self, found: &FoundBlob) -> Result<bool, BackupError> {
+    pub(super) async fn has_enough_chunks(&self, found: &FoundBlob) -> Result<bool, Failure> {
         for segment in found.segments() {
             if !self.can_read(found, segment).await? {
                 return Ok(false);
@@ -306,7 +297,7 @@ impl Restorer<'_> {
 
     /// Returns true if enough chunks of a segment are readable. Reads the chunks, because restored metadata can list
     /// files whose chunks were deleted.
-    pub(super) async fn can_read(&self, found: &FoundBlob, segment: &Segment) -> Result<bool, BackupError> {
+    pub(super) async fn can_read(&self, found: &FoundBlob, segment: &Segment) -> Result<bool, Failure> {
         let empty = segment.chunks.iter().filter(|chunk| chunk.cells == 0).count();
         let mut needed = (segment.layout.data as usize).saturating_sub(empty);
         for (index, chunk) in segment.chunks.iter().enumerate() {
@@ -318,7 +309,7 @@ impl Restorer<'_> {
     }
 
     /// Returns true if the existing file has the same contents as the backup.
-    pub(super) async fn has_same_bytes(&self, file: &SavedFile, found: &FoundBlob) -> Result<bool, BackupError> {
+    pub(super) async fn has_same_bytes(&self, file: &SavedFile, found: &FoundBlob) -> Result<bool, Failure> {
         let existing = Fingerprint::of(found);
         Ok(file.size == existing.size && self.copies.matches(file, &existing).await?)
     }
@@ -329,11 +320,11 @@ impl Restorer<'_> {
         file: &SavedFile,
         precondition: Precondition,
         import: Option<VersionImport>,
-    ) -> Result<RestoreOutcome, BackupError> {
+    ) -> Result<RestoreOutcome, Failure> {
         if self.would_expose(file).await? {
             return Ok(RestoreOutcome::Conflict(EXPOSED_MESSAGE));
         }
-        let saved = file.layout().map_err(|error| ClientError::InvalidLayout { why: error.to_string() })?;
+        let saved = file.layout().expect("the reader returns only valid lines");
         let layout = saved.filter(|layout| self.keeps_layout(file, layout));
         let default = self.client.layout_for(&key).await?;
         let is_current = import.as_ref().is_none_or(|import| import.is_latest);
@@ -348,7 +339,7 @@ impl Restorer<'_> {
             && let Some(original) = self.intact_original(file, layout.unwrap_or(default)).await?
         {
             let contents = Composition::of_blob(Arc::new(original)).adoptable(key.clone(), opening);
-            match Box::pin(self.client.commit_composition(contents, self.import_target(&key, file, import)?)).await {
+            match Box::pin(self.client.commit_composition(contents, import_target(&key, file, import))).await {
                 Ok(_) => return Ok(outcome),
                 // The original's data has been freed since the lookup.
                 Err(
@@ -360,8 +351,8 @@ impl Restorer<'_> {
             }
         }
         let mut writer = self.client.writer(key.clone(), opening, layout);
-        writer.set_user_attributes(self.user_attributes(file)?);
-        if let Some(etag) = self.etag(file)? {
+        writer.set_user_attributes(file.user_attributes());
+        if let Some(etag) = file.etag() {
             writer.set_etag(etag);
         }
         if let Some(import) = import {
@@ -380,7 +371,7 @@ impl Restorer<'_> {
 
     /// Returns the blob from which `file` was saved, if an import in `layout` can share its data. Adoption stores that
     /// blob under a new version id, and a lock may forbid deleting either version.
-    async fn intact_original(&self, file: &SavedFile, layout: Layout) -> Result<Option<FoundBlob>, BackupError> {
+    async fn intact_original(&self, file: &SavedFile, layout: Layout) -> Result<Option<FoundBlob>, Failure> {
         // The import writes the last row in any case.
         if file.size <= layout.row_size_bytes() as u64 {
             return Ok(None);
@@ -401,19 +392,8 @@ impl Restorer<'_> {
         }
     }
 
-    fn import_target(&self, key: &Key, file: &SavedFile, import: &VersionImport) -> Result<CommitTarget, BackupError> {
-        let options = CommitOptions {
-            user_attributes: Some(self.user_attributes(file)?),
-            etag: self.etag(file)?,
-            lock: file.version.as_ref().and_then(SavedVersion::lock),
-            imports: Some(import.clone()),
-            ..CommitOptions::default()
-        };
-        Ok(CommitTarget { key: key.clone(), precondition: Precondition::None, attributes: file.attributes(), options })
-    }
-
     /// Streams the backup copy to `writer`. Fails if the copy does not match its digest.
-    async fn write_verified(&self, file: &SavedFile, writer: &mut BlobWriter) -> Result<(), BackupError> {
+    async fn write_verified(&self, file: &SavedFile, writer: &mut BlobWriter) -> Result<(), Failure> {
         let (expected, mut parts) = (file.fingerprint(), self.copies.read(file));
         let mut check = expected.check();
         while let Some(part) = parts.try_next().await? {
@@ -430,6 +410,17 @@ impl Restorer<'_> {
         }
         check.finish().map_err(|fault| self.copies.unusable(file, &fault))
     }
+}
+
+fn import_target(key: &Key, file: &SavedFile, import: &VersionImport) -> CommitTarget {
+    let options = CommitOptions {
+        user_attributes: Some(file.user_attributes()),
+        etag: file.etag(),
+        lock: file.version.as_ref().and_then(SavedVersion::lock),
+        imports: Some(import.clone()),
+        ..CommitOptions::default()
+    };
+    CommitTarget { key: key.clone(), precondition: Precondition::None, attributes: file.attributes(), options }
 }
 
 /// Returns the saved settings that are stored together with the marker of a bucket.

@@ -6,11 +6,12 @@ use std::collections::HashSet;
 use bytes::Bytes;
 use cairn_client::{ClientError, FoundBlob};
 use cairn_proto::records::{BlobState, Key, KeyEntry};
+use cairn_report::Failure;
 use futures_util::TryStreamExt;
 
 use super::restorer::Restorer;
 use crate::copies::CopyPart;
-use crate::error::{BackupError, ends_restore};
+use crate::error::ends_restore;
 use crate::fingerprint::CopyError;
 use crate::list::saved_file::SavedFile;
 
@@ -19,10 +20,10 @@ const ATTEMPTS_LIMIT: usize = 3;
 
 impl Restorer<'_> {
     /// Makes `found` readable again. The copy of `file` must have the same bytes.
-    pub(super) async fn supply(&self, file: &SavedFile, found: &FoundBlob) -> Result<(), BackupError> {
+    pub(super) async fn supply(&self, file: &SavedFile, found: &FoundBlob) -> Result<(), Failure> {
         let mut result = Box::pin(self.supply_once(file, found)).await;
         for _ in 1..ATTEMPTS_LIMIT {
-            if !matches!(result, Err(BackupError::Client(ClientError::KeyChanged { .. }))) {
+            if !matches!(result, Err(Failure::Client(ClientError::KeyChanged { .. }))) {
                 break;
             }
             let Some(current) = self.client.look_up_blob(*found.entry()).await? else { break };
@@ -32,7 +33,7 @@ impl Restorer<'_> {
     }
 
     /// Like [`Self::supply`], for data that no lock protects. Returns false if the caller must replace it instead.
-    pub(super) async fn try_supply(&self, file: &SavedFile, found: &FoundBlob) -> Result<bool, BackupError> {
+    pub(super) async fn try_supply(&self, file: &SavedFile, found: &FoundBlob) -> Result<bool, Failure> {
         if found.layout().is_some_and(|layout| !self.keeps_layout(file, layout)) {
             return Ok(false);
         }
@@ -40,7 +41,7 @@ impl Restorer<'_> {
     }
 
     /// Supplies the blob from which `file` was saved, if it is still unreadable. A snapshot or another key may have it.
-    pub(super) async fn supply_original(&self, file: &SavedFile) -> Result<(), BackupError> {
+    pub(super) async fn supply_original(&self, file: &SavedFile) -> Result<(), Failure> {
         if !self.may_have_lost_data {
             return Ok(());
         }
@@ -67,7 +68,7 @@ impl Restorer<'_> {
         Ok(())
     }
 
-    async fn supply_if_lost(&self, file: &SavedFile, found: FoundBlob) -> Result<(), BackupError> {
+    async fn supply_if_lost(&self, file: &SavedFile, found: FoundBlob) -> Result<(), Failure> {
         // A live blob is usually the key's own, whose chunks the restore has just read.
         let is_suspect = found.blob().state != BlobState::Live || !found.is_readable();
         if is_suspect
@@ -75,25 +76,25 @@ impl Restorer<'_> {
             && self.has_same_bytes(file, &found).await?
             && self.report(file, self.supply(file, &found).await)?
         {
-            self.messages.notify(format_args!("backup restore: also repaired the original of {:?}", file.key));
+            (self.notify)(format_args!("backup restore: also repaired the original of {:?}", file.key));
         }
         Ok(())
     }
 
     /// Returns whether an optional supply has succeeded, and reports an unexpected failure.
-    fn report(&self, file: &SavedFile, result: Result<(), BackupError>) -> Result<bool, BackupError> {
+    fn report(&self, file: &SavedFile, result: Result<(), Failure>) -> Result<bool, Failure> {
         match result {
             Ok(()) => Ok(true),
             Err(error) if ends_restore(&error) => Err(error),
-            Err(BackupError::Client(ClientError::AccessDenied { .. } | ClientError::BlobNotFound { .. })) => Ok(false),
+            Err(Failure::Client(ClientError::AccessDenied { .. } | ClientError::BlobNotFound { .. })) => Ok(false),
             Err(error) => {
-                self.messages.notify(format_args!("backup restore: cannot repair {:?} in place: {error}", file.key));
+                (self.notify)(format_args!("backup restore: cannot repair {:?} in place: {error}", file.key));
                 Ok(false)
             }
         }
     }
 
-    async fn supply_once(&self, file: &SavedFile, found: &FoundBlob) -> Result<(), BackupError> {
+    async fn supply_once(&self, file: &SavedFile, found: &FoundBlob) -> Result<(), Failure> {
         let mut lost = HashSet::new();
         for segment in found.segments() {
             if !self.can_read(found, segment).await? {

@@ -6,10 +6,11 @@ use std::time::Duration;
 use cairn_client::{ClientError, FoundBlob, LockChange, Precondition, VersionAuthority, VersionLookup};
 use cairn_proto::records::{Key, VersionId, VersioningMode, bucket_of};
 use cairn_proto::wire::{ObjectLock, ObjectVersion, Retention, RetentionMode, VersionImport};
+use cairn_report::Failure;
 
 use super::privacy::EXPOSED_MESSAGE;
 use super::restorer::{Action, CONFLICT_MESSAGE, RestoreOutcome, Restorer, WRITE_ONCE_MESSAGE, choose_action};
-use crate::error::{BackupError, ends_restore};
+use crate::error::ends_restore;
 use crate::list::saved_file::SavedFile;
 use crate::list::saved_version::{FIRST_NUMBER, SavedVersion};
 use crate::restore::dates::retention_date;
@@ -37,7 +38,7 @@ pub(super) struct WantedVersion<'a> {
 }
 
 /// Restores a current file, with its version id if the backup has its bucket's versions.
-pub(super) async fn store_current(restorer: &Restorer<'_>, file: &SavedFile) -> Result<RestoreOutcome, BackupError> {
+pub(super) async fn store_current(restorer: &Restorer<'_>, file: &SavedFile) -> Result<RestoreOutcome, Failure> {
     let mode = bucket_of(&file.key).filter(|marker| *marker != file.key).and_then(|marker| restorer.modes.get(marker));
     let version = match (&file.version, mode) {
         (Some(version), Some(_)) => version.clone(),
@@ -64,7 +65,7 @@ pub(super) async fn store_current(restorer: &Restorer<'_>, file: &SavedFile) -> 
 pub(super) async fn store_version(
     restorer: &Restorer<'_>,
     wanted: WantedVersion<'_>,
-) -> Result<RestoreOutcome, BackupError> {
+) -> Result<RestoreOutcome, Failure> {
     match wanted.store(restorer).await? {
         // A file can be above the marker, or have its id. An added marker must not reverse the cluster's change.
         Stored::AsVersion(outcome) if wanted.is_deletion() && !wanted.version.added => {
@@ -76,7 +77,7 @@ pub(super) async fn store_version(
 }
 
 /// Deletes the current file of a key that is deleted in the backup. A directory stays, because it may have files.
-async fn delete_current(restorer: &Restorer<'_>, key: &str) -> Result<RestoreOutcome, BackupError> {
+async fn delete_current(restorer: &Restorer<'_>, key: &str) -> Result<RestoreOutcome, Failure> {
     let key = Key::try_from(key)?;
     match restorer.client.version_attributes(&key, None).await? {
         VersionLookup::Found((stamped, _), _) if !key.as_str().ends_with('/') => {
@@ -98,7 +99,7 @@ fn combined(of_version: RestoreOutcome, of_file: RestoreOutcome) -> RestoreOutco
 }
 
 /// Returns whether the key has a null version with contents below its latest version.
-async fn hides_null_version(restorer: &Restorer<'_>, file: &SavedFile) -> Result<bool, BackupError> {
+async fn hides_null_version(restorer: &Restorer<'_>, file: &SavedFile) -> Result<bool, Failure> {
     let null = restorer.client.version_attributes(&Key::try_from(file.key.as_str())?, Some(VersionId::Null)).await?;
     Ok(matches!(null, VersionLookup::Found(_, Some(version)) if !version.is_latest))
 }
@@ -109,22 +110,22 @@ enum Stored {
     /// The key's current file may still differ from the version.
     AsVersion(RestoreOutcome),
     /// The version exists, but is unreadable and locked, and its data could not be supplied.
-    Lost(BackupError),
+    Lost(Failure),
 }
 
 impl WantedVersion<'_> {
-    async fn store(self, restorer: &Restorer<'_>) -> Result<Stored, BackupError> {
+    async fn store(self, restorer: &Restorer<'_>) -> Result<Stored, Failure> {
         if bucket_of(self.key).is_some_and(|marker| restorer.modes.get(marker) == Some(&None)) {
             return Err(self.refused("the bucket has no versioning; enable it, or restore with --no-versions"));
         }
         let key = Key::try_from(self.key)?;
         let attempted = match self.attempt(restorer, &key).await {
             // A concurrent restore may have imported the same version.
-            Err(BackupError::Client(ClientError::KeyExists { .. })) => self.attempt(restorer, &key).await,
+            Err(Failure::Client(ClientError::KeyExists { .. })) => self.attempt(restorer, &key).await,
             result => result,
         };
         match attempted {
-            Err(BackupError::Client(ClientError::AccessDenied { what, why })) => {
+            Err(Failure::Client(ClientError::AccessDenied { what, why })) => {
                 let why = format!("{why}; --no-versions restores only the current files");
                 Err(ClientError::AccessDenied { what, why }.into())
             }
@@ -133,9 +134,7 @@ impl WantedVersion<'_> {
             }
             Ok(Stored::AsVersion(RestoreOutcome::Conflict(why))) => {
                 let (key, id) = (self.key, self.version.id());
-                restorer
-                    .messages
-                    .notify(format_args!("backup restore: version {id} of {key:?} differs from the backup"));
+                (restorer.notify)(format_args!("backup restore: version {id} of {key:?} differs from the backup"));
                 Ok(Stored::AsVersion(RestoreOutcome::Conflict(why)))
             }
             Ok(Stored::AsFile(outcome)) => Ok(Stored::AsFile(self.unless_disputed(restorer, outcome))),
@@ -165,7 +164,7 @@ impl WantedVersion<'_> {
         self.is_latest && self.file.is_none()
     }
 
-    async fn attempt(self, restorer: &Restorer<'_>, key: &Key) -> Result<Stored, BackupError> {
+    async fn attempt(self, restorer: &Restorer<'_>, key: &Key) -> Result<Stored, Failure> {
         match (restorer.client.look_up_object_version(key, Some(self.version.id())).await?, self.file) {
             (VersionLookup::Found(found, Some(existing)), Some(file)) => {
                 self.check(restorer, key, file, &found, existing).await
@@ -177,7 +176,7 @@ impl WantedVersion<'_> {
     }
 
     /// Imports a missing version. Its number decides whether it becomes the latest, and the masters check that again.
-    async fn add(self, restorer: &Restorer<'_>, key: &Key) -> Result<Stored, BackupError> {
+    async fn add(self, restorer: &Restorer<'_>, key: &Key) -> Result<Stored, Failure> {
         let (current, newest) = match restorer.client.version_attributes(key, None).await? {
             VersionLookup::Found((stamped, _), version) => (Some(stamped.entry.blob), version),
             VersionLookup::DeleteMarker(version) => (None, Some(version)),
@@ -215,7 +214,7 @@ impl WantedVersion<'_> {
         key: &Key,
         precondition: Precondition,
         import: VersionImport,
-    ) -> Result<Stored, BackupError> {
+    ) -> Result<Stored, Failure> {
         let Some(file) = self.file else {
             restorer.client.import_delete_marker(key, precondition, &import).await?;
             return Ok(Stored::AsVersion(RestoreOutcome::StoredDeleteMarker));
@@ -233,7 +232,7 @@ impl WantedVersion<'_> {
         file: &SavedFile,
         found: &FoundBlob,
         existing: ObjectVersion,
-    ) -> Result<Stored, BackupError> {
+    ) -> Result<Stored, Failure> {
         let conflict = |why| Ok(Stored::AsVersion(RestoreOutcome::Conflict(why)));
         let mut comparison = restorer.compare(file, found).await?;
         if !comparison.same_bytes {
@@ -297,7 +296,7 @@ impl WantedVersion<'_> {
         })
     }
 
-    fn refused(self, why: &str) -> BackupError {
+    fn refused(self, why: &str) -> Failure {
         ClientError::Refused { what: "restore the version", why: format!("{}: {why}", self.version.id()) }.into()
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use cairn_proto::wire::{BackupCheck, BackupNumbers};
+use cairn_report::Failure;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::damage_notes::DamageNotes;
@@ -11,7 +12,6 @@ use super::format::names::{PackId, RunId};
 use super::inventory::Found;
 use super::storage::{Backup, CONCURRENT_REQUESTS, Target};
 use super::store::{Damage, Fetched, Listed, intact};
-use crate::error::BackupError;
 
 /// An object that a backup needs.
 enum Needed {
@@ -26,7 +26,7 @@ struct Checker<'a> {
     packs: HashMap<PackId, Listed>,
     parts: HashMap<String, Listed>,
     /// The first failure to store a note.
-    note_error: parking_lot::Mutex<Option<BackupError>>,
+    note_error: parking_lot::Mutex<Option<Failure>>,
 }
 
 /// Returns the bit of an object's sector.
@@ -57,7 +57,7 @@ impl Target {
         sectors: u64,
         last_backup: &str,
         losses: &mut Vec<(BackupNumbers, String)>,
-    ) -> Result<(), BackupError> {
+    ) -> Result<(), Failure> {
         let only = |run: RunId| BackupNumbers { first: run.number, last: run.number };
         losses.extend(self.vanished().await?.iter().map(|vanished| (vanished.numbers, vanished.cause())));
         let runs = self.runs().await?;

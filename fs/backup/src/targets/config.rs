@@ -8,12 +8,13 @@ use std::time::Duration;
 use cairn_disk::parent_of;
 use cairn_proto::security::key_file;
 use cairn_proto::text;
+use cairn_report::Failure;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::format::cipher::Keys;
 use super::location::{Location, Place};
-use crate::error::BackupError;
+use crate::error::unusable;
 
 /// Maximum size of a configuration file.
 const MAX_FILE_BYTES: u64 = 1 << 20;
@@ -66,7 +67,7 @@ pub struct TargetConfig {
 
 impl TargetConfig {
     /// Reads the file `path`, without which a directory is not encrypted.
-    pub fn read(location: Location, path: Option<&Path>) -> Result<Self, BackupError> {
+    pub fn read(location: Location, path: Option<&Path>) -> Result<Self, Failure> {
         let (keys, bucket) = match (&location.place, path) {
             (Place::Directory(_), None) => (Keys::none(), None),
             (Place::Directory(_), Some(path)) => {
@@ -78,7 +79,7 @@ impl TargetConfig {
             }
             (Place::Bucket { .. }, None) => {
                 let why = "an s3:// target needs --target-config FILE, or target_config in [backup]";
-                return Err(unusable(Path::new(&location.to_string()), why));
+                return Err(unusable(location.to_string(), why));
             }
         };
         Ok(Self { location, keys, bucket })
@@ -104,7 +105,7 @@ fn address_of(endpoint: &str) -> Option<String> {
     (!address.contains(['@', '/', '?', '#'])).then(|| address.to_owned())
 }
 
-fn read_keys(config: &Path, name: &Path) -> Result<Keys, BackupError> {
+fn read_keys(config: &Path, name: &Path) -> Result<Keys, Failure> {
     let path = parent_of(config).join(name);
     let contents = read_named(config, "encryption_key", &path, key_file::MAX_FILE_BYTES)?;
     key_file::parse(&contents).map(Keys::new).ok_or_else(|| {
@@ -117,24 +118,20 @@ fn read_keys(config: &Path, name: &Path) -> Result<Keys, BackupError> {
     })
 }
 
-fn load<T: DeserializeOwned>(path: &Path, settings: &str) -> Result<T, BackupError> {
+fn load<T: DeserializeOwned>(path: &Path, settings: &str) -> Result<T, Failure> {
     parse(&read(path, MAX_FILE_BYTES)?, settings).map_err(|why| unusable(path, why))
 }
 
-pub(super) fn unusable(path: &Path, why: impl Into<String>) -> BackupError {
-    BackupError::Unusable { path: path.to_owned(), why: why.into() }
-}
-
-fn read(path: &Path, limit: u64) -> Result<Vec<u8>, BackupError> {
+fn read(path: &Path, limit: u64) -> Result<Vec<u8>, Failure> {
     let mut contents = Vec::new();
     let read = File::open(path).and_then(|file| file.take(limit).read_to_end(&mut contents));
-    read.map(|_| contents).map_err(BackupError::file("read", path))
+    read.map(|_| contents).map_err(Failure::file("read", path))
 }
 
 /// Reads the file that `setting` names in `config`. A path that names no file may be a key, so the error omits it.
-pub(super) fn read_named(config: &Path, setting: &str, path: &Path, limit: u64) -> Result<Vec<u8>, BackupError> {
+pub(super) fn read_named(config: &Path, setting: &str, path: &Path, limit: u64) -> Result<Vec<u8>, Failure> {
     read(path, limit).map_err(|error| match error {
-        BackupError::File { source, .. } if !path.exists() => unusable(
+        Failure::File { source, .. } if !path.exists() => unusable(
             config,
             format!("cannot read the file that {setting} names: {source}; give the path of a file, not its contents"),
         ),

@@ -10,6 +10,7 @@ use cairn_client::{Client, ClientError};
 use cairn_proto::ids::ClusterId;
 use cairn_proto::records::Key;
 use cairn_proto::wire::Snapshot;
+use cairn_report::Failure;
 use serde::Serialize;
 
 use super::contents::Contents;
@@ -24,7 +25,6 @@ use super::storage::{Backup, Target};
 use super::store::Damage;
 use crate::create::{Copier, CreateReport, save};
 use crate::earlier::{EarlierBackups, list_time};
-use crate::error::BackupError;
 use crate::list::format::Header;
 use crate::list::writer::ListWriter;
 use crate::restore::administration::SavedSettings;
@@ -64,7 +64,7 @@ impl Target {
         options: &CreateOptions,
         metadata: impl AsyncFnOnce() -> Result<File, String>,
         on_progress: impl FnMut(u64),
-    ) -> Result<Option<Created>, BackupError> {
+    ) -> Result<Option<Created>, Failure> {
         let (status, scope) = (client.status().await?, &options.scope);
         let cluster = ClusterId::from_wire(&status.cluster).map_err(|error| ClientError::protocol("master", error))?;
         // The response tells the client the log index.
@@ -135,7 +135,7 @@ impl Target {
     }
 
     /// Counts the snapshots that hold keys of `scope`. Warns of locked ones, whose lost files keep the health critical.
-    async fn count_snapshots(&self, client: &Client, scope: &Scope) -> Result<u64, BackupError> {
+    async fn count_snapshots(&self, client: &Client, scope: &Scope) -> Result<u64, Failure> {
         let mut snapshots: Vec<Snapshot> = client.snapshots().await?;
         snapshots
             .retain(|it| !it.name.is_empty() && !it.prefix_hidden && scope.overlaps(&Scope::Prefix(it.prefix.clone())));
@@ -156,7 +156,7 @@ impl Target {
         (series, earlier): (Vec<Self>, &EarlierBackups),
         cluster: ClusterId,
         options: &CreateOptions,
-    ) -> Result<SystemTime, BackupError> {
+    ) -> Result<SystemTime, Failure> {
         let mut newest =
             earlier.lists.first().map(|list| earlier.owner().map(|owner| (list_time(list), owner))).transpose()?;
         if newest.is_none() && series.iter().all(|other| other.location == self.location) {
@@ -176,7 +176,7 @@ impl Target {
         }
     }
 
-    fn foreign(&self, owner: Option<&String>, cluster: ClusterId) -> BackupError {
+    fn foreign(&self, owner: Option<&String>, cluster: ClusterId) -> Failure {
         let fault = match owner {
             Some(owner) => format!("the target holds backups of another cluster, {owner}"),
             None => "the backups of an earlier release may belong to another cluster".to_owned(),
@@ -193,7 +193,7 @@ impl Target {
         cluster: ClusterId,
         log_index: u64,
         options: &CreateOptions,
-    ) -> Result<(RunId, Option<Backup>), BackupError> {
+    ) -> Result<(RunId, Option<Backup>), Failure> {
         if let Some(named) = options.switch_to.filter(|named| *named != cluster) {
             return Err(self.error(format!(
                 "--switch-to names cluster {named}, but the masters belong to cluster {cluster}; check --masters"
@@ -242,7 +242,7 @@ impl Target {
 
     /// Writes a small object, and fails if it appears in the cluster. Addresses cannot tell that, because a proxy may
     /// lead to the cluster's gateway.
-    async fn refuse_own_cluster(&self, client: &Client, run: RunId) -> Result<(), BackupError> {
+    async fn refuse_own_cluster(&self, client: &Client, run: RunId) -> Result<(), Failure> {
         let Place::Bucket { bucket, prefix } = &self.location.place else { return Ok(()) };
         let name = run.part("probe", 0);
         self.put_sealed(&name, &[]).await?;
@@ -258,7 +258,7 @@ impl Target {
     }
 
     /// Fails if files have been deleted from a directory during the run.
-    async fn require_packs(&self, backup: &Backup) -> Result<(), BackupError> {
+    async fn require_packs(&self, backup: &Backup) -> Result<(), Failure> {
         let listed = self.packs().await?;
         let damage = self.packs_of(backup).await?.map_or_else(Some, |named| {
             named.iter().find(|(id, _)| !listed.contains_key(id)).map(|(id, _)| Damage::Missing(id.object()))
@@ -266,7 +266,7 @@ impl Target {
         damage.map_or(Ok(()), |damage| Err(self.error(format!("{damage}, so no backup was made; run it again"))))
     }
 
-    async fn publish(&self, run: RunId, manifest: &Manifest) -> Result<(), BackupError> {
+    async fn publish(&self, run: RunId, manifest: &Manifest) -> Result<(), Failure> {
         let plain = serde_json::to_vec(manifest).expect("the manifest has only text and numbers");
         // A run that is overtaken already would only add a backup that lacks its data.
         let mut runs = self.runs().await?;
@@ -281,7 +281,7 @@ impl Target {
             runs = self.runs().await?;
         }
         if !is_confirmed(run.number, runs.iter().map(|(run, _)| run.number)) {
-            return Err(BackupError::NotReady(
+            return Err(Failure::NotReady(
                 "later runs have finished first, or a prune has ended this one, so data of this backup may have been \
                  deleted; other backups are not affected; run the backup again"
                     .to_owned(),

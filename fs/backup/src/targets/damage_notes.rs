@@ -6,10 +6,11 @@
 use std::collections::HashSet;
 use std::time::SystemTime;
 
+use cairn_report::Failure;
+
 use super::format::names::DAMAGED;
 use super::storage::Target;
 use super::store::{Damage, Listed};
-use crate::error::BackupError;
 
 /// The names of a target's notes.
 pub(super) struct DamageNotes(HashSet<String>);
@@ -21,7 +22,7 @@ fn note_of(object: &str, listed: &Listed) -> String {
 }
 
 impl DamageNotes {
-    pub(super) async fn list(target: &Target) -> Result<Self, BackupError> {
+    pub(super) async fn list(target: &Target) -> Result<Self, Failure> {
         let notes = target.list(DAMAGED, |name| Some(format!("{DAMAGED}/{}", name.parse::<blake3::Hash>().ok()?)));
         Ok(Self(notes.await?.into_iter().map(|(name, _)| name).collect()))
     }
@@ -41,7 +42,7 @@ impl DamageNotes {
         object: &str,
         listed: &Listed,
         is_intact: bool,
-    ) -> Result<(), BackupError> {
+    ) -> Result<(), Failure> {
         let note = note_of(object, listed);
         match (is_intact, self.0.contains(&note)) {
             (false, false) if !listed.is_archived => target.put_sealed(&note, &[]).await,

@@ -13,11 +13,12 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use cairn_disk::{AtomicFile, create_data_dir, if_exists, parent_of, sync_dir};
 use cairn_proto::RateLimit;
+use cairn_report::Failure;
 use parking_lot::Mutex;
 
 use super::format::names::{DAMAGED, LISTS, PACKS, PARTS, SCOPES};
 use super::store::{Damage, Fetched, Listed, MAX_OBJECT_BYTES, Store, Traffic};
-use crate::error::BackupError;
+use crate::error::unusable;
 
 /// The file with the random name of the directory.
 const IDENTITY_FILE: &str = "store";
@@ -154,7 +155,7 @@ impl Directory {
 
 #[async_trait]
 impl Store for Directory {
-    async fn put(&self, name: &str, body: Vec<Bytes>) -> Result<Option<String>, BackupError> {
+    async fn put(&self, name: &str, body: Vec<Bytes>) -> Result<Option<String>, Failure> {
         let (object, size) = (name.to_owned(), body.iter().map(|bytes| bytes.len() as u64).sum::<u64>());
         let held = Arc::clone(&self.held);
         match self.access(move |root| write(root, &held, &object, &body)).await {
@@ -168,9 +169,9 @@ impl Store for Directory {
                     "{error}; add space at the target, or delete old backups and the data of failed runs with cairn \
                      backup prune --unfinished"
                 );
-                Err(BackupError::Unusable { path: self.root.clone(), why })
+                Err(unusable(&self.root, why))
             }
-            Err(error) => Err(BackupError::file("write", self.root.join(name))(error)),
+            Err(error) => Err(Failure::file("write", self.root.join(name))(error)),
         }
     }
 
@@ -193,7 +194,7 @@ impl Store for Directory {
             Err(error) if error.kind() != ErrorKind::PermissionDenied => {
                 return Ok(Err(Damage::Unreadable(name.to_owned(), error.to_string())));
             }
-            Err(error) => return Err(BackupError::file("read", self.root.join(name))(error)),
+            Err(error) => return Err(Failure::file("read", self.root.join(name))(error)),
         };
         self.traffic.lock().received_bytes += bytes.len() as u64;
         if let Some(limit) = &self.limit {
@@ -202,14 +203,14 @@ impl Store for Directory {
         Ok(Ok(bytes))
     }
 
-    async fn list(&self, directory: &str) -> Result<Vec<(String, Listed)>, BackupError> {
+    async fn list(&self, directory: &str) -> Result<Vec<(String, Listed)>, Failure> {
         let directory = directory.to_owned();
-        self.access(move |root| list(root, &directory)).await.map_err(BackupError::file("read", &self.root))
+        self.access(move |root| list(root, &directory)).await.map_err(Failure::file("read", &self.root))
     }
 
-    async fn delete(&self, names: &[String]) -> Result<(), BackupError> {
+    async fn delete(&self, names: &[String]) -> Result<(), Failure> {
         let names = names.to_vec();
-        self.access(move |root| delete(root, &names)).await.map_err(BackupError::file("delete files in", &self.root))
+        self.access(move |root| delete(root, &names)).await.map_err(Failure::file("delete files in", &self.root))
     }
 
     fn traffic(&self) -> Traffic {

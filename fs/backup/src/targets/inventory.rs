@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::time::SystemTime;
 
+use cairn_report::Failure;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 
@@ -11,7 +12,6 @@ use super::format::names::{PARTS, RunId};
 use super::storage::{Backup, CONCURRENT_REQUESTS, Target};
 use super::store::{Damage, Listed};
 use crate::earlier::list_time;
-use crate::error::BackupError;
 use crate::list::format::Record;
 use crate::list::reader::{ListInfo, ListReader};
 use crate::scope::Scope;
@@ -43,14 +43,14 @@ pub struct ListedBackup {
 
 impl Target {
     /// Reads the manifests of all backups, or of the one that the URL names, newest first. Fails if there is none.
-    pub(super) async fn inventory(&self) -> Result<Vec<Found>, BackupError> {
+    pub(super) async fn inventory(&self) -> Result<Vec<Found>, Failure> {
         self.read_manifests(self.selected_runs().await?).await
     }
 
-    pub(super) async fn read_manifests(&self, runs: Vec<(RunId, SystemTime)>) -> Result<Vec<Found>, BackupError> {
+    pub(super) async fn read_manifests(&self, runs: Vec<(RunId, SystemTime)>) -> Result<Vec<Found>, Failure> {
         let read = async |(run, modified): (RunId, SystemTime)| {
             let backup = self.backup(run).await?;
-            Ok::<_, BackupError>(Found { run, time: backup.as_ref().map_or(modified, |it| it.manifest.time()), backup })
+            Ok::<_, Failure>(Found { run, time: backup.as_ref().map_or(modified, |it| it.manifest.time()), backup })
         };
         let found: Vec<Found> = stream::iter(runs).map(read).buffered(CONCURRENT_REQUESTS).try_collect().await?;
         if let Some(Err(damage)) = found.first().map(|newest| &newest.backup)
@@ -65,7 +65,7 @@ impl Target {
     /// Returns all runs, or the one that the URL names, newest first. Fails if there is none.
     ///
     /// They include the newest runs whose manifests the target has lost, because no prune deletes those.
-    pub(super) async fn selected_runs(&self) -> Result<Vec<(RunId, SystemTime)>, BackupError> {
+    pub(super) async fn selected_runs(&self) -> Result<Vec<(RunId, SystemTime)>, Failure> {
         // A manifest is stored before its receipt, so the later listing has it.
         let (mut lost, runs) = (self.list(PARTS, RunId::of_receipt).await?, self.runs().await?);
         lost.retain(|(run, _)| runs.first().is_none_or(|(newest, _)| run > newest));
@@ -74,7 +74,7 @@ impl Target {
     }
 
     /// Returns whether a prune has deleted the manifest of `run`.
-    pub(super) async fn has_expired(&self, run: RunId) -> Result<bool, BackupError> {
+    pub(super) async fn has_expired(&self, run: RunId) -> Result<bool, Failure> {
         let runs = self.runs().await?;
         Ok(runs.iter().all(|(listed, _)| *listed != run) && runs.iter().any(|(listed, _)| listed.number > run.number))
     }
@@ -82,7 +82,7 @@ impl Target {
     pub(super) fn select(
         &self,
         runs: impl IntoIterator<Item = (RunId, Listed)>,
-    ) -> Result<Vec<(RunId, SystemTime)>, BackupError> {
+    ) -> Result<Vec<(RunId, SystemTime)>, Failure> {
         let runs = runs.into_iter().map(|(run, listed)| (run, listed.modified));
         let runs: Vec<_> = runs.filter(|(run, _)| self.location.backup.is_none_or(|named| named == *run)).collect();
         match self.location.backup {
@@ -93,7 +93,7 @@ impl Target {
     }
 
     /// Returns the backups of all series, newest first. Fails if there is none.
-    pub async fn backups(&self) -> Result<Vec<ListedBackup>, BackupError> {
+    pub async fn backups(&self) -> Result<Vec<ListedBackup>, Failure> {
         let ((series, earlier), mut backups) = (self.series().await?, Vec::new());
         for target in &series {
             for Found { run, time, backup } in target.inventory().await? {
@@ -142,7 +142,7 @@ impl Target {
     }
 
     /// Fails if a run could not list the target, or lacks the key of its newest backup. Writes nothing.
-    pub async fn check_access(&self) -> Result<(), BackupError> {
+    pub async fn check_access(&self) -> Result<(), Failure> {
         let Some((newest, _)) = self.runs().await?.into_iter().next() else { return Ok(()) };
         let refusal =
             self.backup(newest).await?.err().and_then(|damage| Some(format!("{damage}; {}", damage.local_remedy()?)));

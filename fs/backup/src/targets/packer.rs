@@ -6,6 +6,7 @@ use std::num::NonZeroUsize;
 
 use async_trait::async_trait;
 use cairn_client::BlobReader;
+use cairn_report::Failure;
 use lru::LruCache;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
@@ -16,7 +17,6 @@ use super::format::names::{PackId, RunId};
 use super::format::pack::PackBuilder;
 use super::storage::{CONCURRENT_REQUESTS, Target};
 use crate::copies::CopyWriter;
-use crate::error::BackupError;
 use crate::list::saved_file::SavedFile;
 use crate::sorter::Sorter;
 use crate::table::{Table, write_lines};
@@ -51,7 +51,7 @@ pub(super) struct Packer<'a> {
 
 struct Uploads {
     open: PackBuilder,
-    running: JoinSet<Result<(PackId, ReusablePack), BackupError>>,
+    running: JoinSet<Result<(PackId, ReusablePack), Failure>>,
     stored: HashMap<PackId, ReusablePack>,
     recent: LruCache<blake3::Hash, Piece>,
 }
@@ -68,7 +68,7 @@ impl<'a> Packer<'a> {
     }
 
     /// Adds the bytes at `offset` to a copy, and empties `plain`.
-    async fn add(&self, copy: &str, offset: u64, plain: &mut Vec<u8>) -> Result<(), BackupError> {
+    async fn add(&self, copy: &str, offset: u64, plain: &mut Vec<u8>) -> Result<(), Failure> {
         if plain.is_empty() {
             return Ok(());
         }
@@ -83,7 +83,7 @@ impl<'a> Packer<'a> {
     }
 
     /// Waits until all packs are stored. Returns the streams of the catalog and of the packs.
-    pub(super) async fn finish(self) -> Result<(File, File), BackupError> {
+    pub(super) async fn finish(self) -> Result<(File, File), Failure> {
         let mut uploads = self.uploads.into_inner();
         if !uploads.open.is_empty() {
             uploads.start(self.target);
@@ -107,8 +107,8 @@ impl<'a> Packer<'a> {
 
 /// Returns each extent of the complete copies once. The lines of a failed copy would read as a file with holes.
 fn complete_copies(
-    sorted: impl Iterator<Item = Result<String, BackupError>>,
-) -> impl Iterator<Item = Result<String, BackupError>> {
+    sorted: impl Iterator<Item = Result<String, Failure>>,
+) -> impl Iterator<Item = Result<String, Failure>> {
     let mut previous = String::new();
     sorted.filter(move |line| {
         let Ok(line) = line else { return true };
@@ -126,7 +126,7 @@ fn complete_copies(
 }
 
 impl Uploads {
-    async fn add(&mut self, target: &Target, hash: blake3::Hash, plain: &[u8]) -> Result<Piece, BackupError> {
+    async fn add(&mut self, target: &Target, hash: blake3::Hash, plain: &[u8]) -> Result<Piece, Failure> {
         if let Some(piece) = self.recent.get(&hash) {
             return Ok(*piece);
         }
@@ -153,7 +153,7 @@ impl Uploads {
     }
 
     /// Waits until at most `limit` uploads are running.
-    async fn wait_until(&mut self, limit: usize) -> Result<(), BackupError> {
+    async fn wait_until(&mut self, limit: usize) -> Result<(), Failure> {
         loop {
             let must_wait = self.running.len() > limit;
             let ended = if must_wait { self.running.join_next().await } else { self.running.try_join_next() };
@@ -166,7 +166,7 @@ impl Uploads {
 
 #[async_trait]
 impl CopyWriter for Packer<'_> {
-    async fn reuse(&self, file: &SavedFile, is_readable: bool) -> Result<bool, BackupError> {
+    async fn reuse(&self, file: &SavedFile, is_readable: bool) -> Result<bool, Failure> {
         let copy = copy_name(file);
         let (extents, mut is_known) = (self.reusable.copies.find(copy.clone(), Extent::parse)?, file.size == 0);
         for extent in extents.clone() {
@@ -185,7 +185,7 @@ impl CopyWriter for Packer<'_> {
         Ok(is_known)
     }
 
-    async fn store(&self, file: &SavedFile, reader: &BlobReader) -> Result<(), BackupError> {
+    async fn store(&self, file: &SavedFile, reader: &BlobReader) -> Result<(), Failure> {
         let (copy, mut rows) = (copy_name(file), reader.verified_rows());
         // `plain` has the bytes from `start` on that are in no piece yet.
         let (mut plain, mut start) = (Vec::new(), 0);

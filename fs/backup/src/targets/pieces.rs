@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use cairn_report::Failure;
 use futures_util::{StreamExt, TryStreamExt, future, stream};
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
@@ -19,7 +20,7 @@ use super::read_plan::{Planner, ReadPlan, is_past};
 use super::storage::{Backup, Target, in_task};
 use super::store::{Damage, Fetched, intact};
 use crate::copies::{CopyPart, CopyParts, CopyReader};
-use crate::error::BackupError;
+use crate::error::unusable;
 use crate::list::format::Record;
 use crate::list::reader::ListReader;
 use crate::list::saved_file::SavedFile;
@@ -73,7 +74,7 @@ impl PackedCopies {
     }
 
     /// Lets the small pieces of the `wanted` files share requests, if they are read as a restore reads `list`.
-    pub(super) fn plan_reads(&self, list: &Path, wanted: &Scope) -> Result<(), BackupError> {
+    pub(super) fn plan_reads(&self, list: &Path, wanted: &Scope) -> Result<(), Failure> {
         let mut planner = Planner::new();
         for is_current in [true, false] {
             // The caller reports a damaged list.
@@ -94,14 +95,14 @@ impl PackedCopies {
     pub(super) fn extents<'a>(
         &'a self,
         file: &SavedFile,
-    ) -> Result<impl Iterator<Item = Result<Extent, BackupError>> + Send + use<'a>, BackupError> {
+    ) -> Result<impl Iterator<Item = Result<Extent, Failure>> + Send + use<'a>, Failure> {
         self.catalog.find(copy_name(file), Extent::parse)
     }
 }
 
 impl PieceReader {
     /// Returns the range to download for `piece`, and the place of the result.
-    fn download_for(&self, piece: &Piece) -> Result<(Range<u64>, Download), BackupError> {
+    fn download_for(&self, piece: &Piece) -> Result<(Range<u64>, Download), Failure> {
         let mut shared = self.shared.lock();
         let planned = self.plan.get().map(|plan| plan.range_of(piece, shared.window)).transpose()?.flatten();
         let Some(range) = planned else { return Ok((piece.stored(), Download::default())) };
@@ -118,7 +119,7 @@ impl PieceReader {
         let read = self.read(piece).await?;
         if read.is_err() && !self.damaged.lock().contains(&piece.pack) {
             if self.target.has_expired(self.run).await? {
-                return Err(BackupError::NotReady(PRUNED_MESSAGE.to_owned()));
+                return Err(Failure::other(PRUNED_MESSAGE));
             }
             self.damaged.lock().insert(piece.pack);
         }
@@ -165,8 +166,7 @@ impl CopyReader for PackedCopies {
             let read = in_task(async move { pieces.read_unless_pruned(piece).await });
             async move {
                 let why = |damage| format!("{damage}; restore that object at the target, or try an earlier backup");
-                let unusable = |damage| BackupError::Unusable { path: self.location(file), why: why(damage) };
-                Ok((offset, read.await?.map_err(unusable)?))
+                Ok((offset, read.await?.map_err(|damage| unusable(self.location(file), why(damage)))?))
             }
         };
         let pieces = stream::iter(extents).map_ok(download).try_buffered(PIECES_AHEAD);

@@ -4,6 +4,7 @@ mod unfinished;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
+use cairn_report::Failure;
 use futures_util::{StreamExt, TryStreamExt, future, stream};
 
 use super::damage_notes::DamageNotes;
@@ -14,7 +15,6 @@ use super::protocol::{first_kept, is_closed};
 use super::storage::{Backup, CONCURRENT_REQUESTS, Target};
 use super::store::{Fetched, Listed, intact};
 use super::vanished::witnesses_of;
-use crate::error::BackupError;
 use crate::targets::retention::{PruneReport, Retention};
 
 /// The run and the name of a listed part.
@@ -23,7 +23,7 @@ type Part = ((RunId, String), Listed);
 impl Target {
     /// Finds the expired backups and the unneeded objects, which the report counts as blobs. Removes them if `deletes`
     /// is set. Writes nothing, so it works at a full target.
-    pub async fn prune(&self, retention: Retention, deletes: bool) -> Result<PruneReport, BackupError> {
+    pub async fn prune(&self, retention: Retention, deletes: bool) -> Result<PruneReport, Failure> {
         let runs = self.runs().await?;
         if runs.is_empty() {
             self.refuse_only_unfinished().await?;
@@ -43,7 +43,7 @@ impl Target {
                  unless another prune was running",
                 run.manifest()
             );
-            return Err(BackupError::NotReady(why));
+            return Err(Failure::NotReady(why));
         }
         for copy in repeated_copies(&found) {
             expired.extend(kept.take(&copy));
@@ -77,7 +77,7 @@ impl Target {
         })
     }
 
-    async fn parts_by_run(&self) -> Result<Vec<Part>, BackupError> {
+    async fn parts_by_run(&self) -> Result<Vec<Part>, Failure> {
         self.list(PARTS, |name| Some((RunId::of_object(name)?, format!("{PARTS}/{name}")))).await
     }
 
@@ -89,7 +89,7 @@ impl Target {
         retention: Retention,
         packs: &HashMap<PackId, Listed>,
         parts: &[Part],
-    ) -> Result<u64, BackupError> {
+    ) -> Result<u64, Failure> {
         let parts: HashSet<&String> = parts.iter().map(|((_, name), _)| name).collect();
         let has_parts = |backup: &Backup| {
             let has_all = |(stream, count): (&String, &u32)| {
@@ -127,7 +127,7 @@ impl Target {
         &self,
         named: &[(PackId, PackRecord)],
         packs: &HashMap<PackId, Listed>,
-    ) -> Result<bool, BackupError> {
+    ) -> Result<bool, Failure> {
         let unknown = named.iter().filter(|(id, _)| packs.get(id).is_some_and(|listed| listed.etag.is_none()));
         let checks = stream::iter(unknown).map(|(id, _)| self.check_pack(*id)).buffer_unordered(CONCURRENT_REQUESTS);
         let Some(damage) = checks.try_filter_map(|checked| future::ok(checked.err())).try_next().await? else {

@@ -6,9 +6,10 @@
 
 use std::ops::Range;
 
+use cairn_report::Failure;
+
 use super::format::catalog::Piece;
 use super::format::names::PackId;
-use crate::error::BackupError;
 use crate::sorter::Sorter;
 use crate::table::{Table, write_lines};
 
@@ -44,7 +45,7 @@ impl Planner {
     }
 
     /// Adds the piece that is read next.
-    pub(super) fn add(&mut self, piece: Piece) -> Result<(), BackupError> {
+    pub(super) fn add(&mut self, piece: Piece) -> Result<(), Failure> {
         if piece.stored_bytes() <= SMALL_PIECE_BYTES {
             self.pieces.push(piece);
             self.bytes += piece.stored_bytes();
@@ -52,7 +53,7 @@ impl Planner {
         if self.bytes >= WINDOW_BYTES || self.pieces.len() >= WINDOW_PIECES { self.end_window() } else { Ok(()) }
     }
 
-    pub(super) fn end_window(&mut self) -> Result<(), BackupError> {
+    pub(super) fn end_window(&mut self) -> Result<(), Failure> {
         let mut pieces = std::mem::take(&mut self.pieces);
         pieces.sort_by_key(|piece| (piece.pack, piece.at));
         let mut rest = &pieces[..];
@@ -70,7 +71,7 @@ impl Planner {
         Ok(())
     }
 
-    pub(super) fn finish(mut self) -> Result<ReadPlan, BackupError> {
+    pub(super) fn finish(mut self) -> Result<ReadPlan, Failure> {
         self.end_window()?;
         Ok(ReadPlan(Table::new(write_lines(self.lines.finish()?)?)?))
     }
@@ -97,7 +98,7 @@ fn count_joined(sorted: &[Piece]) -> usize {
 
 impl ReadPlan {
     /// Returns the range to download for `piece` while the reader is at `window`, or `None` to download only the piece.
-    pub(super) fn range_of(&self, piece: &Piece, window: u64) -> Result<Option<SharedRange>, BackupError> {
+    pub(super) fn range_of(&self, piece: &Piece, window: u64) -> Result<Option<SharedRange>, Failure> {
         let parse = |line: &str| {
             let mut numbers = line.rsplit(' ').map(|digits| u64::from_str_radix(digits, 16).ok());
             let (end, start) = (numbers.next()??, numbers.next()??);

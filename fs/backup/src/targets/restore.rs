@@ -3,6 +3,8 @@
 use std::cmp::Reverse;
 use std::fs::File;
 
+use cairn_report::Failure;
+
 use super::format::manifest::{FILES_STREAM, METADATA_STREAM, SETTINGS_STREAM};
 use super::format::names::RunId;
 use super::inventory::Found;
@@ -11,8 +13,6 @@ use super::storage::{Backup, Target};
 use super::store::{Fetched, intact};
 use crate::copies::CopyReader;
 use crate::earlier::list_time;
-use crate::error::BackupError;
-use crate::messages::Messages;
 use crate::restore::administration::SavedSettings;
 use crate::restore::{Restore, RestoreOptions, Sources, WantedSettings};
 use crate::scope::Scope;
@@ -27,7 +27,7 @@ struct Download {
 
 impl Target {
     /// Plans a restore of the newest backups whose lists are intact, or of the one that the location names.
-    pub async fn plan_restore(&self, options: RestoreOptions) -> Result<Restore, BackupError> {
+    pub async fn plan_restore(&self, options: RestoreOptions) -> Result<Restore, Failure> {
         let (series, earlier) = self.series().await?;
         let (mut lists, mut copies, mut settings) = (Vec::new(), Vec::<Box<dyn CopyReader>>::new(), None);
         let (mut skipped, mut files) = (Vec::new(), Vec::new());
@@ -50,21 +50,11 @@ impl Target {
             copies.push(Box::new(earlier));
         }
         let lists = lists.into_iter().map(|(_, path, name)| (path, name)).collect();
-        let messages = Messages { place: self.location.to_string().into(), notifier: self.notify };
-        Restore::new(Sources { lists, copies, settings, skipped, files }, options, messages)
-    }
-
-    /// Returns the error with which a restore has ended. Unlike an outage, a pruned backup cannot be waited for.
-    #[must_use]
-    pub fn restore_error(&self, error: BackupError) -> BackupError {
-        match error {
-            BackupError::NotReady(why) if why == PRUNED_MESSAGE => self.error(why),
-            other => other,
-        }
+        Restore::new(Sources { lists, copies, settings, skipped, files }, options, self.notify)
     }
 
     /// Downloads the newest metadata of the masters, or that of the named backup. Returns it with its backup's name.
-    pub async fn download_metadata(&self) -> Result<(File, String), BackupError> {
+    pub async fn download_metadata(&self) -> Result<(File, String), Failure> {
         let unusable = |damage| self.error(format!("{damage}; name an earlier backup from cairn backup list"));
         for Found { run, backup, .. } in self.inventory().await? {
             let backup = backup.map_err(unusable)?;
@@ -84,12 +74,12 @@ impl Target {
         &self,
         wants_settings: bool,
         skipped: &mut Vec<String>,
-    ) -> Result<Option<Download>, BackupError> {
+    ) -> Result<Option<Download>, Failure> {
         for (index, (run, _)) in self.selected_runs().await?.into_iter().enumerate() {
             match self.download(run, wants_settings).await? {
                 Ok(download) if self.location.backup.is_none() && self.is_outdated_copy(&download.backup).await? => {}
                 Ok(download) => return Ok(Some(download)),
-                Err(_) if index == 0 && self.has_expired(run).await? => return Err(self.error(PRUNED_MESSAGE)),
+                Err(_) if index == 0 && self.has_expired(run).await? => return Err(Failure::other(PRUNED_MESSAGE)),
                 Err(damage) => match damage.local_remedy() {
                     Some(remedy) => return Err(self.error(format!("nothing was restored: {damage}; {remedy}"))),
                     None => skipped.push(damage.to_string()),

@@ -13,6 +13,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use cairn_proto::RateLimit;
+use cairn_report::Failure;
 use futures_util::{StreamExt, TryStreamExt, future, stream};
 use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
@@ -23,8 +24,7 @@ use tokio::time::{Instant, sleep};
 use super::config::BucketConfig;
 use super::format::names::{LISTS, PACKS};
 use super::store::{Damage, Fetched, Listed, Store, Traffic};
-use crate::error::BackupError;
-use crate::messages::Notify;
+use crate::error::{Notify, unusable};
 use endpoint::Endpoint;
 use fault::Fault;
 use transport::Transport;
@@ -68,10 +68,9 @@ impl Bucket {
         config: &BucketConfig,
         limit: Option<Arc<RateLimit>>,
         notify: Notify,
-    ) -> Result<Self, BackupError> {
-        let unusable = |why: String| BackupError::Unusable { path: config.path.clone(), why };
+    ) -> Result<Self, Failure> {
         let endpoint = Endpoint::of(config, bucket)?;
-        let transport = Transport::new(&endpoint, limit, notify).map_err(unusable)?;
+        let transport = Transport::new(&endpoint, limit, notify).map_err(|why| unusable(&config.path, why))?;
         // With an endpoint and credentials, the library uses no default address and no metadata service.
         let builder = AmazonS3Builder::new()
             // In this style, the library takes the endpoint for the URL of the bucket.
@@ -83,7 +82,8 @@ impl Bucket {
             .with_bucket_name(bucket)
             .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() })
             .with_http_connector(transport.clone());
-        let build = |builder: AmazonS3Builder| builder.build().map_err(|error| unusable(error.to_string()));
+        let build =
+            |builder: AmazonS3Builder| builder.build().map_err(|error| unusable(&config.path, error.to_string()));
         Ok(Self {
             // A bucket with object lock demands a checksum.
             store: build(builder.clone().with_checksum_algorithm(Checksum::SHA256))?,
@@ -102,13 +102,9 @@ impl Bucket {
         })
     }
 
-    fn failed(&self, fault: &Fault) -> BackupError {
+    fn failed(&self, fault: &Fault) -> Failure {
         let why = format!("{fault}; {}", fault.next_step());
-        if fault.is_temporary() {
-            BackupError::NotReady(why)
-        } else {
-            BackupError::Unusable { path: (&self.url).into(), why }
-        }
+        if fault.is_temporary() { Failure::NotReady(why) } else { unusable(&self.url, why) }
     }
 
     fn path(&self, name: &str) -> Path {
@@ -243,7 +239,7 @@ impl Bucket {
 
 #[async_trait]
 impl Store for Bucket {
-    async fn put(&self, name: &str, body: Vec<Bytes>) -> Result<Option<String>, BackupError> {
+    async fn put(&self, name: &str, body: Vec<Bytes>) -> Result<Option<String>, Failure> {
         self.put_object(name, body).await.map_err(|fault| self.failed(&fault))
     }
 
@@ -265,7 +261,7 @@ impl Store for Bucket {
         }
     }
 
-    async fn list(&self, directory: &str) -> Result<Vec<(String, Listed)>, BackupError> {
+    async fn list(&self, directory: &str) -> Result<Vec<(String, Listed)>, Failure> {
         let start = format!("{}{directory}/", self.prefix);
         let convert = |found: ObjectMeta| {
             let name = found.location.as_ref().strip_prefix(&start)?.to_owned();
@@ -282,7 +278,7 @@ impl Store for Bucket {
         Ok(objects.into_values().filter_map(convert).collect())
     }
 
-    async fn delete(&self, names: &[String]) -> Result<(), BackupError> {
+    async fn delete(&self, names: &[String]) -> Result<(), Failure> {
         self.delete_all(names).await.map_err(|fault| self.failed(&fault))
     }
 

@@ -7,17 +7,17 @@ use std::path::Path;
 use std::{fs, io};
 
 use cairn_disk::if_exists;
+use cairn_report::Failure;
 
 use super::directory;
 use super::format::names::{PARTS, RunId, SCOPES};
 use super::storage::Target;
 use crate::earlier::EarlierBackups;
-use crate::error::BackupError;
 use crate::scope::Scope;
 
 impl Target {
     /// Returns the target for new backups of `scope`, and creates its directory.
-    pub fn for_scope(&self, scope: &Scope) -> Result<Self, BackupError> {
+    pub fn for_scope(&self, scope: &Scope) -> Result<Self, Failure> {
         let target = match &self.plain_root {
             Some(root) if *scope != Scope::All => {
                 let hash = blake3::hash(&serde_json::to_vec(scope).expect("a scope is text")).to_hex();
@@ -26,14 +26,14 @@ impl Target {
             _ => self.clone(),
         };
         if let Some(path) = target.location.directory() {
-            directory::create(path, path).map_err(BackupError::file("create", path))?;
+            directory::create(path, path).map_err(Failure::file("create", path))?;
         }
         Ok(target)
     }
 
     /// Returns the series that have a backup, and the backups of earlier releases. Without any backup, or if the
     /// location names one, it may return this target, which then reports what it lacks.
-    pub(super) async fn series(&self) -> Result<(Vec<Self>, EarlierBackups), BackupError> {
+    pub(super) async fn series(&self) -> Result<(Vec<Self>, EarlierBackups), Failure> {
         let Some(root) = self.plain_root.as_ref().filter(|_| !self.location.names_one_backup()) else {
             return Ok((vec![self.clone()], EarlierBackups::default()));
         };
@@ -49,16 +49,16 @@ impl Target {
         Ok((series, earlier))
     }
 
-    fn possible_series(&self, root: &Path) -> Result<Vec<Self>, BackupError> {
+    fn possible_series(&self, root: &Path) -> Result<Vec<Self>, Failure> {
         let scopes = root.join(SCOPES);
         let list = || fs::read_dir(&scopes)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>();
-        let further = if root.is_dir() { if_exists(list()).map_err(BackupError::file("read", &scopes))? } else { None };
+        let further = if root.is_dir() { if_exists(list()).map_err(Failure::file("read", &scopes))? } else { None };
         let paths = std::iter::once(root.to_owned()).chain(further.unwrap_or_default());
         Ok(paths.filter(|path| path.is_dir()).map(|path| self.in_directory(path)).collect())
     }
 
     /// Fails if a first encrypted backup would hide the unencrypted ones in its directory.
-    pub(super) async fn refuse_unencrypted(&self) -> Result<(), BackupError> {
+    pub(super) async fn refuse_unencrypted(&self) -> Result<(), Failure> {
         let Some(root) = self.location.directory().filter(|_| self.is_encrypted()) else { return Ok(()) };
         let mut plain = self.clone();
         plain.plain_root = Some(root.to_owned());
@@ -70,7 +70,7 @@ impl Target {
     }
 
     /// Returns the series to prune, and names the data that no prune deletes. Fails if there is no such series.
-    pub async fn prunable_series(&self) -> Result<Vec<Self>, BackupError> {
+    pub async fn prunable_series(&self) -> Result<Vec<Self>, Failure> {
         let (series, earlier) = self.series().await?;
         for target in self.plain_root.as_deref().map(|root| self.possible_series(root)).transpose()?.unwrap_or_default()
         {

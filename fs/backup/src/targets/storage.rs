@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use cairn_proto::RateLimit;
+use cairn_report::Failure;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use miniz_oxide::deflate::compress_to_vec_zlib;
 use miniz_oxide::inflate::decompress_to_vec_zlib_with_limit;
@@ -23,8 +24,7 @@ use super::format::names::{LISTS, PACKS, PARTS, PackId, RunId};
 use super::format::pack;
 use super::location::{Location, Place};
 use super::store::{Damage, Fetched, Listed, Store, Traffic, intact};
-use crate::error::BackupError;
-use crate::messages::Notify;
+use crate::error::{Notify, unusable};
 use crate::table::{read_lines, temporary_error, temporary_file};
 
 /// Number of requests that one step of a command has in flight.
@@ -63,7 +63,7 @@ pub(super) struct Backup {
 impl Target {
     /// Sends no request. `bandwidth` limits the bytes per second to and from a bucket, and from a directory; 0 sets no
     /// limit.
-    pub fn new(config: TargetConfig, bandwidth: u64, notify: Notify) -> Result<Self, BackupError> {
+    pub fn new(config: TargetConfig, bandwidth: u64, notify: Notify) -> Result<Self, Failure> {
         let (TargetConfig { location, keys, bucket }, limit) = (config, RateLimit::unless_zero(bandwidth));
         let traffic = Arc::default();
         let store: Arc<dyn Store> = match (&location.place, bucket) {
@@ -77,8 +77,8 @@ impl Target {
                 notify,
             )?),
             _ => {
-                let why = "this build of cairn lacks the cargo feature s3; install the package".to_owned();
-                return Err(BackupError::Unusable { path: location.to_string().into(), why });
+                let why = "this build of cairn lacks the cargo feature s3; install the package";
+                return Err(unusable(location.to_string(), why));
             }
         };
         let plain_root = location.directory().filter(|_| !keys.first().encrypts()).map(PathBuf::from);
@@ -129,41 +129,41 @@ impl Target {
         format!("{}/{name}", self.location)
     }
 
-    pub(super) fn error(&self, why: impl Into<String>) -> BackupError {
-        BackupError::Unusable { path: self.location.to_string().into(), why: why.into() }
+    pub(super) fn error(&self, why: impl Into<String>) -> Failure {
+        unusable(self.location.to_string(), why)
     }
 
     pub(super) async fn list<T>(
         &self,
         directory: &str,
         parse: fn(&str) -> Option<T>,
-    ) -> Result<Vec<(T, Listed)>, BackupError> {
+    ) -> Result<Vec<(T, Listed)>, Failure> {
         let objects = self.store.list(directory).await?.into_iter();
         Ok(objects.filter_map(|(name, listed)| Some((parse(&name)?, listed))).collect())
     }
 
     /// Returns the runs that have a manifest, with the highest number first.
-    pub(super) async fn runs(&self) -> Result<Vec<(RunId, Listed)>, BackupError> {
+    pub(super) async fn runs(&self) -> Result<Vec<(RunId, Listed)>, Failure> {
         let mut runs = self.list(LISTS, |name| name.parse::<RunId>().ok()).await?;
         runs.sort_by_key(|(run, _)| std::cmp::Reverse(*run));
         Ok(runs)
     }
 
-    pub(super) async fn packs(&self) -> Result<HashMap<PackId, Listed>, BackupError> {
+    pub(super) async fn packs(&self) -> Result<HashMap<PackId, Listed>, Failure> {
         Ok(self.list(PACKS, |name| name.parse().ok()).await?.into_iter().collect())
     }
 
     /// Returns the parts by the names of their objects.
-    pub(super) async fn listed_parts(&self) -> Result<HashMap<String, Listed>, BackupError> {
+    pub(super) async fn listed_parts(&self) -> Result<HashMap<String, Listed>, Failure> {
         Ok(self.list(PARTS, |name| Some(format!("{PARTS}/{name}"))).await?.into_iter().collect())
     }
 
     /// Stores an object as it is, and returns its ETag.
-    pub(super) async fn put(&self, name: &str, body: Vec<Bytes>) -> Result<Option<String>, BackupError> {
+    pub(super) async fn put(&self, name: &str, body: Vec<Bytes>) -> Result<Option<String>, Failure> {
         self.store.put(name, body).await
     }
 
-    pub(super) async fn delete(&self, names: &[String]) -> Result<(), BackupError> {
+    pub(super) async fn delete(&self, names: &[String]) -> Result<(), Failure> {
         self.store.delete(names).await
     }
 
@@ -171,7 +171,7 @@ impl Target {
         self.store.get(&pack.object(), Some(range)).await
     }
 
-    pub(super) async fn put_sealed(&self, name: &str, plain: &[u8]) -> Result<(), BackupError> {
+    pub(super) async fn put_sealed(&self, name: &str, plain: &[u8]) -> Result<(), Failure> {
         self.put(name, vec![self.keys.first().seal_object(name, plain).into()]).await.map(drop)
     }
 
@@ -188,7 +188,7 @@ impl Target {
     }
 
     /// Stores a temporary file as a stream of `run`, and returns the number of its parts.
-    pub(super) async fn put_stream(&self, run: RunId, stream: &str, mut file: &File) -> Result<u32, BackupError> {
+    pub(super) async fn put_stream(&self, run: RunId, stream: &str, mut file: &File) -> Result<u32, Failure> {
         let length = file.metadata().and_then(|it| file.rewind().map(|()| it.len())).map_err(temporary_error)?;
         let parts = u32::try_from(length.div_ceil(PART_BYTES as u64)).expect("a stream is below 32 PiB");
         let upload = |index| {

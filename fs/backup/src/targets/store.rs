@@ -5,10 +5,10 @@ use std::time::SystemTime;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use cairn_report::Failure;
 use serde::Serialize;
 
 use super::format::cipher::OpenError;
-use crate::error::BackupError;
 
 /// Maximum size of an object. The largest is a pack.
 pub(super) const MAX_OBJECT_BYTES: usize = 32 << 20;
@@ -16,16 +16,16 @@ pub(super) const MAX_OBJECT_BYTES: usize = 32 << 20;
 #[async_trait]
 pub(super) trait Store: Send + Sync {
     /// Stores a new object, and returns its ETag. It is durable once a manifest has been stored after it.
-    async fn put(&self, name: &str, body: Vec<Bytes>) -> Result<Option<String>, BackupError>;
+    async fn put(&self, name: &str, body: Vec<Bytes>) -> Result<Option<String>, Failure>;
 
     /// Returns an object, or the part of `range` that it has.
     async fn get(&self, name: &str, range: Option<Range<u64>>) -> Fetched<Bytes>;
 
     /// Returns all objects in `directory`, by their names there. Fails if the listing may be incomplete.
-    async fn list(&self, directory: &str) -> Result<Vec<(String, Listed)>, BackupError>;
+    async fn list(&self, directory: &str) -> Result<Vec<(String, Listed)>, Failure>;
 
     /// Deletes those of the objects that exist, durably.
-    async fn delete(&self, names: &[String]) -> Result<(), BackupError>;
+    async fn delete(&self, names: &[String]) -> Result<(), Failure>;
 
     fn traffic(&self) -> Traffic;
 
@@ -82,7 +82,7 @@ pub(super) enum Damage {
 }
 
 /// The result of reading objects. The outer error ends the command.
-pub(super) type Fetched<T> = Result<Result<T, Damage>, BackupError>;
+pub(super) type Fetched<T> = Result<Result<T, Damage>, Failure>;
 
 /// Returns the value of a [`Fetched`], or returns its error or damage to the caller.
 macro_rules! intact {

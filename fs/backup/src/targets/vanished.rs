@@ -6,11 +6,11 @@
 use std::collections::BTreeSet;
 
 use cairn_proto::wire::BackupNumbers;
+use cairn_report::Failure;
 
 use super::format::names::{PARTS, RunId};
 use super::storage::Target;
 use super::store::Damage;
-use crate::error::BackupError;
 
 /// One backup, or several in a row, that the target has lost.
 #[derive(Debug, PartialEq, Eq)]
@@ -74,7 +74,7 @@ fn find(runs: &BTreeSet<RunId>, parts: &BTreeSet<String>) -> Vec<Vanished> {
 
 impl Target {
     /// Returns the backups that the target has lost, as far as its other objects show that.
-    pub(super) async fn vanished(&self) -> Result<Vec<Vanished>, BackupError> {
+    pub(super) async fn vanished(&self) -> Result<Vec<Vanished>, Failure> {
         // A manifest is stored before its receipt, and deleted after its witnesses. So only a witness that is listed
         // both before and after the manifests proves a loss.
         let mut parts: BTreeSet<String> = self.listed_parts().await?.into_keys().collect();

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use cairn_report::Failure;
 use futures_util::{StreamExt, stream};
 
 use super::damage_notes::DamageNotes;
@@ -11,7 +12,7 @@ use super::inventory::Found;
 use super::pieces::PackedCopies;
 use super::storage::{Backup, CONCURRENT_REQUESTS, Target};
 use super::store::{Fetched, intact};
-use crate::error::{BackupError, push_key_bounded};
+use crate::error::push_key_bounded;
 use crate::list::format::Record;
 use crate::list::reader::ListReader;
 use crate::scope::Scope;
@@ -29,19 +30,19 @@ struct Verifier<'a> {
 
 impl Target {
     /// Verifies all backups, or the one that the location names. Fails if there is none.
-    pub async fn verify(&self) -> Result<VerifyReport, BackupError> {
+    pub async fn verify(&self) -> Result<VerifyReport, Failure> {
         let ((series, earlier), mut report) = (self.series().await?, VerifyReport::default());
         for target in series {
             target.verify_series(&mut report).await?;
         }
         earlier.verify(&mut report, self.notify)?;
         if report.backups == 0 {
-            return Err(BackupError::NotReady("a prune has deleted the backups meanwhile; verify again".to_owned()));
+            return Err(Failure::NotReady("a prune has deleted the backups meanwhile; verify again".to_owned()));
         }
         Ok(report)
     }
 
-    async fn verify_series(&self, report: &mut VerifyReport) -> Result<(), BackupError> {
+    async fn verify_series(&self, report: &mut VerifyReport) -> Result<(), Failure> {
         let found = self.inventory().await?;
         report.backups += found.len() as u64;
         report.restores_partially |= found[0].backup.as_ref().is_ok_and(|it| !it.manifest.complete);
@@ -86,7 +87,7 @@ impl Target {
 
 impl Verifier<'_> {
     /// Reports the backups that the target has lost, except those among `found`.
-    async fn report_vanished(&mut self, found: &[Found]) -> Result<(), BackupError> {
+    async fn report_vanished(&mut self, found: &[Found]) -> Result<(), Failure> {
         let target = self.target;
         for vanished in target.vanished().await? {
             if found.iter().all(|found| Some(found.run) != vanished.run) {
@@ -103,7 +104,7 @@ impl Verifier<'_> {
     }
 
     /// Keeps later runs from reusing the damaged packs.
-    async fn record_notes(&self) -> Result<(), BackupError> {
+    async fn record_notes(&self) -> Result<(), Failure> {
         let notes = DamageNotes::list(self.target).await?;
         for (id, listed) in self.target.packs().await? {
             if let Some(is_intact) = self.packs.get(&id) {

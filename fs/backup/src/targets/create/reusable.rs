@@ -2,9 +2,9 @@
 
 use std::collections::HashMap;
 
+use cairn_report::Failure;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
-use crate::error::BackupError;
 use crate::sorter::Sorter;
 use crate::table::{Table, read_lines, temporary_file, write_lines};
 use crate::targets::damage_notes::DamageNotes;
@@ -25,7 +25,7 @@ pub(super) async fn find(
     run: RunId,
     parent: Option<Backup>,
     is_full: bool,
-) -> Result<Reusable, BackupError> {
+) -> Result<Reusable, Failure> {
     let (notes, listed) = (DamageNotes::list(target).await?, target.packs().await?);
     let inherited = match &parent.filter(|_| !is_full) {
         Some(parent) => match inherit(target, parent, &listed, &notes).await? {
@@ -63,7 +63,7 @@ pub(super) async fn find(
 }
 
 /// Records the damage of a part whose listing looks right, so that the next check need not wait for its sector.
-async fn note_part(target: &Target, notes: &DamageNotes, damage: &Damage) -> Result<(), BackupError> {
+async fn note_part(target: &Target, notes: &DamageNotes, damage: &Damage) -> Result<(), Failure> {
     let (Damage::Altered(part) | Damage::Unreadable(part, _) | Damage::Archived(part)) = damage else { return Ok(()) };
     match target.listed_parts().await?.get(part) {
         Some(listed) => notes.record(target, part, listed, false).await,

@@ -5,8 +5,9 @@
 
 use std::collections::BTreeSet;
 
+use cairn_report::Failure;
+
 use super::lost_numbers;
-use crate::error::BackupError;
 use crate::targets::format::cipher::{HEADER_BYTES, OVERHEAD_BYTES};
 use crate::targets::format::manifest::Manifest;
 use crate::targets::format::names::{MAX_NUMBER, PACKS, PARTS, RunId};
@@ -20,7 +21,7 @@ const EMPTY_PART_BYTES: u64 = (HEADER_BYTES + OVERHEAD_BYTES) as u64;
 
 impl Target {
     /// Counts the objects that only [`Self::discard_unfinished`] would delete.
-    pub async fn unfinished(&self) -> Result<PruneReport, BackupError> {
+    pub async fn unfinished(&self) -> Result<PruneReport, Failure> {
         let (packs, parts) = (self.packs().await?, self.parts_by_run().await?);
         let listed: BTreeSet<RunId> = self.runs().await?.into_iter().map(|(run, _)| run).collect();
         let (highest, lost) = (listed.last().map_or(0, |run| run.number), lost_numbers(&parts, &listed));
@@ -37,7 +38,7 @@ impl Target {
     }
 
     /// Makes all unfinished runs fail, and deletes their data. Expires no backup.
-    pub async fn discard_unfinished(&self) -> Result<PruneReport, BackupError> {
+    pub async fn discard_unfinished(&self) -> Result<PruneReport, Failure> {
         self.refuse_only_unfinished().await?;
         if self.unfinished().await?.blobs > 0 {
             self.copy_newest().await?;
@@ -46,7 +47,7 @@ impl Target {
     }
 
     /// Fails if the target has packs but no backup, so that there is nothing to copy.
-    pub(in crate::targets) async fn refuse_only_unfinished(&self) -> Result<(), BackupError> {
+    pub(in crate::targets) async fn refuse_only_unfinished(&self) -> Result<(), Failure> {
         if self.runs().await?.is_empty() && !self.packs().await?.is_empty() {
             return Err(self.error(format!(
                 "no run has finished with the data in {}, with which the next one resumes; to free that space, delete \
@@ -57,12 +58,12 @@ impl Target {
         Ok(())
     }
 
-    fn cannot_discard(&self, damage: &Damage) -> BackupError {
+    fn cannot_discard(&self, damage: &Damage) -> Failure {
         let remedy = damage.local_remedy().unwrap_or("restore that object at the target, or make a new backup");
         self.error(format!("the data of unfinished runs stays: {damage}; {remedy}"))
     }
 
-    async fn copy_newest(&self) -> Result<(), BackupError> {
+    async fn copy_newest(&self) -> Result<(), Failure> {
         let newest = self.selected_runs().await?[0].0;
         let backup = self.backup(newest).await?.map_err(|damage| self.cannot_discard(&damage))?;
         // The log index 0 sorts the copy below every run with its number.
@@ -81,14 +82,14 @@ impl Target {
     }
 
     /// Copies the streams of `backup`, and fails unless it is still the newest afterwards.
-    async fn copy_parts(&self, backup: &Backup, copy: RunId, written: &mut Vec<String>) -> Result<(), BackupError> {
+    async fn copy_parts(&self, backup: &Backup, copy: RunId, written: &mut Vec<String>) -> Result<(), Failure> {
         for (stream, count) in &backup.manifest.streams {
             for index in 0..*count {
                 let read = self.get_sealed(&backup.run.part(stream, index)).await?;
                 let ((_, plain), name) =
                     (read.map_err(|damage| self.cannot_discard(&damage))?, copy.part(stream, index));
                 self.put_like(backup, &name, &plain).await.map_err(|error| {
-                    if !self.was_full() || !matches!(error, BackupError::Unusable { .. }) {
+                    if !self.was_full() || !matches!(error, Failure::Backup { .. }) {
                         return error;
                     }
                     self.error(format!(
@@ -102,18 +103,18 @@ impl Target {
             }
         }
         if self.runs().await?.first().is_none_or(|(newest, _)| *newest != backup.run) {
-            return Err(BackupError::NotReady("a run has finished during the prune; repeat the command".to_owned()));
+            return Err(Failure::NotReady("a run has finished during the prune; repeat the command".to_owned()));
         }
         Ok(())
     }
 
     /// Stores an object with the key of `backup`, which is also that of its packs.
-    async fn put_like(&self, backup: &Backup, name: &str, plain: &[u8]) -> Result<(), BackupError> {
+    async fn put_like(&self, backup: &Backup, name: &str, plain: &[u8]) -> Result<(), Failure> {
         self.put(name, vec![backup.key.seal_object(name, plain).into()]).await.map(drop)
     }
 
     /// Returns whether `backup` is a copy, and a run that is newer than its original succeeded just before it.
-    pub(in crate::targets) async fn is_outdated_copy(&self, backup: &Backup) -> Result<bool, BackupError> {
+    pub(in crate::targets) async fn is_outdated_copy(&self, backup: &Backup) -> Result<bool, Failure> {
         let Some(original) = backup.manifest.copy_of.as_ref().and_then(|run| run.parse::<RunId>().ok()) else {
             return Ok(false);
         };

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use cairn_disk::parent_of;
 use cairn_http::CaFile;
+use cairn_report::Failure;
 
-use crate::error::BackupError;
-use crate::targets::config::{AddressingStyle, BucketConfig, read_named, unusable};
+use crate::error::unusable;
+use crate::targets::config::{AddressingStyle, BucketConfig, read_named};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_mins(2);
 
@@ -19,7 +20,7 @@ pub(super) struct Endpoint {
 }
 
 impl Endpoint {
-    pub(super) fn of(config: &BucketConfig, bucket: &str) -> Result<Self, BackupError> {
+    pub(super) fn of(config: &BucketConfig, bucket: &str) -> Result<Self, Failure> {
         let path = &config.path;
         let mut url = parse_endpoint(&config.endpoint).ok_or_else(|| {
             unusable(path, "endpoint must be a URL without a user or a bucket, such as https://s3.example.com:9000")

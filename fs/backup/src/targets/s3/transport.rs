@@ -24,7 +24,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::endpoint::Endpoint;
 use super::fault::Fault;
-use crate::messages::Notify;
+use crate::error::Notify;
 use crate::targets::store::{MAX_OBJECT_BYTES, Traffic};
 
 /// Maximum number of bytes that are sent as one step of a request.

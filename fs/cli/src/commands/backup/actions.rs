@@ -18,8 +18,8 @@ use super::arguments::{
 };
 use super::monitored_run::MonitoredRun;
 use super::report::{
-    check_selection, contents_text, create_status, create_text, failure_of, finish, keep_for_text, nothing_matches,
-    notify, prune_text, report_problem, restore_text, skip_pruning, suggest_prefix, verify_status, verify_text,
+    check_selection, contents_text, create_status, create_text, finish, keep_for_text, nothing_matches, notify,
+    prune_text, report_problem, restore_text, skip_pruning, suggest_prefix, verify_status, verify_text,
 };
 use crate::arguments::backup_target::refuse_if_inside_cluster;
 use crate::commands::master::download_metadata;
@@ -94,7 +94,7 @@ pub(super) async fn create(mut arguments: CreateArguments) -> Result<ExitStatus,
         if let Some(directory) = whole.location().directory() {
             refuse_if_inside_cluster(client, directory).await?;
         }
-        let target = whole.for_scope(&options.scope).map_err(failure_of)?;
+        let target = whole.for_scope(&options.scope)?;
         let mut run = MonitoredRun::new(schedule, &target, arguments.target.read()?.store_name().unwrap_or_default());
         with_progress(run.begin(client, &target), || verify_progress(&target)).await;
         let text = || format!("backup: {} read, {} sent", saved.text(), size(target.traffic().sent_bytes));
@@ -109,7 +109,7 @@ pub(super) async fn create(mut arguments: CreateArguments) -> Result<ExitStatus,
             _ => {}
         }
         run.end(client, created.as_ref().ok().and_then(Option::as_ref).map(|created| &created.report)).await;
-        Ok::<_, Failure>((created.map_err(failure_of)?, target.traffic()))
+        Ok::<_, Failure>((created?, target.traffic()))
     };
     let outcome = cluster.with_client("backup create", create).await;
     let (Some(created), traffic) = outcome.map_err(|failure| suggest_prefix(failure, &options.scope))? else {
@@ -157,7 +157,7 @@ pub(super) async fn verify(arguments: &VerifyArguments) -> Result<ExitStatus, Fa
             if check.damaged.is_empty() && check.error.is_empty() { ExitStatus::Done } else { ExitStatus::Failed };
         return finish(true, &check, String::new, status);
     }
-    let verified = with_progress(target.verify(), || verify_progress(&target)).await.map_err(failure_of)?;
+    let verified = with_progress(target.verify(), || verify_progress(&target)).await?;
     let result = WithTraffic { report: &verified, traffic: target.traffic() };
     finish(arguments.json, &result, || verify_text(&verified), verify_status(&verified))
 }
@@ -170,14 +170,14 @@ pub(super) async fn restore(mut arguments: RestoreArguments) -> Result<ExitStatu
     let (target, cluster) = open_for_copy(&arguments.target, arguments.copying)?;
     let (mut status, restored) = (ExitStatus::Done, Finished::default());
     let text = || format!("restore: {}", restored.text());
-    let mut restore = with_progress(target.plan_restore(options), text).await.map_err(failure_of)?;
+    let mut restore = with_progress(target.plan_restore(options), text).await?;
     check_selection(&restore, bare.as_ref())?;
     if let Some((from, to)) = relocation {
-        restore.relocate(&from, &to).map_err(failure_of)?;
+        restore.relocate(&from, &to)?;
     }
     let run = async |client: &Client| {
         let run = restore.run(client, |problem| report_problem(&mut status, problem), |bytes| restored.add(bytes));
-        with_progress(Box::pin(run), text).await.map_err(|error| failure_of(target.restore_error(error)))
+        with_progress(Box::pin(run), text).await
     };
     let report = cluster.with_client("backup restore", run).await?;
     finish(
@@ -189,7 +189,7 @@ pub(super) async fn restore(mut arguments: RestoreArguments) -> Result<ExitStatu
 }
 
 async fn extract_metadata(target: &Target, path: &Path, json: bool) -> Result<ExitStatus, Failure> {
-    let (mut metadata, backup) = target.download_metadata().await.map_err(failure_of)?;
+    let (mut metadata, backup) = target.download_metadata().await?;
     let mut write = || {
         let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
         metadata.rewind()?;
@@ -209,15 +209,15 @@ pub(super) async fn prune(arguments: &PruneArguments) -> Result<ExitStatus, Fail
         report.backups.extend(more.backups);
         (report.blobs, report.bytes) = (report.blobs + more.blobs, report.bytes + more.bytes);
     };
-    for target in whole.prunable_series().await.map_err(failure_of)? {
+    for target in whole.prunable_series().await? {
         // Expired backups go first, because ending the unfinished runs needs space.
-        add(target.prune(retention, arguments.yes).await.map_err(failure_of)?);
+        add(target.prune(retention, arguments.yes).await?);
         let unfinished = if arguments.unfinished && arguments.yes {
             Box::pin(target.discard_unfinished()).await
         } else {
             target.unfinished().await
         };
-        let unfinished = unfinished.map_err(failure_of)?;
+        let unfinished = unfinished?;
         if arguments.unfinished {
             add(unfinished);
         } else if unfinished.blobs > 0 {
@@ -237,7 +237,7 @@ pub(super) async fn prune(arguments: &PruneArguments) -> Result<ExitStatus, Fail
 }
 
 pub(super) async fn list(arguments: &ListArguments) -> Result<ExitStatus, Failure> {
-    let backups = open(&arguments.target, 0)?.backups().await.map_err(failure_of)?;
+    let backups = open(&arguments.target, 0)?.backups().await?;
     finish(arguments.json, &backups, || list_text(&backups), ExitStatus::Done)
 }
 

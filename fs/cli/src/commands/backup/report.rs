@@ -4,8 +4,8 @@ use std::fmt;
 use std::path::Path;
 
 use cairn_backup::{
-    BackupError, Contents, CreateReport, PruneReport, Restore, RestoreProblem, RestoreReport, Scope, SettingCounts,
-    VerifyReport, VersionCounts,
+    Contents, CreateReport, PruneReport, Restore, RestoreProblem, RestoreReport, Scope, SettingCounts, VerifyReport,
+    VersionCounts,
 };
 use cairn_client::ClientError;
 use cairn_report::{ExitStatus, Failure, KeepFor, duration_in_words, plural, quote, size};
@@ -13,16 +13,6 @@ use serde::Serialize;
 
 use crate::names::Name;
 use crate::output::console;
-
-pub(super) fn failure_of(error: BackupError) -> Failure {
-    match error {
-        BackupError::Client(error) => Failure::Client(error),
-        BackupError::Key(error) => Failure::Key(error),
-        BackupError::File { action, path, source } => Failure::File { action, path, source },
-        BackupError::Unusable { path, why } => Failure::Backup { path, why },
-        BackupError::NotReady(why) => Failure::NotReady(why),
-    }
-}
 
 pub(super) fn notify(message: fmt::Arguments<'_>) {
     console::message(format_args!("cairn: {message}"));
@@ -43,7 +33,7 @@ fn status_of(problem: RestoreProblem) -> ExitStatus {
         RestoreProblem::Incomplete(_) => ExitStatus::NotReady,
         RestoreProblem::DamagedLine(_) => ExitStatus::Failed,
         RestoreProblem::Conflict(..) => ExitStatus::Exists,
-        RestoreProblem::NotStored(_, error) => failure_of(error).exit_status(),
+        RestoreProblem::NotStored(_, error) => error.exit_status(),
         RestoreProblem::NoMatch(_) => ExitStatus::NotFound,
     }
 }
@@ -77,7 +67,7 @@ pub(super) fn report_problem(status: &mut ExitStatus, problem: RestoreProblem) {
 /// Refuses a restore whose `bare` prefix selects more than its directory.
 pub(super) fn check_selection(restore: &Restore, bare: Option<&Name>) -> Result<(), Failure> {
     let Some(name) = bare else { return Ok(()) };
-    restore.key_outside(name.prefix()).map_err(failure_of)?.map_or(Ok(()), |sibling| Err(name.ambiguity(&sibling)))
+    restore.key_outside(name.prefix())?.map_or(Ok(()), |sibling| Err(name.ambiguity(&sibling)))
 }
 
 pub(super) fn suggest_prefix(failure: Failure, scope: &Scope) -> Failure {
