@@ -10,7 +10,7 @@ use futures_util::TryStreamExt;
 use futures_util::stream::BoxStream;
 
 use crate::error::unusable;
-use crate::fingerprint::{CopyError, Fingerprint};
+use crate::fingerprint::{Fingerprint, Mismatch};
 use crate::list::saved_file::SavedFile;
 
 /// The next bytes of a copy.
@@ -78,18 +78,24 @@ impl<'a> Copies<'a> {
         if saved.row_bytes == existing.row_bytes {
             return Ok(saved == *existing);
         }
-        let (mut parts, mut check) = (self.read(file), existing.check());
-        while let Some(part) = parts.try_next().await? {
-            match part {
-                CopyPart::Data(bytes) => check.add(&bytes),
-                CopyPart::Hole(length) => check.add_zeros(length).map_err(|fault| self.unusable(file, &fault))?,
-            }
-        }
-        Ok(check.finish().is_ok())
+        has_fingerprint(self.read(file), existing).await
     }
 
-    /// Returns the error for a copy that cannot be restored.
-    pub(crate) fn unusable(&self, file: &SavedFile, fault: &CopyError) -> Failure {
-        unusable(self.location(file), format!("{fault}; try an earlier backup"))
+    /// Returns the error for a copy that differs from its fingerprint.
+    pub(crate) fn damaged(&self, file: &SavedFile) -> Failure {
+        unusable(self.location(file), format!("{Mismatch}; try an earlier backup"))
     }
+}
+
+/// Reads a copy, and returns whether it has the `expected` size and digest.
+pub(crate) async fn has_fingerprint(mut parts: CopyParts<'_>, expected: &Fingerprint) -> Result<bool, Failure> {
+    let mut check = expected.check();
+    while let Some(part) = parts.try_next().await? {
+        match part {
+            CopyPart::Data(bytes) => check.add(&bytes),
+            CopyPart::Hole(length) if check.add_zeros(length).is_ok() => {}
+            CopyPart::Hole(_) => return Ok(false),
+        }
+    }
+    Ok(check.finish().is_ok())
 }

@@ -1,19 +1,10 @@
 //! Comparison of a local copy with the size and digest of a blob.
 
 use std::cell::LazyCell;
-use std::fs::File;
-use std::io;
-use std::path::Path;
 
 use cairn_client::FoundBlob;
 use cairn_codec::{Digest, HashedRow, row_digest};
-use cairn_disk::{HoleCursor, Piece};
 use serde::{Deserialize, Serialize};
-
-/// Maximum read buffer size.
-const MAX_READ_BYTES: usize = 1 << 20;
-/// Minimum read buffer size, used even if the expected file is smaller.
-const MIN_READ_BYTES: usize = 4096;
 
 /// Size and digest of a blob. The digest is a sum over rows, so it depends on the row length. Holes count as rows
 /// of zeros, so that a copy matches whether or not it has the same holes.
@@ -25,14 +16,10 @@ pub(crate) struct Fingerprint {
     pub(crate) row_bytes: u64,
 }
 
-/// The reason that a blob's backup copy is unusable.
+/// A copy differs from its fingerprint.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum CopyError {
-    #[error("the copy cannot be read: {0}")]
-    Unreadable(#[from] io::Error),
-    #[error("the copy is damaged: its size or digest differs from the recorded one")]
-    Damaged,
-}
+#[error("the copy is damaged: its size or digest differs from the recorded one")]
+pub(crate) struct Mismatch;
 
 /// A streaming verifier that compares data with a [`Fingerprint`].
 pub(crate) struct CopyVerifier<'a> {
@@ -62,27 +49,8 @@ impl Fingerprint {
         Self { size, digest: hex(*digest.as_bytes()), row_bytes: if size == 0 { 0 } else { row_bytes } }
     }
 
-    /// Returns a buffer size for reading a copy.
-    pub(crate) fn read_bytes(&self) -> usize {
-        usize::try_from(self.size).unwrap_or(MAX_READ_BYTES).clamp(MIN_READ_BYTES, MAX_READ_BYTES)
-    }
-
     pub(crate) fn check(&self) -> CopyVerifier<'_> {
         CopyVerifier { expected: self, row: Vec::new(), rows: 0, size: 0, digest: Digest::ZERO }
-    }
-
-    /// Reads the whole file at `path`, and fails unless it matches.
-    pub(crate) fn check_copy(&self, path: &Path) -> Result<(), CopyError> {
-        let mut copy = File::open(path)?;
-        let (mut cursor, mut buffer) = (HoleCursor::new(&copy.metadata()?), vec![0; self.read_bytes()]);
-        let mut check = self.check();
-        loop {
-            match cursor.read(&mut copy, &mut buffer)? {
-                Piece::Data(length) => check.add(&buffer[..length]),
-                Piece::Hole(length) => check.add_zeros(length)?,
-                Piece::End => return check.finish(),
-            }
-        }
     }
 }
 
@@ -101,9 +69,9 @@ impl CopyVerifier<'_> {
     }
 
     /// Adds `length` zeros, hashing whole rows of them only once. Fails if they exceed the expected size.
-    pub(crate) fn add_zeros(&mut self, length: u64) -> Result<(), CopyError> {
+    pub(crate) fn add_zeros(&mut self, length: u64) -> Result<(), Mismatch> {
         if self.size.saturating_add(length) > self.expected.size {
-            return Err(CopyError::Damaged);
+            return Err(Mismatch);
         }
         let row_bytes = self.expected.row_bytes.max(1);
         let head = length.min(row_bytes - self.row.len() as u64);
@@ -124,12 +92,12 @@ impl CopyVerifier<'_> {
     }
 
     /// Fails unless the added bytes have the expected size and digest.
-    pub(crate) fn finish(mut self) -> Result<(), CopyError> {
+    pub(crate) fn finish(mut self) -> Result<(), Mismatch> {
         if !self.row.is_empty() {
             self.end_row();
         }
         let matches = self.size == self.expected.size && hex(*self.digest.as_bytes()) == self.expected.digest;
-        if matches { Ok(()) } else { Err(CopyError::Damaged) }
+        if matches { Ok(()) } else { Err(Mismatch) }
     }
 }
 

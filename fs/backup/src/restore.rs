@@ -5,6 +5,7 @@ mod buckets;
 mod cluster_settings;
 pub(crate) mod dates;
 mod notifications;
+mod options;
 mod parents;
 mod placement;
 pub(crate) mod plan;
@@ -20,11 +21,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::PathBuf;
 use std::pin::pin;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use cairn_client::Client;
-use cairn_proto::records::{Pool, VersioningMode, bucket_of};
-use cairn_proto::wire::{GetStatusResponse, ListPublicResponse};
+use cairn_proto::records::{VersioningMode, bucket_of};
 use cairn_report::Failure;
 use futures_util::{StreamExt, stream};
 
@@ -41,12 +41,13 @@ use administration::SavedSettings;
 use buckets::{read_modes, restore_bucket};
 use cluster_settings::Moment;
 use notifications::restore_rules;
+pub use options::{RestoreOptions, WantedSettings};
 use parents::{Depth, restore_parents};
 use plan::RestorePlan;
 use pool_sizes::PoolSizes;
 use privacy::Privacy;
 use report::{RecordOutcome, Tally};
-pub use report::{RestoreProblem, RestoreReport, SettingCounts, WantedSettings};
+pub use report::{RestoreProblem, RestoreReport, SettingCounts};
 use restorer::{RestoreOutcome, Restorer};
 use versions::{WantedVersion, store_current, store_version};
 
@@ -54,8 +55,6 @@ use versions::{WantedVersion, store_current, store_version};
 const CONCURRENT_RECORDS: usize = 16;
 /// The buckets of a restorer that stores only plain files.
 static NO_MODES: BTreeMap<String, Option<VersioningMode>> = BTreeMap::new();
-/// The limits of a restorer that stores only parents, which get no ACL and no settings.
-static NO_PRIVACY: Privacy = Privacy::unknown();
 
 /// The buckets with versioning that have selected keys, each with whether its marker is selected too.
 type SavedBuckets = BTreeMap<String, (SavedBucket, bool)>;
@@ -68,27 +67,6 @@ enum Pass {
     Buckets,
     Latest,
     Noncurrent,
-}
-
-/// The keys to restore, and how to treat them.
-#[expect(clippy::struct_excessive_bools, reason = "independent command-line flags")]
-pub struct RestoreOptions {
-    pub wanted: Scope,
-    /// Whether to replace files and values that differ.
-    pub overwrite: bool,
-    /// Whether to ignore the saved layouts.
-    pub default_layout: bool,
-    /// Whether to restore the readable lines of the newest list, even if it is damaged.
-    pub salvage: bool,
-    /// Whether to ignore the saved settings of buckets.
-    pub no_bucket_settings: bool,
-    /// Whether to restore only the current files, without their version ids and locks.
-    pub no_versions: bool,
-    pub settings: WantedSettings,
-    /// The pools that replace those of the saved placement rules.
-    pub new_pools: BTreeMap<Pool, Pool>,
-    /// Lifecycle rules with a date up to this time, or up to the cluster's date, are restored as disabled.
-    pub started: SystemTime,
 }
 
 /// The backups from which a restore may read.
@@ -144,8 +122,7 @@ impl Restore {
     /// Returns a wanted key of the backup that does not begin with `directory`, if there is one.
     pub fn key_outside(&self, directory: &str) -> Result<Option<String>, Failure> {
         for list in &self.plan.sources {
-            // Only a salvaged list has damaged lines, and the restore reports them.
-            for record in ListReader::open(&list.path)?.flatten() {
+            for record in list.records()? {
                 let key = record.key().filter(|key| self.options.wanted.contains(key) && !key.starts_with(directory));
                 if let Some(key) = key {
                     return Ok(Some(key.to_owned()));
@@ -220,10 +197,23 @@ impl Restore {
         on_problem: impl FnMut(RestoreProblem),
         on_progress: impl FnMut(u64),
     ) -> Result<RestoreReport, Failure> {
-        let public = privacy::list_public(client).await?;
         let status = client.status().await?;
-        let pool_sizes = PoolSizes::read(client, &status).await?;
-        let restorer = self.restorer(client, &status, &public, &pool_sizes).await?;
+        let restorer = Restorer {
+            client,
+            notify: self.notify,
+            copies: Copies { readers: &self.sources.copies, backup: "" },
+            options: &self.options,
+            overwrite: self.options.overwrite,
+            is_write_once: client.is_write_once().await?,
+            modes: &NO_MODES,
+            privacy: &Privacy::of_parents(),
+            public: &privacy::list_public(client).await?,
+            pool_sizes: &PoolSizes::read(client, &status).await?,
+            may_have_lost_data: status.lost_blobs > 0
+                || status.counts_age_s.is_some()
+                || status.history.is_some_and(|history| history.lost_versions > 0),
+            disputed_dates: &(Duration::ZERO..Duration::ZERO),
+        };
         let (wanted, plan) = (&self.options.wanted, &self.plan);
         let lists: Vec<PathBuf> = self.sources.lists.iter().map(|(path, _)| path.clone()).collect();
         let backups = plan.sources.iter().map(|list| list.name.clone()).collect();
@@ -265,8 +255,7 @@ impl Restore {
         let mut buckets = SavedBuckets::new();
         for (index, list) in self.plan.sources.iter().enumerate().filter(|(_, list)| self.restores_versions_of(list)) {
             let (mut saved, mut needed) = (Vec::new(), BTreeSet::new());
-            // Only a salvaged list has damaged lines, and the restore of its files reports them.
-            for record in ListReader::open(&list.path)?.flatten() {
+            for record in list.records()? {
                 match record {
                     Record::Bucket(bucket) => saved.push(bucket),
                     Record::Value(_) | Record::Unsaved(_) => {}
@@ -293,7 +282,7 @@ impl Restore {
         mut count: impl FnMut(RecordOutcome) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         // When salvaging, the first readable version of a key may become current, and the list has the newest first.
-        let concurrency = if pass == Pass::Noncurrent && restorer.salvage { 1 } else { CONCURRENT_RECORDS };
+        let concurrency = if pass == Pass::Noncurrent && self.options.salvage { 1 } else { CONCURRENT_RECORDS };
         for (index, list) in self.plan.sources.iter().enumerate() {
             let (with_versions, privacy) = (self.restores_versions_of(list), &self.privacy[index]);
             let is_needed = match pass {
@@ -343,8 +332,7 @@ impl Restore {
         mut count: impl FnMut(RecordOutcome) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         for (index, list) in self.plan.sources.iter().enumerate().filter(|_| !self.options.no_bucket_settings) {
-            // Only a salvaged list has damaged lines, and the restore of its files reports them.
-            for record in ListReader::open(&list.path)?.flatten() {
+            for record in list.records()? {
                 if let Record::File(file) = record
                     && let Some(rules) = file.bucket_settings.iter().find(|setting| setting.notifies())
                     && self.selects(index, &file.key)
@@ -375,36 +363,6 @@ impl Restore {
                 )))
             },
         )
-    }
-
-    async fn restorer<'a>(
-        &'a self,
-        client: &'a Client,
-        status: &GetStatusResponse,
-        public: &'a ListPublicResponse,
-        pool_sizes: &'a PoolSizes,
-    ) -> Result<Restorer<'a>, Failure> {
-        let may_have_lost_data = status.lost_blobs > 0
-            || status.counts_age_s.is_some()
-            || status.history.is_some_and(|history| history.lost_versions > 0);
-        let is_write_once = client.is_write_once().await?;
-        Ok(Restorer {
-            client,
-            notify: self.notify,
-            copies: Copies { readers: &self.sources.copies, backup: "" },
-            overwrite: self.options.overwrite,
-            is_write_once,
-            salvage: self.options.salvage,
-            modes: &NO_MODES,
-            settings_scope: (!self.options.no_bucket_settings).then_some(&self.options.wanted),
-            privacy: &NO_PRIVACY,
-            public,
-            pool_sizes,
-            default_layout: self.options.default_layout,
-            started: self.options.started,
-            may_have_lost_data,
-            disputed_dates: &(Duration::ZERO..Duration::ZERO),
-        })
     }
 }
 

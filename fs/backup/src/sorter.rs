@@ -3,13 +3,13 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, BufWriter, Lines, Seek, Write};
+use std::io::{BufRead, BufReader, Lines};
 
 use cairn_report::Failure;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::table::temporary_error;
+use crate::table::{temporary_error, write_lines};
 
 /// Maximum number of records held in memory. A record takes at most about 1.2 KiB, mostly for the key.
 const MAX_RECORDS_IN_MEMORY: usize = if cfg!(test) { 4 } else { 8192 };
@@ -55,16 +55,16 @@ impl<T: Ord + Serialize + DeserializeOwned> Sorter<T> {
             return Ok(());
         }
         self.extra_bytes = 0;
-        self.spill().map_err(temporary_error)
+        self.spill()
     }
 
     pub(crate) fn finish(mut self) -> Result<SortedRecords<T>, Failure> {
         self.pending.sort_unstable();
         let runs = self.levels.into_iter().flatten().map(Run::from_file).chain([Run::Memory(self.pending.into_iter())]);
-        SortedRecords::new(runs.collect()).map_err(temporary_error)
+        SortedRecords::new(runs.collect())
     }
 
-    fn spill(&mut self) -> io::Result<()> {
+    fn spill(&mut self) -> Result<(), Failure> {
         self.pending.sort_unstable();
         let mut run = write_run(self.pending.drain(..).map(Ok))?;
         for level in &mut self.levels {
@@ -72,23 +72,15 @@ impl<T: Ord + Serialize + DeserializeOwned> Sorter<T> {
             if level.len() < MERGE_FAN_IN {
                 return Ok(());
             }
-            let mut merged = SortedRecords::<T>::new(level.drain(..).map(Run::from_file).collect())?;
-            run = write_run(std::iter::from_fn(|| merged.pop().transpose()))?;
+            run = write_run(SortedRecords::<T>::new(level.drain(..).map(Run::from_file).collect())?)?;
         }
         self.levels.push(vec![run]);
         Ok(())
     }
 }
 
-fn write_run<T: Serialize>(records: impl Iterator<Item = io::Result<T>>) -> io::Result<File> {
-    let mut run = BufWriter::new(tempfile::tempfile()?);
-    for record in records {
-        serde_json::to_writer(&mut run, &record?)?;
-        run.write_all(b"\n")?;
-    }
-    let mut file = run.into_inner().map_err(io::IntoInnerError::into_error)?;
-    file.rewind()?;
-    Ok(file)
+fn write_run<T: Serialize>(records: impl Iterator<Item = Result<T, Failure>>) -> Result<File, Failure> {
+    write_lines(records.map(|record| Ok(serde_json::to_string(&record?).expect("a record has only text and numbers"))))
 }
 
 impl<T: DeserializeOwned> Run<T> {
@@ -96,16 +88,18 @@ impl<T: DeserializeOwned> Run<T> {
         Self::Disk(BufReader::new(file).lines())
     }
 
-    fn read(&mut self) -> io::Result<Option<T>> {
+    fn read(&mut self) -> Result<Option<T>, Failure> {
         match self {
             Self::Memory(records) => Ok(records.next()),
-            Self::Disk(lines) => lines.next().map(|line| Ok(serde_json::from_str(&line?)?)).transpose(),
+            Self::Disk(lines) => {
+                lines.next().map(|line| Ok(serde_json::from_str(&line?)?)).transpose().map_err(temporary_error)
+            }
         }
     }
 }
 
 impl<T: Ord + DeserializeOwned> SortedRecords<T> {
-    fn new(mut runs: Vec<Run<T>>) -> io::Result<Self> {
+    fn new(mut runs: Vec<Run<T>>) -> Result<Self, Failure> {
         let mut heads = BinaryHeap::new();
         for (index, run) in runs.iter_mut().enumerate() {
             heads.extend(run.read()?.map(|record| Reverse((record, index))));
@@ -118,7 +112,7 @@ impl<T: Ord + DeserializeOwned> SortedRecords<T> {
         self.heads.peek().map(|Reverse((record, _))| record)
     }
 
-    fn pop(&mut self) -> io::Result<Option<T>> {
+    fn pop(&mut self) -> Result<Option<T>, Failure> {
         let Some(Reverse((record, index))) = self.heads.pop() else { return Ok(None) };
         self.heads.extend(self.runs[index].read()?.map(|next| Reverse((next, index))));
         Ok(Some(record))
@@ -129,7 +123,7 @@ impl<T: Ord + DeserializeOwned> Iterator for SortedRecords<T> {
     type Item = Result<T, Failure>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.pop().map_err(temporary_error).transpose()
+        self.pop().transpose()
     }
 }
 

@@ -28,12 +28,13 @@ pub(crate) fn temporary_error(error: io::Error) -> Failure {
     Failure::file("use a temporary file in", std::env::temp_dir())(error)
 }
 
-/// Returns a temporary file with `lines`.
+/// Returns a temporary file with `lines`, positioned at its start.
 pub(crate) fn write_lines(lines: impl Iterator<Item = Result<String, Failure>>) -> Result<File, Failure> {
     let mut output = BufWriter::new(temporary_file()?);
     for line in lines {
         writeln!(output, "{}", line?).map_err(temporary_error)?;
     }
+    output.rewind().map_err(temporary_error)?;
     output.into_inner().map_err(|error| temporary_error(error.into_error()))
 }
 

@@ -110,7 +110,7 @@ impl BackupSchedule {
         if let Some(file) = &self.access_key {
             Protection::new(&Credentials::read(file)?, false)?;
         }
-        Target::new(self.read_config()?, 0, |_| ()).map_err(Failure::usage)
+        Target::new(&self.read_config()?, 0, |_| ()).map_err(Failure::usage)
     }
 
     /// Fails if the target refuses the settings. Returns a warning if it does not respond.

@@ -3,8 +3,10 @@
 use cairn_report::Failure;
 
 use super::EarlierBackups;
-use crate::error::{Notify, push_key_bounded};
-use crate::fingerprint::Fingerprint;
+use super::copies::read_copy;
+use crate::copies::has_fingerprint;
+use crate::error::{Notify, unusable};
+use crate::fingerprint::{Fingerprint, Mismatch};
 use crate::list::format::Record;
 use crate::list::reader::{ListInfo, ListReader};
 use crate::sorter::Sorter;
@@ -15,7 +17,12 @@ type Reference = (String, Fingerprint, String);
 
 impl EarlierBackups {
     /// Adds the findings to `report`, which has those of the later backups.
-    pub(crate) fn verify(&self, report: &mut VerifyReport, notify: Notify) -> Result<(), Failure> {
+    pub(crate) async fn verify(
+        &self,
+        report: &mut VerifyReport,
+        damaged_keys: &mut Sorter<String>,
+        notify: Notify,
+    ) -> Result<(), Failure> {
         let mut references = Sorter::new();
         for path in &self.lists {
             let list = ListInfo::read(path);
@@ -46,23 +53,24 @@ impl EarlierBackups {
                 report.unchecked_lists.push(name);
             }
         }
-        let (mut previous, mut outcome): (Option<Reference>, _) = (None, Ok(()));
+        let (mut previous, mut fault): (Option<Reference>, _) = (None, None);
         for reference in references.finish()? {
             let reference = reference?;
             let (uuid, fingerprint, key) = &reference;
-            let path = self.blob(uuid);
             if previous.as_ref().is_none_or(|previous| (&previous.0, &previous.1) != (uuid, fingerprint)) {
-                outcome = fingerprint.check_copy(&path);
+                fault = match has_fingerprint(read_copy(self.blob(uuid), fingerprint.size), fingerprint).await {
+                    Ok(true) => None,
+                    Ok(false) => Some(unusable(self.blob(uuid), Mismatch.to_string())),
+                    Err(error) => Some(error),
+                };
                 report.blobs += 1;
-                report.bytes += if outcome.is_ok() { fingerprint.size } else { 0 };
+                report.bytes += if fault.is_none() { fingerprint.size } else { 0 };
             }
-            if let Some(fault) = outcome.as_ref().err().filter(|_| previous.as_ref() != Some(&reference)) {
+            if let Some(fault) = fault.as_ref().filter(|_| previous.as_ref() != Some(&reference)) {
                 notify(format_args!(
-                    "backup verify {key:?}: {}: {fault}; make a new backup, then remove the lists with this key",
-                    path.display()
+                    "backup verify {key:?}: {fault}; make a new backup, then remove the lists with this key"
                 ));
-                report.damaged_files += 1;
-                push_key_bounded(&mut report.damaged, key);
+                damaged_keys.push(key.clone())?;
             }
             previous = Some(reference);
         }

@@ -12,7 +12,8 @@ pub fn fuzz_backup_list(input: &[u8]) {
         match record {
             Record::File(file) | Record::Noncurrent(file) => {
                 assert!(file.layout().is_ok(), "the reader returns only valid lines");
-                drop(file.fingerprint().check_copy(list.path()));
+                drop((file.user_attributes(), file.etag()));
+                file.fingerprint().check().add(input);
             }
             Record::Value(value) => drop(value.bytes()),
             Record::Unsaved(_) | Record::Bucket(_) | Record::DeleteMarker(_) => {}

@@ -61,6 +61,11 @@ impl ListInfo {
         info
     }
 
+    /// Returns the readable records. Only a salvaged list has others, and the restore of its files reports them.
+    pub(crate) fn records(&self) -> Result<impl Iterator<Item = Record> + use<>, Failure> {
+        Ok(ListReader::open(&self.path)?.flatten())
+    }
+
     pub(crate) fn scope(&self) -> &Scope {
         self.header.as_ref().map_or(&Scope::All, |header| &header.scope)
     }

@@ -1,12 +1,11 @@
 //! The file record of a backup list.
 
-use std::fmt::Write;
-
 use cairn_client::FoundBlob;
 use cairn_codec::{InvalidLayout, Layout};
 use cairn_proto::ids::BlobId;
 use cairn_proto::records::{Attributes, ETag, FileKind, Key, LINK_TARGET_LIMIT_BYTES, UserAttributes, wire_layout};
 use cairn_proto::wire;
+use hex_simd::AsciiCase;
 use serde::{Deserialize, Serialize};
 
 use super::saved_setting::SavedSetting;
@@ -223,14 +222,10 @@ impl SpecialFile {
 
 /// Encodes bytes for JSON.
 pub fn to_hex(bytes: &[u8]) -> String {
-    let mut hex = String::with_capacity(2 * bytes.len());
-    for byte in bytes {
-        write!(hex, "{byte:02x}").expect("writing to a string cannot fail");
-    }
-    hex
+    hex_simd::encode_to_string(bytes, AsciiCase::Lower)
 }
 
 /// Decodes the output of [`to_hex`]. Returns `None` if `hex` is not hexadecimal.
 pub(crate) fn from_hex(hex: &str) -> Option<Vec<u8>> {
-    (0..hex.len()).step_by(2).map(|start| u8::from_str_radix(hex.get(start..start + 2)?, 16).ok()).collect()
+    hex_simd::decode_to_vec(hex).ok()
 }

@@ -12,8 +12,8 @@ use cairn_report::Failure;
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
-use super::RestoreOptions;
-use super::report::{RestoreProblem, RestoreReport, WantedSettings};
+use super::options::{RestoreOptions, WantedSettings};
+use super::report::{RestoreProblem, RestoreReport};
 use crate::error::{Notify, affects_every_key};
 use crate::list::saved_file::{from_hex, to_hex};
 use crate::table::{read_lines, temporary_error, write_lines};

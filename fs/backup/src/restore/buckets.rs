@@ -23,7 +23,7 @@ pub(super) async fn restore_bucket(
     saved: &SavedBucket,
     is_selected: bool,
 ) -> Result<Option<RestoreOutcome>, Failure> {
-    if restorer.settings_scope.is_none() {
+    if restorer.options.no_bucket_settings {
         return Ok(None);
     }
     let (client, marker) = (restorer.client, Key::try_from(saved.key.as_str())?);

@@ -6,7 +6,8 @@ use cairn_proto::values;
 use cairn_proto::wire::{ClusterSettings, OverwritePolicy};
 use cairn_report::{Failure, duration_in_words};
 
-use super::report::{RestoreProblem, SettingCounts, WantedSettings};
+use super::options::WantedSettings;
+use super::report::{RestoreProblem, SettingCounts};
 use crate::error::{Notify, affects_every_key};
 use crate::list::cluster_settings::{PUBLIC_ACCESS, SettingTexts};
 

@@ -81,8 +81,7 @@ fn unselected_parents(plan: &RestorePlan, wanted: &Scope, depth: Depth) -> Resul
         if markers.is_empty() {
             continue;
         }
-        // Only a salvaged list has damaged lines, and the restore of its files reports them.
-        for record in ListReader::open(&list.path)?.flatten() {
+        for record in list.records()? {
             let file = match record {
                 Record::File(file) if wanted.contains(&file.key) => file,
                 Record::Noncurrent(file) if depth == Depth::TopLevel && wanted.contains(&file.key) => file,

@@ -11,7 +11,7 @@ use cairn_report::Failure;
 use crate::error::Notify;
 use crate::list::cluster_settings::PUBLIC_ACCESS;
 use crate::list::format::Record;
-use crate::list::reader::{ListInfo, ListReader};
+use crate::list::reader::ListInfo;
 use crate::list::saved_file::SavedFile;
 use crate::list::saved_setting::{SavedSetting, suspends_acls};
 use crate::scope::Scope;
@@ -58,7 +58,8 @@ pub(super) fn may_publish(public: &ListPublicResponse, marker: &str) -> bool {
 }
 
 impl Privacy {
-    pub(super) const fn unknown() -> Self {
+    /// Returns the limits for parent directories, which get no ACL and no settings.
+    pub(super) const fn of_parents() -> Self {
         Self {
             allows_public_access: None,
             suspending: BTreeSet::new(),
@@ -73,8 +74,7 @@ impl Privacy {
         let header = list.header.as_ref();
         let outer = bucket_of(list.scope().start()).filter(|_| header.is_some_and(|header| header.suspends_acls));
         let (mut suspending, mut grants) = (BTreeSet::from_iter(outer.map(str::to_owned)), BTreeMap::new());
-        // Only a salvaged list has damaged lines, and the restore of its files reports them.
-        for record in ListReader::open(&list.path)?.flatten() {
+        for record in list.records()? {
             let Record::File(file) = record else { continue };
             let settings: Vec<_> = file.bucket_settings.iter().map(SavedSetting::to_wire).collect();
             if PublicBlock::Acls.applies(&settings) {
@@ -87,8 +87,7 @@ impl Privacy {
             suspending,
             grants,
             scope: list.scope().clone(),
-            warning: Once::new(),
-            policy_warning: Once::new(),
+            ..Self::of_parents()
         })
     }
 

@@ -46,16 +46,6 @@ pub struct SettingCounts {
     pub skipped: u64,
 }
 
-/// The settings that a restore stores.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum WantedSettings {
-    Nothing,
-    /// In a restore of all keys, those that protect or limit data and that the cluster lacks.
-    Protection,
-    /// Also the access keys, the queues and all placement rules.
-    All,
-}
-
 /// A fault after which a restore continues.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreProblem {

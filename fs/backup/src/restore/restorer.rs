@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use cairn_client::{
     BlobWriter, Client, ClientError, CommitOptions, CommitTarget, Composition, FoundBlob, Precondition,
@@ -23,31 +23,25 @@ use crate::list::saved_file::SavedFile;
 use crate::list::saved_setting::SavedSetting;
 use crate::list::saved_version::SavedVersion;
 use crate::restore::dates::lifecycle_date;
+use crate::restore::options::RestoreOptions;
 use crate::restore::pool_sizes::PoolSizes;
 use crate::restore::privacy::{EXPOSED_MESSAGE, Privacy};
-use crate::scope::Scope;
 
-#[expect(clippy::struct_excessive_bools, reason = "the options and facts are independent")]
 pub(super) struct Restorer<'a> {
     pub(super) client: &'a Client,
     pub(super) notify: Notify,
     pub(super) copies: Copies<'a>,
+    pub(super) options: &'a RestoreOptions,
+    /// The option, except for parent directories, which are never replaced.
     pub(super) overwrite: bool,
     pub(super) is_write_once: bool,
-    /// Whether an older version may become current if the latest is missing.
-    pub(super) salvage: bool,
     /// The buckets whose versions are restored, each with its mode in the cluster.
     pub(super) modes: &'a BTreeMap<String, Option<VersioningMode>>,
-    /// The markers whose bucket settings are restored. Those of a mere parent would affect keys outside the selection.
-    pub(super) settings_scope: Option<&'a Scope>,
     /// The limits on public access of the list that is being restored.
     pub(super) privacy: &'a Privacy,
     /// The grants of the cluster before the restore.
     pub(super) public: &'a ListPublicResponse,
     pub(super) pool_sizes: &'a PoolSizes,
-    /// Whether to ignore the saved layouts.
-    pub(super) default_layout: bool,
-    pub(super) started: SystemTime,
     /// Whether the cluster may have unreadable files or versions.
     pub(super) may_have_lost_data: bool,
     /// The dates that are past for the cluster but not for this host.
@@ -103,7 +97,7 @@ pub(super) fn choose_action(existing: Comparison, overwrite: bool) -> Action {
 impl Restorer<'_> {
     /// Returns whether `file` can keep `layout`. Otherwise it gets that of its pool.
     pub(super) fn keeps_layout(&self, file: &SavedFile, layout: &Layout) -> bool {
-        !self.default_layout && layout.chunks() <= self.pool_sizes.nodes_for(&file.key)
+        !self.options.default_layout && layout.chunks() <= self.pool_sizes.nodes_for(&file.key)
     }
 
     pub(super) async fn store_value(&self, saved: &SavedValue) -> Result<RestoreOutcome, Failure> {
@@ -158,8 +152,9 @@ impl Restorer<'_> {
         }
     }
 
+    /// The settings of a mere parent would affect keys outside the selection.
     fn restores_settings_of(&self, file: &SavedFile) -> bool {
-        self.settings_scope.is_some_and(|scope| scope.contains(&file.key))
+        !self.options.no_bucket_settings && self.options.wanted.contains(&file.key)
     }
 
     async fn settings_of(&self, key: &str, file: u64) -> Result<Vec<SavedSetting>, ClientError> {
@@ -195,7 +190,7 @@ impl Restorer<'_> {
         if file.bucket_settings.is_empty() {
             return Ok(Vec::new());
         }
-        let date = lifecycle_date(self.client, &file.key, self.started).await?;
+        let date = lifecycle_date(self.client, &file.key, self.options.started).await?;
         Ok(SavedSetting::with_past_rules_disabled(&marker_settings(file), date))
     }
 
@@ -403,12 +398,12 @@ impl Restorer<'_> {
                     writer.write(&bytes).await?;
                 }
                 CopyPart::Hole(length) => {
-                    check.add_zeros(length).map_err(|fault| self.copies.unusable(file, &fault))?;
+                    check.add_zeros(length).map_err(|_| self.copies.damaged(file))?;
                     writer.write_zeros(length).await?;
                 }
             }
         }
-        check.finish().map_err(|fault| self.copies.unusable(file, &fault))
+        check.finish().map_err(|_| self.copies.damaged(file))
     }
 }
 

@@ -12,7 +12,6 @@ use futures_util::TryStreamExt;
 use super::restorer::Restorer;
 use crate::copies::CopyPart;
 use crate::error::ends_restore;
-use crate::fingerprint::CopyError;
 use crate::list::saved_file::SavedFile;
 
 /// Maximum number of attempts for one blob. Its lost segments change if a node returns, or a copy of it is supplied.
@@ -119,7 +118,7 @@ impl Restorer<'_> {
                 (end, held) = match parts.try_next().await? {
                     Some(CopyPart::Data(bytes)) => (end + bytes.len() as u64, Some(bytes)),
                     Some(CopyPart::Hole(length)) => (end + length, None),
-                    None => return Err(self.copies.unusable(file, &CopyError::Damaged)),
+                    None => return Err(self.copies.damaged(file)),
                 };
             }
             writer.write_row(row).await?;

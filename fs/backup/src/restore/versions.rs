@@ -194,7 +194,7 @@ impl WantedVersion<'_> {
             Some(_) if !restorer.overwrite && self.is_deletion() => conflict(DELETED_MESSAGE),
             Some(_) if !restorer.overwrite => conflict(CONFLICT_MESSAGE),
             Some(_) if restorer.is_write_once && self.file.is_some() => conflict(WRITE_ONCE_MESSAGE),
-            _ if !self.is_latest && !restorer.salvage => match self.file {
+            _ if !self.is_latest && !restorer.options.salvage => match self.file {
                 Some(file) if restorer.would_expose(file).await? => conflict(EXPOSED_MESSAGE),
                 _ => Err(self.refused(
                     "the key's latest version was not restored; restore that first, or use an earlier backup; \

@@ -109,11 +109,9 @@ impl Checker<'_> {
     async fn check(&self, backup: &Backup, judged: &mut HashMap<PackId, Option<Damage>>) -> Fetched<()> {
         let packs = intact!(self.target.packs_of(backup).await);
         let mut first = packs.iter().find_map(|(id, _)| judged.get(id)?.clone());
-        let streams = backup.manifest.streams.iter();
-        let parts = streams.flat_map(|(stream, count)| (0..*count).map(move |index| backup.run.part(stream, index)));
         let new = packs.into_iter().filter(|(id, _)| !judged.contains_key(id));
         let needed: Vec<Needed> =
-            new.map(|(id, record)| Needed::Pack(id, record)).chain(parts.map(Needed::Part)).collect();
+            new.map(|(id, record)| Needed::Pack(id, record)).chain(backup.parts().map(Needed::Part)).collect();
         let judge = async |needed: Needed| self.judge(&needed).await.map(|result| (needed, result.err()));
         let mut results = stream::iter(needed).map(judge).buffered(CONCURRENT_REQUESTS);
         while let Some((needed, damage)) = results.try_next().await? {

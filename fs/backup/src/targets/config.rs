@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_disk::parent_of;
@@ -59,8 +60,8 @@ struct DirectoryConfig {
 
 /// A target, with the contents of `--target-config` and of the key file.
 pub struct TargetConfig {
-    pub(super) location: Location,
-    pub(super) keys: Keys,
+    pub location: Location,
+    pub(super) keys: Arc<Keys>,
     /// `None` for a directory.
     pub(super) bucket: Option<BucketConfig>,
 }
@@ -82,7 +83,7 @@ impl TargetConfig {
                 return Err(unusable(location.to_string(), why));
             }
         };
-        Ok(Self { location, keys, bucket })
+        Ok(Self { location, keys: Arc::new(keys), bucket })
     }
 
     /// Returns the name by which the masters tell two stores with one target apart, or `None` if that is unusable.

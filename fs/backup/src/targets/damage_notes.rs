@@ -67,7 +67,7 @@ impl DamageNotes {
 
 /// A note that stays endangers no backup, and the access key may lack the right to delete.
 async fn delete(target: &Target, notes: &[String]) {
-    if let Err(error) = target.delete(notes).await {
+    if let Err(error) = target.store.delete(notes).await {
         (target.notify)(format_args!("backup verify: outdated notes under {DAMAGED}/ were not deleted: {error}"));
     }
 }

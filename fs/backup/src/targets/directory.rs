@@ -5,19 +5,17 @@ use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use cairn_disk::{AtomicFile, create_data_dir, if_exists, parent_of, sync_dir};
-use cairn_proto::RateLimit;
 use cairn_report::Failure;
-use parking_lot::Mutex;
 
 use super::format::names::{DAMAGED, LISTS, PACKS, PARTS, SCOPES};
-use super::store::{Damage, Fetched, Listed, MAX_OBJECT_BYTES, Store, Traffic};
+use super::store::{Damage, Fetched, Listed, MAX_OBJECT_BYTES, Meter, Store};
 use crate::error::unusable;
 
 /// The file with the random name of the directory.
@@ -29,11 +27,9 @@ const TEMPORARY_LIFETIME: Duration = Duration::from_hours(24);
 
 pub(super) struct Directory {
     root: PathBuf,
-    limit: Option<Arc<RateLimit>>,
-    traffic: Arc<Mutex<Traffic>>,
+    meter: Arc<Meter>,
     /// The root since the first write. While it is open, its disk cannot be unmounted.
     held: Arc<OnceLock<File>>,
-    was_full: AtomicBool,
 }
 
 /// Returns the name of an existing directory, and chooses one at first. One path may be a share of all hosts, or a
@@ -138,8 +134,8 @@ fn delete(root: &Path, names: &[String]) -> io::Result<()> {
 }
 
 impl Directory {
-    pub(super) fn new(root: &Path, limit: Option<Arc<RateLimit>>, traffic: Arc<Mutex<Traffic>>) -> Self {
-        Self { root: root.to_owned(), limit, traffic, held: Arc::default(), was_full: AtomicBool::new(false) }
+    pub(super) fn new(root: &Path, meter: Arc<Meter>) -> Self {
+        Self { root: root.to_owned(), meter, held: Arc::default() }
     }
 
     /// Runs `work` with the root on a blocking thread.
@@ -147,7 +143,7 @@ impl Directory {
         &self,
         work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        self.traffic.lock().requests += 1;
+        self.meter.traffic.lock().requests += 1;
         let root = self.root.clone();
         cairn_proto::spawn_blocking(move || work(&root)).await?
     }
@@ -160,11 +156,11 @@ impl Store for Directory {
         let held = Arc::clone(&self.held);
         match self.access(move |root| write(root, &held, &object, &body)).await {
             Ok(()) => {
-                self.traffic.lock().sent_bytes += size;
+                self.meter.traffic.lock().sent_bytes += size;
                 Ok(None)
             }
             Err(error) if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
-                self.was_full.store(true, Ordering::Relaxed);
+                self.meter.was_full.store(true, Ordering::Relaxed);
                 let why = format!(
                     "{error}; add space at the target, or delete old backups and the data of failed runs with cairn \
                      backup prune --unfinished"
@@ -196,10 +192,8 @@ impl Store for Directory {
             }
             Err(error) => return Err(Failure::file("read", self.root.join(name))(error)),
         };
-        self.traffic.lock().received_bytes += bytes.len() as u64;
-        if let Some(limit) = &self.limit {
-            limit.spend(bytes.len() as u64).await;
-        }
+        self.meter.traffic.lock().received_bytes += bytes.len() as u64;
+        self.meter.pace(bytes.len()).await;
         Ok(Ok(bytes))
     }
 
@@ -211,13 +205,5 @@ impl Store for Directory {
     async fn delete(&self, names: &[String]) -> Result<(), Failure> {
         let names = names.to_vec();
         self.access(move |root| delete(root, &names)).await.map_err(Failure::file("delete files in", &self.root))
-    }
-
-    fn traffic(&self) -> Traffic {
-        *self.traffic.lock()
-    }
-
-    fn was_full(&self) -> bool {
-        self.was_full.load(Ordering::Relaxed)
     }
 }

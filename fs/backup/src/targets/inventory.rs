@@ -13,7 +13,7 @@ use super::storage::{Backup, CONCURRENT_REQUESTS, Target};
 use super::store::{Damage, Listed};
 use crate::earlier::list_time;
 use crate::list::format::Record;
-use crate::list::reader::{ListInfo, ListReader};
+use crate::list::reader::ListInfo;
 use crate::scope::Scope;
 
 /// A manifest at the target.
@@ -114,24 +114,21 @@ impl Target {
         }
         for path in &earlier.lists {
             let (list, mut files, mut bytes) = (ListInfo::read(path), 0, 0);
-            for record in ListReader::open(path)? {
-                if let Ok(Record::File(file)) = record {
+            for record in list.records()? {
+                if let Record::File(file) = record {
                     (files, bytes) = (files + 1, file.size.saturating_add(bytes));
                 }
             }
-            let (time, scope, complete) =
-                (list_time(path), Some(list.scope().clone()), !list.is_partial && list.damage.is_none());
-            let (backup, damage) = (list.name, list.damage);
             backups.push(ListedBackup {
-                backup,
-                time,
-                scope,
+                time: list_time(path),
+                scope: Some(list.scope().clone()),
                 files,
                 bytes,
-                complete,
+                complete: !list.is_partial && list.damage.is_none(),
                 settings: false,
                 metadata: false,
-                damage,
+                backup: list.name,
+                damage: list.damage,
             });
         }
         // The order within one series does not depend on clocks.

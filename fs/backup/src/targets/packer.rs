@@ -146,7 +146,7 @@ impl Uploads {
         let body = std::mem::replace(&mut self.open, next).finish(target.keys.first());
         self.running.spawn(async move {
             let size = body.iter().map(|bytes| bytes.len() as u64).sum();
-            let etag = target.put(&id.object(), body).await?;
+            let etag = target.store.put(&id.object(), body).await?;
             target.intact_packs.lock().insert(id, size);
             Ok((id, ReusablePack { size, etag, is_sparse: false }))
         });

@@ -64,10 +64,10 @@ impl Target {
 
         let manifests: Vec<String> = expired.into_iter().rev().map(RunId::manifest).collect();
         if deletes {
-            self.delete(&witnesses).await?;
+            self.store.delete(&witnesses).await?;
             // Manifests go first, so that a crash leaves no backup without its data.
-            self.delete(&manifests).await?;
-            self.delete(&unneeded).await?;
+            self.store.delete(&manifests).await?;
+            self.store.delete(&unneeded).await?;
         }
         Ok(PruneReport {
             backups: manifests.iter().map(|name| self.url(name)).collect(),
@@ -91,12 +91,6 @@ impl Target {
         parts: &[Part],
     ) -> Result<u64, Failure> {
         let parts: HashSet<&String> = parts.iter().map(|((_, name), _)| name).collect();
-        let has_parts = |backup: &Backup| {
-            let has_all = |(stream, count): (&String, &u32)| {
-                (0..*count).all(|index| parts.contains(&backup.run.part(stream, index)))
-            };
-            backup.manifest.streams.iter().all(has_all)
-        };
         let notes = DamageNotes::list(self).await?;
         let is_usable = |(id, record): &(PackId, PackRecord)| {
             packs.get(id).is_some_and(|it| it.size == record.size && notes.damage_of(&id.object(), it).is_none())
@@ -111,7 +105,7 @@ impl Target {
                 && !retention.is_satisfied_by(newer.len())
                 && backup.manifest.complete
                 && backup.manifest.copy_of.is_none()
-                && has_parts(backup)
+                && backup.parts().all(|part| parts.contains(&part))
                 && let Ok(named) = self.packs_of(backup).await?
                 && named.iter().all(is_usable)
                 && (!newer.is_empty() || !may_expire || self.has_intact_packs(&named, packs).await?)

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use cairn_proto::RateLimit;
 use cairn_report::Failure;
 use futures_util::{StreamExt, TryStreamExt, future, stream};
 use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
@@ -23,7 +22,7 @@ use tokio::time::{Instant, sleep};
 
 use super::config::BucketConfig;
 use super::format::names::{LISTS, PACKS};
-use super::store::{Damage, Fetched, Listed, Store, Traffic};
+use super::store::{Damage, Fetched, Listed, Meter, Store};
 use crate::error::{Notify, unusable};
 use endpoint::Endpoint;
 use fault::Fault;
@@ -48,7 +47,6 @@ pub(super) struct Bucket {
     basic: AmazonS3,
     lacks_checksums: AtomicBool,
     lacks_bulk_deletion: AtomicBool,
-    was_full: AtomicBool,
     has_rot: AtomicBool,
     notify: Notify,
     etag_warning: Once,
@@ -66,11 +64,11 @@ impl Bucket {
         url: String,
         (bucket, prefix): (&str, &str),
         config: &BucketConfig,
-        limit: Option<Arc<RateLimit>>,
+        meter: Arc<Meter>,
         notify: Notify,
     ) -> Result<Self, Failure> {
         let endpoint = Endpoint::of(config, bucket)?;
-        let transport = Transport::new(&endpoint, limit, notify).map_err(|why| unusable(&config.path, why))?;
+        let transport = Transport::new(&endpoint, meter, notify).map_err(|why| unusable(&config.path, why))?;
         // With an endpoint and credentials, the library uses no default address and no metadata service.
         let builder = AmazonS3Builder::new()
             // In this style, the library takes the endpoint for the URL of the bucket.
@@ -90,7 +88,6 @@ impl Bucket {
             basic: build(builder.with_disable_bulk_delete(true))?,
             lacks_checksums: AtomicBool::new(false),
             lacks_bulk_deletion: AtomicBool::new(false),
-            was_full: AtomicBool::new(false),
             has_rot: AtomicBool::new(false),
             notify,
             etag_warning: Once::new(),
@@ -125,7 +122,8 @@ impl Bucket {
                     }
                 }
                 result => {
-                    self.was_full.fetch_or(result.as_ref().is_err_and(Fault::is_full), Ordering::Relaxed);
+                    let is_full = result.as_ref().is_err_and(Fault::is_full);
+                    self.transport.meter.was_full.fetch_or(is_full, Ordering::Relaxed);
                     return result;
                 }
             }
@@ -280,13 +278,5 @@ impl Store for Bucket {
 
     async fn delete(&self, names: &[String]) -> Result<(), Failure> {
         self.delete_all(names).await.map_err(|fault| self.failed(&fault))
-    }
-
-    fn traffic(&self) -> Traffic {
-        self.transport.traffic()
-    }
-
-    fn was_full(&self) -> bool {
-        self.was_full.load(Ordering::Relaxed)
     }
 }

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use cairn_proto::RateLimit;
 use cairn_report::Failure;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use miniz_oxide::deflate::compress_to_vec_zlib;
@@ -23,7 +22,7 @@ use super::format::manifest::{FORMAT, Manifest, PACKS_STREAM, PackRecord};
 use super::format::names::{LISTS, PACKS, PARTS, PackId, RunId};
 use super::format::pack;
 use super::location::{Location, Place};
-use super::store::{Damage, Fetched, Listed, Store, Traffic, intact};
+use super::store::{Damage, Fetched, Listed, Meter, Store, Traffic, intact};
 use crate::error::{Notify, unusable};
 use crate::table::{read_lines, temporary_error, temporary_file};
 
@@ -44,10 +43,8 @@ pub struct Target {
     pub(super) plain_root: Option<PathBuf>,
     /// The packs that this command has stored or read intact, with their sizes.
     pub(super) intact_packs: Arc<Mutex<HashMap<PackId, u64>>>,
-    /// The limit and the counts that the series of a directory share.
-    limit: Option<Arc<RateLimit>>,
-    traffic: Arc<Mutex<Traffic>>,
-    store: Arc<dyn Store>,
+    meter: Arc<Meter>,
+    pub(super) store: Arc<dyn Store>,
     has_met_damage: Arc<AtomicBool>,
 }
 
@@ -60,35 +57,40 @@ pub(super) struct Backup {
     pub(super) key: Key,
 }
 
+impl Backup {
+    /// Returns the names of the parts of all streams.
+    pub(super) fn parts(&self) -> impl Iterator<Item = String> {
+        let streams = self.manifest.streams.iter();
+        streams.flat_map(|(stream, count)| (0..*count).map(|index| self.run.part(stream, index)))
+    }
+}
+
 impl Target {
     /// Sends no request. `bandwidth` limits the bytes per second to and from a bucket, and from a directory; 0 sets no
     /// limit.
-    pub fn new(config: TargetConfig, bandwidth: u64, notify: Notify) -> Result<Self, Failure> {
-        let (TargetConfig { location, keys, bucket }, limit) = (config, RateLimit::unless_zero(bandwidth));
-        let traffic = Arc::default();
-        let store: Arc<dyn Store> = match (&location.place, bucket) {
-            (Place::Directory(root), _) => Arc::new(Directory::new(root, limit.clone(), Arc::clone(&traffic))),
+    pub fn new(config: &TargetConfig, bandwidth: u64, notify: Notify) -> Result<Self, Failure> {
+        let (location, keys, meter) =
+            (config.location.clone(), Arc::clone(&config.keys), Arc::new(Meter::new(bandwidth)));
+        let store: Arc<dyn Store> = match (&location.place, &config.bucket) {
+            (Place::Directory(root), _) => Arc::new(Directory::new(root, Arc::clone(&meter))),
             #[cfg(feature = "s3")]
-            (Place::Bucket { bucket, prefix }, Some(config)) => Arc::new(super::s3::Bucket::new(
-                location.to_string(),
-                (bucket, prefix),
-                &config,
-                limit.clone(),
-                notify,
-            )?),
+            (Place::Bucket { bucket, prefix }, Some(config)) => {
+                let url = location.to_string();
+                Arc::new(super::s3::Bucket::new(url, (bucket, prefix), config, Arc::clone(&meter), notify)?)
+            }
             _ => {
                 let why = "this build of cairn lacks the cargo feature s3; install the package";
                 return Err(unusable(location.to_string(), why));
             }
         };
         let plain_root = location.directory().filter(|_| !keys.first().encrypts()).map(PathBuf::from);
-        let (keys, intact_packs, has_met_damage) = (Arc::new(keys), Arc::default(), Arc::default());
-        Ok(Self { location, keys, notify, plain_root, intact_packs, limit, traffic, store, has_met_damage })
+        let (intact_packs, has_met_damage) = (Arc::default(), Arc::default());
+        Ok(Self { location, keys, notify, plain_root, intact_packs, meter, store, has_met_damage })
     }
 
     /// Returns the target in another directory, with the same options.
     pub(super) fn in_directory(&self, root: PathBuf) -> Self {
-        let store = Arc::new(Directory::new(&root, self.limit.clone(), Arc::clone(&self.traffic)));
+        let store = Arc::new(Directory::new(&root, Arc::clone(&self.meter)));
         Self { location: Location { place: Place::Directory(root), backup: None }, store, ..self.clone() }
     }
 
@@ -104,13 +106,13 @@ impl Target {
 
     #[must_use]
     pub fn traffic(&self) -> Traffic {
-        self.store.traffic()
+        *self.meter.traffic.lock()
     }
 
     /// Returns whether the target has refused an object for lack of space.
     #[must_use]
     pub fn was_full(&self) -> bool {
-        self.store.was_full()
+        self.meter.was_full.load(Ordering::Relaxed)
     }
 
     /// Returns whether a run could not reuse an earlier backup, or a part of it.
@@ -158,21 +160,12 @@ impl Target {
         Ok(self.list(PARTS, |name| Some(format!("{PARTS}/{name}"))).await?.into_iter().collect())
     }
 
-    /// Stores an object as it is, and returns its ETag.
-    pub(super) async fn put(&self, name: &str, body: Vec<Bytes>) -> Result<Option<String>, Failure> {
-        self.store.put(name, body).await
-    }
-
-    pub(super) async fn delete(&self, names: &[String]) -> Result<(), Failure> {
-        self.store.delete(names).await
-    }
-
     pub(super) async fn get_range(&self, pack: PackId, range: Range<u64>) -> Fetched<Bytes> {
         self.store.get(&pack.object(), Some(range)).await
     }
 
     pub(super) async fn put_sealed(&self, name: &str, plain: &[u8]) -> Result<(), Failure> {
-        self.put(name, vec![self.keys.first().seal_object(name, plain).into()]).await.map(drop)
+        self.store.put(name, vec![self.keys.first().seal_object(name, plain).into()]).await.map(drop)
     }
 
     pub(super) async fn get_sealed(&self, name: &str) -> Fetched<(&Key, Vec<u8>)> {

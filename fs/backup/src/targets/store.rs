@@ -1,11 +1,15 @@
 //! The operations on objects that a directory and a bucket have in common.
 
 use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::SystemTime;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use cairn_proto::RateLimit;
 use cairn_report::Failure;
+use parking_lot::Mutex;
 use serde::Serialize;
 
 use super::format::cipher::OpenError;
@@ -26,11 +30,27 @@ pub(super) trait Store: Send + Sync {
 
     /// Deletes those of the objects that exist, durably.
     async fn delete(&self, names: &[String]) -> Result<(), Failure>;
+}
 
-    fn traffic(&self) -> Traffic;
+/// The bandwidth limit and the counts of one command.
+pub(super) struct Meter {
+    limit: Option<Arc<RateLimit>>,
+    pub(super) traffic: Mutex<Traffic>,
+    /// Whether an object has been refused for lack of space.
+    pub(super) was_full: AtomicBool,
+}
 
-    /// Returns whether an object has been refused for lack of space.
-    fn was_full(&self) -> bool;
+impl Meter {
+    pub(super) fn new(bandwidth: u64) -> Self {
+        Self { limit: RateLimit::unless_zero(bandwidth), traffic: Mutex::default(), was_full: AtomicBool::new(false) }
+    }
+
+    /// Waits until the limit allows `bytes` more.
+    pub(super) async fn pace(&self, bytes: usize) {
+        if let Some(limit) = &self.limit {
+            limit.spend(bytes as u64).await;
+        }
+    }
 }
 
 /// The requests of a command to its target, and the bytes of their bodies.

@@ -25,28 +25,38 @@ struct Verifier<'a> {
     report: &'a mut VerifyReport,
     /// Whether each pack that has been checked is intact.
     packs: HashMap<PackId, bool>,
-    damaged_keys: Sorter<String>,
+    damaged_keys: &'a mut Sorter<String>,
 }
 
 impl Target {
     /// Verifies all backups, or the one that the location names. Fails if there is none.
     pub async fn verify(&self) -> Result<VerifyReport, Failure> {
         let ((series, earlier), mut report) = (self.series().await?, VerifyReport::default());
+        let mut damaged_keys = Sorter::new();
         for target in series {
-            target.verify_series(&mut report).await?;
+            target.verify_series(&mut report, &mut damaged_keys).await?;
         }
-        earlier.verify(&mut report, self.notify)?;
+        earlier.verify(&mut report, &mut damaged_keys, self.notify).await?;
+        let mut previous = None;
+        for key in damaged_keys.finish()? {
+            let key = key?;
+            if previous.as_ref() != Some(&key) {
+                report.damaged_files += 1;
+                push_key_bounded(&mut report.damaged, &key);
+            }
+            previous = Some(key);
+        }
         if report.backups == 0 {
             return Err(Failure::NotReady("a prune has deleted the backups meanwhile; verify again".to_owned()));
         }
         Ok(report)
     }
 
-    async fn verify_series(&self, report: &mut VerifyReport) -> Result<(), Failure> {
+    async fn verify_series(&self, report: &mut VerifyReport, damaged_keys: &mut Sorter<String>) -> Result<(), Failure> {
         let found = self.inventory().await?;
         report.backups += found.len() as u64;
         report.restores_partially |= found[0].backup.as_ref().is_ok_and(|it| !it.manifest.complete);
-        let mut verifier = Verifier { target: self, report, packs: HashMap::new(), damaged_keys: Sorter::new() };
+        let mut verifier = Verifier { target: self, report, packs: HashMap::new(), damaged_keys };
         if !self.location.names_one_backup() {
             verifier.report_vanished(&found).await?;
         }
@@ -71,15 +81,6 @@ impl Target {
                 "backup verify: cannot record the result at the target: {error}. After damage, run cairn backup create \
                  --full, because other runs may reuse the damaged packs"
             ));
-        }
-        let mut previous = None;
-        for key in verifier.damaged_keys.finish()? {
-            let key = key?;
-            if previous.as_ref() != Some(&key) {
-                verifier.report.damaged_files += 1;
-                push_key_bounded(&mut verifier.report.damaged, &key);
-            }
-            previous = Some(key);
         }
         Ok(())
     }

@@ -13,12 +13,10 @@ use cairn_proto::wire::{BackupNumbers, FileBackupEvent, ReportFileBackupRequest,
 use cairn_report::{ExitStatus, Failure};
 use clap::{Args, Subcommand};
 
-use crate::connection::ClusterArguments;
 use crate::invocation::Invocation;
 use crate::output::console;
 use arguments::{
-    AcknowledgeArguments, CreateArguments, ForgetArguments, ListArguments, PruneArguments, RestoreArguments,
-    VerifyArguments,
+    CreateArguments, DestinationArguments, ListArguments, PruneArguments, RestoreArguments, VerifyArguments,
 };
 
 /// Arguments of `cairn backup`.
@@ -50,9 +48,11 @@ enum BackupCommand {
     /// List the backups at a target, newest first
     List(ListArguments),
     /// Accept that the backups which the status names are damaged, so that they stop degrading the health
-    Acknowledge(AcknowledgeArguments),
+    #[command(after_help = "Example:\n  cairn backup acknowledge s3://vault/site")]
+    Acknowledge(DestinationArguments),
     /// Remove a target from the status, after its schedule has been removed from all servers; deletes no backup
-    Forget(ForgetArguments),
+    #[command(after_help = "Example:\n  cairn backup forget s3://vault/site")]
+    Forget(DestinationArguments),
 }
 
 impl BackupArguments {
@@ -89,14 +89,13 @@ impl BackupArguments {
 
 /// Sends an administrator's event about the destination `url`. Fails if the cluster has no record of that.
 async fn send_event(
-    cluster: &ClusterArguments,
+    DestinationArguments { url, cluster }: DestinationArguments,
     purpose: &str,
-    url: &str,
     event: FileBackupEvent,
 ) -> Result<ReportFileBackupResponse, Failure> {
     // `URL@STORE` is no location.
-    let location = Location::parse(Path::new(url), Path::new(""));
-    let target = location.map_or_else(|_| url.to_owned(), |location| location.to_string());
+    let location = Location::parse(Path::new(&url), Path::new(""));
+    let target = location.map_or(url, |location| location.to_string());
     let request = ReportFileBackupRequest { target, event: event.into(), ..Default::default() };
     let send = async |client: &Client| client.report_file_backup(request).await;
     Some(cluster.with_client(purpose, send).await?)
@@ -104,8 +103,8 @@ async fn send_event(
         .ok_or_else(|| Failure::new(ExitStatus::NotFound, "no backup is scheduled to that target; see cairn status"))
 }
 
-async fn acknowledge(AcknowledgeArguments { url, cluster }: AcknowledgeArguments) -> Result<ExitStatus, Failure> {
-    let response = send_event(&cluster, "backup acknowledge", &url, FileBackupEvent::Acknowledge).await?;
+async fn acknowledge(arguments: DestinationArguments) -> Result<ExitStatus, Failure> {
+    let response = send_event(arguments, "backup acknowledge", FileBackupEvent::Acknowledge).await?;
     console::line(match &response.acknowledged[..] {
         [] => "no damaged backup awaits an acknowledgement".to_owned(),
         backups => {
@@ -115,8 +114,8 @@ async fn acknowledge(AcknowledgeArguments { url, cluster }: AcknowledgeArguments
     Ok(ExitStatus::Done)
 }
 
-async fn forget(ForgetArguments { url, cluster }: ForgetArguments) -> Result<ExitStatus, Failure> {
-    send_event(&cluster, "backup forget", &url, FileBackupEvent::Forget).await?;
+async fn forget(arguments: DestinationArguments) -> Result<ExitStatus, Failure> {
+    send_event(arguments, "backup forget", FileBackupEvent::Forget).await?;
     console::line("the target is no longer in the status; it returns if a server still has its schedule")?;
     Ok(ExitStatus::Done)
 }

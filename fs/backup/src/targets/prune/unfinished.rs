@@ -73,7 +73,7 @@ impl Target {
         }
         let mut written = Vec::new();
         if let Err(error) = self.copy_parts(&backup, copy, &mut written).await {
-            self.delete(&written).await?;
+            self.store.delete(&written).await?;
             return Err(error);
         }
         let copy_of = backup.manifest.copy_of.clone().or_else(|| Some(newest.to_string()));
@@ -110,7 +110,7 @@ impl Target {
 
     /// Stores an object with the key of `backup`, which is also that of its packs.
     async fn put_like(&self, backup: &Backup, name: &str, plain: &[u8]) -> Result<(), Failure> {
-        self.put(name, vec![backup.key.seal_object(name, plain).into()]).await.map(drop)
+        self.store.put(name, vec![backup.key.seal_object(name, plain).into()]).await.map(drop)
     }
 
     /// Returns whether `backup` is a copy, and a run that is newer than its original succeeded just before it.

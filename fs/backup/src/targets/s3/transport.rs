@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
-use cairn_proto::RateLimit;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, ETAG, RANGE};
 use http::{HeaderValue, Method, StatusCode};
@@ -25,7 +24,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::endpoint::Endpoint;
 use super::fault::Fault;
 use crate::error::Notify;
-use crate::targets::store::{MAX_OBJECT_BYTES, Traffic};
+use crate::targets::store::{MAX_OBJECT_BYTES, Meter};
 
 /// Maximum number of bytes that are sent as one step of a request.
 const STEP_BYTES: usize = 64 << 10;
@@ -33,9 +32,8 @@ const STEP_BYTES: usize = 64 << 10;
 #[derive(Clone)]
 pub(super) struct Transport {
     client: reqwest::Client,
-    limit: Option<Arc<RateLimit>>,
+    pub(super) meter: Arc<Meter>,
     idle_timeout: Duration,
-    traffic: Arc<Mutex<Traffic>>,
     /// The keys that a listing has shown in an archive class. The S3 library drops the class.
     archived: Arc<Mutex<HashSet<String>>>,
     notify: Notify,
@@ -43,7 +41,7 @@ pub(super) struct Transport {
 }
 
 impl Transport {
-    pub(super) fn new(endpoint: &Endpoint, limit: Option<Arc<RateLimit>>, notify: Notify) -> Result<Self, String> {
+    pub(super) fn new(endpoint: &Endpoint, meter: Arc<Meter>, notify: Notify) -> Result<Self, String> {
         let mut client = reqwest::Client::builder().user_agent("cairn-backup");
         // RFC 6761 reserves these names for loopback, but not every resolver knows that.
         if let Some(host) = endpoint.url.domain().filter(|host| host.ends_with(".localhost")) {
@@ -51,27 +49,16 @@ impl Transport {
         }
         Ok(Self {
             client: cairn_http::client(client, &endpoint.url, endpoint.ca_file.as_ref())?,
-            limit,
+            meter,
             idle_timeout: endpoint.timeout,
-            traffic: Arc::default(),
             archived: Arc::default(),
             notify,
             range_warning: Arc::new(Once::new()),
         })
     }
 
-    pub(super) fn traffic(&self) -> Traffic {
-        *self.traffic.lock()
-    }
-
     pub(super) fn is_archived(&self, key: &str) -> bool {
         self.archived.lock().contains(key)
-    }
-
-    async fn pace(&self, bytes: usize) {
-        if let Some(limit) = &self.limit {
-            limit.spend(bytes as u64).await;
-        }
     }
 
     fn idle(&self) -> Fault {
@@ -90,21 +77,21 @@ impl Transport {
             let steps = chunks.into_iter().flat_map(|chunk| {
                 (0..chunk.len()).step_by(STEP_BYTES).map(move |at| chunk.slice(at..chunk.len().min(at + STEP_BYTES)))
             });
-            let (transport, active) = (self.clone(), Arc::clone(&active));
+            let (meter, active) = (Arc::clone(&self.meter), Arc::clone(&active));
             let paced = stream::iter(steps).then(move |step| {
-                let (transport, active) = (transport.clone(), Arc::clone(&active));
+                let (meter, active) = (Arc::clone(&meter), Arc::clone(&active));
                 async move {
                     *active.lock() = None;
-                    transport.pace(step.len()).await;
+                    meter.pace(step.len()).await;
                     *active.lock() = Some(Instant::now());
-                    transport.traffic.lock().sent_bytes += step.len() as u64;
+                    meter.traffic.lock().sent_bytes += step.len() as u64;
                     Ok::<_, Infallible>(step)
                 }
             });
             let length = http::HeaderMap::from_iter([(CONTENT_LENGTH, length.into())]);
             request = request.headers(length).body(reqwest::Body::wrap_stream(paced));
         }
-        self.traffic.lock().requests += 1;
+        self.meter.traffic.lock().requests += 1;
         let mut response = pin!(request.send());
         loop {
             let since = *active.lock();
@@ -129,8 +116,8 @@ impl Transport {
                 return Err(Fault::TooLarge);
             }
             body.extend_from_slice(&chunk);
-            self.traffic.lock().received_bytes += chunk.len() as u64;
-            self.pace(chunk.len()).await;
+            self.meter.traffic.lock().received_bytes += chunk.len() as u64;
+            self.meter.pace(chunk.len()).await;
         }
         if !response.status().is_success() {
             return Err(Fault::of_response(response.status(), &body));

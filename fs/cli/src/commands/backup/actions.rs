@@ -8,18 +8,18 @@ use std::path::Path;
 use std::pin::pin;
 use std::time::{Duration, SystemTime};
 
-use cairn_backup::{CreateOptions, CreateReport, ListedBackup, PruneReport, Retention, Scope, Target, Traffic};
+use cairn_backup::{
+    CreateOptions, CreateReport, ListedBackup, PruneReport, Retention, Scope, Target, TargetConfig, Traffic,
+};
 use cairn_client::Client;
 use cairn_report::{ExitStatus, Failure, plural, size};
 use serde::Serialize;
 
-use super::arguments::{
-    CreateArguments, ListArguments, PruneArguments, RestoreArguments, TargetArguments, VerifyArguments,
-};
+use super::arguments::{CreateArguments, ListArguments, PruneArguments, RestoreArguments, VerifyArguments};
 use super::monitored_run::MonitoredRun;
 use super::report::{
-    check_selection, contents_text, create_status, create_text, finish, keep_for_text, nothing_matches, notify,
-    prune_text, report_problem, restore_text, skip_pruning, suggest_prefix, verify_status, verify_text,
+    check_selection, contents_text, create_text, finish, keep_for_text, notify, prune_text, report_problem,
+    restore_text, suggest_prefix, verify_status, verify_text,
 };
 use crate::arguments::backup_target::refuse_if_inside_cluster;
 use crate::commands::master::download_metadata;
@@ -37,15 +37,15 @@ struct WithTraffic<R> {
 }
 
 /// Opens a target, or one backup there.
-fn open(arguments: &TargetArguments, bandwidth: u64) -> Result<Target, Failure> {
-    Target::new(arguments.read()?, bandwidth, notify).map_err(Failure::usage)
+fn open(config: &TargetConfig, bandwidth: u64) -> Result<Target, Failure> {
+    Target::new(config, bandwidth, notify).map_err(Failure::usage)
 }
 
 /// Opens a target for a copy from or to the cluster. The bandwidth limits the link to a bucket, or else the cluster's.
-fn open_for_copy(arguments: &TargetArguments, copying: CopyArguments) -> Result<(Target, ClusterArguments), Failure> {
-    let is_bucket = arguments.location()?.directory().is_none();
+fn open_for_copy(config: &TargetConfig, copying: CopyArguments) -> Result<(Target, ClusterArguments), Failure> {
+    let is_bucket = config.location.directory().is_none();
     let (cluster, bandwidth) = if is_bucket { copying.split() } else { (copying.cluster(), 0) };
-    Ok((open(arguments, bandwidth)?, cluster))
+    Ok((open(config, bandwidth)?, cluster))
 }
 
 fn refuse_one_backup(target: &Target) -> Result<(), Failure> {
@@ -83,7 +83,8 @@ async fn with_progress<T>(work: impl Future<Output = T>, text: impl Fn() -> Stri
 pub(super) async fn create(mut arguments: CreateArguments) -> Result<ExitStatus, Failure> {
     let (scope, name) = arguments.scope.resolve(&mut arguments.copying).await?;
     let (retention, schedule) = (arguments.retention(), (arguments.every, arguments.verify_within));
-    let (whole, cluster) = open_for_copy(&arguments.target, arguments.copying)?;
+    let config = arguments.target.read()?;
+    let (whole, cluster) = open_for_copy(&config, arguments.copying)?;
     refuse_one_backup(&whole)?;
     let (switch_to, is_full, started) = (arguments.switch_to, arguments.full, SystemTime::now());
     let (options, saved) = (CreateOptions { scope, switch_to, is_full, started }, Finished::default());
@@ -95,7 +96,7 @@ pub(super) async fn create(mut arguments: CreateArguments) -> Result<ExitStatus,
             refuse_if_inside_cluster(client, directory).await?;
         }
         let target = whole.for_scope(&options.scope)?;
-        let mut run = MonitoredRun::new(schedule, &target, arguments.target.read()?.store_name().unwrap_or_default());
+        let mut run = MonitoredRun::new(schedule, &target, config.store_name().unwrap_or_default());
         with_progress(run.begin(client, &target), || verify_progress(&target)).await;
         let text = || format!("backup: {} read, {} sent", saved.text(), size(target.traffic().sent_bytes));
         let metadata = async || Box::pin(download_metadata(client)).await.map_err(|failure| failure.to_string());
@@ -113,14 +114,15 @@ pub(super) async fn create(mut arguments: CreateArguments) -> Result<ExitStatus,
     };
     let outcome = cluster.with_client("backup create", create).await;
     let (Some(created), traffic) = outcome.map_err(|failure| suggest_prefix(failure, &options.scope))? else {
-        return Ok(nothing_matches(&arguments.target.name, &options.scope));
+        return Err(Failure::NotFound(format!("nothing matches {}; no backup was made (see cairn ls)", options.scope)));
     };
     let text = || {
         format!("{}; {} sent", create_text(&created.report), size(traffic.sent_bytes))
             + &contents_text(&created.contents)
             + &keep_for_text(arguments.keep_for.as_ref())
     };
-    finish(arguments.json, &WithTraffic { report: &created, traffic }, text, create_status(&created.report))
+    let status = if created.report.complete { ExitStatus::Done } else { ExitStatus::NotReady };
+    finish(arguments.json, &WithTraffic { report: &created, traffic }, text, status)
 }
 
 /// Deletes the data of the runs that have filled the target, which would otherwise stay full.
@@ -140,7 +142,10 @@ async fn prune_after(target: &Target, retention: Result<Retention, String>, repo
     };
     match pruned {
         Ok(pruned) => (report.removed_backups, report.removed_blobs) = (pruned.backups.len() as u64, pruned.blobs),
-        Err(why) => skip_pruning(report, why),
+        Err(why) => {
+            notify(format_args!("backup create: old backups were not pruned: {why}"));
+            report.not_pruned = Some(why);
+        }
     }
 }
 
@@ -150,7 +155,7 @@ fn verify_progress(target: &Target) -> String {
 
 pub(super) async fn verify(arguments: &VerifyArguments) -> Result<ExitStatus, Failure> {
     let bandwidth = arguments.bandwidth.map_or(0, |limit| limit.as_u64());
-    let target = open(&arguments.target, bandwidth)?;
+    let target = open(&arguments.target.read()?, bandwidth)?;
     if let Some(sectors) = arguments.sectors {
         let check = Box::pin(target.check(sectors, arguments.last_backup.as_deref().unwrap_or_default())).await;
         let status =
@@ -164,10 +169,11 @@ pub(super) async fn verify(arguments: &VerifyArguments) -> Result<ExitStatus, Fa
 
 pub(super) async fn restore(mut arguments: RestoreArguments) -> Result<ExitStatus, Failure> {
     if let Some(path) = &arguments.metadata_to {
-        return extract_metadata(&open_for_copy(&arguments.target, arguments.copying)?.0, path, arguments.json).await;
+        return extract_metadata(&open_for_copy(&arguments.target.read()?, arguments.copying)?.0, path, arguments.json)
+            .await;
     }
     let ((options, bare), relocation) = (arguments.options().await?, arguments.relocation().await?);
-    let (target, cluster) = open_for_copy(&arguments.target, arguments.copying)?;
+    let (target, cluster) = open_for_copy(&arguments.target.read()?, arguments.copying)?;
     let (mut status, restored) = (ExitStatus::Done, Finished::default());
     let text = || format!("restore: {}", restored.text());
     let mut restore = with_progress(target.plan_restore(options), text).await?;
@@ -180,12 +186,8 @@ pub(super) async fn restore(mut arguments: RestoreArguments) -> Result<ExitStatu
         with_progress(Box::pin(run), text).await
     };
     let report = cluster.with_client("backup restore", run).await?;
-    finish(
-        arguments.json,
-        &WithTraffic { report: &report, traffic: target.traffic() },
-        || restore_text(&report),
-        status,
-    )
+    let result = WithTraffic { report: &report, traffic: target.traffic() };
+    finish(arguments.json, &result, || restore_text(&report), status)
 }
 
 async fn extract_metadata(target: &Target, path: &Path, json: bool) -> Result<ExitStatus, Failure> {
@@ -202,7 +204,7 @@ async fn extract_metadata(target: &Target, path: &Path, json: bool) -> Result<Ex
 }
 
 pub(super) async fn prune(arguments: &PruneArguments) -> Result<ExitStatus, Failure> {
-    let (retention, whole) = (arguments.retention()?, open(&arguments.target, 0)?);
+    let (retention, whole) = (arguments.retention()?, open(&arguments.target.read()?, 0)?);
     refuse_one_backup(&whole)?;
     let mut report = PruneReport { removed: arguments.yes, ..PruneReport::default() };
     let mut add = |more: PruneReport| {
@@ -228,16 +230,12 @@ pub(super) async fn prune(arguments: &PruneArguments) -> Result<ExitStatus, Fail
             ));
         }
     }
-    finish(
-        arguments.json,
-        &report,
-        || prune_text(&report) + &keep_for_text(arguments.keep_for.as_ref()),
-        ExitStatus::Done,
-    )
+    let text = || prune_text(&report) + &keep_for_text(arguments.keep_for.as_ref());
+    finish(arguments.json, &report, text, ExitStatus::Done)
 }
 
 pub(super) async fn list(arguments: &ListArguments) -> Result<ExitStatus, Failure> {
-    let backups = open(&arguments.target, 0)?.backups().await?;
+    let backups = open(&arguments.target.read()?, 0)?.backups().await?;
     finish(arguments.json, &backups, || list_text(&backups), ExitStatus::Done)
 }
 

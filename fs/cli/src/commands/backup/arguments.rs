@@ -224,12 +224,9 @@ pub(super) struct TargetArguments {
 }
 
 impl TargetArguments {
-    pub(super) fn location(&self) -> Result<Location, Failure> {
-        Location::parse(&self.name, Path::new("")).map_err(Failure::usage)
-    }
-
     pub(super) fn read(&self) -> Result<TargetConfig, Failure> {
-        TargetConfig::read(self.location()?, self.target_config.as_deref()).map_err(Failure::usage)
+        let location = Location::parse(&self.name, Path::new("")).map_err(Failure::usage)?;
+        TargetConfig::read(location, self.target_config.as_deref()).map_err(Failure::usage)
     }
 }
 
@@ -256,30 +253,24 @@ fn retention(keep: Option<u32>, keep_for: Option<&KeepFor>) -> Result<Retention,
 impl RestoreArguments {
     /// Returns the options, and the prefix if it is bare. That selects its siblings too, so that a check can find them.
     pub(super) async fn options(&mut self) -> Result<(RestoreOptions, Option<Name>), Failure> {
-        let Self { overwrite, default_layout, salvage, no_bucket_settings, no_versions, .. } = *self;
-        let settings = match (self.settings, self.no_settings) {
-            (true, _) => WantedSettings::All,
-            (_, true) => WantedSettings::Nothing,
-            _ => WantedSettings::Protection,
-        };
         let (scope, name) = self.scope.resolve(&mut self.copying).await?;
-        let (bare, started) = (name.filter(|name| !name.has_directory_form()), SystemTime::now());
-        let wanted = bare.as_ref().map_or(scope, |name| Scope::Prefix(name.text().to_owned()));
-        let new_pools = self.new_pools.iter().copied().collect();
-        Ok((
-            RestoreOptions {
-                wanted,
-                overwrite,
-                default_layout,
-                salvage,
-                no_bucket_settings,
-                no_versions,
-                settings,
-                new_pools,
-                started,
+        let bare = name.filter(|name| !name.has_directory_form());
+        let options = RestoreOptions {
+            wanted: bare.as_ref().map_or(scope, |name| Scope::Prefix(name.text().to_owned())),
+            overwrite: self.overwrite,
+            default_layout: self.default_layout,
+            salvage: self.salvage,
+            no_bucket_settings: self.no_bucket_settings,
+            no_versions: self.no_versions,
+            settings: match (self.settings, self.no_settings) {
+                (true, _) => WantedSettings::All,
+                (_, true) => WantedSettings::Nothing,
+                _ => WantedSettings::Protection,
             },
-            bare,
-        ))
+            new_pools: self.new_pools.iter().copied().collect(),
+            started: SystemTime::now(),
+        };
+        Ok((options, bare))
     }
 
     /// Returns the keys that `--to` renames, and their new start.
@@ -316,21 +307,9 @@ pub(super) struct ListArguments {
     pub(super) json: bool,
 }
 
-/// Arguments of `cairn backup forget`.
+/// Arguments of `cairn backup acknowledge` and `cairn backup forget`.
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  cairn backup forget s3://vault/site")]
-pub(super) struct ForgetArguments {
-    /// The target, as cairn status shows it
-    pub(super) url: String,
-
-    #[command(flatten)]
-    pub(super) cluster: ClusterArguments,
-}
-
-/// Arguments of `cairn backup acknowledge`.
-#[derive(Debug, Args)]
-#[command(after_help = "Example:\n  cairn backup acknowledge s3://vault/site")]
-pub(super) struct AcknowledgeArguments {
+pub(super) struct DestinationArguments {
     /// The target, as cairn status shows it
     pub(super) url: String,
 

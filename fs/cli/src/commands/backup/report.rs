@@ -1,7 +1,6 @@
 //! The messages, results and exit codes of `cairn backup`.
 
 use std::fmt;
-use std::path::Path;
 
 use cairn_backup::{
     Contents, CreateReport, PruneReport, Restore, RestoreProblem, RestoreReport, Scope, SettingCounts, VerifyReport,
@@ -46,16 +45,6 @@ pub(super) fn verify_status(report: &VerifyReport) -> ExitStatus {
     } else {
         ExitStatus::Done
     }
-}
-
-pub(super) fn create_status(report: &CreateReport) -> ExitStatus {
-    if report.complete { ExitStatus::Done } else { ExitStatus::NotReady }
-}
-
-pub(super) fn nothing_matches(place: &Path, scope: &Scope) -> ExitStatus {
-    let place = place.display();
-    notify(format_args!("backup create {place}: nothing matches {scope}; no backup was made (see cairn ls)"));
-    ExitStatus::NotFound
 }
 
 /// Prints a problem of a restore, and lets it raise `status`.
@@ -178,12 +167,6 @@ pub(super) fn restore_text(report: &RestoreReport) -> String {
 pub(super) fn keep_for_text(keep_for: Option<&KeepFor>) -> String {
     let time = keep_for.and_then(|keep_for| keep_for.time().ok());
     time.map_or_default(|time| format!("\nbackups are kept for {}", duration_in_words(time)))
-}
-
-/// Reports why `create` has deleted no old backup.
-pub(super) fn skip_pruning(report: &mut CreateReport, why: String) {
-    notify(format_args!("backup create: old backups were not pruned: {why}"));
-    report.not_pruned = Some(why);
 }
 
 pub(super) fn prune_text(report: &PruneReport) -> String {
