@@ -2,9 +2,7 @@
 
 use std::path::PathBuf;
 
-use async_trait::async_trait;
 use bytes::Bytes;
-use cairn_client::BlobReader;
 use cairn_report::Failure;
 use futures_util::TryStreamExt;
 use futures_util::stream::BoxStream;
@@ -21,16 +19,6 @@ pub(crate) enum CopyPart {
 }
 
 pub(crate) type CopyParts<'a> = BoxStream<'a, Result<CopyPart, Failure>>;
-
-#[async_trait]
-pub(crate) trait CopyWriter: Sync {
-    /// Makes an existing copy part of the new backup. Returns false if the file must be stored, which is only possible
-    /// if it `is_readable`.
-    async fn reuse(&self, file: &SavedFile, is_readable: bool) -> Result<bool, Failure>;
-
-    /// Copies the blob of `file`. A failure leaves nothing that [`Self::reuse`] would accept.
-    async fn store(&self, file: &SavedFile, reader: &BlobReader) -> Result<(), Failure>;
-}
 
 pub(crate) trait CopyReader: Send + Sync {
     /// Returns whether these are the copies of the backup with this name.

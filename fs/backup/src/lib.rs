@@ -1,14 +1,13 @@
 //! The engine of `cairn backup`, for that program only. `fs/docs/reference/backups.md` has the guarantees and the
 //! format.
 //!
-//! `create` and `restore` exchange keys with a cluster, `targets` stores them in a directory or an S3 bucket, and
-//! `earlier` reads the directories of 0.7.0 and before. The engine prints nothing: each operation returns a report, and
+//! `targets` writes and reads the backups in a directory or an S3 bucket, `earlier` reads the directories of 0.7.0 and
+//! before, and `restore` stores either in a cluster. The engine prints nothing: each operation returns a report, and
 //! passes messages and progress to its caller.
 
 #![allow(missing_docs, reason = "the crate is not part of the public API")]
 
 mod copies;
-mod create;
 mod earlier;
 mod error;
 mod fingerprint;
@@ -20,7 +19,6 @@ mod table;
 mod targets;
 mod verify_report;
 
-pub use create::CreateReport;
 #[cfg(any(test, fuzzing))]
 pub use list::fuzz_target::fuzz_backup_list;
 pub use list::saved_file::{SpecialFile, to_hex};
@@ -30,7 +28,7 @@ pub use restore::dates::lifecycle_date;
 pub use restore::{Restore, RestoreOptions, RestoreProblem, RestoreReport, SettingCounts, WantedSettings};
 pub use scope::Scope;
 pub use targets::{
-    Contents, CreateOptions, Created, ListedBackup, Location, Omission, PruneReport, Retention, Target, TargetConfig,
-    Traffic,
+    Contents, CreateOptions, CreateReport, Created, ListedBackup, Location, Omission, PruneReport, Retention, Target,
+    TargetConfig, Traffic,
 };
 pub use verify_report::VerifyReport;

@@ -220,7 +220,7 @@ impl Restore {
         let report = RestoreReport { backups, ..RestoreReport::default() };
         let mut tally = Tally { report, on_problem, on_progress };
         let buckets = self.saved_buckets()?;
-        restore_parents(&restorer, plan, &lists, wanted, Depth::TopLevel, &mut tally.report.directories).await?;
+        restore_parents(&restorer, plan, &lists, wanted, Depth::TopLevel, &mut tally.report).await?;
         self.run_pass(&restorer, Pass::Buckets, &buckets, |outcome| tally.count(outcome)).await?;
         for (bucket, is_selected) in buckets.values() {
             if let Some(outcome) = restore_bucket(&restorer, bucket, *is_selected).await.transpose() {
@@ -230,7 +230,7 @@ impl Restore {
         let modes = read_modes(client, buckets.keys().cloned()).await?;
         let disputed_dates = &dates::disputed_dates(client, modes.keys().next(), self.options.started).await?;
         let restorer = Restorer { modes: &modes, disputed_dates, ..restorer };
-        restore_parents(&restorer, plan, &lists, wanted, Depth::Nested, &mut tally.report.directories).await?;
+        restore_parents(&restorer, plan, &lists, wanted, Depth::Nested, &mut tally.report).await?;
         for pass in [Pass::Latest, Pass::Noncurrent] {
             self.run_pass(&restorer, pass, &buckets, |outcome| tally.count(outcome)).await?;
         }

@@ -18,6 +18,7 @@ mod restore;
 mod retention;
 #[cfg(feature = "s3")]
 mod s3;
+mod save;
 mod series;
 mod storage;
 mod store;
@@ -30,5 +31,6 @@ pub use create::{CreateOptions, Created};
 pub use inventory::ListedBackup;
 pub use location::Location;
 pub use retention::{PruneReport, Retention};
+pub use save::CreateReport;
 pub use storage::Target;
 pub use store::Traffic;

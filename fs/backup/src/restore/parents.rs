@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use cairn_client::{ClientError, Precondition};
 use cairn_proto::records::{Attributes, CLOSED_MODE, DEFAULT_OWNER, Key, bucket_of, parent_markers, prefix_pattern};
 use cairn_report::Failure;
-use serde::Serialize;
 
 use super::plan::RestorePlan;
+use super::report::RestoreReport;
 use super::restorer::{RestoreOutcome, Restorer};
 use super::versions::store_current;
 use crate::error::Notify;
@@ -19,15 +19,6 @@ use crate::scope::Scope;
 
 /// Markers by key, each with the attributes that it gets if no backup has its own.
 type Placeholders = BTreeMap<String, Attributes>;
-
-/// The part of the output of `backup restore --json` that describes parent directories.
-#[derive(Debug, Default, Serialize)]
-pub struct RestoredParents {
-    /// Number of markers that were restored from a backup.
-    pub parents: u64,
-    /// Markers that were created with mode 700, because no backup covers them.
-    closed_directories: Vec<String>,
-}
 
 /// The parents that one call restores. A bucket gets its versioning between the two.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -43,7 +34,7 @@ pub(super) async fn restore_parents(
     lists: &[PathBuf],
     wanted: &Scope,
     depth: Depth,
-    report: &mut RestoredParents,
+    report: &mut RestoreReport,
 ) -> Result<(), Failure> {
     let restorer = Restorer { overwrite: false, ..*restorer };
     let (notify, mut missing) = (restorer.notify, Placeholders::new());

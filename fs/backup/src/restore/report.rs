@@ -3,7 +3,6 @@
 use cairn_report::Failure;
 use serde::Serialize;
 
-use super::parents::RestoredParents;
 use super::restorer::RestoreOutcome;
 use crate::error::ends_restore;
 use crate::list::format::Unsaved;
@@ -26,8 +25,10 @@ pub struct RestoreReport {
     pub changed_layouts: u64,
     /// The URLs or paths of the backups that were restored.
     pub backups: Vec<String>,
-    #[serde(flatten)]
-    pub directories: RestoredParents,
+    /// Number of markers of parent directories that were restored from a backup.
+    pub parents: u64,
+    /// Markers that were created with mode 700, because no backup covers them.
+    pub closed_directories: Vec<String>,
     #[serde(flatten)]
     pub versions: VersionCounts,
     /// `None` if the restore has left the settings alone.

@@ -21,9 +21,9 @@ use super::format::names::{MAX_NUMBER, PARTS, RunId};
 use super::location::Place;
 use super::packer::Packer;
 use super::protocol::{is_confirmed, next_number};
+use super::save::{CreateReport, save};
 use super::storage::{Backup, Target};
 use super::store::Damage;
-use crate::create::{Copier, CreateReport, save};
 use crate::earlier::{EarlierBackups, list_time};
 use crate::list::format::Header;
 use crate::list::writer::ListWriter;
@@ -63,7 +63,7 @@ impl Target {
         client: &Client,
         options: &CreateOptions,
         metadata: impl AsyncFnOnce() -> Result<File, String>,
-        on_progress: impl FnMut(u64),
+        on_progress: impl Fn(u64),
     ) -> Result<Option<Created>, Failure> {
         let (status, scope) = (client.status().await?, &options.scope);
         let cluster = ClusterId::from_wire(&status.cluster).map_err(|error| ClientError::protocol("master", error))?;
@@ -95,8 +95,8 @@ impl Target {
 
         let packer = Packer::new(self, run, reusable);
         let mut list = ListWriter::new(Header::of_cluster(client, cluster, scope).await?)?;
-        let copier = Copier { client, copies: &packer, scope };
-        let Some(mut report) = save(&copier, &status, &mut list, self.notify, on_progress).await? else {
+        let Some(mut report) = save((client, &status), scope, &packer, &mut list, self.notify, &on_progress).await?
+        else {
             return Ok(None);
         };
         let (pieces, packs) = packer.finish().await?;

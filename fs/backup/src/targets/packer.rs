@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
 use std::num::NonZeroUsize;
 
-use async_trait::async_trait;
 use cairn_client::BlobReader;
 use cairn_report::Failure;
 use lru::LruCache;
@@ -16,7 +15,6 @@ use super::format::manifest::PackRecord;
 use super::format::names::{PackId, RunId};
 use super::format::pack::PackBuilder;
 use super::storage::{CONCURRENT_REQUESTS, Target};
-use crate::copies::CopyWriter;
 use crate::list::saved_file::SavedFile;
 use crate::sorter::Sorter;
 use crate::table::{Table, write_lines};
@@ -65,6 +63,53 @@ impl<'a> Packer<'a> {
 
     fn is_usable(&self, piece: &Piece, accepts_sparse: bool) -> bool {
         self.reusable.packs.get(&piece.pack).is_some_and(|pack| accepts_sparse || !pack.is_sparse)
+    }
+
+    /// Makes an existing copy part of the new backup. Returns false if the file must be stored, which is only possible
+    /// if it `is_readable`.
+    pub(super) fn reuse(&self, file: &SavedFile, is_readable: bool) -> Result<bool, Failure> {
+        let copy = copy_name(file);
+        let (extents, mut is_known) = (self.reusable.copies.find(copy.clone(), Extent::parse)?, file.size == 0);
+        for extent in extents.clone() {
+            if !self.is_usable(&extent?.piece, !is_readable) {
+                return Ok(false);
+            }
+            is_known = true;
+        }
+        if is_known {
+            let mut catalog = self.catalog.lock();
+            for extent in extents {
+                catalog.push(extent?.line(&copy))?;
+            }
+            catalog.push(copy)?;
+        }
+        Ok(is_known)
+    }
+
+    /// Copies the blob of `file`. A failure leaves nothing that [`Self::reuse`] would accept.
+    pub(super) async fn store(&self, file: &SavedFile, reader: &BlobReader) -> Result<(), Failure> {
+        let (copy, mut rows) = (copy_name(file), reader.verified_rows());
+        // `plain` has the bytes from `start` on that are in no piece yet.
+        let (mut plain, mut start) = (Vec::new(), 0);
+        loop {
+            let hole = rows.skip_hole();
+            if hole > 0 {
+                let end = start + plain.len() as u64 + hole;
+                self.add(&copy, std::mem::replace(&mut start, end), &mut plain).await?;
+            }
+            let Some(mut row) = rows.next().await? else { break };
+            while !row.is_empty() {
+                let end = (start / u64::from(PIECE_BYTES) + 1) * u64::from(PIECE_BYTES);
+                let room = usize::try_from(end - start).expect("a piece fits in memory") - plain.len();
+                let taken = row.split_to(room.min(row.len()));
+                plain.extend_from_slice(&taken);
+                if taken.len() == room {
+                    self.add(&copy, std::mem::replace(&mut start, end), &mut plain).await?;
+                }
+            }
+        }
+        self.add(&copy, start, &mut plain).await?;
+        self.catalog.lock().push(copy)
     }
 
     /// Adds the bytes at `offset` to a copy, and empties `plain`.
@@ -161,53 +206,6 @@ impl Uploads {
             let (id, pack) = ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))?;
             self.stored.insert(id, pack);
         }
-    }
-}
-
-#[async_trait]
-impl CopyWriter for Packer<'_> {
-    async fn reuse(&self, file: &SavedFile, is_readable: bool) -> Result<bool, Failure> {
-        let copy = copy_name(file);
-        let (extents, mut is_known) = (self.reusable.copies.find(copy.clone(), Extent::parse)?, file.size == 0);
-        for extent in extents.clone() {
-            if !self.is_usable(&extent?.piece, !is_readable) {
-                return Ok(false);
-            }
-            is_known = true;
-        }
-        if is_known {
-            let mut catalog = self.catalog.lock();
-            for extent in extents {
-                catalog.push(extent?.line(&copy))?;
-            }
-            catalog.push(copy)?;
-        }
-        Ok(is_known)
-    }
-
-    async fn store(&self, file: &SavedFile, reader: &BlobReader) -> Result<(), Failure> {
-        let (copy, mut rows) = (copy_name(file), reader.verified_rows());
-        // `plain` has the bytes from `start` on that are in no piece yet.
-        let (mut plain, mut start) = (Vec::new(), 0);
-        loop {
-            let hole = rows.skip_hole();
-            if hole > 0 {
-                let end = start + plain.len() as u64 + hole;
-                self.add(&copy, std::mem::replace(&mut start, end), &mut plain).await?;
-            }
-            let Some(mut row) = rows.next().await? else { break };
-            while !row.is_empty() {
-                let end = (start / u64::from(PIECE_BYTES) + 1) * u64::from(PIECE_BYTES);
-                let room = usize::try_from(end - start).expect("a piece fits in memory") - plain.len();
-                let taken = row.split_to(room.min(row.len()));
-                plain.extend_from_slice(&taken);
-                if taken.len() == room {
-                    self.add(&copy, std::mem::replace(&mut start, end), &mut plain).await?;
-                }
-            }
-        }
-        self.add(&copy, start, &mut plain).await?;
-        self.catalog.lock().push(copy)
     }
 }
 

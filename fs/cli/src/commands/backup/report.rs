@@ -147,9 +147,8 @@ pub(super) fn verify_text(report: &VerifyReport) -> String {
 }
 
 pub(super) fn restore_text(report: &RestoreReport) -> String {
-    let RestoreReport { present, left, .. } = report;
+    let RestoreReport { present, left, parents, .. } = *report;
     let (files, bytes) = (plural(report.files, "file"), size(report.bytes));
-    let parents = report.directories.parents;
     let parts = [
         Some(format!("{files} ({bytes}) restored; {present} already present; {left} not restored")),
         versions_text(report.versions, "restored"),

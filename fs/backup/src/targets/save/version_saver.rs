@@ -10,7 +10,7 @@ use cairn_proto::wire::{BucketSetting, ListObjectVersionsRequest};
 use cairn_report::Failure;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
-use super::copier::{CONCURRENT_FILES, Copier, CopyOutcome, LIST_PAGE_SIZE, unsaved};
+use super::copier::{CONCURRENT_FILES, Copier, LIST_PAGE_SIZE, unsaved};
 use super::version_join::{JoinInput, Joined, VersionJoin};
 use crate::list::format::{Record, Unsaved};
 use crate::list::saved_setting::SavedSetting;
@@ -33,11 +33,6 @@ enum BucketContents {
     Files,
     Versions,
     Locks,
-}
-
-pub(super) enum VersionOutcome {
-    Record(Record),
-    Noncurrent(CopyOutcome),
 }
 
 impl<'a> VersionSaver<'a> {
@@ -108,14 +103,11 @@ impl<'a> VersionSaver<'a> {
     }
 
     /// Passes the buckets, the intercepted files and all other versions to `record`, newest first for each key.
-    pub(super) async fn finish(
-        self,
-        mut record: impl FnMut(VersionOutcome) -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
+    pub(super) async fn finish(self, mut record: impl FnMut(Record) -> Result<(), Failure>) -> Result<(), Failure> {
         let copier = self.copier;
         for (marker, contents) in self.buckets {
             if let Some(bucket) = read_bucket(copier.client, marker, contents).await? {
-                record(VersionOutcome::Record(Record::Bucket(bucket)))?;
+                record(Record::Bucket(bucket))?;
             }
         }
         let joined = VersionJoin::new(self.inputs.finish()?, self.has_all_files);
@@ -142,38 +134,32 @@ async fn read_bucket(client: &Client, key: String, contents: BucketContents) -> 
     Ok(mode.map(|mode| SavedBucket { key, versioning: mode.name().to_owned(), object_lock }))
 }
 
-async fn save(copier: &Copier<'_>, joined: Result<Joined, Failure>) -> Result<Option<VersionOutcome>, Failure> {
-    Ok(match joined? {
-        Joined::Current(file) => Some(VersionOutcome::Record(Record::File(*file))),
-        Joined::DeleteMarker(marker) => Some(VersionOutcome::Record(Record::DeleteMarker(marker))),
-        Joined::Noncurrent(key, version) => {
-            save_noncurrent(copier, &key, version).await?.map(VersionOutcome::Noncurrent)
-        }
-    })
+async fn save(copier: &Copier<'_>, joined: Result<Joined, Failure>) -> Result<Option<Record>, Failure> {
+    match joined? {
+        Joined::Current(file) => Ok(Some(Record::File(*file))),
+        Joined::DeleteMarker(marker) => Ok(Some(Record::DeleteMarker(marker))),
+        Joined::Noncurrent(key, version) => save_noncurrent(copier, &key, version).await,
+    }
 }
 
 /// Copies a version. Returns `None` if it has been destroyed since the listing.
-async fn save_noncurrent(
-    copier: &Copier<'_>,
-    key: &str,
-    version: SavedVersion,
-) -> Result<Option<CopyOutcome>, Failure> {
+async fn save_noncurrent(copier: &Copier<'_>, key: &str, version: SavedVersion) -> Result<Option<Record>, Failure> {
     let saved = match find(copier.client, key, &version).await {
         Ok(Some(found)) => copier.save(key, found).await,
         Ok(None) => return Ok(None),
         Err(failure) => Err(failure),
     };
-    let mut outcome = saved.or_else(|failure| unsaved(key.to_owned(), failure))?;
-    match &mut outcome {
-        CopyOutcome::Reused(file) | CopyOutcome::Copied(file) => file.version = Some(version),
-        CopyOutcome::Unsaved(failed) => {
-            if let Ok(None) = find(copier.client, key, &version).await {
-                return Ok(None);
-            }
-            failed.why = format!("version {}: {}", version.id(), failed.why);
+    Ok(match saved.or_else(|failure| unsaved(key.to_owned(), failure))? {
+        Record::File(mut file) => {
+            file.version = Some(version);
+            Some(Record::Noncurrent(file))
         }
-    }
-    Ok(Some(outcome))
+        _ if matches!(find(copier.client, key, &version).await, Ok(None)) => None,
+        Record::Unsaved(Unsaved { key, why }) => {
+            Some(Record::Unsaved(Unsaved { key, why: format!("version {}: {why}", version.id()) }))
+        }
+        other => Some(other),
+    })
 }
 
 async fn find(client: &Client, key: &str, version: &SavedVersion) -> Result<Option<FoundBlob>, Failure> {

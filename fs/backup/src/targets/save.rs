@@ -4,21 +4,22 @@ mod copier;
 mod version_join;
 mod version_saver;
 
+use std::cell::Cell;
+
 use cairn_client::Client;
 use cairn_proto::records::Key;
 use cairn_proto::wire::GetStatusResponse;
 use cairn_report::Failure;
 use serde::Serialize;
 
+use super::packer::Packer;
 use crate::error::{Notify, push_key_bounded};
 use crate::list::format::{Record, SavedValue, Unsaved};
-use crate::list::saved_file::SavedFile;
 use crate::list::saved_version::VersionCounts;
 use crate::list::writer::ListWriter;
 use crate::scope::Scope;
-pub(crate) use copier::Copier;
-use copier::CopyOutcome;
-use version_saver::{VersionOutcome, VersionSaver};
+use copier::Copier;
+use version_saver::VersionSaver;
 
 /// The output of `backup create --json`.
 #[derive(Debug, Default, Serialize)]
@@ -51,12 +52,13 @@ struct NewBackup<'a> {
 }
 
 /// Copies the scope, and adds its records to `list`. Returns `None` if a prefix or key matches nothing.
-pub(crate) async fn save(
-    copier: &Copier<'_>,
-    status: &GetStatusResponse,
+pub(super) async fn save(
+    (client, status): (&Client, &GetStatusResponse),
+    scope: &Scope,
+    packer: &Packer<'_>,
     list: &mut ListWriter,
     notify: Notify,
-    mut on_progress: impl FnMut(u64),
+    on_progress: &dyn Fn(u64),
 ) -> Result<Option<CreateReport>, Failure> {
     let created = CreateReport { complete: true, ..CreateReport::default() };
     let mut backup = NewBackup { notify, list, created };
@@ -64,11 +66,11 @@ pub(crate) async fn save(
         let why = "recovery of the masters was still in progress, so recent files may be missing; see cairn status";
         backup.add_unsaved(Unsaved { key: None, why: why.to_owned() })?;
     }
-    backup.add_values(copier.client, copier.scope).await?;
-    backup.add_files(copier, &mut on_progress).await?;
+    backup.add_values(client, scope).await?;
+    backup.add_files(&Copier { client, packer, scope, on_progress, copied: Cell::default() }).await?;
     let (versions, created) = (backup.created.versions, backup.created);
     let is_empty = created.files + created.values + created.unsaved_files == 0 && versions == VersionCounts::default();
-    Ok((*copier.scope == Scope::All || !is_empty).then_some(created))
+    Ok((*scope == Scope::All || !is_empty).then_some(created))
 }
 
 impl NewBackup<'_> {
@@ -94,39 +96,16 @@ impl NewBackup<'_> {
         self.add(Record::Value(SavedValue::new(key, value)))
     }
 
-    async fn add_files(&mut self, copier: &Copier<'_>, on_progress: &mut impl FnMut(u64)) -> Result<(), Failure> {
+    async fn add_files(&mut self, copier: &Copier<'_>) -> Result<(), Failure> {
         let snapshot = copier.hold().await?;
         let mut versions = VersionSaver::new(copier);
         versions.list().await?;
-        let add_file = |outcome: CopyOutcome| -> Result<(), Failure> {
-            let record = self.count_copy(outcome, &mut *on_progress).map_or_else(Record::Unsaved, Record::File);
-            versions.intercept(record)?.map_or(Ok(()), |record| self.add(record))
-        };
-        copier.save_all(snapshot, add_file).await?;
-        let add_version = |outcome: VersionOutcome| {
-            let record = match outcome {
-                VersionOutcome::Record(record) => record,
-                VersionOutcome::Noncurrent(copy) => {
-                    self.count_copy(copy, &mut *on_progress).map_or_else(Record::Unsaved, Record::Noncurrent)
-                }
-            };
-            self.add(record)
-        };
-        versions.finish(add_version).await
-    }
-
-    fn count_copy(&mut self, outcome: CopyOutcome, on_progress: impl FnOnce(u64)) -> Result<SavedFile, Unsaved> {
-        let file = match outcome {
-            CopyOutcome::Unsaved(unsaved) => return Err(unsaved),
-            CopyOutcome::Reused(file) => file,
-            CopyOutcome::Copied(file) => {
-                self.created.copied_files += 1;
-                self.created.copied_bytes += file.size;
-                file
-            }
-        };
-        on_progress(file.size);
-        Ok(file)
+        copier
+            .save_all(snapshot, |record| versions.intercept(record)?.map_or(Ok(()), |record| self.add(record)))
+            .await?;
+        versions.finish(|record| self.add(record)).await?;
+        (self.created.copied_files, self.created.copied_bytes) = copier.copied.get();
+        Ok(())
     }
 
     fn add(&mut self, record: Record) -> Result<(), Failure> {

@@ -1,5 +1,6 @@
 //! Copies the selected files from a temporary snapshot into a backup.
 
+use std::cell::Cell;
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -8,12 +9,12 @@ use cairn_proto::records::Key;
 use cairn_report::Failure;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
-use crate::copies::CopyWriter;
 use crate::error::affects_every_key;
-use crate::list::format::Unsaved;
+use crate::list::format::{Record, Unsaved};
 use crate::list::saved_file::SavedFile;
 use crate::list::saved_setting::SavedSetting;
 use crate::scope::Scope;
+use crate::targets::packer::Packer;
 
 /// Number of files saved concurrently. Copying small files is dominated by request latency.
 pub(super) const CONCURRENT_FILES: usize = 16;
@@ -22,18 +23,14 @@ pub(super) const LIST_PAGE_SIZE: u32 = 1000;
 /// Number of keys per lookup request.
 const LOOKUP_KEYS: usize = 64;
 
-/// The result of backing up one key.
-pub(super) enum CopyOutcome {
-    /// An earlier run has made the copy.
-    Reused(SavedFile),
-    Copied(SavedFile),
-    Unsaved(Unsaved),
-}
-
-pub(crate) struct Copier<'a> {
-    pub(crate) client: &'a Client,
-    pub(crate) copies: &'a dyn CopyWriter,
-    pub(crate) scope: &'a Scope,
+pub(super) struct Copier<'a> {
+    pub(super) client: &'a Client,
+    pub(super) packer: &'a Packer<'a>,
+    pub(super) scope: &'a Scope,
+    /// Receives the size of each saved file.
+    pub(super) on_progress: &'a dyn Fn(u64),
+    /// The number and the bytes of the files that had no intact copy.
+    pub(super) copied: Cell<(u64, u64)>,
 }
 
 impl Copier<'_> {
@@ -43,25 +40,25 @@ impl Copier<'_> {
         self.client.view().hold(self.scope.start()).await?.ok_or_else(|| Failure::NotReady(why.to_owned()))
     }
 
-    /// Saves every file in the scope and passes each outcome to `record`. Fails on an error from the masters or the
+    /// Saves every file in the scope and passes each result to `record`. Fails on an error from the masters or the
     /// backup's storage.
     pub(super) async fn save_all(
         &self,
         snapshot: KeyView,
-        mut record: impl FnMut(CopyOutcome) -> Result<(), Failure>,
+        mut record: impl FnMut(Record) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         self.save_snapshot(&snapshot, &mut record).await?;
         if snapshot.release().await? {
             return Ok(());
         }
         let why = "the temporary snapshot expired with the session, so files may be missing; run the backup again";
-        record(CopyOutcome::Unsaved(Unsaved { key: None, why: why.to_owned() }))
+        record(Record::Unsaved(Unsaved { key: None, why: why.to_owned() }))
     }
 
     async fn save_snapshot(
         &self,
         snapshot: &KeyView,
-        record: &mut impl FnMut(CopyOutcome) -> Result<(), Failure>,
+        record: &mut impl FnMut(Record) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         // A single lookup follows for a file with many extents, and tells which key has made a batch fail.
         let look_up = async |keys: Vec<Key>| {
@@ -90,28 +87,29 @@ impl Copier<'_> {
         }
     }
 
-    /// Ensures that the backup has a copy of the blob.
-    pub(super) async fn save(&self, key: &str, found: FoundBlob) -> Result<CopyOutcome, Failure> {
+    /// Ensures that the backup has a copy of the blob. Returns the record of a file, or of an unsaved key.
+    pub(super) async fn save(&self, key: &str, found: FoundBlob) -> Result<Record, Failure> {
         let mut file = SavedFile::of(key, &found);
         file.bucket_settings = SavedSetting::read_all(self.client, key, found.entry().file).await?;
-        if self.copies.reuse(&file, found.is_readable()).await? {
-            return Ok(CopyOutcome::Reused(file));
+        if !self.packer.reuse(&file, found.is_readable())? {
+            // Skip unreadable files now; otherwise each read would wait for its full timeout.
+            if !found.is_readable() {
+                let why = "too many chunks are lost or on dead nodes; start those nodes, or run cairn fsck";
+                return Ok(Record::Unsaved(Unsaved { key: Some(file.key), why: why.to_owned() }));
+            }
+            Box::pin(self.packer.store(&file, &self.client.reader(Arc::new(found)))).await?;
+            self.copied.update(|(files, bytes)| (files + 1, bytes + file.size));
         }
-        // Skip unreadable files now; otherwise each read would wait for its full timeout.
-        if !found.is_readable() {
-            let why = "too many chunks are lost or on dead nodes; start those nodes, or run cairn fsck";
-            return Ok(CopyOutcome::Unsaved(Unsaved { key: Some(file.key), why: why.to_owned() }));
-        }
-        self.copies.store(&file, &self.client.reader(Arc::new(found))).await?;
-        Ok(CopyOutcome::Copied(file))
+        (self.on_progress)(file.size);
+        Ok(Record::File(file))
     }
 }
 
-/// Turns a failure that concerns only `key` into an outcome, so that the backup continues.
-pub(super) fn unsaved(key: String, failure: Failure) -> Result<CopyOutcome, Failure> {
+/// Turns a failure that concerns only `key` into a record, so that the backup continues.
+pub(super) fn unsaved(key: String, failure: Failure) -> Result<Record, Failure> {
     match failure {
         Failure::Client(error) if !affects_every_key(&error) => {
-            Ok(CopyOutcome::Unsaved(Unsaved { key: Some(key), why: error.to_string() }))
+            Ok(Record::Unsaved(Unsaved { key: Some(key), why: error.to_string() }))
         }
         failure => Err(failure),
     }
