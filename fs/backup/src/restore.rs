@@ -39,7 +39,7 @@ use crate::list::saved_version::SavedBucket;
 use crate::scope::Scope;
 use administration::SavedSettings;
 use buckets::{read_modes, restore_bucket};
-use cluster_settings::Moment;
+use cluster_settings::{ENCRYPTION, SettingChanges};
 use notifications::restore_rules;
 pub use options::{RestoreOptions, WantedSettings};
 use parents::{Depth, restore_parents};
@@ -144,32 +144,26 @@ impl Restore {
             on_problem(RestoreProblem::Incomplete(format!("{damage}; restoring an earlier backup instead")));
         }
         let RestoreOptions { wanted: keys, new_pools, .. } = &self.options;
-        let (none, notify, wanted) = (SettingTexts::default(), self.notify, self.wanted_settings());
-        let saved = self.plan.sources.first().and_then(|list| list.header.as_ref()).map_or(&none, |it| &it.settings);
-        let (rules, mut counts) = (placement::wanted_rules(&self.plan, keys), SettingCounts::default());
+        let (notify, wanted) = (self.notify, self.wanted_settings());
+        let (is_all, mut counts) = (wanted == WantedSettings::All, SettingCounts::default());
         if let Some(rules) = &self.rules_of_originals {
             placement::check_confined(client, rules, new_pools, keys).await?;
         } else {
-            let counts = (wanted == WantedSettings::All).then_some(&mut counts);
+            let (rules, counts) = (placement::wanted_rules(&self.plan, keys), is_all.then_some(&mut counts));
             placement::restore(client, rules, new_pools, notify, counts, &mut on_problem).await?;
         }
+        let changes =
+            SettingChanges::find(client, &self.saved_settings(), wanted != WantedSettings::Protection).await?;
         if wanted == WantedSettings::Nothing {
-            if self.options.settings == WantedSettings::Protection
-                && let names @ [_, ..] = &cluster_settings::restorable(client, saved).await?[..]
-            {
-                notify(format_args!("backup restore: only --settings restores these settings: {}", names.join(", ")));
+            if self.options.settings == WantedSettings::Protection && !changes.values.is_empty() {
+                notify(format_args!("backup restore: only --settings restores these settings: {}", changes.names()));
             }
             return Box::pin(self.restore_keys(client, on_problem, on_progress)).await;
         }
-        let (before, after) = ((wanted, Moment::BeforeFiles), (wanted, Moment::AfterFiles));
-        cluster_settings::restore(client, saved, before, notify, &mut counts, &mut on_problem).await?;
+        changes.apply_before_files(client, notify, &mut counts).await?;
         let mut report = Box::pin(self.restore_keys(client, &mut on_problem, on_progress)).await?;
-        if report.left == 0 || wanted == WantedSettings::All {
-            cluster_settings::restore(client, saved, after, notify, &mut counts, &mut on_problem).await?;
-        } else if cluster_settings::restorable(client, saved).await?.contains(&cluster_settings::LAST) {
-            // Otherwise no later restore could replace the keys that were left.
-            notify(format_args!("backup restore: overwrite = worm returns once no key is left, or with --settings"));
-        }
+        // With `worm`, no later restore could replace the keys that were left.
+        changes.apply_after_files(client, report.left > 0 && !is_all, notify, &mut counts).await?;
         report.settings = Some(counts);
         // These come last, so that no quota refuses a file, no queue gets one, and a first snapshot has them all.
         match &self.sources.settings {
@@ -179,6 +173,15 @@ impl Restore {
             )),
         }
         Ok(report)
+    }
+
+    fn saved_settings(&self) -> SettingTexts {
+        let header = self.plan.sources.first().and_then(|list| list.header.as_ref());
+        let mut saved = header.map_or_default(|header| header.settings.clone());
+        if self.options.allows_unencrypted_disks {
+            saved.0.insert(ENCRYPTION.to_owned(), "optional".to_owned());
+        }
+        saved
     }
 
     /// The settings concern the whole cluster, so the restore of a part changes them only on request.

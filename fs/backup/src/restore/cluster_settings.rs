@@ -1,15 +1,18 @@
 //! Restores the settings of `cairn settings`. A restore never makes a cluster less strict, because it may hold other
 //! data already.
 
-use cairn_client::Client;
+use cairn_client::{Client, ClientError};
 use cairn_proto::values;
 use cairn_proto::wire::{ClusterSettings, OverwritePolicy};
 use cairn_report::{Failure, duration_in_words};
 
-use super::options::WantedSettings;
-use super::report::{RestoreProblem, SettingCounts};
+use super::report::SettingCounts;
 use crate::error::{Notify, affects_every_key};
 use crate::list::cluster_settings::{PUBLIC_ACCESS, SettingTexts};
+
+pub(super) const ENCRYPTION: &str = "encryption";
+/// The setting that follows the files, because `worm` would refuse those that replace another.
+const OVERWRITE: &str = "overwrite";
 
 #[derive(Clone, Copy)]
 enum Rule {
@@ -24,7 +27,7 @@ enum Rule {
 /// The settings in the order of their restore. A new one needs a row here, or a test fails.
 const RULES: [(&str, Rule); 10] = [
     (PUBLIC_ACCESS, Rule::Strict("off", |change| change.public_access = Some(false))),
-    ("encryption", Rule::Strict("required", |change| change.requires_encryption = Some(true))),
+    (ENCRYPTION, Rule::Strict("required", |change| change.requires_encryption = Some(true))),
     ("log_deletions", Rule::Strict("on", |change| change.log_deletions = Some(true))),
     ("history", Rule::Longer(|change, time_ms| change.history_ms = Some(time_ms))),
     ("collection_grace", Rule::Longer(|change, time_ms| change.collection_grace_ms = Some(time_ms))),
@@ -32,118 +35,134 @@ const RULES: [(&str, Rule); 10] = [
     ("layout", Rule::Hardware),
     ("cell_size", Rule::Hardware),
     ("stripe_size", Rule::Hardware),
-    (LAST, Rule::Strict("worm", |change| change.overwrite = Some(OverwritePolicy::Worm.into()))),
+    (OVERWRITE, Rule::Strict("worm", |change| change.overwrite = Some(OverwritePolicy::Worm.into()))),
 ];
-/// The setting that follows the files, because `worm` would refuse those that replace another.
-pub(super) const LAST: &str = "overwrite";
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Moment {
-    BeforeFiles,
-    AfterFiles,
+/// The differences between the saved settings and those of the cluster.
+#[derive(Default)]
+pub(super) struct SettingChanges {
+    /// The names of the settings that a restore changes, with their new values in words.
+    pub(super) values: Vec<(&'static str, String)>,
+    change: ClusterSettings,
+    /// The messages about the settings that the cluster does not get.
+    notes: Vec<String>,
+    counts: SettingCounts,
 }
 
-#[derive(Debug, PartialEq)]
-enum Step {
-    Present,
-    /// The change, and its value in words.
-    Apply(ClusterSettings, String),
-    /// The reason.
-    Skip(&'static str),
-}
-
-fn choose_step(rule: Rule, saved: &str, current: &str) -> Step {
-    let (mut change, time) = (ClusterSettings::default(), values::duration(saved).ok());
-    let words = match (rule, time) {
-        _ if saved == current => return Step::Present,
-        (Rule::Hardware, _) => return Step::Skip("it must fit this cluster's hardware"),
+/// Adds the `saved` value to `change`, and returns it in words. Fails with the reason to keep the `current` one.
+fn choose(rule: Rule, saved: &str, current: &str, change: &mut ClusterSettings) -> Result<String, &'static str> {
+    let time = values::duration(saved).ok();
+    match (rule, time) {
+        (Rule::Hardware, _) => Err("it must fit this cluster's hardware"),
         (Rule::Strict(strict, set), _) if saved == strict => {
-            set(&mut change);
-            saved.to_owned()
+            set(change);
+            Ok(saved.to_owned())
         }
-        (Rule::Strict(..), _) => return Step::Skip("this cluster is stricter"),
-        (Rule::Longer(_), _) if time <= values::duration(current).ok() => {
-            return Step::Skip("this cluster's time is longer");
-        }
+        (Rule::Strict(..), _) => Err("this cluster is stricter"),
+        (Rule::Longer(_), _) if time <= values::duration(current).ok() => Err("this cluster's time is longer"),
         (Rule::Longer(set) | Rule::AnyTime(set), Some(time)) => {
-            set(&mut change, u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
-            duration_in_words(time)
+            set(change, u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
+            Ok(duration_in_words(time))
         }
-        (_, None) => return Step::Skip("its value is no duration"),
-    };
-    Step::Apply(change, words)
-}
-
-/// Returns the names of the `saved` settings that `--settings` would change.
-pub(super) async fn restorable(client: &Client, saved: &SettingTexts) -> Result<Vec<&'static str>, Failure> {
-    let current = SettingTexts::of_cluster(client).await?;
-    let applies = |(name, rule): &(&str, Rule)| {
-        let texts = saved.get(name).zip(current.get(name));
-        texts.is_some_and(|(saved, current)| matches!(choose_step(*rule, saved, current), Step::Apply(..)))
-    };
-    Ok(RULES.into_iter().filter(applies).map(|(name, _)| name).collect())
-}
-
-/// Applies the `saved` settings that are due at `moment`, and names each `wanted` one that the cluster does not get.
-pub(super) async fn restore(
-    client: &Client,
-    saved: &SettingTexts,
-    (wanted, moment): (WantedSettings, Moment),
-    notify: Notify,
-    counts: &mut SettingCounts,
-    mut on_problem: impl FnMut(RestoreProblem),
-) -> Result<(), Failure> {
-    let current = SettingTexts::of_cluster(client).await?;
-    for (name, rule) in RULES.into_iter().filter(|(name, _)| (*name == LAST) == (moment == Moment::AfterFiles)) {
-        let Some(text) = saved.get(name) else { continue };
-        let command = format!("cairn settings set --{} '{text}'", name.replace('_', "-"));
-        match choose_step(rule, text, current.get(name).unwrap_or_default()) {
-            Step::Present => counts.present += 1,
-            step if wanted != WantedSettings::All
-                && (matches!(step, Step::Skip(_)) || matches!(rule, Rule::AnyTime(_))) =>
-            {
-                counts.skipped += 1;
-            }
-            Step::Skip(why) => {
-                counts.skipped += 1;
-                notify(format_args!("backup restore: skipped the setting {name}: {why}; to apply it, run: {command}"));
-            }
-            Step::Apply(change, words) => match store(client, change, name, text).await {
-                Ok(()) => {
-                    counts.restored += 1;
-                    notify(format_args!("backup restore: the setting {name} is now {words}"));
-                }
-                Err(Failure::Client(error)) if affects_every_key(&error) => return Err(error.into()),
-                Err(error) => {
-                    counts.left += 1;
-                    on_problem(RestoreProblem::NotStored(format!("setting {name} = {text}"), error));
-                    notify(format_args!("backup restore: to restore without the settings, use --no-settings"));
-                }
-            },
-        }
+        (_, None) => Err("its value is no duration"),
     }
-    if moment == Moment::AfterFiles {
+}
+
+impl SettingChanges {
+    /// Compares the settings. Without `is_all`, considers only those that protect data.
+    pub(super) async fn find(client: &Client, saved: &SettingTexts, is_all: bool) -> Result<Self, Failure> {
+        let (current, mut found) = (SettingTexts::of_cluster(client).await?, Self::default());
+        for (name, rule) in RULES {
+            let Some((text, current)) = saved.get(name).zip(current.get(name)) else { continue };
+            if text == current {
+                found.counts.present += 1;
+            } else if !is_all && matches!(rule, Rule::AnyTime(_)) {
+                found.counts.skipped += 1;
+            } else {
+                match choose(rule, text, current, &mut found.change) {
+                    Ok(words) => found.values.push((name, words)),
+                    Err(why) => {
+                        found.counts.skipped += 1;
+                        let command = format!("cairn settings set --{} '{text}'", name.replace('_', "-"));
+                        let note = format!("skipped the setting {name}: {why}; to apply it, run: {command}");
+                        found.notes.extend(is_all.then_some(note));
+                    }
+                }
+            }
+        }
         let absent = RULES.iter().map(|(name, _)| *name).filter(|name| saved.get(name).is_none());
         let unknown = saved.0.keys().map(String::as_str).filter(|name| RULES.iter().all(|(known, _)| known != name));
         for (names, why) in [
             (absent.collect::<Vec<_>>(), "the backup lacks these settings, so check them with cairn settings"),
             (unknown.collect(), "skipped these settings of a later release"),
         ] {
-            counts.skipped += names.len() as u64;
-            if !names.is_empty() {
-                notify(format_args!("backup restore: {why}: {}", names.join(", ")));
-            }
+            found.counts.skipped += names.len() as u64;
+            found.notes.extend((!names.is_empty()).then(|| format!("{why}: {}", names.join(", "))));
         }
+        Ok(found)
     }
-    Ok(())
-}
 
-/// Fails also if the master does not store this value.
-async fn store(client: &Client, change: ClusterSettings, name: &str, text: &str) -> Result<(), Failure> {
-    if SettingTexts::of(client.change_cluster_settings(change).await?).get(name) == Some(text) {
-        return Ok(());
+    pub(super) fn names(&self) -> String {
+        self.values.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ")
     }
-    Err(Failure::NotReady("the masters have stored another value; see cairn settings".to_owned()))
+
+    /// Applies all changes except `worm`, or none. The request also shows whether the masters will accept `worm`.
+    pub(super) async fn apply_before_files(
+        &self,
+        client: &Client,
+        notify: Notify,
+        counts: &mut SettingCounts,
+    ) -> Result<(), Failure> {
+        if !self.values.is_empty() {
+            let change = ClusterSettings { overwrite: None, ..self.change };
+            client.change_cluster_settings(change).await.map_err(|error| self.refusal(error))?;
+        }
+        for (name, words) in self.values.iter().filter(|(name, _)| *name != OVERWRITE) {
+            counts.restored += 1;
+            notify(format_args!("backup restore: the setting {name} is now {words}"));
+        }
+        for note in &self.notes {
+            notify(format_args!("backup restore: {note}"));
+        }
+        counts.present += self.counts.present;
+        counts.skipped += self.counts.skipped;
+        Ok(())
+    }
+
+    fn refusal(&self, error: ClientError) -> Failure {
+        let next_step = match error {
+            _ if affects_every_key(&error) => return error.into(),
+            ClientError::AccessDenied { .. } => "Restore as an administrator, or",
+            _ if self.change.requires_encryption() => {
+                "To store the files unencrypted, add --allow-unencrypted-disks; or"
+            }
+            _ => "You can",
+        };
+        Failure::other(format!(
+            "no file was restored, because the cluster refuses the saved settings ({}): {error}. {next_step} omit all \
+             settings with --no-settings",
+            self.names()
+        ))
+    }
+
+    /// Applies `worm` if the cluster lacks it, unless that `must_wait`.
+    pub(super) async fn apply_after_files(
+        &self,
+        client: &Client,
+        must_wait: bool,
+        notify: Notify,
+        counts: &mut SettingCounts,
+    ) -> Result<(), Failure> {
+        let overwrite = self.change.overwrite;
+        if overwrite.is_some() && must_wait {
+            notify(format_args!("backup restore: overwrite = worm returns once no key is left, or with --settings"));
+        } else if overwrite.is_some() {
+            client.change_cluster_settings(ClusterSettings { overwrite, ..ClusterSettings::default() }).await?;
+            counts.restored += 1;
+            notify(format_args!("backup restore: the setting overwrite is now worm"));
+        }
+        Ok(())
+    }
 }
 
 #[test]

@@ -22,6 +22,8 @@ pub struct RestoreOptions {
     /// Whether to restore only the current files, without their version ids and locks.
     pub no_versions: bool,
     pub settings: WantedSettings,
+    /// Whether to omit the setting `encryption = required`.
+    pub allows_unencrypted_disks: bool,
     /// The pools that replace those of the saved placement rules.
     pub new_pools: BTreeMap<Pool, Pool>,
     /// Lifecycle rules with a date up to this time, or up to the cluster's date, are restored as disabled.

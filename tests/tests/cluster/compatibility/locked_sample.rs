@@ -48,10 +48,16 @@ impl Samples {
         self.unpack("locked-files", &directory);
         run(cluster.cairn(&["backup", "verify"]).arg(&directory));
         // Since format 7, the sample records `encryption = required`, which these disks cannot get.
-        let (restored, lacks_protection) =
-            (cluster.run(&["backup", "restore", directory.to_str().unwrap()]), self.0 >= 7);
-        let restored = restored.expect_code(i32::from(lacks_protection));
-        assert_eq!(restored.stderr.contains("cannot require encryption"), lacks_protection, "{restored}");
+        let mut restore = vec!["backup", "restore", directory.to_str().unwrap()];
+        if self.0 >= 7 {
+            let state = || ["ls", "settings"].map(|command| cluster.run(&[command]).expect_success().text());
+            let (before, refused) = (state(), cluster.run(&restore).expect_code(1));
+            assert!(refused.stderr.contains("cannot require encryption") && state() == before, "{refused}");
+            restore.extend(
+                refused.stderr.contains("add --allow-unencrypted-disks").then_some("--allow-unencrypted-disks"),
+            );
+        }
+        cluster.run(&restore).expect_success();
         assert_versions_and_locks(self, |arguments| cluster.run(arguments));
     }
 }

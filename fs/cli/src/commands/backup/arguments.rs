@@ -139,6 +139,10 @@ pub(super) struct RestoreArguments {
     #[arg(long, conflicts_with = "settings")]
     no_settings: bool,
 
+    /// Omit the setting encryption = required, so that a cluster with unencrypted disks accepts the restore
+    #[arg(long)]
+    allow_unencrypted_disks: bool,
+
     /// Restore the current files of --prefix or --key under this name instead; makes nothing public, and changes no
     /// setting
     #[arg(long, value_name = "NAME", requires = "ScopeArguments", conflicts_with_all = ["settings", "salvage"])]
@@ -267,6 +271,7 @@ impl RestoreArguments {
                 (_, true) => WantedSettings::Nothing,
                 _ => WantedSettings::Protection,
             },
+            allows_unencrypted_disks: self.allow_unencrypted_disks,
             new_pools: self.new_pools.iter().copied().collect(),
             started: SystemTime::now(),
         };
