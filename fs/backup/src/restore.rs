@@ -17,6 +17,7 @@ mod restorer;
 mod supply;
 mod versions;
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::PathBuf;
@@ -211,6 +212,7 @@ impl Restore {
             modes: &NO_MODES,
             privacy: &Privacy::of_parents(),
             public: &privacy::list_public(client).await?,
+            kept_private: &Cell::new(0),
             pool_sizes: &PoolSizes::read(client, &status).await?,
             may_have_lost_data: status.lost_blobs > 0
                 || status.counts_age_s.is_some()
@@ -238,6 +240,7 @@ impl Restore {
             self.run_pass(&restorer, pass, &buckets, |outcome| tally.count(outcome)).await?;
         }
         self.restore_notification_rules(&restorer, |outcome| tally.count(outcome)).await?;
+        tally.report.kept_private = restorer.kept_private.get();
         self.omitted_versions().for_each(&mut tally.on_problem);
         if *wanted != Scope::All && tally.is_empty() {
             let why = "nothing in this backup matches the prefix or key; cairn backup list shows the earlier backups";

@@ -86,6 +86,10 @@ impl SavedSetting {
         !self.grants.is_empty()
     }
 
+    pub(crate) fn may_block_public_access(&self) -> bool {
+        PublicBlock::KINDS.iter().any(|kind| kind.name() == self.kind)
+    }
+
     /// Returns whether the setting has notification rules, which a restore stores after all files.
     pub(crate) fn notifies(&self) -> bool {
         self.kind == BucketSettingKind::Notification.name()

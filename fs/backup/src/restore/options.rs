@@ -36,6 +36,6 @@ pub enum WantedSettings {
     Nothing,
     /// In a restore of all keys, those that protect or limit data and that the cluster lacks.
     Protection,
-    /// Also the access keys, the queues and all placement rules.
+    /// Also public access, the access keys, the queues and all placement rules.
     All,
 }

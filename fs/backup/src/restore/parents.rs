@@ -103,10 +103,11 @@ fn take_saved(lists: &[PathBuf], missing: &mut Placeholders) -> Result<Vec<Saved
         }
         let mut unmarked = BTreeSet::new();
         for record in ListReader::open(path)? {
-            let Record::File(file) = record? else { continue };
+            let Record::File(mut file) = record? else { continue };
             let is_covered_parent = |key: &&String| file.key.starts_with(*key) && list.scope().contains(key);
             unmarked.extend(missing.keys().filter(is_covered_parent).cloned());
             if missing.remove(&file.key).is_some() {
+                file.public = false;
                 saved.push(file);
             }
         }

@@ -1,4 +1,4 @@
-//! Keeps the objects private that were private when they were saved.
+//! Keeps the objects private that were private when they were saved, and all others unless the user publishes them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Once;
@@ -19,6 +19,9 @@ use crate::scope::Scope;
 pub(super) const EXPOSED_MESSAGE: &str = "the bucket's present policy would publish the object, which was not \
     public under this key; delete that policy, or run: cairn settings set --public-access off; then restore again";
 
+/// The reason that a key which was public stays private.
+pub(super) const NOT_REQUESTED: &str = "only --settings restores public access";
+
 /// The limits on public access in the cluster of one backup.
 pub(super) struct Privacy {
     /// The setting `public_access`, if the list records it.
@@ -37,6 +40,13 @@ pub(super) struct Privacy {
 fn effective_grants(settings: &[BucketSetting]) -> Vec<PublicGrant> {
     let effective = settings.iter().filter(|setting| !PublicBlock::suspends(settings, setting.kind()));
     effective.flat_map(|setting| setting.grants.clone()).collect()
+}
+
+/// Returns whether replacing the `current` settings of a bucket would lift a block of public access.
+pub(super) fn lifts_block(current: &[SavedSetting], wanted: &[SavedSetting]) -> bool {
+    let [current, wanted] = [current, wanted].map(|all| all.iter().map(SavedSetting::to_wire).collect::<Vec<_>>());
+    let blocks = [PublicBlock::NewAcls, PublicBlock::Acls, PublicBlock::NewPolicy, PublicBlock::Policy];
+    blocks.into_iter().any(|block| block.applies(&current) && !block.applies(&wanted))
 }
 
 fn publish(grants: &[PublicGrant], key: &str) -> bool {

@@ -23,6 +23,8 @@ pub struct RestoreReport {
     pub unsaved_files: u64,
     /// Number of files restored with the default layout instead of their saved layout.
     pub changed_layouts: u64,
+    /// Number of restored objects and buckets whose public access only `--settings` restores.
+    pub kept_private: u64,
     /// The URLs or paths of the backups that were restored.
     pub backups: Vec<String>,
     /// Number of markers of parent directories that were restored from a backup.

@@ -1,5 +1,6 @@
 //! Restore of a single file or key-value entry.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use cairn_client::{
     UserAttributeError,
 };
 use cairn_codec::Layout;
-use cairn_proto::records::{Key, KeyEntry, Segment, UserAttributeChange, VersioningMode};
+use cairn_proto::records::{Key, KeyEntry, PublicBlock, Segment, UserAttributeChange, VersioningMode};
 use cairn_proto::wire::{BucketSetting, BucketSettingKind, ListPublicResponse, VersionImport};
 use cairn_report::Failure;
 use futures_util::TryStreamExt;
@@ -23,9 +24,9 @@ use crate::list::saved_file::SavedFile;
 use crate::list::saved_setting::SavedSetting;
 use crate::list::saved_version::SavedVersion;
 use crate::restore::dates::lifecycle_date;
-use crate::restore::options::RestoreOptions;
+use crate::restore::options::{RestoreOptions, WantedSettings};
 use crate::restore::pool_sizes::PoolSizes;
-use crate::restore::privacy::{EXPOSED_MESSAGE, Privacy};
+use crate::restore::privacy::{EXPOSED_MESSAGE, NOT_REQUESTED, Privacy, lifts_block};
 
 pub(super) struct Restorer<'a> {
     pub(super) client: &'a Client,
@@ -41,6 +42,8 @@ pub(super) struct Restorer<'a> {
     pub(super) privacy: &'a Privacy,
     /// The grants of the cluster before the restore.
     pub(super) public: &'a ListPublicResponse,
+    /// The number of keys that were public, and that stay private only for lack of `--settings`.
+    pub(super) kept_private: &'a Cell<u64>,
     pub(super) pool_sizes: &'a PoolSizes,
     /// Whether the cluster may have unreadable files or versions.
     pub(super) may_have_lost_data: bool,
@@ -160,24 +163,48 @@ impl Restorer<'_> {
     async fn settings_of(&self, key: &str, file: u64) -> Result<Vec<SavedSetting>, ClientError> {
         let mut settings = SavedSetting::read_all(self.client, key, file).await?;
         settings.retain(|setting| !setting.concerns_versions() && !setting.notifies());
+        settings.sort();
         Ok(settings)
     }
 
     /// Returns whether the key has its settings as they were saved, or as a restore stores them.
     async fn has_settings_of(&self, file: &SavedFile, number: u64) -> Result<bool, ClientError> {
         let (saved, current) = (marker_settings(file), self.settings_of(&file.key, number).await?);
-        Ok(current == saved || current == self.without_new_grants(self.settings_to_store(file).await?, &current))
+        Ok(current == saved || current == self.without_openings(self.settings_to_store(file).await?, &current))
     }
 
-    /// Removes the policy and the ACL that would publish what was private, unless the bucket has them already.
-    fn without_new_grants(&self, mut settings: Vec<SavedSetting>, current: &[SavedSetting]) -> Vec<SavedSetting> {
-        settings.retain(|it| self.privacy.forbids_all().is_none() || !it.publishes() || current.contains(it));
+    /// Returns the reason that the restore must not open anything, unless the user has requested that.
+    fn not_requested(&self) -> Option<&'static str> {
+        (self.options.settings != WantedSettings::All).then_some(NOT_REQUESTED)
+    }
+
+    /// Returns the reason that no bucket gets a policy or a public ACL that it lacks.
+    fn withheld_grants(&self) -> Option<&'static str> {
+        self.privacy.forbids_all().or(self.not_requested())
+    }
+
+    /// Omits the changes from the `current` settings that must not open the bucket.
+    fn without_openings(&self, mut settings: Vec<SavedSetting>, current: &[SavedSetting]) -> Vec<SavedSetting> {
+        settings.retain(|it| self.withheld_grants().is_none() || !it.publishes() || current.contains(it));
+        if self.not_requested().is_some() && lifts_block(current, &settings) {
+            settings.retain(|it| !it.may_block_public_access());
+            settings.extend(current.iter().filter(|it| it.may_block_public_access()).cloned());
+        }
+        settings.sort();
         settings
     }
 
     /// Returns the reason that an object which `is_public` or not must stay without its saved public ACL.
     async fn withheld_acl(&self, file: &SavedFile, is_public: bool) -> Result<Option<&'static str>, ClientError> {
-        if file.public && !is_public { self.privacy.forbids_acl(self.client, &file.key).await } else { Ok(None) }
+        if !file.public || is_public {
+            return Ok(None);
+        }
+        Ok(self.privacy.forbids_acl(self.client, &file.key).await?.or(self.not_requested()))
+    }
+
+    fn report_private(&self, file: &SavedFile, without: &str, why: &str) {
+        self.kept_private.update(|count| count + u64::from(why == NOT_REQUESTED));
+        (self.notify)(format_args!("backup restore: {:?} stays private, without its {without}: {why}", file.key));
     }
 
     /// Returns whether `file` was private, and its bucket would publish it now.
@@ -204,7 +231,7 @@ impl Restorer<'_> {
         is_public: bool,
     ) -> Result<(), ClientError> {
         if let Some(why) = self.withheld_acl(file, is_public).await? {
-            (self.notify)(format_args!("backup restore: {:?} stays private, without its ACL: {why}", file.key));
+            self.report_private(file, "ACL", why);
         } else if file.public != is_public {
             if file.public {
                 self.privacy.warn_if_unknown(self.notify);
@@ -223,10 +250,15 @@ impl Restorer<'_> {
             let notice = "lifecycle rules with a past Date are disabled, because they would delete restored objects";
             (self.notify)(format_args!("backup restore: {:?}: {notice}", file.key));
         }
-        let wanted = self.without_new_grants(wanted, &current);
-        if let Some(why) = self.privacy.forbids_all().filter(|_| wanted.len() < saved.len()) {
+        let wanted = self.without_openings(wanted, &current);
+        if lifts_block(&wanted, &saved) {
             let key = &file.key;
-            (self.notify)(format_args!("backup restore: {key:?} stays private, without its policy or ACL: {why}"));
+            (self.notify)(format_args!("backup restore: {key:?} keeps its block of public access: {NOT_REQUESTED}"));
+        }
+        if let Some(why) = self.withheld_grants() {
+            if saved.iter().any(|it| it.publishes() && !wanted.contains(it)) {
+                self.report_private(file, "policy or ACL", why);
+            }
         } else if wanted.iter().any(SavedSetting::publishes) {
             self.privacy.warn_if_unknown(self.notify);
         }
@@ -420,14 +452,16 @@ fn import_target(key: &Key, file: &SavedFile, import: &VersionImport) -> CommitT
 
 /// Returns the saved settings that are stored together with the marker of a bucket.
 fn marker_settings(file: &SavedFile) -> Vec<SavedSetting> {
-    file.bucket_settings.iter().filter(|setting| !setting.notifies()).cloned().collect()
+    let mut settings: Vec<_> = file.bucket_settings.iter().filter(|setting| !setting.notifies()).cloned().collect();
+    settings.sort();
+    settings
 }
 
 /// Orders the kinds so that one which blocks public access is stored before the grants, and removed after them.
 fn restore_order(wanted: &[SavedSetting]) -> Vec<BucketSettingKind> {
     let mut kinds = BucketSettingKind::ALL.to_vec();
     kinds.sort_by_key(|kind| {
-        let blocks = matches!(kind, BucketSettingKind::Ownership | BucketSettingKind::PublicAccessBlock);
+        let blocks = PublicBlock::KINDS.contains(kind);
         let is_wanted = wanted.iter().any(|saved| saved.to_wire().kind() == *kind);
         (blocks && !is_wanted, !blocks)
     });

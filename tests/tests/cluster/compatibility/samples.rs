@@ -59,9 +59,8 @@ impl Samples {
         let cluster = DevCluster::start(options.nodes(7));
         let directory = cluster.scratch_dir("backup");
         self.unpack("files", &directory);
-        for action in ["verify", "restore"] {
-            run(cluster.cairn(&["backup", action]).arg(&directory));
-        }
+        run(cluster.cairn(&["backup", "verify"]).arg(&directory));
+        run(cluster.cairn(&["backup", "restore", "--settings"]).arg(&directory));
         self.assert_tree(&cluster.mount_with("restored", &DIRECTORIES), "files", FILE_BACKUP_COLUMNS);
         cluster
     }

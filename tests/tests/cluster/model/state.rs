@@ -537,9 +537,17 @@ impl Model {
         self.bring_back_parents(scope, &backup.files);
         for key in files.keys() {
             self.settings.insert(key.clone(), backup.settings.get(key).cloned().unwrap_or_default());
+            self.withhold_public_access(key);
         }
         if scope.is_empty() && overwrites && backup.value.is_some() {
             self.value.clone_from(&backup.value);
+        }
+    }
+
+    /// After a restore, a key has a public ACL or a policy only if it has kept them.
+    fn withhold_public_access(&mut self, key: &str) {
+        for (setting, is_certain) in self.settings.get_mut(key).into_iter().flatten() {
+            *is_certain &= !matches!(setting, Setting::PublicAcl | Setting::Policy);
         }
     }
 
@@ -547,6 +555,9 @@ impl Model {
     fn lose_masters(&mut self) {
         let backup = self.master_backup.take().unwrap();
         self.quotas.clone_from(&backup.quotas);
+        for key in self.files.clone().keys() {
+            self.withhold_public_access(key);
+        }
         self.changed_keys.clear();
         self.contents_with_etags.clone_from(&self.all_contents);
         self.points.retain(|point, _| backup.points.contains_key(point));

@@ -130,8 +130,9 @@ pub(super) struct RestoreArguments {
     #[arg(long)]
     pub(super) no_versions: bool,
 
-    /// Also restore the access keys, even those that were revoked after the backup, the queues and all placement rules;
-    /// without this, a restore of all keys brings back the stricter settings, the quotas and the snapshot schedules
+    /// Also restore public ACLs and bucket policies, the access keys, even those that were revoked after the backup,
+    /// the queues and all placement rules; without this, a restore of all keys brings back the stricter settings, the
+    /// quotas and the snapshot schedules
     #[arg(long)]
     pub(super) settings: bool,
 

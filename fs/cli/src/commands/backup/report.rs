@@ -159,7 +159,14 @@ pub(super) fn restore_text(report: &RestoreReport) -> String {
             .then(|| format!("{} changed to the default layout", plural(report.changed_layouts, "file"))),
         (!report.backups.is_empty()).then(|| format!("from {}", report.backups.join(", "))),
     ];
-    parts.into_iter().flatten().collect::<Vec<_>>().join("; ") + &settings_text(report)
+    let private = match report.kept_private {
+        0 => String::new(),
+        count => format!(
+            "\npublic access was withheld from {}; to restore it, repeat the command with --settings --overwrite",
+            plural(count, "key")
+        ),
+    };
+    parts.into_iter().flatten().collect::<Vec<_>>().join("; ") + &private + &settings_text(report)
 }
 
 /// Returns a further line for a result, which repeats `--keep-for` in words.

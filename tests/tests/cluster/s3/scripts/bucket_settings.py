@@ -228,12 +228,13 @@ class BucketSettings(RightsTest):
             self.assert_no_settings()
         self.s3.delete_object(**self.at("own"))
 
-        run(os.environ["TEST_CAIRN"], "backup", "restore", backup, "--overwrite", *as_writer, exit_codes=[1])
+        everything = ["backup", "restore", backup, "--overwrite", "--settings"]
+        run(os.environ["TEST_CAIRN"], *everything, *as_writer, exit_codes=[1])
         self.assertEqual((self.keys(), self.public_keys()), (["open", "own", "private"], []))
         self.assertEqual(self.s3.get_bucket_tagging(Bucket=self.bucket)["TagSet"], [TAG])
         restored = self.s3.get_bucket_lifecycle_configuration(Bucket=self.bucket)["Rules"]
         self.assertEqual(restored, [rule | {"Status": "Disabled"}, later])
-        cairn("backup", "restore", backup, "--overwrite")
+        cairn(*everything)
         cairn("backup", "restore", backup)
         self.assertEqual(self.public_keys(), ["open", "own"])
 

@@ -60,6 +60,34 @@ class ClusterSettings(TargetTest):
             self.assertEqual(settings(), saved)
             self.assert_private("in/by-acl", "by-policy")
 
+    def test_public_access_returns_only_on_request(self) -> None:
+        keys = ["in/by-acl", "by-policy"]
+        self.site.put_object(Bucket=self.name, Key="by-policy", Body=b"secret")
+        self.site.put_bucket_policy(Bucket=self.name, Policy=policy(allow("GetObject", f"{self.name}/by-policy")))
+        place = self.places[1]
+        source("backup", "create", *place, "--prefix", self.prefix)
+        restore = ["backup", "restore", *place]
+
+        self.lose_everything()
+        printed = source(*restore, saying="by-acl.* stays private.*only --settings")
+        self.assertRegex(printed, "withheld from 2 keys.* --settings --overwrite")
+        source(*restore, "--overwrite")
+        source(*restore, "--settings", code=4, saying="--overwrite")
+        self.assert_private(*keys)
+
+        # Only the block hides the restored ACL and policy.
+        source(*restore, "--settings", "--overwrite")
+        block = {"IgnorePublicAcls": True, "RestrictPublicBuckets": True}
+        self.site.put_public_access_block(Bucket=self.name, PublicAccessBlockConfiguration=block)
+        self.site.put_bucket_tagging(Bucket=self.name, Tagging={"TagSet": [{"Key": "newer", "Value": "tag"}]})
+        source(*restore, "--overwrite", saying="keeps its block of public access")
+        self.assert_private(*keys)
+
+        source(*restore, "--settings", "--overwrite")
+        for key in keys:
+            self.assertEqual(Request("GET", f"/{self.prefix}{key}", endpoint=gateway()[0]).send().status, 200)
+        source("rm", "-r", self.prefix, "--yes")
+
     def test_present_policy_publishes_no_object_that_was_private(self) -> None:
         publish = {"Bucket": self.name, "Policy": policy(allow("GetObject", f"{self.name}/*"))}
         self.site.put_object(Bucket=self.name, Key="plain", Body=b"secret")
@@ -107,11 +135,11 @@ class ClusterSettings(TargetTest):
         source("backup", "create", self.scratch / "inner", *inner)
         for place in self.places:
             self.lose_everything()
-            source("backup", "restore", *place)
+            source("backup", "restore", *place, "--settings")
             self.assert_private("in/by-acl")
             self.site.delete_public_access_block(Bucket=self.name)
             self.assertIn("AllUsers", repr(self.site.get_object_acl(Bucket=self.name, Key="in/by-acl")))
         for options in [[*self.places[0], *inner], [*self.places[1], "--no-bucket-settings"], [self.scratch / "inner"]]:
             self.lose_everything()
-            source("backup", "restore", *options, saying="its bucket ignored public ACLs")
+            source("backup", "restore", *options, "--settings", saying="its bucket ignored public ACLs")
             self.assert_private("in/by-acl")
