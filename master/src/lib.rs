@@ -29,7 +29,7 @@ pub use cluster::scheduler::Score;
 pub use maintenance::jobs::RepairSettings;
 #[doc(hidden)]
 pub use maintenance::recoding::DRAIN_RECODING_JOB;
-pub use server::backups::{BackupContents, BackupStatus, verify_backup};
+pub use server::backups::{BackupContents, BackupDirCheck, BackupStatus, verify_backup};
 #[doc(hidden)]
 pub use server::backups::{Rotation as BackupRotation, file_name as backup_file_name, time_of as backup_time_of};
 pub use server::config::{

@@ -231,6 +231,12 @@ impl ServerConfig {
         self.backup.as_ref()?.directory()
     }
 
+    /// Returns the further directory for the automatic backups of the metadata.
+    #[must_use]
+    pub fn master_backup_directory(&self) -> Option<&Path> {
+        self.master.get("backup")?.get("dir")?.as_str().map(Path::new)
+    }
+
     /// Repeats the configured durations that protect data in words.
     #[doc(hidden)]
     pub fn durations_in_words(&self) -> Vec<String> {

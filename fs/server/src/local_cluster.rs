@@ -19,6 +19,11 @@ impl LocalCluster {
         file.exists().then(|| ServerConfig::load(Some(file)).ok()).flatten().map(Self)
     }
 
+    /// Returns the cluster of a server with this configuration.
+    pub fn of(config: ServerConfig) -> Self {
+        Self(config)
+    }
+
     /// Returns the addresses that lead to the masters. A joined host is the last of its list, and comes first.
     pub fn masters(&self) -> Vec<String> {
         self.0.hosts.all().iter().rev().map(|host| format!("{host}:{}", self.port())).collect()

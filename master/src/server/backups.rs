@@ -7,7 +7,7 @@ mod schedule;
 
 pub use contents::{BackupContents, verify_backup};
 pub use rotation::{Rotation, file_name, time_of};
-pub use schedule::BackupStatus;
+pub use schedule::{BackupDirCheck, BackupStatus};
 
 pub(crate) use contents::{backup_time, inspect};
 pub(crate) use schedule::BackupSchedule;

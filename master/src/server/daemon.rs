@@ -19,7 +19,7 @@ use crate::clock::{Clock, WallClock};
 use crate::cluster::nodes::GrpcNodeClient;
 use crate::metadata::access::suspend_access_keys;
 use crate::server::access_guard::AccessGuard;
-use crate::server::backups::{BackupContents, BackupSchedule, BackupStatus, backup_time, inspect};
+use crate::server::backups::{BackupContents, BackupDirCheck, BackupSchedule, BackupStatus, backup_time, inspect};
 use crate::server::clock_probe::ClockProbe;
 use crate::server::config::{Config, InvalidConfig, MemoryBudget};
 use crate::server::environment::Environment;
@@ -146,6 +146,7 @@ impl ListeningMaster {
         master.services = master.services.with_local_admission(config.local_admission());
         let backups = config.backup.dir.clone().map(|dir| BackupSchedule {
             dir,
+            dir_check: None,
             config: config.backup.clone(),
             store: Arc::clone(master.store()),
             status: Arc::default(),
@@ -164,6 +165,13 @@ impl ListeningMaster {
     #[doc(hidden)]
     pub fn set_expected_masters(&self, count: u32) {
         self.master.leadership.expected_masters.store(count, Ordering::Relaxed);
+    }
+
+    /// Makes each rotating backup fail to whose directory `check` objects.
+    pub fn set_backup_dir_check(&mut self, check: BackupDirCheck) {
+        if let Some(backups) = &mut self.backups {
+            backups.dir_check = Some(check);
+        }
     }
 
     /// Returns the status of the rotating backups, or `None` if none are configured.

@@ -1,6 +1,6 @@
 //! Detects a backup that is written into the cluster that it should protect.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use cairn_client::Client;
 use cairn_mount::fuse::mounted_at;
@@ -9,10 +9,10 @@ use cairn_report::Failure;
 
 use crate::connection::{ClusterArguments, cluster_of};
 use crate::mount_description::MountDescription;
+use crate::output::console;
 
 /// A backup destination inside a Cairn mount.
 pub(crate) struct MountedTarget {
-    path: String,
     /// The mount's cluster; `None` if the mount or its masters do not respond to this user.
     cluster: Option<ClusterId>,
 }
@@ -31,22 +31,47 @@ impl MountedTarget {
             Some(mount) => Box::pin(ClusterArguments::of_mount(mount).cluster_id()).await.ok(),
             None => None,
         };
-        Some(Self { path: path.display().to_string(), cluster })
+        Some(Self { cluster })
     }
 
     /// Returns the objection to a backup of the cluster `source`, unless the mount is known to show another cluster.
-    pub(crate) fn objection(&self, source: ClusterId) -> Option<String> {
-        let place = match self.cluster {
-            Some(cluster) if cluster != source => return None,
-            Some(_) => "a mount of the same cluster, so",
-            None => "a Cairn mount; if that shows the same cluster,",
-        };
-        Some(format!("{} is in {place} the backup would be lost with the cluster; use storage outside it", self.path))
+    pub(crate) fn objection(&self, source: ClusterId) -> Option<&'static str> {
+        match self.cluster {
+            Some(cluster) if cluster != source => None,
+            Some(_) => Some("it is in a mount of the same cluster, so the backup would be lost with the cluster"),
+            None => Some("it is in a Cairn mount; if that shows the same cluster, the backup would be lost with it"),
+        }
     }
 }
 
 /// Fails if `path` may be stored in the cluster of `client`.
 pub(crate) async fn refuse_if_inside_cluster(client: &Client, path: &Path) -> Result<(), Failure> {
     let Some(target) = MountedTarget::find(path).await else { return Ok(()) };
-    target.objection(cluster_of(client).await?).map_or(Ok(()), |why| Err(Failure::other(why)))
+    let refuse = |why| Failure::Backup { path: path.to_owned(), why: format!("{why}; use storage outside it") };
+    target.objection(cluster_of(client).await?).map(refuse).map_or(Ok(()), Err)
+}
+
+/// Fails if a daemon would refuse to write backups to the directory of `setting`. `masters` and `access_key` reach
+/// the daemon's cluster. Only warns if that does not respond, because it may not exist yet.
+pub(crate) async fn check_setting(
+    setting: &str,
+    path: Option<&Path>,
+    masters: Vec<String>,
+    access_key: Option<PathBuf>,
+) -> Result<(), Failure> {
+    let Some(path) = path else { return Ok(()) };
+    let Some(target) = MountedTarget::find(path).await else { return Ok(()) };
+    let own = ClusterArguments::of_mount(MountDescription { masters, access_key, ..MountDescription::default() });
+    let path = path.display();
+    match Box::pin(own.cluster_id()).await.map(|cluster| target.objection(cluster)) {
+        Ok(None) => {}
+        Ok(Some(why)) => {
+            return Err(Failure::usage(format!("cannot use {setting} {path}: {why}; use storage outside it")));
+        }
+        Err(error) => console::warning(format_args!(
+            "{setting} {path} is in a Cairn mount, so every backup fails unless that shows another cluster; cannot \
+             compare the clusters: {error}"
+        )),
+    }
+    Ok(())
 }

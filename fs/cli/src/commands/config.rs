@@ -6,10 +6,10 @@ use cairn_daemon::config_file::reference::reference;
 use cairn_daemon::{config_file, startup_checks};
 use cairn_proto::security::{Credentials, Protection};
 use cairn_report::{ExitStatus, Failure};
-use cairn_server::{self, ServerConfig};
+use cairn_server::{self, LocalCluster, ServerConfig};
 use clap::{Args, Subcommand, ValueEnum};
 
-use crate::arguments::backup_target::MountedTarget;
+use crate::arguments::backup_target::check_setting;
 use crate::connection::ClientConfigFile;
 use crate::output::console;
 
@@ -132,8 +132,11 @@ async fn check(path: &Path) -> Result<ConfigKind, Failure> {
     let kind = detect_kind(&file);
     match kind {
         ConfigKind::Master => {
-            startup_checks::master(&config_file::load_daemon::<cairn_master::ConfigFile>(path, "master")?.config)
-                .await?;
+            let config = config_file::load_daemon::<cairn_master::ConfigFile>(path, "master")?.config;
+            startup_checks::master(&config).await?;
+            let members = config.members.into_iter().map(|member| member.address);
+            let masters = members.chain(config.address).chain(config.join).collect();
+            check_setting("backup.dir", config.backup.dir.as_deref(), masters, config.credentials).await?;
             config_file::apply_variables::<cairn_master::ConfigFile>(&mut file, "master");
             config_file::durations::of_master(&file).into_iter().for_each(console::message);
         }
@@ -149,12 +152,11 @@ async fn check(path: &Path) -> Result<ConfigKind, Failure> {
         ConfigKind::Server => {
             let config = ServerConfig::load(Some(path))?;
             Box::pin(cairn_server::check(config.clone())).await?.into_iter().for_each(console::warning);
-            if let Some(directory) = config.backup_directory()
-                && MountedTarget::find(directory).await.is_some()
+            let cluster = LocalCluster::of(config.clone());
+            for (setting, directory) in
+                [("backup.target", config.backup_directory()), ("master.backup.dir", config.master_backup_directory())]
             {
-                console::warning(
-                    "backup.target is in a Cairn mount; every run fails unless that shows another cluster",
-                );
+                check_setting(setting, directory, cluster.masters(), cluster.access_key()).await?;
             }
             config.durations_in_words().into_iter().for_each(console::message);
         }

@@ -13,6 +13,7 @@ use crate::store::BackupWriter;
 use cairn_disk::{create_data_dir, parent_of, sync_dir};
 use cairn_proto::ids::ClusterId;
 use cairn_proto::{VERSION, wire};
+use futures_util::future::BoxFuture;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -31,6 +32,9 @@ use crate::store::{AdministrationError, ReadError, ReplicatedStore, Store, Unpac
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The name of the job in the cluster's health.
 const JOB: &str = "automatic backup";
+
+/// Returns the reason that a directory must not hold the backups of a cluster, if there is one.
+pub type BackupDirCheck = fn(PathBuf, ClusterId) -> BoxFuture<'static, Option<String>>;
 
 /// The results of this master's rotating backups, for metrics.
 #[derive(Debug, Default)]
@@ -63,11 +67,14 @@ enum BackupError {
     Verification(#[from] UnpackError),
     #[error("the backup has not finished within its interval")]
     Overdue,
+    #[error("{0}")]
+    Refused(String),
 }
 
 /// The task that writes rotating backups into `dir`.
 pub(crate) struct BackupSchedule {
     pub(crate) dir: PathBuf,
+    pub(crate) dir_check: Option<BackupDirCheck>,
     pub(crate) config: BackupConfig,
     pub(crate) store: Arc<ReplicatedStore>,
     pub(crate) status: Arc<BackupStatus>,
@@ -120,7 +127,10 @@ impl BackupSchedule {
     fn report(&self, error: Option<&BackupError>) {
         let Ok(leader) = self.leadership.leader() else { return };
         let Some(error) = error else { return leader.jobs().record_success(JOB) };
-        let next_step = "check that backup.dir of the elected master is writable and has free space";
+        let next_step = match error {
+            BackupError::Refused(_) => "set backup.dir to a directory outside the cluster, and restart each master",
+            _ => "check that backup.dir of the elected master is writable and has free space",
+        };
         leader.jobs().record_fault(JOB, format!("{}: {error}", self.dir.display()), next_step);
     }
 
@@ -129,6 +139,12 @@ impl BackupSchedule {
         let Some(cluster) = self.store.cluster().filter(|_| self.store.require_elected().is_ok()) else {
             return Ok(POLL_INTERVAL);
         };
+        // The cluster is mounted only after its masters have started.
+        if let Some(check) = self.dir_check
+            && let Some(why) = check(self.dir.clone(), cluster).await
+        {
+            return Err(BackupError::Refused(why));
+        }
         self.check_mount(mount).await?;
         let dir = self.dir.clone();
         let earlier = run_cancellable(move |_| list(&dir, cluster)).await??;

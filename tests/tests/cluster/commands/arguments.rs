@@ -61,7 +61,7 @@ for zone, utc in [("CEST", "00:30"), ("CET", "01:30")]:
 
 #[test]
 fn backups_into_their_own_cluster_are_refused() {
-    const WARNING: &str = "is in a mount of the same cluster";
+    const REFUSAL: &str = "is in a mount of the same cluster";
     if !fuse::is_usable() {
         return;
     }
@@ -80,14 +80,22 @@ fn backups_into_their_own_cluster_are_refused() {
         for [command, verb] in [["backup", "create"], ["master", "backup"]] {
             let path = mount.path().join(format!("{name}-{command}"));
             let done = cluster.run(&[command, verb, path.to_str().unwrap()]).expect_code(i32::from(name == "own"));
-            assert_eq!([done.stderr.contains(WARNING), !path.exists()], [name == "own"; 2], "{done}");
+            assert_eq!([done.stderr.contains(REFUSAL), !path.exists()], [name == "own"; 2], "{done}");
         }
     }
 
-    // This file keeps the master from using the mount while the test unmounts it.
-    fs::write(mount.path().join("rotating"), "").unwrap();
+    let server = scratch.join("server.toml");
+    let port: u16 = own.masters().rsplit(':').next().unwrap().parse().unwrap();
+    let target = format!("backup.target = '{}'", mount.path().display());
+    fs::write(&server, format!("disks = ['disk']\nbase_port = {}\n{target}", port - 1)).unwrap();
     std::os::unix::fs::symlink(mount.path(), scratch.join("missing")).unwrap();
-    let has_warned = || fs::read_to_string(&log).unwrap().contains(WARNING);
-    wait::until_true("the master logs a warning", Duration::from_mins(1), has_warned);
+    for file in [&config, &server] {
+        let refused = own.run(&["config", "check", file.to_str().unwrap()]).expect_code(2);
+        assert!(refused.stderr.contains(REFUSAL), "{refused}");
+    }
+    let is_reported = || own.run(&["status", "--json"]).text().contains(REFUSAL);
+    wait::until_true("the status has the cause", Duration::from_mins(2), is_reported);
+    let written = fs::read_dir(mount.path().join("rotating")).map_or(0, Iterator::count);
+    assert_eq!(written, 0);
     fs::remove_file(scratch.join("missing")).unwrap();
 }

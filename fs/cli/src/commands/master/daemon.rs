@@ -1,11 +1,9 @@
 //! Runs a master, and starts it again in the same process to repair damage.
 
-use std::convert::Infallible;
-use std::sync::{Arc, Once, Weak};
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use cairn_daemon::process::{StopSignals, notify_ready};
-use cairn_master::store::ReplicatedStore;
 use cairn_master::{Config, ListeningMaster, MemoryBudget, RunError};
 use cairn_monitoring::{HttpAccess, HttpServer, MasterMonitor};
 use cairn_report::Failure;
@@ -31,22 +29,20 @@ pub(super) async fn run(
     let access = HttpAccess::of(config.protection()?, config.insecure);
     loop {
         let http = HttpServer::start(config.http.as_deref(), is_public, access.clone()).await?;
-        let master = tokio::select! {
+        let mut master = tokio::select! {
             started = Box::pin(ListeningMaster::start_within(config, memory)) => started.map_err(Failure::other)?,
             () = stop.clone().then(|()| sleep(START_GRACE)) => return Ok(()),
         };
         master.set_expected_masters(expected_masters);
+        master.set_backup_dir_check(|dir, cluster| {
+            Box::pin(async move { Some(MountedTarget::find(&dir).await?.objection(cluster)?.to_owned()) })
+        });
         if let Some(http) = &http {
             http.started(MasterMonitor::start(config, Arc::clone(master.store()), master.backup_status()).await?);
         }
         ready.call_once(notify_ready);
         let should_reopen = master.store().should_reopen();
-        let watch = watch_backup_target(config, Arc::downgrade(master.store()));
-        let outcome = tokio::select! {
-            outcome = master.run_until(stop.clone()) => outcome,
-            never = watch => match never {},
-        };
-        let Err(error) = outcome else { return Ok(()) };
+        let Err(error) = master.run_until(stop.clone()).await else { return Ok(()) };
         // The monitor refers to the store.
         drop(http);
         if !(matches!(error, RunError::Store(_)) && should_reopen.await) {
@@ -54,19 +50,5 @@ pub(super) async fn run(
         }
         tracing::warn!(%error, "restarting this master");
         sleep(RESTART_PAUSE).await;
-    }
-}
-
-/// Logs a warning in each period in which the automatic backups may be stored in this cluster. One check at startup
-/// would precede the mount.
-async fn watch_backup_target(config: &Config, store: Weak<ReplicatedStore>) -> Infallible {
-    let Some(dir) = &config.backup.dir else { match std::future::pending::<Infallible>().await {} };
-    loop {
-        if let Some(target) = MountedTarget::find(dir).await
-            && let Some(warning) = store.upgrade().and_then(|store| target.objection(store.cluster()?))
-        {
-            tracing::warn!("backup.dir {warning}");
-        }
-        sleep(config.backup.every).await;
     }
 }
