@@ -28,7 +28,7 @@ const TEMPORARY_LIFETIME: Duration = Duration::from_hours(24);
 pub(super) struct Directory {
     root: PathBuf,
     meter: Arc<Meter>,
-    /// The root since the first write. While it is open, its disk cannot be unmounted.
+    /// The root since the first access. While it is open, its disk cannot be unmounted.
     held: Arc<OnceLock<File>>,
 }
 
@@ -69,12 +69,18 @@ pub(super) fn create(root: &Path, directory: &Path) -> io::Result<()> {
         .try_for_each(|path| keep_owner(root, &File::open(path)?).and_then(|()| sync_dir(parent_of(path))))
 }
 
-fn write(root: &Path, held: &OnceLock<File>, name: &str, body: &[Bytes]) -> io::Result<()> {
-    let (path, is_manifest) = (root.join(name), name.starts_with(LISTS));
-    let (opened, now) = (File::open(root)?, fs::metadata(root)?);
-    if held.get_or_init(|| opened).metadata()?.dev() != now.dev() {
+/// Fails if `root` is no longer on the disk where the first call has opened it.
+fn require_same_disk(root: &Path, held: &OnceLock<File>) -> io::Result<()> {
+    let opened = File::open(root)?;
+    let device = opened.metadata()?.dev();
+    if held.get_or_init(|| opened).metadata()?.dev() != device {
         return Err(io::Error::other("its disk has been unmounted during the run"));
     }
+    Ok(())
+}
+
+fn write(root: &Path, name: &str, body: &[Bytes]) -> io::Result<()> {
+    let (path, is_manifest) = (root.join(name), name.starts_with(LISTS));
     create(root, parent_of(&path))?;
     let mut draft = AtomicFile::create(&path)?;
     keep_owner(root, draft.as_file())?;
@@ -144,8 +150,8 @@ impl Directory {
         work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         self.meter.traffic.lock().requests += 1;
-        let root = self.root.clone();
-        cairn_proto::spawn_blocking(move || work(&root)).await?
+        let (root, held) = (self.root.clone(), Arc::clone(&self.held));
+        cairn_proto::spawn_blocking(move || require_same_disk(&root, &held).and_then(|()| work(&root))).await?
     }
 }
 
@@ -153,8 +159,7 @@ impl Directory {
 impl Store for Directory {
     async fn put(&self, name: &str, body: Vec<Bytes>) -> Result<Option<String>, Failure> {
         let (object, size) = (name.to_owned(), body.iter().map(|bytes| bytes.len() as u64).sum::<u64>());
-        let held = Arc::clone(&self.held);
-        match self.access(move |root| write(root, &held, &object, &body)).await {
+        match self.access(move |root| write(root, &object, &body)).await {
             Ok(()) => {
                 self.meter.traffic.lock().sent_bytes += size;
                 Ok(None)

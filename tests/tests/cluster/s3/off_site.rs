@@ -48,6 +48,11 @@ fn lost_cluster_is_restored_from_a_directory() {
 }
 
 #[test]
+fn lost_cluster_is_restored_from_an_unencrypted_directory() {
+    drill("ToUnencryptedDirectory");
+}
+
+#[test]
 fn suite_passes_for_a_bucket() {
     run(&ScriptRunner::start(ClusterOptions::small()), &start_source(), &["suite.InBucket"]);
 }

@@ -69,6 +69,11 @@ fn earlier_directory_is_continued_and_its_damage_blocks_no_other_backup() {
     fixture.put("third", b"3");
     let list = back_up_as_earlier(&fixture, 2);
     assert_stderr_contains(&fixture.backup("prune", &["--keep", "1", "--yes"]).expect_code(1), "nothing was deleted");
+    let config = fixture.directory.with_file_name("vault.toml");
+    fs::write(config.with_extension("key"), "ab".repeat(32)).unwrap();
+    fs::write(&config, "encryption_key = 'vault.key'").unwrap();
+    let encrypted = fixture.backup("create", &["--target-config", config.to_str().unwrap()]).expect_code(1);
+    assert_stderr_contains(&encrypted, "has backups that are not encrypted");
     assert_stderr_contains(
         &fixture.another(ClusterOptions::small()).backup("create", &[]).expect_code(1),
         "another cluster",

@@ -75,6 +75,24 @@ fn run_fails_if_a_pack_that_it_reuses_is_deleted_meanwhile() {
 }
 
 #[test]
+fn run_fails_if_its_disk_is_unmounted_meanwhile() {
+    if !SmallDisk::is_usable() {
+        return;
+    }
+    let mut fixture = Fixture::small();
+    fixture.directory = fixture.cluster.scratch_dir("disks").join("backup");
+    let disk = SmallDisk::new(&fixture.directory, 20_000_000);
+    fixture.put_all(&large_files(24));
+    let mut run = fixture.spawn_create(&[]);
+    run.process().signal(Signal::SIGSTOP);
+    drop(disk);
+    run.process().signal(Signal::SIGCONT);
+    assert_eq!(run.wait_for_exit(COMMAND_DEADLINE).code(), Some(1), "{}", run.read_log());
+    assert!(run.read_log().contains("unmounted during the run"), "{}", run.read_log());
+    assert_eq!(std::fs::read_dir(&fixture.directory).unwrap().count(), 0);
+}
+
+#[test]
 fn a_killed_restore_can_be_repeated_immediately() {
     let fixture = Fixture::small();
     let files = large_files(24);

@@ -81,6 +81,19 @@ fn default_protection_blocks_no_repair_and_deletes_no_snapshot() {
 }
 
 #[test]
+fn default_restore_without_versions_omits_a_schedule_that_locks() {
+    let fixture = Fixture::small();
+    let run = |line: &str| fixture.cluster.run(&line.split(' ').collect::<Vec<_>>()).expect_success().text();
+    run("snapshot schedule daily --every 1d --keep 2 --lock 1d --yes");
+    fixture.backup("create", &[]).expect_success();
+
+    let trial = fixture.another(ClusterOptions::small());
+    let restored = trial.backup("restore", &["--no-versions"]).expect_success();
+    assert_stderr_contains(&restored, "only --settings restores the snapshot schedule daily");
+    assert!(!trial.cluster.run(&["snapshot", "schedules"]).expect_success().text().contains("daily"));
+}
+
+#[test]
 fn only_the_owner_can_read_a_backup() {
     let fixture = Fixture::small();
     fixture.put("secret", b"secret");

@@ -150,6 +150,25 @@ class ToDirectory(ToCairn):
         shell(commands, {"/etc/cairn": SAFE, "/srv/backup/vault": self.target})
 
 
+class ToUnencryptedDirectory(ToDirectory):
+    def run_first_backup(self) -> None:
+        self.assertIn("omits: S3 secrets, metadata", source("backup", "create", self.target))
+
+    def restore(self) -> None:
+        restore = ["backup", "restore", self.target]
+        source(*restore, saying="only --settings restores the missing access keys and queues")
+        self.assertNotIn("reader", source("access-key", "list"))
+        source(*restore, "--settings", saying="a new secret with: cairn access-key s3-secret NAME")
+        reader = printed_key(source("access-key", "s3-secret", "reader", "--json"))
+        saved_reader, before = json.loads((SAFE / "before").read_text())
+        self.assertEqual(reader.id, saved_reader[0])
+        self.assertEqual(describe_all(reader).split("), "), before.split("), "))
+
+        source("backup", "create", self.target, code=1, saying="another cluster")
+        source("backup", "create", self.target, "--switch-to", json.loads(source("status", "--json"))["cluster"])
+        source("backup", "verify", self.target)
+
+
 class ToMinio(ToCairn):
     """`make setup-full` installs MinIO."""
 
