@@ -1,5 +1,5 @@
-//! The engine of `cairn backup`, for that program only. `fs/docs/reference/backups.md` has the guarantees and the
-//! format.
+//! The engine of `cairn backup`, for that program only. `fs/docs/reference/backups.md` has the guarantees, and this
+//! crate's `DESIGN.md` the format.
 //!
 //! `targets` writes and reads the backups in a directory or an S3 bucket, `earlier` reads the directories of 0.7.0 and
 //! before, and `restore` stores either in a cluster. The engine prints nothing: each operation returns a report, and
@@ -17,7 +17,6 @@ mod scope;
 mod sorter;
 mod table;
 mod targets;
-mod verify_report;
 
 #[cfg(any(test, fuzzing))]
 pub use list::fuzz_target::fuzz_backup_list;
@@ -29,6 +28,5 @@ pub use restore::{Restore, RestoreOptions, RestoreProblem, RestoreReport, Settin
 pub use scope::Scope;
 pub use targets::{
     Contents, CreateOptions, CreateReport, Created, ListedBackup, Location, Omission, PruneReport, Retention, Target,
-    TargetConfig, Traffic,
+    TargetConfig, Traffic, VerifyReport,
 };
-pub use verify_report::VerifyReport;

@@ -291,17 +291,7 @@ impl Restore {
         let concurrency = if pass == Pass::Noncurrent && self.options.salvage { 1 } else { CONCURRENT_RECORDS };
         for (index, list) in self.plan.sources.iter().enumerate() {
             let (with_versions, privacy) = (self.restores_versions_of(list), &self.privacy[index]);
-            let is_needed = match pass {
-                Pass::Buckets => {
-                    !buckets.is_empty()
-                        || !privacy.suspending.is_empty()
-                        || !restorer.public.grants.is_empty()
-                        || restorer.public.is_truncated
-                }
-                Pass::Latest => true,
-                Pass::Noncurrent => with_versions,
-            };
-            if !is_needed {
+            if pass == Pass::Noncurrent && !with_versions {
                 continue;
             }
             let (modes, copies) = (

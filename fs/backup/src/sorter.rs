@@ -19,6 +19,7 @@ const MAX_EXTRA_BYTES: usize = 8 << 20;
 const MERGE_FAN_IN: usize = if cfg!(test) { 3 } else { 32 };
 
 /// An external sorter that spills sorted runs of records to unnamed temporary files.
+#[derive(Default)]
 pub(crate) struct Sorter<T> {
     pending: Vec<T>,
     extra_bytes: usize,

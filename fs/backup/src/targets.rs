@@ -34,3 +34,4 @@ pub use retention::{PruneReport, Retention};
 pub use save::CreateReport;
 pub use storage::Target;
 pub use store::Traffic;
+pub use verify::VerifyReport;

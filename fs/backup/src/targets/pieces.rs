@@ -135,9 +135,9 @@ impl PieceReader {
             return Ok(Err(Damage::Missing(name)));
         };
         Ok(match self.key.open_piece(&piece.hash, message) {
-            Ok(Cow::Borrowed(plain)) => Ok(bytes.slice_ref(plain)),
-            Ok(Cow::Owned(plain)) => Ok(plain.into()),
-            Err(error) => Err(Damage::of(&name, error)),
+            Some(Cow::Borrowed(plain)) => Ok(bytes.slice_ref(plain)),
+            Some(Cow::Owned(plain)) => Ok(plain.into()),
+            None => Err(Damage::Altered(name)),
         })
     }
 }

@@ -9,16 +9,13 @@ use futures_util::{StreamExt, TryStreamExt, future, stream};
 
 use super::damage_notes::DamageNotes;
 use super::format::manifest::PackRecord;
-use super::format::names::{PARTS, PackId, RunId};
+use super::format::names::{PackId, RunId};
 use super::inventory::Found;
 use super::protocol::{first_kept, is_closed};
 use super::storage::{Backup, CONCURRENT_REQUESTS, Target};
 use super::store::{Fetched, Listed, intact};
 use super::vanished::witnesses_of;
 use crate::targets::retention::{PruneReport, Retention};
-
-/// The run and the name of a listed part.
-type Part = ((RunId, String), Listed);
 
 impl Target {
     /// Finds the expired backups and the unneeded objects, which the report counts as blobs. Removes them if `deletes`
@@ -30,7 +27,7 @@ impl Target {
         }
         let found = self.read_manifests(self.select(runs)?).await?;
         let packs = self.packs().await?;
-        let parts = self.parts_by_run().await?;
+        let parts = self.listed_parts().await?;
         let retained = self.lowest_retained(&found, retention, &packs, &parts).await?;
         let first = first_kept(retained, found.iter().map(|found| found.run.number));
 
@@ -56,9 +53,9 @@ impl Target {
             let remedy = damage.local_remedy().unwrap_or("restore it, or delete that backup's object under lists/");
             self.error(format!("nothing was deleted: {damage}, so the data of its backup is unknown; {remedy}"))
         })?;
-        let witnesses = witnesses_of(&expired, parts.iter().map(|((_, name), _)| name));
+        let witnesses = witnesses_of(&expired, parts.keys());
         let packs = packs.into_iter().filter(|(id, _)| is_unused(&id.run) && !needed.contains(id));
-        let parts = parts.into_iter().filter(|((run, _), _)| is_unused(run)).map(|((_, name), listed)| (name, listed));
+        let parts = parts.into_iter().filter(|(name, _)| RunId::of_part(name).is_some_and(|run| is_unused(&run)));
         let (unneeded, listed): (Vec<String>, Vec<Listed>) =
             packs.map(|(id, listed)| (id.object(), listed)).chain(parts).unzip();
 
@@ -77,10 +74,6 @@ impl Target {
         })
     }
 
-    async fn parts_by_run(&self) -> Result<Vec<Part>, Failure> {
-        self.list(PARTS, |name| Some((RunId::of_object(name)?, format!("{PARTS}/{name}")))).await
-    }
-
     /// Returns the lowest number that has not expired. Only a complete backup whose objects all exist expires others,
     /// and no copy of one.
     async fn lowest_retained(
@@ -88,9 +81,8 @@ impl Target {
         found: &[Found],
         retention: Retention,
         packs: &HashMap<PackId, Listed>,
-        parts: &[Part],
+        parts: &HashMap<String, Listed>,
     ) -> Result<u64, Failure> {
-        let parts: HashSet<&String> = parts.iter().map(|((_, name), _)| name).collect();
         let notes = DamageNotes::list(self).await?;
         let is_usable = |(id, record): &(PackId, PackRecord)| {
             packs.get(id).is_some_and(|it| it.size == record.size && notes.damage_of(&id.object(), it).is_none())
@@ -105,7 +97,7 @@ impl Target {
                 && !retention.is_satisfied_by(newer.len())
                 && backup.manifest.complete
                 && backup.manifest.copy_of.is_none()
-                && backup.parts().all(|part| parts.contains(&part))
+                && backup.parts().all(|part| parts.contains_key(&part))
                 && let Ok(named) = self.packs_of(backup).await?
                 && named.iter().all(is_usable)
                 && (!newer.is_empty() || !may_expire || self.has_intact_packs(&named, packs).await?)
@@ -143,9 +135,9 @@ impl Target {
 }
 
 /// Returns the numbers of the finished runs that are not `listed`. Their data stays, as their manifests may return.
-fn lost_numbers(parts: &[Part], listed: &BTreeSet<RunId>) -> HashSet<u64> {
-    let is_lost = |(run, name): &&(RunId, String)| *name == run.receipt() && !listed.contains(run);
-    parts.iter().map(|(part, _)| part).filter(is_lost).map(|(run, _)| run.number).collect()
+fn lost_numbers(parts: &HashMap<String, Listed>, listed: &BTreeSet<RunId>) -> HashSet<u64> {
+    let finished = parts.keys().filter_map(|name| RunId::of_part(name).filter(|run| *name == run.receipt()));
+    finished.filter(|run| !listed.contains(run)).map(|run| run.number).collect()
 }
 
 /// Returns the copies that a later one repeats, and that no run can still reuse. `found` has the newest first.

@@ -170,7 +170,7 @@ impl Target {
 
     pub(super) async fn get_sealed(&self, name: &str) -> Fetched<(&Key, Vec<u8>)> {
         let object = intact!(self.store.get(name, None).await);
-        Ok(self.keys.open_object(name, &object).map_err(|error| Damage::of(name, error)))
+        Ok(self.keys.open_object(name, &object))
     }
 
     pub(super) async fn backup(&self, run: RunId) -> Fetched<Backup> {

@@ -12,8 +12,6 @@ use cairn_report::Failure;
 use parking_lot::Mutex;
 use serde::Serialize;
 
-use super::format::cipher::OpenError;
-
 /// Maximum size of an object. The largest is a pack.
 pub(super) const MAX_OBJECT_BYTES: usize = 32 << 20;
 
@@ -33,6 +31,7 @@ pub(super) trait Store: Send + Sync {
 }
 
 /// The bandwidth limit and the counts of one command.
+#[derive(Debug)]
 pub(super) struct Meter {
     limit: Option<Arc<RateLimit>>,
     pub(super) traffic: Mutex<Traffic>,
@@ -79,8 +78,8 @@ impl Listed {
 }
 
 /// The reason that an object cannot be used. It concerns only the backups that need this object.
-#[derive(Debug, Clone, thiserror::Error)]
-pub(super) enum Damage {
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Damage {
     #[error("the object {0} is missing or incomplete")]
     Missing(String),
     #[error("the object {0} has been altered or replaced")]
@@ -116,15 +115,6 @@ macro_rules! intact {
 pub(super) use intact;
 
 impl Damage {
-    pub(super) fn of(name: &str, error: OpenError) -> Self {
-        match error {
-            OpenError::UnknownKey => Self::UnknownKey(name.to_owned()),
-            OpenError::Unencrypted => Self::Unencrypted(name.to_owned()),
-            OpenError::Encrypted => Self::Encrypted(name.to_owned()),
-            OpenError::Altered => Self::Altered(name.to_owned()),
-        }
-    }
-
     /// Returns the next step if the object may be intact, and the fault is on this side.
     pub(super) fn local_remedy(&self) -> Option<&'static str> {
         match self {

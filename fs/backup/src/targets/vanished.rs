@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use cairn_proto::wire::BackupNumbers;
 use cairn_report::Failure;
 
-use super::format::names::{PARTS, RunId};
+use super::format::names::RunId;
 use super::storage::Target;
 use super::store::Damage;
 
@@ -31,16 +31,11 @@ impl Vanished {
     }
 }
 
-/// Returns the run of a part's object.
-fn run_of(part: &str) -> Option<RunId> {
-    RunId::of_object(part.strip_prefix(PARTS)?.strip_prefix('/')?)
-}
-
 /// Returns the witnesses among `parts` that a prune must delete before the manifests of `expired`.
 pub(super) fn witnesses_of<'a>(expired: &BTreeSet<RunId>, parts: impl Iterator<Item = &'a String>) -> Vec<String> {
     let numbers: BTreeSet<u64> = expired.iter().map(|run| run.number).collect();
     let is_witness = |part: &&String| {
-        run_of(part).is_some_and(|run| {
+        RunId::of_part(part).is_some_and(|run| {
             (**part == run.receipt() && expired.contains(&run))
                 || (**part == run.link() && numbers.contains(&run.number.saturating_sub(1)))
         })
@@ -51,7 +46,7 @@ pub(super) fn witnesses_of<'a>(expired: &BTreeSet<RunId>, parts: impl Iterator<I
 /// Compares the runs that have a manifest with the names of the `parts`.
 fn find(runs: &BTreeSet<RunId>, parts: &BTreeSet<String>) -> Vec<Vanished> {
     let has_receipt = |run: &RunId| parts.contains(&run.receipt());
-    let confirmed: BTreeSet<RunId> = parts.iter().filter_map(|part| run_of(part)).filter(has_receipt).collect();
+    let confirmed: BTreeSet<RunId> = parts.iter().filter_map(|part| RunId::of_part(part)).filter(has_receipt).collect();
     let numbers: BTreeSet<u64> = runs.union(&confirmed).map(|run| run.number).collect();
     let lacking_manifests = confirmed.difference(runs).map(|run| Vanished {
         numbers: BackupNumbers { first: run.number, last: run.number },

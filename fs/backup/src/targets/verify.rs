@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use cairn_report::Failure;
 use futures_util::{StreamExt, stream};
+use serde::Serialize;
 
 use super::damage_notes::DamageNotes;
 use super::format::manifest::{FILES_STREAM, METADATA_STREAM, SETTINGS_STREAM};
@@ -12,33 +13,62 @@ use super::inventory::Found;
 use super::pieces::PackedCopies;
 use super::storage::{Backup, CONCURRENT_REQUESTS, Target};
 use super::store::{Fetched, intact};
-use crate::error::push_key_bounded;
+use crate::copies::has_fingerprint;
+use crate::earlier::EarlierBackups;
+use crate::error::{Notify, push_key_bounded, unusable};
+use crate::fingerprint::{Fingerprint, Mismatch};
 use crate::list::format::Record;
-use crate::list::reader::ListReader;
+use crate::list::reader::{ListInfo, ListReader};
 use crate::scope::Scope;
 use crate::sorter::Sorter;
 use crate::table::path_of;
-use crate::verify_report::VerifyReport;
 
-struct Verifier<'a> {
-    target: &'a Target,
-    report: &'a mut VerifyReport,
+/// The output of `backup verify --json`.
+#[derive(Debug, Default, Serialize)]
+pub struct VerifyReport {
+    pub backups: u64,
+    /// Number of packs, and of the copies of earlier releases.
+    pub blobs: u64,
+    pub bytes: u64,
+    /// Keys whose copy is missing or damaged.
+    pub damaged: Vec<String>,
+    pub damaged_files: u64,
+    pub damaged_lists: Vec<String>,
+    /// Number of packs that are missing or altered.
+    pub damaged_packs: u64,
+    /// Names of the partial backups.
+    pub partial_lists: Vec<String>,
+    /// Paths of format 1 lists, which have no checksum.
+    pub unchecked_lists: Vec<String>,
+    /// Whether a restore of all keys would use a partial backup.
+    #[serde(skip)]
+    pub restores_partially: bool,
+}
+
+/// A blob id, its recorded fingerprint, and a key that refers to the blob.
+type Reference = (String, Fingerprint, String);
+
+#[derive(Default)]
+struct Verifier {
+    report: VerifyReport,
     /// Whether each pack that has been checked is intact.
     packs: HashMap<PackId, bool>,
-    damaged_keys: &'a mut Sorter<String>,
+    damaged_keys: Sorter<String>,
 }
 
 impl Target {
     /// Verifies all backups, or the one that the location names. Fails if there is none.
     pub async fn verify(&self) -> Result<VerifyReport, Failure> {
-        let ((series, earlier), mut report) = (self.series().await?, VerifyReport::default());
-        let mut damaged_keys = Sorter::new();
-        for target in series {
-            target.verify_series(&mut report, &mut damaged_keys).await?;
+        let ((series, earlier), mut verifier) = (self.series().await?, Verifier::default());
+        for target in &series {
+            verifier.check_series(target).await?;
         }
-        earlier.verify(&mut report, &mut damaged_keys, self.notify).await?;
-        let mut previous = None;
-        for key in damaged_keys.finish()? {
+        verifier.check_earlier(&earlier, self.notify).await?;
+        let (mut report, mut previous) = (verifier.report, None);
+        if report.backups == 0 {
+            return Err(Failure::NotReady("a prune has deleted the backups meanwhile; verify again".to_owned()));
+        }
+        for key in verifier.damaged_keys.finish()? {
             let key = key?;
             if previous.as_ref() != Some(&key) {
                 report.damaged_files += 1;
@@ -46,50 +76,45 @@ impl Target {
             }
             previous = Some(key);
         }
-        if report.backups == 0 {
-            return Err(Failure::NotReady("a prune has deleted the backups meanwhile; verify again".to_owned()));
-        }
         Ok(report)
     }
+}
 
-    async fn verify_series(&self, report: &mut VerifyReport, damaged_keys: &mut Sorter<String>) -> Result<(), Failure> {
-        let found = self.inventory().await?;
-        report.backups += found.len() as u64;
-        report.restores_partially |= found[0].backup.as_ref().is_ok_and(|it| !it.manifest.complete);
-        let mut verifier = Verifier { target: self, report, packs: HashMap::new(), damaged_keys };
-        if !self.location.names_one_backup() {
-            verifier.report_vanished(&found).await?;
+impl Verifier {
+    async fn check_series(&mut self, target: &Target) -> Result<(), Failure> {
+        let found = target.inventory().await?;
+        self.report.backups += found.len() as u64;
+        self.report.restores_partially |= found[0].backup.as_ref().is_ok_and(|it| !it.manifest.complete);
+        if !target.location.names_one_backup() {
+            self.report_vanished(target, &found).await?;
         }
         for Found { run, backup, .. } in found {
             let checked = match backup {
-                Ok(backup) => verifier.check(&backup).await?,
+                Ok(backup) => self.check(target, &backup).await?,
                 Err(damage) => Err(damage),
             };
             if let Err(damage) = checked {
-                if self.has_expired(run).await? {
-                    verifier.report.backups -= 1;
+                if target.has_expired(run).await? {
+                    self.report.backups -= 1;
                     continue;
                 }
                 let remedy = damage.local_remedy().unwrap_or("restore that object at the target, or make a new backup");
-                let url = self.url(&run.manifest());
-                (self.notify)(format_args!("backup verify: {url} cannot be restored: {damage}; {remedy}"));
-                verifier.report.damaged_lists.push(url);
+                let url = target.url(&run.manifest());
+                (target.notify)(format_args!("backup verify: {url} cannot be restored: {damage}; {remedy}"));
+                self.report.damaged_lists.push(url);
             }
         }
-        if let Err(error) = verifier.record_notes().await {
-            (self.notify)(format_args!(
+        if let Err(error) = self.record_notes(target).await {
+            (target.notify)(format_args!(
                 "backup verify: cannot record the result at the target: {error}. After damage, run cairn backup create \
                  --full, because other runs may reuse the damaged packs"
             ));
         }
         Ok(())
     }
-}
 
-impl Verifier<'_> {
     /// Reports the backups that the target has lost, except those among `found`.
-    async fn report_vanished(&mut self, found: &[Found]) -> Result<(), Failure> {
-        let target = self.target;
+    async fn report_vanished(&mut self, target: &Target, found: &[Found]) -> Result<(), Failure> {
         for vanished in target.vanished().await? {
             if found.iter().all(|found| Some(found.run) != vanished.run) {
                 let (cause, witness) = (vanished.cause(), &vanished.witness);
@@ -105,20 +130,20 @@ impl Verifier<'_> {
     }
 
     /// Keeps later runs from reusing the damaged packs.
-    async fn record_notes(&self) -> Result<(), Failure> {
-        let notes = DamageNotes::list(self.target).await?;
-        for (id, listed) in self.target.packs().await? {
+    async fn record_notes(&self, target: &Target) -> Result<(), Failure> {
+        let notes = DamageNotes::list(target).await?;
+        for (id, listed) in target.packs().await? {
             if let Some(is_intact) = self.packs.get(&id) {
-                notes.record(self.target, &id.object(), &listed, *is_intact).await?;
+                notes.record(target, &id.object(), &listed, *is_intact).await?;
             }
         }
         Ok(())
     }
 
-    async fn check(&mut self, backup: &Backup) -> Fetched<()> {
-        let (target, url) = (self.target, self.target.url(&backup.run.manifest()));
+    async fn check(&mut self, target: &Target, backup: &Backup) -> Fetched<()> {
+        let url = target.url(&backup.run.manifest());
         let named: BTreeSet<PackId> = intact!(target.packs_of(backup).await).into_iter().map(|(id, _)| id).collect();
-        intact!(self.check_packs(backup.run, &named).await);
+        intact!(self.check_packs(target, backup.run, &named).await);
         for stream in [SETTINGS_STREAM, METADATA_STREAM] {
             intact!(target.get_stream(backup, stream).await);
         }
@@ -155,8 +180,7 @@ impl Verifier<'_> {
     }
 
     /// Reports the damaged packs. Returns one's damage instead if `run` has expired meanwhile.
-    async fn check_packs(&mut self, run: RunId, named: &BTreeSet<PackId>) -> Fetched<()> {
-        let target = self.target;
+    async fn check_packs(&mut self, target: &Target, run: RunId, named: &BTreeSet<PackId>) -> Fetched<()> {
         let unchecked: Vec<PackId> = named.iter().filter(|id| !self.packs.contains_key(id)).copied().collect();
         let check = async |id| (id, target.check_pack(id).await);
         let mut checks = stream::iter(unchecked).map(check).buffer_unordered(CONCURRENT_REQUESTS);
@@ -186,5 +210,61 @@ impl Verifier<'_> {
             ));
         }
         Ok(Ok(()))
+    }
+
+    /// Reads every list and copy of the earlier releases. The later backups must be in the report already.
+    async fn check_earlier(&mut self, earlier: &EarlierBackups, notify: Notify) -> Result<(), Failure> {
+        let mut references = Sorter::new();
+        for path in &earlier.lists {
+            let list = ListInfo::read(path);
+            self.report.restores_partially |= self.report.backups == 0 && list.is_partial;
+            self.report.backups += 1;
+            let name = list.name;
+            if let Some(damage) = &list.damage {
+                notify(format_args!("backup verify: {damage}; make a new backup, then remove this list"));
+                self.report.damaged_lists.push(name);
+                continue;
+            }
+            for record in ListReader::open(path)? {
+                match record? {
+                    Record::File(file) | Record::Noncurrent(file) => {
+                        references.push((file.uuid.clone(), file.fingerprint(), file.key))?;
+                    }
+                    Record::Value(_) | Record::Bucket(_) | Record::DeleteMarker(_) => {}
+                    Record::Unsaved(unsaved) => notify(format_args!("backup verify: {name} is partial: {unsaved}")),
+                }
+            }
+            if list.is_partial {
+                self.report.partial_lists.push(name);
+            } else if list.header.is_none() {
+                notify(format_args!(
+                    "backup verify: {name} has no checksum, so missing or altered lines cannot be detected; make a new \
+                     backup"
+                ));
+                self.report.unchecked_lists.push(name);
+            }
+        }
+        let (mut previous, mut fault): (Option<Reference>, _) = (None, None);
+        for reference in references.finish()? {
+            let reference = reference?;
+            let (uuid, fingerprint, key) = &reference;
+            if previous.as_ref().is_none_or(|previous| (&previous.0, &previous.1) != (uuid, fingerprint)) {
+                fault = match has_fingerprint(earlier.read_blob(uuid, fingerprint.size), fingerprint).await {
+                    Ok(true) => None,
+                    Ok(false) => Some(unusable(earlier.blob(uuid), Mismatch.to_string())),
+                    Err(error) => Some(error),
+                };
+                self.report.blobs += 1;
+                self.report.bytes += if fault.is_none() { fingerprint.size } else { 0 };
+            }
+            if let Some(fault) = fault.as_ref().filter(|_| previous.as_ref() != Some(&reference)) {
+                notify(format_args!(
+                    "backup verify {key:?}: {fault}; make a new backup, then remove the lists with this key"
+                ));
+                self.damaged_keys.push(key.clone())?;
+            }
+            previous = Some(reference);
+        }
+        Ok(())
     }
 }

@@ -16,7 +16,7 @@ use clap::{Args, Subcommand};
 use crate::invocation::Invocation;
 use crate::output::console;
 use arguments::{
-    CreateArguments, DestinationArguments, ListArguments, PruneArguments, RestoreArguments, VerifyArguments,
+    CreateArguments, DestinationArguments, PruneArguments, RestoreArguments, TargetArguments, VerifyArguments,
 };
 
 /// Arguments of `cairn backup`.
@@ -46,7 +46,8 @@ enum BackupCommand {
     /// Permanently delete old backups and their data, without making a new backup
     Prune(PruneArguments),
     /// List the backups at a target, newest first
-    List(ListArguments),
+    #[command(after_help = "Example:\n  cairn backup list /srv/backup/files")]
+    List(TargetArguments),
     /// Accept that the backups which the status names are damaged, so that they stop degrading the health
     #[command(after_help = "Example:\n  cairn backup acknowledge s3://vault/site")]
     Acknowledge(DestinationArguments),
@@ -62,7 +63,7 @@ impl BackupArguments {
             BackupCommand::Verify(it) => ("verify", &*it.target.name),
             BackupCommand::Restore(it) => ("restore", &*it.target.name),
             BackupCommand::Prune(it) => ("prune", &*it.target.name),
-            BackupCommand::List(it) => ("list", &*it.target.name),
+            BackupCommand::List(it) => ("list", &*it.name),
             BackupCommand::Acknowledge(it) => ("acknowledge", Path::new(&it.url)),
             BackupCommand::Forget(it) => ("forget", Path::new(&it.url)),
         };

@@ -110,6 +110,6 @@ async fn pieces_of(target: &Target, id: PackId, size: u64) -> Fetched<Vec<Piece>
     Ok(match read_index(&target.keys, id, size, &end) {
         Ok((key, pieces)) if key == target.keys.first() => Ok(pieces),
         Ok(_) => Err(Damage::UnknownKey(id.object())),
-        Err(error) => Err(Damage::of(&id.object(), error)),
+        Err(damage) => Err(damage),
     })
 }

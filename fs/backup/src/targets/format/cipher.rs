@@ -8,6 +8,8 @@ use std::sync::Arc;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce};
 use ring::hkdf::{HKDF_SHA256, Salt};
 
+use crate::targets::store::Damage;
+
 const VERSION: u8 = 1;
 const ID_BYTES: usize = 8;
 /// The size of the version and the key's id before the message of an object.
@@ -27,16 +29,6 @@ pub(crate) struct Key {
 
 /// The keys of a key file. The first encrypts, and the others only decrypt.
 pub(crate) struct Keys(Vec<Key>);
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum OpenError {
-    UnknownKey,
-    /// The object is intact, but has no encryption, so anyone could have written it.
-    Unencrypted,
-    /// The object needs a key, and none is given.
-    Encrypted,
-    Altered,
-}
 
 impl Key {
     fn new(secret: Vec<u8>) -> Self {
@@ -69,13 +61,13 @@ impl Key {
         output.extend_from_slice(tag.expect("a message is far below the limit of AES-GCM").as_ref());
     }
 
-    fn decrypt(&self, context: &[u8], message: &[u8]) -> Result<Vec<u8>, OpenError> {
-        let (salt, sealed) = message.split_at_checked(SALT_BYTES).ok_or(OpenError::Altered)?;
+    fn decrypt(&self, context: &[u8], message: &[u8]) -> Option<Vec<u8>> {
+        let (salt, sealed) = message.split_at_checked(SALT_BYTES)?;
         let mut plain = sealed.to_vec();
         let opened = self.derive(salt).open_in_place(nonce(), Aad::from(context), &mut plain);
-        let length = opened.map_err(|_| OpenError::Altered)?.len();
+        let length = opened.ok()?.len();
         plain.truncate(length);
-        Ok(plain)
+        Some(plain)
     }
 
     /// Returns the message of a piece with this `hash`.
@@ -88,7 +80,7 @@ impl Key {
         message
     }
 
-    pub(crate) fn open_piece<'a>(&self, hash: &blake3::Hash, message: &'a [u8]) -> Result<Cow<'a, [u8]>, OpenError> {
+    pub(crate) fn open_piece<'a>(&self, hash: &blake3::Hash, message: &'a [u8]) -> Option<Cow<'a, [u8]>> {
         if self.encrypts() {
             return self.decrypt(hash.as_bytes(), message).map(Cow::Owned);
         }
@@ -106,7 +98,7 @@ impl Key {
         output
     }
 
-    fn open_message(&self, name: &str, message: &[u8]) -> Result<Vec<u8>, OpenError> {
+    fn open_message(&self, name: &str, message: &[u8]) -> Option<Vec<u8>> {
         if self.encrypts() {
             return self.decrypt(name.as_bytes(), message);
         }
@@ -119,10 +111,10 @@ fn checksum(name: &str, plain: &[u8]) -> blake3::Hash {
 }
 
 /// Returns the contents of an unencrypted message, if `expected` returns its checksum for them.
-fn unframe(message: &[u8], expected: impl FnOnce(&[u8]) -> Option<blake3::Hash>) -> Result<&[u8], OpenError> {
-    let (stored, rest) = message.split_first_chunk::<SALT_BYTES>().ok_or(OpenError::Altered)?;
+fn unframe(message: &[u8], expected: impl FnOnce(&[u8]) -> Option<blake3::Hash>) -> Option<&[u8]> {
+    let (stored, rest) = message.split_first_chunk::<SALT_BYTES>()?;
     let plain = rest.strip_suffix(&[0; TAG_BYTES]);
-    plain.filter(|plain| expected(plain).is_some_and(|hash| hash == *stored)).ok_or(OpenError::Altered)
+    plain.filter(|plain| expected(plain).is_some_and(|hash| hash == *stored))
 }
 
 impl Keys {
@@ -141,19 +133,21 @@ impl Keys {
     }
 
     /// Opens the result of [`Key::seal_object`].
-    pub(crate) fn open_object(&self, name: &str, object: &[u8]) -> Result<(&Key, Vec<u8>), OpenError> {
-        let Some(([VERSION, id @ ..], message)) = object.split_first_chunk::<{ 1 + ID_BYTES }>() else {
-            return Err(OpenError::Altered);
+    pub(crate) fn open_object(&self, name: &str, object: &[u8]) -> Result<(&Key, Vec<u8>), Damage> {
+        let altered = || Damage::Altered(name.to_owned());
+        let Some(([VERSION, id @ ..], message)) = object.split_first_chunk::<HEADER_BYTES>() else {
+            return Err(altered());
         };
         if let Some(key) = self.0.iter().find(|key| key.id == *id) {
-            return Ok((key, key.open_message(name, message)?));
+            return Ok((key, key.open_message(name, message).ok_or_else(altered)?));
         }
         Err(match self.first().encrypts() {
             // Only the id is damaged.
-            _ if self.0.iter().any(|key| key.open_message(name, message).is_ok()) => OpenError::Altered,
-            true if Key::none().open_message(name, message).is_ok() => OpenError::Unencrypted,
-            true => OpenError::UnknownKey,
-            false => OpenError::Encrypted,
+            _ if self.0.iter().any(|key| key.open_message(name, message).is_some()) => altered(),
+            // Anyone could have written it.
+            true if Key::none().open_message(name, message).is_some() => Damage::Unencrypted(name.to_owned()),
+            true => Damage::UnknownKey(name.to_owned()),
+            false => Damage::Encrypted(name.to_owned()),
         })
     }
 }
@@ -168,21 +162,24 @@ fn object_opens_only_unchanged_under_its_name_and_key() {
     let object = old.first().seal_object("a", b"text");
     let open = |keys: &Keys, name, object: &[u8]| keys.open_object(name, object).map(|(_, plain)| plain);
     assert_eq!(open(&rotated, "a", &object), Ok(b"text".to_vec()));
-    assert_eq!(open(&old, "b", &object), Err(OpenError::Altered));
-    assert_eq!(open(&old, "a", &rotated.first().seal_object("a", b"text")), Err(OpenError::UnknownKey));
+    assert_eq!(open(&old, "b", &object), Err(Damage::Altered("b".into())));
+    assert_eq!(open(&old, "a", &rotated.first().seal_object("a", b"text")), Err(Damage::UnknownKey("a".into())));
     assert_ne!(old.first().seal_object("a", b"text"), object);
     let (none, plain) = (Keys::none(), Key::none().seal_object("a", b"text"));
-    assert_eq!([open(&none, "a", &plain), open(&none, "b", &plain)], [Ok(b"text".to_vec()), Err(OpenError::Altered)]);
+    assert_eq!(
+        [open(&none, "a", &plain), open(&none, "b", &plain)],
+        [Ok(b"text".to_vec()), Err(Damage::Altered("b".into()))]
+    );
     assert_eq!(
         [open(&old, "a", &plain), open(&none, "a", &object)],
-        [Err(OpenError::Unencrypted), Err(OpenError::Encrypted)]
+        [Err(Damage::Unencrypted("a".into())), Err(Damage::Encrypted("a".into()))]
     );
     for (keys, object) in [(old, object), (none, plain)] {
         for position in 0..object.len() {
             let mut flipped = object.clone();
             flipped[position] ^= 1;
-            assert_eq!(open(&keys, "a", &flipped), Err(OpenError::Altered));
-            assert_eq!(open(&keys, "a", &object[..position]), Err(OpenError::Altered));
+            assert_eq!(open(&keys, "a", &flipped), Err(Damage::Altered("a".into())));
+            assert_eq!(open(&keys, "a", &object[..position]), Err(Damage::Altered("a".into())));
         }
     }
 }

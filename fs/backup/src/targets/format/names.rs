@@ -35,6 +35,11 @@ impl RunId {
         name.split_at_checked(RUN_LENGTH).filter(|(_, rest)| rest.starts_with('-'))?.0.parse().ok()
     }
 
+    /// Returns the run of a part, from the name of its object.
+    pub(crate) fn of_part(object: &str) -> Option<Self> {
+        Self::of_object(object.strip_prefix(PARTS)?.strip_prefix('/')?)
+    }
+
     pub(crate) fn manifest(self) -> String {
         format!("{LISTS}/{self}")
     }

@@ -5,8 +5,9 @@
 use bytes::Bytes;
 
 use super::catalog::Piece;
-use super::cipher::{Key, Keys, OVERHEAD_BYTES, OpenError};
+use super::cipher::{Key, Keys, OVERHEAD_BYTES};
 use super::names::PackId;
+use crate::targets::store::Damage;
 
 /// Size at which a pack is complete.
 pub(crate) const PACK_BYTES: u32 = 16 << 20;
@@ -68,26 +69,27 @@ pub(crate) fn read_index<'a>(
     pack: PackId,
     size: u64,
     end: &[u8],
-) -> Result<(&'a Key, Vec<Piece>), OpenError> {
-    let tail = tail_bytes(end).ok_or(OpenError::Altered)?;
-    let start = usize::try_from(tail).ok().and_then(|tail| end.len().checked_sub(tail)).ok_or(OpenError::Altered)?;
+) -> Result<(&'a Key, Vec<Piece>), Damage> {
+    let altered = || Damage::Altered(pack.object());
+    let tail = tail_bytes(end).ok_or_else(altered)?;
+    let start = usize::try_from(tail).ok().and_then(|tail| end.len().checked_sub(tail)).ok_or_else(altered)?;
     let (key, index) = keys.open_object(&pack.object(), &end[start..end.len() - size_of::<u32>()])?;
     let (mut pieces, mut at) = (Vec::new(), 0);
     for [hash @ .., a, b, c, d] in index.as_chunks::<ENTRY_BYTES>().0 {
         let (hash, size) = (blake3::Hash::from_bytes(*hash), u32::from_be_bytes([*a, *b, *c, *d]));
-        let piece = Piece { hash, pack, at: u32::try_from(at).map_err(|_| OpenError::Altered)?, size };
+        let piece = Piece { hash, pack, at: u32::try_from(at).map_err(|_| altered())?, size };
         at = piece.stored().end;
         pieces.push(piece);
     }
-    if at + tail == size { Ok((key, pieces)) } else { Err(OpenError::Altered) }
+    if at + tail == size { Ok((key, pieces)) } else { Err(altered()) }
 }
 
 /// Authenticates every byte of a pack.
-pub(crate) fn check(keys: &Keys, pack: PackId, object: &[u8]) -> Result<(), OpenError> {
+pub(crate) fn check(keys: &Keys, pack: PackId, object: &[u8]) -> Result<(), Damage> {
     let (key, pieces) = read_index(keys, pack, object.len() as u64, object)?;
     pieces.iter().try_for_each(|piece| {
         let message = &object[piece.at as usize..][..piece.size as usize + OVERHEAD_BYTES];
-        key.open_piece(&piece.hash, message).map(drop)
+        key.open_piece(&piece.hash, message).map(drop).ok_or_else(|| Damage::Altered(pack.object()))
     })
 }
 
@@ -103,7 +105,7 @@ fn any_change_of_a_pack_is_detected() {
         let object = builder.finish(keys.first()).concat();
         assert_eq!(read_index(&keys, id, object.len() as u64, &object).map(|(_, pieces)| pieces), Ok(pieces.to_vec()));
         assert_eq!(check(&keys, id, &object), Ok(()));
-        assert_eq!(check(&keys, PackId { index: 1, ..id }, &object), Err(OpenError::Altered));
+        assert!(check(&keys, PackId { index: 1, ..id }, &object).is_err());
         for position in 0..object.len() {
             let mut flipped = object.clone();
             flipped[position] ^= 1;

@@ -22,14 +22,14 @@ const EMPTY_PART_BYTES: u64 = (HEADER_BYTES + OVERHEAD_BYTES) as u64;
 impl Target {
     /// Counts the objects that only [`Self::discard_unfinished`] would delete.
     pub async fn unfinished(&self) -> Result<PruneReport, Failure> {
-        let (packs, parts) = (self.packs().await?, self.parts_by_run().await?);
+        let (packs, parts) = (self.packs().await?, self.listed_parts().await?);
         let listed: BTreeSet<RunId> = self.runs().await?.into_iter().map(|(run, _)| run).collect();
         let (highest, lost) = (listed.last().map_or(0, |run| run.number), lost_numbers(&parts, &listed));
         let newest = listed.iter().filter(|run| run.number == highest).copied().collect();
         let needed = self.needed_packs(&newest).await?.map_err(|damage| self.cannot_discard(&damage))?;
         let packs = packs.iter().filter(|(id, _)| !needed.contains(id)).map(|(id, pack)| (id.run, pack.size));
         let sizes: Vec<u64> = packs
-            .chain(parts.iter().map(|((run, _), part)| (*run, part.size)))
+            .chain(parts.iter().filter_map(|(name, part)| Some((RunId::of_part(name)?, part.size))))
             .filter(|(_, size)| *size > EMPTY_PART_BYTES)
             .filter(|(run, _)| !is_closed(run.number, highest) && !listed.contains(run) && !lost.contains(&run.number))
             .map(|(_, size)| size)

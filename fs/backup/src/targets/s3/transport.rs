@@ -29,7 +29,7 @@ use crate::targets::store::{MAX_OBJECT_BYTES, Meter};
 /// Maximum number of bytes that are sent as one step of a request.
 const STEP_BYTES: usize = 64 << 10;
 
-#[derive(Clone)]
+#[derive(Debug, Clone)]
 pub(super) struct Transport {
     client: reqwest::Client,
     pub(super) meter: Arc<Meter>,
@@ -188,12 +188,6 @@ fn archived_keys(listing: &str) -> impl Iterator<Item = &str> {
         let element = |tag: &str| entry.split_once(tag)?.1.split('<').next();
         element("<Key>").filter(|_| matches!(element("<StorageClass>"), Some("GLACIER" | "DEEP_ARCHIVE")))
     })
-}
-
-impl std::fmt::Debug for Transport {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.debug_struct("Transport").finish_non_exhaustive()
-    }
 }
 
 #[async_trait]

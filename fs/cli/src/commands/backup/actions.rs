@@ -15,7 +15,7 @@ use cairn_client::Client;
 use cairn_report::{ExitStatus, Failure, plural, size};
 use serde::Serialize;
 
-use super::arguments::{CreateArguments, ListArguments, PruneArguments, RestoreArguments, VerifyArguments};
+use super::arguments::{CreateArguments, PruneArguments, RestoreArguments, TargetArguments, VerifyArguments};
 use super::monitored_run::MonitoredRun;
 use super::report::{
     check_selection, contents_text, create_text, finish, keep_for_text, notify, prune_text, report_problem,
@@ -122,7 +122,7 @@ pub(super) async fn create(mut arguments: CreateArguments) -> Result<ExitStatus,
             + &keep_for_text(arguments.keep_for.as_ref())
     };
     let status = if created.report.complete { ExitStatus::Done } else { ExitStatus::NotReady };
-    finish(arguments.json, &WithTraffic { report: &created, traffic }, text, status)
+    finish(arguments.target.json, &WithTraffic { report: &created, traffic }, text, status)
 }
 
 /// Deletes the data of the runs that have filled the target, which would otherwise stay full.
@@ -164,13 +164,17 @@ pub(super) async fn verify(arguments: &VerifyArguments) -> Result<ExitStatus, Fa
     }
     let verified = with_progress(target.verify(), || verify_progress(&target)).await?;
     let result = WithTraffic { report: &verified, traffic: target.traffic() };
-    finish(arguments.json, &result, || verify_text(&verified), verify_status(&verified))
+    finish(arguments.target.json, &result, || verify_text(&verified), verify_status(&verified))
 }
 
 pub(super) async fn restore(mut arguments: RestoreArguments) -> Result<ExitStatus, Failure> {
     if let Some(path) = &arguments.metadata_to {
-        return extract_metadata(&open_for_copy(&arguments.target.read()?, arguments.copying)?.0, path, arguments.json)
-            .await;
+        return extract_metadata(
+            &open_for_copy(&arguments.target.read()?, arguments.copying)?.0,
+            path,
+            arguments.target.json,
+        )
+        .await;
     }
     let ((options, bare), relocation) = (arguments.options().await?, arguments.relocation().await?);
     let (target, cluster) = open_for_copy(&arguments.target.read()?, arguments.copying)?;
@@ -187,7 +191,7 @@ pub(super) async fn restore(mut arguments: RestoreArguments) -> Result<ExitStatu
     };
     let report = cluster.with_client("backup restore", run).await?;
     let result = WithTraffic { report: &report, traffic: target.traffic() };
-    finish(arguments.json, &result, || restore_text(&report), status)
+    finish(arguments.target.json, &result, || restore_text(&report), status)
 }
 
 async fn extract_metadata(target: &Target, path: &Path, json: bool) -> Result<ExitStatus, Failure> {
@@ -231,11 +235,11 @@ pub(super) async fn prune(arguments: &PruneArguments) -> Result<ExitStatus, Fail
         }
     }
     let text = || prune_text(&report) + &keep_for_text(arguments.keep_for.as_ref());
-    finish(arguments.json, &report, text, ExitStatus::Done)
+    finish(arguments.target.json, &report, text, ExitStatus::Done)
 }
 
-pub(super) async fn list(arguments: &ListArguments) -> Result<ExitStatus, Failure> {
-    let backups = open(&arguments.target.read()?, 0)?.backups().await?;
+pub(super) async fn list(arguments: &TargetArguments) -> Result<ExitStatus, Failure> {
+    let backups = open(&arguments.read()?, 0)?.backups().await?;
     finish(arguments.json, &backups, || list_text(&backups), ExitStatus::Done)
 }
 

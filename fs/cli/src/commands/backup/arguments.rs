@@ -57,10 +57,6 @@ pub(super) struct CreateArguments {
     #[arg(long, value_name = "CLUSTER_ID")]
     pub(super) switch_to: Option<ClusterId>,
 
-    /// Print the result as JSON
-    #[arg(long)]
-    pub(super) json: bool,
-
     #[command(flatten)]
     pub(super) copying: CopyArguments,
 }
@@ -83,10 +79,6 @@ pub(super) struct VerifyArguments {
     /// The URL of a backup that has existed at the target
     #[arg(long, hide = true, requires = "sectors")]
     pub(super) last_backup: Option<String>,
-
-    /// Print the result as JSON
-    #[arg(long)]
-    pub(super) json: bool,
 }
 
 /// Arguments of `cairn backup restore`.
@@ -153,10 +145,6 @@ pub(super) struct RestoreArguments {
     #[arg(long, value_name = "FILE", conflicts_with_all = ["ScopeArguments", "settings", "overwrite"])]
     pub(super) metadata_to: Option<PathBuf>,
 
-    /// Print the result as JSON
-    #[arg(long)]
-    pub(super) json: bool,
-
     #[command(flatten)]
     pub(super) copying: CopyArguments,
 }
@@ -186,10 +174,6 @@ pub(super) struct PruneArguments {
     /// Permanently delete the old backups; without this flag, only show what would be deleted
     #[arg(long)]
     pub(super) yes: bool,
-
-    /// Print the result as JSON
-    #[arg(long)]
-    pub(super) json: bool,
 }
 
 /// Options that select a [`Scope`].
@@ -216,7 +200,7 @@ impl ScopeArguments {
     }
 }
 
-/// The arguments that name a target.
+/// The arguments of all commands that open a target.
 #[derive(Debug, Args)]
 pub(super) struct TargetArguments {
     /// A directory or s3://BUCKET/PREFIX; restore, verify and list also accept one backup from cairn backup list
@@ -226,6 +210,10 @@ pub(super) struct TargetArguments {
     /// File with the encryption key, and for an s3:// target with the endpoint and the credentials
     #[arg(long, value_name = "FILE")]
     target_config: Option<PathBuf>,
+
+    /// Print the result as JSON
+    #[arg(long)]
+    pub(super) json: bool,
 }
 
 impl TargetArguments {
@@ -299,18 +287,6 @@ fn parse_new_pool(text: &str) -> Result<(Pool, Pool), String> {
     let (old, new) = text.split_once('=').ok_or("write the saved pool and its replacement, as in lab=secure")?;
     let parse = |name: &str| name.parse::<Pool>().map_err(|error| error.to_string());
     Ok((parse(old)?, parse(new)?))
-}
-
-/// Arguments of `cairn backup list`.
-#[derive(Debug, Args)]
-#[command(after_help = "Example:\n  cairn backup list /srv/backup/files")]
-pub(super) struct ListArguments {
-    #[command(flatten)]
-    pub(super) target: TargetArguments,
-
-    /// Print the result as JSON
-    #[arg(long)]
-    pub(super) json: bool,
 }
 
 /// Arguments of `cairn backup acknowledge` and `cairn backup forget`.
