@@ -68,13 +68,14 @@ fn backups_into_their_own_cluster_are_refused() {
     let [own, other] = [(); 2].map(|()| DevCluster::start(ClusterOptions::small().nodes(1).layout("1+0")));
     let (scratch, config) = (own.scratch_dir("backup"), own.dir().join("config/master-1.toml"));
     let (link, log) = (scratch.join("link"), scratch.join("master.log"));
-    std::os::unix::fs::symlink("missing", &link).unwrap();
+    std::os::unix::fs::symlink("mounted", &link).unwrap();
+    let mount = own.mount_with("tree", &["-o", "directories"]);
+    std::os::unix::fs::symlink(mount.path(), scratch.join("mounted")).unwrap();
     own.kill("master-1");
     let setting = format!("[backup]\ndir = '{}/rotating'\nevery = '1s'\n", link.display());
     fs::write(&config, fs::read_to_string(&config).unwrap() + &setting).unwrap();
     let _master = ForegroundDaemon::start(&["master", "--config", config.to_str().unwrap()], &log);
     own.run(&["ready", "--wait"]).expect_success();
-    let mount = own.mount_with("tree", &["-o", "directories"]);
 
     for (cluster, name) in [(&own, "own"), (&other, "other")] {
         for [command, verb] in [["backup", "create"], ["master", "backup"]] {
@@ -88,7 +89,6 @@ fn backups_into_their_own_cluster_are_refused() {
     let port: u16 = own.masters().rsplit(':').next().unwrap().parse().unwrap();
     let target = format!("backup.target = '{}'", mount.path().display());
     fs::write(&server, format!("disks = ['disk']\nbase_port = {}\n{target}", port - 1)).unwrap();
-    std::os::unix::fs::symlink(mount.path(), scratch.join("missing")).unwrap();
     for file in [&config, &server] {
         let refused = own.run(&["config", "check", file.to_str().unwrap()]).expect_code(2);
         assert!(refused.stderr.contains(REFUSAL), "{refused}");
@@ -97,5 +97,6 @@ fn backups_into_their_own_cluster_are_refused() {
     wait::until_true("the status has the cause", Duration::from_mins(2), is_reported);
     let written = fs::read_dir(mount.path().join("rotating")).map_or(0, Iterator::count);
     assert_eq!(written, 0);
-    fs::remove_file(scratch.join("missing")).unwrap();
+    // The master must not use the mount while the test unmounts it.
+    fs::remove_file(scratch.join("mounted")).unwrap();
 }
