@@ -121,7 +121,10 @@ impl CellFetch {
                 continue;
             }
             // Every waiting row has a request in flight.
-            let Some((mut request, event)) = self.next_event().await else { return self.give_up() };
+            let Some((mut request, event)) = self.next_event().await else {
+                self.record_silent_nodes();
+                return self.give_up();
+            };
             if let Some(event) = event {
                 self.handle(event).await;
                 while let Some(event) = request.next_buffered() {
@@ -177,6 +180,16 @@ impl CellFetch {
             biased;
             next = self.requests.next() => next,
             () = overdue => None,
+        }
+    }
+
+    /// Records the nodes whose cells are still late as unreachable, so that a read for a write waits for them instead
+    /// of assuming damage. The failure detector can need longer than the deadline, unless other nodes respond.
+    fn record_silent_nodes(&self) {
+        for row in self.rows.values() {
+            for node in row.gather.late_chunks().filter_map(|chunk| self.found.chunk_node(row.place.segment, chunk)) {
+                avoid_node(&self.connection, &self.connection.nodes.unreachable, node);
+            }
         }
     }
 

@@ -79,6 +79,11 @@ impl RowGather {
         }
     }
 
+    /// Returns the chunks whose cells are overdue.
+    pub(crate) fn late_chunks(&self) -> impl Iterator<Item = usize> {
+        (0..self.cells.len()).filter(|chunk| matches!(self.cells[*chunk], Cell::Late))
+    }
+
     /// Allows the cell to be requested again, later or from another node.
     pub(crate) fn retry(&mut self, chunk: usize) {
         if matches!(self.cells[chunk], Cell::Failed | Cell::Requested | Cell::Late) {

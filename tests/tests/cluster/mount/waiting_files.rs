@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use cairn_tests::host_cluster::HostCluster;
 use cairn_tests::hosts::Hosts;
-use cairn_tests::{COMMAND_DEADLINE, Mount, fuse, wait, workload};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Mount, fuse, wait, workload};
 use nix::sys::signal::Signal;
 
 use super::request_deadline::SHORT_DEADLINE;
@@ -106,6 +106,31 @@ fn s107_other_files_keep_their_deadlines_while_the_masters_are_killed() {
 #[test]
 fn s107_other_files_keep_their_deadlines_while_the_link_is_lost() {
     other_files_keep_their_deadlines(Outage::LostLink);
+}
+
+/// With one node there is no other to compare its pings with, so only the deadline of each read shows its failure.
+#[test]
+fn truncation_waits_for_a_silent_node_beyond_the_deadline_of_its_reads() {
+    const DEADLINE: Duration = Duration::from_secs(5);
+    if !fuse::is_usable() {
+        return;
+    }
+    let cluster = DevCluster::start(ClusterOptions::small().nodes(1).layout("1+0"));
+    let (data, kept) = (workload::random_bytes(1, 512 << 10), 100_000);
+    fs::write(cluster.mount("writer").path().join("file"), &data).unwrap();
+    let mount = cluster.mount_with("truncator", &[&format!("--deadline={DEADLINE:?}")]);
+    // On a busy machine, an open may miss so short a deadline.
+    let open = || File::options().write(true).open(mount.path().join("file")).ok();
+    let file = wait::until("the file is open", COMMAND_DEADLINE, open);
+    cluster.freeze("node-1");
+    thread::scope(|scope| {
+        let truncation = scope.spawn(|| file.set_len(kept as u64).and_then(|()| file.sync_all()));
+        // The second read that fails decides whether the data counts as damaged.
+        wait::pause(DEADLINE * 5 / 2);
+        cluster.thaw("node-1");
+        truncation.join().unwrap().unwrap();
+    });
+    assert!(cluster.run(&["cat", "file"]).expect_success().stdout == data[..kept]);
 }
 
 fn late_commits_replace_nothing(outage: Outage, settings: &str, kept_as: &str) {
