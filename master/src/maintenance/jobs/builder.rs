@@ -38,13 +38,15 @@ pub(crate) struct Builder {
     context: Context,
     target: BuildTarget,
     is_check_wanted: AtomicBool,
+    has_logged_completion: AtomicBool,
     records: watch::Sender<u64>,
 }
 
 impl Builder {
     /// Creates the job for one election.
     pub(crate) fn new(context: Context, target: BuildTarget) -> Self {
-        Self { context, target, is_check_wanted: AtomicBool::new(false), records: watch::Sender::new(0) }
+        let (is_check_wanted, has_logged_completion) = Default::default();
+        Self { context, target, is_check_wanted, has_logged_completion, records: watch::Sender::new(0) }
     }
 
     /// Subscribes to the number of records that a build of the totals has read, and to the end of each round.
@@ -72,6 +74,13 @@ impl Builder {
                 BuildTarget::FileIndex => file_index::build(&self.context).await,
             };
             built.inspect_err(|_| self.request_check())?;
+        }
+        // Each election logs this, because a master can lose its lease while the last command of its build applies.
+        if !self.has_logged_completion.swap(true, Ordering::Relaxed) {
+            match self.target {
+                BuildTarget::Totals => tracing::info!("the totals and the indexes of segments are complete"),
+                BuildTarget::FileIndex => tracing::info!("the file index is complete"),
+            }
         }
         self.records.send_replace(0);
         Ok(())

@@ -29,7 +29,6 @@ pub(super) async fn build(context: &Context) -> Result<(), Failure> {
         Ok(())
     };
     ledger.transact(plan).await?;
-    tracing::info!("the file index is complete");
     Ok(())
 }
 

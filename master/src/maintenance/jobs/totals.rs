@@ -76,7 +76,7 @@ pub(super) async fn build(ledger: &Ledger, records: &watch::Sender<u64>) -> Resu
     }
     let finding = recount.finish(&State(view.as_ref()))?;
     ledger.transact(|session| Ok(plan_correction(session, &finding, ledger.epoch())?)).await?;
-    tracing::info!(corrected_entries = entries, "the totals and the indexes of segments are complete");
+    tracing::info!(corrected_entries = entries, "recounted the totals and the indexes of segments");
     Ok(())
 }
 
