@@ -1,7 +1,8 @@
 //! Goal: all features that change data work together on the same keys, as one model predicts.
 //!
 //! `generator` turns a seed into steps, `state` predicts their results, `driver` performs them on real daemons, and
-//! `views`, `access`, `versions`, `queue`, `pools`, `space` and `disaster` compare the two. `make model` runs 50 seeds.
+//! `views`, `access`, `versions`, `queue`, `pools`, `space`, `leases` and `disaster` compare the two. `make model` runs
+//! 50 seeds.
 
 mod access;
 pub(crate) mod coverage;
@@ -28,9 +29,12 @@ use cairn_tests::scale::sized;
 use cairn_tests::{fuse, sample};
 use parking_lot::Mutex;
 
+use leases::Holder;
 use state::{Model, within};
 use step::{Step, VersionChange};
 use subject::Subject;
+
+use crate::mount::cut_links::with_cuttable_links;
 
 /// Seed 0 draws only the options of an earlier release.
 const QUICK_SEEDS: Range<u64> = 1..2;
@@ -49,7 +53,7 @@ fn cluster_agrees_with_the_model() {
     let work = || {
         while let Some(seed) = { seeds.lock().next() } {
             let mut log = Vec::new();
-            let Err(panic) = catch_unwind(AssertUnwindSafe(|| run(seed, &mut log))) else {
+            let Err(panic) = catch_unwind(AssertUnwindSafe(|| with_cuttable_links(|| run(seed, &mut log)))) else {
                 println!("seed {seed}: {} steps passed", log.len());
                 continue;
             };
@@ -70,6 +74,7 @@ fn run(seed: u64, log: &mut Vec<String>) {
     let steps = generator::steps(seed);
     let has_pools = matches!(steps[0], Step::Pools(_));
     let (mut subject, mut model, mut findings) = (Subject::start(has_pools), Model::new(), 0);
+    let (plan, mut holder) = (leases::plan(seed, &steps), Holder::start(&subject));
     for (number, step) in steps.iter().enumerate() {
         log.push(format!("{number:4} {step:?}"));
         if number % STEPS_PER_LEASE == 0 {
@@ -77,7 +82,15 @@ fn run(seed: u64, log: &mut Vec<String>) {
         }
         let before = model.clone();
         model.apply(step);
+        let leased = plan.get(&number);
+        if let Some(leased) = leased {
+            log.push(format!("     under a lease: {leased:?}"));
+            holder.prepare(&subject, leased);
+        }
         driver::perform(&mut subject, step, &before, &model).unwrap_or_else(|error| panic!("{error}"));
+        if let Some(leased) = leased {
+            holder.check(&subject, leased, &model);
+        }
         if has_pools && *step == Step::Settle {
             pools::check_at_rest(&subject);
         }

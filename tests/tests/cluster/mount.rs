@@ -6,6 +6,7 @@ mod change_times;
 mod cluster_locks;
 mod create_requests;
 mod cross_mount_copies;
+pub(crate) mod cut_links;
 mod deferred_changes;
 mod differential;
 pub(crate) mod directories;

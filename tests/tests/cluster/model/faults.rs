@@ -6,6 +6,7 @@ use cairn_tests::wait;
 use nix::sys::statvfs::statvfs;
 use serde_json::Value;
 
+use super::step::MASTERS;
 use super::subject::{DEADLINE, Subject};
 
 /// The time that a fault lasts at least. It covers a heartbeat and several rounds of expiry.
@@ -35,6 +36,16 @@ pub(super) fn elect(subject: &Subject) {
     subject.cluster.dev_kill(&former).expect_success();
     assert_ne!(subject.cluster.elected(), former);
     subject.cluster.restart_daemons(&[&former]);
+}
+
+/// Transfers the leadership, which elects another master much sooner than a crash.
+pub(super) fn hand_over(subject: &Subject) {
+    let elected = subject.cluster.elected();
+    let successor = if elected == MASTERS[0] { "2" } else { "1" };
+    // A busy machine may elect the third master, or none in time.
+    wait::until_true("another master is elected", DEADLINE, || {
+        subject.cluster.run(&["master", "transfer-leader", successor]).succeeded()
+    });
 }
 
 /// Shifts the clock of a daemon, or else of the commands.

@@ -139,6 +139,21 @@ impl Generator {
                 _ => self.extend([Step::Settle, Step::Verify]),
             }
         }
+        if self.undoes_trees {
+            self.ensure_undo();
+        }
+    }
+
+    /// Draws an undo if the seed has none yet, because the holder of a lease must see one.
+    fn ensure_undo(&mut self) {
+        while !self.steps.iter().any(|step| matches!(step, Step::Undo { .. })) {
+            if !self.model.has_history {
+                self.push(Step::SetHistory(true));
+            }
+            if !self.attempt(Self::undo) {
+                self.write();
+            }
+        }
     }
 
     /// Purges everything, restores it from a backup, leaves most of its data dead, and deletes it.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
 use cairn_master::clock::{SystemClock, WallClock};
@@ -133,13 +133,21 @@ impl Subject {
         self.cluster.scratch_dir("local")
     }
 
-    /// Waits until the mount has sent its own changes (S20, S65), and shows those of other clients (S78).
     pub(super) fn synchronize_mount(&self) {
-        let root = self.cluster.mount_path();
-        wait::until_true("the mount has released its files", DEADLINE, || fuse::waiting_requests(&root) == 0);
-        File::open(&root).unwrap().sync_all().unwrap();
-        File::open(self.path(SENTINEL)).unwrap().lock_shared().unwrap();
+        synchronize(&self.cluster.mount_path());
     }
+}
+
+/// Waits until the mount at `root` has sent its own changes (S20, S65).
+pub(super) fn flush(root: &Path) {
+    wait::until_true("the mount has released its files", DEADLINE, || fuse::waiting_requests(root) == 0);
+    File::open(root).unwrap().sync_all().unwrap();
+}
+
+/// Waits until the mount at `root` has sent its own changes, and shows those of other clients (S78).
+pub(super) fn synchronize(root: &Path) {
+    flush(root);
+    File::open(root.join(SENTINEL)).unwrap().lock_shared().unwrap();
 }
 
 pub(super) fn tagging(tag: u64) -> String {

@@ -136,7 +136,7 @@ fn check_download(subject: &Subject, options: &[&str], tree: &Tree) {
 }
 
 /// Compares the entries below `root` with `tree`. A download has no owners, and its umask restricts all modes.
-fn check_directory(view: &str, root: &Path, tree: &Tree, is_mount: bool) {
+pub(super) fn check_directory(view: &str, root: &Path, tree: &Tree, is_mount: bool) {
     let mut expected: Tree =
         tree.keys().flat_map(|key| parents(key)).map(|parent| (parent.to_owned(), File::empty(0o755))).collect();
     expected.extend(tree.clone());
@@ -194,7 +194,7 @@ fn assert_same(view: &str, found: impl IntoIterator<Item = String>, expected: im
     assert!(found == expected, "{view} shows {:?} instead of {:?}", &found - &expected, &expected - &found);
 }
 
-fn assert_bytes(view: &str, key: &str, found: &[u8], file: &File) {
+pub(super) fn assert_bytes(view: &str, key: &str, found: &[u8], file: &File) {
     assert!(
         file.bytes == found,
         "{view} returns wrong contents for {key}: {} bytes for {}, of which the first {} are right",

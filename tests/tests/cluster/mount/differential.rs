@@ -13,19 +13,24 @@ use cairn_tests::scale::sized;
 use cairn_tests::tools::BULK_DEADLINE;
 use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, fuse, http};
 
+use super::cut_links::with_cuttable_links;
+
 const QUICK_SEEDS: Range<u64> = 0..1;
 const FULL_SEEDS: Range<u64> = 0..8;
 /// The time that each seed adds to the cluster's watchdog.
-const LIFETIME_PER_SEED: Duration = Duration::from_secs(60);
+const LIFETIME_PER_SEED: Duration = Duration::from_mins(2);
 
 #[test]
 fn two_mounts_behave_like_a_local_directory() {
-    if !fuse::is_usable() {
-        return;
+    if fuse::is_usable() {
+        with_cuttable_links(compare_seeds);
     }
+}
+
+fn compare_seeds() {
     let seeds = seeds("CAIRN_DIFFERENTIAL_SEEDS").unwrap_or_else(|| sized(QUICK_SEEDS, FULL_SEEDS));
     let lifetime = seeds.clone().map(|_| LIFETIME_PER_SEED).sum();
-    let cluster = DevCluster::start(ClusterOptions::small().extend_lifetime(lifetime));
+    let cluster = DevCluster::start(ClusterOptions::small().masters(3).extend_lifetime(lifetime));
     let reserved = [(); 2].map(|()| ReservedAddress::on_loopback().unwrap());
     let metrics = reserved.each_ref().map(|reserved| reserved.address().to_string());
     let [a, b] = [("a", "relay", &metrics[0]), ("b", "auto", &metrics[1])].map(|(name, path, address)| {
@@ -41,7 +46,7 @@ fn two_mounts_behave_like_a_local_directory() {
         let mut python = Command::new("python3");
         python.args(["-B", "tests/cluster/mount/differential/compare.py"]).args([a.path(), b.path()]);
         python.env("CAIRN", cluster.cairn(&[]).get_program()).env("CLUSTER", cluster.dir());
-        python.env("CAIRN_MASTERS", cluster.masters()).env("MOUNT_METRICS", metrics.join(" "));
+        python.env("CAIRN_MASTERS", cluster.masters()).env("METRICS_A", &metrics[0]).env("METRICS_B", &metrics[1]);
         python.env("PID_A", a.process().id().to_string()).env("PID_B", b.process().id().to_string());
         let finished = CommandOutput::run(python.arg(seed.to_string()), BULK_DEADLINE);
         assert!(finished.succeeded(), "seed {seed} failed:\n{}{}", finished.text(), finished.stderr);

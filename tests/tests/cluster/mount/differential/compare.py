@@ -1,8 +1,7 @@
 """Usage: compare.py MOUNT_A MOUNT_B SEED
 
 Runs the steps of a seed in a local directory and on two mounts with directories. If a result differs, prints a
-shortened script that shows a difference, and exits with 1. Needs the variables for outages that `prelude.sh` names,
-and those that `leases.py` names.
+shortened script that shows a difference, and exits with 1. Needs the variables that `prelude.sh` names.
 """
 
 import sys
@@ -20,6 +19,7 @@ from steps import generate
 ACTIONS = 60
 # The number of commands after which both mounts get a lease, which needs a second without changes.
 COMMANDS_PER_LEASE = 32
+BEGINS_FAULT, ENDS_FAULT = ("outage", "strand", "lease"), ("recovered", "rescue", "reopen")
 # The time after which a failing script is printed without further shortening.
 SHORTENING_LIMIT_S = 60
 
@@ -46,7 +46,7 @@ def find_difference(mounts, script):
                 take_leases(mounts, must_succeed=number == 0)
                 lines.append("# Both mounts take leases.")
             verb = command.partition(" ")[0]
-            is_down = verb in ("outage", "strand") or (is_down and verb not in ("recovered", "rescue"))
+            is_down = verb in BEGINS_FAULT or (is_down and verb not in ENDS_FAULT)
             lines.append(command)
             if (seen := shell.run(command)) != expected:
                 comment = f"local directory: {expected}\nmounts: {seen}\n{shell.errors()}"

@@ -1,15 +1,22 @@
-"""Makes mounts take leases. MOUNT_METRICS has the address of each mount's metrics."""
+"""Usage: leases.py METRICS FILE | leases.py --hand-over
 
+Opens a file until a lease serves that, or elects another master. Needs the variables that `prelude.sh` names.
+"""
+
+import json
 import os
 import re
+import subprocess
+import sys
 import time
-from collections.abc import Sequence
-from contextlib import closing
+from collections.abc import Callable, Sequence
+from contextlib import closing, suppress
 from http.client import HTTPConnection
 from pathlib import Path
 
-# A mount that has been slow to release a lease gets none for a minute, so only the first wait outlasts that.
-FIRST_WAIT_S, LATER_WAIT_S = 90, 2
+# A tree is leased after a second without changes.
+WAIT_S = 2.5
+DEADLINE_S = 120
 
 
 def leased_lookups(address: str) -> int:
@@ -19,18 +26,62 @@ def leased_lookups(address: str) -> int:
         return int(found[1]) if found else 0
 
 
-def is_leased(mount: Path, address: str) -> bool:
+def is_leased(path: Path, address: str) -> bool:
     before = leased_lookups(address)
-    assert not (mount / "missing").exists()
+    with suppress(FileNotFoundError):
+        path.read_bytes()
     return leased_lookups(address) > before
+
+
+def within(limit_s: float, holds: Callable[[], bool]) -> bool:
+    deadline = time.monotonic() + limit_s
+    while not holds():
+        if time.monotonic() > deadline:
+            return False
+        time.sleep(0.05)
+    return True
+
+
+def hand_over() -> None:
+    """Transfers the leadership, which elects another master much sooner than a crash."""
+
+    def master(*arguments: str) -> subprocess.CompletedProcess[bytes]:
+        return subprocess.run([os.environ["CAIRN"], "master", *arguments], stdout=subprocess.PIPE)
+
+    def transfer() -> bool:
+        leader = master("leader", "--json")
+        if leader.returncode:
+            return False
+        is_first = json.loads(leader.stdout)["address"] == os.environ["CAIRN_MASTERS"].split(",")[0]
+        return master("transfer-leader", "2" if is_first else "1").returncode == 0
+
+    assert within(DEADLINE_S, transfer), "no other master is elected"
+
+
+def insist(has_lease: Callable[[], bool]) -> None:
+    """Waits for a lease. A mount that has been slow to release one gets none for a minute, or until an election."""
+    deadline, wait_s = time.monotonic() + DEADLINE_S, WAIT_S
+    while not within(wait_s, has_lease):
+        assert time.monotonic() < deadline, "inconclusive: a mount gets no lease"
+        hand_over()
+        wait_s *= 2
 
 
 def take_leases(mounts: Sequence[Path], must_succeed: bool) -> None:
     """Looks up a missing name until each mount has a lease on all of its keys."""
-    addresses = os.environ["MOUNT_METRICS"].split()
-    deadline = time.monotonic() + (FIRST_WAIT_S if must_succeed else LATER_WAIT_S)
-    while sum(map(is_leased, mounts, addresses)) < len(mounts):
-        if time.monotonic() > deadline:
-            assert not must_succeed, "inconclusive: a mount gets no lease"
-            return
-        time.sleep(0.05)
+    paths, addresses = [mount / "missing" for mount in mounts], [os.environ["METRICS_A"], os.environ["METRICS_B"]]
+
+    def have_leases() -> bool:
+        return sum(map(is_leased, paths, addresses)) == len(mounts)
+
+    if must_succeed:
+        insist(have_leases)
+    else:
+        within(WAIT_S, have_leases)
+
+
+if __name__ == "__main__":
+    if sys.argv[1] == "--hand-over":
+        hand_over()
+    else:
+        insist(lambda: is_leased(Path(sys.argv[2]), sys.argv[1]))

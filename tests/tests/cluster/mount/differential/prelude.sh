@@ -1,9 +1,10 @@
 # The functions that generated scripts use. A and B name one empty directory, just below the root of two mounts.
-# For outages, CLUSTER names the directory of their `cairn dev`, CAIRN_MASTERS its master, and CAIRN the program.
-# PID_A and PID_B are the processes of the mounts.
+# For outages, CLUSTER names the directory of their `cairn dev`, CAIRN_MASTERS its three masters, and CAIRN the program.
+# PID_A and PID_B are the processes of the mounts, and METRICS_A and METRICS_B the addresses of their metrics.
 export LC_ALL=C
 umask 022
-programs=(python3 -BS "$(dirname "${BASH_SOURCE[0]}")/programs.py")
+sources=$(dirname "${BASH_SOURCE[0]}")
+programs=(python3 -BS "$sources/programs.py")
 pipes=$(mktemp -d)
 trap 'rm -r "$pipes"' EXIT
 
@@ -89,6 +90,29 @@ rescue() {
     local pid=PID_$2
     [ "$A" = "$B" ] || kill -CONT "${!pid}"
     stop "$1" && released "${!2}"
+}
+
+# lease MOUNT SILENCE ELECTION FILE: opens a file until a lease serves that. Then silences the mount, with `pause`,
+# `cut` or `none`, and elects another master if ELECTION is `elect`.
+lease() {
+    [ "$A" != "$B" ] || return 0
+    local pid=PID_$1 metrics=METRICS_$1
+    python3 -BS "$sources/leases.py" "${!metrics}" "$4" && "silence_$2" "${!pid}" || return
+    [ "$3" != elect ] || python3 -BS "$sources/leases.py" --hand-over
+}
+silence_none() { :; }
+resume_none() { :; }
+silence_pause() { kill -STOP "$1"; }
+resume_pause() { kill -CONT "$1"; }
+silence_cut() { "$sources/../cut-links" cut "$1"; }
+resume_cut() { "$sources/../cut-links" restore "$1"; }
+
+# reopen MOUNT SILENCE FILE: prints a checksum. The silence outlasts the start of the open, so no recall precedes that.
+reopen() {
+    local pid=PID_$1
+    { [ "$A" = "$B" ] || { sleep 0.2 && "resume_$2" "${!pid}"; }; } &
+    cksum <"$3" || echo missing
+    wait $!
 }
 
 # show_open: works like `show` for standard input.

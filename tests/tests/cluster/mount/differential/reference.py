@@ -147,6 +147,8 @@ class Reference:
 
     def apply(self, step):
         """Runs a step. Skips one whose descriptor is in the wrong state, so that any subset of steps is valid."""
+        if step.holder_fault:
+            return self._change_under_lease(step)
         if step.slot == VOLUME:
             return self._attach(step) if step.verb == "attach" else self._detach()
         if step.verb in RERUNS:
@@ -250,6 +252,21 @@ class Reference:
         self._record_deletions(step.mount)
         self._record(step._replace(verb="write"), self._file(step.path), is_new=False)
 
+    def _change_under_lease(self, step: Step) -> None:
+        """S121: the other mount opens the changed file without first waiting for its watch."""
+        # The silence could make the commit of an open file late (S106).
+        self._close_all()
+        holder, (silence, election), path = OTHER[step.mount], step.holder_fault, step.target or step.path
+        # Each mount first sends its changes, and sees those of the other.
+        for mount in (step.mount, holder, step.mount):
+            self._switch_to(mount)
+        self._run(f"lease {holder} {silence} {election} ${holder}/{path}")
+        self.apply(step._replace(holder_fault=None))
+        self._run(f"released ${step.mount} && sync ${step.mount}")
+        self._run(f"reopen {holder} {silence} ${holder}/{path}")
+        # Attributes depend on the watch (S50).
+        self.apply(Step(holder, "show", path))
+
     def _track_trailer(self, step: Step) -> Step:
         """Lets the trailing job read a line only if nothing but committed appends have followed its open (S9, S90)."""
         file = self._file(step.path)
@@ -260,11 +277,14 @@ class Reference:
             self.trailed = None
         return step._replace(is_trailed=step.is_trailed and file is not None and file is self.trailed)
 
-    def finish(self):
-        """Closes all descriptors, and lists the tree through both mounts."""
+    def _close_all(self) -> None:
         self._detach()
         for slot, handle in list(self.handles.items()):
             self.apply(closing(handle.mount, slot))
+
+    def finish(self):
+        """Closes all descriptors, and lists the tree through both mounts."""
+        self._close_all()
         for mount in (OTHER[self.mount], self.mount):
             self.apply(Step(mount, "tree", "."))
         self.shell.close()

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 PRELUDE = Path(__file__).resolve().with_name("prelude.sh")
+VARIABLES = ("PATH", "CAIRN", "CAIRN_MASTERS", "CLUSTER", "PID_A", "PID_B", "METRICS_A", "METRICS_B")
 STATUS = "exit status "
 
 
@@ -21,7 +22,7 @@ class Result(NamedTuple):
 class Shell:
     def __init__(self, a, b):
         self.stderr = tempfile.TemporaryFile("a+")
-        variables = {name: os.environ[name] for name in ("PATH", "CAIRN", "CAIRN_MASTERS", "CLUSTER", "PID_A", "PID_B")}
+        variables = {name: os.environ[name] for name in VARIABLES}
         variables |= {"A": a, "B": b}
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": self.stderr}
         self.process = subprocess.Popen(["bash"], env=variables, errors="replace", **pipes)

@@ -12,7 +12,8 @@ JOBS = (23, 24, 25)
 WATCHERS = (26, 27)
 VOLUME, TRAILER = 28, 29
 OTHER = dict(zip(MOUNTS, reversed(MOUNTS)))
-DAEMONS = ("master-1", "node-1 node-2 node-3", "master-1 node-1 node-2 node-3")
+MASTERS, NODES = "master-1 master-2 master-3", "node-1 node-2 node-3"
+DAEMONS = (MASTERS, NODES, f"{MASTERS} {NODES}")
 # The steps that commit an open file. They must outlast any outage, while the others have a deadline.
 WAITING_VERBS = ("echo", "close", "stop")
 # Most lines are short. The others exceed the limit of inline data, or a row.
@@ -57,6 +58,16 @@ COMMANDS = {
 }
 
 
+class Fault(NamedTuple):
+    """The fault of a mount with a lease, as the prelude's `lease` takes it."""
+
+    silence: str
+    election: str
+
+
+FAULTS = [Fault(silence, election) for silence in ("none", "pause", "cut") for election in ("none", "elect")]
+
+
 class Step(NamedTuple):
     mount: str
     verb: str
@@ -74,6 +85,8 @@ class Step(NamedTuple):
     uses_volume: bool = False
     # Whether the job that trails the file reads the step's line.
     is_trailed: bool = False
+    # If this is set, the other mount has a lease on the step's files and this fault, and opens them after the step.
+    holder_fault: Fault | None = None
 
     def command(self, path: str | None = None) -> str:
         """Returns the shell command. `path` is another way to the step's path."""
@@ -92,7 +105,7 @@ def generate(seed, actions, reference):
     yield Step("A", "mkdir", "d", how="700")
     yield from share_rows(chance, "./d")
     # Two of eight seeds have one slow outage. The pause exceeds the deadline of a mount's requests.
-    slow = {6: "kill 0 master-1", 7: f"pause 35 {chance.choice(DAEMONS)}"}.get(seed % 8)
+    slow = {6: f"kill 0 {MASTERS}", 7: f"pause 35 {chance.choice(DAEMONS)}"}.get(seed % 8)
     for number in range(actions):
         # Two other seeds have a killed job whose commit an outage delays.
         again = {4: "rerun", 5: "republish"}.get(seed % 8) if number == actions // 2 else None
@@ -106,6 +119,33 @@ def generate(seed, actions, reference):
     yield from read_in_order(chance)
     yield Step("A", "mkdir", "./shared", how="755")
     yield from share_rows(chance, "./shared")
+    yield from change_under_leases(chance, reference, is_brief=seed == 0)
+
+
+def change_under_leases(chance: random.Random, reference, is_brief: bool) -> Iterator[Step]:
+    """Yields steps that change files on which the other mount has a lease."""
+    # A silent holder gets no lease until the next election, so in this order no step waits for one.
+    last = [Fault("cut", "elect"), Fault("pause", "none"), Fault("cut", "none")]
+    faults = [Fault("none", "none"), Fault("none", "elect"), *([] if is_brief else chance.choices(FAULTS, k=6)), *last]
+    for number, fault in enumerate(faults):
+        mount, label = MOUNTS[number % 2], f"leased{number}"
+        file = chance.choice([path for path in reference.files() if not path.startswith("./shared/")])
+        new = f"{file.rsplit('/', 1)[0]}/{label}"
+        write = Step(mount, "write", file, how=">", label=label, width=chance.choice(WIDTHS))
+        *preparation, change = chance.choice(
+            [
+                [write],
+                [write._replace(how=chance.choice([">>", "1<>"]))],
+                [write._replace(path=new)],
+                [write._replace(verb="truncate")],
+                [write._replace(path=new), Step(mount, "move", new, file)],
+                [Step(mount, "remove", file)],
+            ]
+            if number
+            else [[Step(mount, "chmod", file, how="604")]]
+        )
+        yield from preparation
+        yield change._replace(holder_fault=fault)
 
 
 def share_rows(chance: random.Random, directory: str) -> Iterator[Step]:
