@@ -143,8 +143,10 @@ impl Holder {
             for path in &paths {
                 drop(fs::read(path));
             }
+            // A lease serves no open of a sparse file, so missing names beside the files are probed.
+            let missing: Vec<_> = paths.iter().map(|path| path.with_file_name("missing")).collect();
             let metrics = self.metrics.address().to_string();
-            if wait::within(limit, || are_leased(&metrics, &paths).then_some(())).is_some() {
+            if wait::within(limit, || are_leased(&metrics, &missing).then_some(())).is_some() {
                 break;
             }
             assert!(Instant::now() < deadline, "inconclusive: the holder gets no lease");

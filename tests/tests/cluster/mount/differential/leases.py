@@ -1,6 +1,6 @@
 """Usage: leases.py METRICS FILE | leases.py --hand-over
 
-Opens a file until a lease serves that, or elects another master. Needs the variables that `prelude.sh` names.
+Reads a file until a lease covers that, or elects another master. Needs the variables that `prelude.sh` names.
 """
 
 import json
@@ -28,9 +28,18 @@ def leased_lookups(address: str) -> int:
 
 def is_leased(path: Path, address: str) -> bool:
     before = leased_lookups(address)
-    with suppress(FileNotFoundError):
-        path.read_bytes()
+    # Only lookups in quick succession earn a lease, and a busy machine separates the probes.
+    for _ in range(8):
+        with suppress(FileNotFoundError):
+            path.open("rb").close()
     return leased_lookups(address) > before
+
+
+def caches_under_lease(file: Path, address: str) -> bool:
+    """Reads a file, and probes a missing name beside it, because a lease serves no open of a sparse file."""
+    with suppress(FileNotFoundError):
+        file.read_bytes()
+    return is_leased(file.with_name("missing"), address)
 
 
 def within(limit_s: float, holds: Callable[[], bool]) -> bool:
@@ -84,4 +93,4 @@ if __name__ == "__main__":
     if sys.argv[1] == "--hand-over":
         hand_over()
     else:
-        insist(lambda: is_leased(Path(sys.argv[2]), sys.argv[1]))
+        insist(lambda: caches_under_lease(Path(sys.argv[2]), sys.argv[1]))

@@ -92,7 +92,7 @@ rescue() {
     stop "$1" && released "${!2}"
 }
 
-# lease MOUNT SILENCE ELECTION FILE: opens a file until a lease serves that. Then silences the mount, with `pause`,
+# lease MOUNT SILENCE ELECTION FILE: reads a file until a lease covers that. Then silences the mount, with `pause`,
 # `cut` or `none`, and elects another master if ELECTION is `elect`.
 lease() {
     [ "$A" != "$B" ] || return 0
