@@ -110,7 +110,7 @@ struct LockArguments {
 #[derive(Debug, Serialize)]
 struct SnapshotList {
     snapshots: Vec<SnapshotLine>,
-    /// The number of temporary snapshots, which running backups and mounts of a past state hold.
+    /// The number of temporary snapshots, which mounts of a past state and commands such as backups hold.
     temporary: usize,
 }
 
@@ -220,7 +220,7 @@ impl SnapshotList {
         let named = if self.snapshots.is_empty() { "No snapshots".to_owned() } else { table.trim_fmt() };
         match self.temporary {
             0 => named,
-            count => format!("{named}\nTemporary snapshots of running backups and of mounts with --at: {count}"),
+            count => format!("{named}\nTemporary snapshots of running commands and of mounts with --at: {count}"),
         }
     }
 }
