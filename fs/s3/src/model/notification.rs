@@ -1,6 +1,6 @@
 //! Converts between S3's notification configuration and the rules that the masters store.
 
-use cairn_proto::records::{KEY_LIMIT_BYTES, NotificationRule};
+use cairn_proto::records::{DELIMITER, KEY_LIMIT_BYTES, NotificationRule};
 use cairn_proto::wire::QueueEvent;
 use s3s::dto::{self, FilterRuleName};
 use s3s::{S3Result, s3_error};
@@ -66,7 +66,29 @@ fn rule_of(queue: dto::QueueConfiguration, webhooks: &[String]) -> S3Result<Noti
         }
     }
     (rule.prefix, rule.suffix) = (prefix.unwrap_or_default(), suffix.unwrap_or_default());
+    check_filters(&rule)?;
     Ok(rule)
+}
+
+/// Fails if a filter can never match, or has a wildcard that would match only its own text.
+fn check_filters(rule: &NotificationRule) -> S3Result<()> {
+    if rule.suffix.ends_with(DELIMITER) {
+        return Err(s3_error!(
+            InvalidArgument,
+            "a suffix ends with /, but directories have no events; remove the rule"
+        ));
+    }
+    let has_alternatives = |filter: &str| {
+        filter.split('{').skip(1).any(|rest| rest.split_once('}').is_some_and(|(inside, _)| inside.contains(',')))
+    };
+    match [&rule.prefix, &rule.suffix].into_iter().find(|filter| filter.contains('?') || has_alternatives(filter)) {
+        Some(filter) => Err(s3_error!(
+            InvalidArgument,
+            "the filter {filter:.100} has a wildcard other than *; use one rule for each alternative, or write %3F for \
+             a literal ? and %7B for a literal {{"
+        )),
+        None => Ok(()),
+    }
 }
 
 /// Returns the webhook that `arn` names. Like signatures, it may name any region.

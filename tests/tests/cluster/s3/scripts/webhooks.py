@@ -174,6 +174,9 @@ class Rules(WebhookTest):
             [rule("unused0", infix="a")],
             [rule("unused0", prefix="a", Prefix="b")],
             [rule("unused0", prefix="a" * 1025)],
+            [rule("unused0", suffix="/")],
+            [rule("unused0", suffix="*.{jpg,png}")],
+            [rule("unused0", prefix="img?/")],
             [valid | {"Id": "twice"}] * 2,
             [valid | {"Id": "a" * 256}],
             [valid] * 101,
@@ -280,9 +283,9 @@ class Events(WebhookTest):
 
     def test_encoded_filters_and_wildcards_select_their_objects(self):
         receiver = self.listen("filters")
-        prefixes = ["my+scans/", "c++/", "year%3D2026/", "photos/*"]
+        prefixes = ["my+scans/", "c++/", "year%3D2026/", "photos/*", "why%3F/", "%7Ba,b}/", "{id}/"]
         self.notify(*(rule("filters", prefix=prefix) for prefix in prefixes), rule("filters", suffix="*.jpg"))
-        names = ["my scans/a", "c++/a", "year=2026/a", "photos/a", "a.jpg"]
+        names = ["my scans/a", "c++/a", "year=2026/a", "photos/a", "why?/a", "{a,b}/a", "{id}/a", "a.jpg"]
         for name in ["other", *names]:
             self.put(name)
         self.assertEqual(summary(receiver.take(len(names))), [(PUT, name) for name in names])
