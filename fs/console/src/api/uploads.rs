@@ -45,7 +45,7 @@ const CONCURRENT_PARTS: usize = 16;
 const WHOLE_LIMIT_BYTES: usize = 1 << 20;
 const QUOTA_ADVICE: &str = "have the quota raised, or delete files; unfinished uploads count too";
 const VERSIONED_QUOTA_ADVICE: &str = "the bucket keeps deleted and replaced files as versions, which count too; have \
-    the quota raised, or destroy versions: cairn versions -r lists them, and cairn rm KEY --version-id ID --yes \
+    the quota raised, or destroy versions: cairn versions -r BUCKET lists them, and cairn rm KEY --version-id ID --yes \
     destroys one; unfinished uploads also count";
 /// Maximum length of a content type.
 const CONTENT_TYPE_LIMIT_BYTES: usize = 255;
