@@ -217,6 +217,19 @@ assert stored("done") == b"later"
 }
 
 #[test]
+fn path_into_a_mount_is_refused_in_a_command() {
+    let script = r#"
+run("queue", "create", "q", "*", "--settle", "0", "--attempts", "1")
+put("scan", b"data")
+drain(f'{cairn} rm -f "{here}/$CAIRN_KEY"', code=5)
+assert "names are keys" in shown()["failed_files"][0]["error"] and stored("scan") == b"data", shown()
+run("queue", "retry", "q")
+drain(f'{cairn} rm -f "s3://{here}/$CAIRN_KEY" /etc/scan')
+"#;
+    run(ClusterOptions::small(), script);
+}
+
+#[test]
 fn no_process_of_a_command_takes_a_part_of_its_input_for_the_whole() {
     let script = r#"
 run("queue", "create", "q", "*", "--settle", "0", "--attempts", "1")

@@ -61,6 +61,15 @@ pub(super) fn read(host: &dyn Host, argument: Option<&str>, role: Role) -> Resul
         (Some(rest), own) if own.is_none_or(|own| !own.starts_with(KEY_SCHEME) || rest.starts_with(own)) => {
             return own.map_or_else(|| key(rest, Style::Explicit), |own| Ok(in_queue(rest, own, role)));
         }
+        (_, Some(own))
+            if !text.starts_with(own) && text.starts_with(DELIMITER) && host.root_of(Path::new(text)).is_some() =>
+        {
+            return Err(format!(
+                "{} is a path in a mount, but names are keys in the command of a queue; \
+                 use \"$CAIRN_KEY\" or {KEY_SCHEME}KEY",
+                quote(text)
+            ));
+        }
         (_, Some(own)) => return Ok(in_queue(text, own, role)),
         _ => {}
     }
