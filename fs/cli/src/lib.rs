@@ -27,11 +27,26 @@ mod parser;
 #[cfg(fuzzing)]
 pub use cairn_backup::fuzz_backup_list;
 
+use std::ffi::OsString;
 use std::process::ExitCode;
+
+use cairn_daemon::process::{KEEPER_ARGUMENT, keep_command};
+use cairn_report::ExitStatus;
+
+use invocation::Invocation;
 
 /// Parses the process's arguments, runs the command, and returns its exit code.
 pub fn main() -> ExitCode {
-    let arguments = match parser::parse(std::env::args_os()) {
+    let line: Vec<OsString> = std::env::args_os().collect();
+    // A queue's worker starts a keeper for each file, so this avoids the cost of building the parser.
+    if let [_, first, program, arguments @ ..] = &line[..]
+        && first == KEEPER_ARGUMENT
+    {
+        let (program, arguments) = (program.clone(), arguments.to_vec());
+        let keep = async move { keep_command(&program, &arguments).await.map(|()| ExitStatus::Done) };
+        return Invocation::new("queue run", keep).single_threaded().run().into();
+    }
+    let arguments = match parser::parse(line) {
         Ok(arguments) => arguments,
         Err(error) => return parser::report_usage(&error).into(),
     };

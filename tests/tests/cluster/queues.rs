@@ -36,6 +36,11 @@ def drain(script: str = LOG, *options: str, code: int = 0) -> list[str]:
     write("runs", b"")
     return found
 
+def output_of_worker(script: str, *options: str) -> bytes:
+    """Returns the output once all processes have closed it. `script` has the worker's pid in `WORKER`."""
+    words = [cairn, "queue", "run", "q", *options, "--", "sh", "-c", script]
+    return subprocess.run(["sh", "-c", 'export WORKER=$$; exec "$@"', "sh", *words], stdout=subprocess.PIPE).stdout
+
 def is_alive(pid: int) -> bool:
     with contextlib.suppress(FileNotFoundError, ProcessLookupError):
         return b") Z " not in read(f"/proc/{pid}/stat")
@@ -58,7 +63,7 @@ fn run(options: ClusterOptions, script: &str) {
 fn three_workers_run_each_file_once() {
     let script = r#"
 os.mkdir("source")
-files = {f"in/{number}": os.urandom(number * 7) for number in range(996)}
+files = {f"in/{number}": os.urandom(number * 7) for number in range(sized(260, 996))}
 files |= {"in/$(touch injected) `id`;'\"": b"1", "in/-n two\nlines": b"2", "in/größe": b"3", "in/large": os.urandom(5 << 20)}
 for key, data in files.items():
     write(f"source/{key[3:]}", data)
@@ -237,8 +242,7 @@ data = os.urandom(1 << 20)
 def sizes(end: str, *options: str) -> list[bytes]:
     """Returns what a background process has counted, once it has ended. It reads only after its shell has ended."""
     script = f"exec 3<&0; (while [ -e /proc/$$/fd/0 ]; do :; done; wc -c <&3) & {end}"
-    words = [cairn, "queue", "run", "q", *options, "--", "sh", "-c", script]
-    return subprocess.run(words, stdout=subprocess.PIPE).stdout.split()
+    return output_of_worker(script, *options).split()
 
 put("exits", data)
 assert sizes("exit 0", "--until-empty") == [b"1048576"]
@@ -250,7 +254,78 @@ drain("exec 3<&0; sleep 600 &", code=5)
 assert "</dev/null" in shown()["failed_files"][0]["error"], shown()
 for number in range(sized(5, 100)):
     put(f"kills-{number}", data)
-    assert sizes("kill -9 $PPID; wait") == []
+    assert sizes("kill -9 $WORKER; wait") == []
+"#;
+    run(ClusterOptions::small(), script);
+}
+
+#[test]
+fn processes_that_leave_the_group_of_a_command_are_killed_with_it() {
+    let script = r#"
+data = os.urandom(1 << 20)
+os.mkfifo("ready")
+# The job reads nothing while its command lives. Its first `wc` would see the end of a pipe if `sleep` died first.
+write("job", b"""exec 3<&0
+sleep 600 | wc -c &
+echo >ready
+while [ -e /proc/$1/fd/0 ]; do sleep 0.01; done
+wc -c <&3""")
+def output(start: str, end: str, *options: str) -> bytes:
+    run("queue", "create", "q", "*", "--settle", "0", "--attempts", "1", "--existing")
+    printed = output_of_worker(f"exec 3<&0; {start}; read line <ready; {end}", "--until-empty", *options)
+    run("queue", "delete", "q", "--yes")
+    return printed
+
+put("file", data)
+for start in ["timeout 600 sh job $$ <&3 & true", "setsid --fork sh job $$"]:
+    for end in ["exit 1", "kill -9 $WORKER; sleep 600", "kill -INT $WORKER; kill -TERM $WORKER $PPID; sleep 600"]:
+        assert output(start, end) == b"", (start, end)
+    assert output(start, "sleep 600", "--timeout", "1s") == b"", start
+
+# The command's parent is its keeper. Without it, the worker completes the input.
+write("job", b"echo >ready; while [ -e /proc/$1/fd/0 ]; do sleep 0.01; done; wc -c")
+assert output("setsid --fork sh job $$", "head -c 1 >/dev/null; kill -9 $PPID; sleep 600") == b"1048575\n"
+# Without both, the command's group still dies.
+assert output("sh job $$ <&3 & true", "kill -STOP $PPID; kill -9 $WORKER $PPID; sleep 600") == b""
+"#;
+    run(ClusterOptions::small(), script);
+}
+
+#[test]
+fn input_of_a_killed_command_stays_open_for_a_reader_that_is_no_descendant() {
+    let script = r#"
+import select
+run("queue", "create", "q", "*", "--settle", "0")
+put("file", os.urandom(1 << 20))
+process = worker("echo $PPID >keeper; echo $$ >pid; exec sleep 600")
+keeper, command = pid_in("keeper"), pid_in("pid")
+with open(f"/proc/{command}/fd/0", "rb") as pipe:
+    process.kill()
+    process.wait()
+    until(lambda: not os.path.exists(f"/proc/{command}"))
+    poll = select.poll()
+    poll.register(pipe, select.POLLHUP)
+    assert poll.poll(200) == []
+until(lambda: not is_alive(keeper))
+"#;
+    run(ClusterOptions::small(), script);
+}
+
+#[test]
+fn keeper_reports_how_a_command_ends_and_reaps_its_orphans() {
+    let script = r#"
+run("queue", "create", "q", "*", "--settle", "0", "--attempts", "1")
+put("file", b"data")
+write("script", b"\x23!/missing/interpreter\n")
+os.chmod("script", 0o755)
+assert "No such file" in run("queue", "run", "q", "--", "./script", code=1)
+assert shown()["waiting_files"][0]["failures"] == 0
+for script, error in [("kill 0", "killed by signal 15"), ("kill -40 $$", "killed by signal 40")]:
+    drain(script, code=5)
+    assert shown()["failed_files"][0]["error"] == error, shown()
+    run("queue", "retry", "q")
+orphan = "(true & echo $! >pid); while [ -e /proc/$(cat pid) ]; do sleep 0.01; done"
+assert drain(f"{orphan}; exec </dev/stdin; {LOG}") == [created("file", b"data")]
 "#;
     run(ClusterOptions::small(), script);
 }
@@ -263,7 +338,7 @@ os.mkdir("source")
 for number in range(256):
     write(f"source/{number}", bytes(number))
 run("queue", "create", "q", "*", "--settle", "0", "--attempts", "1")
-for hard, at_once in [(2048, 256), (1024, 164)]:
+for hard, at_once in [(2048, 256), (1024, 206)]:
     run("put", "-r", "source", f"{hard}/")
     # The limit of the commands is that of the worker's caller.
     script = "ulimit -Sn >>runs; flock -s gate true"

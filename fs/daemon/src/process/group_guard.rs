@@ -2,9 +2,11 @@
 
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
+use std::os::unix::process::CommandExt;
+use std::process::Command;
 
 use nix::unistd::getpid;
-use tokio::process::{Child, ChildStdin, Command};
+use tokio::net::unix::pipe;
 
 /// The command of `fcntl` that selects the signal of `O_ASYNC`. The crate `libc` omits it.
 const F_SETSIG: libc::c_int = 10;
@@ -14,12 +16,12 @@ const F_SETSIG: libc::c_int = 10;
 /// It holds both ends of an unused pipe. Closing either one makes the kernel signal the owner of the other. The kernel
 /// holds a reference to that group, so the signal cannot reach a later group with the same id.
 #[derive(Debug)]
-pub struct GroupGuard([OwnedFd; 2]);
+pub(super) struct GroupGuard([OwnedFd; 2]);
 
 impl GroupGuard {
-    /// Starts `command` in a new group, which is guarded before the program runs. The child's standard input is a pipe.
-    /// If this process is killed, the group dies before it can read the end of that input.
-    pub fn spawn(mut command: Command) -> io::Result<(Self, Child)> {
+    /// Starts `command` in a new group, which is guarded before the program runs. Returns its pid, for the caller to
+    /// reap, and its standard input. If this process is killed, the group dies before it can read the end of that pipe.
+    pub(super) fn spawn(mut command: Command) -> io::Result<(Self, u32, pipe::Sender)> {
         let ((first, last), (reader, writer)) = (io::pipe()?, io::pipe()?);
         // The kernel closes the files of a dead process by their numbers, upwards or downwards. So the input lies
         // between the ends of the guard.
@@ -28,7 +30,7 @@ impl GroupGuard {
         let ends = guard.ends();
         control(ends, F_SETSIG, libc::SIGKILL)?;
         control(ends, libc::F_SETFL, libc::O_ASYNC)?;
-        let input = ChildStdin::from_std(input.into())?;
+        let input = pipe::Sender::from_owned_fd(input)?;
         command.process_group(0).stdin(reader);
         #[allow(unsafe_code)]
         // SAFETY: the closure makes three system calls, and neither allocates nor locks. The child has the descriptors
@@ -36,13 +38,11 @@ impl GroupGuard {
         unsafe {
             command.pre_exec(move || control(ends, libc::F_SETOWN, -getpid().as_raw()));
         }
-        let mut child = command.spawn()?;
-        child.stdin = Some(input);
-        Ok((guard, child))
+        Ok((guard, command.spawn()?.id(), input))
     }
 
     /// Lets the group continue.
-    pub fn release(self) -> io::Result<()> {
+    pub(super) fn release(self) -> io::Result<()> {
         control(self.ends(), libc::F_SETFL, 0)
     }
 

@@ -4,21 +4,22 @@ use std::ffi::{OsStr, OsString};
 use std::io::{self, ErrorKind};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_client::{BlobReader, Client, FileOutcome};
-use cairn_daemon::process::{GroupGuard, OpenFileLimits, daemon_command, raise_open_file_limit};
+use cairn_daemon::process::{Keeper, OpenFileLimits, raise_open_file_limit};
 use cairn_proto::records::{Key, KeyEntry};
 use cairn_proto::wire::{self, QueueEvent};
 use cairn_report::{Failure, escape, exact_duration, hide_secrets, quote};
 use futures_util::future::try_join;
 use nix::unistd::{AccessFlags, access};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::process::{Child, ChildStderr, ChildStdin};
+use tokio::net::unix::pipe;
+use tokio::process::{ChildStderr, Command};
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -35,8 +36,8 @@ const ERROR_TAIL_BYTES: usize = 512;
 const ERROR_DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 /// Time for which the background processes of a command that has exited may leave its input unread.
 const UNREAD_INPUT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Number of files that the worker holds for each command: its guard's two, its input, its errors and its process.
-const FILES_PER_COMMAND: u64 = 5;
+/// Number of the worker's files for each command: its input, its errors, and its keeper's socket and process.
+const FILES_PER_COMMAND: u64 = 4;
 /// Number of open files that are left for connections, and for the start of a command.
 const RESERVED_FILES: u64 = 200;
 
@@ -56,23 +57,6 @@ pub(super) struct FileCommand {
     /// Stops the worker if the program cannot start, which is no fault of a file.
     stop: CancellationToken,
     start_error: Mutex<Option<io::Error>>,
-}
-
-/// A running command. Its process group must die before its input is closed early. Otherwise the command would process
-/// a part of the file as the whole. The field order is the drop order.
-struct RunningCommand {
-    group: GroupGuard,
-    child: Child,
-    input: Option<ChildStdin>,
-}
-
-impl RunningCommand {
-    /// Kills the process group, unless the command has exited and its input has ended.
-    fn end(mut self) -> Result<(), String> {
-        let has_ended = self.input.is_none() && matches!(self.child.try_wait(), Ok(Some(_)));
-        let released = if has_ended { self.group.release() } else { Ok(()) };
-        released.map_err(|error| format!("cannot release the command's processes: {error}"))
-    }
 }
 
 impl FileCommand {
@@ -150,8 +134,8 @@ impl FileCommand {
         };
         let entry = found.as_ref().map(|found| *found.entry());
         let reader = found.map(|found| self.client.reader(Arc::new(found)));
-        match self.start(file, entry) {
-            Ok(running) => self.supervise(running, reader).await.map(|()| FileOutcome::Done),
+        match Keeper::start(self.command(file, entry)).await {
+            Ok((keeper, input)) => self.supervise(keeper, input, reader).await.map(|()| FileOutcome::Done),
             Err(error) => {
                 *self.start_error.lock().await = Some(error);
                 self.stop.cancel();
@@ -160,33 +144,34 @@ impl FileCommand {
         }
     }
 
-    fn start(&self, file: &wire::QueuedFile, entry: Option<KeyEntry>) -> io::Result<RunningCommand> {
-        let mut command = daemon_command(Path::new(&self.words[0]));
-        command.args(&self.words[1..]).stderr(Stdio::piped()).kill_on_drop(true);
+    fn command(&self, file: &wire::QueuedFile, entry: Option<KeyEntry>) -> Command {
+        let mut command = Keeper::command(&self.words);
+        command.stderr(Stdio::piped());
         command.envs(self.variables.iter().cloned());
         command.env("CAIRN_QUEUE", &self.queue.name).env("CAIRN_KEY", &file.key);
         command.env("CAIRN_EVENT", file.event().name());
         command.env("CAIRN_SIZE", entry.map_or(0, |entry| entry.size_bytes).to_string());
         command.env(ReadFile::VARIABLE, entry.map_or_default(|entry| ReadFile::describe(&entry, &self.masters)));
         self.file_limits.apply_to(&mut command);
-        let (group, mut child) = GroupGuard::spawn(command)?;
-        Ok(RunningCommand { group, input: child.stdin.take(), child })
+        command
     }
 
     /// Feeds the command and waits for its exit. Returns the cause unless it succeeds.
-    async fn supervise(&self, mut running: RunningCommand, reader: Option<BlobReader>) -> Result<(), String> {
-        let (mut errors, mut tail) = (running.child.stderr.take(), Vec::new());
+    async fn supervise(
+        &self,
+        mut keeper: Keeper,
+        input: pipe::Sender,
+        reader: Option<BlobReader>,
+    ) -> Result<(), String> {
+        let (mut errors, mut tail) = (keeper.take_errors(), Vec::new());
         let limit = self.timeout.unwrap_or(Duration::MAX);
-        // A background process may still read the input after the exit.
-        let has_exited = CancellationToken::new();
-        let exit = async { succeeded(&mut running.child).await.inspect(|()| has_exited.cancel()) };
-        let work = try_join(feed(&mut running.input, reader, &has_exited), exit);
+        let work = feed_and_wait(&keeper, input, reader);
         let ended = tokio::select! {
-            worked = work => worked.map(drop),
+            worked = work => worked,
             Err(cause) = relay_errors(&mut errors, &mut tail) => Err(cause),
             () = sleep(limit) => Err(format!("the command was killed after {}", exact_duration(limit))),
         };
-        running.end()?;
+        keeper.end().await;
         let relayed = timeout(ERROR_DRAIN_TIMEOUT, relay_errors(&mut errors, &mut tail)).await.unwrap_or(Ok(()));
         let Err(cause) = ended.and(relayed) else { return Ok(()) };
         let tail = String::from_utf8_lossy(&tail);
@@ -203,9 +188,28 @@ fn is_program(name: &OsStr) -> bool {
     std::env::var_os("PATH").is_none_or(|all| std::env::split_paths(&all).any(|one| is_executable(&one.join(name))))
 }
 
-/// Waits for the exit of `child`. Returns the cause unless it succeeds.
-async fn succeeded(child: &mut Child) -> Result<(), String> {
-    let status = child.wait().await.map_err(|error| format!("cannot wait for the command: {error}"))?;
+/// Returns once the command has succeeded and its input is complete, or with the cause of a failure.
+async fn feed_and_wait(keeper: &Keeper, mut input: pipe::Sender, reader: Option<BlobReader>) -> Result<(), String> {
+    // A background process may still read the input after the exit.
+    let has_exited = CancellationToken::new();
+    let fed = async {
+        if let Some(reader) = reader {
+            feed(&mut input, &reader, &has_exited).await?;
+        }
+        Ok(keeper.complete_input(input))
+    };
+    let exited = async {
+        let status = keeper.command_status().await;
+        has_exited.cancel();
+        // If the keeper was killed, only this process holds the input open, so the feeding must continue.
+        status.map_or_else(|lost| Ok(Err(lost)), |status| check_status(status).map(Ok))
+    };
+    let (completed, waited) = try_join(fed, exited).await?;
+    waited.and(completed).map_err(|error| format!("cannot supervise the command: {error}"))
+}
+
+/// Returns the cause unless `status` is a success.
+fn check_status(status: ExitStatus) -> Result<(), String> {
     match status.code() {
         Some(0) => Ok(()),
         Some(code) => Err(format!("exit code {code}")),
@@ -213,14 +217,10 @@ async fn succeeded(child: &mut Child) -> Result<(), String> {
     }
 }
 
-/// Writes the contents to `input`, and closes it. After a failure, it stays open.
-async fn feed(
-    input: &mut Option<ChildStdin>,
-    reader: Option<BlobReader>,
-    has_exited: &CancellationToken,
-) -> Result<(), String> {
+/// Writes the contents to `input`, or as much of them as the command reads before it closes the pipe.
+async fn feed(input: &mut pipe::Sender, reader: &BlobReader, has_exited: &CancellationToken) -> Result<(), String> {
     let (mut at, mut unwritten) = (0, Bytes::new());
-    while let Some((pipe, reader)) = input.as_mut().zip(reader.as_ref()).filter(|(_, it)| at < it.size_bytes()) {
+    while at < reader.size_bytes() {
         if unwritten.is_empty() {
             let wanted = usize::try_from((reader.size_bytes() - at).min(READ_BYTES)).expect("1 MiB fits in usize");
             unwritten = reader.read(at, wanted).await.map_err(|error| format!("cannot read the file: {error}"))?;
@@ -231,7 +231,7 @@ async fn feed(
         };
         let written = tokio::select! {
             biased;
-            written = pipe.write_buf(&mut unwritten) => written,
+            written = input.write_buf(&mut unwritten) => written,
             () = is_unread => {
                 let cause = "a background process keeps the input open without reading it; start it with </dev/null";
                 return Err(cause.to_owned());
@@ -244,7 +244,6 @@ async fn feed(
             Err(error) => return Err(format!("cannot write to the command: {error}")),
         }
     }
-    *input = None;
     Ok(())
 }
 
