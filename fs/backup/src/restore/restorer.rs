@@ -70,13 +70,22 @@ pub(super) enum RestoreOutcome {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Comparison {
     pub(super) same_bytes: bool,
-    same_attributes: bool,
+    attributes: Likeness,
     pub(super) is_readable: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Likeness {
+    Different,
+    /// The key lacks only the public access that an earlier restore has withheld.
+    Unpublished,
+    Same,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Action {
     Keep,
+    Publish,
     SetAttributes,
     Replace,
     Refuse,
@@ -89,8 +98,9 @@ pub(super) const WRITE_ONCE_MESSAGE: &str =
 /// Decides what to do with an existing file. Only `overwrite` permits a change of bytes or attributes.
 pub(super) fn choose_action(existing: Comparison, overwrite: bool) -> Action {
     match existing {
-        Comparison { same_bytes: true, same_attributes: true, is_readable: true } => Action::Keep,
-        Comparison { same_bytes: true, same_attributes: true, is_readable: false } => Action::Replace,
+        Comparison { same_bytes: true, attributes: Likeness::Same, is_readable: true } => Action::Keep,
+        Comparison { same_bytes: true, attributes: Likeness::Same, is_readable: false } => Action::Replace,
+        Comparison { same_bytes: true, attributes: Likeness::Unpublished, is_readable: true } => Action::Publish,
         _ if !overwrite => Action::Refuse,
         Comparison { same_bytes: true, is_readable: true, .. } => Action::SetAttributes,
         _ => Action::Replace,
@@ -131,9 +141,11 @@ impl Restorer<'_> {
             Action::Refuse => Ok(RestoreOutcome::Conflict(CONFLICT_MESSAGE)),
             Action::Replace if self.is_write_once => Ok(RestoreOutcome::Conflict(WRITE_ONCE_MESSAGE)),
             Action::Replace => self.upload(key, file, Precondition::Blob(found.entry().blob), None).await,
-            Action::SetAttributes => {
-                self.client.set_attributes(&key, found.entry().blob, file.attributes()).await?;
-                self.set_user_attributes(&key, file, &found).await?;
+            action @ (Action::Publish | Action::SetAttributes) => {
+                if action == Action::SetAttributes {
+                    self.client.set_attributes(&key, found.entry().blob, file.attributes()).await?;
+                    self.set_user_attributes(&key, file, &found).await?;
+                }
                 self.set_s3_settings(&key, file, found.entry(), found.is_public()).await?;
                 Ok(RestoreOutcome::StoredFile { size: file.size, lost_layout: false, is_current: true })
             }
@@ -167,10 +179,20 @@ impl Restorer<'_> {
         Ok(settings)
     }
 
-    /// Returns whether the key has its settings as they were saved, or as a restore stores them.
-    async fn has_settings_of(&self, file: &SavedFile, number: u64) -> Result<bool, ClientError> {
-        let (saved, current) = (marker_settings(file), self.settings_of(&file.key, number).await?);
-        Ok(current == saved || current == self.without_openings(self.settings_to_store(file).await?, &current))
+    /// Compares the settings of a key with those that were saved, and with those that a restore stores.
+    async fn compare_settings(&self, file: &SavedFile, number: u64) -> Result<Likeness, ClientError> {
+        if !self.restores_settings_of(file) {
+            return Ok(Likeness::Same);
+        }
+        let current = self.settings_of(&file.key, number).await?;
+        let wanted = self.without_openings(self.settings_to_store(file).await?, &current);
+        Ok(if current == marker_settings(file) || current == wanted {
+            Likeness::Same
+        } else if wanted.iter().filter(|it| !it.publishes() || current.contains(it)).eq(&current) {
+            Likeness::Unpublished
+        } else {
+            Likeness::Different
+        })
     }
 
     /// Returns the reason that the restore must not open anything, unless the user has requested that.
@@ -302,14 +324,18 @@ impl Restorer<'_> {
         if !self.overwrite && file.key.ends_with('/') && file.size == 0 {
             (saved.mtime_seconds, saved.mtime_nanoseconds) = (existing.mtime_seconds, existing.mtime_nanoseconds);
         }
-        let same_acl = file.public == found.is_public() || self.withheld_acl(file, found.is_public()).await?.is_some();
-        let same_settings =
-            same_acl && (!self.restores_settings_of(file) || self.has_settings_of(file, found.entry().file).await?);
-        Ok(Comparison {
-            same_bytes,
-            same_attributes: existing == saved && same_settings && *found.user_attributes() == file.user_attributes(),
-            is_readable: same_bytes && self.has_enough_chunks(found).await?,
-        })
+        let acl = match (file.public, found.is_public()) {
+            (false, true) => Likeness::Different,
+            (true, false) if self.withheld_acl(file, false).await?.is_none() => Likeness::Unpublished,
+            _ => Likeness::Same,
+        };
+        let attributes = match acl.min(self.compare_settings(file, found.entry().file).await?) {
+            _ if existing != saved || *found.user_attributes() != file.user_attributes() => Likeness::Different,
+            // No restore has stored the original blob, so a user has revoked its public access.
+            Likeness::Unpublished if found.blob().id.to_string() == file.uuid => Likeness::Different,
+            likeness => likeness,
+        };
+        Ok(Comparison { same_bytes, attributes, is_readable: same_bytes && self.has_enough_chunks(found).await? })
     }
 
     /// Returns true if enough chunks of an existing file are readable.
@@ -481,22 +507,26 @@ fn effect_of(setting: &BucketSetting) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
-    use super::Action::{Keep, Refuse, Replace, SetAttributes};
+    use super::Action::{Keep, Publish, Refuse, Replace, SetAttributes};
+    use super::Likeness::{Different, Same, Unpublished};
     use super::{Comparison, choose_action};
 
     #[test]
     fn only_overwrite_changes_bytes_or_attributes() {
-        for (same_bytes, same_attributes, is_readable, actions) in [
-            (true, true, true, [Keep, Keep]),
-            (true, true, false, [Replace, Replace]),
-            (true, false, true, [Refuse, SetAttributes]),
-            (true, false, false, [Refuse, Replace]),
-            (false, true, true, [Refuse, Replace]),
-            (false, true, false, [Refuse, Replace]),
-            (false, false, true, [Refuse, Replace]),
-            (false, false, false, [Refuse, Replace]),
+        for (same_bytes, attributes, is_readable, actions) in [
+            (true, Same, true, [Keep, Keep]),
+            (true, Same, false, [Replace, Replace]),
+            (true, Unpublished, true, [Publish, Publish]),
+            (true, Unpublished, false, [Refuse, Replace]),
+            (false, Unpublished, true, [Refuse, Replace]),
+            (true, Different, true, [Refuse, SetAttributes]),
+            (true, Different, false, [Refuse, Replace]),
+            (false, Same, true, [Refuse, Replace]),
+            (false, Same, false, [Refuse, Replace]),
+            (false, Different, true, [Refuse, Replace]),
+            (false, Different, false, [Refuse, Replace]),
         ] {
-            let existing = Comparison { same_bytes, same_attributes, is_readable };
+            let existing = Comparison { same_bytes, attributes, is_readable };
             assert_eq!([false, true].map(|overwrite| choose_action(existing, overwrite)), actions, "{existing:?}");
         }
     }

@@ -162,7 +162,7 @@ pub(super) fn restore_text(report: &RestoreReport) -> String {
     let private = match report.kept_private {
         0 => String::new(),
         count => format!(
-            "\npublic access was withheld from {}; to restore it, repeat the command with --settings --overwrite",
+            "\npublic access was withheld from {}; --settings restores it, together with the access keys",
             plural(count, "key")
         ),
     };

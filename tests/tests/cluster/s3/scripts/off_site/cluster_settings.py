@@ -68,15 +68,19 @@ class ClusterSettings(TargetTest):
         source("backup", "create", *place, "--prefix", self.prefix)
         restore = ["backup", "restore", *place]
 
+        self.site.delete_bucket_policy(Bucket=self.name)
+        self.site.put_object_acl(Bucket=self.name, Key="in/by-acl", ACL="private")
+        source(*restore, "--settings", code=4)
+        self.assert_private(*keys)
+
         self.lose_everything()
         printed = source(*restore, saying="by-acl.* stays private.*only --settings")
-        self.assertRegex(printed, "withheld from 2 keys.* --settings --overwrite")
+        self.assertRegex(printed, "withheld from 2 keys; --settings restores it")
         source(*restore, "--overwrite")
-        source(*restore, "--settings", code=4, saying="--overwrite")
         self.assert_private(*keys)
 
         # Only the block hides the restored ACL and policy.
-        source(*restore, "--settings", "--overwrite")
+        source(*restore, "--settings")
         block = {"IgnorePublicAcls": True, "RestrictPublicBuckets": True}
         self.site.put_public_access_block(Bucket=self.name, PublicAccessBlockConfiguration=block)
         self.site.put_bucket_tagging(Bucket=self.name, Tagging={"TagSet": [{"Key": "newer", "Value": "tag"}]})
