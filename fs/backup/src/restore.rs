@@ -15,6 +15,7 @@ mod relocation;
 mod report;
 mod restorer;
 mod supply;
+mod taken_names;
 mod versions;
 
 use std::cell::Cell;
@@ -36,7 +37,7 @@ use crate::list::format::{Record, VERSIONS_FORMAT};
 use crate::list::reader::{ListInfo, ListReader};
 use crate::list::saved_file::SavedFile;
 use crate::list::saved_rule::SavedRule;
-use crate::list::saved_version::SavedBucket;
+use crate::list::saved_version::{SavedBucket, SavedDeletion};
 use crate::scope::Scope;
 use administration::SavedSettings;
 use buckets::{read_modes, restore_bucket};
@@ -50,6 +51,7 @@ use privacy::Privacy;
 use report::{RecordOutcome, Tally};
 pub use report::{RestoreProblem, RestoreReport, SettingCounts};
 use restorer::{RestoreOutcome, Restorer};
+use taken_names::{TAKEN_MESSAGE, TakenNames};
 use versions::{WantedVersion, store_current, store_version};
 
 /// Number of files and key-value entries restored concurrently.
@@ -201,7 +203,12 @@ impl Restore {
         on_problem: impl FnMut(RestoreProblem),
         on_progress: impl FnMut(u64),
     ) -> Result<RestoreReport, Failure> {
-        let status = client.status().await?;
+        let (wanted, plan, status) = (&self.options.wanted, &self.plan, client.status().await?);
+        let taken = &if self.options.overwrite {
+            TakenNames::default()
+        } else {
+            TakenNames::find(client, plan, wanted).await?
+        };
         let restorer = Restorer {
             client,
             notify: self.notify,
@@ -213,18 +220,19 @@ impl Restore {
             privacy: &Privacy::of_parents(),
             public: &privacy::list_public(client).await?,
             kept_private: &Cell::new(0),
+            taken,
             pool_sizes: &PoolSizes::read(client, &status).await?,
             may_have_lost_data: status.lost_blobs > 0
                 || status.counts_age_s.is_some()
                 || status.history.is_some_and(|history| history.lost_versions > 0),
             disputed_dates: &(Duration::ZERO..Duration::ZERO),
         };
-        let (wanted, plan) = (&self.options.wanted, &self.plan);
         let lists: Vec<PathBuf> = self.sources.lists.iter().map(|(path, _)| path.clone()).collect();
         let backups = plan.sources.iter().map(|list| list.name.clone()).collect();
         let report = RestoreReport { backups, ..RestoreReport::default() };
         let mut tally = Tally { report, on_problem, on_progress };
-        let buckets = self.saved_buckets()?;
+        let mut buckets = self.saved_buckets()?;
+        buckets.retain(|marker, _| !taken.blocks(marker));
         restore_parents(&restorer, plan, &lists, wanted, Depth::TopLevel, &mut tally.report).await?;
         self.run_pass(&restorer, Pass::Buckets, &buckets, |outcome| tally.count(outcome)).await?;
         for (bucket, is_selected) in buckets.values() {
@@ -332,6 +340,7 @@ impl Restore {
                 if let Record::File(file) = record
                     && let Some(rules) = file.bucket_settings.iter().find(|setting| setting.notifies())
                     && self.selects(index, &file.key)
+                    && !restorer.taken.blocks(&file.key)
                     && let Some(outcome) = restore_rules(restorer, &file.key, &rules.to_wire()).await.transpose()
                 {
                     count(RecordOutcome::Attempted(outcome, format!("notification rules of {}", file.key)))?;
@@ -365,6 +374,11 @@ impl Restore {
 async fn restore_record(restorer: &Restorer<'_>, record: Result<Record, Failure>) -> Option<RecordOutcome> {
     Some(match record {
         Ok(Record::Bucket(_)) => return None,
+        Ok(
+            Record::File(SavedFile { key, .. })
+            | Record::Noncurrent(SavedFile { key, .. })
+            | Record::DeleteMarker(SavedDeletion { key, .. }),
+        ) if restorer.taken.blocks(&key) => RecordOutcome::Attempted(Ok(RestoreOutcome::Conflict(TAKEN_MESSAGE)), key),
         Ok(Record::Noncurrent(file)) => {
             let version = file.version.as_ref().expect("the reader returns only valid lines");
             let wanted = WantedVersion { key: &file.key, version, file: Some(&file), is_latest: false };

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use cairn_client::{ClientError, Precondition};
-use cairn_proto::records::{Attributes, CLOSED_MODE, DEFAULT_OWNER, Key, bucket_of, parent_markers, prefix_pattern};
+use cairn_proto::records::{Attributes, CLOSED_MODE, DEFAULT_OWNER, Key, bucket_of, parent_markers};
 use cairn_report::Failure;
 
 use super::plan::RestorePlan;
 use super::report::RestoreReport;
 use super::restorer::{RestoreOutcome, Restorer};
+use super::taken_names::exists;
 use super::versions::store_current;
 use crate::error::Notify;
 use crate::list::format::Record;
@@ -38,7 +39,8 @@ pub(super) async fn restore_parents(
 ) -> Result<(), Failure> {
     let restorer = Restorer { overwrite: false, ..*restorer };
     let (notify, mut missing) = (restorer.notify, Placeholders::new());
-    for (key, attributes) in unselected_parents(plan, wanted, depth)? {
+    let parents = unselected_parents(plan, wanted, depth)?;
+    for (key, attributes) in parents.into_iter().filter(|(key, _)| !restorer.taken.blocks(key)) {
         let entry = restorer.client.entry(&Key::try_from(key.as_str())?).await;
         if unless_denied(notify, &key, entry.map_err(Failure::from))?.is_some_and(|entry| entry.is_none()) {
             missing.insert(key, attributes);
@@ -124,11 +126,8 @@ pub(super) async fn close_if_absent(
     attributes: Attributes,
 ) -> Result<bool, Failure> {
     let client = restorer.client;
-    match client.list(&prefix_pattern(marker), None, 1).await {
-        Ok(page) if !page.keys.is_empty() => return Ok(false),
-        // A restore does not need the right to list.
-        Ok(_) | Err(ClientError::AccessDenied { .. }) => {}
-        Err(error) => return Err(error.into()),
+    if exists(client, marker).await? {
+        return Ok(false);
     }
     match client.writer(Key::try_from(marker)?, Precondition::Absent, None).commit(attributes).await {
         Ok(_) => {

@@ -27,6 +27,7 @@ use crate::restore::dates::lifecycle_date;
 use crate::restore::options::{RestoreOptions, WantedSettings};
 use crate::restore::pool_sizes::PoolSizes;
 use crate::restore::privacy::{EXPOSED_MESSAGE, NOT_REQUESTED, Privacy, lifts_block};
+use crate::restore::taken_names::TakenNames;
 
 pub(super) struct Restorer<'a> {
     pub(super) client: &'a Client,
@@ -44,6 +45,7 @@ pub(super) struct Restorer<'a> {
     pub(super) public: &'a ListPublicResponse,
     /// The number of keys that were public, and that stay private only for lack of `--settings`.
     pub(super) kept_private: &'a Cell<u64>,
+    pub(super) taken: &'a TakenNames,
     pub(super) pool_sizes: &'a PoolSizes,
     /// Whether the cluster may have unreadable files or versions.
     pub(super) may_have_lost_data: bool,

@@ -60,6 +60,24 @@ fn restored_key_gets_its_saved_parents_or_closed_ones() {
 }
 
 #[test]
+fn restore_displaces_no_file_or_directory_of_the_same_name() {
+    let fixture = Fixture::small();
+    for name in ["both", "both/file", "was-directory/", "was-directory/file", "was-file"] {
+        fixture.put(name, b"");
+    }
+    fixture.backup("create", &[]).expect_success();
+    fixture.remove_all();
+    for name in ["both", "was-directory", "was-file/newer"] {
+        fixture.put(name, b"");
+    }
+    fixture.backup("restore", &["--key", "was-directory/file"]).expect_code(4);
+    let restored = fixture.backup("restore", &["--json"]).expect_code(4);
+    assert_stderr_contains(&restored, "rename that");
+    assert_eq!(restored.json::<Value>()["left"], 3);
+    assert_eq!(fixture.keys(), ["both", "both/file", "was-directory", "was-file/newer"].map(key));
+}
+
+#[test]
 fn default_protection_blocks_no_repair_and_deletes_no_snapshot() {
     let fixture = Fixture::small();
     let run = |line: &str| fixture.cluster.run(&line.split(' ').collect::<Vec<_>>()).expect_success().text();
