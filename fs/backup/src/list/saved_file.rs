@@ -3,7 +3,9 @@
 use cairn_client::FoundBlob;
 use cairn_codec::{InvalidLayout, Layout};
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{Attributes, ETag, FileKind, Key, LINK_TARGET_LIMIT_BYTES, UserAttributes, wire_layout};
+use cairn_proto::records::{
+    Attributes, ETag, FileKind, Key, LINK_TARGET_LIMIT_BYTES, SHARED_BITS, UserAttributes, wire_layout,
+};
 use cairn_proto::wire;
 use hex_simd::AsciiCase;
 use serde::{Deserialize, Serialize};
@@ -128,6 +130,12 @@ impl SavedFile {
         };
         let ordinary = if self.symlink { FileKind::Symlink } else { FileKind::Regular };
         attributes.with_kind(self.special.map_or(ordinary, SpecialFile::kind))
+    }
+
+    pub(crate) fn restrict_to_owner(&mut self) {
+        if !self.symlink {
+            self.mode &= !SHARED_BITS;
+        }
     }
 
     pub(crate) fn user_attributes(&self) -> UserAttributes {

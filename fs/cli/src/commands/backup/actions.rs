@@ -182,10 +182,10 @@ pub(super) async fn restore(mut arguments: RestoreArguments) -> Result<ExitStatu
     let text = || format!("restore: {}", restored.text());
     let mut restore = with_progress(target.plan_restore(options), text).await?;
     check_selection(&restore, bare.as_ref())?;
-    if let Some((from, to)) = relocation {
-        restore.relocate(&from, &to)?;
-    }
     let run = async |client: &Client| {
+        if let Some((from, to)) = &relocation {
+            Box::pin(restore.relocate(client, from, to)).await?;
+        }
         let run = restore.run(client, |problem| report_problem(&mut status, problem), |bytes| restored.add(bytes));
         with_progress(Box::pin(run), text).await
     };

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use bytesize::ByteSize;
 use cairn_backup::{Location, RestoreOptions, Retention, Scope, TargetConfig, WantedSettings};
 use cairn_proto::ids::ClusterId;
-use cairn_proto::records::Pool;
+use cairn_proto::records::{Pool, UploadKey};
 use cairn_proto::values;
 use cairn_report::{Failure, KeepFor};
 use clap::Args;
@@ -279,6 +279,12 @@ impl RestoreArguments {
             _ if name.prefix().is_empty() => return Err(Failure::usage("--to needs a directory below the top level")),
             _ => name.prefix().to_owned(),
         };
+        if to.starts_with(UploadKey::ROOT) || to.split('/').any(|name| matches!(name, "." | "..")) {
+            return Err(Failure::usage(format!(
+                "--to cannot start with {}, or name . or ..; choose another name",
+                UploadKey::ROOT
+            )));
+        }
         Ok(Some((from, to)))
     }
 }

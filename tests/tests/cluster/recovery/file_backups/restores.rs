@@ -78,6 +78,33 @@ fn restore_displaces_no_file_or_directory_of_the_same_name() {
 }
 
 #[test]
+fn files_under_another_name_stay_protected_and_change_no_present_directory() {
+    let fixture = Fixture::small();
+    let entry = |name: &str| fixture.runtime.block_on(fixture.client.entry(&key(name))).unwrap().unwrap();
+    for (name, mode) in [("home/", 0o700), ("home/sub/", 0o755), ("home/sub/file", 0o644), ("open/", 0o777)] {
+        fixture.put(name, b"");
+        let attributes = Attributes { mode, ..PRIVATE };
+        fixture.runtime.block_on(fixture.client.set_attributes(&key(name), entry(name).blob, attributes)).unwrap();
+    }
+    fixture.backup("create", &[]).expect_success();
+    for (from, to, file, modes) in [
+        ("home/sub/", "home/beside/", "home/beside/file", [0o755, 0o644]),
+        ("home/sub/", "outside/", "outside/file", [0o700, 0o600]),
+        ("home/", "copy/", "copy/sub/file", [0o700, 0o644]),
+        ("home/", "open/", "open/sub/file", [0o777, 0o600]),
+    ] {
+        for _ in 0..2 {
+            fixture.backup("restore", &["--prefix", from, "--to", to]).expect_success();
+            assert_eq!([to, file].map(|name| entry(name).attributes.mode), modes, "{to}");
+        }
+    }
+    fixture.backup("restore", &["--key", "home/sub/file", "--to", "open"]).expect_code(4);
+    for to in ["../up/", ".s3/"] {
+        fixture.backup("restore", &["--prefix", "home/", "--to", to]).expect_code(2);
+    }
+}
+
+#[test]
 fn default_protection_blocks_no_repair_and_deletes_no_snapshot() {
     let fixture = Fixture::small();
     let run = |line: &str| fixture.cluster.run(&line.split(' ').collect::<Vec<_>>()).expect_success().text();
