@@ -67,11 +67,15 @@ impl Runner<'_> {
     /// Returns the name of the target's store. Fails if no run could start.
     async fn read_store(&self) -> io::Result<String> {
         let schedule = self.schedule.clone();
-        let read = move || {
-            let name = schedule.read_config().map_err(|failure| failure.to_string())?.store_name();
-            name.ok_or_else(|| format!("cannot use {}; check its endpoint, or mount its disk", schedule.target()))
-        };
-        cairn_proto::spawn_blocking(read).await?.map_err(io::Error::other)
+        let read = move || schedule.read_config().map(|config| (config.is_unused_directory(), config));
+        let (is_unused, config) = cairn_proto::spawn_blocking(read).await?.map_err(io::Error::other)?;
+        if is_unused {
+            let status = self.state.status().await.map_err(|failure| io::Error::other(failure.to_string()))?;
+            config.refuse_recorded(&status.file_backups).map_err(io::Error::other)?;
+        }
+        cairn_proto::spawn_blocking(move || config.store_name()).await?.ok_or_else(|| {
+            io::Error::other(format!("cannot use {}; check its endpoint, or mount its disk", self.schedule.target()))
+        })
     }
 
     fn report(&self, event: FileBackupEvent) -> ReportFileBackupRequest {

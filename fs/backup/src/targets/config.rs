@@ -9,11 +9,14 @@ use std::time::Duration;
 use cairn_disk::parent_of;
 use cairn_proto::security::key_file;
 use cairn_proto::text;
+use cairn_proto::wire::FileBackupStatus;
 use cairn_report::Failure;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use super::directory::{IDENTITY_FILE, identity};
 use super::format::cipher::Keys;
+use super::format::names::SCOPES;
 use super::location::{Location, Place};
 use crate::error::unusable;
 
@@ -86,6 +89,25 @@ impl TargetConfig {
         Ok(Self { location, keys: Arc::new(keys), bucket })
     }
 
+    /// Returns whether the target is a directory in which no backup has begun. Blocks on disk I/O.
+    #[must_use]
+    pub fn is_unused_directory(&self) -> bool {
+        self.location.directory().is_some_and(|root| root.join(IDENTITY_FILE).try_exists().is_ok_and(|it| !it))
+    }
+
+    /// Fails if one of the cluster's `destinations` has a backup at this path. An unused directory is then probably
+    /// the mount point of a missing disk.
+    pub fn refuse_recorded(&self, destinations: &[FileBackupStatus]) -> Result<(), Failure> {
+        let (path, series) = (self.location.to_string(), format!("/{SCOPES}/"));
+        let is_here = |rest: &str| rest.is_empty() || rest.starts_with('@') || rest.starts_with(&series);
+        if destinations.iter().any(|it| it.age_s.is_some() && it.target.strip_prefix(&path).is_some_and(is_here)) {
+            let why = "it has none of the backups that cairn status records; mount its disk. If this is a new disk, \
+                       run cairn backup create for it once with --full";
+            return Err(unusable(path, why));
+        }
+        Ok(())
+    }
+
     /// Returns the name by which the masters tell two stores with one target apart, or `None` if that is unusable.
     /// The status page shows it, and a shell reads it in the advice. So it has no credentials and needs no quotes.
     #[must_use]
@@ -93,7 +115,7 @@ impl TargetConfig {
         const MAX_NAME_BYTES: usize = 253;
         let name = match &self.bucket {
             Some(bucket) => bucket.store.clone().or_else(|| address_of(&bucket.endpoint))?,
-            None => super::directory::identity(self.location.directory()?).ok()?,
+            None => identity(self.location.directory()?).ok()?,
         };
         let plain = |letter: char| if letter.is_ascii_alphanumeric() || ".:-".contains(letter) { letter } else { '_' };
         Some(name.chars().take(MAX_NAME_BYTES).map(plain).collect())

@@ -19,7 +19,7 @@ use super::store::{Damage, Fetched, Listed, MAX_OBJECT_BYTES, Meter, Store};
 use crate::error::unusable;
 
 /// The file with the random name of the directory.
-const IDENTITY_FILE: &str = "store";
+pub(super) const IDENTITY_FILE: &str = "store";
 /// The start of the name of an [`AtomicFile`] on a file system without unnamed files.
 const TEMPORARY_PREFIX: &str = ".cairn-";
 /// The age at which a temporary file counts as that of a killed run. A mistake only makes the run fail.

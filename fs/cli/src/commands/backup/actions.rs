@@ -95,6 +95,9 @@ pub(super) async fn create(mut arguments: CreateArguments) -> Result<ExitStatus,
         if let Some(directory) = whole.location().directory() {
             refuse_if_inside_cluster(client, directory).await?;
         }
+        if !is_full && config.is_unused_directory() {
+            config.refuse_recorded(&client.status().await?.file_backups)?;
+        }
         let target = whole.for_scope(&options.scope)?;
         let mut run = MonitoredRun::new(schedule, &target, config.store_name().unwrap_or_default());
         with_progress(run.begin(client, &target), || verify_progress(&target)).await;

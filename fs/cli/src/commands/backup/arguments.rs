@@ -38,7 +38,7 @@ pub(super) struct CreateArguments {
     #[arg(long, value_name = "TIME")]
     pub(super) keep_for: Option<KeepFor>,
 
-    /// Send all data again, instead of reusing that of earlier backups
+    /// Send all data again, instead of reusing that of earlier backups; also accepts a new disk at a scheduled target
     #[arg(long)]
     pub(super) full: bool,
 

@@ -59,6 +59,11 @@ fn schedule_of_a_directory_needs_no_administrator_and_recovers_the_masters() {
         wait("backup list --json | grep -q '^.[^}]*\"files\":1,[^}]*\"metadata\":true'");
         wait("cairn status | grep 'File backups: /tmp/my share, every 3s; the last is'");
 
+        // An empty directory stands for the mount point of a missing share.
+        run("mkdir /tmp/bare; mount --bind /tmp/bare \"$share\"");
+        wait("cairn status --json | grep -q 'none of the backups.*mount its disk'");
+        run("[ ! -e /tmp/bare/store ]; umount -l \"$share\"");
+
         run("rm \"$share\"/packs/*");
         wait("cairn status --json | grep -o 'cairn backup acknowledge [^\"]*' >/tmp/advice");
         run("bash /tmp/advice; cairn status --json >/tmp/status; [ $(grep -c backup_damaged /tmp/status) = 0 ]");

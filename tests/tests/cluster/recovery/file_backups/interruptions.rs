@@ -93,6 +93,19 @@ fn run_fails_if_its_disk_is_unmounted_meanwhile() {
 }
 
 #[test]
+fn scheduled_target_that_is_empty_needs_its_disk_or_a_full_run() {
+    let fixture = Fixture::small();
+    fixture.backup("create", &["--every", "1h"]).expect_success();
+    std::fs::remove_dir_all(&fixture.directory).unwrap();
+    for options in [&["--every", "1h"][..], &[]] {
+        assert_stderr_contains(&fixture.backup("create", options).expect_code(1), "mount its disk");
+    }
+    assert!(!fixture.directory.exists());
+    fixture.backup("create", &["--full"]).expect_success();
+    fixture.backup("create", &["--every", "1h"]).expect_success();
+}
+
+#[test]
 fn a_killed_restore_can_be_repeated_immediately() {
     let fixture = Fixture::small();
     let files = large_files(24);
