@@ -153,7 +153,7 @@ enum Command {
     Queue(queue::QueueArguments),
     /// Back up files to a directory or an S3 bucket, or restore them
     ///
-    /// A backup includes the key-value entries. To back up the masters' metadata, use `cairn master backup`.
+    /// A backup includes the key-value entries, and an encrypted one also the masters' metadata.
     Backup(backup::BackupArguments),
     /// Show the progress of repair, or start pending repairs now
     Heal(repair::HealArguments),

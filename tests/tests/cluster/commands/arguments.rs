@@ -85,6 +85,11 @@ fn backups_into_their_own_cluster_are_refused() {
         }
     }
 
+    let metadata = mount.path().join("metadata");
+    let extract = ["backup", "restore", scratch.to_str().unwrap(), "--metadata-to", metadata.to_str().unwrap()];
+    let refused = own.run(&extract).expect_code(1);
+    assert!(refused.stderr.contains("is in a Cairn mount") && !metadata.exists(), "{refused}");
+
     let server = scratch.join("server.toml");
     let port: u16 = own.masters().rsplit(':').next().unwrap().parse().unwrap();
     let target = format!("backup.target = '{}'", mount.path().display());

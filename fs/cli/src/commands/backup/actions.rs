@@ -21,7 +21,7 @@ use super::report::{
     check_selection, contents_text, create_text, finish, keep_for_text, notify, prune_text, report_problem,
     restore_text, suggest_prefix, verify_status, verify_text,
 };
-use crate::arguments::backup_target::refuse_if_inside_cluster;
+use crate::arguments::backup_target::{MountedTarget, refuse_if_inside_cluster};
 use crate::commands::master::download_metadata;
 use crate::connection::{ClusterArguments, CopyArguments};
 use crate::output::{Progress, number, plain_table};
@@ -198,6 +198,12 @@ pub(super) async fn restore(mut arguments: RestoreArguments) -> Result<ExitStatu
 }
 
 async fn extract_metadata(target: &Target, path: &Path, json: bool) -> Result<ExitStatus, Failure> {
+    if MountedTarget::find(path).await.is_some() {
+        return Err(Failure::other(format!(
+            "{} is in a Cairn mount, where access keys could read the secrets in the metadata; use a local disk",
+            path.display()
+        )));
+    }
     let (mut metadata, backup) = target.download_metadata().await?;
     let mut write = || {
         let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
