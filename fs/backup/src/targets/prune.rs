@@ -29,7 +29,12 @@ impl Target {
         let packs = self.packs().await?;
         let parts = self.listed_parts().await?;
         let retained = self.lowest_retained(&found, retention, &packs, &parts).await?;
-        let first = first_kept(retained, found.iter().map(|found| found.run.number));
+        let mut first = first_kept(retained, found.iter().map(|found| found.run.number));
+        // A lost backup restores nothing, and its manifest may return and need the packs of the one before.
+        let lost = lost_numbers(&parts, &found.iter().map(|found| found.run).collect());
+        while first > 0 && lost.contains(&first) {
+            first -= 1;
+        }
 
         // A listing is not atomic. Only one that starts after the highest number was seen has every confirmed backup.
         let (mut expired, mut kept): (BTreeSet<RunId>, BTreeSet<RunId>) =

@@ -74,12 +74,14 @@ impl Target {
         let (series, earlier) = self.series().await?;
         for target in self.plain_root.as_deref().map(|root| self.possible_series(root)).transpose()?.unwrap_or_default()
         {
-            if let Err(error) = target.refuse_only_unfinished().await {
+            if series.iter().all(|pruned| pruned.location != target.location)
+                && let Err(error) = target.refuse_only_unfinished().await
+            {
                 (self.notify)(format_args!("backup prune: {error}"));
             }
         }
         if !earlier.lists.is_empty() {
-            let why = "only the release that has written the backups keys-TIME.jsonl can prune them";
+            let why = earlier.advice();
             if series.is_empty() {
                 return Err(self.error(format!("nothing was deleted: {why}")));
             }

@@ -49,6 +49,9 @@ impl Target {
     /// Fails if the target has packs but no backup, so that there is nothing to copy.
     pub(in crate::targets) async fn refuse_only_unfinished(&self) -> Result<(), Failure> {
         if self.runs().await?.is_empty() && !self.packs().await?.is_empty() {
+            if !self.list(PARTS, RunId::of_receipt).await?.is_empty() {
+                return Err(self.error("nothing was deleted: the target has lost its lists; see cairn backup verify"));
+            }
             return Err(self.error(format!(
                 "no run has finished with the data in {}, with which the next one resumes; to free that space, delete \
                  only the objects there, while no backup runs",

@@ -135,6 +135,15 @@ class InBucket(TargetTest):
             self.delete(pack)
         self.assertEqual(self.backup("prune", "--keep", 1, "--yes")["backups"], [])
 
+    def test_lost_list_does_not_count_as_one_of_the_two_newest(self) -> None:
+        self.back_up_one_file()
+        self.backup("create")
+        self.delete(self.objects("lists")[-1])
+        created = self.backup("create", "--keep", 1)
+        self.assertEqual([created["removed_backups"], created["removed_blobs"]], [0, 0])
+        self.backup("verify", url=self.first)
+        self.assertEqual(self.backup("create", "--keep", 1)["removed_backups"], 1)
+
     def test_pack_of_mostly_deleted_files_is_replaced(self) -> None:
         self.store_random({"kept": 1000, "deleted": 9 * MIB})
         self.backup("create")
