@@ -71,7 +71,7 @@ fn names_in(list: &ListInfo, wanted: &Scope) -> Result<impl Iterator<Item = Stri
     }))
 }
 
-/// Returns the marker for the key of a file, and the reverse. `a/` is the namesake of no directory.
+/// Returns the marker for the key of a file, and the reverse. The result is empty if the marker ends with `//`.
 fn namesake(name: &str) -> String {
     match name.strip_suffix('/') {
         Some(file) if file.ends_with('/') => String::new(),

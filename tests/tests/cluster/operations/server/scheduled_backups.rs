@@ -60,9 +60,9 @@ fn schedule_of_a_directory_needs_no_administrator_and_recovers_the_masters() {
         wait("cairn status | grep 'File backups: /tmp/my share, every 3s; the last is'");
 
         // An empty directory stands for the mount point of a missing share.
-        run("mkdir /tmp/bare; mount --bind /tmp/bare \"$share\"");
+        run(&format!("stop; mv \"$share\" /tmp/away; mkdir \"$share\"; {start}"));
         wait("cairn status --json | grep -q 'none of the backups.*mount its disk'");
-        run("[ ! -e /tmp/bare/store ]; umount -l \"$share\"");
+        run(&format!("stop; rmdir \"$share\"; mv /tmp/away \"$share\"; {start}"));
 
         run("rm \"$share\"/packs/*");
         wait("cairn status --json | grep -o 'cairn backup acknowledge [^\"]*' >/tmp/advice");
