@@ -24,7 +24,7 @@ pub use list::saved_file::{SpecialFile, to_hex};
 pub use list::saved_setting::disable_past_rules;
 pub use list::saved_version::VersionCounts;
 pub use restore::dates::lifecycle_date;
-pub use restore::{Restore, RestoreOptions, RestoreProblem, RestoreReport, SettingCounts, WantedSettings};
+pub use restore::{Restore, RestoreOptions, RestoreReport, SettingCounts, WantedSettings};
 pub use scope::Scope;
 pub use targets::{
     Contents, CreateOptions, CreateReport, Created, ListedBackup, Location, Omission, PruneReport, Retention, Target,

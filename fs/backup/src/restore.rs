@@ -4,12 +4,10 @@ pub(crate) mod administration;
 mod buckets;
 mod cluster_settings;
 pub(crate) mod dates;
-mod notifications;
 mod options;
 mod parents;
 mod placement;
 pub(crate) mod plan;
-mod pool_sizes;
 mod privacy;
 mod relocation;
 mod report;
@@ -40,16 +38,15 @@ use crate::list::saved_rule::SavedRule;
 use crate::list::saved_version::{SavedBucket, SavedDeletion};
 use crate::scope::Scope;
 use administration::SavedSettings;
-use buckets::{read_modes, restore_bucket};
+use buckets::{read_modes, restore_bucket, restore_rules};
 use cluster_settings::{ENCRYPTION, SettingChanges};
-use notifications::restore_rules;
 pub use options::{RestoreOptions, WantedSettings};
 use parents::{Depth, restore_parents};
+use placement::PoolSizes;
 use plan::RestorePlan;
-use pool_sizes::PoolSizes;
 use privacy::Privacy;
 use report::{RecordOutcome, Tally};
-pub use report::{RestoreProblem, RestoreReport, SettingCounts};
+pub use report::{RestoreReport, SettingCounts};
 use restorer::{RestoreOutcome, Restorer};
 use taken_names::{TAKEN_MESSAGE, TakenNames};
 use versions::{WantedVersion, store_current, store_version};
@@ -73,6 +70,7 @@ enum Pass {
 }
 
 /// The backups from which a restore may read.
+#[derive(Default)]
 pub(crate) struct Sources {
     /// The path and the name of each list, newest first.
     pub(crate) lists: Vec<(PathBuf, String)>,
@@ -135,16 +133,16 @@ impl Restore {
         Ok(None)
     }
 
-    /// Stores the wanted keys and settings, and calls `on_progress` with the bytes stored for each key. Continues after
-    /// a failed key, unless the error affects every key.
+    /// Stores the wanted keys and settings, and calls `on_progress` with the bytes stored for each key. Passes the
+    /// fault of a key to `on_problem` and continues, unless it affects every key.
     pub async fn run(
         &self,
         client: &Client,
-        mut on_problem: impl FnMut(RestoreProblem),
+        mut on_problem: impl FnMut(Failure),
         on_progress: impl FnMut(u64),
     ) -> Result<RestoreReport, Failure> {
         for damage in &self.sources.skipped {
-            on_problem(RestoreProblem::Incomplete(format!("{damage}; restoring an earlier backup instead")));
+            on_problem(Failure::Incomplete(format!("{damage}; restoring an earlier backup instead")));
         }
         let RestoreOptions { wanted: keys, new_pools, .. } = &self.options;
         let (notify, wanted) = (self.notify, self.wanted_settings());
@@ -200,7 +198,7 @@ impl Restore {
     async fn restore_keys(
         &self,
         client: &Client,
-        on_problem: impl FnMut(RestoreProblem),
+        on_problem: impl FnMut(Failure),
         on_progress: impl FnMut(u64),
     ) -> Result<RestoreReport, Failure> {
         let (wanted, plan, status) = (&self.options.wanted, &self.plan, client.status().await?);
@@ -217,7 +215,7 @@ impl Restore {
             overwrite: self.options.overwrite,
             is_write_once: client.is_write_once().await?,
             modes: &NO_MODES,
-            privacy: &Privacy::of_parents(),
+            privacy: &Privacy::default(),
             public: &privacy::list_public(client).await?,
             kept_private: &Cell::new(0),
             taken,
@@ -252,7 +250,7 @@ impl Restore {
         self.omitted_versions().for_each(&mut tally.on_problem);
         if *wanted != Scope::All && tally.is_empty() {
             let why = "nothing in this backup matches the prefix or key; cairn backup list shows the earlier backups";
-            (tally.on_problem)(RestoreProblem::NoMatch(why.to_owned()));
+            (tally.on_problem)(Failure::NotFound(why.to_owned()));
         }
         Ok(tally.report)
     }
@@ -351,7 +349,7 @@ impl Restore {
     }
 
     /// Returns a problem for each list that an earlier release wrote after a backup with versions.
-    fn omitted_versions(&self) -> impl Iterator<Item = RestoreProblem> {
+    fn omitted_versions(&self) -> impl Iterator<Item = Failure> {
         self.plan.sources.iter().filter(|list| !self.options.no_versions && !list.covers_versions()).filter_map(
             |list| {
                 let (_, earlier) = self.sources.lists.iter().skip_while(|(path, _)| *path != list.path).skip(1).find(
@@ -363,7 +361,7 @@ impl Restore {
                     },
                 )?;
                 let list = &list.name;
-                Some(RestoreProblem::Incomplete(format!(
+                Some(Failure::Incomplete(format!(
                     "an earlier release wrote {list} without object versions; the newest backup with them is {earlier}"
                 )))
             },

@@ -6,9 +6,10 @@ use cairn_proto::records::{escape_pattern, prefix_pattern};
 use serde::{Deserialize, Serialize};
 
 /// A set of keys: all keys, a prefix or a single key. It applies to both files and key-value entries.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Scope {
+    #[default]
     All,
     Prefix(String),
     Key(String),

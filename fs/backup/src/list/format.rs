@@ -27,7 +27,7 @@ pub(crate) const NOTIFICATIONS_FORMAT: u32 = 4;
 pub(crate) const PLACEMENT_FORMAT: u32 = 5;
 
 /// The first line of a list.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Header {
     pub(crate) format: u32,
     pub(crate) cluster: String,
@@ -89,16 +89,7 @@ pub(crate) struct Unsaved {
 impl Header {
     /// Returns the header of a new list, without the state of the cluster.
     pub(crate) fn new(cluster: String, scope: Scope) -> Self {
-        let settings = SettingTexts::default();
-        Self {
-            format: NOTIFICATIONS_FORMAT,
-            cluster,
-            scope,
-            covers_versions: true,
-            settings,
-            suspends_acls: false,
-            placement: Vec::new(),
-        }
+        Self { format: NOTIFICATIONS_FORMAT, cluster, scope, covers_versions: true, ..Self::default() }
     }
 
     pub(crate) async fn of_cluster(client: &Client, cluster: ClusterId, scope: &Scope) -> Result<Self, ClientError> {

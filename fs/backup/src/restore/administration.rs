@@ -13,7 +13,7 @@ use prost::Message;
 use serde::{Deserialize, Serialize};
 
 use super::options::{RestoreOptions, WantedSettings};
-use super::report::{RestoreProblem, RestoreReport};
+use super::report::{RestoreReport, conflict, not_stored};
 use crate::error::{Notify, affects_every_key};
 use crate::list::saved_file::{from_hex, to_hex};
 use crate::table::{read_lines, temporary_error, write_lines};
@@ -133,7 +133,7 @@ impl SavedSettings {
         options: &RestoreOptions,
         notify: Notify,
         report: &mut RestoreReport,
-        mut on_problem: impl FnMut(RestoreProblem),
+        mut on_problem: impl FnMut(Failure),
     ) -> Result<(), Failure> {
         let (is_all, counts) = (wanted == WantedSettings::All, report.settings.get_or_insert_default());
         let has_secrets = self.has_secrets && is_all;
@@ -191,10 +191,10 @@ impl SavedSettings {
                     continue;
                 }
                 Some(current) if is_enabled && access_key(*kind, current).is_some_and(|key| key.disabled) => {
-                    RestoreProblem::Conflict(subject, REVOKED_MESSAGE)
+                    conflict(&subject, REVOKED_MESSAGE)
                 }
-                Some(_) if *kind == Kind::Queue => RestoreProblem::Conflict(subject, QUEUE_CONFLICT_MESSAGE),
-                Some(_) if !options.overwrite => RestoreProblem::Conflict(subject, CONFLICT_MESSAGE),
+                Some(_) if *kind == Kind::Queue => conflict(&subject, QUEUE_CONFLICT_MESSAGE),
+                Some(_) if !options.overwrite => conflict(&subject, CONFLICT_MESSAGE),
                 current => match store(client, *kind, name, message, current.is_some() && has_secrets).await {
                     Ok(()) => {
                         counts.restored += 1;
@@ -213,7 +213,7 @@ impl SavedSettings {
                         continue;
                     }
                     Err(error) if affects_every_key(&error) => return Err(error.into()),
-                    Err(error) => RestoreProblem::NotStored(subject, error.into()),
+                    Err(error) => not_stored(&subject, &error.into()),
                 },
             };
             counts.left += 1;

@@ -1,4 +1,4 @@
-//! Restores the placement rules before the files.
+//! Restores the placement rules before the files, and finds the size of each file's pool.
 //!
 //! A rule with `only` protects the files, so every restore needs it. The other rules are settings.
 
@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use cairn_client::prefix_spelling::ends_inside_name;
 use cairn_client::{Client, ClientError};
 use cairn_proto::records::Pool;
-use cairn_proto::wire::StatusScope;
+use cairn_proto::wire::{GetStatusResponse, NodeState, StatusScope};
 use cairn_report::{Failure, quote};
 
 use super::plan::RestorePlan;
-use super::report::{RestoreProblem, SettingCounts};
+use super::report::{SettingCounts, not_stored};
 use crate::error::{Notify, affects_every_key};
 use crate::list::saved_rule::SavedRule;
 use crate::scope::Scope;
@@ -35,7 +35,7 @@ pub(super) async fn restore(
     new_pools: &BTreeMap<Pool, Pool>,
     notify: Notify,
     mut counts: Option<&mut SettingCounts>,
-    mut on_problem: impl FnMut(RestoreProblem),
+    mut on_problem: impl FnMut(Failure),
 ) -> Result<(), Failure> {
     if saved.is_empty() {
         return Ok(());
@@ -94,7 +94,7 @@ pub(super) async fn restore(
             Err(error) if rule.only || affects_every_key(&error) => return Err(error.into()),
             Err(error) => {
                 found.left += 1;
-                on_problem(RestoreProblem::NotStored(format!("placement rule for {name}"), error.into()));
+                on_problem(not_stored(&format!("placement rule for {name}"), &error.into()));
             }
         }
     }
@@ -140,4 +140,22 @@ fn spelling(prefix: &str) -> String {
         _ => prefix.to_owned(),
     };
     quote(&text).into_owned()
+}
+
+/// The number of nodes in the pool of each prefix with a rule, in the order of the prefixes, after the default pool's.
+#[derive(Debug)]
+pub(super) struct PoolSizes(Vec<(String, usize)>);
+
+impl PoolSizes {
+    pub(super) async fn read(client: &Client, status: &GetStatusResponse) -> Result<Self, ClientError> {
+        let nodes = || status.nodes.iter().filter(|node| node.state() != NodeState::Removed);
+        let size = |pool: Pool| nodes().filter(|node| node.pool == pool.to_wire()).count();
+        let rules = if status.pools.is_empty() { Vec::new() } else { SavedRule::read_all(client, &Scope::All).await? };
+        let of_rules = rules.into_iter().map(|rule| (rule.prefix, size(rule.pool)));
+        Ok(Self([(String::new(), size(Pool::DEFAULT))].into_iter().chain(of_rules).collect()))
+    }
+
+    pub(super) fn nodes_for(&self, key: &str) -> usize {
+        self.0.iter().rfind(|(prefix, _)| key.starts_with(prefix)).expect("the first prefix is empty").1
+    }
 }

@@ -1,7 +1,7 @@
 //! Keeps the objects private that were private when they were saved, and all others unless the user publishes them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Once;
+use std::sync::OnceLock;
 
 use cairn_client::{Client, ClientError};
 use cairn_proto::records::{Key, PublicBlock, bucket_of};
@@ -23,6 +23,7 @@ pub(super) const EXPOSED_MESSAGE: &str = "the bucket's present policy would publ
 pub(super) const NOT_REQUESTED: &str = "only --settings restores public access";
 
 /// The limits on public access in the cluster of one backup.
+#[derive(Default)]
 pub(super) struct Privacy {
     /// The setting `public_access`, if the list records it.
     allows_public_access: Option<bool>,
@@ -32,8 +33,7 @@ pub(super) struct Privacy {
     grants: BTreeMap<String, Vec<PublicGrant>>,
     /// The keys of the list, which shows the grants of a bucket only if its marker is among them.
     scope: Scope,
-    warning: Once,
-    policy_warning: Once,
+    policy_warning: OnceLock<()>,
 }
 
 /// Returns the grants of a bucket that its other `settings` do not suspend.
@@ -68,18 +68,6 @@ pub(super) fn may_publish(public: &ListPublicResponse, marker: &str) -> bool {
 }
 
 impl Privacy {
-    /// Returns the limits for parent directories, which get no ACL and no settings.
-    pub(super) const fn of_parents() -> Self {
-        Self {
-            allows_public_access: None,
-            suspending: BTreeSet::new(),
-            grants: BTreeMap::new(),
-            scope: Scope::All,
-            warning: Once::new(),
-            policy_warning: Once::new(),
-        }
-    }
-
     pub(super) fn of(list: &ListInfo) -> Result<Self, Failure> {
         let header = list.header.as_ref();
         let outer = bucket_of(list.scope().start()).filter(|_| header.is_some_and(|header| header.suspends_acls));
@@ -97,7 +85,7 @@ impl Privacy {
             suspending,
             grants,
             scope: list.scope().clone(),
-            ..Self::of_parents()
+            policy_warning: OnceLock::new(),
         })
     }
 
@@ -138,7 +126,7 @@ impl Privacy {
                 if !has_acl && !has_grant && publish(&public.grants, key) {
                     let warning = "the bucket's policy publishes restored objects, and the backup does not show whether \
                                    they were public; see cairn status";
-                    self.policy_warning.call_once(|| notify(format_args!("backup restore: {warning}")));
+                    self.policy_warning.get_or_init(|| notify(format_args!("backup restore: {warning}")));
                 }
                 false
             }
@@ -152,15 +140,6 @@ impl Privacy {
             Err(ClientError::KeyNotFound { .. }) => Ok(false),
             Err(ClientError::AccessDenied { .. }) => Ok(publish(&public.grants, key)),
             Err(error) => Err(error),
-        }
-    }
-
-    /// Warns once if something becomes public, and the backup does not show that it was.
-    pub(super) fn warn_if_unknown(&self, notify: Notify) {
-        let warning = "this older backup does not record public_access, so its public ACLs and policies take effect; \
-                       if the setting was off, run: cairn settings set --public-access off";
-        if self.allows_public_access.is_none() {
-            self.warning.call_once(|| notify(format_args!("backup restore: {warning}")));
         }
     }
 }

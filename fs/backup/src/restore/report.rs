@@ -49,22 +49,14 @@ pub struct SettingCounts {
     pub skipped: u64,
 }
 
-/// A fault after which a restore continues.
-#[derive(Debug, thiserror::Error)]
-pub enum RestoreProblem {
-    /// The backup is partial, or a newer one is damaged.
-    #[error("{0}")]
-    Incomplete(String),
-    #[error("{0}")]
-    DamagedLine(Failure),
-    /// The key exists and was left unchanged.
-    #[error("{0:?}: {1}")]
-    Conflict(String, &'static str),
-    #[error("{0:?}: {1}")]
-    NotStored(String, Failure),
-    /// The backup has none of the wanted keys.
-    #[error("{0}")]
-    NoMatch(String),
+/// Returns the problem of a key or setting that exists and was left unchanged.
+pub(super) fn conflict(subject: &str, why: &str) -> Failure {
+    Failure::Exists(format!("{subject:?}: {why}"))
+}
+
+/// Returns the problem of a key or setting that could not be stored.
+pub(super) fn not_stored(subject: &str, error: &Failure) -> Failure {
+    Failure::new(error.exit_status(), format_args!("{subject:?}: {error}"))
 }
 
 /// The result of processing one line of a backup list.
@@ -81,7 +73,7 @@ pub(super) struct Tally<P, G> {
     pub(super) on_progress: G,
 }
 
-impl<P: FnMut(RestoreProblem), G: FnMut(u64)> Tally<P, G> {
+impl<P: FnMut(Failure), G: FnMut(u64)> Tally<P, G> {
     pub(super) fn count(&mut self, outcome: RecordOutcome) -> Result<(), Failure> {
         use RecordOutcome::Attempted;
         let Self { report, on_problem, on_progress } = self;
@@ -102,19 +94,19 @@ impl<P: FnMut(RestoreProblem), G: FnMut(u64)> Tally<P, G> {
             Attempted(Ok(RestoreOutcome::Present), _) => report.present += 1,
             Attempted(Ok(RestoreOutcome::Conflict(why)), key) => {
                 report.left += 1;
-                on_problem(RestoreProblem::Conflict(key, why));
+                on_problem(conflict(&key, why));
             }
             Attempted(Err(error), _) if ends_restore(&error) => return Err(error),
             Attempted(Err(error), key) => {
                 report.left += 1;
-                on_problem(RestoreProblem::NotStored(key, error));
+                on_problem(not_stored(&key, &error));
             }
             RecordOutcome::Unsaved(unsaved) => {
                 report.unsaved_files += u64::from(unsaved.key.is_some());
                 let message = format!("the backup is partial: {unsaved}; also try restoring an earlier backup");
-                on_problem(RestoreProblem::Incomplete(message));
+                on_problem(Failure::Incomplete(message));
             }
-            RecordOutcome::DamagedLine(damage) => on_problem(RestoreProblem::DamagedLine(damage)),
+            RecordOutcome::DamagedLine(damage) => on_problem(damage),
         }
         Ok(())
     }

@@ -25,7 +25,7 @@ use crate::list::saved_setting::SavedSetting;
 use crate::list::saved_version::SavedVersion;
 use crate::restore::dates::lifecycle_date;
 use crate::restore::options::{RestoreOptions, WantedSettings};
-use crate::restore::pool_sizes::PoolSizes;
+use crate::restore::placement::PoolSizes;
 use crate::restore::privacy::{EXPOSED_MESSAGE, NOT_REQUESTED, Privacy, lifts_block};
 use crate::restore::taken_names::TakenNames;
 
@@ -257,9 +257,6 @@ impl Restorer<'_> {
         if let Some(why) = self.withheld_acl(file, is_public).await? {
             self.report_private(file, "ACL", why);
         } else if file.public != is_public {
-            if file.public {
-                self.privacy.warn_if_unknown(self.notify);
-            }
             self.client.set_public(key, entry.blob, file.public, None).await?;
         }
         if !self.restores_settings_of(file) {
@@ -279,12 +276,10 @@ impl Restorer<'_> {
             let key = &file.key;
             (self.notify)(format_args!("backup restore: {key:?} keeps its block of public access: {NOT_REQUESTED}"));
         }
-        if let Some(why) = self.withheld_grants() {
-            if saved.iter().any(|it| it.publishes() && !wanted.contains(it)) {
-                self.report_private(file, "policy or ACL", why);
-            }
-        } else if wanted.iter().any(SavedSetting::publishes) {
-            self.privacy.warn_if_unknown(self.notify);
+        if let Some(why) = self.withheld_grants()
+            && saved.iter().any(|it| it.publishes() && !wanted.contains(it))
+        {
+            self.report_private(file, "policy or ACL", why);
         }
         let mut lacks_block = false;
         for kind in &restore_order(&wanted) {

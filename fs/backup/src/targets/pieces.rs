@@ -75,7 +75,7 @@ impl PackedCopies {
 
     /// Lets the small pieces of the `wanted` files share requests, if they are read as a restore reads `list`.
     pub(super) fn plan_reads(&self, list: &Path, wanted: &Scope) -> Result<(), Failure> {
-        let mut planner = Planner::new();
+        let mut planner = Planner::default();
         for is_current in [true, false] {
             // The caller reports a damaged list.
             for record in ListReader::open(list)?.flatten() {

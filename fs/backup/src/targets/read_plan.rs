@@ -32,6 +32,7 @@ pub(super) struct SharedRange {
 /// The lines `PACK AT WINDOW START END`, for each piece that shares a range.
 pub(super) struct ReadPlan(Table);
 
+#[derive(Default)]
 pub(super) struct Planner {
     lines: Sorter<String>,
     window: u64,
@@ -40,10 +41,6 @@ pub(super) struct Planner {
 }
 
 impl Planner {
-    pub(super) fn new() -> Self {
-        Self { lines: Sorter::new(), window: 0, pieces: Vec::new(), bytes: 0 }
-    }
-
     /// Adds the piece that is read next.
     pub(super) fn add(&mut self, piece: Piece) -> Result<(), Failure> {
         if piece.stored_bytes() <= SMALL_PIECE_BYTES {
@@ -125,7 +122,7 @@ fn ranges_join_neighbors_and_skip_few_bytes() {
     let pack = |index| PackId { index, .."0000000007-0000000000000009-00000000000000ab-00000000".parse().unwrap() };
     let piece = |index, at| Piece { hash: blake3::hash(b""), pack: pack(index), at, size: 952 };
     let pieces = [piece(0, 2400), piece(1, 0), piece(0, 0), piece(0, 9000), piece(0, 1000)];
-    let mut planner = Planner::new();
+    let mut planner = Planner::default();
     for piece in pieces {
         planner.add(piece).unwrap();
     }

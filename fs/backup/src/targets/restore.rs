@@ -11,7 +11,6 @@ use super::inventory::Found;
 use super::pieces::{PRUNED_MESSAGE, PackedCopies};
 use super::storage::{Backup, Target};
 use super::store::{Fetched, intact};
-use crate::copies::CopyReader;
 use crate::earlier::list_time;
 use crate::restore::administration::SavedSettings;
 use crate::restore::{Restore, RestoreOptions, Sources, WantedSettings};
@@ -29,28 +28,27 @@ impl Target {
     /// Plans a restore of the newest backups whose lists are intact, or of the one that the location names.
     pub async fn plan_restore(&self, options: RestoreOptions) -> Result<Restore, Failure> {
         let (series, earlier) = self.series().await?;
-        let (mut lists, mut copies, mut settings) = (Vec::new(), Vec::<Box<dyn CopyReader>>::new(), None);
-        let (mut skipped, mut files) = (Vec::new(), Vec::new());
+        let (mut lists, mut sources) = (Vec::new(), Sources::default());
         let wants_settings = match options.settings {
             WantedSettings::Protection => options.wanted == Scope::All,
             wanted => wanted == WantedSettings::All,
         };
         for target in series {
-            let Some(download) = target.download_newest(wants_settings, &mut skipped).await? else { continue };
+            let Some(download) = target.download_newest(wants_settings, &mut sources.skipped).await? else { continue };
             let path = path_of(&download.files);
             download.copies.plan_reads(&path, &options.wanted)?;
             lists.push((download.backup.manifest.time(), path, target.url(&download.backup.run.manifest())));
-            copies.push(Box::new(download.copies));
-            files.push(download.files);
-            settings = settings.or(download.settings);
+            sources.copies.push(Box::new(download.copies));
+            sources.files.push(download.files);
+            sources.settings = sources.settings.or(download.settings);
         }
         lists.extend(earlier.lists.iter().map(|path| (list_time(path), path.clone(), path.display().to_string())));
         lists.sort_by_key(|(time, ..)| Reverse(*time));
         if !earlier.lists.is_empty() {
-            copies.push(Box::new(earlier));
+            sources.copies.push(Box::new(earlier));
         }
-        let lists = lists.into_iter().map(|(_, path, name)| (path, name)).collect();
-        Restore::new(Sources { lists, copies, settings, skipped, files }, options, self.notify)
+        sources.lists = lists.into_iter().map(|(_, path, name)| (path, name)).collect();
+        Restore::new(sources, options, self.notify)
     }
 
     /// Downloads the newest metadata of the masters, or that of the named backup. Returns it with its backup's name.

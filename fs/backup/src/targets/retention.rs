@@ -8,21 +8,12 @@ use serde::Serialize;
 #[derive(Debug, Clone, Copy)]
 pub struct Retention {
     /// Number of complete backups to keep.
-    count: u32,
-    age: Option<Duration>,
-    now: SystemTime,
+    pub count: u32,
+    pub age: Option<Duration>,
+    pub now: SystemTime,
 }
 
 impl Retention {
-    #[must_use]
-    pub fn new(count: u32, age: Option<Duration>, now: SystemTime) -> Self {
-        Self { count, age, now }
-    }
-
-    pub(crate) fn by_count(count: u32) -> Self {
-        Self::new(count, None, SystemTime::UNIX_EPOCH)
-    }
-
     /// Returns whether a backup from `time` has expired, given the times of the newer complete ones, newest first.
     ///
     /// Ages end at the newest backup, so that none grows while the runs fail, or at the present if that is earlier.
@@ -51,7 +42,7 @@ pub struct PruneReport {
 fn backup_expires_only_if_its_age_and_the_count_allow_it() {
     let at = |seconds| SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
     let expired = |count, now, times: [u64; 4]| {
-        let (retention, times) = (Retention::new(count, Some(Duration::from_secs(10)), at(now)), times.map(at));
+        let (retention, times) = (Retention { count, age: Some(Duration::from_secs(10)), now: at(now) }, times.map(at));
         [0, 1, 2, 3].map(|index| retention.expires(times[index], &times[..index]))
     };
     assert_eq!(expired(1, 100, [100, 90, 89, 5]), [false, false, true, true]);

@@ -158,22 +158,6 @@ impl Bucket {
         .await
     }
 
-    async fn put_object(&self, name: &str, body: Vec<Bytes>) -> Result<Option<String>, Fault> {
-        let (path, payload, first) = (self.path(name), body.into_iter().collect::<PutPayload>(), OnceLock::new());
-        self.retry(|| async {
-            // Only the response may have been lost, and a key that cannot delete may not be allowed to overwrite.
-            if first.set(()).is_err() {
-                match self.store.head(&path).await.map_err(Fault::from) {
-                    Ok(found) if found.size == payload.content_length() as u64 => return Ok(found.e_tag),
-                    Err(fault) if fault.is_temporary() => return Err(fault),
-                    _ => {}
-                }
-            }
-            Ok(self.upload(&path, &payload).await?.filter(|etag| !etag.is_empty()))
-        })
-        .await
-    }
-
     /// Omits the checksum if the store accepts objects only without it. The signature still covers the contents.
     async fn upload(&self, path: &Path, payload: &PutPayload) -> Result<Option<String>, Fault> {
         if self.lacks_checksums.load(Ordering::Relaxed) {
@@ -238,7 +222,20 @@ impl Bucket {
 #[async_trait]
 impl Store for Bucket {
     async fn put(&self, name: &str, body: Vec<Bytes>) -> Result<Option<String>, Failure> {
-        self.put_object(name, body).await.map_err(|fault| self.failed(&fault))
+        let (path, payload, first) = (self.path(name), body.into_iter().collect::<PutPayload>(), OnceLock::new());
+        self.retry(|| async {
+            // Only the response may have been lost, and a key that cannot delete may not be allowed to overwrite.
+            if first.set(()).is_err() {
+                match self.store.head(&path).await.map_err(Fault::from) {
+                    Ok(found) if found.size == payload.content_length() as u64 => return Ok(found.e_tag),
+                    Err(fault) if fault.is_temporary() => return Err(fault),
+                    _ => {}
+                }
+            }
+            Ok(self.upload(&path, &payload).await?.filter(|etag| !etag.is_empty()))
+        })
+        .await
+        .map_err(|fault| self.failed(&fault))
     }
 
     async fn get(&self, name: &str, range: Option<Range<u64>>) -> Fetched<Bytes> {

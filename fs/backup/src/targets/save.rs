@@ -64,7 +64,7 @@ pub(super) async fn save(
     let mut backup = NewBackup { notify, list, created };
     if status.older_state.is_some() || !status.unreviewed_nodes.is_empty() {
         let why = "recovery of the masters was still in progress, so recent files may be missing; see cairn status";
-        backup.add_unsaved(Unsaved { key: None, why: why.to_owned() })?;
+        backup.add(&Record::Unsaved(Unsaved { key: None, why: why.to_owned() }))?;
     }
     backup.add_values(client, scope).await?;
     backup.add_files(&Copier { client, packer, scope, on_progress, copied: Cell::default() }).await?;
@@ -77,13 +77,13 @@ impl NewBackup<'_> {
     async fn add_values(&mut self, client: &Client, scope: &Scope) -> Result<(), Failure> {
         if let Scope::Key(key) = scope {
             let value = client.get_value(&Key::try_from(key.as_str())?).await?;
-            return value.map_or(Ok(()), |value| self.add_value(key.clone(), &value));
+            return value.map_or(Ok(()), |value| self.add(&Record::Value(SavedValue::new(key.clone(), &value))));
         }
         let mut after = String::new();
         loop {
             let page = client.list_values(scope.start(), &after).await?;
             for entry in page.values {
-                self.add_value(entry.key, &entry.value)?;
+                self.add(&Record::Value(SavedValue::new(entry.key, &entry.value)))?;
             }
             after = page.continue_after;
             if after.is_empty() {
@@ -92,47 +92,41 @@ impl NewBackup<'_> {
         }
     }
 
-    fn add_value(&mut self, key: String, value: &[u8]) -> Result<(), Failure> {
-        self.add(Record::Value(SavedValue::new(key, value)))
-    }
-
     async fn add_files(&mut self, copier: &Copier<'_>) -> Result<(), Failure> {
         let snapshot = copier.hold().await?;
         let mut versions = VersionSaver::new(copier);
         versions.list().await?;
         copier
-            .save_all(snapshot, |record| versions.intercept(record)?.map_or(Ok(()), |record| self.add(record)))
+            .save_all(snapshot, |record| versions.intercept(record)?.map_or(Ok(()), |record| self.add(&record)))
             .await?;
-        versions.finish(|record| self.add(record)).await?;
+        versions.finish(|record| self.add(&record)).await?;
         (self.created.copied_files, self.created.copied_bytes) = copier.copied.get();
         Ok(())
     }
 
-    fn add(&mut self, record: Record) -> Result<(), Failure> {
+    fn add(&mut self, record: &Record) -> Result<(), Failure> {
+        let created = &mut self.created;
         match record {
-            Record::Unsaved(unsaved) => return self.add_unsaved(unsaved),
-            Record::File(ref file) => {
-                self.created.files += 1;
-                self.created.bytes += file.size;
+            Record::Unsaved(unsaved) => {
+                (self.notify)(format_args!("backup create: {unsaved}"));
+                created.complete = false;
+                if let Some(key) = &unsaved.key {
+                    created.unsaved_files += 1;
+                    push_key_bounded(&mut created.unsaved, key);
+                }
             }
-            Record::Noncurrent(ref file) => {
-                self.created.versions.noncurrent_versions += 1;
-                self.created.versions.noncurrent_bytes += file.size;
+            Record::File(file) => {
+                created.files += 1;
+                created.bytes += file.size;
             }
-            Record::DeleteMarker(_) => self.created.versions.delete_markers += 1,
-            Record::Value(_) => self.created.values += 1,
+            Record::Noncurrent(file) => {
+                created.versions.noncurrent_versions += 1;
+                created.versions.noncurrent_bytes += file.size;
+            }
+            Record::DeleteMarker(_) => created.versions.delete_markers += 1,
+            Record::Value(_) => created.values += 1,
             Record::Bucket(_) => {}
         }
-        self.list.add(&record)
-    }
-
-    fn add_unsaved(&mut self, unsaved: Unsaved) -> Result<(), Failure> {
-        (self.notify)(format_args!("backup create: {unsaved}"));
-        self.created.complete = false;
-        if let Some(key) = &unsaved.key {
-            self.created.unsaved_files += 1;
-            push_key_bounded(&mut self.created.unsaved, key);
-        }
-        self.list.add(&Record::Unsaved(unsaved))
+        self.list.add(record)
     }
 }

@@ -4,6 +4,7 @@
 //! a higher number stops the runs of every release. A copy of the newest backup is one that all of them can read.
 
 use std::collections::BTreeSet;
+use std::time::UNIX_EPOCH;
 
 use cairn_report::Failure;
 
@@ -43,7 +44,7 @@ impl Target {
         if self.unfinished().await?.blobs > 0 {
             self.copy_newest().await?;
         }
-        self.prune(Retention::by_count(u32::MAX), true).await
+        self.prune(Retention { count: u32::MAX, age: None, now: UNIX_EPOCH }, true).await
     }
 
     /// Fails if the target has packs but no backup, so that there is nothing to copy.

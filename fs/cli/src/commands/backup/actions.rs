@@ -189,7 +189,7 @@ pub(super) async fn restore(mut arguments: RestoreArguments) -> Result<ExitStatu
         if let Some((from, to)) = &relocation {
             Box::pin(restore.relocate(client, from, to)).await?;
         }
-        let run = restore.run(client, |problem| report_problem(&mut status, problem), |bytes| restored.add(bytes));
+        let run = restore.run(client, |problem| report_problem(&mut status, &problem), |bytes| restored.add(bytes));
         with_progress(Box::pin(run), text).await
     };
     let report = cluster.with_client("backup restore", run).await?;

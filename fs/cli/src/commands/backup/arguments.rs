@@ -240,7 +240,7 @@ impl PruneArguments {
 
 /// The newest backup is always kept.
 fn retention(keep: Option<u32>, keep_for: Option<&KeepFor>) -> Result<Retention, String> {
-    Ok(Retention::new(keep.unwrap_or(1), keep_for.map(KeepFor::time).transpose()?, SystemTime::now()))
+    Ok(Retention { count: keep.unwrap_or(1), age: keep_for.map(KeepFor::time).transpose()?, now: SystemTime::now() })
 }
 
 impl RestoreArguments {

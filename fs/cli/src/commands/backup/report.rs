@@ -3,8 +3,7 @@
 use std::fmt;
 
 use cairn_backup::{
-    Contents, CreateReport, PruneReport, Restore, RestoreProblem, RestoreReport, Scope, SettingCounts, VerifyReport,
-    VersionCounts,
+    Contents, CreateReport, PruneReport, Restore, RestoreReport, Scope, SettingCounts, VerifyReport, VersionCounts,
 };
 use cairn_client::ClientError;
 use cairn_report::{ExitStatus, Failure, KeepFor, duration_in_words, plural, quote, size};
@@ -27,16 +26,6 @@ pub(super) fn finish<R: Serialize>(
     console::print_result(json, report, text).map(|_| status)
 }
 
-fn status_of(problem: RestoreProblem) -> ExitStatus {
-    match problem {
-        RestoreProblem::Incomplete(_) => ExitStatus::NotReady,
-        RestoreProblem::DamagedLine(_) => ExitStatus::Failed,
-        RestoreProblem::Conflict(..) => ExitStatus::Exists,
-        RestoreProblem::NotStored(_, error) => error.exit_status(),
-        RestoreProblem::NoMatch(_) => ExitStatus::NotFound,
-    }
-}
-
 pub(super) fn verify_status(report: &VerifyReport) -> ExitStatus {
     if report.damaged_files + report.damaged_packs > 0 || !report.damaged_lists.is_empty() {
         ExitStatus::Failed
@@ -48,9 +37,9 @@ pub(super) fn verify_status(report: &VerifyReport) -> ExitStatus {
 }
 
 /// Prints a problem of a restore, and lets it raise `status`.
-pub(super) fn report_problem(status: &mut ExitStatus, problem: RestoreProblem) {
+pub(super) fn report_problem(status: &mut ExitStatus, problem: &Failure) {
     notify(format_args!("backup restore: {problem}"));
-    *status = worst_status(*status, status_of(problem));
+    *status = worst_status(*status, problem.exit_status());
 }
 
 /// Refuses a restore whose `bare` prefix selects more than its directory.
