@@ -34,7 +34,6 @@ use crate::list::cluster_settings::SettingTexts;
 use crate::list::format::{Record, VERSIONS_FORMAT};
 use crate::list::reader::{ListInfo, ListReader};
 use crate::list::saved_file::SavedFile;
-use crate::list::saved_rule::SavedRule;
 use crate::list::saved_version::{SavedBucket, SavedDeletion};
 use crate::scope::Scope;
 use administration::SavedSettings;
@@ -90,8 +89,6 @@ pub struct Restore {
     plan: RestorePlan,
     /// One for each source of the plan.
     privacy: Vec<Privacy>,
-    /// The saved placement rules, if the keys return under other names.
-    rules_of_originals: Option<Vec<SavedRule>>,
 }
 
 impl Restore {
@@ -117,7 +114,7 @@ impl Restore {
             return Err(Failure::other(format!("nothing was restored: {damage}; {next_step}")));
         }
         let privacy = plan.sources.iter().map(Privacy::of).collect::<Result<_, _>>()?;
-        Ok(Self { notify, options, sources, plan, privacy, rules_of_originals: None })
+        Ok(Self { notify, options, sources, plan, privacy })
     }
 
     /// Returns a wanted key of the backup that does not begin with `directory`, if there is one.
@@ -147,12 +144,8 @@ impl Restore {
         let RestoreOptions { wanted: keys, new_pools, .. } = &self.options;
         let (notify, wanted) = (self.notify, self.wanted_settings());
         let (is_all, mut counts) = (wanted == WantedSettings::All, SettingCounts::default());
-        if let Some(rules) = &self.rules_of_originals {
-            placement::check_confined(client, rules, new_pools, keys).await?;
-        } else {
-            let (rules, counts) = (placement::wanted_rules(&self.plan, keys), is_all.then_some(&mut counts));
-            placement::restore(client, rules, new_pools, notify, counts, &mut on_problem).await?;
-        }
+        let rules = placement::wanted_rules(&self.plan, keys);
+        placement::restore(client, rules, new_pools, notify, is_all.then_some(&mut counts), &mut on_problem).await?;
         let changes =
             SettingChanges::find(client, &self.saved_settings(), wanted != WantedSettings::Protection).await?;
         if wanted == WantedSettings::Nothing {
@@ -225,13 +218,12 @@ impl Restore {
                 || status.history.is_some_and(|history| history.lost_versions > 0),
             disputed_dates: &(Duration::ZERO..Duration::ZERO),
         };
-        let lists: Vec<PathBuf> = self.sources.lists.iter().map(|(path, _)| path.clone()).collect();
         let backups = plan.sources.iter().map(|list| list.name.clone()).collect();
         let report = RestoreReport { backups, ..RestoreReport::default() };
         let mut tally = Tally { report, on_problem, on_progress };
         let mut buckets = self.saved_buckets()?;
         buckets.retain(|marker, _| !taken.blocks(marker));
-        restore_parents(&restorer, plan, &lists, wanted, Depth::TopLevel, &mut tally.report).await?;
+        restore_parents(&restorer, plan, &self.sources.lists, Depth::TopLevel, &mut tally.report).await?;
         self.run_pass(&restorer, Pass::Buckets, &buckets, |outcome| tally.count(outcome)).await?;
         for (bucket, is_selected) in buckets.values() {
             if let Some(outcome) = restore_bucket(&restorer, bucket, *is_selected).await.transpose() {
@@ -241,7 +233,7 @@ impl Restore {
         let modes = read_modes(client, buckets.keys().cloned()).await?;
         let disputed_dates = &dates::disputed_dates(client, modes.keys().next(), self.options.started).await?;
         let restorer = Restorer { modes: &modes, disputed_dates, ..restorer };
-        restore_parents(&restorer, plan, &lists, wanted, Depth::Nested, &mut tally.report).await?;
+        restore_parents(&restorer, plan, &self.sources.lists, Depth::Nested, &mut tally.report).await?;
         for pass in [Pass::Latest, Pass::Noncurrent] {
             self.run_pass(&restorer, pass, &buckets, |outcome| tally.count(outcome)).await?;
         }

@@ -1,8 +1,8 @@
 //! Restores the settings of buckets that precede or follow their objects.
 //!
-//! Versioning and object lock come first. Neither can be removed again, and both affect keys that are not in the backup,
-//! so only an empty bucket gets them without `--overwrite`. Notification rules follow all files, so that the restore
-//! itself sends no events.
+//! Versioning and object lock come first. Neither can be removed again, and both affect keys that are not in the
+//! backup, so only an empty bucket gets them without `--overwrite`. Notification rules follow all files, so that the
+//! restore itself sends no events.
 
 use std::collections::BTreeMap;
 
@@ -85,7 +85,8 @@ pub(super) async fn read_modes(
 
 /// Gives the bucket with `marker` its `saved` rules. Returns an outcome only for a conflict.
 ///
-/// A bucket without rules gets them even without `--overwrite`, so that a repeated restore completes an interrupted one.
+/// A bucket without rules gets them even without `--overwrite`, so that a repeated restore completes an
+/// interrupted one.
 pub(super) async fn restore_rules(
     restorer: &Restorer<'_>,
     marker: &str,

@@ -32,14 +32,13 @@ pub(super) enum Depth {
 pub(super) async fn restore_parents(
     restorer: &Restorer<'_>,
     plan: &RestorePlan,
-    lists: &[PathBuf],
-    wanted: &Scope,
+    lists: &[(PathBuf, String)],
     depth: Depth,
     report: &mut RestoreReport,
 ) -> Result<(), Failure> {
     let restorer = Restorer { overwrite: false, ..*restorer };
     let (notify, mut missing) = (restorer.notify, Placeholders::new());
-    let parents = unselected_parents(plan, wanted, depth)?;
+    let parents = unselected_parents(plan, &restorer.options.wanted, depth)?;
     for (key, attributes) in parents.into_iter().filter(|(key, _)| !restorer.taken.blocks(key)) {
         let entry = restorer.client.entry(&Key::try_from(key.as_str())?).await;
         if unless_denied(notify, &key, entry.map_err(Failure::from))?.is_some_and(|entry| entry.is_none()) {
@@ -93,9 +92,9 @@ fn unselected_parents(plan: &RestorePlan, wanted: &Scope, depth: Depth) -> Resul
 }
 
 /// Returns the newest saved marker of each `missing` directory. Leaves in `missing` those that no intact list covers.
-fn take_saved(lists: &[PathBuf], missing: &mut Placeholders) -> Result<Vec<SavedFile>, Failure> {
+fn take_saved(lists: &[(PathBuf, String)], missing: &mut Placeholders) -> Result<Vec<SavedFile>, Failure> {
     let mut saved = Vec::new();
-    for path in lists {
+    for (path, _) in lists {
         if missing.is_empty() {
             break;
         }

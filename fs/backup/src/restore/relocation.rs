@@ -4,6 +4,7 @@ use cairn_client::Client;
 use cairn_proto::records::{Attributes, Key, parent_markers};
 use cairn_report::Failure;
 
+use super::placement::{check_confined, wanted_rules};
 use super::plan::RestorePlan;
 use super::privacy::Privacy;
 use super::taken_names::exists;
@@ -40,7 +41,7 @@ impl Restore {
             Scope::Key(key) => Scope::Key(rename(key)),
             prefix => Scope::Prefix(rename(prefix.start())),
         };
-        self.rules_of_originals = Some(super::placement::wanted_rules(&self.plan, from));
+        check_confined(client, &wanted_rules(&self.plan, from), &self.options.new_pools, &rename_scope(from)).await?;
         let mut plan = RestorePlan::default();
         for (index, list) in self.plan.sources.iter().enumerate().filter(|(_, list)| list.scope().overlaps(from)) {
             let settings = SettingTexts([(PUBLIC_ACCESS.to_owned(), "off".to_owned())].into());

@@ -59,16 +59,9 @@ pub(super) fn suggest_prefix(failure: Failure, scope: &Scope) -> Failure {
 
 /// Returns the more serious of two statuses. `Exists` is the least serious failure, so it never hides a missing file.
 fn worst_status(one: ExitStatus, other: ExitStatus) -> ExitStatus {
-    let rank = |status: &ExitStatus| match status {
-        ExitStatus::Done => 0,
-        ExitStatus::Exists => 1,
-        ExitStatus::NotFound => 2,
-        ExitStatus::NotReady => 3,
-        ExitStatus::Usage => 4,
-        ExitStatus::Failed => 5,
-        ExitStatus::Unreachable => 6,
-    };
-    std::cmp::max_by_key(one, other, rank)
+    use ExitStatus::{Done, Exists, Failed, NotFound, NotReady, Unreachable, Usage};
+    let order = [Done, Exists, NotFound, NotReady, Usage, Failed, Unreachable];
+    std::cmp::max_by_key(one, other, |status| order.iter().position(|it| it == status))
 }
 
 /// Returns the further lines for the result of a restore that has stored settings.
