@@ -70,7 +70,7 @@ fn restore_displaces_no_file_or_directory_of_the_same_name() {
     for name in ["both", "was-directory", "was-file/newer"] {
         fixture.put(name, b"");
     }
-    fixture.backup("restore", &["--key", "was-directory/file"]).expect_code(4);
+    assert_stderr_contains(&fixture.backup("restore", &["--key", "was-directory/file"]).expect_code(4), "rename that");
     let restored = fixture.backup("restore", &["--json"]).expect_code(4);
     assert_stderr_contains(&restored, "rename that");
     assert_eq!(restored.json::<Value>()["left"], 3);
@@ -98,9 +98,15 @@ fn files_under_another_name_stay_protected_and_change_no_present_directory() {
             assert_eq!([to, file].map(|name| entry(name).attributes.mode), modes, "{to}");
         }
     }
-    fixture.backup("restore", &["--key", "home/sub/file", "--to", "open"]).expect_code(4);
+    assert_stderr_contains(
+        &fixture.backup("restore", &["--key", "home/sub/file", "--to", "open"]).expect_code(4),
+        "rename that",
+    );
     for to in ["../up/", ".s3/"] {
-        fixture.backup("restore", &["--prefix", "home/", "--to", to]).expect_code(2);
+        assert_stderr_contains(
+            &fixture.backup("restore", &["--prefix", "home/", "--to", to]).expect_code(2),
+            "choose another name",
+        );
     }
 }
 
