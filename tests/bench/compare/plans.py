@@ -183,9 +183,9 @@ AMPLIFICATION_ROWS = [
 MOUNTED_PEERS = [GLUSTER, MOOSEFS, SEAWEEDFS, JUICEFS]
 
 PLANS = {
-    # The limits of the first four add up to 35 minutes.
-    "tls": Plan([CAIRN, JUICEFS_CLUSTER, GLUSTER], ALL_ROWS, 960, has_tls=True),
-    "fastest": Plan([CAIRN, MOOSEFS, JUICEFS, MINIO_CLUSTER], ALL_ROWS, 600),
+    # The limits of the first four add up to 55 minutes.
+    "tls": Plan([CAIRN, JUICEFS_CLUSTER, GLUSTER], ALL_ROWS, 1740, has_tls=True),
+    "fastest": Plan([CAIRN, MOOSEFS, JUICEFS, MINIO_CLUSTER], ALL_ROWS, 1020),
     "slow-link": Plan([CAIRN, NOCTO, MOOSEFS, JUICEFS], [*large(256), *reads(100, 60)], 280, has_slow_link=True),
     "slow-disks": Plan(
         [CAIRN, MOOSEFS, JUICEFS], [*writes(50, 8), *reads(50, 40), appends(30)], 260, has_slow_disks=True
