@@ -1,4 +1,4 @@
-//! Restores the placement rules before the files, and finds the size of each file's pool.
+//! Restores the placement rules before the files.
 //!
 //! A rule with `only` protects the files, so every restore needs it. The other rules are settings.
 
@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use cairn_client::prefix_spelling::ends_inside_name;
 use cairn_client::{Client, ClientError};
 use cairn_proto::records::Pool;
-use cairn_proto::wire::{GetStatusResponse, NodeState, StatusScope};
+use cairn_proto::wire::StatusScope;
 use cairn_report::{Failure, quote};
 
 use super::plan::RestorePlan;
@@ -140,22 +140,4 @@ fn spelling(prefix: &str) -> String {
         _ => prefix.to_owned(),
     };
     quote(&text).into_owned()
-}
-
-/// The number of nodes in the pool of each prefix with a rule, in the order of the prefixes, after the default pool's.
-#[derive(Debug)]
-pub(super) struct PoolSizes(Vec<(String, usize)>);
-
-impl PoolSizes {
-    pub(super) async fn read(client: &Client, status: &GetStatusResponse) -> Result<Self, ClientError> {
-        let nodes = || status.nodes.iter().filter(|node| node.state() != NodeState::Removed);
-        let size = |pool: Pool| nodes().filter(|node| node.pool == pool.to_wire()).count();
-        let rules = if status.pools.is_empty() { Vec::new() } else { SavedRule::read_all(client, &Scope::All).await? };
-        let of_rules = rules.into_iter().map(|rule| (rule.prefix, size(rule.pool)));
-        Ok(Self([(String::new(), size(Pool::DEFAULT))].into_iter().chain(of_rules).collect()))
-    }
-
-    pub(super) fn nodes_for(&self, key: &str) -> usize {
-        self.0.iter().rfind(|(prefix, _)| key.starts_with(prefix)).expect("the first prefix is empty").1
-    }
 }

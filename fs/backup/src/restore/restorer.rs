@@ -25,7 +25,7 @@ use crate::list::saved_setting::SavedSetting;
 use crate::list::saved_version::SavedVersion;
 use crate::restore::dates::lifecycle_date;
 use crate::restore::options::{RestoreOptions, WantedSettings};
-use crate::restore::placement::PoolSizes;
+use crate::restore::pool_sizes::PoolSizes;
 use crate::restore::privacy::{EXPOSED_MESSAGE, NOT_REQUESTED, Privacy, lifts_block};
 use crate::restore::taken_names::TakenNames;
 
