@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
+use std::mem::replace;
 use std::num::NonZeroUsize;
 
 use cairn_client::BlobReader;
@@ -11,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
 use super::format::catalog::{COPY_NAME_LENGTH, Extent, PIECE_BYTES, POSITION_LENGTH, Piece, copy_name};
+use super::format::cipher::Draft;
 use super::format::manifest::PackRecord;
 use super::format::names::{PackId, RunId};
 use super::format::pack::PackBuilder;
@@ -89,41 +91,40 @@ impl<'a> Packer<'a> {
     /// Copies the blob of `file`. A failure leaves nothing that [`Self::reuse`] would accept.
     pub(super) async fn store(&self, file: &SavedFile, reader: &BlobReader) -> Result<(), Failure> {
         let (copy, mut rows) = (copy_name(file), reader.verified_rows());
-        // `plain` has the bytes from `start` on that are in no piece yet.
-        let (mut plain, mut start) = (Vec::new(), 0);
+        // `draft` has the bytes from `start` on that are in no piece yet.
+        let (mut draft, mut start) = (draft_at(0, file), 0);
         loop {
             let hole = rows.skip_hole();
             if hole > 0 {
-                let end = start + plain.len() as u64 + hole;
-                self.add(&copy, std::mem::replace(&mut start, end), &mut plain).await?;
+                let end = start + draft.plain().len() as u64 + hole;
+                self.add(&copy, replace(&mut start, end), replace(&mut draft, draft_at(end, file))).await?;
             }
             let Some(mut row) = rows.next().await? else { break };
             while !row.is_empty() {
-                let end = (start / u64::from(PIECE_BYTES) + 1) * u64::from(PIECE_BYTES);
-                let room = usize::try_from(end - start).expect("a piece fits in memory") - plain.len();
+                let room = room_at(start) - draft.plain().len();
                 let taken = row.split_to(room.min(row.len()));
-                plain.extend_from_slice(&taken);
+                draft.push(&taken);
                 if taken.len() == room {
-                    self.add(&copy, std::mem::replace(&mut start, end), &mut plain).await?;
+                    let end = start + draft.plain().len() as u64;
+                    self.add(&copy, replace(&mut start, end), replace(&mut draft, draft_at(end, file))).await?;
                 }
             }
         }
-        self.add(&copy, start, &mut plain).await?;
+        self.add(&copy, start, draft).await?;
         self.catalog.lock().push(copy)
     }
 
-    /// Adds the bytes at `offset` to a copy, and empties `plain`.
-    async fn add(&self, copy: &str, offset: u64, plain: &mut Vec<u8>) -> Result<(), Failure> {
-        if plain.is_empty() {
+    /// Adds the bytes at `offset` to a copy.
+    async fn add(&self, copy: &str, offset: u64, draft: Draft) -> Result<(), Failure> {
+        if draft.plain().is_empty() {
             return Ok(());
         }
-        let hash = blake3::hash(plain);
+        let hash = blake3::hash(draft.plain());
         let mut known = self.reusable.pieces.find(hash.to_string(), Piece::parse)?;
         let piece = match known.find(|piece| piece.as_ref().map_or(true, |piece| self.is_usable(piece, false))) {
             Some(piece) => piece?,
-            None => self.uploads.lock().await.add(self.target, hash, plain).await?,
+            None => self.uploads.lock().await.add(self.target, hash, draft).await?,
         };
-        plain.clear();
         self.catalog.lock().push(Extent { offset, piece }.line(copy))
     }
 
@@ -150,6 +151,15 @@ impl<'a> Packer<'a> {
     }
 }
 
+/// Returns the maximum size of the piece that begins at `start`.
+fn room_at(start: u64) -> usize {
+    usize::try_from(u64::from(PIECE_BYTES) - start % u64::from(PIECE_BYTES)).expect("a piece fits in memory")
+}
+
+fn draft_at(start: u64, file: &SavedFile) -> Draft {
+    Draft::with_capacity(room_at(start).min(usize::try_from(file.size.saturating_sub(start)).unwrap_or(usize::MAX)))
+}
+
 /// Returns each extent of the complete copies once. The lines of a failed copy would read as a file with holes.
 fn complete_copies(
     sorted: impl Iterator<Item = Result<String, Failure>>,
@@ -171,11 +181,11 @@ fn complete_copies(
 }
 
 impl Uploads {
-    async fn add(&mut self, target: &Target, hash: blake3::Hash, plain: &[u8]) -> Result<Piece, Failure> {
+    async fn add(&mut self, target: &Target, hash: blake3::Hash, draft: Draft) -> Result<Piece, Failure> {
         if let Some(piece) = self.recent.get(&hash) {
             return Ok(*piece);
         }
-        let piece = self.open.add(hash, target.keys.first().seal_piece(&hash, plain));
+        let piece = self.open.add(hash, target.keys.first().seal_piece(&hash, draft));
         self.recent.put(hash, piece);
         if self.open.is_full() {
             self.wait_until(CONCURRENT_REQUESTS - 1).await?;
@@ -188,7 +198,7 @@ impl Uploads {
     fn start(&mut self, target: &Target) {
         let (id, target) = (self.open.id, target.clone());
         let next = PackBuilder::new(PackId { index: id.index + 1, ..id });
-        let body = std::mem::replace(&mut self.open, next).finish(target.keys.first());
+        let body = replace(&mut self.open, next).finish(target.keys.first());
         self.running.spawn(async move {
             let size = body.iter().map(|bytes| bytes.len() as u64).sum();
             let etag = target.store.put(&id.object(), body).await?;

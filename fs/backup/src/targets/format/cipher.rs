@@ -30,6 +30,29 @@ pub(crate) struct Key {
 /// The keys of a key file. The first encrypts, and the others only decrypt.
 pub(crate) struct Keys(Vec<Key>);
 
+/// The contents of a message after room for its salt, so that sealing copies nothing.
+pub(crate) struct Draft(Vec<u8>);
+
+impl Draft {
+    pub(crate) fn with_capacity(plain_bytes: usize) -> Self {
+        let mut message = Vec::with_capacity(plain_bytes + OVERHEAD_BYTES);
+        message.extend_from_slice(&[0; SALT_BYTES]);
+        Self(message)
+    }
+
+    pub(crate) fn of(plain: &[u8]) -> Self {
+        Self([&[0; SALT_BYTES], plain].concat())
+    }
+
+    pub(crate) fn push(&mut self, bytes: &[u8]) {
+        self.0.extend_from_slice(bytes);
+    }
+
+    pub(crate) fn plain(&self) -> &[u8] {
+        &self.0[SALT_BYTES..]
+    }
+}
+
 impl Key {
     fn new(secret: Vec<u8>) -> Self {
         let mut id = [0; 32];
@@ -51,14 +74,20 @@ impl Key {
         LessSafeKey::new(derived.expand(&[b"cairn backup 1"], &AES_256_GCM).expect("32 bytes fit").into())
     }
 
-    /// Appends the salt, the ciphertext and the tag to `output`. The message opens only with the same `context`.
-    fn encrypt(&self, context: &[u8], plain: &[u8], output: &mut Vec<u8>) {
-        let (salt, start) = (rand::random::<[u8; SALT_BYTES]>(), output.len() + SALT_BYTES);
-        output.reserve(plain.len() + OVERHEAD_BYTES);
-        output.extend_from_slice(&salt);
-        output.extend_from_slice(plain);
-        let tag = self.derive(&salt).seal_in_place_separate_tag(nonce(), Aad::from(context), &mut output[start..]);
-        output.extend_from_slice(tag.expect("a message is far below the limit of AES-GCM").as_ref());
+    /// Returns a message that opens only with the same `context`. An unencrypted one has `checksum` instead.
+    fn seal(&self, context: &[u8], checksum: &blake3::Hash, Draft(mut message): Draft) -> Vec<u8> {
+        let ((salt, plain), mut tag) = (message.split_at_mut(SALT_BYTES), [0; TAG_BYTES]);
+        if self.encrypts() {
+            rand::fill(salt);
+            let sealed = self.derive(salt).seal_in_place_separate_tag(nonce(), Aad::from(context), plain);
+            tag.copy_from_slice(sealed.expect("a message is far below the limit of AES-GCM").as_ref());
+        } else {
+            salt.copy_from_slice(checksum.as_bytes());
+        }
+        message.extend_from_slice(&tag);
+        // A hole may have ended the piece early, and a pack holds thousands of them.
+        message.shrink_to_fit();
+        message
     }
 
     fn decrypt(&self, context: &[u8], message: &[u8]) -> Option<Vec<u8>> {
@@ -71,13 +100,8 @@ impl Key {
     }
 
     /// Returns the message of a piece with this `hash`.
-    pub(crate) fn seal_piece(&self, hash: &blake3::Hash, plain: &[u8]) -> Vec<u8> {
-        if !self.encrypts() {
-            return [&hash.as_bytes()[..], plain, &[0; TAG_BYTES]].concat();
-        }
-        let mut message = Vec::new();
-        self.encrypt(hash.as_bytes(), plain, &mut message);
-        message
+    pub(crate) fn seal_piece(&self, hash: &blake3::Hash, draft: Draft) -> Vec<u8> {
+        self.seal(hash.as_bytes(), hash, draft)
     }
 
     pub(crate) fn open_piece<'a>(&self, hash: &blake3::Hash, message: &'a [u8]) -> Option<Cow<'a, [u8]>> {
@@ -89,13 +113,7 @@ impl Key {
 
     /// Seals the contents of the object `name`, after a header that tells a wrong key from damage.
     pub(crate) fn seal_object(&self, name: &str, plain: &[u8]) -> Vec<u8> {
-        let mut output = [&[VERSION][..], &self.id].concat();
-        if self.encrypts() {
-            self.encrypt(name.as_bytes(), plain, &mut output);
-        } else {
-            output.append(&mut self.seal_piece(&checksum(name, plain), plain));
-        }
-        output
+        [&[VERSION][..], &self.id, &self.seal(name.as_bytes(), &checksum(name, plain), Draft::of(plain))].concat()
     }
 
     fn open_message(&self, name: &str, message: &[u8]) -> Option<Vec<u8>> {

@@ -100,7 +100,7 @@ fn any_change_of_a_pack_is_detected() {
         let mut builder = PackBuilder::new(id);
         let pieces = [&b"one"[..], b"second"].map(|plain| {
             let hash = blake3::hash(plain);
-            builder.add(hash, keys.first().seal_piece(&hash, plain))
+            builder.add(hash, keys.first().seal_piece(&hash, super::cipher::Draft::of(plain)))
         });
         let object = builder.finish(keys.first()).concat();
         assert_eq!(read_index(&keys, id, object.len() as u64, &object).map(|(_, pieces)| pieces), Ok(pieces.to_vec()));
