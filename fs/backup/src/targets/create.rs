@@ -249,10 +249,13 @@ impl Target {
         let key = Key::try_from(format!("{bucket}/{prefix}{name}").as_str())?;
         match client.entry(&key).await {
             Ok(None) | Err(ClientError::AccessDenied { .. }) => Ok(()),
-            Ok(Some(_)) => Err(self.error(
-                "the bucket is in the cluster that is being backed up, so the backup would be lost with it; set \
-                 endpoint to another store",
-            )),
+            Ok(Some(_)) => {
+                let why = "the bucket is in the cluster that is being backed up, so the backup would be lost with it; \
+                           set endpoint to another store";
+                let left =
+                    self.store.delete(&[name]).await.err().map_or_default(|error| format!("; {key} stays: {error}"));
+                Err(self.error(format!("{why}{left}")))
+            }
             Err(error) => Err(error.into()),
         }
     }

@@ -40,6 +40,8 @@ class Faults(TargetTest):
         client(*gateway()).create_bucket(Bucket=self.bucket)
         self.configure(*gateway())
         self.backup("create", code=1, saying="is in the cluster that is being backed up")
+        left = client(*gateway()).list_objects_v2(Bucket=self.bucket).get("Contents", [])
+        self.assertEqual([found["Key"] for found in left if not found["Key"].endswith("/")], [])
 
     def test_full_target_keeps_the_earlier_backup(self) -> None:
         cairn("quota", "set", f"{self.bucket}/", "--bytes", "1MiB")
