@@ -96,7 +96,8 @@ impl BackupSchedule {
         let location = self.location(Path::new("")).map_err(Failure::usage)?;
         // A run would create the directory, on the wrong disk if its share is not mounted.
         if let Some(directory) = location.directory() {
-            nix::unistd::access(directory, AccessFlags::R_OK | AccessFlags::W_OK | AccessFlags::X_OK).map_err(|error| {
+            let rights = AccessFlags::R_OK | AccessFlags::W_OK | AccessFlags::X_OK;
+            nix::unistd::access(&directory.join("."), rights).map_err(|error| {
                 Failure::usage(format!(
                     "cannot use backup.target {location}: {error}; mount its disk, or create it for the server's user"
                 ))

@@ -15,7 +15,7 @@ use cairn_disk::{AtomicFile, create_data_dir, if_exists, parent_of, sync_dir};
 use cairn_report::Failure;
 
 use super::format::names::{DAMAGED, LISTS, PACKS, PARTS, SCOPES};
-use super::store::{Damage, Fetched, Listed, MAX_OBJECT_BYTES, Meter, Store};
+use super::store::{Damage, FULL_ADVICE, Fetched, Listed, MAX_OBJECT_BYTES, Meter, Store};
 use crate::error::unusable;
 
 /// The file with the random name of the directory.
@@ -166,11 +166,7 @@ impl Store for Directory {
             }
             Err(error) if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
                 self.meter.was_full.store(true, Ordering::Relaxed);
-                let why = format!(
-                    "{error}; add space at the target, or delete old backups and the data of failed runs with cairn \
-                     backup prune --unfinished"
-                );
-                Err(unusable(&self.root, why))
+                Err(unusable(&self.root, format!("{error}; {FULL_ADVICE}")))
             }
             Err(error) => Err(Failure::file("write", self.root.join(name))(error)),
         }

@@ -169,6 +169,7 @@ fn check_loads_what_a_scheduled_backup_needs() {
     host.check(server, "").expect_success();
     for (change, cause) in [
         ("backup.target = 'unmounted'", "mount its disk"),
+        ("backup.target = 'vault.key'", "Not a directory"),
         ("backup.target = 's3://'", "s3://BUCKET/PREFIX"),
         ("backup.target = 's3://vault'", "missing field `endpoint`"),
         ("backup.target_config = 'absent.toml'", "absent.toml"),

@@ -3,6 +3,8 @@
 use std::error::Error;
 use std::iter::successors;
 
+use crate::targets::store::FULL_ADVICE;
+
 /// Maximum number of characters of the target's own text in a message.
 const MAX_QUOTED_CHARACTERS: usize = 300;
 
@@ -111,10 +113,7 @@ impl Fault {
 
     pub(crate) fn next_step(&self) -> &'static str {
         match self {
-            _ if self.is_full() => {
-                "add space at the target, or delete old backups and the data of failed runs with cairn backup prune \
-                 --unfinished"
-            }
+            _ if self.is_full() => FULL_ADVICE,
             Self::Network(_) | Self::Truncated(_) => {
                 "check the endpoint and the network, then repeat the command, which resumes"
             }
