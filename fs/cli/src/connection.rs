@@ -522,6 +522,10 @@ fn config_of_service() -> Option<ClientConfigFile> {
 /// Reads a configuration file. Returns `None` if the file is missing and not `required`.
 fn read(path: &Path, required: bool) -> Result<Option<String>, ConfigFileError> {
     let is_in_working_directory = path.is_relative() && !required;
+    // A command under `sudo -u` often has a working directory that its user may not enter.
+    if is_in_working_directory && !Path::new(".").exists() {
+        return Ok(None);
+    }
     let option = format!("--config {}", path.display());
     match if is_in_working_directory { owned_file::read(path, &option) } else { config_file::read(path) } {
         Ok(text) => Ok(Some(text)),

@@ -1,7 +1,8 @@
 //! Goal: patterns match characters, no backup narrows silently, and no command reads another user's configuration.
 
 use std::fs;
-use std::os::unix::fs::{chown, lchown, symlink};
+use std::os::unix::fs::{PermissionsExt, chown, lchown, symlink};
+use std::process::Command;
 
 use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, fuse};
 use nix::unistd::geteuid;
@@ -61,6 +62,13 @@ fn configuration_of_another_user_in_the_working_directory_is_refused() {
     fs::copy(&target, dev.join("cairn.toml")).unwrap();
     assert_refused(&["ls"], "--config cairn-dev/cairn.toml");
     assert_refused(&["dev", "status"], "--dir cairn-dev");
+
+    // A user who may not enter the working directory has no configuration there.
+    fs::set_permissions(&directory, fs::Permissions::from_mode(0o000)).unwrap();
+    let (listing, mut command) = (cluster.cairn(&["ls"]), Command::new("setpriv"));
+    command.arg("--bounding-set=-dac_override,-dac_read_search").arg(listing.get_program()).args(listing.get_args());
+    command.envs(listing.get_envs().filter_map(|(name, value)| Some((name, value?)))).env_remove("CAIRN_CONFIG");
+    CommandOutput::run(command.current_dir(&directory), COMMAND_DEADLINE).expect_success();
 }
 
 #[test]
