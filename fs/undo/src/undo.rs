@@ -322,7 +322,7 @@ impl Preview<'_> {
         if self.needs_number(consent) {
             let next_step = match self.chosen.change.number() {
                 0 => "stop the program that still writes, and run cairn undo again".to_owned(),
-                number => format!("check the preview, and add --change {number}"),
+                number => format!("check the preview, and add --change {number} or the number of an earlier change"),
             };
             let why = if self.chosen.is_safe {
                 "--overwrite needs the number of a change"
