@@ -4,6 +4,7 @@ pub(crate) mod administration;
 mod buckets;
 mod cluster_settings;
 pub(crate) mod dates;
+mod opened_directories;
 mod options;
 mod parents;
 mod placement;
@@ -213,6 +214,7 @@ impl Restore {
             public: &privacy::list_public(client).await?,
             kept_private: &Cell::new(0),
             taken,
+            opened: &self.opened_directories(client).await?,
             pool_sizes: &PoolSizes::read(client, &status).await?,
             may_have_lost_data: status.lost_blobs > 0
                 || status.counts_age_s.is_some()

@@ -24,6 +24,7 @@ use crate::list::saved_file::SavedFile;
 use crate::list::saved_setting::SavedSetting;
 use crate::list::saved_version::SavedVersion;
 use crate::restore::dates::lifecycle_date;
+use crate::restore::opened_directories::OpenedDirectories;
 use crate::restore::options::{RestoreOptions, WantedSettings};
 use crate::restore::pool_sizes::PoolSizes;
 use crate::restore::privacy::{EXPOSED_MESSAGE, NOT_REQUESTED, Privacy, lifts_block};
@@ -46,6 +47,7 @@ pub(super) struct Restorer<'a> {
     /// The number of keys that were public, and that stay private only for lack of `--settings`.
     pub(super) kept_private: &'a Cell<u64>,
     pub(super) taken: &'a TakenNames,
+    pub(super) opened: &'a OpenedDirectories,
     pub(super) pool_sizes: &'a PoolSizes,
     /// Whether the cluster may have unreadable files or versions.
     pub(super) may_have_lost_data: bool,
@@ -145,7 +147,7 @@ impl Restorer<'_> {
             Action::Replace => self.upload(key, file, Precondition::Blob(found.entry().blob), None).await,
             action @ (Action::Publish | Action::SetAttributes) => {
                 if action == Action::SetAttributes {
-                    self.client.set_attributes(&key, found.entry().blob, file.attributes()).await?;
+                    self.client.set_attributes(&key, found.entry().blob, self.opened.attributes_for(file)).await?;
                     self.set_user_attributes(&key, file, &found).await?;
                 }
                 self.set_s3_settings(&key, file, found.entry(), found.is_public()).await?;
@@ -317,6 +319,9 @@ impl Restorer<'_> {
         let has_etag = file.etag().is_none_or(|saved| found.stamped_entry().etag == Some(saved));
         let same_bytes = self.has_same_bytes(file, found).await? && same_type && has_etag;
         let (existing, mut saved) = (found.entry().attributes, file.attributes());
+        if existing.mode == self.opened.attributes_for(file).mode {
+            saved.mode = existing.mode;
+        }
         // Deleting a file changes the time of its directory, which must not make the file's restore report a conflict.
         if !self.overwrite && file.key.ends_with('/') && file.size == 0 {
             (saved.mtime_seconds, saved.mtime_nanoseconds) = (existing.mtime_seconds, existing.mtime_nanoseconds);
@@ -412,7 +417,7 @@ impl Restorer<'_> {
             writer.abort().await;
             return Err(failure);
         }
-        let entry = writer.commit_if(precondition, file.attributes()).await?;
+        let entry = writer.commit_if(precondition, self.opened.attributes_for(file)).await?;
         if is_current {
             self.set_s3_settings(&key, file, &entry, false).await?;
         }

@@ -111,6 +111,32 @@ fn files_under_another_name_stay_protected_and_change_no_present_directory() {
 }
 
 #[test]
+fn files_stay_protected_in_a_directory_that_was_opened_since_the_backup() {
+    let fixture = Fixture::small();
+    let entry = |name: &str| fixture.runtime.block_on(fixture.client.entry(&key(name))).unwrap().unwrap();
+    let chmod = |name: &str, mode| {
+        let attributes = Attributes { mode, ..PRIVATE };
+        fixture.runtime.block_on(fixture.client.set_attributes(&key(name), entry(name).blob, attributes)).unwrap();
+    };
+    for (name, mode) in [("a/", 0o755), ("a/home/", 0o700), ("a/home/kept", 0o644), ("a/home/lost", 0o644)] {
+        fixture.put(name, b"");
+        chmod(name, mode);
+    }
+    fixture.backup("create", &[]).expect_success();
+    chmod("a/home/", 0o750);
+    for (arguments, code, mode) in
+        [(&["--key", "a/home/lost"][..], 0, 0o600), (&["--prefix", "a/"], 4, 0o600), (&["--overwrite"], 0, 0o644)]
+    {
+        fixture.runtime.block_on(fixture.client.blobs().delete("a/home/lost")).unwrap();
+        for _ in 0..2 {
+            let restored = fixture.backup("restore", arguments).expect_code(code);
+            assert!(!restored.stderr.contains("home/lost"), "{restored}");
+            assert_eq!(["a/home/lost", "a/home/kept"].map(|name| entry(name).attributes.mode), [mode, 0o644]);
+        }
+    }
+}
+
+#[test]
 fn default_protection_blocks_no_repair_and_deletes_no_snapshot() {
     let fixture = Fixture::small();
     let run = |line: &str| fixture.cluster.run(&line.split(' ').collect::<Vec<_>>()).expect_success().text();
