@@ -73,9 +73,7 @@ impl Runner<'_> {
             let status = self.state.status().await.map_err(|failure| io::Error::other(failure.to_string()))?;
             config.refuse_recorded(&status.file_backups).map_err(io::Error::other)?;
         }
-        cairn_proto::spawn_blocking(move || config.store_name()).await?.ok_or_else(|| {
-            io::Error::other(format!("cannot use {}; check its endpoint, or mount its disk", self.schedule.target()))
-        })
+        cairn_proto::spawn_blocking(move || config.store_name()).await?.map_err(io::Error::other)
     }
 
     fn report(&self, event: FileBackupEvent) -> ReportFileBackupRequest {

@@ -100,25 +100,31 @@ impl TargetConfig {
     pub fn refuse_recorded(&self, destinations: &[FileBackupStatus]) -> Result<(), Failure> {
         let (path, series) = (self.location.to_string(), format!("/{SCOPES}/"));
         let is_here = |rest: &str| rest.is_empty() || rest.starts_with('@') || rest.starts_with(&series);
-        if destinations.iter().any(|it| it.age_s.is_some() && it.target.strip_prefix(&path).is_some_and(is_here)) {
-            let why = "it has none of the backups that cairn status records; mount its disk. If this is a new disk, \
-                       run cairn backup create for it once with --full";
-            return Err(unusable(path, why));
-        }
-        Ok(())
+        let mut recorded =
+            destinations.iter().filter(|it| it.age_s.is_some() && it.target.strip_prefix(&path).is_some_and(is_here));
+        let Some(first) = recorded.next() else { return Ok(()) };
+        let name = if recorded.next().is_some() { "DESTINATION".into() } else { cairn_report::quote(&first.target) };
+        let why = format!(
+            "it has none of the backups that cairn status records; mount its disk. If a new disk has replaced that, \
+             run: cairn backup forget {name}"
+        );
+        Err(unusable(path, why))
     }
 
-    /// Returns the name by which the masters tell two stores with one target apart, or `None` if that is unusable.
-    /// The status page shows it, and a shell reads it in the advice. So it has no credentials and needs no quotes.
-    #[must_use]
-    pub fn store_name(&self) -> Option<String> {
+    /// Returns the name by which the masters tell two stores with one target apart. The status page shows it, and a
+    /// shell reads it in the advice. So it has no credentials and needs no quotes.
+    pub fn store_name(&self) -> Result<String, Failure> {
         const MAX_NAME_BYTES: usize = 253;
-        let name = match &self.bucket {
-            Some(bucket) => bucket.store.clone().or_else(|| address_of(&bucket.endpoint))?,
-            None => identity(self.location.directory()?).ok()?,
+        let fail = |why: String| unusable(self.location.to_string(), why);
+        let name = match self.location.directory() {
+            Some(root) => identity(root).map_err(|error| {
+                fail(format!("{error}; the directory and its files must belong to the user that makes the backups"))
+            })?,
+            None => (self.bucket.as_ref().and_then(|it| it.store.clone().or_else(|| address_of(&it.endpoint))))
+                .ok_or_else(|| fail("its endpoint must be a URL without a user or a bucket".to_owned()))?,
         };
         let plain = |letter: char| if letter.is_ascii_alphanumeric() || ".:-".contains(letter) { letter } else { '_' };
-        Some(name.chars().take(MAX_NAME_BYTES).map(plain).collect())
+        Ok(name.chars().take(MAX_NAME_BYTES).map(plain).collect())
     }
 }
 

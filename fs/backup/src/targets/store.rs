@@ -14,8 +14,8 @@ use serde::Serialize;
 
 /// Maximum size of an object. The largest is a pack.
 pub(super) const MAX_OBJECT_BYTES: usize = 32 << 20;
-pub(super) const FULL_ADVICE: &str = "add space at the target, or delete old backups and the data of failed runs \
-    with: cairn backup prune TARGET --keep N --unfinished --yes";
+pub(super) const FULL_ADVICE: &str = "add space at the target, or use another. If it has more than two backups, \
+    or one and the data of failed runs, this frees space: cairn backup prune TARGET --keep N --unfinished --yes";
 
 #[async_trait]
 pub(super) trait Store: Send + Sync {

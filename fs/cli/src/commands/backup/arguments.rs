@@ -29,7 +29,8 @@ pub(super) struct CreateArguments {
     #[command(flatten)]
     pub(super) scope: ScopeArguments,
 
-    /// After a complete backup, permanently delete all but the newest N complete backups of the same keys
+    /// After a complete backup, permanently delete all but the newest N complete backups of the same keys; the two
+    /// newest always stay
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(super) keep: Option<u32>,
 

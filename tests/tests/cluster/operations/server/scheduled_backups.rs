@@ -68,6 +68,13 @@ fn schedule_of_a_directory_needs_no_administrator_and_recovers_the_masters() {
         wait("cairn status --json | grep -o 'cairn backup acknowledge [^\"]*' >/tmp/advice");
         run("bash /tmp/advice; cairn status --json >/tmp/status; [ $(grep -c backup_damaged /tmp/status) = 0 ]");
 
+        // The advice for a new disk lets the schedule continue there.
+        run(&format!("stop; rm -r \"$share\"; mkdir \"$share\"; {start}"));
+        wait("cairn status --json | grep -o \"cairn backup forget '[^']*'\" | tail -1 | grep . >/tmp/advice");
+        run("bash /tmp/advice");
+        wait("backup list --json | grep -q '^.[^}]*\"files\":1,[^}]*\"metadata\":true'");
+        wait("[ \"$(cairn status | grep -c 'File backups: ')\" = 1 ]");
+
         run(&format!(
             "stop; rm -r /mnt/disk?/{{master,backups}}; backup restore --metadata-to /tmp/masters
             cairn server recover --backup /tmp/masters --security /tmp/security /mnt/disk{{1..3}} --yes; {start}"
