@@ -1,5 +1,5 @@
 apiVersion: v2
 name: cairn
 description: A distributed blob store with erasure coding, served through S3
-version: 0.7.0
-appVersion: 0.7.0
+version: 0.8.0
+appVersion: 0.8.0
