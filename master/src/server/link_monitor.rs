@@ -3,19 +3,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_proto::transport::{CALL_TIMEOUT, LinkProber};
+use cairn_proto::transport::{CALL_TIMEOUT, LinkProber, RESPONSE_TIMEOUT};
 use cairn_proto::wire::links_client::LinksClient;
-use cairn_proto::wire::{Evidence, GetStatusResponse, LinkResult, LinkTarget, ProbeLinksRequest};
+use cairn_proto::wire::{
+    Evidence, GetStatusResponse, LinkFault, LinkResult, LinkTarget, MasterState, MasterStatus, ProbeLinksRequest,
+};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tonic::{Status, async_trait};
 
 use crate::cluster::links::{Daemon, LinkTable, PROBE_INTERVAL, Probe, Roster};
 use crate::cluster::nodes::Nodes;
 use crate::server::group_status::Group;
 use crate::state::failure::Failure;
+use crate::state::host::host_of_address;
 use crate::state::job::{Job, JobSpec};
 
 /// Time for which a status waits for current results. A probe takes about eight round trips.
@@ -26,11 +29,15 @@ const REQUEST_MARGIN: Duration = CALL_TIMEOUT;
 const MIN_PAUSE: Duration = Duration::from_millis(50);
 /// Maximum number of hosts that probe at once.
 const MAX_CONCURRENT_PROBES: usize = 256;
+/// Timeout of the probe of a master that Raft cannot reach. It is enough for a round trip of about 5 s.
+const DISTANT_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// The links of one election.
 #[derive(Default)]
 pub(crate) struct LinkMonitor {
     table: Mutex<LinkTable>,
+    /// The links to the masters that answer a probe, but too late for Raft.
+    distant: Mutex<Vec<LinkFault>>,
     /// Notified if a probe may have become due.
     wanted: Notify,
     recorded: watch::Sender<()>,
@@ -42,7 +49,9 @@ impl LinkMonitor {
         let roster = Roster::of(&status.masters, &status.nodes);
         let mut table = self.table.lock();
         table.set_roster(roster);
-        let evidence = table.evidence(wanted_at, Instant::now());
+        let mut evidence = table.evidence(wanted_at, Instant::now());
+        let is_current = |fault: &&LinkFault| unreachable(&status.masters).any(|master| master.address == fault.target);
+        evidence.link_faults.extend(self.distant.lock().iter().filter(is_current).cloned());
         if !evidence.unknown.is_empty() {
             self.wanted.notify_one();
         }
@@ -71,7 +80,7 @@ impl LinkProbing {
     /// Creates the job that keeps `monitor` current.
     pub(super) fn job(self, monitor: Arc<LinkMonitor>, nodes: Arc<Nodes>) -> impl Job {
         let permits = Arc::new(Semaphore::new(MAX_CONCURRENT_PROBES));
-        LinkJob { probing: self, monitor, nodes, permits, running: JoinSet::new() }
+        LinkJob { probing: self, monitor, nodes, permits, running: JoinSet::new(), measuring: JoinSet::new() }
     }
 }
 
@@ -82,6 +91,8 @@ struct LinkJob {
     permits: Arc<Semaphore>,
     /// Each host has a task of its own, so that one which hangs delays no other.
     running: JoinSet<()>,
+    /// The probe of the unreachable masters. A dead one would delay the results of any probe that included it.
+    measuring: JoinSet<()>,
 }
 
 #[async_trait]
@@ -92,7 +103,15 @@ impl Job for LinkJob {
 
     async fn work(&mut self) -> Result<Duration, Failure> {
         while self.running.try_join_next().is_some() {}
-        let roster = Roster::of(&self.probing.group.masters(), &self.nodes.infos());
+        while self.measuring.try_join_next().is_some() {}
+        let masters = self.probing.group.masters();
+        let roster = Roster::of(&masters, &self.nodes.infos());
+        if unreachable(&masters).next().is_none() {
+            self.measuring.abort_all();
+            self.monitor.distant.lock().clear();
+        } else if self.measuring.is_empty() {
+            self.measuring.spawn(find_distant(masters, self.probing.prober.clone(), Arc::clone(&self.monitor)));
+        }
         let (probes, pause) = {
             let mut table = self.monitor.table.lock();
             table.set_roster(roster);
@@ -110,6 +129,29 @@ impl Job for LinkJob {
         sleep(MIN_PAUSE).await;
         self.monitor.wanted.notified().await;
     }
+}
+
+fn unreachable(masters: &[MasterStatus]) -> impl Iterator<Item = &MasterStatus> {
+    masters.iter().filter(|master| master.state() == MasterState::Unreachable)
+}
+
+/// Tells the unreachable masters that are too far away from those that have stopped, which need other advice.
+async fn find_distant(masters: Vec<MasterStatus>, prober: LinkProber, monitor: Arc<LinkMonitor>) {
+    let Some(elected) = masters.iter().find(|master| master.elected) else { return };
+    let next_start = Instant::now() + PROBE_INTERVAL;
+    let target = |master: &MasterStatus| LinkTarget { address: master.address.clone(), is_master: true };
+    let targets: Vec<LinkTarget> = unreachable(&masters).map(target).collect();
+    let results = prober.probe(&targets, DISTANT_TIMEOUT).await;
+    let fault = |(target, result): (LinkTarget, LinkResult)| {
+        let is_slow = Duration::from_millis(result.round_trip_ms) > RESPONSE_TIMEOUT;
+        is_slow.then(|| LinkFault {
+            host: host_of_address(&elected.address),
+            target: target.address,
+            result: Some(result),
+        })
+    };
+    *monitor.distant.lock() = targets.into_iter().zip(results).filter_map(fault).collect();
+    sleep_until(next_start).await;
 }
 
 async fn run(probe: Probe, prober: LinkProber, monitor: Arc<LinkMonitor>, permits: Arc<Semaphore>) {
