@@ -32,7 +32,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 def names(*options: str) -> set[str]:
     """The directories that have the files of the first and the last batch."""
-    return {key.split("/")[0] for key in run("ls", "*/*.log", *options).split()}
+    return {key.removeprefix("s3://").split("/")[0] for key in run("ls", "s3://*/*.log", *options).split()}
 
 def observe(renamed: threading.Event) -> int:
     rounds = 0

@@ -99,9 +99,13 @@ cairn('mv', '-r', 'src', 'moved')
 assert cairn('ls', '-d').split() == ['moved/'] and cairn('ls', '-d', 'src/', '--at', 'before').split() == entries
 cairn('get', '-r', 'src', 'past', '--at', 'before')
 assert describe('past') == source
-cairn('mv', 'moved/d/', 'one-key/')
-assert cairn('ls', 'one-key/*').split() == ['one-key/'] and cairn('ls', '-dl', 'moved/d').startswith('d?????????')
-cairn('mv', 'one-key/', 'moved/d/')
+assert 'add -r' in cairn('mv', 'moved/d/', 'one-key/', code=1)
+cairn('mv', 'moved/empty/', 'one-key/')
+assert cairn('ls', 'one-key/*').split() == ['one-key/']
+cairn('mv', 'one-key/', 'moved/empty/')
+cairn('put', '-', 'unmarked/f')
+assert cairn('ls', '-dl', 'unmarked').startswith('d?????????')
+cairn('rm', 'unmarked/f')
 
 # The other commands treat markers as ordinary empty files.
 cairn('rm', 'moved/empty/')
