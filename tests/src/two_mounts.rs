@@ -6,6 +6,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::process::Command;
 use std::thread;
+use std::time::Duration;
 
 use crate::{ClusterOptions, CommandOutput, DevCluster, Mount, fuse, tools};
 
@@ -124,6 +125,15 @@ impl TwoMounts {
     /// Panics if the script fails.
     #[track_caller]
     pub fn run(&self, script: &str) {
+        self.run_within(script, tools::BULK_DEADLINE);
+    }
+
+    /// Like [`Self::run`], for a script that needs another deadline.
+    ///
+    /// # Panics
+    /// Panics if the script fails.
+    #[track_caller]
+    pub fn run_within(&self, script: &str, deadline: Duration) {
         let mut python = Command::new("python3");
         // Scripts use only the standard library, and importing `site` can take longer than starting Python.
         python.args(["-S", "-c", &format!("{PRELUDE}\n{script}")]).args([self.here.path(), self.there.path()]);
@@ -134,7 +144,7 @@ impl TwoMounts {
         let finished = thread::scope(|scope| {
             let _connection = Connection(&requests);
             scope.spawn(|| Connection(&requests).serve(cluster));
-            CommandOutput::run_with_input(&mut python, OwnedFd::from(input).into(), tools::BULK_DEADLINE)
+            CommandOutput::run_with_input(&mut python, OwnedFd::from(input).into(), deadline)
         });
         assert!(finished.succeeded(), "{finished}\nthe mount's log:\n{}", self.here.read_log());
     }

@@ -1,6 +1,11 @@
 //! Goal: `cairn undo` previews the line that was typed, and a bare `--yes` never removes or replaces data.
 
+use std::time::Duration;
+
 use cairn_tests::{TwoMounts, tools};
+
+/// Enough for the about 400 cases of all shells, each with a mount of its own, on two slow processors.
+const DEADLINE: Duration = Duration::from_mins(28);
 
 const SCRIPT: [&str; 3] = [
     include_str!("typed_lines/accidents.py"),
@@ -13,7 +18,7 @@ fn run(call: &str) {
         tools::assert_installed(program);
     }
     if let Some(mounts) = TwoMounts::start() {
-        mounts.run(&format!("{}\n{call}", SCRIPT.join("\n")));
+        mounts.run_within(&format!("{}\n{call}", SCRIPT.join("\n")), DEADLINE);
     }
 }
 
