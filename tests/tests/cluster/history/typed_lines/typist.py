@@ -120,6 +120,8 @@ def undo_typed(accident: Accident, name: str, terminal: Terminal, home: str, exp
         terminal.type(accident.before)
         # A background job reports that it is at work.
         assert terminal.wait(lambda: not accident.before.endswith("&") or os.path.exists(f"{home}/project/status"))
+        # The mount starts to look for the prompt only at the job's first change.
+        terminal.await_prompt()
     code = terminal.type(name == "fish" and accident.fish or accident.line, accident.keys, state)
     if accident.awaits:
         assert terminal.wait(lambda: not subprocess.call(["bash", "-c", accident.awaits], cwd=f"{home}/project"))
