@@ -122,6 +122,9 @@ def undo_typed(accident: Accident, name: str, terminal: Terminal, home: str, exp
         assert terminal.wait(lambda: not accident.before.endswith("&") or os.path.exists(f"{home}/project/status"))
         # The mount starts to look for the prompt only at the job's first change.
         terminal.await_prompt()
+    if accident.line.startswith("cairn "):
+        # A command cannot see the prompt, so it joins a line that has changed files in the last second.
+        terminal.wait(lambda: False, 1)
     code = terminal.type(name == "fish" and accident.fish or accident.line, accident.keys, state)
     if accident.awaits:
         assert terminal.wait(lambda: not subprocess.call(["bash", "-c", accident.awaits], cwd=f"{home}/project"))
