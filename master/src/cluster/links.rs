@@ -33,6 +33,11 @@ const TARGETS_PER_PROBE: usize = 32;
 /// Maximum number of faults in the status.
 const MAX_LISTED_FAULTS: usize = 256;
 
+/// Returns whether the link is too slow to connect two masters.
+pub(crate) fn is_slow(result: &LinkResult) -> bool {
+    Duration::from_millis(result.round_trip_ms) > RESPONSE_TIMEOUT
+}
+
 /// A probe that is due.
 #[derive(Debug)]
 pub(crate) struct Probe {
@@ -131,8 +136,7 @@ impl LinkTable {
         let mut former = std::mem::take(&mut links.faults);
         if let Some(results) = results {
             for (target, result) in targets.into_iter().zip(results) {
-                let is_slow = Duration::from_millis(result.round_trip_ms) > RESPONSE_TIMEOUT;
-                let is_faulty = !result.error.is_empty() || (is_slow && source.is_master && target.is_master);
+                let is_faulty = !result.error.is_empty() || (is_slow(&result) && source.is_master && target.is_master);
                 if is_faulty && self.roster.contains(&target) {
                     let since = former.remove(&target).map_or(now, |fault| fault.since);
                     links.faults.insert(target, Fault { result, since, is_confirmed: now - since >= CONFIRM_AFTER });

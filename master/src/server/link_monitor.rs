@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_proto::transport::{CALL_TIMEOUT, LinkProber, RESPONSE_TIMEOUT};
+use cairn_proto::transport::{CALL_TIMEOUT, LinkProber};
 use cairn_proto::wire::links_client::LinksClient;
 use cairn_proto::wire::{
     Evidence, GetStatusResponse, LinkFault, LinkResult, LinkTarget, MasterState, MasterStatus, ProbeLinksRequest,
@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tonic::{Status, async_trait};
 
-use crate::cluster::links::{Daemon, LinkTable, PROBE_INTERVAL, Probe, Roster};
+use crate::cluster::links::{Daemon, LinkTable, PROBE_INTERVAL, Probe, Roster, is_slow};
 use crate::cluster::nodes::Nodes;
 use crate::server::group_status::Group;
 use crate::state::failure::Failure;
@@ -143,8 +143,7 @@ async fn find_distant(masters: Vec<MasterStatus>, prober: LinkProber, monitor: A
     let targets: Vec<LinkTarget> = unreachable(&masters).map(target).collect();
     let results = prober.probe(&targets, DISTANT_TIMEOUT).await;
     let fault = |(target, result): (LinkTarget, LinkResult)| {
-        let is_slow = Duration::from_millis(result.round_trip_ms) > RESPONSE_TIMEOUT;
-        is_slow.then(|| LinkFault {
+        is_slow(&result).then(|| LinkFault {
             host: host_of_address(&elected.address),
             target: target.address,
             result: Some(result),
