@@ -4,7 +4,8 @@ use std::collections::HashSet;
 
 use cairn_proto::ids::NodeId;
 use cairn_proto::wire::{
-    ClockStatus, Device, Encryption, GetStatusResponse, HistoryStatus, MasterState, MasterStepKind, NodeInfo, NodeState,
+    ClockStatus, Device, Encryption, GetStatusResponse, HistoryStatus, MasterState, MasterStatus, MasterStepKind,
+    NodeInfo, NodeState,
 };
 use cairn_report::{duration, escape, plural, size, sort_by_name};
 
@@ -373,17 +374,27 @@ fn unreachable_node_advice(nodes: &[&NodeInfo], status: &GetStatusResponse) -> S
     )
 }
 
+/// Returns true if `master` has answered a probe, but too slowly.
+fn is_distant(master: &MasterStatus, status: &GetStatusResponse) -> bool {
+    let mut faults = status.evidence.iter().flat_map(|evidence| &evidence.link_faults);
+    faults.any(|fault| fault.target == master.address && fault.result.as_ref().is_some_and(|r| r.error.is_empty()))
+}
+
 fn unreachable_masters(status: &GetStatusResponse) -> Option<Problem> {
     let masters = status.masters.iter().filter(|master| master.state() == MasterState::Unreachable);
     // These must not be replaced, and have their own advice.
     let masters = masters.filter(|master| status.newer_masters.iter().all(|newer| newer.name != master.name));
-    let advice = format!(
-        "start them before quorum is lost. {REPLACE_DISK}; to give up a host, run cairn server retire HOST --yes \
-         (separate daemons: run cairn master remove {}, {ADD_MASTER})",
-        masters.clone().next()?.id
-    );
-    let names = masters.map(|master| master.name.as_str());
-    problem_with_names(ProblemKind::MastersDown, names, "unreachable masters", &advice)
+    let advice = match masters.clone().find(|master| !is_distant(master, status)) {
+        Some(stopped) => format!(
+            "start them before quorum is lost. {REPLACE_DISK}; to give up a host, run cairn server retire HOST --yes \
+             (separate daemons: run cairn master remove {}, {ADD_MASTER})",
+            stopped.id
+        ),
+        None => "they count again once their links are faster".to_owned(),
+    };
+    let note = |master| if is_distant(master, status) { " (runs, but answers too late)" } else { "" };
+    let names: Vec<String> = masters.map(|master| format!("{}{}", master.name, note(master))).collect();
+    problem_with_names(ProblemKind::MastersDown, names.iter().map(String::as_str), "unreachable masters", &advice)
 }
 
 /// Returns the problems of nodes that respond but have failed in part.

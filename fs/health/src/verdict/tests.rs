@@ -198,6 +198,23 @@ fn unknown_facts_and_faulty_links_block() {
 }
 
 #[test]
+fn distant_master_gets_no_advice_to_start_it() {
+    let message = |error: &str| {
+        let mut status = healthy();
+        status.masters[2].state = MasterState::Unreachable.into();
+        "m3:7001".clone_into(&mut status.masters[2].address);
+        let result = Some(LinkResult { error: error.to_owned(), round_trip_ms: 2_800 });
+        let fault = LinkFault { host: "m1".to_owned(), target: "m3:7001".to_owned(), result };
+        status.evidence.get_or_insert_default().link_faults.push(fault);
+        let mut problems = Health::of(&status).problems.into_iter();
+        problems.find(|problem| problem.kind == ProblemKind::MastersDown).unwrap().message
+    };
+    let (distant, stopped) = (message(""), message("refused"));
+    assert!(distant.contains("m3 (runs, but answers too late)") && !distant.contains("start"), "{distant}");
+    assert!(!stopped.contains("too late") && stopped.contains("start them"), "{stopped}");
+}
+
+#[test]
 fn planned_stop_gets_no_advice_to_remove_the_node() {
     let advises_removal = |intended: NodeState| {
         let mut status = healthy();
