@@ -23,6 +23,7 @@ use tokio::sync::Mutex as AsyncMutex;
 use crate::filesystem::inodes::InodeTable;
 use crate::filesystem::kernel::KernelCache;
 use crate::filesystem::options::FileSystemOptions;
+use crate::filesystem::posix::with_current_mtime;
 use crate::filesystem::store::{DirectoryAttributes, Store};
 use crate::filesystem::writing::SessionTable;
 use added_names::AddedNames;
@@ -81,8 +82,12 @@ impl Namespace {
         is_tree: bool,
     ) -> Self {
         let directories = Arc::new(DirectoryTable::new(options.inode_limit));
-        let defaults =
-            Attributes { mode: options.directory_mode, uid: options.uid, gid: options.gid, ..Attributes::default() };
+        let defaults = with_current_mtime(Attributes {
+            mode: options.directory_mode,
+            uid: options.uid,
+            gid: options.gid,
+            ..Attributes::default()
+        });
         Self {
             touches: Arc::new(TouchSender::new(Arc::clone(&store), Arc::clone(&directories))),
             store,

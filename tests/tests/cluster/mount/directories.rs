@@ -32,6 +32,10 @@ assert os.stat("made").st_mtime > 5
 until(lambda: os.stat(f"{two}/made").st_mtime_ns == os.stat("made").st_mtime_ns)
 
 put("implied/by/key", b"1")
+with mounted("-o", "directories", "--prefix", "implied/") as later:
+    for path in [later, f"{later}/by", "implied"]:
+        assert os.stat(path).st_mtime >= os.stat("made/new").st_mtime, path
+    assert os.stat(f"{later}/by").st_mtime_ns == os.stat(f"{later}/by").st_mtime_ns
 os.unlink("implied/by/key")
 settle()
 assert os.listdir(f"{two}/implied/by") == []

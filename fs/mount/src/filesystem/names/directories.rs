@@ -301,7 +301,7 @@ impl Namespace {
         if let Some(inode) = known {
             self.move_directory(inode, path, stamp);
         }
-        let (inode, record) = self.directories.count_found(path, found, stamp);
+        let (inode, record) = self.directories.count_found(path, found, stamp, next_change_time(ChangeTime::default()));
         self.limit_directories();
         self.shown(inode, &record)
     }

@@ -117,17 +117,22 @@ impl DirectoryTable {
         Some((inode, record.clone()))
     }
 
-    /// Records a directory that the store has reported, and increments its lookup count.
+    /// Records a directory that the store has reported, and increments its lookup count. One without a marker gets the
+    /// time `now`: any earlier time could hide a change from a program, or let a cleanup by age delete new files.
     pub(super) fn count_found(
         &self,
         path: &DirectoryPath,
         found: FoundDirectory,
         stamp: DirectoryStamp,
+        now: ChangeTime,
     ) -> (Inode, DirectoryRecord) {
         let mut records = self.records.lock();
         records.apply(path, Some(found), stamp);
         let inode = records.by_path.get(path).copied().unwrap_or_else(|| records.insert(path, found, stamp));
         let record = records.record(inode);
+        if record.marker.is_none() && record.lookups == 0 {
+            record.noticed = Some(now);
+        }
         record.lookups += 1;
         (inode, record.clone())
     }

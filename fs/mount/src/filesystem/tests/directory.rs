@@ -218,7 +218,9 @@ async fn s51_directory_attributes_persist_across_mounts() {
     let resized = AttributeChange { size_bytes: Some(0), ..AttributeChange::default() };
     assert_eq!(kernel.files.change(Inode::ROOT, resized).await, Err(FsError::IsDirectory));
     let later = kernel.other_mount();
-    assert_eq!(later.files.directory(), before, "the mount's defaults apply until the stored attributes are loaded");
+    let unloaded = later.files.directory().attributes;
+    assert_eq!((unloaded.mode, unloaded.gid), (before.attributes.mode, before.attributes.gid));
+    assert!(unloaded.mtime_seconds >= before.attributes.mtime_seconds, "the root is dated at the start of the mount");
     later.files.load_directory_attributes().await.unwrap();
     assert_eq!(later.files.directory().attributes, changed);
 }

@@ -44,7 +44,8 @@ pub(crate) struct DirectoryRecord {
     pub(super) resolution_ns: u64,
     /// The command that created the directory through this mount.
     pub(crate) created_by: Option<u64>,
-    /// The time at which the watch reported a name that a listing lacked. It lasts until the marker changes.
+    /// The time at which the watch reported a name that a listing lacked, or at which the directory was found without a
+    /// marker. It lasts until the marker changes.
     pub(super) noticed: Option<ChangeTime>,
     /// The change time that the directory had at its last listing, and the log index that the listing includes.
     pub(super) listed: Option<(ChangeTime, u64)>,

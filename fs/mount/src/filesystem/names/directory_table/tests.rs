@@ -9,6 +9,8 @@ use super::record::DirectoryState;
 use crate::filesystem::names::directory_path::DirectoryPath;
 use crate::filesystem::posix::{FsError, Inode};
 
+const NOW: ChangeTime = ChangeTime(0);
+
 fn path(text: &str) -> DirectoryPath {
     DirectoryPath::of_marker(&Key::try_from(text).unwrap())
 }
@@ -27,8 +29,8 @@ fn late_response_does_not_detach_a_directory_that_this_mount_created() {
     let table = DirectoryTable::new(10);
     let early = table.stamp();
     let (created, _) = table.count_created(&path("a/"), marker(2), table.stamp());
-    assert_eq!(table.count_found(&path("a/"), marked(1), early).0, created);
-    let (replacement, _) = table.count_found(&path("a/"), marked(1), table.stamp());
+    assert_eq!(table.count_found(&path("a/"), marked(1), early, NOW).0, created);
+    let (replacement, _) = table.count_found(&path("a/"), marked(1), table.stamp(), NOW);
     assert_ne!(replacement, created);
     assert_eq!(table.path(created), Err(FsError::LookAgain));
 }
@@ -36,7 +38,7 @@ fn late_response_does_not_detach_a_directory_that_this_mount_created() {
 #[test]
 fn directory_that_lost_its_marker_is_detached_although_its_path_has_keys() {
     let table = DirectoryTable::new(10);
-    let (inode, _) = table.count_found(&path("a/"), marked(1), table.stamp());
+    let (inode, _) = table.count_found(&path("a/"), marked(1), table.stamp(), NOW);
     table.apply(&path("a/"), Some(FoundDirectory::default()), table.stamp());
     assert_eq!(table.path(inode), Err(FsError::LookAgain));
 }
@@ -46,14 +48,14 @@ fn response_from_before_a_reported_change_is_not_verified() {
     let table = DirectoryTable::new(10);
     let early = table.stamp();
     assert_eq!(table.outdate("a/", |_| true), None);
-    assert!(!table.count_found(&path("a/"), marked(1), early).1.is_verified());
-    assert!(table.count_found(&path("a/"), marked(1), table.stamp()).1.is_verified());
+    assert!(!table.count_found(&path("a/"), marked(1), early, NOW).1.is_verified());
+    assert!(table.count_found(&path("a/"), marked(1), table.stamp(), NOW).1.is_verified());
 }
 
 #[test]
 fn directory_without_a_marker_stays_usable_when_it_is_emptied() {
     let table = DirectoryTable::new(10);
-    let (inode, _) = table.count_found(&path("a/"), FoundDirectory::default(), table.stamp());
+    let (inode, _) = table.count_found(&path("a/"), FoundDirectory::default(), table.stamp(), NOW);
     table.apply(&path("a/"), None, table.stamp());
     assert_eq!((table.get(inode).unwrap().state, table.path(inode)), (DirectoryState::Emptied, Ok(path("a/"))));
 }
@@ -61,7 +63,7 @@ fn directory_without_a_marker_stays_usable_when_it_is_emptied() {
 #[test]
 fn forgotten_directory_stays_until_its_modification_time_is_taken() {
     let table = DirectoryTable::new(10);
-    let (inode, _) = table.count_found(&path("a/"), marked(1), table.stamp());
+    let (inode, _) = table.count_found(&path("a/"), marked(1), table.stamp(), NOW);
     assert!(table.touch(inode, ChangeTime::at(5_000), 1));
     table.forget(inode, 1);
     table.rename(&path("a/"), &path("b/"));
@@ -73,7 +75,7 @@ fn forgotten_directory_stays_until_its_modification_time_is_taken() {
 #[test]
 fn stored_time_stands_for_more_changes_while_they_continue() {
     let table = DirectoryTable::new(10);
-    let (inode, record) = table.count_found(&path("a/"), marked(1), table.stamp());
+    let (inode, record) = table.count_found(&path("a/"), marked(1), table.stamp(), NOW);
     let after = |ms: u64| ChangeTime(record.changed().0 + ms * 1_000_000);
     let stored_of = |changes: Range<u64>, command| -> Vec<u64> {
         changes.step_by(10).filter(|ms| table.touch(inode, after(*ms), command)).collect()
@@ -97,7 +99,7 @@ fn stored_time_stands_for_more_changes_while_they_continue() {
 #[test]
 fn only_a_change_that_a_listing_lacks_is_noticed() {
     let table = DirectoryTable::new(10);
-    let (inode, record) = table.count_found(&path("a/"), marked(1), table.stamp());
+    let (inode, record) = table.count_found(&path("a/"), marked(1), table.stamp(), NOW);
     let now = ChangeTime(record.changed().0 + 5);
     let notice = |index| table.notice(inode, index, now);
     assert!(!notice(3));
@@ -110,10 +112,10 @@ fn only_a_change_that_a_listing_lacks_is_noticed() {
 fn only_directories_without_known_subdirectories_are_evicted() {
     let table = DirectoryTable::new(3);
     for (file, text) in [(1, "a/"), (2, "a/b/")] {
-        table.count_found(&path(text), marked(file), table.stamp());
+        table.count_found(&path(text), marked(file), table.stamp(), NOW);
     }
     assert_eq!(table.excess(), 0);
-    table.count_found(&path("c/"), marked(3), table.stamp());
+    table.count_found(&path("c/"), marked(3), table.stamp(), NOW);
     assert_eq!(table.excess(), 1);
     assert_eq!([table.eviction_candidate(), table.eviction_candidate()], [Some(path("a/b/")), Some(path("c/"))]);
 }
