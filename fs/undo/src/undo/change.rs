@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use cairn_client::ChangedKey;
 use cairn_proto::records::Key;
 
-use super::events::{Events, destroys, exists_before, is_deletion, is_thinned, outline};
+use super::events::{Events, destroys, exists_before, is_deletion, is_restore, is_thinned, outline};
 use crate::action::access;
 use crate::actor::UNDO_PROGRAM;
 use crate::key_streams::is_marker;
@@ -117,11 +117,15 @@ impl<'a> Change<'a> {
         let has_returned = |(first, last): Ends<'_>| {
             // Deleting a new file is no undo of its creation.
             let newest = events.of_key(&first.key).next_back().filter(|it| it.index > last.index && it.after.is_some());
-            let is_former = |event: &ChangedKey| match (first.before, event.after) {
+            let leaves = |event: &ChangedKey, state| match (state, event.after) {
                 (Some(old), Some(new)) if is_marker(&first.key) => access(&old) == access(&new),
                 (old, new) => old.map(outline) == new.map(outline),
             };
-            !is_thinned(first) && events.last_restore(&first.key, last.index).into_iter().chain(newest).any(is_former)
+            // The undo of an older change may have followed. Only a restore that repeats this change brings it back.
+            let repeats = |it: &ChangedKey| leaves(it, last.after) && it.moved_to.is_some() == last.moved_to.is_some();
+            let restores = events.of_key(&first.key).rev().filter(|it| it.index > last.index && is_restore(it));
+            let mut standing = restores.take_while(|it| leaves(it, first.before) || !repeats(it)).chain(newest);
+            !is_thinned(first) && standing.any(|it| leaves(it, first.before))
         };
         self.open.is_empty() && self.has_effect() && self.effects().all(has_returned)
     }

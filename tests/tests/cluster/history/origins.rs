@@ -226,6 +226,21 @@ if is_root:
 }
 
 #[test]
+fn repeated_undos_walk_back_through_the_changes() {
+    let script = r#"
+change("mkdir d; echo 1 >d/kept"), change("echo 22 >d/kept"), change("echo 333 >d/kept")
+change("echo new >d/a"), change("mv d/a d/b")
+for expected in [(b"333\n", b"new\n"), (b"333\n", None), (b"22\n", None), (b"1\n", None)]:
+    undo("d", "--change", str(report("d")[1]["change"]))
+    assert (stored("d/kept"), stored("d/a"), stored("d/b")) == (*expected, None)
+
+change("mkdir e; echo work >e/a"), change("rm e/a")
+assert "undo that too" not in undo("e") and stored("e/a") == b"work\n"
+"#;
+    accidents::run(&format!("{USERS}{script}"));
+}
+
+#[test]
 fn directory_that_was_created_again_is_neither_opened_nor_given_away() {
     let script = r#"
 os.chdir(mounts[0]), shell("mkdir -m 777 top; mkdir top/{own,other}; touch top/{own,other}/f; sync .")

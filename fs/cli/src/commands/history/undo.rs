@@ -180,8 +180,9 @@ impl UndoArguments {
                 self.command(whole, rest.change)
             ));
         }
-        if let Some(older) =
-            report.older.as_ref().filter(|_| !report.preview && report.conflicts.is_empty() && report.failed_keys == 0)
+        // A change that only created files is usually the work that has just been recovered.
+        let older = report.older.as_ref().filter(|older| older.counts.keys().any(|kind| *kind != "created"));
+        if let Some(older) = older.filter(|_| !report.preview && report.conflicts.is_empty() && report.failed_keys == 0)
         {
             console::message(format_args!(
                 "before that, {} {}; to undo that too: {}",
