@@ -105,13 +105,8 @@ fn disk_sleep_line(status: &ClusterStatus) -> Option<String> {
 /// Returns a line for each failure domain whose loss stops the masters, and for each level at which a loss costs files.
 fn domain_lines(status: &ClusterStatus) -> impl Iterator<Item = String> {
     let endangered = status.failure_domains.iter().filter(|line| line.endangered_blobs > 0).map(|line| {
-        let files = plural(line.endangered_blobs, "file");
-        // The count covers all domains of the level, so it does not say what the loss of any other one would cost.
-        if status.essential_domains.iter().any(|it| it.level == line.label) {
-            format!("The data of {files} also depends on a single {}", line.label)
-        } else {
-            format!("Losing one {} now would make up to {files} unreadable", line.label)
-        }
+        // This is not the whole cost of that loss, which may also stop the masters.
+        format!("The data of {} now depends on a single {}", plural(line.endangered_blobs, "file"), line.label)
     });
     status.essential_domains.iter().map(|domain| domain.message.clone()).chain(endangered)
 }
@@ -310,7 +305,7 @@ mod tests {
         let text = status_text(&ClusterStatus::from(response()));
         assert!(text.starts_with("The metadata is outdated: node-1 has seen"), "{text}");
         assert!(
-            text.contains("Losing one dc now would make up to 2 files unreadable") && text.contains("Lost   a b"),
+            text.contains("The data of 2 files now depends on a single dc") && text.contains("Lost   a b"),
             "{text}"
         );
         assert!(text.contains("configuration sets layout = 4+1, but the cluster uses 4+2"), "{text}");
