@@ -137,8 +137,7 @@ pub(super) fn restore_text(report: &RestoreReport) -> String {
         (parents > 0).then(|| format!("{} restored", plural(parents, "parent directory"))),
         (report.values > 0).then(|| format!("{} restored", plural(report.values, "key-value entry"))),
         (report.unsaved_files > 0).then(|| format!("{} missing from the backup", plural(report.unsaved_files, "file"))),
-        (report.changed_layouts > 0)
-            .then(|| format!("{} changed to the default layout", plural(report.changed_layouts, "file"))),
+        (report.changed_layouts > 0).then(|| format!("{} changed layout", plural(report.changed_layouts, "file"))),
         (!report.backups.is_empty()).then(|| format!("from {}", report.backups.join(", "))),
     ];
     let private = match report.kept_private {

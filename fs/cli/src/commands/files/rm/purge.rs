@@ -79,7 +79,11 @@ fn describe_locked(purged: &PurgeResponse) -> String {
 /// Describes the `count` versions that snapshots hold.
 fn describe_held(purged: &PurgeResponse, count: u64) -> String {
     let holder = |name: &String| {
-        if name.is_empty() { "a running backup or a mount with --at".to_owned() } else { format!("snapshot {name}") }
+        if name.is_empty() {
+            "a backup or a mount with --at that runs or has just stopped".to_owned()
+        } else {
+            format!("snapshot {name}")
+        }
     };
     let holders: Vec<String> = purged.snapshots.iter().map(holder).collect();
     let next = if purged.snapshots.iter().all(String::is_empty) { "it has ended" } else { "no snapshot holds them" };
