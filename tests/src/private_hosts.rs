@@ -2,16 +2,16 @@
 
 use std::fmt::Write;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+use std::process::Command;
 use std::thread;
 
 use nix::errno::Errno;
-use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use nix::mount::{MsFlags, mount};
 use nix::unistd::Uid;
 use tempfile::TempDir;
 
-use crate::binary::{clusters_directory, profile_directory};
-use crate::fuse::notice;
+use crate::fuse::{UNMOUNT_OTHER_TESTS, notice};
 
 const HOSTS: &str = "/etc/hosts";
 
@@ -46,7 +46,8 @@ impl PrivateHosts {
         Errno::result(result).expect("failed to create a mount namespace");
         let private = MsFlags::MS_REC | MsFlags::MS_PRIVATE;
         mount(None::<&str>, "/", None::<&str>, private, None::<&str>).expect("failed to make the mounts private");
-        unmount_other_tests();
+        let unmounted = Command::new("sh").args(["-c", UNMOUNT_OTHER_TESTS]).status();
+        assert!(unmounted.expect("failed to run a shell").success());
         let directory = tempfile::tempdir().expect("failed to write a temporary file");
         let hosts = Self { file: directory.path().join("hosts"), _directory: directory };
         hosts.set(&[]);
@@ -66,20 +67,6 @@ impl PrivateHosts {
         }
         // Write in place, because the bind mount refers to the inode and not to the path.
         fs::write(&self.file, text).expect("failed to write a temporary file");
-    }
-}
-
-/// Unmounts this namespace's copies of other tests' mounts. The copies would keep those disks in use, so that their
-/// tests could not remount them.
-fn unmount_other_tests() {
-    let mounts = fs::read_to_string("/proc/thread-self/mounts").expect("failed to read the mount table");
-    let directories = mounts.lines().filter_map(|line| line.split(' ').nth(1)).map(Path::new);
-    let parents = [profile_directory(), clusters_directory()];
-    // Nested mounts are listed after their parents, so unmount in reverse order.
-    for directory in directories.rev().filter(|directory| {
-        parents.iter().any(|parent| directory.starts_with(parent) && *directory != parent.as_path())
-    }) {
-        umount2(directory, MntFlags::MNT_DETACH).expect("failed to unmount another test's mount");
     }
 }
 
