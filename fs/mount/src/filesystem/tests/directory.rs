@@ -218,9 +218,11 @@ async fn s51_directory_attributes_persist_across_mounts() {
     let resized = AttributeChange { size_bytes: Some(0), ..AttributeChange::default() };
     assert_eq!(kernel.files.change(Inode::ROOT, resized).await, Err(FsError::IsDirectory));
     let later = kernel.other_mount();
-    let unloaded = later.files.directory().attributes;
-    assert_eq!((unloaded.mode, unloaded.gid), (before.attributes.mode, before.attributes.gid));
-    assert!(unloaded.mtime_seconds >= before.attributes.mtime_seconds, "the root is dated at the start of the mount");
+    let mut unloaded = later.files.directory();
+    let (shown, first) = (&mut unloaded.attributes, before.attributes);
+    assert!(shown.mtime_seconds >= first.mtime_seconds, "the root is dated at the start of the mount");
+    (shown.mtime_seconds, shown.mtime_nanoseconds) = (first.mtime_seconds, first.mtime_nanoseconds);
+    assert_eq!(unloaded, before, "the mount's defaults apply until the stored attributes are loaded");
     later.files.load_directory_attributes().await.unwrap();
     assert_eq!(later.files.directory().attributes, changed);
 }
