@@ -270,6 +270,9 @@ fn was_moved_later(states: &KeyStates, events: &Events) -> bool {
 }
 
 /// Returns whether the key has already returned, so that what it has now is work on the restored file.
+///
+/// Unlike in a list, only the last restore counts. A later one may have brought back a part of the change, and a
+/// conflict is safer than reporting success then.
 fn was_undone(key: &Key, states: &KeyStates, is_damaged: bool, events: &Events) -> bool {
     let Some(restore) = events.last_restore(key, states.left.index) else { return false };
     let (Some(wanted), Some(restored)) = (states.wanted.file, restore.after) else {
