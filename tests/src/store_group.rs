@@ -14,13 +14,14 @@ use std::thread;
 use std::time::Duration;
 
 use cairn_fs::client::{Client, ClientOptions};
-use cairn_master::clock::SystemClock;
+use cairn_master::clock::{Clock, SystemClock};
 use cairn_master::store::{LeaseOptions, LogLimits, LogOptions, Member, ReplicatedStore, StoreOptions};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
 pub use clock::GroupClock;
+use clock::SimulatedDate;
 use host::{Host, RunningMaster};
 pub use registry::MasterRegistry;
 pub use service::ServiceVariant;
@@ -48,6 +49,8 @@ pub struct GroupOptions {
 pub struct StoreGroup {
     network: Network,
     clock: GroupClock,
+    /// Applies only in simulated time.
+    pub(crate) date: Arc<SimulatedDate>,
     root: TempDir,
     members: Vec<Member>,
     limits: LogLimits,
@@ -65,6 +68,7 @@ impl StoreGroup {
             network: Network::new(options.seed),
             root: clock.create_directory(),
             clock,
+            date: SimulatedDate::starting_now(),
             members: (1..=options.size).map(member).collect(),
             limits: options.limits,
             service,
@@ -153,7 +157,7 @@ impl StoreGroup {
     pub async fn restart(&mut self, id: u64) {
         let (options, network) = (self.options(id), self.network.clone());
         let runtime = self.clock.runtime();
-        let started = runtime.spawn(host::boot(options, self.limits, network, self.service)).await;
+        let started = runtime.spawn(host::boot(options, self.master_clock(), self.limits, network, self.service)).await;
         let master_tasks = started.expect("the master panicked during startup");
         self.put(id, runtime, master_tasks);
     }
@@ -167,7 +171,8 @@ impl StoreGroup {
     pub fn restart_blocking(&mut self, id: u64) {
         let (options, network) = (self.options(id), self.network.clone());
         let runtime = self.clock.runtime();
-        let master_tasks = runtime.block_on(host::boot(options, self.limits, network, self.service));
+        let master_tasks =
+            runtime.block_on(host::boot(options, self.master_clock(), self.limits, network, self.service));
         self.put(id, runtime, master_tasks);
     }
 
@@ -187,6 +192,13 @@ impl StoreGroup {
         self.hosts[position(id)].take().expect("cannot crash a master that is not running")
     }
 
+    fn master_clock(&self) -> Arc<dyn Clock> {
+        match self.clock {
+            GroupClock::Real => Arc::new(SystemClock),
+            GroupClock::Simulated => Arc::clone(&self.date) as _,
+        }
+    }
+
     fn options(&self, id: u64) -> StoreOptions {
         let member = &self.members[position(id)];
         StoreOptions {
@@ -199,7 +211,7 @@ impl StoreGroup {
             lease: LeaseOptions::default(),
             connector: self.network.connector(Peer::Master(id)),
             log: LogOptions::default(),
-            wall_clock: Arc::new(SystemClock),
+            wall_clock: self.master_clock(),
             log_writing: self.clock.log_writing(),
             min_free_bytes: None,
         }

@@ -12,7 +12,7 @@ use crate::network::{Network, Peer};
 use crate::store_group::{GroupClock, GroupOptions, ServiceVariant, StoreGroup};
 
 /// The simulated time for which each runtime runs per turn. This is also roughly the latency of a message.
-const TICK: Duration = Duration::from_millis(1);
+const TICK_MS: u64 = 1;
 
 /// The masters, their clients and the shared simulated clock.
 ///
@@ -110,7 +110,8 @@ impl World {
     }
 
     fn tick(&mut self) {
-        self.now += TICK;
+        self.now += Duration::from_millis(TICK_MS);
+        self.group.date.advance_ms(TICK_MS);
         let mut places: Vec<(u64, &Runtime)> = self.group.runtimes().chain([(CLIENTS, &self.clients)]).collect();
         places.shuffle(&mut self.random);
         for (place, runtime) in places {

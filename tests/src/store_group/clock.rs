@@ -1,6 +1,11 @@
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use cairn_master::clock::{Clock, SystemClock, WallClock};
 use cairn_master::store::LogWriting;
 use tempfile::TempDir;
 use tokio::runtime::{Builder, Runtime};
+use tokio::time::Instant;
 
 use crate::binary::clusters_directory;
 
@@ -44,5 +49,32 @@ impl GroupClock {
             Self::Simulated => builder.prefix("group-").tempdir(),
         };
         created.expect("failed to create a directory")
+    }
+}
+
+/// The date of a simulation. The real one would seem to stand still, so that masters would hand over because of a wrong
+/// clock, depending on the speed of this machine.
+#[derive(Debug)]
+pub(crate) struct SimulatedDate(AtomicU64);
+
+impl SimulatedDate {
+    pub(super) fn starting_now() -> Arc<Self> {
+        Arc::new(Self(SystemClock.unix_ms().into()))
+    }
+
+    pub(crate) fn advance_ms(&self, time_ms: u64) {
+        self.0.fetch_add(time_ms, Ordering::Relaxed);
+    }
+}
+
+impl WallClock for SimulatedDate {
+    fn unix_ms(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+impl Clock for SimulatedDate {
+    fn now(&self) -> Instant {
+        Instant::now()
     }
 }

@@ -6,7 +6,7 @@ use cairn_master::NodeTiming;
 use cairn_master::RepairSettings;
 use cairn_master::Score;
 use cairn_master::Settings;
-use cairn_master::clock::SystemClock;
+use cairn_master::clock::Clock;
 use cairn_master::store::{LogLimits, ReplicatedStore, StoreOptions};
 use cairn_master::{Master, TimingConfig};
 use cairn_proto::wire::ClusterSettings;
@@ -39,12 +39,13 @@ impl fmt::Debug for Host {
 /// Opens a master and runs it until the current runtime shuts down.
 pub(super) async fn boot(
     options: StoreOptions,
+    clock: Arc<dyn Clock>,
     limits: LogLimits,
     network: Network,
     service: ServiceVariant,
 ) -> RunningMaster {
     let (place, address) = (Peer::Master(options.master), options.address.clone());
-    let opened = Master::open_with(options, limits, Arc::new(SystemClock), settings()).await;
+    let opened = Master::open_with(options, limits, clock, settings()).await;
     let master = opened.unwrap_or_else(|error| panic!("{place:?}: {error}"));
     let (store, served) = (Arc::clone(master.store()), Arc::clone(master.store()));
     let serving = tokio::spawn(async move {
