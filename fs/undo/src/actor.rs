@@ -1,9 +1,11 @@
 //! Decides which changes belong to one command, from their origins.
 
+use std::ops::RangeInclusive;
+
 use cairn_proto::wire::{Ancestry, Origin};
 use serde::Serialize;
 
-/// The start of the purpose of an undo's client. The number of its change follows.
+/// The start of the purpose of an undo's client. See [`undo_purpose`].
 pub(crate) const UNDO_PROGRAM: &str = "undo-";
 /// The pause that separates the work of a command. It outlasts an election or a slow link, but not an editor's session.
 pub(crate) const COMMAND_PAUSE_MS: u64 = 60_000;
@@ -69,7 +71,25 @@ pub(crate) const fn is_one_command(origin: &Origin) -> bool {
     origin.command != 0 && !origin.works_in_bursts
 }
 
-/// Returns the name of the program to show. That of an undo omits its number.
+/// Returns the purpose of the client of the undo `number`, which reverses the change between the log indexes `reversed`.
+/// The history keeps it with each event.
+pub(crate) fn undo_purpose(number: u64, reversed: &RangeInclusive<u64>) -> String {
+    format!("{UNDO_PROGRAM}{number}-{}-{}", reversed.start(), reversed.end())
+}
+
+/// Returns the number of the undo whose client has `purpose`.
+pub(crate) fn number_of_undo(purpose: &str) -> Option<u64> {
+    purpose.strip_prefix(UNDO_PROGRAM)?.split('-').next()?.parse().ok()
+}
+
+/// Returns the log indexes of the change that an undo has reversed. Releases before 0.8.0 did not record them.
+pub(crate) fn reversed_by_undo(purpose: &str) -> Option<RangeInclusive<u64>> {
+    let (_number, indexes) = purpose.strip_prefix(UNDO_PROGRAM)?.split_once('-')?;
+    let (first, last) = indexes.split_once('-')?;
+    Some(first.parse().ok()?..=last.parse().ok()?)
+}
+
+/// Returns the name of the program to show. That of an undo omits its numbers.
 pub fn program_of(origin: &Origin) -> &str {
     if origin.program.starts_with(UNDO_PROGRAM) { "undo" } else { &origin.program }
 }

@@ -44,7 +44,7 @@ use self::report::{ListedChange, Report};
 use self::search::Search;
 use self::survey::Survey;
 use crate::action::{Action, Operation, access};
-use crate::actor::UNDO_PROGRAM;
+use crate::actor::undo_purpose;
 use crate::exactness::Exactness;
 use crate::executor::Executor;
 use crate::key_streams::concurrently;
@@ -136,11 +136,6 @@ impl RecentChanges {
         self.source.now
     }
 
-    /// Returns the purpose with which the writer must connect. It marks the keys that the undo changes as one change.
-    pub fn writer_purpose(&self) -> String {
-        format!("{UNDO_PROGRAM}{}", self.source.now)
-    }
-
     /// Returns the change that the search selects, if there is one. Fails if it is too large.
     pub fn choose(&self) -> Result<Option<Chosen<'_>>, Failure> {
         let Self { search, events, .. } = self;
@@ -209,6 +204,12 @@ pub struct Chosen<'a> {
 }
 
 impl<'a> Chosen<'a> {
+    /// Returns the purpose with which the writer must connect. It marks the keys that the undo changes as one change,
+    /// and records which change that reverses.
+    pub fn writer_purpose(&self) -> String {
+        undo_purpose(self.recent.undo_number(), &(self.change.first().index..=self.change.last().index))
+    }
+
     /// Finds what the change did to the keys that begin with `scope` and are outside the place.
     pub async fn look_around(&mut self, client: &Client, reporter: &dyn Reporter, scope: &str) -> Result<(), Failure> {
         let RecentChanges { search, source, .. } = self.recent;
@@ -233,7 +234,7 @@ impl<'a> Chosen<'a> {
 
     /// Plans the reversal. With `overwrites`, it also replaces later work.
     ///
-    /// `writer` is a second client with the [`RecentChanges::writer_purpose`]. Its session holds the former state.
+    /// `writer` is a second client with the [`Self::writer_purpose`]. Its session holds the former state.
     pub async fn preview(
         &'a self,
         writer: &'a Client,

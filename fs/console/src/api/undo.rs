@@ -96,7 +96,7 @@ async fn run(shared: &Shared, user: &User, Wanted { prefix, change, overwrite, p
     let found = find(shared, user, &prefix, search, &messages).await?;
     let gone = || Code::NotFound.because("the history does not have this change here; reload the list");
     let chosen = found.recent.choose()?.ok_or_else(gone)?;
-    let writer = shared.clients.separate(user.delegation, Some(found.recent.writer_purpose()));
+    let writer = shared.clients.separate(user.delegation, Some(chosen.writer_purpose()));
     let preview = Box::pin(chosen.preview(&writer, &messages, overwrite.unwrap_or(false))).await?;
     let consent = Consent { confirms_preview: true, waives_undo: false };
     let Some(plan) = plan else {

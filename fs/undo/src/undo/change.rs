@@ -5,9 +5,9 @@ use std::collections::{HashMap, HashSet};
 use cairn_client::ChangedKey;
 use cairn_proto::records::Key;
 
-use super::events::{Events, destroys, exists_before, is_deletion, is_restore, is_thinned, outline};
+use super::events::{Events, destroys, exists_before, is_deletion, is_thinned, outline};
 use crate::action::access;
-use crate::actor::UNDO_PROGRAM;
+use crate::actor::{UNDO_PROGRAM, number_of_undo};
 use crate::key_streams::is_marker;
 
 /// Distinguishes the numbers of changes that begin in the same batch. It keeps them below 2^53, as JSON needs.
@@ -61,7 +61,7 @@ impl<'a> Change<'a> {
     /// number before it starts.
     pub(super) fn number(&self) -> u64 {
         let ChangedKey { client, index, part, .. } = self.start;
-        let own = client.strip_prefix(UNDO_PROGRAM).and_then(|number| number.parse().ok());
+        let own = number_of_undo(client);
         let number = own.unwrap_or(index + self.depth as u64 * DEPTH_FACTOR + u64::from(*part) * PART_FACTOR);
         if self.events.is_empty() { 0 } else { number }
     }
@@ -117,15 +117,12 @@ impl<'a> Change<'a> {
         let has_returned = |(first, last): Ends<'_>| {
             // Deleting a new file is no undo of its creation.
             let newest = events.of_key(&first.key).next_back().filter(|it| it.index > last.index && it.after.is_some());
-            let leaves = |event: &ChangedKey, state| match (state, event.after) {
+            let returns = |event: &ChangedKey| match (first.before, event.after) {
                 (Some(old), Some(new)) if is_marker(&first.key) => access(&old) == access(&new),
                 (old, new) => old.map(outline) == new.map(outline),
             };
-            // The undo of an older change may have followed. Only a restore that repeats this change brings it back.
-            let repeats = |it: &ChangedKey| leaves(it, last.after) && it.moved_to.is_some() == last.moved_to.is_some();
-            let restores = events.of_key(&first.key).rev().filter(|it| it.index > last.index && is_restore(it));
-            let mut standing = restores.take_while(|it| leaves(it, first.before) || !repeats(it)).chain(newest);
-            !is_thinned(first) && standing.any(|it| leaves(it, first.before))
+            let restores = events.undos_of(&first.key, last.index).chain(events.last_restore(&first.key, last.index));
+            !is_thinned(first) && restores.chain(newest).any(returns)
         };
         self.open.is_empty() && self.has_effect() && self.effects().all(has_returned)
     }

@@ -1,13 +1,14 @@
 //! The changes of single keys in a place.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::ops::RangeInclusive;
 
 use cairn_client::ChangedKey;
 use cairn_proto::records::{Attributes, Key, StampedEntry};
 use cairn_proto::wire::{Ancestry, OpenFile, ThinnedChange};
 
 use crate::action::access;
-use crate::actor::{Actor, UNDO_PROGRAM};
+use crate::actor::{Actor, UNDO_PROGRAM, reversed_by_undo};
 use crate::journals::{database_of, journals_of};
 
 /// The recent events in a place.
@@ -48,6 +49,22 @@ impl Events {
     /// Returns the last event after log `index` in which an undo, a revert or an undelete changed `key`.
     pub(super) fn last_restore(&self, key: &Key, index: u64) -> Option<&ChangedKey> {
         self.of_key(key).rfind(|event| event.index > index && is_restore(event))
+    }
+
+    /// Returns the events of `key` in the undos of its change at log `index`, except those that were undone in turn.
+    ///
+    /// The states cannot tell this: after `cp` and `rm`, the undo of the `cp` looks like a repetition of the `rm`.
+    pub(super) fn undos_of(&self, key: &Key, index: u64) -> impl Iterator<Item = &ChangedKey> {
+        let mut standing = Vec::<RangeInclusive<u64>>::new();
+        self.of_key(key).rev().take_while(move |event| event.index > index).filter(move |event| {
+            let Some(reversed) = reversed_by_undo(&event.client) else { return false };
+            if standing.iter().any(|later| later.contains(&event.index)) {
+                return false;
+            }
+            let is_wanted = reversed.contains(&index);
+            standing.push(reversed);
+            is_wanted
+        })
     }
 
     /// Returns all events, each open file at the time of its opening, and whether each is a part of a transaction.

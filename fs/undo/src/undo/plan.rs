@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
+use cairn_client::ChangedKey;
 use cairn_proto::records::{Attributes, Key, KeyEntry, parent_markers};
 
 use super::events::{Events, is_restore, outline};
@@ -131,10 +132,13 @@ impl Plan {
         };
         let mut decision = decide(false);
         let resets = is_damaged && matches!(decision, Ok(Some(Action { operation: Operation::Attributes(..), .. })));
+        let differs = !matches!(decision, Ok(None)) || states.current.key != *key;
         // Another command may have repeated the change after its undo, so that the key looks as the change left it.
-        let may_be_repeated = (!matches!(decision, Ok(None)) || states.current.key != *key)
-            && events.of_key(key).next_back().is_some_and(|last| !is_restore(last));
-        if (decision.is_err() || resets || may_be_repeated) && was_undone(key, states, is_damaged, events) {
+        let may_be_repeated = differs && events.of_key(key).next_back().is_some_and(|last| !is_restore(last));
+        let has_own_undo = || events.undos_of(key, states.left.index).any(|undo| returns(undo, states, is_damaged));
+        if (differs && has_own_undo())
+            || ((decision.is_err() || resets || may_be_repeated) && was_undone(key, states, is_damaged, events))
+        {
             return;
         }
         if overwrites {
@@ -145,7 +149,7 @@ impl Plan {
             self.actions.push(Action::new(key.clone(), span, Phase::Move, operation));
         }
         let action = match decision {
-            Ok(None) if was_moved_later(states, events) => {
+            Ok(None) if was_moved_later(states, events) && !has_own_undo() => {
                 return self.conflicts.extend([(key.clone(), "was moved later")]);
             }
             Ok(action) => action,
@@ -270,11 +274,13 @@ fn was_moved_later(states: &KeyStates, events: &Events) -> bool {
 }
 
 /// Returns whether the key has already returned, so that what it has now is work on the restored file.
-///
-/// Unlike in a list, only the last restore counts. A later one may have brought back a part of the change, and a
-/// conflict is safer than reporting success then.
 fn was_undone(key: &Key, states: &KeyStates, is_damaged: bool, events: &Events) -> bool {
-    let Some(restore) = events.last_restore(key, states.left.index) else { return false };
+    events.last_restore(key, states.left.index).is_some_and(|restore| returns(restore, states, is_damaged))
+}
+
+/// Returns whether `restore` has brought its key to the wanted state. An undo may need two steps for that.
+fn returns(restore: &ChangedKey, states: &KeyStates, is_damaged: bool) -> bool {
+    let key = &restore.key;
     let (Some(wanted), Some(restored)) = (states.wanted.file, restore.after) else {
         return states.wanted.file.is_none() && restore.after.is_none();
     };

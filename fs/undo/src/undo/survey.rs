@@ -170,7 +170,8 @@ impl Survey {
             if !is_alone {
                 continue;
             }
-            let was_undone = events.last_restore(&top.key, top.index).is_some_and(|restore| is_same(restore.after));
+            let mut restores = events.undos_of(&top.key, top.index).chain(events.last_restore(&top.key, top.index));
+            let was_undone = restores.any(|restore| is_same(restore.after));
             if was_undone || is_same(present.entry(&top.key).await?) {
                 whole.insert(top.index);
             } else if is_same(present.entry(target).await?)

@@ -228,11 +228,35 @@ if is_root:
 #[test]
 fn repeated_undos_walk_back_through_the_changes() {
     let script = r#"
-change("mkdir d; echo 1 >d/kept"), change("echo 22 >d/kept"), change("echo 333 >d/kept")
-change("echo new >d/a"), change("mv d/a d/b")
-for expected in [(b"333\n", b"new\n"), (b"333\n", None), (b"22\n", None), (b"1\n", None)]:
-    undo("d", "--change", str(report("d")[1]["change"]))
-    assert (stored("d/kept"), stored("d/a"), stored("d/b")) == (*expected, None)
+def listing() -> str:
+    return subprocess.check_output("find . -printf '%p %m\n' | sort; grep -r . | sort", shell=True, cwd=place, text=True)
+
+for number, lines in enumerate([
+    "echo 22 >f|echo 333 >f|echo new >a|mv a b",
+    "echo 22 >f|rm f|echo 333 >f|rm f",
+    "cp f h|rm h",
+    "mv d e|rm -r e",
+    "mv d e|mv e d",
+    "chmod 600 f|chmod 640 f|chmod 600 f|chmod 644 f",
+    "mv f h|mv h f|mv f h|mv h i",
+    "cp -r d e|rm -r d|mv e d",
+]):
+    place, past = f"p{number}", []
+    change(f"mkdir -p {place}/d; echo 1 >{place}/f; echo g >{place}/d/g")
+    for line in lines.split("|"):
+        before = listing()
+        change(f"cd {place}; {line}")
+        past.append((report(place)[1]["changes"][0]["change"], before))
+    for wanted, before in reversed(past):
+        assert report(place)[1]["change"] == wanted, (lines, wanted, report(place))
+        undo(place, "--change", str(wanted))
+        assert listing() == before, (lines, wanted, listing())
+    last_undo = report(place)[1]["changes"][0]["change"]
+    for wanted, _ in past:
+        undo(place, "--change", str(wanted))
+        assert listing() == before, (lines, wanted, listing())
+    undo(place, "--change", str(last_undo))
+    assert listing() == past[1][1] and report(place)[1]["change"] == past[0][0], (lines, report(place))
 
 change("mkdir e; echo work >e/a"), change("rm e/a")
 assert "undo that too" not in undo("e") and stored("e/a") == b"work\n"

@@ -123,7 +123,7 @@ impl UndoArguments {
             let preview = chosen.preview(writer, place.given, self.overwrite).await?;
             Box::pin(self.confirm_and_apply((place, &whole), &preview, recent.undo_number())).await
         };
-        Box::pin(self.cluster.with_client(&recent.writer_purpose(), reverse)).await
+        Box::pin(self.cluster.with_client(&chosen.writer_purpose(), reverse)).await
     }
 
     fn search(&self, caller: &Origin) -> Search {
