@@ -82,12 +82,10 @@ impl Namespace {
         is_tree: bool,
     ) -> Self {
         let directories = Arc::new(DirectoryTable::new(options.inode_limit));
-        let defaults = with_current_mtime(Attributes {
-            mode: options.directory_mode,
-            uid: options.uid,
-            gid: options.gid,
-            ..Attributes::default()
-        });
+        let undated =
+            Attributes { mode: options.directory_mode, uid: options.uid, gid: options.gid, ..Attributes::default() };
+        // Every mount of a past state must show the same times.
+        let defaults = if store.is_past() { undated } else { with_current_mtime(undated) };
         Self {
             touches: Arc::new(TouchSender::new(Arc::clone(&store), Arc::clone(&directories))),
             store,

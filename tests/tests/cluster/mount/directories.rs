@@ -36,6 +36,9 @@ with mounted("-o", "directories", "--prefix", "implied/") as later:
     for path in [later, f"{later}/by", "implied"]:
         assert os.stat(path).st_mtime >= os.stat("made/new").st_mtime, path
     assert os.stat(f"{later}/by").st_mtime_ns == os.stat(f"{later}/by").st_mtime_ns
+subprocess.run([cairn, "snapshot", "create", "implied"], check=True)
+with mounted("-o", "directories", "--prefix", "implied/", "--at", "implied") as past:
+    assert [os.stat(path).st_mtime for path in [past, f"{past}/by"]] == [0, 0]
 os.unlink("implied/by/key")
 settle()
 assert os.listdir(f"{two}/implied/by") == []

@@ -301,7 +301,8 @@ impl Namespace {
         if let Some(inode) = known {
             self.move_directory(inode, path, stamp);
         }
-        let (inode, record) = self.directories.count_found(path, found, stamp, next_change_time(ChangeTime::default()));
+        let now = if self.store.is_past() { ChangeTime::default() } else { next_change_time(ChangeTime::default()) };
+        let (inode, record) = self.directories.count_found(path, found, stamp, now);
         self.limit_directories();
         self.shown(inode, &record)
     }

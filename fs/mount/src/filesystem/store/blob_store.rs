@@ -71,6 +71,8 @@ pub(crate) trait BlobStore: StoreActivity {
     fn made_change(&self, index: u64) -> bool;
     /// Returns the highest log index in any response so far.
     fn observed_index(&self) -> u64;
+    /// Returns true if the store shows a past state.
+    fn is_past(&self) -> bool;
 
     // The `CreateBlob` transaction.
     /// Reserves `key` for an exclusive create, and fails if it exists. The fake returns no reservation to release.

@@ -506,6 +506,10 @@ impl BlobStore for ClientStore {
         self.client.seen_version(&self.prefix.prepend(key).ok()?)
     }
 
+    fn is_past(&self) -> bool {
+        self.view.index().is_some()
+    }
+
     fn observed_index(&self) -> u64 {
         self.client.observed_index()
     }

@@ -117,6 +117,10 @@ impl BlobStore for FakeStore {
         self.0.lock().watches.own_changes.contains(&index)
     }
 
+    fn is_past(&self) -> bool {
+        false
+    }
+
     fn observed_index(&self) -> u64 {
         0
     }
