@@ -15,7 +15,7 @@ use tonic::transport::{Channel, Endpoint};
 pub use lazy_channel::lazy_channel;
 pub use link_meter::{LinkMeter, LinkUsage};
 pub use tcp::TcpConnector;
-pub(crate) use tcp::{CONNECT_STAGGER, limit_unsent_bytes, with_step_timeout};
+pub(crate) use tcp::{CONNECT_STAGGER, HANDSHAKE_TIME, limit_unsent_bytes, with_step_timeout};
 
 /// A bidirectional byte stream, such as a TCP or TLS connection.
 pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}

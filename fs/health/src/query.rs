@@ -13,10 +13,6 @@ use crate::verdict::{Health, ProblemKind, Requirement};
 /// Maximum time to wait for the masters to finish checking the nodes, which is brief in a small cluster.
 const SETTLE_TIMEOUT: Duration = Duration::from_millis(1500);
 const SETTLE_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Time for a daemon to accept a client's connection and respond, on a fast network. It covers lost packets.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Number of round trips of a probe, with one to spare.
-const PROBE_ROUND_TRIPS: u32 = 6;
 
 /// Fetches the status, and waits briefly for a verdict while the redundancy or another fact is unknown.
 pub async fn settled_status(client: &Client, scope: StatusScope) -> Result<GetStatusResponse, ClientError> {
@@ -64,8 +60,7 @@ pub async fn probed_health(
 }
 
 /// Returns the addresses of the running daemons that `client` cannot reach. The masters cannot probe a client's links.
-/// `round_trip` is the duration of a recent request.
-pub async fn unreachable_daemons(client: &Client, status: &GetStatusResponse, round_trip: Duration) -> Vec<String> {
+pub async fn unreachable_daemons(client: &Client, status: &GetStatusResponse) -> Vec<String> {
     let masters = status.masters.iter().filter(|master| master.state() == MasterState::Active);
     let nodes = status.nodes.iter().filter(|node| node.is_responding()).map(|node| (&node.address, false));
     let targets: Vec<LinkTarget> = (masters.map(|master| (&master.address, true)).chain(nodes))
@@ -73,10 +68,7 @@ pub async fn unreachable_daemons(client: &Client, status: &GetStatusResponse, ro
         .map(|(address, is_master)| LinkTarget { address: address.clone(), is_master })
         .take(LinkProber::MAX_TARGETS)
         .collect();
-    let results = client
-        .link_prober()
-        .probe(&targets, LinkProber::TIMEOUT.min(PROBE_TIMEOUT + PROBE_ROUND_TRIPS * round_trip))
-        .await;
+    let results = client.link_prober().probe(&targets, LinkProber::TIMEOUT).await;
     let failed = targets.into_iter().zip(results).filter(|(_, result)| !result.error.is_empty());
     failed.map(|(target, _)| target.address).collect()
 }

@@ -4,14 +4,16 @@ use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use nix::libc::{IPPROTO_TCP, SO_RCVLOWAT, SOL_SOCKET, TCP_WINDOW_CLAMP, c_int, setsockopt, socklen_t};
+use parking_lot::Mutex;
 use socket2::SockRef;
 use tokio::net::{TcpSocket, TcpStream, lookup_host};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
 
 use super::link_meter::measured;
@@ -27,6 +29,11 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const UNSENT_LIMIT_BYTES: u32 = 128 << 10;
 /// Receive window of a new connection. The default of 64 KiB costs the first large reads several round trips each.
 const FIRST_WINDOW_BYTES: c_int = 1 << 20;
+
+tokio::task_local! {
+    /// Receives the duration of a TCP handshake, while its connector may still be busy with TLS.
+    pub(crate) static HANDSHAKE_TIME: Arc<Mutex<Duration>>;
+}
 
 /// Connects to `address` (`host:port`).
 pub(super) async fn connect(address: &str) -> io::Result<TcpStream> {
@@ -51,7 +58,11 @@ async fn handshake(address: SocketAddr) -> io::Result<TcpStream> {
     if let Err(error) = enlarged {
         tracing::debug!(%error, "cannot enlarge the first receive window");
     }
-    socket.connect(address).await
+    let started = Instant::now();
+    let stream = socket.connect(address).await?;
+    // Only some callers ask for it.
+    HANDSHAKE_TIME.try_with(|time| *time.lock() = started.elapsed()).ok();
+    Ok(stream)
 }
 
 fn set_option(socket: &TcpSocket, level: c_int, name: c_int, value: c_int) -> io::Result<()> {

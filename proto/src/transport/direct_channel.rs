@@ -42,7 +42,7 @@ use super::{
     MAX_RESET_STREAMS, RESET_STREAM_DURATION, STREAM_WINDOW_BYTES,
 };
 use crate::Refusal;
-use crate::dial::{CONNECT_STAGGER, with_step_timeout};
+use crate::dial::{CONNECT_STAGGER, HANDSHAKE_TIME, with_step_timeout};
 use crate::security::{CALLER_HEADER, Delegation, attributed_caller};
 
 type AnyError = Box<dyn Error + Send + Sync>;
@@ -186,6 +186,11 @@ impl DirectChannel {
     /// Returns when the connection last transferred payload.
     pub fn last_moved(&self) -> Option<Instant> {
         self.shared.traffic.last_moved()
+    }
+
+    /// Returns the round trip that the latest TCP handshake has shown, or zero before the first.
+    pub(super) fn handshake_time(&self) -> Duration {
+        *self.shared.traffic.handshake_time.lock()
     }
 
     /// Waits for `work`. Returns `None` if the connection transfers no payload for `limit`, counted from this call.
@@ -440,7 +445,8 @@ fn may_be_misdirected(status: &Status) -> bool {
 }
 
 async fn connect(connector: Arc<dyn Connector>, peer: Authority, traffic: Arc<Traffic>) -> Handshake {
-    let stream = with_step_timeout(CONNECT_DEADLINE, "connecting", connector.dial(peer.as_str())).await?;
+    let dialling = HANDSHAKE_TIME.scope(Arc::clone(&traffic.handshake_time), connector.dial(peer.as_str()));
+    let stream = with_step_timeout(CONNECT_DEADLINE, "connecting", dialling).await?;
     let handshake = Builder::new()
         .initial_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)

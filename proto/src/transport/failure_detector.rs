@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::round_trip::ALLOWED_ROUND_TRIPS;
 use super::{DirectChannel, stalled};
 use crate::refusal::SPACE_WAIT_LIMIT;
 
@@ -21,8 +22,9 @@ use crate::refusal::SPACE_WAIT_LIMIT;
 const PING_AFTER: Duration = Duration::from_millis(250);
 /// Delay between a ping response and the next ping.
 const PING_INTERVAL: Duration = Duration::from_millis(250);
-/// Number of consecutive pings that other peers must answer before an unresponsive peer is declared dead.
-const REFERENCE_PINGS: u32 = 8;
+/// Number of consecutive pings that other peers must answer before an unresponsive peer is declared dead. They
+/// outlast the supported round trip, so that a distant peer can complete its TCP handshake.
+const REFERENCE_PINGS: u32 = 10;
 /// Maximum number of other peers that are pinged for comparison.
 const MAX_REFERENCE_PEERS: usize = 8;
 
@@ -160,11 +162,18 @@ impl FailureDetector {
 trait PingTarget: Sync {
     /// Pings the peer and waits for the response. Returns false if the connection fails.
     fn ping(&self) -> impl Future<Output = bool> + Send;
+
+    /// Returns the peer's round trip as far as it is known, or else zero.
+    fn round_trip(&self) -> Duration;
 }
 
 impl PingTarget for DirectChannel {
     fn ping(&self) -> impl Future<Output = bool> + Send {
         self.responds_to_ping()
+    }
+
+    fn round_trip(&self) -> Duration {
+        self.handshake_time()
     }
 }
 
@@ -176,8 +185,11 @@ async fn wait_until_unresponsive<P: PingTarget>(peer: &P, others: &[P], last_mov
         let overdue = async {
             let pinged = Instant::now();
             wait_for_majority_pings(others).await;
+            let taken = pinged.elapsed();
+            // The ping may have to open a connection first.
+            sleep(ALLOWED_ROUND_TRIPS * peer.round_trip()).await;
             // On a slow link the ping queues behind payload.
-            stalled(pinged.elapsed(), &last_moved).await;
+            stalled(taken, &last_moved).await;
         };
         tokio::select! {
             // Prefer the peer's response if it arrives at the same time as the others'.

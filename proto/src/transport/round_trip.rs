@@ -18,7 +18,7 @@ pub const CALL_TIMEOUT: Duration = round_trips(5);
 const MEMORY: Duration = Duration::from_secs(10);
 /// Number of round trips by which a timeout grows. A call on a new connection needs three, and a leader's
 /// acknowledgement is up to two old.
-const ALLOWED_ROUND_TRIPS: u32 = 3;
+pub(super) const ALLOWED_ROUND_TRIPS: u32 = 3;
 
 /// Returns the time that `count` round trips may take.
 pub const fn round_trips(count: u32) -> Duration {

@@ -23,6 +23,8 @@ const PAUSE_THRESHOLD: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct Traffic {
     last_moved: Mutex<Option<Instant>>,
+    /// The duration of the latest TCP handshake, or zero before the first.
+    pub(super) handshake_time: Arc<Mutex<Duration>>,
 }
 
 impl Traffic {

@@ -3,8 +3,10 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{PING_INTERVAL, PingTarget, REFERENCE_PINGS, wait_until_unresponsive};
+use crate::transport::{RESPONSE_TIMEOUT, round_trips};
 
-/// A fake peer that responds to each ping after a fixed delay, or never if the delay is `None`.
+/// A fake peer that responds to each ping after a fixed delay, or never if the delay is `None`. The delay is three
+/// round trips, as on a new connection with TLS.
 struct Peer(Option<Duration>);
 
 impl PingTarget for Peer {
@@ -14,6 +16,10 @@ impl PingTarget for Peer {
             None => std::future::pending().await,
         }
         true
+    }
+
+    fn round_trip(&self) -> Duration {
+        self.0.unwrap_or_default() / 3
     }
 }
 
@@ -33,6 +39,8 @@ async fn time_to_detect(peer: Peer, others: &[Peer]) -> Option<Duration> {
 #[tokio::test(start_paused = true)]
 async fn slow_peer_is_not_declared_dead() {
     assert_eq!(time_to_detect(SLOW, &[QUICK, QUICK, QUICK]).await, None);
+    assert_eq!(time_to_detect(Peer(Some(round_trips(3))), &[QUICK, QUICK, QUICK]).await, None);
+    assert!(REFERENCE_PINGS * PING_INTERVAL >= RESPONSE_TIMEOUT);
 }
 
 #[tokio::test(start_paused = true)]

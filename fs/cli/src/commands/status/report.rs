@@ -21,9 +21,8 @@ pub(crate) fn status(query: QueryArguments) -> Invocation {
 
 async fn full_status(client: &Client) -> Result<ClusterStatus, ClientError> {
     let status = settled_status(client, StatusScope::All).await?;
-    let asked = tokio::time::Instant::now();
     let public = Some(PublicAccess::from(client.list_public().await?));
-    let unreachable_from_here = Some(unreachable_daemons(client, &status, asked.elapsed()).await);
+    let unreachable_from_here = Some(unreachable_daemons(client, &status).await);
     Ok(ClusterStatus { public, unreachable_from_here, ..status.into() })
 }
 

@@ -85,6 +85,19 @@ fn masters_at_the_supported_distance_keep_their_lease_and_store_files() {
 
 #[test]
 #[ignore = "extends distant_master_is_monitored_and_forms_a_quorum"]
+fn new_client_reaches_one_distant_host_among_near_ones() {
+    Hosts::with(CLIENT, |hosts| {
+        start(hosts);
+        wait_for_status(hosts, " healthy");
+        let _link = hosts.0.delay("h3", SUPPORTED_ROUND_TRIP * 9 / 10);
+        wait_for_status(hosts, "May fail   any one host");
+        hosts.run(CLIENT, "cairn status >/tmp/status; ! grep 'this machine cannot connect' /tmp/status");
+        hosts.run(CLIENT, "cairn put /srv/file distant; cairn stat distant >/tmp/stat; ! grep missing /tmp/stat");
+    });
+}
+
+#[test]
+#[ignore = "extends distant_master_is_monitored_and_forms_a_quorum"]
 fn master_beyond_the_supported_distance_is_named_until_it_is_near() {
     Hosts::with(CLIENT, |hosts| {
         start(hosts);
