@@ -100,8 +100,12 @@ impl PoolLine {
     /// Returns a warning about the space of a named pool. That of the default pool is part of the health.
     fn shortage(&self) -> Option<String> {
         let Self { name, unwritable, total_bytes, free_bytes, .. } = self;
-        let effect = "the default pool takes the files that do not fit, and writes under --only fail";
+        let effect =
+            "the default pool takes the files that do not fit, and writes under --only get fewer chunks or fail";
         match unwritable {
+            Some(cause) if self.layout.is_none() => {
+                Some(format!("the pool {name} {cause}, so it stores no files; add disks"))
+            }
             Some(cause) => Some(format!(
                 "the pool {name} {cause}; {effect}. Add or start disks, or delete and purge files; see cairn node list"
             )),

@@ -130,7 +130,7 @@ function verdict(view) {
   const essential = cluster.essential_domains ?? [];
   for (const domain of essential) parts.push(el("p", {}, `${domain.message}.`));
   for (const domain of cluster.failure_domains) {
-    const risk = `The data of ${plural(domain.endangered_blobs, "file")} now depends on a single ${domain.level}.`;
+    const risk = `The data of ${plural(domain.endangered_blobs, "file")} would not survive the loss of a ${domain.level}.`;
     if (domain.endangered_blobs > 0) parts.push(el("p", {}, risk));
   }
   if (cluster.host_limitation) parts.push(el("p", {}, `${cluster.host_limitation}.`));

@@ -386,8 +386,8 @@ fn unreachable_masters(status: &GetStatusResponse) -> Option<Problem> {
     let masters = masters.filter(|master| status.newer_masters.iter().all(|newer| newer.name != master.name));
     let advice = match masters.clone().find(|master| !is_distant(master, status)) {
         Some(stopped) => format!(
-            "start them before quorum is lost. {REPLACE_DISK}; to give up a host, run cairn server retire HOST --yes \
-             (separate daemons: run cairn master remove {}, {ADD_MASTER})",
+            "start them before quorum is lost, or check their links if they run. {REPLACE_DISK}; to give up a host, \
+             run cairn server retire HOST --yes (separate daemons: run cairn master remove {}, {ADD_MASTER})",
             stopped.id
         ),
         None => "they count again once their links are faster".to_owned(),

@@ -105,7 +105,7 @@ fn disk_sleep_line(status: &ClusterStatus) -> Option<String> {
 fn domain_lines(status: &ClusterStatus) -> impl Iterator<Item = String> {
     let endangered = status.failure_domains.iter().filter(|line| line.endangered_blobs > 0).map(|line| {
         // This is not the whole cost of that loss, which may also stop the masters.
-        format!("The data of {} now depends on a single {}", plural(line.endangered_blobs, "file"), line.label)
+        format!("The data of {} would not survive the loss of a {}", plural(line.endangered_blobs, "file"), line.label)
     });
     status.essential_domains.iter().map(|domain| domain.message.clone()).chain(endangered)
 }
@@ -304,7 +304,7 @@ mod tests {
         let text = status_text(&ClusterStatus::from(response()));
         assert!(text.starts_with("The metadata is outdated: node-1 has seen"), "{text}");
         assert!(
-            text.contains("The data of 2 files now depends on a single dc") && text.contains("Lost   a b"),
+            text.contains("The data of 2 files would not survive the loss of a dc") && text.contains("Lost   a b"),
             "{text}"
         );
         assert!(text.contains("configuration sets layout = 4+1, but the cluster uses 4+2"), "{text}");
