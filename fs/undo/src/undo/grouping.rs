@@ -3,13 +3,15 @@
 use std::collections::{HashMap, HashSet};
 
 use cairn_client::ChangedKey;
-use cairn_proto::records::Key;
+use cairn_proto::records::{Key, parent_markers};
 
 use super::change::{Change, Work};
 use super::events::{Events, ancestry_of, is_append, is_deletion, is_open, is_restore};
 use super::lanes::{ACTION_PAUSE_MS, Lane, Lanes, begins_job, has_read_line};
 use super::own_files::is_record_of_use;
+use crate::action::access;
 use crate::actor::Actor;
+use crate::key_streams::is_marker;
 
 /// A change that later events may continue.
 struct Growing<'a> {
@@ -114,4 +116,28 @@ pub(super) fn reduce_to_deletions(change: Change<'_>) -> Change<'_> {
     let mut events: Vec<&ChangedKey> = deleted.map(|(_, last)| last).collect();
     events.sort_by_key(|event| (event.index, event.part, &event.key));
     if events.is_empty() { change } else { Change { events, ..change } }
+}
+
+/// Omits the markers that a mount has written only to keep a directory from which the change removed a file. That
+/// directory existed before, so an undo must not remove it.
+pub(super) fn without_kept_directories(mut change: Change<'_>) -> Change<'_> {
+    let is_new_marker =
+        |event: &ChangedKey| is_marker(&event.key) && event.before.is_none() && event.moved_from.is_none();
+    let removes = |event: &ChangedKey| event.before.is_some() && event.after.is_none();
+    if !change.events.iter().any(|event| is_new_marker(event)) || !change.events.iter().any(|event| removes(event)) {
+        return change;
+    }
+    let ends: Vec<_> = change.ends().collect();
+    let gone = ends.iter().filter(|(first, last)| first.before.is_some() && last.after.is_none());
+    let former: HashSet<&str> = gone.flat_map(|(first, _)| parent_markers(first.key.as_str())).collect();
+    let kept = ends.iter().filter(|(first, last)| {
+        let is_plain = first
+            .after
+            .zip(last.after)
+            .is_some_and(|(old, new)| access(&old) == access(&new) && !new.has_user_attributes);
+        is_new_marker(first) && is_plain && former.contains(first.key.as_str())
+    });
+    let kept: HashSet<&Key> = kept.map(|(first, _)| &first.key).collect();
+    change.events.retain(|event| !kept.contains(&event.key));
+    change
 }

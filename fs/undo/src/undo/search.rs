@@ -5,7 +5,7 @@ use cairn_proto::wire::Origin;
 use super::change::{Change, split_number};
 use super::choice::{choose, counts};
 use super::events::{Events, ancestry_of};
-use super::grouping::{group, reduce_to_deletions};
+use super::grouping::{group, reduce_to_deletions, without_kept_directories};
 use super::lanes::Lanes;
 use crate::actor::COMMAND_PAUSE_MS;
 
@@ -56,7 +56,7 @@ impl Search {
 
     /// Like [`Self::groups`], with the events that an undo reverses.
     pub(super) fn changes<'a>(&self, events: &'a Events) -> Vec<Change<'a>> {
-        let changes = self.groups(events).into_iter().map(reduce_to_deletions);
+        let changes = self.groups(events).into_iter().map(without_kept_directories).map(reduce_to_deletions);
         changes.filter(|change| !self.only_destructive || change.is_destructive() || change.is_undo()).collect()
     }
 

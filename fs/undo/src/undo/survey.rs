@@ -7,7 +7,7 @@ use cairn_proto::records::{Key, StampedEntry, parent_markers};
 use futures_util::TryStreamExt;
 
 use super::change::Change;
-use super::events::{Events, is_thinned};
+use super::events::{Events, is_restore, is_thinned};
 use super::moved_parents::find_moved_parents;
 use super::uncommitted::{Uncommitted, find_uncommitted};
 use crate::action::access;
@@ -107,7 +107,7 @@ impl Survey {
         }
         let present = &client.view_at_index(now);
         concurrently(survey.keys.values_mut().map(|states| states.read_current(present))).try_collect::<()>().await?;
-        survey.follow_moves();
+        survey.follow_moves(events);
         concurrently(survey.keys.values_mut().map(|states| states.compare(client))).try_collect::<()>().await?;
         let stripped = survey.keys.values().filter(|states| states.lost_user_attributes);
         survey.damaged.extend(stripped.filter_map(|states| number(states.wanted.file)));
@@ -260,7 +260,7 @@ impl Survey {
     }
 
     /// Assigns each moved file to its former key if that is free, or if the file is already back.
-    fn follow_moves(&mut self) {
+    fn follow_moves(&mut self, events: &Events) {
         let files = || self.keys.iter().filter(|(key, _)| !is_marker(key));
         let homes: HashMap<u64, &Key> =
             files().filter_map(|(key, states)| Some((number(states.wanted.file)?, key))).collect();
@@ -271,7 +271,14 @@ impl Survey {
                 continue;
             };
             let at_home = &self.keys[home];
-            let is_back = number(at_home.current.file) == number(states.left.file);
+            // A restore keeps the number of the file that it replaces, as in the undo of a later swap.
+            let replaces = |event: &ChangedKey| {
+                let is_written =
+                    event.before.zip(event.after).is_some_and(|(old, new)| old.entry.blob != new.entry.blob);
+                event.index > at_home.left.index && is_restore(event) && is_written && event.moved_from.is_none()
+            };
+            let is_back = number(at_home.current.file) == number(states.left.file)
+                && !(at_home.left.file.is_some() && events.of_key(home).any(replaces));
             // A key with a former file of its own may have got that back, so only the moved file leaves it.
             let is_there = states.current.file.is_some()
                 && (states.wanted.file.is_none() || number(states.current.file) == number(states.left.file));

@@ -240,6 +240,7 @@ for number, lines in enumerate([
     "chmod 600 f|chmod 640 f|chmod 600 f|chmod 644 f",
     "mv f h|mv h f|mv f h|mv h i",
     "cp -r d e|rm -r d|mv e d",
+    "mv f t; mv d/g f; mv t d/g|mv f t; mv d/g f; mv t d/g",
 ]):
     place, past = f"p{number}", []
     change(f"mkdir -p {place}/d; echo 1 >{place}/f; echo g >{place}/d/g")
@@ -257,6 +258,10 @@ for number, lines in enumerate([
         assert listing() == before, (lines, wanted, listing())
     undo(place, "--change", str(last_undo))
     assert listing() == past[1][1] and report(place)[1]["change"] == past[0][0], (lines, report(place))
+
+run("put", "p0/f", "implied/sub/f"), until(lambda: os.path.exists("implied/sub/f")), change("rm implied/sub/f")
+undo("implied")
+assert stored("implied/sub/f") == stored("p0/f")
 
 change("mkdir e; echo work >e/a"), change("rm e/a")
 assert "undo that too" not in undo("e") and stored("e/a") == b"work\n"
