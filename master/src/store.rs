@@ -121,7 +121,7 @@ pub const RECORD_FORMAT: u8 = 1;
 
 /// The newest state format that this program supports. The first byte of the value at [`CLUSTER_KEY`] is the format of
 /// the state, so a master that does not support it refuses to start.
-pub const STATE_FORMAT: u8 = 11;
+pub const STATE_FORMAT: u8 = 12;
 
 /// The state format of the oldest supported release. The elected master raises an older state to it before it serves.
 pub(crate) const OLDEST_STATE_FORMAT: u8 = 10;

@@ -196,7 +196,10 @@ impl Client {
         self.connection.open_segments.observe_index(response.applied_index);
         let key = optional_key(response.moved_to)?.unwrap_or(commit.key);
         let entry = checked_entry(key.as_str(), response.entry)?.1;
-        Ok((wire::UnfinishedId { key: key.to_string(), number: response.applied_index }, entry))
+        Ok((
+            wire::UnfinishedId { key: key.to_string(), number: response.applied_index, blob: commit.blob.to_wire() },
+            entry,
+        ))
     }
 
     /// Has the masters verify the data of `commit` and give its extents to `blob`. After an error, the transactions of

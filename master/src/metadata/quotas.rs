@@ -165,7 +165,8 @@ fn plan_set(session: &mut StoreSession, prefix: &str, limits: Option<wire::Quota
             let why = format!("the limit of {QUOTAS_LIMIT} quotas is reached; remove one first");
             return Err(Refusal::GroupRefused { why }.into());
         }
-        put_quota(session, prefix, limits, own.iter().any(|quota| quota.counted));
+        let counted = own.iter().any(|quota| quota.counted).then(|| State(session.view()).recorded_usage(prefix));
+        put_quota(session, prefix, limits, counted.transpose()?);
         session.put(keys::uncounted_quota(prefix), Bytes::new());
     } else if own.is_empty() {
         return Ok(false);
@@ -197,7 +198,8 @@ fn plan_correction(session: &mut StoreSession, count: &Count) -> Result<(), Stat
         return Ok(());
     }
     session.delete(marker);
-    put_quota(session, prefix, count.quota.limits, true);
+    let usage = State(session.view()).recorded_usage(prefix)?.plus(count.correction);
+    put_quota(session, prefix, count.quota.limits, Some(usage));
     add_usage(session, &wire::Quota { limits: None, ..count.quota.clone() }, count.correction);
     KeyRules::read(&State(session))?.write(session);
     Ok(())

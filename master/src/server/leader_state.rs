@@ -24,7 +24,7 @@ use crate::cluster::file_backups::FileBackups;
 use crate::cluster::nodes::{NodeClient, NodeCommands, NodeTiming, Nodes, SegmentTokens};
 use crate::cluster::plan::Planner;
 use crate::cluster::scheduler::Score;
-use crate::cluster::sessions::{LossTable, ReadReport, Sessions};
+use crate::cluster::sessions::{LossTable, ReadReport, Sessions, has_timed_out};
 use crate::cluster::status::FigureReader;
 use crate::cluster::transactions::{
     AbortRequest, OpenRequest, PlacementPolicy, RedundancyCheck, ReplaceRequest, TransactionAborter, TransactionOpener,
@@ -300,6 +300,7 @@ impl LeaderState {
         // The first client of a new cluster must not have to wait for the periodic check.
         update_recording(&self.context.ledger, self.context.clock.as_ref()).await?;
         let numbers = self.file_numbers.first_range().await?;
+        let previous = SessionId(request.previous_session);
         let session = self.sessions.open(request, holder, open_file_timeout, numbers).await?;
         self.file_numbers.add_session(session, numbers);
         let view = self.context.ledger.view()?;
@@ -317,6 +318,7 @@ impl LeaderState {
             own_prefixes: own_prefixes(&state, opener)?,
             rights: rights(&state, opener)?,
             limits: Some(self.write_limits(0, rights(&state, opener)?.as_ref())?),
+            previous_timed_out: has_timed_out(state, previous)?,
             allows_pages: true,
             allows_file_tree: true,
             allows_file_identity: true,

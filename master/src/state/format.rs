@@ -15,6 +15,9 @@ use crate::state::ledger::Ledger;
 use crate::state::{State, damaged};
 use crate::store::{CLUSTER_KEY, OLDEST_STATE_FORMAT, StoreSession};
 
+/// The format in which open files wait in queues, and unfinished versions belong to their names.
+pub(crate) const OPEN_FILES_FORMAT: u8 = 12;
+
 /// Maximum wait for a master's first report after it has joined, or after an election.
 const REPORT_WAIT: Duration = round_trips(3);
 /// Interval at which the reports are checked meanwhile.

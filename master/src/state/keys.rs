@@ -46,6 +46,8 @@ const NODE_DISKS: &[u8] = b"node-disk/";
 pub(crate) const HOST_FAULTS: &[u8] = b"host-faults";
 /// `lost-writes/<reporter><holder>`: the lost writes of a mount. A master that does not know it only omits the report.
 pub(crate) const LOST_WRITES: &[u8] = b"lost-writes/";
+/// `timed-out`: the latest sessions of mounts that have timed out. Without it, those mounts count as evicted.
+pub(crate) const TIMED_OUT: &[u8] = b"timed-out";
 /// `accepted-drains`: the drains that may lower the tolerance of unlocked data.
 pub(crate) const ACCEPTED_DRAINS: &[u8] = b"accepted-drains";
 /// `deleted/<index>`: the blobs that the command at this index marked deleted, in order of deletion.
@@ -116,6 +118,8 @@ pub(crate) const QUEUED_FILES: &[u8] = b"queued/";
 pub(crate) const QUEUE_POSITIONS: &[u8] = b"queue-position/";
 /// `queue-count/<queue><counter>`: a counter of a queue's files.
 pub(crate) const QUEUE_COUNTERS: &[u8] = b"queue-count/";
+/// `queue-writer/<session>`: a marker that files may wait in queues until the session closes them.
+const QUEUE_WRITERS: &[u8] = b"queue-writer/";
 /// The common prefixes of the positions and the counters of the internal queues.
 pub(crate) const MOVE_POSITIONS: &[u8] = b"queue-position/\xff";
 pub(crate) const MOVE_COUNTERS: &[u8] = b"queue-count/\xff";
@@ -247,6 +251,11 @@ pub(crate) fn ended_upload(id: &str) -> Bytes {
 /// Returns the store key of a file's record in the file index.
 pub(crate) fn file(number: u64) -> Bytes {
     with_prefix(FILES, &number.to_be_bytes())
+}
+
+/// Returns the store key of the marker that a session may hold files in queues.
+pub(crate) fn queue_writer(session: SessionId) -> Bytes {
+    with_prefix(QUEUE_WRITERS, &session.0.to_be_bytes())
 }
 
 /// Returns the prefix of the lists of the file numbers that a session has used.

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use cairn_proto::ids::SessionId;
 use cairn_proto::records::saturated;
 use cairn_proto::wire::{self, QueueEvent};
 
@@ -15,9 +16,16 @@ use crate::store::{StoreSession, decode_counter};
 
 /// The due time of a failed file.
 pub(crate) const NEVER: u64 = u64::MAX;
+/// The due time of a file that its writer still has open, less the number of the writer's session.
+const HELD: u64 = 1 << 63;
 /// Maximum number of removals in a queue. Deletions are accepted when the masters' disks are full, so they must not
 /// grow the state without a bound.
 pub(crate) const REMOVALS_LIMIT: u64 = if cfg!(test) { 8 } else { 1_000_000 };
+
+/// Returns the due time of the files that wait until `writer` closes them. It finds them when that session ends.
+pub(crate) const fn held_by(writer: SessionId) -> u64 {
+    HELD + writer.0
+}
 
 /// Identifies the records of a queue. It is never reused, so a new queue can have the name of one that is being erased.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -255,6 +263,11 @@ impl FileRecord {
         }
         let error = format!("its writer was killed by signal {killed_by_signal}, so the file may be incomplete");
         Self { due_ms: NEVER, file: wire::QueuedFile { error, ..file }, moving: None, follows: 0 }
+    }
+
+    /// Returns the session that still has the file open.
+    pub(crate) fn writer(&self) -> Option<SessionId> {
+        (HELD..NEVER).contains(&self.due_ms).then(|| SessionId(self.due_ms - HELD))
     }
 
     fn position(&self, queue: QueueId) -> Bytes {

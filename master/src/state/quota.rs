@@ -11,6 +11,9 @@ use crate::state::pending_rename::PendingRename;
 use crate::state::{State, damaged, decode, decode_key, decode_stamped_entry, encode, keys};
 use crate::store::{StoreSession, decode_counter};
 
+/// The least amount by which accepted writes may exceed a quota. Each mount can have that many new files open.
+const LEAST_OVERDRAFT: wire::UsageGrowth = wire::UsageGrowth { bytes: 64 << 20, keys: 16_384 };
+
 /// The limits of a quota. Its usage is in two counters, to which commands add without reading them.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 struct QuotaRecord {
@@ -19,11 +22,20 @@ struct QuotaRecord {
     /// Whether the counters include the keys that existed before the quota.
     #[prost(bool, tag = "2")]
     is_counted: bool,
+    /// The usage when the limits were set, which may exceed them.
+    #[prost(message, optional, tag = "3")]
+    initial: Option<wire::UsageGrowth>,
 }
 
-/// Writes the limits of a quota. The caller must also write the [`KeyRules`].
-pub(crate) fn put_quota(session: &mut StoreSession, prefix: &str, limits: Option<wire::QuotaLimits>, is_counted: bool) {
-    session.put(keys::quota(prefix), encode(&QuotaRecord { limits, is_counted }));
+/// Writes the limits of a quota, whose usage is `counted` if that is known. The caller must also write the [`KeyRules`].
+pub(crate) fn put_quota(
+    session: &mut StoreSession,
+    prefix: &str,
+    limits: Option<wire::QuotaLimits>,
+    counted: Option<Usage>,
+) {
+    let initial = counted.map(|Usage { bytes, keys }| wire::UsageGrowth { bytes, keys });
+    session.put(keys::quota(prefix), encode(&QuotaRecord { limits, is_counted: counted.is_some(), initial }));
 }
 
 /// Adds `change` to the counters of `quota`. The command fails if growth would exceed a limit.
@@ -46,6 +58,21 @@ impl State<'_> {
             }
         }
         Ok(quotas)
+    }
+
+    /// Returns the limits of the quota for `prefix` that apply to data which a mount has already accepted. Several mounts
+    /// can each have accepted all the free space, and a quota can be lowered while files are open.
+    pub(crate) fn overdraft_limits(&self, prefix: &str) -> Result<Option<wire::QuotaLimits>, StateError> {
+        let Some(found) = self.message::<QuotaRecord>(&keys::quota(prefix))? else { return Ok(None) };
+        let initial = found.record.initial.unwrap_or_default();
+        let raised = |limit: Option<u64>, initial: i64, least: i64| {
+            let base = saturated(limit?).max(initial);
+            Some(base.saturating_add(base.max(least)).unsigned_abs())
+        };
+        Ok(found.record.limits.map(|limits| wire::QuotaLimits {
+            bytes: raised(limits.bytes, initial.bytes, LEAST_OVERDRAFT.bytes),
+            keys: raised(limits.keys, initial.keys, LEAST_OVERDRAFT.keys),
+        }))
     }
 
     /// Returns all quotas, in order of their prefixes.

@@ -35,8 +35,8 @@ use crate::wire::{
     TouchDirectoriesRequest,
 };
 use crate::wire::{
-    ClaimFilesRequest, CreateQueueRequest, DeleteQueueRequest, FinishFilesRequest, ListQueuedFilesRequest,
-    ListQueuesRequest, RetryFilesRequest,
+    ClaimFilesRequest, CreateQueueRequest, DeleteQueueRequest, EndWriteRequest, FinishFilesRequest,
+    ListQueuedFilesRequest, ListQueuesRequest, RetryFilesRequest,
 };
 use crate::wire::{CreateInvitationRequest, ListInvitationsRequest, RedeemInvitationRequest, RevokeInvitationRequest};
 use crate::wire::{
@@ -335,6 +335,8 @@ needs! {
     DeleteQueueRequest: |it| Needs::of(Role::Administrator).in_request_session(it.request.as_ref());
     // The service admits only the worker of the queue.
     ClaimFilesRequest: |it| Needs::of(Role::Client).in_session(it.session);
+    // It affects only the files that the session has committed.
+    EndWriteRequest: |it| Needs::of(Role::Client).in_session(it.session);
     GetQuotasRequest: |it| match &it.target {
         Some(get_quotas_request::Target::Key(key)) => Needs::keys([(Right::Write, key.as_str())]),
         Some(get_quotas_request::Target::Prefix(prefix)) => Needs::keys([(Right::List, prefix.as_str())]),

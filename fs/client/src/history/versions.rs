@@ -206,7 +206,7 @@ impl Client {
 
     /// Permanently drops the unfinished version `number` of `key`. Returns false if there is no such version.
     pub async fn discard_unfinished(&self, key: &Key, number: u64) -> Result<bool, ClientError> {
-        self.release_unfinished(wire::UnfinishedId { key: key.to_string(), number }, false).await
+        self.release_unfinished(wire::UnfinishedId { key: key.to_string(), number, ..Default::default() }, false).await
     }
 
     /// Discards an unfinished version, or with `only_abandons` leaves it to the administrators.

@@ -176,7 +176,13 @@ impl SessionManager {
         let host = cairn_proto::host_name();
         let keeps_open_files = self.keeps_open_files.load(Ordering::Relaxed);
         let version = cairn_proto::build_version().to_owned();
-        let request = wire::OpenSessionRequest { host, purpose: self.purpose.clone(), keeps_open_files, version };
+        let request = wire::OpenSessionRequest {
+            host,
+            purpose: self.purpose.clone(),
+            keeps_open_files,
+            version,
+            previous_session: 0,
+        };
         // Retrying is safe: a session whose response was lost is never used and times out.
         let call = Call { what: OPERATION, deadline, kind: CallKind::Idempotent };
         let response = self.masters.call(call, MetadataClient::OPEN_SESSION, request);

@@ -294,6 +294,7 @@ impl Connection {
             locality: self.options.locality.clone(),
             continuation: None,
             follows_placement: true,
+            continued_file: None,
         }
     }
 

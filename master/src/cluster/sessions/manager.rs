@@ -5,6 +5,7 @@ use cairn_proto::ids::SessionId;
 use cairn_proto::{Refusal, wire};
 
 use super::listing::{PAGE_SESSIONS_LIMIT, complete_page};
+use super::timeouts::plan_timeout;
 use super::{LossTable, ReadReport, Session, SessionTable};
 use crate::clock::Clock;
 use crate::state::State;
@@ -227,7 +228,11 @@ impl Sessions {
         let record = RevocationRecord { ended_at_ms: self.clock.unix_ms(), timed_out };
         let may_be_admitted = self.table.may_be_admitted(id);
         let plan = |session: &mut StoreSession| {
-            let exists = State(session).exists(&keys::session(id))?;
+            let found = State(session).message::<SessionRecord>(&keys::session(id))?;
+            let exists = found.is_some();
+            if timed_out && found.is_some_and(|found| found.record.open_file_timeout_ms > 0) {
+                plan_timeout(session, id)?;
+            }
             if exists {
                 for at in [keys::session(id), keys::reservations(id)].into_iter().chain(keys::slots(id)) {
                     session.delete(at);
@@ -253,13 +258,13 @@ fn has_other_records(session: &mut StoreSession, id: SessionId) -> Result<bool, 
         }
         session.require_prefix(prefix, std::iter::empty());
     }
-    State(session).exists(&keys::locked_ranges(id))
+    Ok(State(session).exists(&keys::locked_ranges(id))? || State(session).exists(&keys::queue_writer(id))?)
 }
 
 /// Logs the open writes of an ended session, whose client may never return to report them.
 fn log_discarded(id: SessionId, open_writes: Option<wire::KeySample>) {
     if let Some(wire::KeySample { count: count @ 1.., keys }) = open_writes {
-        tracing::warn!(session = %id, count, ?keys, "a session ended with open writes; their uncommitted data is lost");
+        tracing::warn!(session = %id, count, ?keys, "a session ended with open writes; only its mount can still store them");
     }
 }
 

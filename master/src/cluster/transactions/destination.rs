@@ -1,13 +1,14 @@
 //! Chooses the pools and layouts in which a new segment may be placed.
 
 use cairn_codec::Layout;
-use cairn_proto::records::{Key, Pool};
+use cairn_proto::records::{INLINE_DATA_LIMIT_BYTES, Key, Pool, wire_layout};
 use cairn_proto::{Refusal, RefusalCause};
 
 use super::OpenRequest;
 use crate::cluster::nodes::Nodes;
 use crate::cluster::scheduler::layout_of_pool;
 use crate::state::State;
+use crate::state::default_layouts::DefaultLayouts;
 use crate::state::failure::{Failure, StateError};
 use crate::state::key_rules::KeyRules;
 use crate::state::placement::{Rule, supplied_blob};
@@ -31,9 +32,42 @@ pub(super) enum Need {
     AnySpace,
 }
 
+/// The freedom to replace the layout that a request names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum LayoutChange {
+    Forbidden,
+    /// The layout must stay for as long as it fits, because it was chosen or the file's data has it.
+    IfTooWide,
+    /// The layout was only the default when the file was written, and the file is too short to need chunks.
+    Free,
+}
+
+impl LayoutChange {
+    fn of(state: State<'_>, request: &OpenRequest) -> Result<Self, StateError> {
+        let file = request.continued_file.filter(|file| file.may_change_layout);
+        let Some((file, layout)) = file.zip(request.layout.as_ref().map(wire_layout)) else {
+            return Ok(Self::Forbidden);
+        };
+        let is_short = file.size_bytes <= INLINE_DATA_LIMIT_BYTES as u64;
+        let is_free = is_short && DefaultLayouts::read(state)?.includes(layout.data, layout.code);
+        Ok(if is_free { Self::Free } else { Self::IfTooWide })
+    }
+
+    /// Returns the layout in a pool whose own is `current`. `count_nodes` counts the nodes that stay there.
+    fn choose(self, wanted: Option<Layout>, current: Layout, count_nodes: impl FnOnce() -> usize) -> Layout {
+        let keeps = |wanted: &Layout| match self {
+            Self::Forbidden => true,
+            Self::IfTooWide => wanted.chunks() <= current.chunks() || wanted.chunks() <= count_nodes(),
+            Self::Free => (wanted.data(), wanted.code()) == (current.data(), current.code()),
+        };
+        wanted.filter(keeps).unwrap_or(current)
+    }
+}
+
 /// The placement rule of a request's key, as of one view.
 pub(super) struct KeyPlacement {
     rule: Option<Rule>,
+    layout_change: LayoutChange,
     /// The prefix of the keys for which transactions that are opened in advance may be used.
     pub valid_prefix: String,
     pub index: u64,
@@ -54,7 +88,8 @@ impl KeyPlacement {
         }
         let valid_prefix = if is_ahead { state.uniform_prefix(&rules, key)? } else { Some("") };
         let mixed = || Refusal::invalid(format!("cannot open transactions in advance for keys like {key:?}"));
-        Ok(Self { rule, valid_prefix: valid_prefix.ok_or_else(mixed)?.to_owned(), index: state.0.applied_index() })
+        let (valid_prefix, index) = (valid_prefix.ok_or_else(mixed)?.to_owned(), state.0.applied_index());
+        Ok(Self { rule, layout_change: LayoutChange::of(state, request)?, valid_prefix, index })
     }
 
     /// Returns whether the contents must not leave their pool, not even as inline data.
@@ -69,12 +104,14 @@ impl KeyPlacement {
         wanted: Option<Layout>,
         default: Layout,
     ) -> Result<(Vec<Destination>, Destination), Refusal> {
-        let spill = Destination { pool: Pool::DEFAULT, layout: wanted.unwrap_or(default), need: Need::AnySpace };
+        let layout = self.layout_change.choose(wanted, default, || nodes.staying_in(Pool::DEFAULT, &[]).len());
+        let spill = Destination { pool: Pool::DEFAULT, layout, need: Need::AnySpace };
         let Some(rule) = self.rule.as_ref().filter(|rule| !rule.pool.is_default()) else {
             return Ok((Vec::new(), spill));
         };
         let (pool, staying) = (rule.pool, nodes.staying_in(rule.pool, &[]));
-        let layout = layout_of_pool(&staying, &default).map(|own| wanted.unwrap_or(own));
+        let layout =
+            layout_of_pool(&staying, &default).map(|own| self.layout_change.choose(wanted, own, || staying.len()));
         let own = layout.filter(|layout| layout.chunks() <= staying.len());
         let whole = |destination| Destination { need: Need::AllChunks, ..destination };
         match own.map(|layout| Destination { pool, layout, need: Need::EnoughChunks }) {
@@ -82,7 +119,7 @@ impl KeyPlacement {
             Some(own) => Ok((vec![whole(own), whole(spill), own], spill)),
             None if rule.is_only => {
                 let (purpose, advice) = layout.map_or(("any redundancy".to_owned(), ""), |layout| {
-                    (format!("layout {layout}"), ", omit the layout, or open the file again once it has moved")
+                    (format!("layout {layout}"), ", or omit the layout")
                 });
                 Err(pool_is_full(rule, &format!("which has too few nodes for {purpose}; add disks to it{advice}")))
             }

@@ -235,7 +235,7 @@ impl TransactionOpener {
             let cluster = state.cluster_settings()?;
             cluster.overwrite.check_open(&request.key, entry.as_ref(), precondition)?;
             // An existing file can always be opened, because the write may shrink it.
-            if entry.is_none() {
+            if entry.is_none() && request.continued_file.is_none() {
                 for quota in state.quotas_over(&KeyRules::read(state)?, request.key.as_str())? {
                     if quota.check(Usage { bytes: 1, keys: 1 }).is_err() {
                         quota.check(Usage { bytes: 1 - state.upload_bytes_for(request.key.as_str())?, keys: 1 })?;

@@ -35,6 +35,8 @@ pub(crate) struct OpenRequest {
     pub continuation: Option<wire::Continuation>,
     /// Whether the client keeps its contents where a placement rule wants them.
     pub follows_placement: bool,
+    /// Present if the segment is for further rows of an open file.
+    pub continued_file: Option<wire::ContinuedFile>,
 }
 
 impl TryFrom<wire::OpenTransactionRequest> for OpenRequest {
@@ -65,6 +67,7 @@ impl TryFrom<wire::OpenTransactionRequest> for OpenRequest {
             locality: request.locality.into_iter().map(|label| (label.key, label.value)).collect(),
             continuation: request.continuation,
             follows_placement: request.follows_placement,
+            continued_file: request.continued_file,
         })
     }
 }

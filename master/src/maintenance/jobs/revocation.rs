@@ -10,6 +10,7 @@ use tonic::async_trait;
 
 use crate::cluster::context::Context;
 use crate::cluster::nodes::{NodeCommandError, Nodes};
+use crate::metadata::queues::fail_open_files;
 use crate::state::failure::{Failure, StateError};
 use crate::state::job::{Job, JobSpec};
 use crate::state::keys;
@@ -111,6 +112,7 @@ impl Revocation {
         }
         let mut failed = HashSet::new();
         for (session, ended_at) in sessions {
+            fail_open_files(ledger, session).await?;
             let is_done = |(node, through): (&NodeId, &u64)| (*through >= ended_at).then_some(*node);
             let mut done: HashSet<NodeId> = self.done_through.iter().filter_map(is_done).collect();
             revoke_on_all_nodes(ledger, nodes, session, &mut done, &mut failed).await;

@@ -18,7 +18,7 @@ use cairn_proto::{Origin, Refusal, wire};
 
 use self::moves::BlobChange;
 use self::queues::FileChange;
-pub(crate) use self::queues::{enters_queue, is_queueable};
+pub(crate) use self::queues::{enters_queue, is_queueable, queues_of_key};
 use super::user_attributes::inherited_user_attributes;
 use crate::clock::WallClock;
 use crate::metadata::access::{RemovalCause, RemovedBlob};
@@ -56,6 +56,14 @@ struct NetChange {
     after: Option<StampedEntry>,
 }
 
+/// The extent to which a command may exceed quotas.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum QuotaExcess {
+    Never,
+    Overdraft,
+    Unlimited,
+}
+
 /// The changes of keys in one command.
 #[derive(Debug)]
 pub(crate) struct KeyChanges {
@@ -78,7 +86,9 @@ pub(crate) struct KeyChanges {
     /// The affected quotas by prefix, each with the change of its usage.
     quotas: BTreeMap<String, (wire::Quota, Usage)>,
     removals: Vec<RemovedBlob>,
-    ignores_limits: bool,
+    quota_excess: QuotaExcess,
+    /// The blob whose writer still has its file open, and that writer's session.
+    open_blob: Option<(BlobId, SessionId)>,
     /// The changes that queues may select, by key and version id.
     file_changes: BTreeMap<(Key, u64), FileChange>,
     /// The changes that may leave a blob outside its pool.
@@ -122,7 +132,8 @@ impl KeyChanges {
             blobs: BTreeMap::new(),
             quotas: BTreeMap::new(),
             removals: Vec::new(),
-            ignores_limits: false,
+            quota_excess: QuotaExcess::Never,
+            open_blob: None,
             file_changes: BTreeMap::new(),
             blob_changes: BTreeMap::new(),
             needs_large_limit: false,
@@ -149,7 +160,12 @@ impl KeyChanges {
 
     /// Lets the following changes exceed the quotas. Their usage is still counted.
     pub(crate) fn ignore_quota_limits(&mut self) {
-        self.ignores_limits = true;
+        self.quota_excess = QuotaExcess::Unlimited;
+    }
+
+    /// Lets the following changes exceed the quotas by a bounded amount, because a program's writes have succeeded.
+    pub(super) fn allow_overdraft(&mut self) {
+        self.quota_excess = QuotaExcess::Overdraft;
     }
 
     /// Makes the command a batch of the pending rename. Its changes take effect with the first batch, and the caller
@@ -307,7 +323,7 @@ impl KeyChanges {
                 if !State(session).counts_under(key, &quota.prefix)? {
                     continue;
                 }
-                let quota = wire::Quota { limits: quota.limits.filter(|_| !self.ignores_limits), ..quota };
+                let quota = self.enforced(State(session.view()), quota)?;
                 let (_, sum) = affected.entry(quota.prefix.clone()).or_insert((quota, Usage::default()));
                 *sum = sum.plus(change);
             }
@@ -339,6 +355,16 @@ impl KeyChanges {
             *change = total;
         }
         Ok(affected)
+    }
+
+    /// Returns `quota` with the limits that apply to this command.
+    pub(super) fn enforced(&self, state: State<'_>, quota: wire::Quota) -> Result<wire::Quota, StateError> {
+        let limits = match self.quota_excess {
+            QuotaExcess::Never => quota.limits,
+            QuotaExcess::Overdraft => state.overdraft_limits(&quota.prefix)?,
+            QuotaExcess::Unlimited => None,
+        };
+        Ok(wire::Quota { limits, ..quota })
     }
 
     /// Returns the record of the blob that `key` points at.

@@ -33,7 +33,7 @@ use crate::metadata::access::log_removals;
 use crate::state::blob_record::BlobRecord;
 use crate::state::buckets::write_public;
 use crate::state::failure::Failure;
-use crate::state::format::plan_use;
+use crate::state::format::{OPEN_FILES_FORMAT, is_usable, plan_use};
 use crate::state::history::UNFINISHED_FORMAT;
 use crate::state::ledger::{Reply, RequestId};
 use crate::state::{State, keys};
@@ -106,6 +106,7 @@ impl Blobs {
         let marks_existing_directory = request.marks_existing_directory;
         let excludes_namesake = request.excludes_namesake;
         let (keeps_refused, publishes) = (request.keeps_refused, request.publishes);
+        let (was_accepted, stays_open) = (request.was_accepted, request.stays_open);
         let (saves_unfinished, replaced) = (request.saves_unfinished, request.replaces_unfinished.take());
         if (keeps_refused || saves_unfinished) && !before.is_empty() {
             return Err(Refusal::invalid("cannot combine a refused or unfinished version with other changes").into());
@@ -128,6 +129,9 @@ impl Blobs {
                 let open = self.transactions.get(sealed.transaction).filter(|open| open.segment == sealed.id);
                 open.map_or(0, |open| open.rules_index).max(id.client.0)
             })?;
+            if was_accepted {
+                key_changes.allow_overdraft();
+            }
             plan_replacement(session, replaced.as_ref(), id.client, key_changes)?;
             if saves_unfinished {
                 plan_use(session, UNFINISHED_FORMAT, &self.context.ledger.member_formats(), "saving an open file")?;
@@ -152,6 +156,7 @@ impl Blobs {
             if is_public {
                 write_public(session, &current.key, true);
             }
+            reply.is_held = stays_open && self.hold_in_queues(session, &current, id.client, key_changes)?;
             reply.moved_to = moved_to(&request, &current);
             Ok(wire::CommitBlobResponse { before: (!before.is_empty()).then_some(made), ..reply })
         };
@@ -172,6 +177,23 @@ impl Blobs {
             }
             Err(failure) => Err(failure),
         }
+    }
+
+    /// Makes the committed file wait in its queues until `writer` closes it. Returns whether it does.
+    fn hold_in_queues(
+        &self,
+        session: &mut StoreSession,
+        commit: &CommitRequest,
+        writer: SessionId,
+        key_changes: &mut KeyChanges,
+    ) -> Result<bool, Failure> {
+        let formats = self.context.ledger.member_formats();
+        let is_held = is_usable(State(session.view()), OPEN_FILES_FORMAT, &formats)?
+            && key_changes.hold_in_queues(session, (&commit.key, commit.blob), writer)?;
+        if is_held {
+            plan_use(session, OPEN_FILES_FORMAT, &formats, "queueing an open file")?;
+        }
+        Ok(is_held)
     }
 
     /// Makes the creator of a name wait for a transaction that locks the key, as mounts without reservations open them.

@@ -40,7 +40,8 @@ pub(super) fn plan_refused_version(
     let version = plan_uncommitted_blob(session, request, context, (file, wire::VersionEnd::Refused), now_ms)?;
     let entry = version.entry;
     for quota in State(session.view()).quotas_over(&rules, key.as_str())? {
-        quota.check(Usage::of(Some(&entry)).minus(Usage::of(current.as_ref())))?;
+        let growth = Usage::of(Some(&entry)).minus(Usage::of(current.as_ref()));
+        key_changes.enforced(State(session.view()), quota)?.check(growth)?;
     }
     for oldest in State(session.view()).refused_versions(key.as_str())?.iter().skip(REFUSED_VERSIONS_LIMIT - 1) {
         oldest.plan_drop(session)?;

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use super::claims::{ClaimTable, WRITTEN_POSITIONS_LIMIT};
 use super::definitions::{check_worker, existing, plan_create, plan_delete};
 use super::job::{QueueJob, is_filling};
+use super::open_files::plan_end_write;
 use super::results::{bounded_error, plan_finish, plan_retry};
 use crate::clock::WallClock;
 use crate::cluster::context::Context;
@@ -190,6 +191,14 @@ impl QueueManager {
             let queue = worked_queue(&State(session), &request.name, peer)?;
             let now_ms = self.now_ms(&State(session.view()))?;
             Ok(plan_finish(session, &queue, &request.results, now_ms)?)
+        };
+        Ok(wire::QueueChangeResponse { applied_index: self.context.ledger.transact(plan).await?.index })
+    }
+
+    pub(crate) async fn end_write(&self, request: wire::EndWriteRequest) -> Result<wire::QueueChangeResponse, Failure> {
+        let plan = |session: &mut StoreSession| {
+            let now_ms = self.now_ms(&State(session.view()))?;
+            Ok(plan_end_write(session, &request, now_ms)?)
         };
         Ok(wire::QueueChangeResponse { applied_index: self.context.ledger.transact(plan).await?.index })
     }

@@ -74,4 +74,8 @@ impl Queues for LeaderService {
         };
         self.gate.change_with(size_bytes, finish).await
     }
+
+    async fn end_write(&self, request: Request<wire::EndWriteRequest>) -> RpcResult<wire::QueueChangeResponse> {
+        self.gate.change(|leader| async move { leader.queues.end_write(request.into_inner()).await }).await
+    }
 }

@@ -92,6 +92,7 @@ const CALLS: [(Audience, &[&str]); 9] = [
             "Queues/RetryFiles",
             "Queues/ClaimFiles",
             "Queues/FinishFiles",
+            "Queues/EndWrite",
         ],
     ),
     (

@@ -73,7 +73,7 @@ impl Connection {
         &self,
         request: wire::DiscardUnfinishedRequest,
     ) -> Result<wire::DiscardUnfinishedResponse, Refusal> {
-        let wire::UnfinishedId { key, number } = request.version.clone().unwrap_or_default();
+        let wire::UnfinishedId { key, number, .. } = request.version.clone().unwrap_or_default();
         let permissions = self.begin_change(request.request, &key).await?;
         let saved = self.unfinished(&key, number).await?;
         let Some(saved) = saved else { return Ok(wire::DiscardUnfinishedResponse::default()) };

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-use cairn_proto::ids::BlobId;
-use cairn_proto::records::{DELIMITER, Key, NotificationRule, StampedEntry, UploadKey, bucket_of};
+use cairn_proto::ids::{BlobId, SessionId};
+use cairn_proto::records::{BlobState, DELIMITER, Key, NotificationRule, StampedEntry, UploadKey, bucket_of};
 use cairn_proto::wire::{self, QueueEvent};
 
 use super::{KeyChanges, KeyUpdate};
@@ -12,7 +12,7 @@ use crate::metadata::blobs::cached_pattern;
 use crate::state::failure::{Failure, StateError};
 use crate::state::key_rules::KeyRules;
 use crate::state::objects::{VersionEdit, VersionEvent};
-use crate::state::queues::{FileRecord, QueueCounter, QueueEdit, QueueId, QueueRecord};
+use crate::state::queues::{FileRecord, QueueCounter, QueueEdit, QueueId, QueueRecord, held_by};
 use crate::state::{State, damaged, keys};
 use crate::store::StoreSession;
 
@@ -75,9 +75,48 @@ impl KeyChanges {
         }
     }
 
+    /// Makes the commit of `blob` under `key` wait in its queues until `writer` closes the file. Returns false if no queue
+    /// selects it.
+    pub(in crate::metadata::blobs) fn hold_in_queues(
+        &mut self,
+        session: &mut StoreSession,
+        (key, blob): (&Key, BlobId),
+        writer: SessionId,
+    ) -> Result<bool, StateError> {
+        let Some(change) = self.file_changes.get(&(key.clone(), 0)) else { return Ok(false) };
+        let queues = queues_over(&State(session.view()), &self.rules, (key, 0), change, &mut BucketRules::new())?;
+        if queues.iter().all(|(_, rule)| rule.is_none()) {
+            return Ok(false);
+        }
+        self.open_blob = Some((blob, writer));
+        if !State(session.view()).exists(&keys::queue_writer(writer))? {
+            session.put(keys::queue_writer(writer), Vec::new());
+        }
+        Ok(true)
+    }
+
+    /// Returns the blobs of the noted changes whose writers still have them open. Those stay held through a rename.
+    fn open_blobs(
+        &self,
+        session: &StoreSession,
+        buckets: &mut BucketRules,
+    ) -> Result<BTreeMap<BlobId, SessionId>, StateError> {
+        let mut open: BTreeMap<_, _> = self.open_blob.into_iter().collect();
+        for ((key, version_id), change) in &self.file_changes {
+            let is_moved = |blob: &BlobId| self.blobs.get(blob).is_none_or(|it| it.blob.state == BlobState::Live);
+            let Some(blob) = change.replaced.filter(is_moved) else { continue };
+            for (queue, _) in queues_over(&State(session.view()), &self.rules, (key, *version_id), change, buckets)? {
+                let old = State(session).queued_file(queue.id(), key.as_str(), *version_id)?;
+                open.extend(old.and_then(|old| old.writer()).map(|writer| (blob, writer)));
+            }
+        }
+        Ok(open)
+    }
+
     /// Writes the noted changes to their queues.
     pub(super) fn record_in_queues(&mut self, session: &mut StoreSession) -> Result<(), Failure> {
         let (mut edit, mut buckets) = (QueueEdit::default(), BucketRules::new());
+        let open_blobs = self.open_blobs(session, &mut buckets)?;
         // The version of the waiting removal that the next version of a key follows.
         let mut removals: BTreeMap<(QueueId, Key), u64> = BTreeMap::new();
         for ((key, version_id), change) in std::mem::take(&mut self.file_changes) {
@@ -90,6 +129,7 @@ impl KeyChanges {
                 continue;
             }
             let signal = blob.map_or(0, |record| record.blob.writer_killed_by_signal);
+            let writer = change.entry.filter(|_| version_id == 0).and_then(|it| open_blobs.get(&it.entry.blob));
             for (queue, rule) in queues {
                 self.needs_large_limit = true;
                 if let Some(old) = State(session).queued_file(queue.id(), key.as_str(), version_id)? {
@@ -117,7 +157,7 @@ impl KeyChanges {
                     rule,
                     ..Default::default()
                 };
-                let due_ms = self.arrival.run_ms + queue.definition.settle_ms;
+                let due_ms = writer.map_or(self.arrival.run_ms + queue.definition.settle_ms, |it| held_by(*it));
                 let follows = removals.remove(&(queue.id(), key.clone())).unwrap_or_default();
                 if change.is_superseded {
                     removals.insert((queue.id(), key.clone()), version_id);
@@ -139,6 +179,11 @@ fn is_unsent(state: &State<'_>, queue: QueueId, record: &FileRecord) -> Result<b
 
 /// Returns whether a commit of the regular file `key` would add it to a queue.
 pub(crate) fn enters_queue(state: &State<'_>, rules: &KeyRules, key: &Key) -> Result<bool, StateError> {
+    Ok(!queues_of_key(state, rules, key)?.is_empty())
+}
+
+/// Returns the queues to which a commit of the regular file `key` would add it.
+pub(crate) fn queues_of_key(state: &State<'_>, rules: &KeyRules, key: &Key) -> Result<Vec<QueueRecord>, StateError> {
     let change = FileChange {
         event: QueueEvent::Created,
         entry: None,
@@ -147,7 +192,7 @@ pub(crate) fn enters_queue(state: &State<'_>, rules: &KeyRules, key: &Key) -> Re
         is_superseded: false,
     };
     let queues = queues_over(state, rules, (key, 0), &change, &mut BucketRules::new())?;
-    Ok(queues.iter().any(|(_, rule)| rule.is_some()))
+    Ok(queues.into_iter().filter_map(|(queue, rule)| rule.map(|_| queue)).collect())
 }
 
 /// Returns the queues that cover a file. Those that also select its change come with the id of the selecting rule.

@@ -14,7 +14,11 @@ async fn save(client: &KeyClient, key: &str, replaced: Option<&UnfinishedId>) ->
     let precondition = Precondition::Blob(BlobId::from_wire(&request.blob).unwrap()).to_wire();
     let replaces_unfinished = replaced.cloned();
     let request = wire::CommitBlobRequest { precondition, saves_unfinished: true, replaces_unfinished, ..request };
-    Ok(UnfinishedId { key: key.to_owned(), number: client.world.leader.blobs.commit(request).await?.applied_index })
+    Ok(UnfinishedId {
+        key: key.to_owned(),
+        number: client.world.leader.blobs.commit(request).await?.applied_index,
+        ..Default::default()
+    })
 }
 
 async fn discard(client: &KeyClient, version: &UnfinishedId, only_abandons: bool) -> bool {

@@ -149,7 +149,7 @@ impl<'a> Session<'a> {
             "delete $KEY and the bucket" => encoded!(ChangeNamesRequest { request, changes: deletions(&key) }),
             "remove the bucket" => encoded!(RemoveDirectoryRequest { request, marker: MARKER.into() }),
             "discard an unfinished $KEY" => {
-                let version = Some(wire::UnfinishedId { key, number: self.found.applied_index });
+                let version = Some(wire::UnfinishedId { key, number: self.found.applied_index, ..Default::default() });
                 encoded!(DiscardUnfinishedRequest { request, version })
             }
             "purge $KEY" => encoded!(PurgeRequest { request, key }),

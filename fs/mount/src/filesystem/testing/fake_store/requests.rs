@@ -216,7 +216,7 @@ impl BlobStore for FakeStore {
         state.saved_blobs.insert(blob, Arc::new(StoredBlob { layout, extents, digest, bytes, killed_by: 0 }));
         state.unfinished.insert(serial, (key.clone(), blob));
         let entry = KeyEntry { blob, serial, size_bytes, attributes, file: serial, grown_since: serial };
-        Ok((wire::UnfinishedId { key: key.to_string(), number: serial }, entry.into()))
+        Ok((wire::UnfinishedId { key: key.to_string(), number: serial, ..Default::default() }, entry.into()))
     }
 
     async fn release_unfinished(&self, version: wire::UnfinishedId, only_abandons: bool) -> Result<()> {
