@@ -123,6 +123,12 @@ impl Client {
         self.connection.sessions.fence()
     }
 
+    /// Returns true if the ended session of `fence` is known to have timed out, so that no administrator has evicted it.
+    #[doc(hidden)]
+    pub async fn has_timed_out(&self, fence: &SessionFence) -> Result<bool, ClientError> {
+        self.connection.sessions.has_timed_out(fence, self.connection.deadline()).await
+    }
+
     /// Adds the keys that `source` lists to every heartbeat, until `source` is dropped.
     #[doc(hidden)]
     pub fn report_open_writes(&self, source: &Arc<OpenWriteSource>) {

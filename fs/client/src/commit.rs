@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_proto::ids::{BlobId, TransactionId};
 use cairn_proto::records::{
-    Attributes, ExtentPage, Key, KeyEntry, Precondition, Segment, StampedEntry, UserAttributes, VersionId,
+    Attributes, ExtentPage, Key, KeyEntry, Precondition, Segment, StampedEntry, Usage, UserAttributes, VersionId,
 };
 use cairn_proto::security::Right;
 use cairn_proto::transport::Method;
@@ -168,13 +168,15 @@ impl Client {
             pages: self.connection.pages_to_send(&commit, file).await?,
             anchor: anchor.map(Into::into),
             keeps_refused: true,
+            was_accepted: true,
             ..commit_request(&commit, file)
         };
         Ok(self.connection.send_commit(&commit, request).await?.applied_index)
     }
 
     /// Stores the contents of an open file as an unfinished version, in place of the one in `attributes`. The
-    /// precondition of `commit` must name its own blob. After a refusal, its transaction is still open.
+    /// precondition of `commit` must name its own blob. After a refusal, its transaction is still open. Also returns the
+    /// usage that quotas count for the version.
     #[doc(hidden)]
     pub async fn save_unfinished(
         &self,
@@ -182,13 +184,14 @@ impl Client {
         source: Option<BlobId>,
         anchor: Option<Anchor>,
         attributes: CommitAttributes,
-    ) -> Result<(wire::UnfinishedId, StampedEntry), ClientError> {
+    ) -> Result<(wire::UnfinishedId, StampedEntry, Usage), ClientError> {
         let file = FileChange { source, ..FileChange::default() };
         let request = wire::CommitBlobRequest {
             pages: self.connection.pages_to_send(&commit, file).await?,
             anchor: anchor.map(Into::into),
             user_attributes: attributes.user_attributes.as_ref().map(Into::into),
             saves_unfinished: true,
+            was_accepted: true,
             replaces_unfinished: attributes.replaces_unfinished,
             ..commit_request(&commit, file)
         };
@@ -196,10 +199,9 @@ impl Client {
         self.connection.open_segments.observe_index(response.applied_index);
         let key = optional_key(response.moved_to)?.unwrap_or(commit.key);
         let entry = checked_entry(key.as_str(), response.entry)?.1;
-        Ok((
-            wire::UnfinishedId { key: key.to_string(), number: response.applied_index, blob: commit.blob.to_wire() },
-            entry,
-        ))
+        let charged = response.charged.map_or(Usage::of(Some(&entry)), |it| Usage { bytes: it.bytes, keys: it.keys });
+        let (number, blob) = (response.applied_index, commit.blob.to_wire());
+        Ok((wire::UnfinishedId { key: key.to_string(), number, blob }, entry, charged))
     }
 
     /// Has the masters verify the data of `commit` and give its extents to `blob`. After an error, the transactions of
@@ -278,6 +280,8 @@ impl Connection {
             lock: options.lock,
             imports: options.imports.clone(),
             replaces_unfinished: options.replaces_unfinished.clone(),
+            was_accepted: options.was_accepted,
+            stays_open: options.stays_open,
             anchor: options.anchoring.anchor.map(Into::into),
             excludes_namesake: options.anchoring.excludes_namesake,
             keeps_recoding: options.anchoring.keeps_recoding,
@@ -289,6 +293,9 @@ impl Connection {
             self.sessions.limits.mark_masters_full();
         }
         let response = self.invalidate_on_error(&[&commit.key], response)?;
+        if let Some(entry) = response.entry.as_ref().filter(|_| options.was_accepted) {
+            self.sessions.set_held(entry.file, response.is_held);
+        }
         let version = VersionId::from_wire(response.version_id);
         if options.imports.is_some() {
             // An imported version need not be the current one, so its entry is not cached.
@@ -420,10 +427,10 @@ impl Drop for AbortIfUnsettled<'_> {
     }
 }
 
-/// Returns true if another client's change of the key can have caused `error`.
+/// Returns true if another client's change of the key, or its use of the space, can have caused `error`.
 const fn is_conflict(error: &ClientError) -> bool {
-    use ClientError::{AccessDenied, KeyChanged, KeyExists, KeyNotFound};
-    matches!(error, KeyChanged { .. } | AccessDenied { .. } | KeyExists { .. } | KeyNotFound { .. })
+    use ClientError::{AccessDenied, KeyChanged, KeyExists, KeyNotFound, NoSpace};
+    matches!(error, KeyChanged { .. } | AccessDenied { .. } | KeyExists { .. } | KeyNotFound { .. } | NoSpace { .. })
 }
 
 /// Builds the request for `commit`, without its pages.

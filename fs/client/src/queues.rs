@@ -15,6 +15,16 @@ const READ: &str = "read the queues";
 
 #[doc(hidden)]
 impl Client {
+    /// Ends the wait of the file with the number `file` in its queues, or makes it a failed one if it `is_incomplete`.
+    /// Sends no request unless this client's last commit of the file has made it wait.
+    pub async fn end_write(&self, file: u64, is_incomplete: bool) -> Result<(), ClientError> {
+        let Some(session) = self.connection.sessions.holder_of(file) else { return Ok(()) };
+        let request = wire::EndWriteRequest { session: session.0, file, is_incomplete };
+        let sent = self.connection.send_idempotent("close the queued file", QueuesClient::END_WRITE, request).await;
+        self.connection.sessions.set_held(file, false);
+        sent.map(drop)
+    }
+
     /// Creates a queue. With `adds_existing`, the masters also add the present files. Needs an administrator.
     pub async fn create_queue(&self, queue: &wire::Queue, adds_existing: bool) -> Result<(), ClientError> {
         const OPERATION: &str = "create the queue";

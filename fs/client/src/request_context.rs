@@ -47,6 +47,8 @@ pub struct RequestContext {
     transfers: Arc<AtomicUsize>,
     /// The session in which the operation's changes must apply.
     pub(crate) fence: SessionFence,
+    /// Whether the operation changes no key, so that lost locks need not stop it.
+    pub(crate) only_saves: bool,
 }
 
 impl RequestContext {
@@ -84,6 +86,12 @@ impl RequestContext {
     /// Runs `step`, whose changes claim `origin`.
     pub fn with_origin<F: Future>(origin: Option<Origin>, step: F) -> impl Future<Output = F::Output> {
         Self::run_changed(|context| context.origin = origin, step)
+    }
+
+    /// Runs `save`, which stores data beside its file, even if the client has lost locks.
+    #[doc(hidden)]
+    pub fn despite_lost_locks<F: Future>(save: F) -> impl Future<Output = F::Output> {
+        Self::run_changed(|context| context.only_saves = true, save)
     }
 
     /// Runs `work` for the caller of a gateway. Its requests name `requester`, and its changes claim that one's origin.
@@ -148,7 +156,7 @@ mod tests {
 
     #[tokio::test]
     async fn step_changes_one_value_and_shares_the_others_with_its_request() {
-        let (request, fence) = (RequestContext::new(7, OnOutage::Fail), SessionFence::new(Arc::default()));
+        let (request, fence) = (RequestContext::new(7, OnOutage::Fail), SessionFence::new(Arc::default(), 0));
         // Both wrappers are created before the context that they must inherit.
         let step = fence.clone().enclose(OnOutage::Wait.apply_to(async {
             let spawned = tokio::spawn(async { waits_for_outages() }).await.unwrap();

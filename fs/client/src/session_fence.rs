@@ -13,16 +13,20 @@ use crate::error::ClientError;
 /// The lifetime of one session, which need not be open yet. The default belongs to no session and never ends.
 #[derive(Debug, Clone, Default)]
 #[doc(hidden)]
-pub struct SessionFence(Option<Arc<CancellationToken>>);
+pub struct SessionFence {
+    ended: Option<Arc<CancellationToken>>,
+    /// The number of the client's earlier sessions that may have been evicted.
+    pub(crate) evictions: u64,
+}
 
 impl SessionFence {
-    pub(crate) fn new(ended: Arc<CancellationToken>) -> Self {
-        Self(Some(ended))
+    pub(crate) fn new(ended: Arc<CancellationToken>, evictions: u64) -> Self {
+        Self { ended: Some(ended), evictions }
     }
 
     /// Fails if the session is known to have ended. The error is not retryable, unlike [`ClientError::SessionLost`].
     pub fn check(&self, what: &'static str) -> Result<(), ClientError> {
-        if self.0.as_ref().is_some_and(|ended| ended.is_cancelled()) {
+        if self.ended.as_ref().is_some_and(|ended| ended.is_cancelled()) {
             let why = "the client was evicted or its session expired; open the file and repeat the change".to_owned();
             return Err(ClientError::Refused { what, why });
         }
@@ -31,7 +35,7 @@ impl SessionFence {
 
     /// Waits until the session is known to have ended.
     pub async fn ended(&self) {
-        match &self.0 {
+        match &self.ended {
             Some(ended) => ended.cancelled().await,
             None => std::future::pending().await,
         }
@@ -40,7 +44,7 @@ impl SessionFence {
 
 impl PartialEq for SessionFence {
     fn eq(&self, other: &Self) -> bool {
-        self.0.as_ref().map(Arc::as_ptr) == other.0.as_ref().map(Arc::as_ptr)
+        self.ended.as_ref().map(Arc::as_ptr) == other.ended.as_ref().map(Arc::as_ptr)
     }
 }
 

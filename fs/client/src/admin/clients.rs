@@ -26,7 +26,7 @@ impl Client {
         }
     }
 
-    /// Ends a client's session, which releases its locks and permanently discards its uncommitted writes. Succeeds if
+    /// Ends a client's session, which releases its locks and refuses its uncommitted writes. Succeeds if
     /// there is no such session. Needs an administrator.
     pub async fn evict_client(&self, session: SessionId) -> Result<(), ClientError> {
         let request = wire::EvictClientRequest { session: session.0 };

@@ -124,6 +124,12 @@ pub struct CommitAttributes {
     /// This client's unfinished version of the file, which the commit drops.
     #[doc(hidden)]
     pub replaces_unfinished: Option<UnfinishedId>,
+    /// Whether a program's writes of the data have succeeded, so that the commit may exceed a quota.
+    #[doc(hidden)]
+    pub was_accepted: bool,
+    /// Whether the file's writer still has it open, so that its queues wait for [`crate::Client::end_write`].
+    #[doc(hidden)]
+    pub stays_open: bool,
 }
 
 impl From<UserAttributes> for CommitAttributes {
@@ -153,4 +159,8 @@ pub struct CommitOptions {
     pub lock: Option<ObjectLock>,
     pub imports: Option<VersionImport>,
     pub replaces_unfinished: Option<UnfinishedId>,
+    /// See [`CommitAttributes::was_accepted`].
+    pub was_accepted: bool,
+    /// See [`CommitAttributes::stays_open`].
+    pub stays_open: bool,
 }

@@ -57,7 +57,7 @@ impl LockFence {
 
     /// Fails while programs rely on locks of a session that has ended, or if the request's session fence has ended.
     pub(crate) fn check(&self, what: &'static str) -> Result<(), ClientError> {
-        if self.any(LockLease::is_lost) {
+        if self.any(LockLease::is_lost) && RequestContext::read(|context| context.only_saves) != Some(true) {
             return Err(locks_lost(what));
         }
         RequestContext::read(|context| context.fence.check(what)).unwrap_or(Ok(()))

@@ -1,5 +1,6 @@
+use std::collections::HashSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use cairn_proto::ids::{SessionId, TransactionId};
@@ -42,6 +43,10 @@ pub(crate) struct SessionManager {
     /// The expiry signal of the latest session, or of the next one.
     expiry: Mutex<Arc<CancellationToken>>,
     latest_id: watch::Sender<Option<SessionId>>,
+    /// The number of sessions that are not known to have ended by a timeout, once their successors are open.
+    evictions: AtomicU64,
+    /// The numbers of the open files that wait in queues for the latest session.
+    held_files: Mutex<HashSet<u64>>,
     current: tokio::sync::Mutex<Option<Arc<ClientSession>>>,
     stop: CancellationToken,
 }
@@ -68,6 +73,8 @@ impl SessionManager {
             keeps_open_files: AtomicBool::new(false),
             lock_fence: LockFence::default(),
             latest_id: watch::Sender::default(),
+            evictions: AtomicU64::new(0),
+            held_files: Mutex::default(),
             current: tokio::sync::Mutex::default(),
             stop,
         };
@@ -86,7 +93,32 @@ impl SessionManager {
 
     /// Returns the fence of the current session, or of the next one if none is open.
     pub(crate) fn fence(&self) -> SessionFence {
-        SessionFence::new(self.pending_expiry())
+        SessionFence::new(self.pending_expiry(), self.evictions.load(Ordering::Relaxed))
+    }
+
+    /// Opens a session if necessary, and returns true if all since that of `fence` have ended by a timeout.
+    pub(crate) async fn has_timed_out(
+        self: &Arc<Self>,
+        fence: &SessionFence,
+        deadline: Instant,
+    ) -> Result<bool, ClientError> {
+        self.current(deadline).await?;
+        Ok(fence.evictions == self.evictions.load(Ordering::Relaxed))
+    }
+
+    /// Records whether the last commit of `file` has made it wait in a queue.
+    pub(crate) fn set_held(&self, file: u64, is_held: bool) {
+        let mut held = self.held_files.lock();
+        if is_held {
+            held.insert(file)
+        } else {
+            held.remove(&file)
+        };
+    }
+
+    /// Returns the session for which `file` waits in a queue.
+    pub(crate) fn holder_of(&self, file: u64) -> Option<SessionId> {
+        self.latest_id.borrow().filter(|_| self.held_files.lock().contains(&file))
     }
 
     fn pending_expiry(&self) -> Arc<CancellationToken> {
@@ -176,12 +208,13 @@ impl SessionManager {
         let host = cairn_proto::host_name();
         let keeps_open_files = self.keeps_open_files.load(Ordering::Relaxed);
         let version = cairn_proto::build_version().to_owned();
+        let previous_session = self.latest_id.borrow().map_or(0, |id| id.0);
         let request = wire::OpenSessionRequest {
             host,
             purpose: self.purpose.clone(),
             keeps_open_files,
             version,
-            previous_session: 0,
+            previous_session,
         };
         // Retrying is safe: a session whose response was lost is never used and times out.
         let call = Call { what: OPERATION, deadline, kind: CallKind::Idempotent };
@@ -192,6 +225,8 @@ impl SessionManager {
         self.limits.update(response.limits.unwrap_or_default(), response.rights.as_ref());
         let open_file_timeout = Duration::from_millis(response.open_file_timeout_ms);
         self.contact.start_session(session.heartbeat_interval, open_file_timeout, Instant::now());
+        self.evictions.fetch_add(u64::from(previous_session != 0 && !response.previous_timed_out), Ordering::Relaxed);
+        self.held_files.lock().clear();
         self.latest_id.send_replace(Some(session.id));
         Ok(session)
     }
@@ -300,7 +335,7 @@ impl SessionManager {
                 session.aborts.retry_queued(&self.masters, Instant::now() + session.heartbeat_interval).await;
             }
             Err(CallError::Refused { refusal: Refusal::SessionExpired { .. }, .. }) => {
-                tracing::warn!(session = %session.id, "the session expired or was evicted; its uncommitted writes are lost");
+                tracing::warn!(session = %session.id, "the session expired or was evicted");
                 session.mark_expired();
             }
             Err(error) => {

@@ -1,4 +1,4 @@
-//! A write that continues in a new segment when a node of its current one is full.
+//! A write that continues in a new segment when a node of its current one is full, or after a refused commit.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -14,6 +14,7 @@ use futures_util::future::{join_all, try_join_all};
 use tokio::time::Instant;
 
 use super::segment_writer::SegmentWriter;
+use super::unsealed_segment::SpaceNeed;
 use super::unsealed_segment::read_back::Caching;
 use crate::commit::{BlobCommit, CommitCopy};
 use crate::error::ClientError;
@@ -28,8 +29,8 @@ const PAUSE_AFTER_WAIT: Duration = Duration::from_mins(5);
 
 /// Segments that are written like one, with consecutive row numbers, and that one commit seals.
 ///
-/// Only the last segment accepts rows. The others stay unsealed, so their lost chunks are still restored and each gets
-/// a copy of the commit. Dropping the chain aborts the segments that were not committed.
+/// Only the last segment accepts rows. The others stay unsealed until a commit is tried, so their lost chunks are still
+/// restored and each gets a copy of the commit. Dropping the chain aborts the segments that were not committed.
 #[derive(Debug)]
 pub struct SegmentChain {
     /// Each segment with the number of its first row. Never empty.
@@ -37,6 +38,12 @@ pub struct SegmentChain {
     /// The number after the highest row written.
     next_row: u64,
     paused_until: Option<Instant>,
+}
+
+/// The nodes of the last segment that lack space, and the reason why the write cannot continue on others.
+struct Shortage {
+    full: Vec<NodeId>,
+    cause: ClientError,
 }
 
 impl From<SegmentWriter> for SegmentChain {
@@ -64,50 +71,110 @@ impl SegmentChain {
         self.links.last().map_or(0, |(first_row, _)| *first_row)
     }
 
+    /// Returns whether the chain can neither take a row nor continue in a further segment.
+    pub fn is_exhausted(&self) -> bool {
+        self.is_lost() || (self.links.len() == Self::SEGMENTS_LIMIT && self.is_sealed())
+    }
+
+    /// Returns whether the written rows can be committed, or else are all in memory.
+    pub async fn has_rows_intact(&self) -> bool {
+        !self.is_lost()
+            || join_all(self.links.iter().map(|(_, writer)| writer.has_copies())).await.iter().all(|has| *has)
+    }
+
+    fn is_lost(&self) -> bool {
+        self.links.iter().any(|(_, writer)| writer.is_lost())
+    }
+
+    /// Returns whether a commit was tried. It has sealed the segments that it used.
+    fn is_sealed(&self) -> bool {
+        self.links.last().is_some_and(|(_, writer)| writer.is_sealed)
+    }
+
     /// Prepares for a row of `length` bytes, in a new segment if a node lacks space for it. If no other nodes are
     /// found, the segment stays, and the write itself waits or fails.
     pub async fn make_room(&mut self, length: usize) -> Result<(), ClientError> {
-        let connection = &self.first().connection;
-        if connection.nodes.space.has_low_nodes()
-            && self.links.len() < Self::SEGMENTS_LIMIT
-            && self.paused_until < Some(Instant::now())
-        {
-            Box::pin(self.find_room(length)).await?;
+        if self.has_low_nodes() && self.paused_until < Some(Instant::now()) {
+            Box::pin(self.find_room(SpaceNeed { length, promised_rows: None, least_bytes: 0 })).await?;
         }
         Ok(())
     }
 
-    async fn find_room(&mut self, length: usize) -> Result<(), ClientError> {
-        let (mut backoff, deadline) = (Backoff::for_request(), Instant::now() + SPACE_WAIT_LIMIT);
-        while !self.last().obtain_space(length, 0).await?.is_empty() {
-            let pause = match self.open_next(length).await {
-                Ok(Some(next)) => return self.continue_in(next).await,
-                Ok(None) if backoff.wait(deadline).await => continue,
-                Ok(None) => PAUSE_AFTER_WAIT,
+    /// Like [`Self::make_room`], but fails if the row would be refused. The earlier rows then stay intact.
+    pub async fn require_room(&mut self, length: usize) -> Result<(), ClientError> {
+        self.require(SpaceNeed { length, promised_rows: None, least_bytes: 0 }).await
+    }
+
+    /// Has the nodes keep space for `length` bytes of rows, which are all that the writer has yet to send. After a
+    /// refusal, they still keep what they did before.
+    pub async fn reserve(&mut self, length: usize) -> Result<(), ClientError> {
+        let layout = *self.first().layout();
+        let (rows, length) = (layout.row_count(length as u64), length.min(layout.row_size_bytes()));
+        self.require(SpaceNeed { length, promised_rows: Some(rows), least_bytes: 0 }).await?;
+        self.last().promise(rows).await;
+        Ok(())
+    }
+
+    async fn require(&mut self, need: SpaceNeed) -> Result<(), ClientError> {
+        if !self.has_low_nodes() && !self.is_sealed() {
+            return Ok(());
+        }
+        let Some(Shortage { full, cause }) = Box::pin(self.find_room(need)).await? else { return Ok(()) };
+        if !self.is_sealed() && self.last().can_omit(&full).await { Ok(()) } else { Err(cause) }
+    }
+
+    fn has_low_nodes(&self) -> bool {
+        self.first().connection.nodes.space.has_low_nodes()
+    }
+
+    /// Obtains the space in the last segment or in a further one.
+    async fn find_room(&mut self, need: SpaceNeed) -> Result<Option<Shortage>, ClientError> {
+        let (mut backoff, now) = (Backoff::for_request(), Instant::now());
+        let may_wait = self.paused_until < Some(now);
+        loop {
+            let full = if self.is_sealed() { Vec::new() } else { self.last().obtain_space(need).await? };
+            if full.is_empty() && !self.is_sealed() {
+                return Ok(None);
+            }
+            let (cause, pause) = match self.open_next(need).await {
+                Ok(Some(next)) => return self.continue_in(next).await.map(|()| None),
+                Ok(None) if may_wait && backoff.wait(now + SPACE_WAIT_LIMIT).await => continue,
+                Ok(None) => {
+                    let why = "the nodes are still full after a wait for deleted data".to_owned();
+                    (ClientError::NoSpace { why }, may_wait.then_some(PAUSE_AFTER_WAIT))
+                }
                 Err(ClientError::NoSpace { why }) => {
-                    *self.last().transaction.full_pool.lock() = RefusalCause::PoolIsFull.labels(&why).then_some(why);
-                    break;
+                    *self.last().transaction.full_pool.lock() =
+                        RefusalCause::PoolIsFull.labels(&why).then(|| why.clone());
+                    (ClientError::NoSpace { why }, None)
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "a node is full, but the write cannot continue on others");
-                    PAUSE_AFTER_FAILURE
+                    tracing::warn!(%error, "the write cannot continue on other nodes");
+                    (error, Some(PAUSE_AFTER_FAILURE))
                 }
             };
-            self.paused_until = Some(Instant::now() + pause);
-            break;
+            self.paused_until = pause.map(|pause| Instant::now() + pause).or(self.paused_until);
+            return Ok(Some(Shortage { full, cause }));
         }
-        Ok(())
     }
 
     /// Opens a segment whose nodes have granted space. Returns `None` if the masters are about to free some.
-    async fn open_next(&self, length: usize) -> Result<Option<SegmentWriter>, ClientError> {
+    async fn open_next(&mut self, need: SpaceNeed) -> Result<Option<SegmentWriter>, ClientError> {
+        if self.links.len() == Self::SEGMENTS_LIMIT {
+            let why = format!("the write has filled {} sets of nodes; sync the file", Self::SEGMENTS_LIMIT);
+            return Err(ClientError::NoSpace { why });
+        }
+        // The new segment takes over the rows that the last one was to keep space for.
+        let promised_rows = Some(need.promised_rows.unwrap_or(self.last().promised_rows().await).max(1));
+        let need = SpaceNeed { promised_rows, least_bytes: LEAST_GRANT_BYTES, ..need };
         // A node of the last segment is not excluded, because it may have another device.
         let mut full: Vec<NodeId> = Vec::new();
         let room_bytes = 2 * LEAST_GRANT_BYTES.max(self.first().layout().cell_size_bytes() as u64);
         while full.len() <= FULL_NODES_LIMIT {
             let Some(mut next) = self.first().begin_continuation(room_bytes, &full).await? else { return Ok(None) };
-            let refusing = next.obtain_space(length, LEAST_GRANT_BYTES).await?;
+            let refusing = next.obtain_space(need).await?;
             if refusing.is_empty() {
+                next.promise(self.last().promised_rows().await).await;
                 return Ok(Some(next));
             }
             full.extend(refusing);
@@ -120,7 +187,7 @@ impl SegmentChain {
         let unsent = self.last().stop_growing().await?;
         let first_row = if unsent.is_some() { 0 } else { self.next_row };
         next.count_after(self.last(), first_row);
-        tracing::info!(key = %next.transaction.key, segment = %next.segment(), "a node is full; continuing on others");
+        tracing::info!(key = %next.transaction.key, segment = %next.segment(), "continuing a write in a further segment");
         // Even an empty first segment stays, because its transaction may lock the key.
         self.links.push((first_row, next));
         if let Some(row) = unsent { self.write_row(0, row).await } else { Ok(()) }
@@ -132,6 +199,16 @@ impl SegmentChain {
             || ClientError::InvalidRequest { why: format!("the segment of row {row} accepts no more rows") };
         let own_row = row.checked_sub(self.first_writable_row()).ok_or_else(too_early)?;
         self.last().write_row(own_row, data).await?;
+        self.next_row = self.next_row.max(row + 1);
+        Ok(())
+    }
+
+    /// Like [`Self::write_row`], but succeeds if the row has reached the copies in memory. The next call then fails
+    /// instead, so an error means that the row is unchanged.
+    pub async fn accept_row(&mut self, row: u64, data: Bytes) -> Result<(), ClientError> {
+        let Err(error) = self.write_row(row, data.clone()).await else { return Ok(()) };
+        let Some(own_row) = row.checked_sub(self.first_writable_row()) else { return Err(error) };
+        self.last().copy_of(own_row).await.filter(|copy| copy.starts_with(&data)).ok_or(error)?;
         self.next_row = self.next_row.max(row + 1);
         Ok(())
     }

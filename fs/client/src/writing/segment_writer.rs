@@ -10,7 +10,7 @@ use cairn_proto::wire;
 use tokio::sync::{Mutex, watch};
 
 use super::unsealed_segment::read_back::{self, Caching, IfUnreachable};
-use super::unsealed_segment::{ROWS_READ_BACK, UnsealedSegment};
+use super::unsealed_segment::{ROWS_READ_BACK, SpaceNeed, UnsealedSegment};
 use crate::commit::{BlobCommit, CommitCopy};
 use crate::connection::Connection;
 use crate::dormant_task::DormantTask;
@@ -45,6 +45,7 @@ pub struct SegmentWriter {
     /// Whether the segment was sealed or aborted, so that dropping the writer must not abort it.
     has_ended: bool,
     expects_seal: bool,
+    pub(super) is_sealed: bool,
     failed: Option<ClientError>,
     /// The length of the write at which the quotas are checked next.
     quota_check_at: u64,
@@ -69,6 +70,7 @@ impl SegmentWriter {
             layout,
             has_ended: false,
             expects_seal: false,
+            is_sealed: false,
             failed: None,
             quota_check_at: FIRST_QUOTA_CHECK_BYTES,
             earlier_rows: 0,
@@ -112,7 +114,7 @@ impl SegmentWriter {
         self.record_error(result).await
     }
 
-    /// Announces that a seal, a flush or an abort follows the next rows immediately. The seal of a short segment then
+    /// Announces that a seal or an abort follows the next rows immediately. The seal of a short segment then
     /// sends its cells itself, instead of one task for each chunk.
     #[doc(hidden)]
     pub fn expect_seal(&mut self) {
@@ -134,18 +136,48 @@ impl SegmentWriter {
     }
 
     /// See [`UnsealedSegment::obtain_space`].
-    pub(super) async fn obtain_space(&mut self, length: usize, least_bytes: u64) -> Result<Vec<NodeId>, ClientError> {
+    pub(super) async fn obtain_space(&mut self, need: SpaceNeed) -> Result<Vec<NodeId>, ClientError> {
         self.check()?;
-        let result = self.unsealed.lock().await.obtain_space(length, least_bytes).await;
+        let result = self.unsealed.lock().await.obtain_space(need).await;
         self.record_error(result).await
+    }
+
+    /// See [`UnsealedSegment::can_omit`].
+    pub(super) async fn can_omit(&self, full: &[NodeId]) -> bool {
+        self.unsealed.lock().await.can_omit(full)
+    }
+
+    pub(super) async fn promised_rows(&self) -> u64 {
+        self.unsealed.lock().await.promised_rows
+    }
+
+    /// Keeps the space for `rows` further rows, which has been obtained.
+    pub(super) async fn promise(&self, rows: u64) {
+        self.unsealed.lock().await.promised_rows = rows;
     }
 
     /// See [`UnsealedSegment::stop_growing`]. Returns the row that was held back, which the segment no longer has.
     pub(super) async fn stop_growing(&mut self) -> Result<Option<Bytes>, ClientError> {
         let mut unsealed = self.unsealed.lock().await;
-        let result = unsealed.stop_growing().await.map(|()| unsealed.unsent.take());
+        let result = if self.is_sealed { Ok(()) } else { unsealed.stop_growing().await };
+        let result = result.map(|()| unsealed.unsent.take());
         drop(unsealed);
         self.record_error(result).await
+    }
+
+    /// Returns whether no commit can use the segment, because it has failed, was aborted or has lost its session.
+    pub(super) fn is_lost(&self) -> bool {
+        self.check().is_err() || !self.session.has_transaction(self.transaction.id)
+    }
+
+    /// See [`UnsealedSegment::copy_of`].
+    pub(super) async fn copy_of(&self, row: u64) -> Option<Bytes> {
+        self.unsealed.lock().await.copy_of(row)
+    }
+
+    /// See [`UnsealedSegment::has_copies`].
+    pub(super) async fn has_copies(&self) -> bool {
+        self.unsealed.lock().await.has_copies()
     }
 
     /// Reads back the first `row_length` bytes of a row written before.
@@ -159,14 +191,15 @@ impl SegmentWriter {
         range: Range<usize>,
         caching: Caching,
     ) -> Result<Bytes, ClientError> {
-        self.check()?;
         let (mut unsealed, row_length) = (self.unsealed.lock().await, range.end);
+        // The copies outlast a failure, so that the writer can continue in another segment.
+        if let Some(bytes) = unsealed.copy_of(row).filter(|bytes| row_length <= bytes.len()) {
+            return Ok(bytes.slice(range));
+        }
+        self.check()?;
         let missing = || ClientError::InvalidRequest {
             why: format!("cannot read back {row_length} bytes of row {row}: they were not written"),
         };
-        if let Some(bytes) = unsealed.unsent.as_ref().filter(|bytes| row == 0 && row_length <= bytes.len()) {
-            return Ok(bytes.slice(range));
-        }
         let length = unsealed.rows.length(row).filter(|length| row_length <= *length).ok_or_else(missing)?;
         let bytes = match caching {
             Caching::Use => read_back::read_range(&mut unsealed, row, length, range).await,
@@ -209,6 +242,7 @@ impl SegmentWriter {
         self.restorer.abort();
         let result = self.unsealed.lock().await.seal(commit).await;
         let segment = self.record_error(result).await?;
+        self.is_sealed = true;
         self.stop_restoring().await;
         Ok(segment)
     }
@@ -250,15 +284,9 @@ impl SegmentWriter {
         self
     }
 
-    /// Returns whether a node might refuse the written rows, or `length` more bytes.
-    #[doc(hidden)]
-    pub async fn may_lack_space(&self, length: usize) -> bool {
-        self.unsealed.lock().await.may_lack_space(length)
-    }
-
     /// Waits until enough nodes have stored the written rows. That does not make them durable.
-    #[doc(hidden)]
-    pub async fn flush(&mut self) -> Result<(), ClientError> {
+    #[cfg(test)]
+    pub(crate) async fn flush(&mut self) -> Result<(), ClientError> {
         self.check()?;
         self.expects_seal = false;
         let result = self.unsealed.lock().await.flush().await;

@@ -28,11 +28,16 @@ use crate::session::{ClientSession, OpenTransaction, PreparedWrite, PreparedWrit
 /// Timeout of a request that opens transactions in advance.
 const PREPARE_DEADLINE: Duration = Duration::from_secs(1);
 
-/// Selects one of a session's pools of prepared writes.
-type Pool = fn(&ClientSession) -> &Mutex<PreparedWrites>;
-const NEW_FILES: Pool = |session| &session.prepared_writes;
-const OPEN_FILES: Pool = |session| &session.prepared_updates;
-const LOGS: Pool = |session| &session.prepared_appends;
+/// One of a session's pools of prepared writes.
+#[derive(Clone, Copy)]
+struct Pool {
+    of: fn(&ClientSession) -> &Mutex<PreparedWrites>,
+    is_for_open_files: bool,
+}
+
+const NEW_FILES: Pool = Pool { of: |session| &session.prepared_writes, is_for_open_files: false };
+const OPEN_FILES: Pool = Pool { of: |session| &session.prepared_updates, is_for_open_files: true };
+const LOGS: Pool = Pool { of: |session| &session.prepared_appends, is_for_open_files: true };
 
 impl Client {
     /// Opens a write transaction. The masters check `precondition`, place a new segment and reserve space for it. With
@@ -46,15 +51,30 @@ impl Client {
         let connection = &self.connection;
         let (session, opened) = match connection.take_prepared(key, precondition, layout).await? {
             Some(found) => found,
-            None => connection.open_transaction(key, precondition, layout).await?,
+            None => connection.open_transaction(key, precondition, layout, None).await?,
         };
         Ok(SegmentWriter::new(connection.start_segment(&session, opened, key, precondition)))
     }
 
     /// Like [`Self::begin`], for a key that only the masters can assign to a placement rule.
     pub(super) async fn begin_unprepared(&self, key: &Key, layout: Layout) -> Result<SegmentWriter, ClientError> {
-        let (session, opened) = self.connection.open_transaction(key, Precondition::None, Some(layout)).await?;
+        let (session, opened) = self.connection.open_transaction(key, Precondition::None, Some(layout), None).await?;
         Ok(SegmentWriter::new(self.connection.start_segment(&session, opened, key, Precondition::None)))
+    }
+
+    /// Like [`Self::begin`], for further rows of an open file that has `layout`. If `file` allows it, the segment gets
+    /// another layout in place of an outdated one, unless that is the one in the client's options.
+    #[doc(hidden)]
+    pub async fn begin_continued(
+        &self,
+        key: &Key,
+        precondition: Precondition,
+        (layout, mut file): (Layout, wire::ContinuedFile),
+    ) -> Result<SegmentWriter, ClientError> {
+        let connection = &self.connection;
+        file.may_change_layout &= connection.options.layout != Some(layout);
+        let (session, opened) = connection.open_transaction(key, precondition, Some(layout), Some(file)).await?;
+        Ok(SegmentWriter::new(connection.start_segment(&session, opened, key, precondition)))
     }
 
     /// Returns a transaction that was opened in advance for a further commit of an open file, if there is one. Only the
@@ -198,7 +218,7 @@ impl Connection {
     ) -> Option<PreparedWrite> {
         let avoided: Vec<NodeId> = self.nodes.avoided_for_writing().into_iter().map(|(node, _)| node).collect();
         let (taken, wanted) = {
-            let (mut ahead, now) = (pool(session).lock(), Instant::now());
+            let (mut ahead, now) = ((pool.of)(session).lock(), Instant::now());
             (ahead.take(key.as_str(), layout, &avoided, now), ahead.count_to_request(now))
         };
         if wanted > 0 {
@@ -221,14 +241,20 @@ impl Connection {
         let since = Instant::now();
         let ids = session.next_transactions(count as u64);
         let further = u32::try_from(count - 1).expect("a batch is small");
-        let request = self.open_request(ids.start, &key, Precondition::None, layout, further);
+        let mut request = self.open_request(ids.start, &key, Precondition::None, layout, further);
+        // The size is that of no short file, so only a layout that is too wide gets another response.
+        let may_change_layout = layout != self.options.layout;
+        request.continued_file =
+            pool.is_for_open_files.then_some(wire::ContinuedFile { size_bytes: u64::MAX, may_change_layout });
         let call = Call { what: OPERATION, deadline: since + PREPARE_DEADLINE, kind: CallKind::Idempotent };
         let response = self.masters.call(call, MetadataClient::OPEN_TRANSACTION, request);
         let opened = response.await.map_err(|error| error.into_client_error(OPERATION));
         let opened = opened.and_then(|response| self.check_all_opened(response, ids.start));
         // The next file opens its own transaction and reports the error.
-        let opened = opened.inspect_err(|error| tracing::debug!(%error, "cannot prepare writes")).unwrap_or_default();
-        pool(&session).lock().add(opened, layout, since);
+        let mut opened =
+            opened.inspect_err(|error| tracing::debug!(%error, "cannot prepare writes")).unwrap_or_default();
+        opened.retain(|write| layout.is_none_or(|layout| layout == write.layout));
+        (pool.of)(&session).lock().add(opened, layout, since);
     }
 
     /// Opens a transaction, in a new session if the old one has expired. Waits for space that is about to be freed.
@@ -237,6 +263,7 @@ impl Connection {
         key: &Key,
         precondition: Precondition,
         layout: Option<Layout>,
+        continued_file: Option<wire::ContinuedFile>,
     ) -> Result<(Arc<ClientSession>, PreparedWrite), ClientError> {
         const OPERATION: &str = "open the key for writing";
         let mut call = self.call(CallKind::Idempotent, OPERATION);
@@ -245,7 +272,7 @@ impl Connection {
             let session = self.sessions.current(call.deadline).await?;
             let id = session.next_transactions(1).start;
             let request = self.open_request(id, key, precondition, layout.or(self.options.layout), 0);
-            match self.request_transaction(call, request).await {
+            match self.request_transaction(call, wire::OpenTransactionRequest { continued_file, ..request }).await {
                 Ok(response) => {
                     let (layout, forbids_inline_data) =
                         (checked_layout(response.layout.as_ref())?, response.forbids_inline_data);

@@ -9,6 +9,7 @@ mod row_copies;
 mod sent_rows;
 mod target_state;
 
+pub(crate) use grants::SpaceNeed;
 pub(crate) use replacement::ROWS_READ_BACK;
 
 use std::num::NonZeroUsize;
@@ -74,6 +75,8 @@ pub(crate) struct UnsealedSegment {
     pub(crate) inline_limit_bytes: usize,
     /// The rest of the space that the node of each chunk has granted.
     granted_bytes: Vec<u64>,
+    /// The number of rows that the writer has accepted for this segment and not sent. Renewed grants still cover them.
+    pub(super) promised_rows: u64,
     /// The time at which all grants were last renewed.
     grants_renewed_at: Instant,
     /// False once the write has continued in another segment.
@@ -137,6 +140,7 @@ impl UnsealedSegment {
             unsent: None,
             inline_limit_bytes,
             granted_bytes: vec![0; layout.chunks()],
+            promised_rows: 0,
             grants_renewed_at: Instant::now(),
             is_growing: true,
             expects_seal: false,
@@ -303,11 +307,9 @@ impl UnsealedSegment {
             self.tallies[cell.chunk()].add(&cell.mark);
             let granted = &mut self.granted_bytes[cell.chunk()];
             *granted = granted.saturating_sub(cell.frame.len() as u64);
-            if let Some(target) = self.targets[cell.chunk()].target() {
-                self.connection.nodes.space.record_sent(target.node, cell.frame.len() as u64);
-            }
         }
         self.rows.insert(row, data.len());
+        self.promised_rows = self.promised_rows.saturating_sub(1);
         if let Some((copies, memory)) = self.copies.as_mut().zip(copy_memory) {
             copies.insert(row, data, memory);
         }
@@ -456,20 +458,14 @@ impl UnsealedSegment {
         join_all(seals).await;
     }
 
-    /// Returns whether a node might refuse the written rows, or `length` more bytes.
-    pub(crate) fn may_lack_space(&self, length: usize) -> bool {
-        let layout = self.coder.layout();
-        let (rows, rest) = (length / layout.row_size_bytes(), length % layout.row_size_bytes());
-        let may_lack = |(chunk, state): (usize, &TargetState)| {
-            let cells = (rows * layout.cell_size_bytes() + layout.cell_length(rest, chunk)) as u64;
-            let more = match state {
-                TargetState::Started(..) => cells,
-                TargetState::Unstarted(_) if cells > 0 => cells + NEW_CHUNK_BYTES,
-                _ => return false,
-            };
-            state.live_target().is_some_and(|live| self.connection.nodes.space.may_lack(live.node, more))
-        };
-        self.targets.iter().enumerate().any(may_lack) || matches!(self.check_losses(), Err(ClientError::NoSpace { .. }))
+    /// Returns the bytes of `row` that are in memory.
+    pub(super) fn copy_of(&self, row: u64) -> Option<Bytes> {
+        self.unsent.clone().filter(|_| row == 0).or_else(|| self.copies.as_ref()?.get(row))
+    }
+
+    /// Returns whether all written rows are in memory.
+    pub(super) fn has_copies(&self) -> bool {
+        self.copies.is_some() || self.rows.is_empty()
     }
 
     /// Waits until enough nodes have stored the written rows.

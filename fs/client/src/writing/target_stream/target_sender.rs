@@ -357,13 +357,6 @@ impl TargetSender {
                 TargetFailure::InvalidResponse("the response has another attempt number than the request".to_owned()),
             ),
             Ok(Ok(response)) if response.get_ref().stored_cells == sent_cells => {
-                // The figure does not include cells that are still queued.
-                if self.pending.is_empty() && self.commands.is_empty() {
-                    self.connection
-                        .nodes
-                        .space
-                        .record_free(self.target.node, response.get_ref().free_bytes.unwrap_or(u64::MAX));
-                }
                 self.unacknowledged = UnacknowledgedCells::default();
                 self.reset_resending();
                 Ok(())

@@ -11,6 +11,7 @@ use futures_util::future::join_all;
 use futures_util::stream;
 use tokio::time::Instant;
 
+use super::target_state::TargetState;
 use super::{NEW_CHUNK_BYTES, UnsealedSegment, pad_with_zeros, read_back};
 use crate::error::ClientError;
 use crate::node_connections::WriteTarget;
@@ -20,14 +21,26 @@ const MAX_WANTED_BYTES: u64 = 16 << 20;
 /// Age at which a grant is renewed before its use, because another program may have filled the disk.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The rows for which a writer needs space.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct SpaceNeed {
+    /// The length of the longest row.
+    pub(crate) length: usize,
+    /// The number of rows that will be sent later, or `None` for one that is sent now.
+    pub(crate) promised_rows: Option<u64>,
+    /// The least space for each chunk.
+    pub(crate) least_bytes: u64,
+}
+
+/// A request to one node, and the grant below which that node counts as full.
+type GrantRequest = (usize, SpaceRequest, u64);
+
 impl UnsealedSegment {
-    /// Obtains space for a row of `length` bytes, and at least `least_bytes` for each of its cells. Returns the nodes
-    /// that lack it. Only nodes that are low on space are asked.
-    pub(crate) async fn obtain_space(&mut self, length: usize, least_bytes: u64) -> Result<Vec<NodeId>, ClientError> {
-        let request = |chunk| Some((chunk, self.space_request(chunk, length, least_bytes)?));
-        let mut requests: Vec<_> = (0..self.targets.len()).filter_map(request).collect();
-        let renews = self.grants_renewed_at.elapsed() >= RENEWAL_INTERVAL;
-        requests.retain(|(chunk, request)| renews || self.granted_bytes[*chunk] < request.needed_bytes);
+    /// Obtains the space for `need`, and returns the nodes that lack it. Only nodes that are low on space are asked.
+    pub(crate) async fn obtain_space(&mut self, need: SpaceNeed) -> Result<Vec<NodeId>, ClientError> {
+        let mut requests: Vec<_> = (0..self.targets.len()).filter_map(|chunk| self.request_for(chunk, need)).collect();
+        let renews = need.promised_rows.is_none() && self.grants_renewed_at.elapsed() >= RENEWAL_INTERVAL;
+        requests.retain(|(chunk, _, needed_bytes)| renews || self.granted_bytes[*chunk] < *needed_bytes);
         if !requests.is_empty() {
             // A grant opens the chunk on its node, so an abort must reach the node.
             self.transaction.has_rows.store(true, Ordering::Relaxed);
@@ -41,6 +54,12 @@ impl UnsealedSegment {
         Ok(full)
     }
 
+    /// Returns whether the segment can be sealed if the nodes in `full` lose their chunks.
+    pub(crate) fn can_omit(&self, full: &[NodeId]) -> bool {
+        let is_kept = |state: &&TargetState| state.live_target().is_some_and(|target| !full.contains(&target.node));
+        self.targets.len() - self.targets.iter().filter(is_kept).count() <= self.coder.layout().most_holes()
+    }
+
     /// Returns the target of `chunk` if it is live or has refused cells. Only a request for space tells a full device
     /// from a failed one.
     fn granting_target(&self, chunk: usize) -> Option<&WriteTarget> {
@@ -48,35 +67,46 @@ impl UnsealedSegment {
         state.target().filter(|_| state.failure().is_none_or(|failure| failure.is_full()))
     }
 
-    /// Returns the grant that `chunk` needs for a row of `length` bytes, if any.
-    fn space_request(&self, chunk: usize, length: usize, least_bytes: u64) -> Option<SpaceRequest> {
+    /// Returns the request for the grant that `chunk` needs, if any.
+    fn request_for(
+        &self,
+        chunk: usize,
+        SpaceNeed { length, promised_rows, least_bytes }: SpaceNeed,
+    ) -> Option<GrantRequest> {
         self.granting_target(chunk).filter(|target| self.connection.nodes.space.is_low(target.node))?;
         let (layout, sent) = (self.coder.layout(), self.tallies[chunk].length_bytes);
         let cell = layout.cell_length(length, chunk);
         if (cell == 0 && sent == 0) || (self.rows.is_empty() && length <= self.inline_limit_bytes) {
             return None;
         }
-        // The second cell is for an earlier row that is held back or must be padded.
-        let (cells, cell) =
-            if self.rows.is_empty() && self.unsent.is_none() { (1, cell) } else { (2, layout.cell_size_bytes()) };
-        let needed_bytes = least_bytes.max(cells * (cell + FRAME_HEADER_BYTES) as u64);
+        // The spare cells are for an earlier row that is held back or must be padded.
+        let is_first = self.rows.is_empty() && self.unsent.is_none();
+        let bytes_of = |rows: u64, spare_cells: u64| match rows {
+            0 => 0,
+            1 if is_first => (cell + FRAME_HEADER_BYTES) as u64,
+            _ => (rows + spare_cells) * (layout.cell_size_bytes() + FRAME_HEADER_BYTES) as u64,
+        };
+        let own_bytes = least_bytes.max(promised_rows.map_or(bytes_of(1, 1), |rows| bytes_of(rows, 2)));
+        let needed_bytes = own_bytes.max(bytes_of(self.promised_rows, 2));
         let is_full_row = length == layout.row_size_bytes();
-        let wanted_bytes = if is_full_row { sent.clamp(NEW_CHUNK_BYTES, MAX_WANTED_BYTES) } else { 0 };
-        Some(SpaceRequest { needed_bytes, wanted_bytes })
+        let ahead_bytes = if is_full_row { sent.clamp(NEW_CHUNK_BYTES, MAX_WANTED_BYTES) } else { 0 };
+        // A writer that adds to its rows then needs few requests.
+        let wanted_bytes = ahead_bytes.max(promised_rows.map_or(0, |_| 2 * needed_bytes));
+        Some((chunk, SpaceRequest { needed_bytes, wanted_bytes }, own_bytes))
     }
 
-    /// Sends the request of each chunk. Returns the nodes that grant less than is needed.
-    async fn request_grants(&mut self, requests: Vec<(usize, SpaceRequest)>) -> Vec<NodeId> {
+    /// Sends the request of each chunk. Returns the nodes that are full.
+    async fn request_grants(&mut self, requests: Vec<GrantRequest>) -> Vec<NodeId> {
         let mut calls = Vec::new();
-        for (chunk, request) in requests {
+        for (chunk, request, needed_bytes) in requests {
             if let Some(target) = self.granting_target(chunk) {
-                calls.push(async move { (chunk, target.node, request, request_grant(target, request).await) });
+                calls.push(async move { (chunk, target.node, needed_bytes, request_grant(target, request).await) });
             }
         }
         let mut full = Vec::new();
-        for (chunk, node, request, granted) in join_all(calls).await {
+        for (chunk, node, needed_bytes, granted) in join_all(calls).await {
             self.granted_bytes[chunk] = granted;
-            full.extend((granted < request.needed_bytes).then_some(node));
+            full.extend((granted < needed_bytes).then_some(node));
         }
         full
     }
@@ -89,7 +119,7 @@ impl UnsealedSegment {
         }
         self.flush().await?;
         let granted = (0..self.targets.len()).filter(|chunk| self.granted_bytes[*chunk] > 0);
-        let releases = granted.map(|chunk| (chunk, SpaceRequest::default())).collect();
+        let releases = granted.map(|chunk| (chunk, SpaceRequest::default(), 0)).collect();
         self.request_grants(releases).await;
         self.is_growing = false;
         self.update_report();

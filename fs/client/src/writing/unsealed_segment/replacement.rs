@@ -164,8 +164,12 @@ impl UnsealedSegment {
         deadline: Instant,
     ) -> Result<wire::NodeInfo, CallError> {
         let call = Call { what: OPERATION, deadline, kind: CallKind::Idempotent };
-        let response = self.connection.masters.call(call, MetadataClient::REPLACE_TARGET, request).await?;
-        Ok(response.target.unwrap_or_default())
+        let response = self.connection.masters.call(call, MetadataClient::REPLACE_TARGET, request).await;
+        // The nodes then refuse the segment because they have revoked the session.
+        if let Err(CallError::Refused { refusal: Refusal::SessionExpired { .. }, .. }) = &response {
+            self.session.mark_expired();
+        }
+        Ok(response?.target.unwrap_or_default())
     }
 
     /// Assigns the chunk `moved`, or else a missing chunk, to the node that the masters chose.
